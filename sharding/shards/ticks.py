@@ -17,6 +17,8 @@ from store.ticks import LatePolicy, Tick
 
 from ..topic_configs import integer_of, late_policy
 
+SECOND_MS = 1_000
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TickRule:
@@ -91,6 +93,26 @@ def candidate_or_none(activities: Sequence[Activity], rule: TickRule, now_ms: in
             return None
         wanted = min(held) - rule.lateness_ms
     return wanted if rule.ahead_ms is None else min(wanted, now_ms + rule.ahead_ms)
+
+
+@dataclass(slots=True)
+class Second:
+    """What keeps W from the end of a second, where most windows end.
+
+    The partitions that are `behind` need an event at or after `needed_ms`, and the clock has to show `allowed_ms`.
+    """
+
+    behind: set[int]
+    needed_ms: int
+    allowed_ms: int
+
+
+def next_second(activities: Sequence[Activity], rule: TickRule, now_ms: int, watermark_ms: int) -> Second:
+    """The first one that this watermark leaves open."""
+    last_ms = (watermark_ms + 1) // SECOND_MS * SECOND_MS + SECOND_MS - 1
+    needed_ms = last_ms + rule.lateness_ms
+    behind = {n for n, one in enumerate(activities) if _reached(one) < needed_ms and not is_idle(one, rule, now_ms)}
+    return Second(behind, needed_ms, now_ms if rule.ahead_ms is None else last_ms - rule.ahead_ms)
 
 
 def sealed_or_none(

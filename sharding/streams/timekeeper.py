@@ -5,7 +5,8 @@ that W rises later than it could and never too far; their fences go to their lea
 
 A topic is *active* from an append until a tick has made everything final that it holds, late events too. Active topics
 are looked at every `tick.ms`; with none, the timekeeper sleeps until an append wakes it. Topics without schema and
-views are looked at only when a cut asks for a tick (`tick_past`).
+views are looked at only when a cut asks for a tick (`tick_past`). Most windows end with a whole second: the tick that
+closes one comes as soon as it can, and the others count from there.
 
 What is proposed may be lost with the leadership at any point: a fence without a tick does no harm, a tick is committed
 only as successor of the last one, and the next timekeeper begins with a fence of its own.
@@ -28,13 +29,16 @@ from ..shards.commands.command import Command
 from ..shards.commands.ticks import Fence
 from ..shards.commands.ticks import Tick as TickCommand
 from ..shards.ticks import (
+    SECOND_MS,
     Activity,
     FenceAnswer,
+    Second,
     TickRule,
     ahead_or_none,
     candidate_or_none,
     holder_or_none,
     is_idle,
+    next_second,
     sealed_or_none,
     step_or_none,
     tick_or_none,
@@ -50,6 +54,8 @@ CLOCK_STEP_MS = 100
 STANDSTILL_MS = 1_000
 # A topic that nobody ticks may get attributes or views while it is written: it is looked at so often.
 PLAIN_PAUSE_MS = 1_000
+# Event time may pass faster than the clock: between two ticks that come early lies at least so much.
+EARLY_PAUSE_MS = 750
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -80,6 +86,9 @@ class Timekeeper:
         # Topic id -> when to look at it next.
         self._due_ms: dict[bytes, int] = {}
         self._ticking: set[bytes] = set()
+        # Topic id -> what its next tick waits for to come early; when one may do so again.
+        self._seconds: dict[bytes, Second] = {}
+        self._early_ms: dict[bytes, int] = {}
         self._wishes: dict[bytes, list[tuple[TickWish, anyio.Event]]] = {}
         # Before this moment, appends may have been seen by another leader.
         self._led_since_ms = 0
@@ -94,6 +103,9 @@ class Timekeeper:
             topic = self._topics.led_or_none(split.topic_id)
             if topic is not None:
                 self._activate(split.topic_id, 0 if topic.is_live else PLAIN_PAUSE_MS)
+        elif (second := self._seconds.get(split.topic_id)) is not None and split.greatest_ms >= second.needed_ms:
+            second.behind.discard(split.partition)
+            self._hasten(split.topic_id, second)
 
     def on_transaction_ended(self, topic_id: bytes) -> None:
         """What it held up may go on."""
@@ -180,6 +192,7 @@ class Timekeeper:
         """Nobody was silent before now, as far as this node can tell, and nothing waits for a time that is gone."""
         self._led_since_ms = now_ms
         self._due_ms = dict.fromkeys(self._due_ms, now_ms)
+        self._early_ms.clear()
         for topic in self._topics.led():
             for partition in range(topic.partition_count):
                 with suppress(ShardingError):  # it is not open yet
@@ -199,6 +212,24 @@ class Timekeeper:
     def _activate(self, topic_id: bytes, delay_ms: int = 0) -> None:
         self._due_ms[topic_id] = self._now_ms() + delay_ms
         self._wake.set()
+
+    def _await_second(self, topic: StreamTopic, watermark_ms: int) -> None:
+        """Unless ticks are wanted more seldom than seconds end. Raises: ShardingError."""
+        if topic.is_live and topic.tick_ms <= SECOND_MS and topic.topic_id in self._due_ms:
+            splits = [self._topics.newest_split(topic.topic_id, number) for number in range(topic.partition_count)]
+            second = next_second(self._activities(splits), topic.rule, self._now_ms(), watermark_ms)
+            self._seconds[topic.topic_id] = second
+            self._hasten(topic.topic_id, second)
+
+    def _hasten(self, topic_id: bytes, second: Second) -> None:
+        """Once all partitions have passed the second, the next tick comes as soon as the clock lets it."""
+        if second.behind:
+            return
+        del self._seconds[topic_id]
+        due_ms = max(self._now_ms(), second.allowed_ms, self._early_ms.get(topic_id, 0))
+        if due_ms < self._due_ms[topic_id]:
+            self._due_ms[topic_id], self._early_ms[topic_id] = due_ms, due_ms + EARLY_PAUSE_MS
+            self._wake.set()
 
     def _look_at(self, topic_id: bytes, now_ms: int, tasks: anyio.abc.TaskGroup) -> None:
         """Propose the fences of the next tick if it is due; else forget the topic or look at it later."""
@@ -227,7 +258,7 @@ class Timekeeper:
             wanted = self._wanted_or_none(topic, splits, before, now_ms)
             if wanted is None:
                 if topic_id not in self._wishes and (not topic.is_live or self._is_settled(topic, splits, before)):
-                    del self._due_ms[topic_id]
+                    self._rest(topic_id)
                 return
             for partition in range(topic.partition_count):
                 fence = Fence(topic_id, partition, before.number + 1, wanted, before.watermark_ms)
@@ -237,6 +268,7 @@ class Timekeeper:
             tasks.start_soon(_forget, fences)
             return
         self._ticking.add(topic_id)
+        self._seconds.pop(topic_id, None)
         tasks.start_soon(self._tick, topic, before, fences)
 
     def _is_held(self, topic: StreamTopic, before: Tick) -> bool:
@@ -298,6 +330,8 @@ class Timekeeper:
             if self._open_wishes(topic_id, tick):
                 # Someone came while this tick was under way and needs another.
                 self._activate(topic_id)
+            else:
+                self._await_second(topic, tick.watermark_ms)
         except ShardingError as error:
             # Leadership went, the node closes, or the topic was deleted: whoever leads next fences anew.
             self._logger.debug("tick %d of topic %s: %s", before.number + 1, topic.name, error)
@@ -314,8 +348,12 @@ class Timekeeper:
             return self._topics.shard_and_chain(topic, 0)[0].submit(command)
         return self._node.submit(topic.shards[partition], command)
 
+    def _rest(self, topic_id: bytes) -> None:
+        for of_topics in (self._due_ms, self._seconds, self._early_ms):
+            of_topics.pop(topic_id, None)
+
     def _drop(self, topic_id: bytes) -> None:
-        self._due_ms.pop(topic_id, None)
+        self._rest(topic_id)
         for _, done in self._wishes.pop(topic_id, []):
             done.set()
 

@@ -60,6 +60,42 @@ async def test_data_is_ticked_behind_its_lateness_and_to_its_end_when_idle() -> 
         assert await tick_number(node, keeper, 2) == Tick(2, 7000, (2, 1))
 
 
+async def passing(node: StreamNode, ms: int) -> None:
+    for _ in range(ms):
+        node.clock.advance(1)
+        await asyncio.sleep(0.001)
+
+
+@pytest.mark.parametrize(("tick_ms", "watermark_ms"), [(1000, 5999), (1001, 5400)])
+async def test_the_tick_that_closes_a_second_does_not_wait_its_turn(tick_ms: int, watermark_ms: int) -> None:
+    node = StreamNode(MemoryDisk())
+    node.add_topic(schema=SCHEMA, lateness_ms="100", idle_ms="60000", tick_ms=str(tick_ms))
+    await node.open_splits()
+    await node.append(0, [5500])
+    await node.append(1, [5500])
+    async with running(node) as keeper:
+        await tick_number(node, keeper, 1)
+        await node.append(0, [6500])
+        await node.append(1, [6098])
+        await passing(node, 50)
+        assert keeper.last_tick(TOPIC).watermark_ms == 5400
+        await node.append(1, [6099])
+        await passing(node, 10)
+        assert keeper.last_tick(TOPIC).watermark_ms == watermark_ms
+
+
+async def test_event_time_that_runs_fast_makes_few_more_ticks() -> None:
+    node = StreamNode(MemoryDisk())
+    node.add_topic(schema=SCHEMA, lateness_ms="100", idle_ms="60000", tick_ms="250")
+    await node.open_splits()
+    async with running(node) as keeper:
+        for second in range(1, 301):
+            await node.append(0, [1000 * second])
+            await node.append(1, [1000 * second])
+            await passing(node, 10)
+        assert 12 <= keeper.last_tick(TOPIC).number <= 17
+
+
 async def test_late_events_become_final_when_nobody_writes_any_more() -> None:
     node = StreamNode(MemoryDisk())
     node.add_topic(schema=SCHEMA, lateness_ms="100", idle_ms="400", tick_ms="10")
