@@ -36,6 +36,7 @@ from .errors import (
 )
 from .events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN, Record
 from .record_headers import check_headers, read_headers, walk_headers
+from .record_tables import Headers, RecordTable
 from .spans import Spans
 from .varints import encoded_varint, unsigned_varint, varint, varints
 
@@ -407,6 +408,27 @@ def build_plain(
         0, 0, -1, MAGIC, 0, int(compression), count - 1, first_ms, max(timestamps), *NO_PRODUCER[:3], count
     )
     return _assemble(header, compress(compression, body))
+
+
+def build_table(table: RecordTable[bytes]) -> bytes:
+    """One batch of at least one record, from the offset of the first on; `table` has headers as bytes."""
+    offsets, timestamps = table.offsets, table.timestamps
+    body = encode_columns(offsets[0], timestamps[0], offsets, timestamps, table.keys, table.values, table.headers)
+    header = BatchHeader(
+        offsets[0], 0, -1, MAGIC, 0, 0, offsets[-1] - offsets[0],
+        timestamps[0], max(timestamps), *NO_PRODUCER[:3], len(table),
+    )  # fmt: skip
+    return _assemble(header, body)
+
+
+def headers_with(own: Sequence[Headers], name: str, values: Sequence[bytes], last: Headers) -> list[bytes]:
+    """The headers of some records as bytes: their `own`, one of this name with a value for each, and `last`."""
+    if any(own):
+        return [_encode_headers((*one, (name, value), *last)) for one, value in zip(own, values, strict=True)]
+    before = _kept_varint(1 + len(last)) + _encode_name(name)
+    behind = _encode_headers(last).removeprefix(_kept_varint(len(last)))
+    heads = {length: before + _kept_varint(length) for length in set(map(len, values))}
+    return [heads[len(value)] + value + behind for value in values]
 
 
 def thinned(header: BatchHeader, found: Positions, rows: Int64Array) -> bytes:

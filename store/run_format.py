@@ -29,6 +29,7 @@ from .blocks import BLOCK_EVENTS, Block, BoolArray, Column, Int32Array, Int64Arr
 from .compression import Compression, compress, decompress
 from .errors import DamagedRunError, StoreError
 from .events import Record
+from .record_tables import Headers, RecordTable, records_in
 from .schema import AttributeType, Schema
 from .spans import Spans
 
@@ -231,18 +232,20 @@ def keys_of(batch: "pa.RecordBatch | pa.Table") -> Block:
 
 
 def records_of(table: "pa.Table | pa.RecordBatch") -> list[Record]:
+    return records_in(table_of(table))
+
+
+def table_of(table: "pa.Table | pa.RecordBatch") -> RecordTable[Headers]:
     block = keys_of(table)
-    keys, values = (cast("list[bytes | None]", table.column(name).to_pylist()) for name in ("_key", "_value"))
-    headers = headers_of(table.column("_headers"))
-    return [
-        Record(offset, ts, key, value, header)
-        for offset, ts, key, value, header in zip(
-            block.offsets.tolist(), block.timestamps.tolist(), keys, values, headers, strict=True
-        )
-    ]
+    keys, values = (spans_of_column(table.column(name)).pieces() for name in ("_key", "_value"))
+    return RecordTable(
+        block.offsets.tolist(), block.timestamps.tolist(), keys, values, headers_of(table.column("_headers"))
+    )
 
 
-def headers_of(array: "pa.Array | pa.ChunkedArray") -> list[tuple[tuple[str, bytes | None], ...]]:
+def headers_of(array: "pa.Array | pa.ChunkedArray") -> list[Headers]:
+    if not len(cast("pa.ListArray", _contiguous(array)).flatten()):
+        return [()] * len(array)
     stored = cast("list[list[Mapping[str, object]]]", array.to_pylist())
     return [tuple((cast("str", h["key"]), cast("bytes | None", h["value"])) for h in row) for row in stored]
 

@@ -35,6 +35,7 @@ from .gaps import GAPS_KEY, Gaps
 from .manifest import RunDescription, RunKind, SplitManifest
 from .merge import is_sorted, sliced_column
 from .packing import unpack_columns
+from .record_tables import Headers, RecordTable, records_in
 from .run_columns import TIMES, DecodedCache, RunBlock, RunColumns
 from .run_filters import RunFilters, has_text
 from .run_format import (
@@ -49,7 +50,7 @@ from .run_format import (
     digest_of,
     keys_of,
     leaves_of,
-    records_of,
+    table_of,
     unpacked_text,
 )
 from .run_writer import DIGEST_MASK, sha256_of
@@ -319,7 +320,11 @@ class RunFile:
         return self._columns.kept(group, "leaves", LEAVES_BYTES, lambda: leaves_of(self._footer.groups[group]))
 
     def records(self, partitions: Int32Array, offsets: Int64Array) -> list[Record]:
-        return records_of(self.rows(self.rows_at(partitions, offsets), [*KEY_COLUMNS, *RECORD_COLUMNS]))
+        return records_in(self.table(partitions, offsets))
+
+    def table(self, partitions: Int32Array, offsets: Int64Array) -> RecordTable[Headers]:
+        """The same by column."""
+        return table_of(self.rows(self.rows_at(partitions, offsets), [*KEY_COLUMNS, *RECORD_COLUMNS]))
 
     def rows_at(self, partitions: Int32Array, offsets: Int64Array) -> Int64Array:
         """The rows of these events. Raises: DamagedRunError when one is not here."""

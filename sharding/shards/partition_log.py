@@ -12,6 +12,7 @@ from store.cache import BytesCache
 from store.erasures import Erasure, end_of, erased_rows, positions_or_none
 from store.errors import DamagedIndexError
 from store.events import Record
+from store.record_tables import Headers, RecordTable, records_in
 
 from ..errors import NotLeaderError, UnknownPartitionError
 from .aborted import Hidden
@@ -47,7 +48,7 @@ class DecodedBatches:
 
 
 class PartitionLog:
-    """Reads one partition, in the log and in its packs. `records` may be called from any thread.
+    """Reads one partition, in the log and in its packs. `records` and `table` may be called from any thread.
 
     A thread may read beside the loop: the offset index only grows at its end, or is replaced once packs have what it
     lets go of; a segment that was released in between raises an error and is never misread.
@@ -143,6 +144,10 @@ class PartitionLog:
         return np.concatenate(found)
 
     def records(self, partitions: Int32Array, offsets: Int64Array) -> list[Record]:
+        """As `table`, an object each."""
+        return records_in(self.table(partitions, offsets))
+
+    def table(self, partitions: Int32Array, offsets: Int64Array) -> RecordTable[Headers]:
         """The records at these offsets, in the order given.
 
         Raises: DamagedIndexError where there is none, NotLeaderError where compaction has taken one away.
@@ -150,30 +155,29 @@ class PartitionLog:
         del partitions  # all of this partition
         order = np.argsort(offsets, kind="stable")
         ordered = offsets[order]
-        found: list[Record] = []
+        found = RecordTable[Headers]()
         for decoded in self._batches_with(ordered):
             wanted = ordered[len(found) : int(ordered.searchsorted(int(decoded.offsets[-1]), "right"))]
             rows = decoded.offsets.searchsorted(wanted)
             if not np.array_equal(decoded.offsets[rows], wanted):
                 break
-            found += _records_at(decoded, rows)
+            found.extend(_records_at(decoded, rows))
         if len(found) < len(ordered):
             if ordered[len(found)] < self._shard.history.compacted_end(*self._key):
                 raise NotLeaderError(message="the topic was compacted meanwhile, and its live index begins anew")
             raise DamagedIndexError(f"no record at offset {ordered[len(found)]} of partition {self._key[1]}")
         back = np.empty(len(order), np.int64)
         back[order] = np.arange(len(order))
-        return [found[row] for row in back.tolist()]
+        return found.taken(back)
 
     def _batches_with(self, offsets: Int64Array) -> Iterator[Positions]:
         """The decoded batches that hold these rising offsets, each once."""
-        end = -1
-        for offset in offsets.tolist():
-            if offset < end:
-                continue
-            if (placed := self._place_of(offset)) is None:
+        at = 0
+        while at < len(offsets):
+            if (placed := self._place_of(int(offsets[at]))) is None:
                 return
             base_offset, end, read = placed
+            at = max(at + 1, int(offsets.searchsorted(end)))
             decoded = self._decoded.get((*self._key, base_offset), read)
             if not len(decoded.offsets):
                 return
@@ -201,25 +205,29 @@ class PartitionLog:
         return batch
 
 
-def _records_at(decoded: Positions, rows: "np.ndarray[tuple[int], np.dtype[np.intp]]") -> Sequence[Record]:
-    payload = decoded.payload
-    columns = (
-        decoded.offsets, decoded.timestamps, decoded.key_starts, decoded.key_ends, decoded.value_starts,
-        decoded.value_ends, decoded.headers_starts, decoded.record_ends,
-    )  # fmt: skip
+def _records_at(decoded: Positions, rows: Int64Array) -> RecordTable[Headers]:
+    """`rows` rise."""
+    if not len(rows):
+        return RecordTable()
+    first = int(decoded.record_ends[rows[0] - 1]) if rows[0] else 0
+    ends = decoded.record_ends[rows]
+    data = bytes(decoded.payload[first : ends[-1]])
+
+    def pieces(starts: Int64Array, ends: Int64Array) -> list[bytes | None]:
+        places = zip(starts[rows].tolist(), ends[rows].tolist(), strict=True)
+        return [None if start < 0 else data[start - first : end - first] for start, end in places]
+
+    headers: list[Headers] = [()] * len(rows)
     # A record without headers ends with the one byte of their count.
-    return [
-        Record(
-            offset,
-            timestamp_ms,
-            None if key_start < 0 else bytes(payload[key_start:key_end]),
-            None if value_start < 0 else bytes(payload[value_start:value_end]),
-            () if record_end - headers_start == 1 else decoded.headers(row),
-        )
-        for row, offset, timestamp_ms, key_start, key_end, value_start, value_end, headers_start, record_end in zip(
-            rows.tolist(), *(column[rows].tolist() for column in columns), strict=True
-        )
-    ]
+    for place in np.flatnonzero(ends - decoded.headers_starts[rows] > 1).tolist():
+        headers[place] = decoded.headers(int(rows[place]))
+    return RecordTable(
+        decoded.offsets[rows].tolist(),
+        decoded.timestamps[rows].tolist(),
+        pieces(decoded.key_starts, decoded.key_ends),
+        pieces(decoded.value_starts, decoded.value_ends),
+        headers,
+    )
 
 
 def _erased_in(batches: Sequence[tuple[memoryview, BatchHeader]], erasures: Sequence[Erasure]) -> Int64Array:

@@ -113,7 +113,9 @@ class HistoricSplit:
     def _read_stretch(self) -> Stretch:
         main = self.opened.main
         gaps = main.gaps()
-        sources: list[Source] = [main, gaps, *(run for run in self.opened.runs if run.is_late)]
+        late_runs = [run for run in self.opened.runs if run.is_late]
+        sources: list[Source] = [main, gaps, *late_runs]
+        reads = [main.table, None, *(run.table for run in late_runs)]
         parts = [
             (source, block, block.columns[TICK_COLUMN].values)
             for source in range(2, len(sources))
@@ -123,7 +125,7 @@ class HistoricSplit:
             parts.append((1, gaps.late, gaps.late_ticks))
         ledger = main.ledger()
         if not parts:
-            return Stretch(ledger, {}, sources, 2, is_by_partition=False)
+            return Stretch(ledger, {}, sources, reads, 2, is_by_partition=False)
         ticks: Int64Array = np.concatenate([ticks for _, _, ticks in parts]).astype(np.int64)
         codes = np.repeat(np.array([source for source, _, _ in parts], np.int32), [len(block) for _, block, _ in parts])
         late = Block(
@@ -132,7 +134,7 @@ class HistoricSplit:
             np.concatenate([block.offsets for _, block, _ in parts]),
             {SOURCE: Column(codes)},
         )
-        return Stretch(ledger, late_by_tick(ledger, ticks, late), sources, 2, is_by_partition=False)
+        return Stretch(ledger, late_by_tick(ledger, ticks, late), sources, reads, 2, is_by_partition=False)
 
 
 class TopicHistory:

@@ -32,6 +32,7 @@ from store.emission import Ledger, Totals
 from store.erasures import Erasure
 from store.errors import BatchError, InflatedTooLargeError, LongCheckError
 from store.events import Record
+from store.record_tables import Headers, RecordTable
 from store.registered_schemas import NO_SCHEMAS, RegisteredSchemas
 from store.registry_values import LACKING_MAX
 from store.schema import Schema
@@ -83,6 +84,7 @@ class PartitionReader(Protocol):
     ) -> list[tuple[memoryview, BatchHeader]]: ...
     def hidden(self, offset: int, end_offset: int) -> Hidden: ...
     def records(self, partitions: Int32Array, offsets: Int64Array) -> list[Record]: ...
+    def table(self, partitions: Int32Array, offsets: Int64Array) -> RecordTable[Headers]: ...
     def sender_or_none(self, offset: int) -> str | None: ...
 
 
@@ -354,7 +356,7 @@ class LiveTopic:
 
     def stretch(self) -> Stretch:
         assert self._emission is not None, "a topic without views has no stretch"
-        return self._emission.stretch(self.snapshots())
+        return self._emission.stretch(self.snapshots(), [partition.log.table for partition in self.partitions])
 
     def emit_next(self) -> bool:
         """Count the next committed tick if all its events are indexed; returns whether it did."""

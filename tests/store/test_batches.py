@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 from aiokafka.record.default_records import DefaultRecordBatch, DefaultRecordBatchBuilder
 from crc32c import crc32c
-from hypothesis import given
+from hypothesis import assume, given
 from hypothesis import strategies as st
 
 from store import batches
@@ -22,6 +22,7 @@ from store.errors import (
     UnsupportedMagicError,
 )
 from store.events import Record
+from store.record_tables import RecordTable
 from store.varints import encoded_varint
 
 times = st.integers(-(2**40), 2**40)
@@ -100,6 +101,7 @@ def test_another_library_reads_our_batches(rows: list[Record], codec: Compressio
 
 @given(rows=records(first=0), codec=st.sampled_from((Compression.NONE, Compression.GZIP)))
 def test_we_read_the_batches_of_another_library(rows: list[Record], codec: Compression) -> None:
+    assume(all(row.timestamp_ms != -1 for row in rows))  # to its builder that is no time
     builder = DefaultRecordBatchBuilder(
         magic=2, compression_type=int(codec), is_transactional=0, producer_id=-1, producer_epoch=-1,
         base_sequence=-1, batch_size=1 << 20,
@@ -451,3 +453,17 @@ def test_columns_make_the_same_batch_as_their_records(
     made = batches.build_plain(timestamps, keys, values, codec)
     assert batches.records(made) == [Record(at, *row) for at, row in enumerate(rows)]
     assert made == batches.build(batches.records(made), base_offset=0, compression=codec)
+
+
+@given(records(gap_max=3), st.booleans(), st.booleans())
+def test_a_table_with_more_headers_is_the_batch_of_its_rows(rows: list[Record], has_own: bool, has_last: bool) -> None:
+    own = [row.headers if has_own else () for row in rows]
+    values = [b"7" * (row.offset % 200) for row in rows]
+    last = (("late", None),) if has_last else ()
+    wanted = [
+        row._replace(headers=(*headers, ("origin", value), *last))
+        for row, headers, value in zip(rows, own, values, strict=True)
+    ]
+    columns = [list(column) for column in zip(*rows, strict=True)][:4]
+    table = RecordTable(*columns, batches.headers_with(own, "origin", values, last))
+    assert batches.build_table(table) == batches.build(wanted, base_offset=rows[0].offset)

@@ -8,6 +8,7 @@ from store.blocks import Block, Column
 from store.emission import Ledger, Totals
 from store.events import TIMESTAMP_MS_MIN, TimeRange
 from store.merge import merge
+from store.record_tables import ReadTable
 from store.ticks import Tick
 from store.time_index import IndexSnapshot
 
@@ -56,8 +57,8 @@ class LiveEmission:
             self.ledger = self.ledger.after(sealed.number, totals)
         self.late = {number: block for number, block in self.late.items() if number > sealed.number}
 
-    def stretch(self, snapshots: Sequence[IndexSnapshot]) -> Stretch:
-        return Stretch(self.ledger, self.late, snapshots, len(snapshots), is_by_partition=True)
+    def stretch(self, snapshots: Sequence[IndexSnapshot], reads: Sequence[ReadTable]) -> Stretch:
+        return Stretch(self.ledger, self.late, snapshots, reads, len(snapshots), is_by_partition=True)
 
 
 def _in_order(blocks: Sequence[Block]) -> Block:

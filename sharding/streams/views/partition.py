@@ -18,13 +18,14 @@ import anyio.to_thread
 import msgspec
 import numpy as np
 
-from store.batches import BatchHeader, build, empty_batch
+from store.batches import BatchHeader, build, build_table, empty_batch
 from store.blocks import Int64Array
 from store.emission import Ledger, ViewKind
 from store.erasures import Erasure
 from store.errors import DamagedRunError
 from store.events import Record
 from store.merge import sliced
+from store.record_tables import RecordTable
 
 from ...cluster.view_names import split_view_name
 from ...descriptions import ProducerDescription
@@ -48,6 +49,7 @@ from .stretches import Emitted, Key, Stretch, emitted, first_at_or_after, greate
 
 BATCH_RECORDS_MAX = 1000
 FIRST_RECORDS = 64
+READ_RECORDS_MAX = 4096
 # What a record takes in a batch beside its key, value and headers, about.
 RECORD_BYTES = 12
 PLACES_MAX = 1024
@@ -192,7 +194,7 @@ class ViewPartition:
 
         def fetch() -> tuple[list[memoryview], tuple[int, Key] | None]:
             if self._kind is ViewKind.TICKS:
-                return _batches(list(_tick_records(makers, offset, end, bytes_max))), None
+                return _tick_batches(list(_tick_records(makers, offset, end, bytes_max))), None
             rows, place = self._records(makers, (offset, end), bytes_max, after, hidden)
             if not rows and place is not None:
                 return [memoryview(empty_batch(offset, place[0] - 1, NO_EPOCH))], place
@@ -347,12 +349,12 @@ class ViewPartition:
         bytes_max: int,
         after: Key | None,
         hidden: Hidden,
-    ) -> tuple[list[Record], tuple[int, Key] | None]:
+    ) -> tuple[RecordTable[bytes], tuple[int, Key] | None]:
         """Records of the half-open ranks, about `bytes_max` bytes, at least one; and (rank reached, event before it).
 
         Without any: all ranks up to the one reached are empty.
         """
-        rows: list[Record] = []
+        rows = RecordTable[bytes]()
         at, end_rank = ranks
         size = 0
         last: Emitted | None = None
@@ -362,14 +364,14 @@ class ViewPartition:
                 done = 0
                 while done < len(part.block):
                     mean = size / len(rows) if rows else bytes_max / FIRST_RECORDS
-                    count = min(BATCH_RECORDS_MAX, max(1, int((bytes_max - size) / max(1.0, mean))))
+                    count = min(READ_RECORDS_MAX, max(1, int((bytes_max - size) / max(1.0, mean))))
                     last = Emitted(sliced(part.block, done, done + count), part.first_rank + done, part.is_late)
                     done += len(last.block)
                     at = last.end_rank
                     read = records_of(stretch, last, *hidden)
                     # Empty ranks count, too: a fetch passes so many, and the next one goes on.
-                    size += sum(map(_size_of, read)) + RECORD_BYTES * (len(last.block) - len(read))
-                    rows += read
+                    size += _size_of(read) + RECORD_BYTES * len(last.block)
+                    rows.extend(read)
                     if size >= bytes_max:
                         return rows, _place_after(last)
             after = None
@@ -381,14 +383,16 @@ def _place_after(part: Emitted) -> tuple[int, Key]:
     return part.end_rank, (int(block.timestamps[-1]), int(block.partitions[-1]), int(block.offsets[-1]))
 
 
-def _size_of(record: Record) -> int:
-    size = RECORD_BYTES + len(record.key or b"") + len(record.value or b"")
-    for name, value in record.headers:
-        size += len(name) + len(value or b"") + 2
-    return size
+def _size_of(rows: RecordTable[bytes]) -> int:
+    return sum(sum(map(len, filter(None, column))) for column in (rows.keys, rows.values, rows.headers))
 
 
-def _batches(rows: Sequence[Record]) -> list[memoryview]:
+def _batches(rows: RecordTable[bytes]) -> list[memoryview]:
+    firsts = range(0, len(rows), BATCH_RECORDS_MAX)
+    return [memoryview(build_table(rows.sliced(first, first + BATCH_RECORDS_MAX))) for first in firsts]
+
+
+def _tick_batches(rows: Sequence[Record]) -> list[memoryview]:
     parts = (rows[first : first + BATCH_RECORDS_MAX] for first in range(0, len(rows), BATCH_RECORDS_MAX))
     return [memoryview(build(part, base_offset=part[0].offset)) for part in parts]
 

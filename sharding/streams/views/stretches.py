@@ -12,12 +12,13 @@ from typing import NamedTuple
 
 import numpy as np
 
+from store.batches import headers_with
 from store.blocks import Block, Column, Int64Array, Source
 from store.emission import Ledger, Portion, ViewKind
 from store.erasures import Erasure, is_erased
-from store.events import TIMESTAMP_MS_MAX, Record, TimeRange
-from store.gaps import Gaps
+from store.events import TIMESTAMP_MS_MAX, TimeRange
 from store.merge import merge, sliced, taken
+from store.record_tables import Headers, ReadTable, RecordTable
 from store.views import rows_of
 
 ORIGIN_HEADER = "timesplit.origin"
@@ -32,11 +33,13 @@ class Stretch:
     """`late`: per tick number its late events in event order, with column `_source` = index into `sources`.
 
     The fresh events are in the first `fresh_source_count` sources. With `is_by_partition`, source i holds partition i.
+    `reads`: the records of each source; None: it has only the places of records that are gone.
     """
 
     ledger: Ledger
     late: Mapping[int, Block]
     sources: Sequence[Source]
+    reads: Sequence[ReadTable | None]
     fresh_source_count: int
     is_by_partition: bool
 
@@ -116,7 +119,7 @@ def records_of(
     part: Emitted,
     deleted_ends: Int64Array | None = None,
     erased: Mapping[int, Sequence[Erasure]] | None = None,
-) -> list[Record]:
+) -> RecordTable[bytes]:
     """The records as a consumer of the view gets them: offset = rank, two more headers.
 
     What lies below `deleted_ends` or is `erased`, both by partition, is left out, and leaves its rank empty.
@@ -126,26 +129,22 @@ def records_of(
         is_left = block.offsets >= deleted_ends[block.partitions]
         block, ranks = taken(block, is_left), ranks[is_left]
     sources = block.columns[SOURCE].values
-    found: list[Record | None] = [None] * len(block)
-    for code in np.unique(sources):
-        rows = np.flatnonzero(sources == code)
-        if isinstance(source := stretch.sources[int(code)], Gaps):
-            continue
-        read = source.records(block.partitions[rows], block.offsets[rows])
-        assert len(read) == len(rows), f"{len(read)} records of {len(rows)} events"
-        for row, record in zip(rows.tolist(), read, strict=True):
-            found[row] = record
-    late = ((LATE_HEADER, b"1"),) if part.is_late else ()
-    shown: list[Record] = []
-    for rank, partition, record in zip(ranks.tolist(), block.partitions.tolist(), found, strict=True):
-        if record is None:
-            continue
-        if erased and is_erased(record.key, record.offset, erased.get(partition, ())):
-            continue
-        origin = f"{partition}:{record.offset}".encode()
-        headers = (*record.headers, (ORIGIN_HEADER, origin), *late)
-        shown.append(Record(rank, record.timestamp_ms, record.key, record.value, headers))
-    return shown
+    found, places = RecordTable[Headers](), [np.zeros(0, np.int64)]
+    for code in np.unique(sources).tolist():
+        if (read := stretch.reads[code]) is not None:
+            places.append(rows := np.flatnonzero(sources == code))
+            found.extend(read(block.partitions[rows], block.offsets[rows]))
+    rows = np.concatenate(places)
+    assert len(found) == len(rows), f"{len(found)} records of {len(rows)} events"
+    order = np.argsort(rows, kind="stable")
+    if erased:
+        each = zip(found.keys, found.offsets, block.partitions[rows].tolist(), strict=True)
+        is_gone = np.array([is_erased(key, offset, erased.get(partition, ())) for key, offset, partition in each], bool)
+        order = order[~is_gone[order]]
+    found, rows = found.taken(order), rows[order]
+    origins = [b"%d:%d" % origin for origin in zip(block.partitions[rows].tolist(), found.offsets, strict=True)]
+    headers = headers_with(found.headers, ORIGIN_HEADER, origins, ((LATE_HEADER, b"1"),) if part.is_late else ())
+    return RecordTable(ranks[rows].tolist(), found.timestamps, found.keys, found.values, headers)
 
 
 def _late(stretch: Stretch, portion: Portion) -> Emitted:

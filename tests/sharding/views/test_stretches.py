@@ -1,5 +1,7 @@
 """Ranks read as time ranges are the events of brute force, from live data and from runs alike."""
 
+from functools import partial
+
 import numpy as np
 from hypothesis import given
 from hypothesis import strategies as st
@@ -14,13 +16,22 @@ from sharding.streams.views.stretches import (
     late_column,
     records_of,
 )
+from store.batches import build_table, records
 from store.blocks import Block, Column
 from store.emission import Ledger, TickTable, ViewKind, empty_ledger
+from store.record_tables import ReadTable, RecordTable
 from store.ticks import Tick
 from tests.support.emissions import Event, emissions, view
 from tests.support.sources import ListSource, block_of
 
 KINDS = st.sampled_from([(ViewKind.TIME, 0), (ViewKind.LATE, 0), *[(ViewKind.KEYED, p) for p in range(3)]])
+
+
+def reads_of(sources: list[ListSource]) -> list[ReadTable]:
+    def read(source: ListSource, partitions: np.ndarray, offsets: np.ndarray) -> RecordTable:
+        return RecordTable(*map(list, zip(*source.records(partitions, offsets), strict=True)))
+
+    return [partial(read, source) for source in sources]
 
 
 def stretch_of(ticks: list[Tick], events: list[Event], *, is_historic: bool) -> Stretch:
@@ -54,7 +65,12 @@ def stretch_of(ticks: list[Tick], events: list[Event], *, is_historic: bool) -> 
         )
         numbers = [*rows[is_late][::2] + 1, *rows[is_late][1::2] + 1]
         return Stretch(
-            ledger, late_by_tick(ledger, np.array(numbers, np.int64), keys), sources, 1, is_by_partition=False
+            ledger,
+            late_by_tick(ledger, np.array(numbers, np.int64), keys),
+            sources,
+            reads_of(sources),
+            1,
+            is_by_partition=False,
         )
     sources = [ListSource([event for event in events if event[1] == p]) for p in range(3)]
     keys = Block(
@@ -63,7 +79,9 @@ def stretch_of(ticks: list[Tick], events: list[Event], *, is_historic: bool) -> 
         block.offsets[is_late],
         {SOURCE: Column(block.partitions[is_late])},
     )
-    return Stretch(ledger, late_by_tick(ledger, rows[is_late] + 1, keys), sources, 3, is_by_partition=True)
+    return Stretch(
+        ledger, late_by_tick(ledger, rows[is_late] + 1, keys), sources, reads_of(sources), 3, is_by_partition=True
+    )
 
 
 def shown(stretch: Stretch, kind: ViewKind, partition: int, first: int, end: int, after: Event | None = None) -> list:
@@ -114,7 +132,8 @@ def test_greatest_is_the_first_of_the_greatest_timestamp(
 def test_records_keep_everything_and_tell_origin_and_lateness() -> None:
     ticks = [Tick(0, -(1 << 63), (0,)), Tick(1, 10, (1,)), Tick(2, 20, (2,))]
     stretch = stretch_of(ticks, [(5, 0, 0), (7, 0, 1)], is_historic=False)
-    parts = [record for part in emitted(stretch, ViewKind.TIME, 0, 0, 2) for record in records_of(stretch, part)]
+    tables = [records_of(stretch, part) for part in emitted(stretch, ViewKind.TIME, 0, 0, 2)]
+    parts = [record for table in tables for record in records(build_table(table))]
     assert [(r.offset, r.timestamp_ms, r.key, r.value) for r in parts] == [
         (0, 5, b"k0", b'{"o":0}'),
         (1, 7, b"k0", b'{"o":1}'),
