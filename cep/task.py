@@ -30,7 +30,7 @@ from .streams import MergePlan
 from .watermarks import GuessedWatermark
 
 COMMIT_EVERY_S: Final = 1.0
-# Whoever gets so many at once is far behind, and commits no more often than that, whatever rows there are.
+# Whoever gets so many at once, and has more to read, is far behind: it commits no more often, whatever rows there are.
 MANY_RECORDS: Final = 4_096
 # Above this many waiting events the inputs that are ahead are not read: one that is far behind catches up first.
 ALIGN_ABOVE_EVENTS: Final = 100_000
@@ -174,7 +174,8 @@ class Task:
         self, fetched: Mapping[TopicPartition, Sequence[Record]], ticks: Sequence[Sequence[Tick]], now_ms: int
     ) -> None:
         """`ticks`: new ones of each topic, perhaps also some that are known."""
-        self._is_behind = sum(len(fetched.get(one, ())) for one in self._inputs.all) >= MANY_RECORDS
+        is_many = sum(len(fetched.get(one, ())) for one in self._inputs.all) >= MANY_RECORDS
+        self._is_behind = is_many and await self._has_more()
         for stream, (reader, found) in enumerate(zip(self._views, ticks, strict=True)):
             (view,) = self._inputs.by_stream[stream]
             is_assigned = view in self._consumer.assignment()
@@ -187,6 +188,13 @@ class Task:
                 is_at_end = end is not None and await self._consumer.position(one) >= end
                 reader.records(one.partition, fetched.get(one, ()), now_ms, is_at_end=is_at_end)
             self.pipeline.feed(stream, reader.arrived(now_ms))
+
+    async def _has_more(self) -> bool:
+        """The broker has said that it has more than was read."""
+        for one in self._inputs.all & self._consumer.assignment():
+            if await self._consumer.position(one) < (self._consumer.highwater(one) or 0):
+                return True
+        return False
 
     async def step(self) -> bool:
         """Give what became final. Whether it is time to commit."""

@@ -236,7 +236,11 @@ _OURS = (
         least=-2, acts=True,
     ),
     _int("history.replication", -1, "Copies of each sealed file; -1: the topic's replication factor.", least=-1),
-    _long("tick.ms", 250, "Time between two ticks while data flows, ms. Up to 1000, one that closes a whole second comes early.", least=10, acts=True),
+    _long(
+        "tick.ms", 250,
+        "Time between two ticks while data flows, ms. Up to 1000, one that closes a whole second comes early.",
+        least=10, acts=True,
+    ),
     TopicSetting(
         "schema", "string", None, _schema, True,
         'Attributes of the JSON values, as {"name": "long|double|string|boolean|timestamp"}.',
