@@ -1,6 +1,6 @@
-"""What an event costs a worker: merge, tumbling OHLC and rows to a topic, against a stock Faust agent with a table.
+"""What an event costs a worker: merge, OHLC and rows in transactions, against a stock Faust agent with a table.
 
-    python -m benchmarks.cep [--events 300000] [--faust-events 20000] [--only pipeline|windows|cep|faust] [--profile F]
+    python -m benchmarks.cep [--events 1000000] [--faust-events 20000] [--only pipeline|windows|cep|faust] [--profile F]
 
 JSON ticks of about 50 bytes, 100 keys, 1 ms apart, windows of 10 s. Three figures, all events per CPU-second of the
 process that works: the pipeline alone (record batches, merge, windows, rows as JSON; no broker), a worker with `cep`
@@ -136,9 +136,10 @@ def load(node: ServedNode, topic: str, found: Sequence[Tick]) -> None:
 
 
 @contextmanager
-def worker(node: ServedNode, kind: str, folder: Path, profile: str | None) -> Iterator[tuple[int, Path]]:
+def worker(node: ServedNode, kind: str, folder: Path, **told: str) -> Iterator[tuple[int, Path]]:
+    """`told`: variables of its environment."""
     log = folder / f"{kind}.log"
-    environment = {**os.environ, "BROKER": node.kafka, "DATADIR": str(folder / kind), "PROFILE": profile or ""}
+    environment = {**os.environ, "BROKER": node.kafka, "DATADIR": str(folder / kind), **told}
     arguments = ["-m", f"benchmarks.apps.{kind}", "worker", "--without-web", "-l", "info"]
     with log.open("wb") as output:
         process = subprocess.Popen(
@@ -167,25 +168,34 @@ def end_offset(consumer: Consumer, topic: str) -> int:
     return consumer.get_watermark_offsets(TopicPartition(topic, 0), timeout=10, cached=False)[1]
 
 
+def load_sealed(node: ServedNode, found: Sequence[Tick]) -> None:
+    load(node, "ticks", found)
+    node.post_json("/api/v1/topics/ticks/splits/seal", None)
+
+
+def spent_until(node: ServedNode, started: tuple[int, Path], topic: str, row_count: int) -> tuple[float, float, float]:
+    """Seconds until the topic has so many rows: CPU of a worker that has just started, CPU of the node, wall time."""
+    pid, log = started
+    consumer = Consumer({"bootstrap.servers": node.kafka, "group.id": "bench"})
+    wait_until("start", lambda: "begins at" in log.read_text(), log)
+    cpu, of_node, wall = cpu_seconds(pid), cpu_seconds(node.pid), time.perf_counter()
+    wait_until("rows", lambda: end_offset(consumer, topic) >= row_count, log)
+    spent = cpu_seconds(pid) - cpu, cpu_seconds(node.pid) - of_node, time.perf_counter() - wall
+    consumer.close()
+    return spent
+
+
 def with_cep(node: ServedNode, found: Sequence[Tick], folder: Path, profile: str | None) -> tuple[float, float, float]:
     """Events per CPU-second of the worker, and of the node; events per second of wall time."""
-    load(node, "ticks", found)
-    node.post_json("/api/v1/topics", {"name": "bars", "partitions": 1})
-    node.post_json("/api/v1/topics/ticks/splits/seal", None)
-    consumer = Consumer({"bootstrap.servers": node.kafka, "group.id": "bench"})
-    wanted = len(found) // WINDOW_MS * KEYS
-    with worker(node, "bars", folder, profile) as (pid, log):
-        wait_until("start", lambda: "begins at" in log.read_text(), log)
-        cpu, of_node, wall = cpu_seconds(pid), cpu_seconds(node.pid), time.perf_counter()
-        wait_until("rows", lambda: end_offset(consumer, "bars") >= wanted, log)
-        spent = cpu_seconds(pid) - cpu, cpu_seconds(node.pid) - of_node, time.perf_counter() - wall
-    consumer.close()
+    load_sealed(node, found)
+    with worker(node, "bars", folder, PROFILE=profile or "") as started:
+        spent = spent_until(node, started, "bars", len(found) // WINDOW_MS * KEYS)
     return len(found) / spent[0], len(found) / spent[1], len(found) / spent[2]
 
 
 def with_faust(node: ServedNode, found: Sequence[Tick], folder: Path) -> float:
     load(node, "plain-ticks", found)
-    with worker(node, "stock", folder, None) as (pid, log):
+    with worker(node, "stock", folder) as (pid, log):
         wait_until("start", lambda: "counted 1000" in log.read_text(), log)
         cpu = cpu_seconds(pid)
         wait_until("end", lambda: f"counted {len(found)}" in log.read_text(), log)
@@ -196,7 +206,7 @@ def with_faust(node: ServedNode, found: Sequence[Tick], folder: Path) -> float:
 
 def main() -> None:
     arguments = argparse.ArgumentParser(description=__doc__)
-    arguments.add_argument("--events", type=int, default=300_000)
+    arguments.add_argument("--events", type=int, default=1_000_000)
     arguments.add_argument("--faust-events", type=int, default=20_000)
     arguments.add_argument("--only", choices=("pipeline", "windows", "cep", "faust"))
     arguments.add_argument("--profile", help="write a cProfile of the pipeline, or of the cep worker, to this file")

@@ -75,8 +75,8 @@ def measure(folder: Path, rate: int, seconds: float, tick_ms: int) -> str:
         about = {"name": "ticks", "partitions": 4, "schema": schema, "configs": configs}
         node.post_json("/api/v1/topics", about)
         node.post_json("/api/v1/topics", {"name": "bars", "partitions": 1})
-        os.environ |= {"WINDOW": "1s", "ONCE": "1"}
-        with worker(node, "bars", folder, None) as (_, log):
+        os.environ["WINDOW"] = "1s"
+        with worker(node, "bars", folder) as (_, log):
             wait_until("start", lambda: "begins at" in log.read_text(), log)
             load = threading.Thread(target=send, args=(node.kafka, rate, is_over))
             load.start()

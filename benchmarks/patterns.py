@@ -1,65 +1,57 @@
-"""What patterns cost: events per CPU-second, within the operator and from JSON to matches.
+"""What patterns cost: events per CPU-second of the operator alone, and of a worker with matches in transactions.
 
-    python -m benchmarks.patterns [--events 200000]
+    python -m benchmarks.patterns [--events 1000000] [--shares 0.01 0.1 0.33]
 
-Ticks of 100 keys, 1 ms apart; three steps that follow each other within 20 s. `rare`: one event in a hundred is of a
-step; `often`: one in three. The pipeline decodes JSON, merges and matches; there is no broker.
+Ticks of 100 keys, 1 ms apart; three steps that follow each other within 20 s. A share says how many of the events are
+of a step: the more, the more matches, and each is a record with the JSON of three events.
 """
 
 import argparse
+import tempfile
 import time
 from collections.abc import Sequence
+from pathlib import Path
 
-import faust
-
-import cep
-from benchmarks.cep import BATCH, KEYS, Tick, ticks
-from cep.events import NEVER_MS, Batch
+from benchmarks.apps.peaks import three_steps
+from benchmarks.cep import BATCH, Tick, load_sealed, spent_until, ticks, worker
+from cep.collector import let_rest
+from cep.events import Batch
 from cep.operators.matching import Matching, MatchPlan
-from cep.patterns import Pattern
-from cep.pipeline import Pipeline
-from cep.readers import Arrived
-from cep.records import events_of, json_of
+from cep.records import events_of
+from tests.support.served import ServedNode
 
 
-def three_steps(share: float) -> Pattern:
-    """Prices lie between 90 and 110, evenly."""
-    low, high = cep.col("px") < 90 + 20 * share / 2, cep.col("px") > 110 - 20 * share / 2
-    return cep.pattern("high", high).followed_by("low", low).followed_by("back", high).within("20s")
-
-
-def operator_alone(found: Sequence[Tick], share: float) -> float:
-    events, _ = events_of(found, 0)
-    operator, match_count = Matching(MatchPlan("patterns", three_steps(share), by=["sym"])), 0
-    begun = time.process_time()
-    for first in range(0, len(events), BATCH):
-        batch = events[first : first + BATCH]
-        match_count += len(operator.feed(Batch(batch, batch[-1][0])).events)
-    assert match_count > len(found) * share / KEYS / 10
-    return len(found) / (time.process_time() - begun)
-
-
-def pipeline_alone(found: Sequence[Tick], share: float) -> float:
-    app = faust.App("patterns", broker="kafka://127.0.0.1:1")
-    matches = cep.merge(app, "ticks").group_by("sym").match(three_steps(share))
-    pipeline = Pipeline([0], [matches.node], complete_ms=[NEVER_MS], emitted_ms=NEVER_MS)
-    begun = time.process_time()
+def operator_alone(found: Sequence[Tick], share: float) -> tuple[float, int]:
+    """Seconds of CPU, and how many matches there are."""
+    operator = Matching(MatchPlan("patterns", three_steps(share), by=["sym"]))
+    spent_s, match_count = 0.0, 0
     for first in range(0, len(found), BATCH):
-        records = found[first : first + BATCH]
-        events, late = events_of(records, 0)
-        pipeline.feed(0, Arrived(events, late, records[-1].timestamp))
-        for row in pipeline.step()[1][0]:
-            json_of(row)
-    return len(found) / (time.process_time() - begun)
+        events, _ = events_of(found[first : first + BATCH], 0)
+        begun = time.process_time()
+        match_count += len(operator.feed(Batch(events, events[-1][0])).events)
+        spent_s += time.process_time() - begun
+    return spent_s, match_count
 
 
 def main() -> None:
     arguments = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    arguments.add_argument("--events", type=int, default=200_000)
-    found = list(ticks(arguments.parse_args().events))
-    for name, share in (("rare", 0.01), ("often", 0.33)):
-        print(f"{name}: operator {operator_alone(found, share):,.0f} events per CPU-second", flush=True)
-        print(f"{name}: from JSON to matches {pipeline_alone(found, share):,.0f} events per CPU-second", flush=True)
+    arguments.add_argument("--events", type=int, default=1_000_000)
+    arguments.add_argument("--shares", type=float, nargs="+", default=[0.01, 0.1, 0.33])
+    chosen = arguments.parse_args()
+    found = list(ticks(chosen.events))
+    let_rest()
+    print("| share | matches | operator | worker |\n|---|---|---|---|")
+    with tempfile.TemporaryDirectory() as name:
+        node = ServedNode(Path(name) / "data").start()
+        try:
+            load_sealed(node, found)
+            for share in chosen.shares:
+                alone_s, match_count = operator_alone(found, share)
+                with worker(node, "peaks", Path(name), SHARE=str(share)) as started:
+                    worker_s, _, _ = spent_until(node, started, f"peaks-{share}", match_count)
+                print(f"| {share} | {match_count:,} | {len(found) / alone_s:,.0f} | {len(found) / worker_s:,.0f} |")
+        finally:
+            node.stop()
 
 
 if __name__ == "__main__":

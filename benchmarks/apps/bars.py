@@ -1,4 +1,4 @@
-"""OHLC per symbol, with cep. WINDOW, ONCE: how long, and exactly once; PROFILE: where to write one at the end."""
+"""OHLC per symbol, with cep, exactly once. WINDOW: how long; PROFILE: where to write one at the end."""
 
 import atexit
 import cProfile
@@ -13,7 +13,7 @@ app = faust.App(
 )
 ticks = cep.merge(app, "ticks")
 bars = ticks.group_by("sym").tumbling(os.environ.get("WINDOW", "10s")).agg(cep.ohlc("px"))
-bars.final().to("bars", exactly_once="ONCE" in os.environ)
+bars.final().to("bars", exactly_once=True)
 
 if __name__ == "__main__":
     if os.environ.get("PROFILE"):
