@@ -1,7 +1,9 @@
 """`timesplit cep run --check` says what an app would do."""
 
+import sys
 from pathlib import Path
 
+import faust
 import pytest
 from click.testing import CliRunner
 
@@ -18,6 +20,11 @@ candles = trades.tumbling("5s").agg(cep.ohlc("price"))
 candles.final().to("candles")
 trades.running(average=cep.ema("price", 38)).rows()
 """
+
+
+@pytest.fixture(autouse=True)
+def own_path(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sys, "path", [*sys.path])
 
 
 def said(path: Path, *options: str) -> str:
@@ -63,3 +70,58 @@ def test_an_app_that_publishes_nothing_has_nothing_to_compare(tmp_path: Path) ->
     for arguments in (["verify", str(path)], ["backfill", str(path), "--since", "2026-01-01"]):
         with pytest.raises(TimesplitError, match="the app merges nothing"):
             CliRunner().invoke(command, arguments, catch_exceptions=False)
+
+
+def test_the_apps_that_a_file_has_are_named(tmp_path: Path) -> None:
+    path = tmp_path / "two_apps.py"
+    path.write_text('import faust\n\none, other = faust.App("one"), faust.App("other")\n')
+    with pytest.raises(TimesplitError, match=r"has several apps: write \S+:one or \S+:other$"):
+        said(path)
+    with pytest.raises(TimesplitError, match=r"has no app third: write \S+:one or \S+:other$"):
+        said(Path(f"{path}:third"))
+
+
+def test_what_cep_refuses_is_said_with_the_line_that_asked_for_it(tmp_path: Path) -> None:
+    path = tmp_path / "refused_app.py"
+    path.write_text(APP + 'candles.to("early")\n')
+    with pytest.raises(TimesplitError) as refused:
+        said(path, "--check")
+    first, line = str(refused.value).splitlines()
+    assert first.startswith(f"{path}, line 10: tumbling-5000-symbol may still change")
+    assert line == '    candles.to("early")'
+
+
+@pytest.mark.parametrize(
+    ("line", "error"), [("import no_such_module", "ModuleNotFoundError"), ("x = (", "SyntaxError")]
+)
+@pytest.mark.parametrize("is_file", [True, False])
+def test_other_faults_show_the_lines_of_the_app_alone(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, line: str, error: str, *, is_file: bool
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    path = tmp_path / f"faulty_{error}_{is_file}.py"
+    path.write_text(f"\n{line}\n")
+    with pytest.raises(TimesplitError, match=rf"(?s)cannot be loaded:.*line 2.*{error}") as refused:
+        said(path if is_file else Path(path.stem), "--check")
+    assert str(refused.value).count('File "') == 1
+
+
+@pytest.mark.parametrize("options", [["--without-web"], ["worker", "--without-web"]])
+def test_a_worker_gets_its_options(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, options: list[str]) -> None:
+    path = tmp_path / "started_candles.py"
+    path.write_text(APP)
+    given: list[str] = []
+
+    def main(_: faust.App) -> None:
+        given.extend(sys.argv[1:])
+
+    monkeypatch.setattr(sys, "argv", [])
+    monkeypatch.setattr(faust.App, "main", main)
+    said(path, *options)
+    assert given == ["worker", "--without-web"]
+
+
+def test_an_option_is_not_taken_for_the_app() -> None:
+    result = CliRunner().invoke(command, ["run", "--chek", "candles.py"])
+    assert result.exit_code == 2
+    assert "--chek is no option of this command" in result.output

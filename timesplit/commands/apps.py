@@ -1,9 +1,11 @@
 """Apps of event processing, as users name them: a file or a module, and one of its apps."""
 
 import sys
+import traceback
 from collections.abc import Sequence
 from importlib import import_module
 from importlib.util import module_from_spec, spec_from_file_location
+from itertools import dropwhile
 from pathlib import Path
 from types import ModuleType
 from typing import TYPE_CHECKING
@@ -21,11 +23,16 @@ def app_of(given: str) -> "faust.App":
     except ModuleNotFoundError as error:
         raise TimesplitError("apps need an extra: pip install 'timesplit[cep]'") from error
     place, _, name = given.partition(":")
-    module = _module_of(place)
+    try:
+        module = _module_of(place)
+    except Exception as error:
+        if not (frames := _frames_of_app(error)) and not isinstance(error, SyntaxError):
+            raise
+        raise TimesplitError(_fault(place, error, frames)) from error
     known = {key: one for key, one in vars(module).items() if isinstance(one, faust.App)}
     found = known.get(name or "app") or (next(iter(known.values())) if len(known) == 1 and not name else None)
     if found is None:
-        raise TimesplitError(f"{place} has {_named(sorted(known))}: write {place}:NAME")
+        raise TimesplitError(_not_found(place, name, sorted(known)))
     return found
 
 
@@ -48,5 +55,27 @@ def _module_of(place: str) -> ModuleType:
     return module
 
 
-def _named(names: Sequence[str]) -> str:
-    return f"several apps, {', '.join(names)}" if names else "no faust.App"
+def _frames_of_app(error: Exception) -> list[traceback.FrameSummary]:
+    """From the app's first line on: without those that load it."""
+    frames = traceback.extract_tb(error.__traceback__)
+    return list(dropwhile(lambda frame: frame.filename == __file__ or "importlib" in frame.filename, frames))
+
+
+def _fault(place: str, error: Exception, frames: Sequence[traceback.FrameSummary]) -> str:
+    """What `cep` refuses, with the line that asked for it; anything else as Python tells it."""
+    from cep import errors
+
+    inside = Path(errors.__file__).parent
+    own = [frame for frame in frames if not Path(frame.filename).is_relative_to(inside)]
+    if isinstance(error, errors.CepError) and own:
+        return f"{own[-1].filename}, line {own[-1].lineno}: {error}\n    {own[-1].line}"
+    told = traceback.TracebackException.from_exception(error)
+    told.stack = traceback.StackSummary.from_list(frames)
+    return f"{place} cannot be loaded:\n{''.join(told.format()).rstrip()}"
+
+
+def _not_found(place: str, name: str, names: Sequence[str]) -> str:
+    if not names:
+        return f"{place} has no faust.App: it needs one at its top level, as app = faust.App(…)"
+    has = f"no app {name}" if name else "several apps"
+    return f"{place} has {has}: write {' or '.join(f'{place}:{one}' for one in names)}"

@@ -19,6 +19,8 @@ def command() -> None:
 @click.option("--check", is_flag=True, help="Say what the app would do, without a broker, and end.")
 def run(app: str, options: tuple[str, ...], *, check: bool) -> None:
     """Run a worker; APP is a file or a module, such as candles.py, with :NAME behind it if it has several apps."""
+    if app.startswith("-"):
+        raise click.UsageError(f"{app} is no option of this command; those of the worker stand behind APP")
     found = app_of(app)
     if check:
         from cep.explained import explained
@@ -26,7 +28,8 @@ def run(app: str, options: tuple[str, ...], *, check: bool) -> None:
 
         click.echo(explained(asked_of(found)))
         return
-    sys.argv = [app, "worker", *options]
+    # Who comes from `python candles.py worker` says that word here, too.
+    sys.argv = [app, "worker", *(options[1:] if options[:1] == ("worker",) else options)]
     found.main()
 
 
