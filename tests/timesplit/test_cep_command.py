@@ -1,12 +1,18 @@
-"""`timesplit cep run --check` says what an app would do."""
+"""`timesplit cep` says what an app would do, and what stands in the way."""
 
+import json
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 
 import faust
 import pytest
 from click.testing import CliRunner
 
+from cep.history import Span
+from tests.cep.test_app import T0, make, produce
+from tests.support.ports import free_ports
+from tests.support.served import ServedNode
 from timesplit.commands.cep import command
 from timesplit.errors import TimesplitError
 
@@ -125,3 +131,81 @@ def test_an_option_is_not_taken_for_the_app() -> None:
     result = CliRunner().invoke(command, ["run", "--chek", "candles.py"])
     assert result.exit_code == 2
     assert "--chek is no option of this command" in result.output
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServedNode]:
+    served = ServedNode(tmp_path_factory.mktemp("again") / "data").start()
+    try:
+        yield served
+    finally:
+        served.stop()
+
+
+def counting(folder: Path, broker: str, topic: str, *results: str) -> str:
+    """The file of an app that counts the events of a topic."""
+    path = folder / f"counting_{topic}.py"
+    lines = [
+        "import faust",
+        "from timesplit import cep",
+        f"app = faust.App('counting', broker='kafka://{broker}', datadir={str(folder)!r})",
+        f"counts = cep.merge(app, {topic!r}).tumbling('1s').agg(cep.count()).final()",
+        *(results or ["counts.to('counts')"]),
+    ]
+    path.write_text("\n".join(lines))
+    return str(path)
+
+
+def answer(*arguments: str) -> str:
+    return CliRunner().invoke(command, arguments, catch_exceptions=False).output
+
+
+@pytest.mark.clients
+@pytest.mark.parametrize("word", ["verify", "backfill"])
+def test_a_topic_without_ticks_is_named(node: ServedNode, tmp_path: Path, word: str) -> None:
+    with pytest.raises(TimesplitError, match="the broker has no topic 'mistyped'"):
+        answer(word, counting(tmp_path, node.kafka, "mistyped"), "--since", "2026-01-01")
+    node.post_json("/api/v1/topics", {"name": f"plain_{word}"})
+    with pytest.raises(TimesplitError, match=f"'plain_{word}' commits no watermarks"):
+        answer(word, counting(tmp_path, node.kafka, f"plain_{word}"), "--since", "2026-01-01")
+
+
+@pytest.mark.clients
+def test_a_time_without_final_rows_is_not_answered_with_nothing(node: ServedNode, tmp_path: Path) -> None:
+    make(node, "few")
+    app = counting(tmp_path, node.kafka, "few")
+    with pytest.raises(TimesplitError, match="--since: so far the app can give no rows"):
+        answer("backfill", app, "--since", str(T0))
+    produce(node, "few", 100, seed=1)
+    node.post_json("/api/v1/topics/few/splits/seal", None)
+    with pytest.raises(TimesplitError, match="--since: so far the app can give its rows before 20"):
+        answer("backfill", app, "--since", str(T0 + 10**9))
+    assert "--since must be before --until" in answer("verify", app, "--since", "2026-01-02", "--until", "2026-01-01")
+
+
+@pytest.mark.clients
+def test_what_is_not_compared_is_said(node: ServedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def given_span(*_: object) -> Span:
+        return Span(T0, T0 + 1)
+
+    monkeypatch.setattr("cep.verifying.given_span", given_span)  # as if a worker had come so far
+    make(node, "both")
+    produce(node, "both", 100, seed=1)
+    node.post_json("/api/v1/topics/both/splits/seal", None)
+    node.post_json("/api/v1/topics", {"name": "here"})
+    there = f"counts.to('there', broker='kafka://{node.kafka}')"
+    app = counting(tmp_path, node.kafka, "both", "counts.to('here')", "counts.rows()", there)
+    assert answer("verify", app).splitlines()[2:] == ["not compared: another broker's topic there"]
+    assert json.loads(answer("verify", app, "--json"))["not_compared"] == ["another broker's topic there"]
+    with pytest.raises(TimesplitError, match="--since: so far the app has given its rows before"):
+        answer("verify", app, "--since", str(T0 + 1))
+    with pytest.raises(TimesplitError, match="--until: the app gives its rows from"):
+        answer("verify", app, "--until", str(T0))
+    with pytest.raises(TimesplitError, match="no final result of the app goes to a topic of its own broker"):
+        answer("verify", counting(tmp_path, node.kafka, "elsewhere", there))
+
+
+def test_a_broker_that_is_away_is_named(tmp_path: Path) -> None:
+    (port,) = free_ports(1)
+    with pytest.raises(TimesplitError, match=f"no broker answers at 127.0.0.1:{port}"):
+        answer("verify", counting(tmp_path, f"127.0.0.1:{port}", "away"))

@@ -22,6 +22,8 @@ if TYPE_CHECKING:
 
 SHOWN_MAX: Final = 10
 """Ids of wrong rows, in JSON."""
+TO_AGENT: Final = "channel"
+"""Where a result goes that an agent takes."""
 
 until_option = click.option("--until", metavar="TIME", help="Rows before this time; default: all that are final.")
 
@@ -36,9 +38,10 @@ def backfill(app: str, since: str, until: str | None, *, is_compared: bool) -> i
     """Compute the final rows of a time again, and print them as JSON lines. Nothing is published."""
     if is_compared:
         return _compare(app, since, until, is_json=False)
+    since_ms, end_ms = _times(since, until)
     found = app_of(app)
-    with _refusals():
-        asyncio.run(_print(found, _asked_of(found), _ms_or_none("--since", since), _ms_or_none("--until", until)))
+    with _refusals(found):
+        asyncio.run(_print(found, _asked_of(found), since_ms, end_ms))
     return 0
 
 
@@ -55,14 +58,19 @@ def verify(app: str, since: str | None, until: str | None, *, is_json: bool) -> 
 
 def _compare(app: str, since: str | None, until: str | None, *, is_json: bool) -> int:
     from cep.events import NEVER_MS
+    from cep.verifying import TOPIC
 
+    times = _times(since, until)
     found = app_of(app)
-    with _refusals():
-        span, topics = asyncio.run(
-            _compared(found, _asked_of(found), _ms_or_none("--since", since), _ms_or_none("--until", until))
+    asked = _asked_of(found)
+    sinks = [sink for one in asked for node, sink in one.outputs if node.is_final]
+    if not any(sink.startswith(TOPIC) for sink in sinks):
+        raise TimesplitError(
+            "no final result of the app goes to a topic of its own broker: `timesplit cep backfill` prints them"
         )
-    if not topics:
-        raise TimesplitError("no final result of the app goes to a topic: `timesplit cep backfill` prints them")
+    left_out = [sink for sink in sinks if not sink.startswith(TOPIC) and sink != TO_AGENT]
+    with _refusals(found):
+        span, topics = asyncio.run(_compared(found, asked, *times))
     rows = [
         {
             "topic": one.topic,
@@ -77,12 +85,14 @@ def _compare(app: str, since: str | None, until: str | None, *, is_json: bool) -
         first = [{name: ids[:SHOWN_MAX] for name, ids in _wrong(one)} for one in topics]
         told = [{**row, "first": ids} for row, ids in zip(rows, first, strict=True)]
         since_ms = None if span.since_ms == NEVER_MS else span.since_ms
-        show_json({"since_ms": since_ms, "until_ms": span.end_ms, "topics": told})
+        show_json({"since_ms": since_ms, "until_ms": span.end_ms, "topics": told, "not_compared": left_out})
     else:
         show_table(rows)
         for one in topics:
             for name, ids in _wrong(one):
                 click.echo(f"{one.topic}: the first {name} row is {ids[0]}")
+        for sink in left_out:
+            click.echo(f"not compared: {sink}")
     return 0 if all(one.is_right for one in topics) else EXIT_DATA
 
 
@@ -98,9 +108,14 @@ async def _compared(
     from cep.history import Span
     from cep.verifying import given_span, verified
 
+    await _check_streams(app, asked)
     given = await given_span(app, asked)
     if end_ms is not None and end_ms > given.end_ms:
-        raise TimesplitError(f"--until: so far the app has given its rows before {time_text(given.end_ms)}")
+        raise TimesplitError(f"--until: so far the app has given {_rows_before(given.end_ms)}")
+    if since_ms is not None and since_ms >= given.end_ms:
+        raise TimesplitError(f"--since: so far the app has given {_rows_before(given.end_ms)}")
+    if end_ms is not None and end_ms <= given.since_ms:
+        raise TimesplitError(f"--until: the app gives its rows from {time_text(given.since_ms)} on")
     begin_ms = given.since_ms if since_ms is None else max(since_ms, given.since_ms)
     span = Span(begin_ms, given.end_ms if end_ms is None else end_ms)
     return span, await verified(app, asked, span)
@@ -111,10 +126,37 @@ async def _print(app: "faust.App", asked: "Sequence[Asked]", since_ms: int | Non
     from cep.history import Span
     from cep.verifying import final_end_ms, rows_again
 
-    span = Span(NEVER_MS if since_ms is None else since_ms, end_ms or await final_end_ms(app, asked))
+    await _check_streams(app, asked)
+    span = Span(
+        NEVER_MS if since_ms is None else since_ms, await final_end_ms(app, asked) if end_ms is None else end_ms
+    )
+    if span.since_ms >= span.end_ms:
+        raise TimesplitError(f"--since: so far the app can give {_rows_before(span.end_ms)}")
     async with aclosing(rows_again(app, asked, span)) as rows:
         async for one in rows:
             click.echo(_line(one))
+
+
+async def _check_streams(app: "faust.App", asked: "Sequence[Asked]") -> None:
+    """A client would ask for the ticks of such a topic for ever. Raises: TimesplitError."""
+    from cep.clients import Topics, brokers_of
+    from cep.history import check_committed
+    from cep.records import TICKS_VIEW
+
+    for one in asked:
+        check_committed(one.plan)
+    names = sorted({topic for one in asked for topic in one.plan.topics})
+    async with Topics(brokers_of(app)) as topics:
+        for name in await topics.missing_of(names):
+            raise TimesplitError(f"the broker has no topic {name!r}, which the app merges")
+        for view in await topics.missing_of([name + TICKS_VIEW for name in names]):
+            raise TimesplitError(f"{view.removesuffix(TICKS_VIEW)!r} commits no watermarks: a topic with a schema does")
+
+
+def _rows_before(end_ms: int) -> str:
+    from cep.events import NEVER_MS
+
+    return "no rows" if end_ms <= NEVER_MS + 1 else f"its rows before {time_text(end_ms)}"
 
 
 def _line(given: "Given") -> bytes:
@@ -135,18 +177,26 @@ def _asked_of(app: "faust.App") -> "Sequence[Asked]":
     return asked
 
 
-def _ms_or_none(option: str, text: str | None) -> int | None:
-    return None if text is None else record_time(text, option)
+def _times(since: str | None, until: str | None) -> tuple[int | None, int | None]:
+    """Raises: click.UsageError."""
+    since_ms = None if since is None else record_time(since, "--since")
+    end_ms = None if until is None else record_time(until, "--until")
+    if since_ms is not None and end_ms is not None and since_ms >= end_ms:
+        raise click.UsageError("--since must be before --until")
+    return since_ms, end_ms
 
 
 @contextmanager
-def _refusals() -> Generator[None]:
+def _refusals(app: "faust.App") -> Generator[None]:
     """What stands in the way, in a sentence."""
-    from aiokafka.errors import KafkaError
+    from aiokafka.errors import KafkaConnectionError, KafkaError
 
+    from cep.clients import brokers_of
     from cep.errors import CepError
 
     try:
         yield
+    except KafkaConnectionError as error:
+        raise TimesplitError(f"no broker answers at {brokers_of(app).addresses}, the broker of the app") from error
     except (CepError, KafkaError) as error:
         raise TimesplitError(str(error)) from error
