@@ -209,3 +209,12 @@ def test_a_broker_that_is_away_is_named(tmp_path: Path) -> None:
     (port,) = free_ports(1)
     with pytest.raises(TimesplitError, match=f"no broker answers at 127.0.0.1:{port}"):
         answer("verify", counting(tmp_path, f"127.0.0.1:{port}", "away"))
+
+
+@pytest.mark.parametrize("name", ["cep", "signal"])
+def test_an_app_takes_the_place_of_no_module_that_is_loaded(tmp_path: Path, name: str) -> None:
+    path = tmp_path / f"{name}.py"
+    path.write_text(APP)
+    before = sys.modules[name]
+    assert "topic candles has" in said(path, "--check")
+    assert sys.modules[name] is before

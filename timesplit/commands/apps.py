@@ -22,6 +22,7 @@ def app_of(given: str) -> "faust.App":
         import faust
     except ModuleNotFoundError as error:
         raise TimesplitError("apps need an extra: pip install 'timesplit[cep]'") from error
+    import_module("cep")  # before the app's folder is searched, which may have a cep.py
     place, _, name = given.partition(":")
     try:
         module = _module_of(place)
@@ -50,7 +51,8 @@ def _module_of(place: str) -> ModuleType:
     spec = spec_from_file_location(path.stem, path)
     if not path.is_file() or spec is None or spec.loader is None:
         raise TimesplitError(f"there is no file {place}")
-    module = sys.modules[path.stem] = module_from_spec(spec)
+    module = module_from_spec(spec)
+    sys.modules.setdefault(path.stem, module)  # signal.py does not take the place of Python's own
     spec.loader.exec_module(module)
     return module
 
