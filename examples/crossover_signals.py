@@ -5,7 +5,7 @@ This is what the DEBS Grand Challenge of 2022 asks for. `examples.ticks` makes u
     python -m examples.ticks > ticks.jsonl
     timesplit load ticks ticks.jsonl --key symbol --create
     timesplit splits ticks --seal
-    python -m examples.crossover_signals worker
+    python -m examples.crossover_signals worker --without-web
 """
 
 import os

@@ -2,7 +2,7 @@
 
 Run it beside a node that has the topic `flights` (python -m timesplit.demo loads it):
 
-    python -m examples.flights_app worker
+    python -m examples.flights_app worker --without-web
 """
 
 import os

@@ -1,9 +1,13 @@
 """Devices send heartbeats. One that is silent for half a minute is offline, with its next heartbeat it is online again.
 
 Only the times in the events decide that: no device goes offline because a network hangs, or this app starts again.
+So a silence shows once any device has sent a later heartbeat. Where all are silent, as a single one that you try this
+with, the last command says that time has gone on:
 
     timesplit topics create heartbeats --schema '{"device": "string", "battery": "double"}'
-    python -m examples.heartbeats worker
+    python -m examples.heartbeats worker --without-web &
+    timesplit insert heartbeats '{"device": "door", "battery": 0.8}'
+    sleep 30; timesplit splits heartbeats --seal --watermark now
 """
 
 import os

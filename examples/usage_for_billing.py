@@ -3,7 +3,7 @@
 No invoice is wrong because a worker was killed: row and progress are committed together, where the rows go.
 
     timesplit topics create requests --schema '{"customer": "string", "bytes": "long"}'
-    BILLING=kafka://billing.example.com:9092 python -m examples.usage_for_billing worker
+    BILLING=kafka://billing.example.com:9092 python -m examples.usage_for_billing worker --without-web
 """
 
 import os
@@ -19,10 +19,14 @@ app = faust.App(
     datadir=os.environ.get("DATADIR"),
 )
 
+billing = os.environ.get("BILLING")
+if not billing:
+    raise SystemExit("BILLING names the broker that gets the rows, as kafka://billing.example.com:9092")
+
 requests = cep.merge(app, "requests").group_by("customer")
 hourly = requests.tumbling("1h").agg(cep.count(), cep.sum("bytes"))
 
-hourly.final().to("usage", broker=os.environ["BILLING"], exactly_once=True)
+hourly.final().to("usage", broker=billing, exactly_once=True)
 
 
 if __name__ == "__main__":
