@@ -17,6 +17,7 @@ from aiokafka.coordinator.protocol import ConsumerProtocolMemberAssignment, Cons
 from aiokafka.errors import (
     CommitFailedError,
     ConcurrentTransactions,
+    CoordinatorLoadInProgressError,
     CorruptRecordException,
     FetchSessionIdNotFound,
     IllegalOperation,
@@ -39,6 +40,7 @@ from aiokafka.errors import (
     UnknownTopicOrPartitionError,
     for_code,
 )
+from aiokafka.protocol.commit import OffsetFetchRequest
 from aiokafka.protocol.metadata import MetadataRequest
 from aiokafka.structs import OffsetAndMetadata
 from faust.transport.drivers.aiokafka import credentials_to_aiokafka_auth
@@ -49,6 +51,8 @@ from .fetching import ColumnConsumer
 from .records import Record
 
 METADATA_MAX_AGE_MS = 10_000  # a partition that is added is read this soon
+COORDINATOR_S = 40.0  # as long as aiokafka waits for any answer
+ASK_AGAIN_S = 0.1
 WORKS = b"works"
 FOR_EVER: Mapping[str, str] = MappingProxyType({"retention.ms": "-1"})  # records may have any event time
 # Failures that pass though aiokafka does not call them retriable.
@@ -230,12 +234,43 @@ def pause_only(consumer: Consumer, wanted: set[TopicPartition]) -> None:
     consumer.pause(*(wanted - paused))
 
 
-async def committed(consumer: Consumer, partitions: Sequence[TopicPartition]) -> dict[TopicPartition, Committed]:
-    """Committed offsets with their metadata, which aiokafka's public method drops; absent if none."""
-    inner = cast("_WithCoordinator", consumer)
-    wanted = [aiokafka.TopicPartition(*partition) for partition in partitions]
-    found = await inner._coordinator.fetch_committed_offsets(wanted)  # noqa: SLF001
-    return {TopicPartition(*p): Committed(c.offset, c.metadata) for p, c in found.items() if c.offset >= 0}
+async def committed(consumer: Consumer, partitions: Sequence[TopicPartition] | None) -> dict[TopicPartition, Committed]:
+    """Committed offsets with their metadata, of these partitions or of all; absent if none.
+
+    aiokafka drops the metadata, and overlooks an error of the whole group (KIP-88): to it a coordinator that loads,
+    or has moved, says that nothing is committed.
+    """
+    coordinator = cast("_WithCoordinator", consumer)._coordinator  # noqa: SLF001
+    wanted = None
+    if partitions is not None:
+        topics = sorted({one.topic for one in partitions})
+        wanted = [(topic, [one.partition for one in partitions if one.topic == topic]) for topic in topics]
+    async with asyncio.timeout(COORDINATOR_S):
+        while True:
+            await coordinator.ensure_coordinator_known()
+            try:
+                answer = await coordinator._send_req(OffsetFetchRequest(coordinator.group_id, wanted))  # noqa: SLF001
+                return _offsets_of(answer, coordinator.group_id)
+            except KafkaError as error:
+                if not error.retriable:
+                    raise
+                if not isinstance(error, CoordinatorLoadInProgressError):
+                    coordinator.coordinator_dead()
+            await asyncio.sleep(ASK_AGAIN_S)
+
+
+def _offsets_of(answer: "_Offsets", group: str) -> dict[TopicPartition, Committed]:
+    """Raises: KafkaError."""
+    if answer.error_code:
+        raise for_code(answer.error_code)(group)
+    found: dict[TopicPartition, Committed] = {}
+    for topic, partitions in answer.topics:
+        for partition, offset, metadata, code in partitions:
+            if code not in {NoError.errno, UnknownTopicOrPartitionError.errno}:
+                raise for_code(code)(topic)
+            if offset >= 0:
+                found[TopicPartition(topic, partition)] = Committed(offset, metadata or "")
+    return found
 
 
 async def commit(consumer: Consumer, offsets: Mapping[TopicPartition, Committed]) -> bool:
@@ -332,10 +367,17 @@ def is_exactly_once(app: faust.App) -> bool:
     return cast("ProcessingGuarantee", app.conf.processing_guarantee) is ProcessingGuarantee.EXACTLY_ONCE
 
 
+class _Offsets(Protocol):
+    error_code: int
+    topics: Sequence[tuple[str, Sequence[tuple[int, int, str | None, int]]]]
+
+
 class _Coordinator(Protocol):
-    async def fetch_committed_offsets(
-        self, partitions: Sequence[aiokafka.TopicPartition]
-    ) -> Mapping[aiokafka.TopicPartition, OffsetAndMetadata]: ...
+    group_id: str
+
+    async def ensure_coordinator_known(self) -> None: ...
+    def coordinator_dead(self) -> None: ...
+    async def _send_req(self, request: OffsetFetchRequest) -> _Offsets: ...
 
 
 class _WithCoordinator(Protocol):

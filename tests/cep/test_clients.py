@@ -1,0 +1,78 @@
+"""Where aiokafka does otherwise than Kafka's own clients, and what would follow for an app."""
+
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager
+
+import pytest
+from aiokafka import errors
+from aiokafka.client import AIOKafkaClient
+from aiokafka.protocol.commit import OffsetFetchRequest, OffsetFetchResponse_v3
+
+from cep.clients import Brokers, Committed, TopicPartition, committed, new_consumer
+from cep.delivery import ExactlyOnce
+from tests.support.served import ServedNode
+
+pytestmark = [pytest.mark.clients, pytest.mark.timeout(120)]
+
+PLACE = TopicPartition("read", 0)
+OFFSETS = {PLACE: Committed(0, "so far")}
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServedNode]:
+    served = ServedNode(tmp_path_factory.mktemp("clients") / "data").start()
+    try:
+        served.post_json("/api/v1/topics", {"name": PLACE.topic, "partitions": 1})
+        yield served
+    finally:
+        served.stop()
+
+
+@asynccontextmanager
+async def writing(node: ServedNode) -> AsyncIterator[ExactlyOnce]:
+    writer = ExactlyOnce(Brokers(node.kafka), "group", "task", lambda: None)
+    await writer.take_over()
+    try:
+        yield writer
+    finally:
+        await writer.close()
+
+
+async def offsets_again(node: ServedNode) -> dict[TopicPartition, Committed]:
+    """Commit them, and ask for them."""
+    async with writing(node) as writer:
+        await writer.end(OFFSETS)
+    consumer = new_consumer(Brokers(node.kafka), "group")
+    await consumer.start()
+    try:
+        return await committed(consumer, [PLACE])
+    finally:
+        await consumer.stop()
+
+
+def refuse_offsets_once(monkeypatch: pytest.MonkeyPatch, code: int) -> None:
+    """As a coordinator does since version 2 of OffsetFetch: by a code for the whole group, and no topics."""
+    send, codes = AIOKafkaClient.send, [code]
+
+    async def refusing(client: AIOKafkaClient, node_id: int, request: object, **more: object) -> object:
+        if isinstance(request, OffsetFetchRequest) and codes:
+            return OffsetFetchResponse_v3(0, [], codes.pop())
+        return await send(client, node_id, request, **more)
+
+    monkeypatch.setattr(AIOKafkaClient, "send", refusing)
+
+
+@pytest.mark.parametrize("code", [14, 15, 16])
+async def test_a_coordinator_that_loads_or_has_moved_does_not_say_that_nothing_is_committed(
+    node: ServedNode, code: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    refuse_offsets_once(monkeypatch, code)
+    assert await offsets_again(node) == OFFSETS
+
+
+async def test_offsets_that_are_forbidden_are_not_taken_for_none(
+    node: ServedNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    refuse_offsets_once(monkeypatch, errors.GroupAuthorizationFailedError.errno)
+    with pytest.raises(errors.GroupAuthorizationFailedError):
+        await offsets_again(node)
