@@ -2,11 +2,13 @@
 # pyright: reportPrivateUsage=false, reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
 
 import asyncio
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from types import MappingProxyType
 from typing import Any, NamedTuple, Protocol, Self, cast
 
 import aiokafka
+import aiokafka.errors
 import faust
 import msgspec
 from aiokafka.abc import ConsumerRebalanceListener
@@ -15,6 +17,7 @@ from aiokafka.cluster import ClusterMetadata
 from aiokafka.coordinator.assignors.abstract import AbstractPartitionAssignor
 from aiokafka.coordinator.protocol import ConsumerProtocolMemberAssignment, ConsumerProtocolMemberMetadata
 from aiokafka.errors import (
+    BrokerResponseError,
     CommitFailedError,
     ConcurrentTransactions,
     CoordinatorLoadInProgressError,
@@ -33,6 +36,7 @@ from aiokafka.errors import (
     NotControllerError,
     OutOfOrderSequenceNumber,
     ProducerFenced,
+    RebalanceInProgressError,
     ReplicaNotAvailableError,
     StaleLeaderEpochCodeError,
     TopicAlreadyExistsError,
@@ -78,7 +82,10 @@ ALSO_PASSING = (
     IllegalOperation,
     # A rebalance took a partition away in the middle of a step.
     IllegalStateError,
+    RebalanceInProgressError,
 )
+SENDER_FAILED = "Unexpected error during batch delivery"
+NAMED_ERROR = re.compile(r"(\w+)\(\)$")
 
 
 class TopicPartition(NamedTuple):
@@ -314,9 +321,12 @@ class Topics:
         return [topic for topic in topics if topic not in there]
 
     async def partition_count_of(self, topic: str) -> int:
+        """Raises: KafkaError, also one that passes: a topic that was just made is not known everywhere."""
         answer = await self._admin._send_request(MetadataRequest([topic], False))  # noqa: SLF001
-        (found,) = cast("Sequence[Mapping[str, Sequence[object]]]", answer.to_object()["topics"])
-        return len(found["partitions"])
+        (found,) = cast("Sequence[Mapping[str, object]]", answer.to_object()["topics"])
+        if code := cast("int", found["error_code"]):
+            raise for_code(code)(topic)
+        return len(cast("Sequence[object]", found["partitions"]))
 
     async def create(
         self, topic: str, partition_count: int, replication_factor: int, configs: Mapping[str, str] = FOR_EVER
@@ -339,9 +349,18 @@ def is_passing(error: Exception) -> bool:
     """Whether to begin again, with new clients, may help."""
     if isinstance(error, ALSO_PASSING) or (isinstance(error, KafkaError) and bool(error.retriable)):
         return True
-    # aiokafka's producers wrap what a coordinator refuses.
-    cause = error.__cause__
-    return isinstance(error, KafkaError) and isinstance(cause, Exception) and is_passing(cause)
+    if not isinstance(error, KafkaError):
+        return False
+    # aiokafka wraps what a coordinator refuses. Often it hands on a copy of that, which has a text and no cause.
+    if isinstance(cause := error.__cause__, Exception):
+        return is_passing(cause)
+    if type(error) is not KafkaError:
+        return False
+    if SENDER_FAILED in str(error):
+        return True  # its log has the cause; a missing right is told by its own name
+    named = NAMED_ERROR.search(str(error))
+    kind = getattr(aiokafka.errors, named[1], None) if named else None
+    return isinstance(kind, type) and issubclass(kind, BrokerResponseError) and is_passing(kind())
 
 
 def brokers_of(app: faust.App) -> Brokers:

@@ -107,7 +107,7 @@ async def _spans_of(app: "faust.App", asked: Asked) -> Iterator[Span]:
     view = plan.topics[0] + (KEYED_VIEW if plan.key else TIME_VIEW)
     brokers = brokers_of(app)
     async with Topics(brokers) as topics:
-        count = await topics.partition_count_of(view)
+        count = 0 if await topics.missing_of([view]) else await topics.partition_count_of(view)
     consumer = new_consumer(brokers, group)
     try:
         await consumer.start()

@@ -2,13 +2,16 @@
 
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
+from types import SimpleNamespace
 
 import pytest
 from aiokafka import errors
+from aiokafka.admin import AIOKafkaAdminClient
 from aiokafka.client import AIOKafkaClient
+from aiokafka.producer.sender import AddPartitionsToTxnHandler
 from aiokafka.protocol.commit import OffsetFetchRequest, OffsetFetchResponse_v3
 
-from cep.clients import Brokers, Committed, TopicPartition, committed, new_consumer
+from cep.clients import Brokers, Committed, TopicPartition, Topics, committed, is_passing, new_consumer
 from cep.delivery import ExactlyOnce
 from tests.support.served import ServedNode
 
@@ -76,3 +79,37 @@ async def test_offsets_that_are_forbidden_are_not_taken_for_none(
     refuse_offsets_once(monkeypatch, errors.GroupAuthorizationFailedError.errno)
     with pytest.raises(errors.GroupAuthorizationFailedError):
         await offsets_again(node)
+
+
+async def test_a_row_fails_in_passing_where_the_broker_has_forgotten_the_transactional_id(
+    node: ServedNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def forgotten(*_: object) -> None:
+        raise errors.InvalidProducerIdMapping
+
+    monkeypatch.setattr(AddPartitionsToTxnHandler, "handle_response", forgotten)
+    async with writing(node) as writer:
+        with pytest.raises(errors.KafkaError) as failed:
+            await (await (await writer.producer()).send(PLACE.topic, b"row", b""))
+    assert is_passing(failed.value)
+
+
+def test_what_a_coordinator_refuses_is_known_by_its_name_where_nothing_else_is_left() -> None:
+    heartbeat = f"Unexpected exception in heartbeat task: {errors.CoordinatorLoadInProgressError()!r}"
+    assert is_passing(errors.KafkaError(heartbeat))
+    assert is_passing(errors.KafkaError(repr(errors.RebalanceInProgressError())))
+    assert not is_passing(errors.KafkaError(repr(errors.ClusterAuthorizationFailedError())))
+    assert not is_passing(errors.KafkaError("something else"))
+
+
+async def test_a_topic_without_a_leader_is_not_one_without_partitions(
+    node: ServedNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def just_made(*_: object) -> object:
+        topic = {"error_code": errors.LeaderNotAvailableError.errno, "topic": "new", "partitions": []}
+        return SimpleNamespace(to_object=lambda: {"topics": [topic]})
+
+    async with Topics(Brokers(node.kafka)) as topics:
+        monkeypatch.setattr(AIOKafkaAdminClient, "_send_request", just_made)
+        with pytest.raises(errors.LeaderNotAvailableError):
+            await topics.partition_count_of("new")
