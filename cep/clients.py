@@ -206,7 +206,11 @@ async def send_offsets(
 
 
 async def abort(producer: TransactionalProducer) -> None:
-    await cast("aiokafka.AIOKafkaProducer", producer).abort_transaction()
+    """May be cancelled, and the producer then discarded."""
+    inner = cast("aiokafka.AIOKafkaProducer", producer)
+    # Else its sender would wait for these records, and `discard`, after which none is sent, for the sender: for ever.
+    await inner.flush()
+    await inner.abort_transaction()
 
 
 async def discard(producer: Producer) -> None:

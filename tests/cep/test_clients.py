@@ -1,7 +1,9 @@
 """Where aiokafka does otherwise than Kafka's own clients, and what would follow for an app."""
 
+import asyncio
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -11,6 +13,7 @@ from aiokafka.client import AIOKafkaClient
 from aiokafka.producer.sender import AddPartitionsToTxnHandler
 from aiokafka.protocol.commit import OffsetFetchRequest, OffsetFetchResponse_v3
 
+from cep import delivery
 from cep.clients import Brokers, Committed, TopicPartition, Topics, committed, is_passing, new_consumer
 from cep.delivery import ExactlyOnce
 from tests.support.served import ServedNode
@@ -113,3 +116,22 @@ async def test_a_topic_without_a_leader_is_not_one_without_partitions(
         monkeypatch.setattr(AIOKafkaAdminClient, "_send_request", just_made)
         with pytest.raises(errors.LeaderNotAvailableError):
             await topics.partition_count_of("new")
+
+
+async def test_a_transaction_with_rows_that_cannot_be_sent_is_given_up(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(delivery, "ABORT_S", 0.2)
+    fragile = await asyncio.to_thread(ServedNode(tmp_path / "data").start)
+    try:
+        writer = ExactlyOnce(Brokers(fragile.kafka), "group", "task", lambda: None)
+        await writer.take_over()
+        producer = await writer.producer()
+        await (await producer.send("t", b"sent", b""))
+        fragile.kill()
+        await producer.send("t", b"held", b"")
+        closing = asyncio.create_task(writer.close())
+        done, _ = await asyncio.wait([closing], timeout=10)
+        assert done, "the worker would never begin again"
+    finally:
+        fragile.stop()
