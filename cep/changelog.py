@@ -1,5 +1,7 @@
 """States that no replay makes again, in a compacted topic: changes go there with the results and the offsets."""
 
+import re
+import zlib
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Final
@@ -11,6 +13,8 @@ from .clients import Brokers, Producer, TopicPartition, new_consumer
 RECORDS_MAX: Final = 8_192
 POLL_MS: Final = 100
 CONFIGS: Final[Mapping[str, str]] = {"cleanup.policy": "compact"}
+NAME_CHARS_MAX: Final = 249
+NOT_IN_NAMES: Final = re.compile(r"[^a-zA-Z0-9._-]")
 
 States = Mapping[str, Iterable[tuple[str, bytes]]]
 """By the name of an operator; each with its key."""
@@ -59,3 +63,12 @@ class Changelog:
         ]
         for delivery in sent:
             await delivery
+
+
+def topic_of(group: str) -> str:
+    """For the states of a group, whose name may have what that of a topic must not: a checksum then tells it apart."""
+    name = f"{group}-states"
+    if len(name) <= NAME_CHARS_MAX and not NOT_IN_NAMES.search(name):
+        return name
+    end = f"-{zlib.crc32(group.encode()):08x}-states"
+    return NOT_IN_NAMES.sub("-", group)[: NAME_CHARS_MAX - len(end)] + end

@@ -16,7 +16,7 @@ from weakref import WeakKeyDictionary, WeakValueDictionary
 import faust
 from mode import Service
 
-from .changelog import CONFIGS, Changelog
+from .changelog import CONFIGS, Changelog, topic_of
 from .clients import (
     Consumer,
     TopicPartition,
@@ -168,7 +168,7 @@ class Runner(Service):
     @property
     def _states(self) -> str:
         """The topic for what no replay makes again."""
-        return f"{self._group}-states"
+        return topic_of(self._group)
 
     @property
     def asked(self) -> Asked:

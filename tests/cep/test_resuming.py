@@ -1,0 +1,114 @@
+"""An app goes on from what it has committed, or says why it cannot. The workers run in this process."""
+
+import asyncio
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import asynccontextmanager
+
+import faust
+import orjson
+import pytest
+from aiokafka import AIOKafkaProducer
+from aiokafka.admin import AIOKafkaAdminClient
+from aiokafka.structs import TopicPartition
+
+import cep
+from cep.clients import Brokers, new_consumer
+from cep.shell import Runner
+from cep.streams import Stream
+from tests.support.served import ServedNode
+
+from .test_app import T0
+
+pytestmark = [pytest.mark.clients, pytest.mark.timeout(120)]
+
+WAIT_S = 20.0
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServedNode]:
+    served = ServedNode(tmp_path_factory.mktemp("resumed") / "data").start()
+    try:
+        yield served
+    finally:
+        served.stop()
+
+
+def app_of(node: ServedNode, name: str) -> faust.App:
+    return faust.App(name, broker=f"kafka://{node.kafka}", topic_partitions=1)
+
+
+def make(node: ServedNode, topic: str) -> None:
+    node.post_json("/api/v1/topics", {"name": topic, "partitions": 1, "schema": {"g": "string"}})
+
+
+async def produce(node: ServedNode, topic: str, seconds: Sequence[int]) -> None:
+    """An event at each of these; all are final then."""
+    async with AIOKafkaProducer(bootstrap_servers=node.kafka) as producer:
+        for second in seconds:
+            await producer.send(topic, b'{"g": "a"}', b"a", timestamp_ms=T0 + second * 1_000)
+    node.post_json(f"/api/v1/topics/{topic}/splits/seal", None)
+
+
+@asynccontextmanager
+async def working(stream: Stream) -> AsyncIterator[Runner]:
+    runner = stream.merged.runner
+    await runner.start()
+    try:
+        yield runner
+    finally:
+        await runner.stop()
+
+
+async def rows(node: ServedNode, runner: Runner, topic: str, count: int) -> list[dict]:
+    """The first ones of a topic; raises what ends the worker before."""
+    consumer, found = new_consumer(Brokers(node.kafka), None), list[dict]()
+    await consumer.start()
+    try:
+        consumer.assign([TopicPartition(topic, 0)])
+        async with asyncio.timeout(WAIT_S):
+            while len(found) < count:
+                if runner.crash_reason is not None:
+                    raise runner.crash_reason
+                for records in (await consumer.getmany(timeout_ms=50, max_records=100)).values():
+                    found += [orjson.loads(record.value) for record in records]
+    finally:
+        await consumer.stop()
+    return found
+
+
+async def run(node: ServedNode, stream: Stream, topic: str, count: int) -> list[dict]:
+    """A worker publishes the stream until its topic has so many rows."""
+    stream.to(topic, exactly_once=True)
+    async with working(stream) as runner:
+        return await rows(node, runner, topic, count)
+
+
+def counts(node: ServedNode, topic: str, **settings: object) -> Stream:
+    """Of each second, by an app that is named like the topic."""
+    events = cep.merge(app_of(node, topic), topic, reports=False, **settings)
+    return events.group_by("g").tumbling("1s").agg(cep.count()).final()
+
+
+def totals(node: ServedNode, *topics: str) -> Stream:
+    return cep.merge(app_of(node, topics[0]), *topics, reports=False).running(n=cep.count())
+
+
+@asynccontextmanager
+async def admin_of(node: ServedNode) -> AsyncIterator[AIOKafkaAdminClient]:
+    admin = AIOKafkaAdminClient(bootstrap_servers=node.kafka)
+    await admin.start()
+    try:
+        yield admin
+    finally:
+        await admin.close()
+
+
+async def test_states_of_several_topics_have_a_topic_whose_name_brokers_take(node: ServedNode) -> None:
+    for topic in ("left", "right"):
+        make(node, topic)
+        await produce(node, topic, [0, 1])
+    await run(node, totals(node, "left", "right"), "both-out", 4)
+    for topic in ("left", "right"):
+        await produce(node, topic, [2])
+    found = await run(node, totals(node, "left", "right"), "both-out", 6)
+    assert [row["n"] for row in found] == [1, 2, 3, 4, 5, 6]
