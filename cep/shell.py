@@ -42,7 +42,7 @@ from .reporting import AppsTopic, Reporter
 from .reports import EVERY_S, About, report_of
 from .starting import Backfill, since_ms_of
 from .streams import Address, Asked, EventStream, Merged, MergePlan, check_topics
-from .task import Inputs, Part, Task
+from .task import Inputs, Part, Task, check_same_app, digest_of
 from .topics import Elsewhere, Size, TopicElsewhere, brokers_at
 
 POLL_MS = 100
@@ -309,7 +309,7 @@ class Runner(Service):
                 await self._take(fetched)
 
     async def _prepare(self) -> None:
-        """Wait until the topics exist, and make those of the results. Raises: SourceError, OutputError."""
+        """Wait until the topics exist, and make those of the results. Raises: SourceError, PlanError, OutputError."""
         told = False
         async with Topics(brokers_of(self._app)) as topics:
             while missing := await topics.missing_of(self._plan.topics):
@@ -324,6 +324,8 @@ class Runner(Service):
                     f"the broker has no {source!r}: it commits no watermarks for this topic"
                     ' (a topic with a schema has them); cep.merge(..., watermarks="guessed") reads any topic'
                 )
+            assert self._consumer is not None
+            await check_same_app(self._consumer, self._group, self._sources, digest_of(self._outputs, self._plan.key))
             wanted = [sink.topic for _, sink in self._outputs if isinstance(sink, TopicSink)]
             conf = self._app.conf
             for topic in await topics.missing_of(wanted) if wanted else ():

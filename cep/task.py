@@ -27,6 +27,7 @@ from .records import Record, Tick
 from .reports import Given
 from .starting import emitted_before
 from .streams import MergePlan
+from .topics import Elsewhere
 from .watermarks import GuessedWatermark
 
 COMMIT_EVERY_S: Final = 1.0
@@ -288,19 +289,49 @@ class Task:
                     f" {known.offset}: what it needs is gone; delete the group {self._group!r} to begin anew"
                 )
             offsets[one.partition] = known.offset
-            state = state_of(known.metadata)
-            if state.plans != self._digest:
-                raise PlanError(
-                    f"the results asked for are not those that {self._group!r} committed: open windows would be"
-                    " wrong; give the app a new id or version"
-                )
+            state = _state_of(known, self._group, self._digest)
             tick, watermark_ms = state.tick, state.watermark
             greatest[one.partition] = state.greatest
             last = state if last is None or state.emitted > last.emitted else last
         return Resume(offsets, tick, watermark_ms, greatest), last
 
 
-def digest_of(outputs: Sequence[tuple[Node, Sink]], key: str | None = None) -> str:
+async def check_same_app(consumer: Consumer, group: str, sources: Sequence[str], digest: str) -> None:
+    """Whatever the group has committed is of these results, read in this way; asked before another worker is disturbed.
+
+    With a key, or with other watermarks, an app reads other views of its topics, and would find no offsets there.
+    Raises: PlanError, SourceError.
+    """
+    found = await committed(consumer, None)
+    own = [known for place, known in found.items() if place.topic in sources]
+    if found and not own:
+        raise _other_plans(group)
+    for known in own:
+        _state_of(known, group, digest)
+
+
+def _state_of(known: Committed, group: str, digest: str) -> State:
+    """Raises: PlanError, SourceError."""
+    try:
+        state = state_of(known.metadata)
+    except msgspec.DecodeError as error:
+        raise SourceError(
+            f"the offsets of {group!r} were not committed by an app, and do not say which rows were given: delete the"
+            " group to begin anew; start=cep.backfill(since=…) says from when on"
+        ) from error
+    if state.plans != digest:
+        raise _other_plans(group)
+    return state
+
+
+def _other_plans(group: str) -> PlanError:
+    return PlanError(
+        f"the results asked for are not those that {group!r} committed: open windows would be wrong; give the app a new"
+        " id or version"
+    )
+
+
+def digest_of(outputs: Sequence[tuple[Node, Sink | Elsewhere]], key: str | None = None) -> str:
     """Of all that a state depends on: also whether partitions are tasks, each of which has given rows up to its own."""
     plans = list[object]()
     for node, sink in outputs:

@@ -63,8 +63,9 @@ class Broker:
         self.fail_once("answer to commit")
         return True
 
-    async def find_committed(self, *_: object) -> dict[TopicPartition, Committed]:
-        self.fail_once("find committed")
+    async def find_committed(self, _: object, partitions: object) -> dict[TopicPartition, Committed]:
+        if partitions is not None:
+            self.fail_once("find committed")
         return dict(self.committed)
 
     async def discard(self, producer: "MemoryProducer") -> None:

@@ -12,7 +12,8 @@ from aiokafka.admin import AIOKafkaAdminClient
 from aiokafka.structs import TopicPartition
 
 import cep
-from cep.clients import Brokers, new_consumer
+from cep.clients import Brokers, Committed, new_consumer
+from cep.delivery import ExactlyOnce
 from cep.shell import Runner
 from cep.streams import Stream
 from tests.support.served import ServedNode
@@ -112,3 +113,42 @@ async def test_states_of_several_topics_have_a_topic_whose_name_brokers_take(nod
         await produce(node, topic, [2])
     found = await run(node, totals(node, "left", "right"), "both-out", 6)
     assert [row["n"] for row in found] == [1, 2, 3, 4, 5, 6]
+
+
+@pytest.mark.parametrize(
+    ("topic", "before", "after"),
+    [
+        ("key-added", {}, {"key": "g"}),
+        ("key-gone", {"key": "g"}, {}),
+        ("now-guessed", {}, {"watermarks": "guessed", "lateness": 1}),
+    ],
+)
+async def test_an_app_that_reads_its_topics_in_another_way_is_refused(
+    node: ServedNode, topic: str, before: dict, after: dict
+) -> None:
+    make(node, topic)
+    await produce(node, topic, [0, 1, 2])
+    await run(node, counts(node, topic, **before), f"{topic}-out", 2)
+    with pytest.raises(cep.PlanError, match="give the app a new id or version"):
+        await run(node, counts(node, topic, **after), f"{topic}-out", 3)
+
+
+async def test_a_key_is_refused_also_while_a_worker_without_it_still_works(node: ServedNode) -> None:
+    make(node, "rolling")
+    await produce(node, "rolling", [0, 1, 2])
+    old = counts(node, "rolling", watermarks="guessed", lateness=1)
+    old.to("rolling-out", exactly_once=True)
+    async with working(old) as runner:
+        await rows(node, runner, "rolling-out", 1)
+        with pytest.raises(cep.PlanError, match="give the app a new id or version"):
+            await run(node, counts(node, "rolling", watermarks="guessed", lateness=1, key="g"), "rolling-out", 3)
+
+
+async def test_offsets_that_a_tool_has_set_are_refused_with_a_sentence(node: ServedNode) -> None:
+    make(node, "reset")
+    tool = ExactlyOnce(Brokers(node.kafka), "reset-cep-reset", "tool", lambda: None)
+    await tool.take_over()
+    await tool.end({TopicPartition("reset", 0): Committed(0, "")})
+    await tool.close()
+    with pytest.raises(cep.SourceError, match=r"not committed by an app.*delete the group"):
+        await run(node, counts(node, "reset", watermarks="guessed"), "reset-out", 1)
