@@ -9,6 +9,7 @@ from typing import Final
 import msgspec
 
 from .clients import Brokers, Producer, TopicPartition, new_consumer
+from .errors import SourceError
 
 RECORDS_MAX: Final = 8_192
 POLL_MS: Final = 100
@@ -21,14 +22,20 @@ States = Mapping[str, Iterable[tuple[str, bytes]]]
 
 
 class Changelog:
-    """Of one task: a partition of the topic."""
+    """Of one task: a partition of the topic. `end`: the offset behind the last of its states."""
 
-    def __init__(self, brokers: Brokers, topic: str, partition: int) -> None:
+    def __init__(self, brokers: Brokers, group: str, partition: int) -> None:
         self._brokers = brokers
-        self._place = TopicPartition(topic, partition)
+        self._group = group
+        self._place = TopicPartition(topic_of(group), partition)
+        self.end = 0
 
-    async def read(self) -> States:
-        """As they were committed last. Whoever had the task before must be fenced."""
+    async def read(self, committed_end: int = 0) -> States:
+        """As they were committed last, with this `end`. Whoever had the task before must be fenced.
+
+        Raises: SourceError.
+        """
+        self.end = committed_end
         found: defaultdict[str, dict[str, bytes]] = defaultdict(dict)
         consumer, place = new_consumer(self._brokers, None), self._place
         try:
@@ -36,6 +43,11 @@ class Changelog:
             consumer.assign([place])
             consumer.seek(place, (await consumer.beginning_offsets([place]))[place])
             end = (await consumer.end_offsets([place]))[place]
+            if end < committed_end:
+                raise SourceError(
+                    f"{place.topic!r} {place.partition} ends at {end}, the app wrote its states up to {committed_end}:"
+                    f" what it needs is gone; delete the group {self._group!r} to begin anew"
+                )
             while await consumer.position(place) < end:
                 fetched = await consumer.getmany(timeout_ms=POLL_MS, max_records=RECORDS_MAX)
                 for record in fetched.get(place, ()):
@@ -62,7 +74,7 @@ class Changelog:
             for key, value in states.items()
         ]
         for delivery in sent:
-            await delivery
+            self.end = max(self.end, (await delivery).offset + 1)
 
 
 def topic_of(group: str) -> str:

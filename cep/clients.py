@@ -123,6 +123,13 @@ class Consumer(Protocol):
     async def getmany(self, *, timeout_ms: int, max_records: int) -> Mapping[TopicPartition, Sequence[Record]]: ...
 
 
+class Settled(Protocol):
+    """Where a record is."""
+
+    partition: int
+    offset: int
+
+
 class Producer(Protocol):
     async def start(self) -> None: ...
     async def stop(self) -> None: ...
@@ -134,7 +141,7 @@ class Producer(Protocol):
         partition: int | None = None,
         timestamp_ms: int | None = None,
         headers: Sequence[tuple[str, bytes]] | None = None,
-    ) -> asyncio.Future[object]: ...
+    ) -> asyncio.Future[Settled]: ...
 
 
 class TransactionalProducer(Producer, Protocol):

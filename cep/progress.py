@@ -20,7 +20,7 @@ class State(msgspec.Struct, omit_defaults=True):
     """What is known before the offset, up to where rows were given, and by which plans.
 
     `begins`: from when on each operator needs its inputs. `packed`: the same, where there are many. `since`: from when
-    on rows are given at all.
+    on rows are given at all. `states`: where the states end in their topic.
     """
 
     tick: int
@@ -31,6 +31,7 @@ class State(msgspec.Struct, omit_defaults=True):
     begins: Sequence[int] = ()
     packed: str = ""
     since: int = NEVER_MS
+    states: int = 0
 
 
 def text_of(state: State) -> str:

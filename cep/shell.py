@@ -289,7 +289,7 @@ class Runner(Service):
             delivery = AtLeastOnce(brokers, forget)
         if elsewhere := [sink for _, sink in outputs if isinstance(sink, TopicElsewhere)]:
             delivery = WithOthers(delivery, elsewhere)
-        changelog = Changelog(brokers, self._states, number or 0) if self._has_states else None
+        changelog = Changelog(brokers, self._group, number or 0) if self._has_states else None
         return self._parts.setdefault(number, Part(outputs, self._batches, delivery, changelog))
 
     def _sink(self, node: Node, given: Sink | Elsewhere, task: str) -> Sink:

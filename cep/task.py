@@ -146,7 +146,7 @@ class Task:
         if self._changelog is None:
             return None
         if last is not None:
-            return await self._changelog.read()
+            return await self._changelog.read(last.states)
         # The group was deleted, or its offsets have expired: all events come again.
         await self._changelog.clear(self._delivery.producer)
         await self._delivery.commit(self._consumer, {})
@@ -253,6 +253,7 @@ class Task:
                     self._digest,
                     begins_ms,
                     since=pipeline.since_ms,
+                    states=0 if self._changelog is None else self._changelog.end,
                 )
                 offsets[one] = Committed(resume.offsets[one.partition], text_of(state))
         if pipeline.late_count > self._late_told:

@@ -8,14 +8,14 @@ which time these reach, as text beside an offset of a group: rows that come agai
 import asyncio
 from collections.abc import Awaitable, Sequence
 from dataclasses import dataclass
-from typing import Final, NamedTuple, Protocol, cast
+from typing import Final, NamedTuple, cast
 
 from faust.exceptions import ImproperlyConfigured
 from faust.transport.drivers.aiokafka import credentials_to_aiokafka_auth
 from faust.types.auth import CredentialsArg, to_credentials
 from faust.utils.urls import urllist
 
-from .clients import Brokers, Committed, Producer, TopicPartition, Topics, committed, new_consumer
+from .clients import Brokers, Committed, Producer, Settled, TopicPartition, Topics, committed, new_consumer
 from .delivery import AtLeastOnce, ExactlyOnce
 from .errors import PlanError
 from .events import NEVER_MS, Row
@@ -30,7 +30,7 @@ class TopicSink:
     def __init__(self, topic: str) -> None:
         self.topic = topic
         self.row_count = 0
-        self._sent: list[Awaitable[object]] = []
+        self._sent: list[Awaitable[Settled]] = []
 
     @property
     def name(self) -> str:
@@ -48,7 +48,7 @@ class TopicSink:
             delivery.add_done_callback(_noticed)
             self._sent.append(delivery)
 
-    async def settle(self) -> Sequence[object]:
+    async def settle(self) -> Sequence[Settled]:
         """What the broker says of each."""
         sent, self._sent = self._sent, []
         settled = [await delivery for delivery in sent]
@@ -60,7 +60,7 @@ class TopicSink:
         self._sent.clear()
 
 
-def _noticed(delivery: asyncio.Future[object]) -> None:
+def _noticed(delivery: asyncio.Future[Settled]) -> None:
     """Else asyncio logs an error for each record that failed after the first: nobody waits for those."""
     if not delivery.cancelled():
         delivery.exception()
@@ -116,7 +116,7 @@ class TopicElsewhere:
         if not missing:
             return
         await self._topic.give(missing, await self._delivery.producer())
-        for settled in cast("Sequence[_Settled]", await self._topic.settle()):
+        for settled in await self._topic.settle():
             if settled.partition == self._first.partition:
                 # Behind the marker of the transaction, so that the group does not seem to lag.
                 self._end = max(self._end, settled.offset + 2)
@@ -142,13 +142,6 @@ class TopicElsewhere:
             self._given_ms, self._end = NEVER_MS, 0
         else:
             self._given_ms, self._end = int(known.metadata), known.offset
-
-
-class _Settled(Protocol):
-    """Where a record is."""
-
-    partition: int
-    offset: int
 
 
 def brokers_at(broker: str | Sequence[str], credentials: object) -> Brokers:

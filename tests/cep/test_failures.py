@@ -328,7 +328,7 @@ async def test_states_whose_offsets_are_gone_are_not_counted_again(monkeypatch: 
                 return await super().send(**more)
             states.append(SimpleNamespace(key=key, value=value))
             sent = asyncio.get_running_loop().create_future()
-            sent.set_result(None)
+            sent.set_result(SimpleNamespace(offset=len(states) - 1))
             return sent
 
     broker.connect(monkeypatch, MemoryConsumer)

@@ -152,3 +152,14 @@ async def test_offsets_that_a_tool_has_set_are_refused_with_a_sentence(node: Ser
     await tool.close()
     with pytest.raises(cep.SourceError, match=r"not committed by an app.*delete the group"):
         await run(node, counts(node, "reset", watermarks="guessed"), "reset-out", 1)
+
+
+async def test_an_app_whose_states_were_deleted_does_not_count_from_nothing(node: ServedNode) -> None:
+    make(node, "forgot")
+    await produce(node, "forgot", [0, 1])
+    await run(node, totals(node, "forgot"), "forgot-out", 2)
+    async with admin_of(node) as admin:
+        await admin.delete_topics(["forgot-cep-forgot-states"])
+    await produce(node, "forgot", [2])
+    with pytest.raises(cep.SourceError, match=r"'forgot-cep-forgot-states'.*is gone; delete the group"):
+        await run(node, totals(node, "forgot"), "forgot-out", 3)
