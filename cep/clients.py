@@ -34,6 +34,7 @@ from aiokafka.errors import (
     ListenerNotFound,
     NoError,
     NotControllerError,
+    OffsetOutOfRangeError,
     OutOfOrderSequenceNumber,
     ProducerFenced,
     RebalanceInProgressError,
@@ -165,14 +166,15 @@ class Brokers(NamedTuple):
 def new_consumer(brokers: Brokers, group: str | None, *, shares: bool = False) -> Consumer:
     """`shares`: the members of the group share the partitions; else one of them has all.
 
-    With a group it reads events: `records.Records`, which come as columns.
+    With a group it reads events: `records.Records`, which come as columns. It reads from where it is told to, and
+    raises OffsetOutOfRangeError if that is deleted: to go on with what is left would give rows that miss events.
     """
     consumer = (aiokafka.AIOKafkaConsumer if group is None else ColumnConsumer)(
         **brokers.login,
         bootstrap_servers=brokers.addresses,
         group_id=group,
         enable_auto_commit=False,
-        auto_offset_reset="earliest",
+        auto_offset_reset="earliest" if group is None else "none",
         isolation_level="read_committed",
         partition_assignment_strategy=(_AllWork() if shares else _OneWorks(),),
         metadata_max_age_ms=METADATA_MAX_AGE_MS,
@@ -237,12 +239,12 @@ class Changes(Protocol):
         """The partitions may go to another worker as soon as this returns."""
 
     def assigned(self) -> None:
-        """A rebalance has ended; positions are those of the committed offsets."""
+        """A rebalance has ended; all positions are lost."""
 
 
 def subscribe(consumer: Consumer, topics: Sequence[str], changes: Changes) -> None:
-    """Join the group for these topics."""
-    cast("aiokafka.AIOKafkaConsumer", consumer).subscribe(topics, listener=_Listener(changes))
+    """Join the group for these topics. What is assigned is paused: seek, then resume."""
+    cast("aiokafka.AIOKafkaConsumer", consumer).subscribe(topics, listener=_Listener(consumer, changes))
 
 
 def pause_only(consumer: Consumer, wanted: set[TopicPartition]) -> None:
@@ -362,6 +364,8 @@ def is_passing(error: Exception) -> bool:
         return True
     if not isinstance(error, KafkaError):
         return False
+    if is_gone(error):
+        return True  # whoever begins again finds out what is there, and says what is missing
     # aiokafka wraps what a coordinator refuses. Often it hands on a copy of that, which has a text and no cause.
     if isinstance(cause := error.__cause__, Exception):
         return is_passing(cause)
@@ -372,6 +376,11 @@ def is_passing(error: Exception) -> bool:
     named = NAMED_ERROR.search(str(error))
     kind = getattr(aiokafka.errors, named[1], None) if named else None
     return isinstance(kind, type) and issubclass(kind, BrokerResponseError) and is_passing(kind())
+
+
+def is_gone(error: Exception) -> bool:
+    """A consumer was to read at an offset that its partition does not have."""
+    return isinstance(error, OffsetOutOfRangeError)
 
 
 def brokers_of(app: faust.App) -> Brokers:
@@ -438,15 +447,18 @@ class _Admin(Protocol):
 
 
 class _Listener(ConsumerRebalanceListener):
-    def __init__(self, changes: Changes) -> None:
+    def __init__(self, consumer: Consumer, changes: Changes) -> None:
+        self._consumer = consumer
         self._changes = changes
 
     async def on_partitions_revoked(self, revoked: object) -> None:  # pyright: ignore[reportIncompatibleMethodOverride] - aiokafka awaits it
         del revoked
         await self._changes.revoking()
 
-    def on_partitions_assigned(self, assigned: object) -> None:
-        del assigned
+    def on_partitions_assigned(self, assigned: Iterable[TopicPartition]) -> None:
+        for partition in assigned:
+            self._consumer.pause(partition)
+            self._consumer.seek(partition, 0)  # without a position it would look for one, and fail in a new group
         self._changes.assigned()
 
 

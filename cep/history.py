@@ -3,7 +3,7 @@
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from typing import Final, NamedTuple
 
-from .clients import Brokers, Consumer, TopicPartition, Topics, new_consumer, pause_only
+from .clients import Brokers, Consumer, TopicPartition, Topics, is_gone, new_consumer, pause_only
 from .errors import SourceError
 from .events import NEVER_MS, Row
 from .first_places import last_watermark_ms, place_in_view
@@ -59,6 +59,12 @@ class History:
                 yield [[row for row in some if row.timestamp_ms < span.end_ms] for some in rows]
                 if pipeline.watermark_ms >= span.end_ms - 1:
                     return
+        except Exception as error:
+            if is_gone(error):
+                raise SourceError(
+                    f"events of {', '.join(self._plan.topics)} were deleted before they were read"
+                ) from error
+            raise
         finally:
             await events.stop()
             await ticks.stop()

@@ -213,7 +213,7 @@ class Runner(Service):
             self._at_work = None
 
     def assigned(self) -> None:
-        """Positions are those of the committed offsets again, so the state has to be as well."""
+        """Positions are lost, so the work begins at the committed offsets again."""
         self._change_count += 1
         self._is_moving = False
         self._at_work = None
@@ -396,6 +396,8 @@ class Runner(Service):
             task = Task(self._consumer, self._group, self._plan, inputs, self._part(number), self._ticks)
             await task.begin()
             tasks.append(task)
+        if self._change_count != count:
+            return []  # their positions are lost again
         self._consumer.resume(*self._consumer.paused())
         if self._ticks is not None:
             partitions = [TopicPartition(topic + TICKS_VIEW, 0) for topic in self._plan.topics]

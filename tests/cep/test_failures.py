@@ -24,7 +24,7 @@ EVENT_COUNT, WINDOW_COUNT = 100, 9  # an event each 100 ms, in windows of 1 s: t
 # Codes whose exceptions are a RetriableException of Kafka's Java client, as far as aiokafka knows them.
 RETRIABLE_CODES = [2, 3, 5, 6, 7, 9, 13, 14, 15, 16, 19, 20, 41, 51, 56, 70, 71, 72]
 LOST_PRODUCER_CODES = [45, 47, 48, 49, 59]
-FINAL_CODES = [-1, 1, 10, 17, 29, 30, 31, 35, 37, 38, 44, 87]
+FINAL_CODES = [-1, 10, 17, 29, 30, 31, 35, 37, 38, 44, 87]
 
 
 def test_what_kafkas_own_clients_try_again_passes() -> None:

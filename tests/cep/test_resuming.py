@@ -8,7 +8,7 @@ import faust
 import orjson
 import pytest
 from aiokafka import AIOKafkaProducer
-from aiokafka.admin import AIOKafkaAdminClient
+from aiokafka.admin import AIOKafkaAdminClient, RecordsToDelete
 from aiokafka.structs import TopicPartition
 
 import cep
@@ -163,3 +163,26 @@ async def test_an_app_whose_states_were_deleted_does_not_count_from_nothing(node
     await produce(node, "forgot", [2])
     with pytest.raises(cep.SourceError, match=r"'forgot-cep-forgot-states'.*is gone; delete the group"):
         await run(node, totals(node, "forgot"), "forgot-out", 3)
+
+
+async def test_events_that_are_deleted_before_a_worker_has_read_them_end_it(node: ServedNode) -> None:
+    node.post_json("/api/v1/topics", {"name": "overtaken", "partitions": 1})
+    place, stream = TopicPartition("overtaken", 0), counts(node, "overtaken", watermarks="guessed", lateness=1)
+    stream.to("overtaken-out", exactly_once=True)
+    async with AIOKafkaProducer(bootstrap_servers=node.kafka, transactional_id="source") as producer:
+
+        async def send(seconds: range) -> None:
+            for second in seconds:
+                await producer.send_and_wait(place.topic, b"{}", timestamp_ms=T0 + second * 1_000)
+
+        async with producer.transaction():
+            await send(range(3))
+        async with working(stream) as runner, admin_of(node) as admin:
+            await rows(node, runner, "overtaken-out", 2)
+            async with runner._step_lock:  # as in a slow step: it has fetched once more at most
+                for first in (3, 6, 9):
+                    async with producer.transaction():
+                        await send(range(first, first + 3))
+                await admin.delete_records({place: RecordsToDelete(13)})
+            with pytest.raises(cep.SourceError, match="what it needs is gone"):
+                await rows(node, runner, "overtaken-out", 100)
