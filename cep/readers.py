@@ -182,10 +182,13 @@ class TopicReader:
         self._events: list[Event] = []
         self._late: list[Event] = []
 
-    def records(self, number: int, records: Records, now_ms: int, *, is_at_end: bool) -> None:
-        """`is_at_end`: there is nothing to read behind these records now."""
+    def records(self, number: int, records: Records, now_ms: int, *, is_at_end: bool, next_offset: int = 0) -> None:
+        """`is_at_end`: there is nothing to read behind these records now.
+
+        `next_offset`: where reading goes on, if that is further: behind markers and what was aborted.
+        """
+        partition = self._partitions[number]
         if records:
-            partition = self._partitions[number]
             first, last = bounds_of(records)
             if first < partition.next_offset:
                 raise SourceError(f"offset {first} of partition {number} is not after the last one read")
@@ -193,6 +196,7 @@ class TopicReader:
             self._judge(partition, records)
             partition.chunks.add(_Chunk(first, partition.greatest_ms))
             self._guess.saw(number, partition.greatest_ms, now_ms)
+        partition.next_offset = max(partition.next_offset, next_offset)
         self._guess.reached_end(number, is_at_end=is_at_end)
 
     def _judge(self, partition: _Partition, records: Records) -> None:

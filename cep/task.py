@@ -184,9 +184,10 @@ class Task:
             self.pipeline.feed(stream, reader.arrived())
         for stream, reader in enumerate(self._topics):
             for one in self._inputs.by_stream[stream]:
+                position = await self._consumer.position(one)  # first: it fails in passing if `one` was taken away
                 end = self._consumer.highwater(one)
-                is_at_end = end is not None and await self._consumer.position(one) >= end
-                reader.records(one.partition, fetched.get(one, ()), now_ms, is_at_end=is_at_end)
+                is_at_end = end is not None and position >= end
+                reader.records(one.partition, fetched.get(one, ()), now_ms, is_at_end=is_at_end, next_offset=position)
             self.pipeline.feed(stream, reader.arrived(now_ms))
 
     async def step(self) -> bool:

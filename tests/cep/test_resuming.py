@@ -12,7 +12,7 @@ from aiokafka.admin import AIOKafkaAdminClient, RecordsToDelete
 from aiokafka.structs import TopicPartition
 
 import cep
-from cep.clients import Brokers, Committed, new_consumer
+from cep.clients import Brokers, Committed, committed, new_consumer
 from cep.delivery import ExactlyOnce
 from cep.shell import Runner
 from cep.streams import Stream
@@ -186,3 +186,18 @@ async def test_events_that_are_deleted_before_a_worker_has_read_them_end_it(node
                 await admin.delete_records({place: RecordsToDelete(13)})
             with pytest.raises(cep.SourceError, match="what it needs is gone"):
                 await rows(node, runner, "overtaken-out", 100)
+
+
+async def test_the_end_of_a_transaction_is_nothing_that_an_app_needs(node: ServedNode) -> None:
+    """Once retention has emptied a silent partition, it begins behind the last marker."""
+    node.post_json("/api/v1/topics", {"name": "marked", "partitions": 1})
+    silent = TopicPartition("marked", 0)
+    async with AIOKafkaProducer(bootstrap_servers=node.kafka, transactional_id="marks") as source, source.transaction():
+        await source.send("marked", b"{}", timestamp_ms=T0)
+    await run(node, cep.merge(app_of(node, "marked"), "marked", watermarks="guessed", lateness=0), "marked-out", 1)
+    consumer = new_consumer(Brokers(node.kafka), "marked-cep-marked")
+    await consumer.start()
+    try:
+        assert (await committed(consumer, [silent]))[silent].offset == (await consumer.end_offsets([silent]))[silent]
+    finally:
+        await consumer.stop()
