@@ -182,6 +182,16 @@ def new_consumer(brokers: Brokers, group: str | None, *, shares: bool = False) -
     return cast("Consumer", consumer)
 
 
+async def high_watermarks(brokers: Brokers, partitions: Sequence[TopicPartition]) -> Mapping[TopicPartition, int]:
+    """Behind all that is committed. To other consumers here a partition ends before its first open transaction."""
+    consumer = cast("Consumer", aiokafka.AIOKafkaConsumer(**brokers.login, bootstrap_servers=brokers.addresses))
+    try:
+        await consumer.start()
+        return await consumer.end_offsets(partitions)
+    finally:
+        await consumer.stop()
+
+
 def new_producer(brokers: Brokers) -> Producer:
     producer = aiokafka.AIOKafkaProducer(
         **brokers.login, bootstrap_servers=brokers.addresses, enable_idempotence=True, linger_ms=2

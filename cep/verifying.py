@@ -5,7 +5,17 @@ from contextlib import aclosing
 from hashlib import blake2s
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from .clients import Brokers, Committed, TopicPartition, Topics, brokers_of, committed, group_of, new_consumer
+from .clients import (
+    Brokers,
+    Committed,
+    TopicPartition,
+    Topics,
+    brokers_of,
+    committed,
+    group_of,
+    high_watermarks,
+    new_consumer,
+)
 from .errors import BufferFullError, SourceError
 from .events import Row
 from .first_places import last_watermark_ms
@@ -123,7 +133,10 @@ async def _spans_of(app: "faust.App", asked: Asked) -> Iterator[Span]:
 
 
 async def _marks_in(brokers: Brokers, topic: str, span: Span) -> dict[str, Mark]:
-    """Of the rows that stand in a topic; what is no row of an app has none."""
+    """Of the rows that stand in a topic; what is no row of an app has none.
+
+    Rows that are committed may stand behind an open transaction of another task: its end is waited for.
+    """
     async with Topics(brokers) as topics:
         if await topics.missing_of([topic]):
             raise SourceError(f"the broker has no topic {topic!r}")
@@ -133,10 +146,11 @@ async def _marks_in(brokers: Brokers, topic: str, span: Span) -> dict[str, Mark]
     consumer = new_consumer(brokers, None)
     try:
         await consumer.start()
-        firsts, ends = await consumer.beginning_offsets(places), await consumer.end_offsets(places)
+        firsts, stable = await consumer.beginning_offsets(places), await consumer.end_offsets(places)
+        ends = await high_watermarks(brokers, places)
         if span.since_ms >= 0:
             found = await consumer.offsets_for_times(dict.fromkeys(places, span.since_ms))
-            firsts = {place: ends[place] if (one := found[place]) is None else one.offset for place in places}
+            firsts = {place: stable[place] if (one := found[place]) is None else one.offset for place in places}
         consumer.assign(places)
         for place in places:
             consumer.seek(place, firsts[place])

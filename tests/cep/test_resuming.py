@@ -14,8 +14,9 @@ from aiokafka.structs import TopicPartition
 import cep
 from cep.clients import Brokers, Committed, committed, new_consumer
 from cep.delivery import ExactlyOnce
-from cep.shell import Runner
+from cep.shell import Runner, asked_of
 from cep.streams import Stream
+from cep.verifying import given_span, verified
 from tests.support.served import ServedNode
 
 from .test_app import T0
@@ -201,3 +202,24 @@ async def test_the_end_of_a_transaction_is_nothing_that_an_app_needs(node: Serve
         assert (await committed(consumer, [silent]))[silent].offset == (await consumer.end_offsets([silent]))[silent]
     finally:
         await consumer.stop()
+
+
+async def test_rows_behind_an_open_transaction_of_another_task_are_not_missing(node: ServedNode) -> None:
+    make(node, "held")
+    await produce(node, "held", [0, 1, 2])
+    node.post_json("/api/v1/topics", {"name": "held-out", "partitions": 1})
+    other = ExactlyOnce(Brokers(node.kafka), "other", "other", lambda: None)
+    await other.take_over()
+    app = app_of(node, "held")
+    stream = cep.merge(app, "held", reports=False).tumbling("1s").agg(cep.count()).final()
+    stream.to("held-out", exactly_once=True)
+    stream.to("held-too", exactly_once=True)
+    try:
+        await (await (await other.producer()).send("held-out", b"{}", b""))
+        async with working(stream) as runner:
+            await rows(node, runner, "held-too", 2)
+        comparing = asyncio.create_task(verified(app, asked_of(app), await given_span(app, asked_of(app))))
+        await asyncio.wait([comparing], timeout=2)  # it cannot know yet
+    finally:
+        await other.close()
+    assert [(one.agree_count, one.missing) for one in await comparing] == [(2, []), (2, [])]
