@@ -111,7 +111,8 @@ class History:
                 pipeline.feed(stream, reader.arrived())
             yield
             is_waiting = pipeline.waiting_count > ALIGN_ABOVE_EVENTS
-            pause_only(events, {*self._views} - {self._views[pipeline.slowest]} if is_waiting else set())
+            ahead = {view for view, reader in zip(self._views, readers, strict=True) if reader.has_events_enough}
+            pause_only(events, ahead | ({*self._views} - {self._views[pipeline.slowest]}) if is_waiting else ahead)
             full = {place for place, reader in zip(self._ticks, readers, strict=True) if reader.has_ticks_enough}
             pause_only(ticks, full)
 

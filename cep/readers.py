@@ -21,6 +21,8 @@ from .watermarks import GuessedWatermark
 PLACES_REMEMBERED_MAX = 4_096
 # A history has millions of ticks, and they are read faster than its events.
 TICKS_WAITING_MAX = 10_000
+# The tasks of a worker share their ticks: one that is ahead waits for them until the others have caught up.
+EVENTS_WAITING_MAX = 50_000
 
 _offset_of = attrgetter("offset")
 
@@ -87,6 +89,11 @@ class ViewReader:
     def has_ticks_enough(self) -> bool:
         """Until more events have come, no further ticks need be read."""
         return len(self._ticks) >= TICKS_WAITING_MAX
+
+    @property
+    def has_events_enough(self) -> bool:
+        """Until a tick has come, no further events need be read."""
+        return not self._ticks and len(self._events) + len(self._late) >= EVENTS_WAITING_MAX
 
     def ticks(self, ticks: Iterable[Tick]) -> None:
         """Raises: SourceError when a tick is missing."""

@@ -214,11 +214,13 @@ class Task:
 
     @property
     def ahead(self) -> set[TopicPartition]:
-        """While many events wait, only what holds the watermark is read; these are not."""
+        """What is not read now: it waits for its ticks, or many events wait and it does not hold the watermark."""
+        by_stream = self._inputs.by_stream
+        early = {by_stream[stream][0] for stream, reader in enumerate(self._views) if reader.has_events_enough}
         if self.pipeline.waiting_count <= ALIGN_ABOVE_EVENTS:
-            return set()
+            return early
         if self._plan.is_committed:
-            return self._inputs.all - {*self._inputs.by_stream[self.pipeline.slowest]}
+            return early | (self._inputs.all - {*by_stream[self.pipeline.slowest]})
         held = {
             TopicPartition(partitions[0].topic, number)
             for partitions, reader in zip(self._inputs.by_stream, self._topics, strict=True)

@@ -458,6 +458,60 @@ async def test_ticks_are_not_read_far_ahead_of_their_events(monkeypatch: pytest.
     assert not events.merged.runner.crashed
 
 
+@pytest.mark.virtual_time
+async def test_events_are_not_read_far_ahead_of_their_ticks(monkeypatch: pytest.MonkeyPatch) -> None:
+    broker, view, ticks = Broker({}), TopicPartition("in.__time", 0), TopicPartition("in.__ticks", 0)
+    monkeypatch.setattr(readers, "EVENTS_WAITING_MAX", 20)
+
+    class Fast(MemoryConsumer):
+        """The view, ten events at a time."""
+
+        held: frozenset[TopicPartition] = frozenset()
+
+        def assignment(self) -> frozenset[TopicPartition]:
+            return frozenset({view})
+
+        def paused(self) -> frozenset[TopicPartition]:
+            return self.held
+
+        def pause(self, *places: TopicPartition) -> None:
+            self.held |= {*places}
+
+        def resume(self, *places: TopicPartition) -> None:
+            self.held -= {*places}
+
+        async def end_offsets(self, _: object) -> Mapping[TopicPartition, int]:
+            return {view: EVENT_COUNT}
+
+        async def getmany(self, *, timeout_ms: int, max_records: int) -> Mapping[TopicPartition, Sequence[object]]:
+            del max_records
+            await asyncio.sleep(timeout_ms / 1000)
+            found = [] if self.held else broker.input[self.next_offset : self.next_offset + 10]
+            self.next_offset += len(found)
+            assert self.next_offset <= ticks_read.next_offset + 30
+            return {view: found}
+
+    class Slow(MemoryConsumer):
+        """A tick for each event, one at a time: as when another task of the worker is far behind."""
+
+        def assign(self, _: object) -> None: ...
+        async def getmany(self, *, timeout_ms: int, max_records: int) -> Mapping[TopicPartition, Sequence[object]]:
+            del max_records
+            await asyncio.sleep(timeout_ms / 1000)
+            first, self.next_offset = self.next_offset, min(self.next_offset + 1, EVENT_COUNT)
+            return {ticks: [tick_record(n) for n in range(first, self.next_offset)]}
+
+    ticks_read = Slow(broker)
+    broker.connect(monkeypatch, MemoryConsumer)
+    monkeypatch.setattr(shell, "new_consumer", lambda _, group, **__: Fast(broker) if group else ticks_read)
+    events = cep.merge(faust.App("app", broker="kafka://127.0.0.1:1"), "in")
+    events.tumbling("1s").agg(cep.count()).final().to("out")
+    await events.merged.runner.start()
+    await until_true(lambda: len(broker.committed_rows) == WINDOW_COUNT or events.merged.runner.crashed)
+    await events.merged.runner.stop()
+    assert not events.merged.runner.crashed
+
+
 def tick_record(rank: int) -> SimpleNamespace:
     """The tick that makes the event of this rank final."""
     ends = {"time": rank + 1, "keyed": [rank + 1], "late": 0}
