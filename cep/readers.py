@@ -206,6 +206,10 @@ class TopicReader:
         partition.next_offset = max(partition.next_offset, next_offset)
         self._guess.reached_end(number, is_at_end=is_at_end)
 
+    def heard(self, number: int, at_ms: int) -> None:
+        """When the broker last answered for a partition."""
+        self._guess.heard(number, at_ms)
+
     def _judge(self, partition: _Partition, records: Records) -> None:
         events, marked = events_of(records, self._stream)
         self._late += marked

@@ -188,6 +188,8 @@ class Task:
                 end = self._consumer.highwater(one)
                 is_at_end = end is not None and position >= end
                 reader.records(one.partition, fetched.get(one, ()), now_ms, is_at_end=is_at_end, next_offset=position)
+                if (heard_ms := self._consumer.last_poll_timestamp(one)) is not None:
+                    reader.heard(one.partition, heard_ms)
             self.pipeline.feed(stream, reader.arrived(now_ms))
 
     async def step(self) -> bool:

@@ -1,7 +1,7 @@
 """Watermarks guessed on the client's side, for topics of a broker that publishes none.
 
 W = least over non-idle partitions of (greatest timestamp seen - lateness). A partition is idle once its end has been
-read and it stayed silent for `idle_ms`; when all are idle nothing moves. W never falls.
+read and it stayed silent for `idle_ms`, as far as its broker has told; when all are idle nothing moves. W never falls.
 """
 
 from collections.abc import Iterable
@@ -15,6 +15,10 @@ class _Progress:
     greatest_ms: int = NEVER_MS
     silent_since_ms: int = 0
     is_at_end: bool = False
+    heard_ms: int | None = None
+
+    def silent_ms(self, now_ms: int) -> int:
+        return (now_ms if self.heard_ms is None else self.heard_ms) - self.silent_since_ms
 
 
 class GuessedWatermark:
@@ -44,11 +48,13 @@ class GuessedWatermark:
         """Whether every record up to the partition's high watermark has been seen."""
         self._partitions[partition].is_at_end = is_at_end
 
+    def heard(self, partition: int, at_ms: int) -> None:
+        """When its broker last answered for it. Of one that cannot be reached nobody knows that it is silent."""
+        self._partitions[partition].heard_ms = at_ms
+
     def advance(self, now_ms: int) -> int:
         """The watermark as of now."""
-        active = [
-            p for p in self._partitions.values() if not (p.is_at_end and now_ms - p.silent_since_ms >= self._idle_ms)
-        ]
+        active = [p for p in self._partitions.values() if not (p.is_at_end and p.silent_ms(now_ms) >= self._idle_ms)]
         if active:
             least_ms = min(progress.greatest_ms for progress in active)
             if least_ms > NEVER_MS:

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from types import SimpleNamespace
@@ -103,6 +104,9 @@ class MemoryConsumer:
 
     def highwater(self, _: TopicPartition) -> int:
         return EVENT_COUNT
+
+    def last_poll_timestamp(self, _: TopicPartition) -> int | None:
+        return time.time_ns() // 1_000_000
 
     def paused(self) -> frozenset[TopicPartition]:
         return frozenset()
@@ -510,6 +514,41 @@ async def test_events_are_not_read_far_ahead_of_their_ticks(monkeypatch: pytest.
     await until_true(lambda: len(broker.committed_rows) == WINDOW_COUNT or events.merged.runner.crashed)
     await events.merged.runner.stop()
     assert not events.merged.runner.crashed
+
+
+@pytest.mark.virtual_time
+@pytest.mark.parametrize(("is_heard", "row_count"), [(True, WINDOW_COUNT), (False, 0)])
+async def test_a_partition_whose_broker_does_not_answer_is_not_idle(
+    is_heard: bool, row_count: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    broker, other = Broker({}), TopicPartition("in", 1)
+    clock = SimpleNamespace(now_ms=0)
+
+    class Two(MemoryConsumer):
+        """Each turn takes a second. The other partition was empty in the beginning."""
+
+        def assignment(self) -> frozenset[TopicPartition]:
+            return frozenset({INPUT, other})
+
+        def highwater(self, place: TopicPartition) -> int:
+            return EVENT_COUNT if place == INPUT else 0
+
+        def last_poll_timestamp(self, place: TopicPartition) -> int:
+            return clock.now_ms if is_heard or place == INPUT else 0
+
+        async def getmany(self, *, timeout_ms: int, max_records: int) -> Mapping[TopicPartition, Sequence[object]]:
+            clock.now_ms += 1_000
+            return await super().getmany(timeout_ms=timeout_ms, max_records=max_records)
+
+    broker.connect(monkeypatch, Two)
+    monkeypatch.setattr(time, "time_ns", lambda: clock.now_ms * 1_000_000)
+    events = cep.merge(faust.App("app", broker="kafka://127.0.0.1:1"), "in", watermarks="guessed", lateness=0)
+    events.tumbling("1s").agg(cep.count()).final().to("out")
+    await events.merged.runner.start()
+    await until_true(lambda: clock.now_ms > 20_000 or events.merged.runner.crashed)
+    await events.merged.runner.stop()
+    assert not events.merged.runner.crashed
+    assert len(broker.committed_rows) == row_count
 
 
 def tick_record(rank: int) -> SimpleNamespace:
