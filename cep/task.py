@@ -16,7 +16,7 @@ from .changelog import Changelog, States
 from .clients import Committed, Consumer, TopicPartition, committed
 from .delivery import Delivery
 from .errors import PlanError, SourceError
-from .events import NEVER_MS, Row
+from .events import NEVER_MS, Batch, Row
 from .first_places import first_watermark_ms, place_in_topic, place_in_view
 from .graph import Graph, Node, settings_of
 from .outlets import BatchOutlet, Sink, TopicSink
@@ -203,6 +203,8 @@ class Task:
             elif rows:
                 published.append((sink, rows))
         if batch is not None:
+            # A replay passes watermarks again that are below those that were given.
+            batch = Batch(batch.events, self.pipeline.emitted_ms, batch.late)
             for outlet in self._outlets:
                 await outlet.give(batch)
         if published and self._delivery.has_transactions:
