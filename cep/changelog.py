@@ -1,5 +1,7 @@
 """States that no replay makes again, in a compacted topic: changes go there with the results and the offsets."""
 
+import re
+import zlib
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Final
@@ -7,24 +9,33 @@ from typing import Final
 import msgspec
 
 from .clients import Brokers, Producer, TopicPartition, new_consumer
+from .errors import SourceError
 
 RECORDS_MAX: Final = 8_192
 POLL_MS: Final = 100
 CONFIGS: Final[Mapping[str, str]] = {"cleanup.policy": "compact"}
+NAME_CHARS_MAX: Final = 249
+NOT_IN_NAMES: Final = re.compile(r"[^a-zA-Z0-9._-]")
 
 States = Mapping[str, Iterable[tuple[str, bytes]]]
 """By the name of an operator; each with its key."""
 
 
 class Changelog:
-    """Of one task: a partition of the topic."""
+    """Of one task: a partition of the topic. `end`: the offset behind the last of its states."""
 
-    def __init__(self, brokers: Brokers, topic: str, partition: int) -> None:
+    def __init__(self, brokers: Brokers, group: str, partition: int) -> None:
         self._brokers = brokers
-        self._place = TopicPartition(topic, partition)
+        self._group = group
+        self._place = TopicPartition(topic_of(group), partition)
+        self.end = 0
 
-    async def read(self) -> States:
-        """As they were committed last. Whoever had the task before must be fenced."""
+    async def read(self, committed_end: int = 0) -> States:
+        """As they were committed last, with this `end`. Whoever had the task before must be fenced.
+
+        Raises: SourceError.
+        """
+        self.end = committed_end
         found: defaultdict[str, dict[str, bytes]] = defaultdict(dict)
         consumer, place = new_consumer(self._brokers, None), self._place
         try:
@@ -32,6 +43,11 @@ class Changelog:
             consumer.assign([place])
             consumer.seek(place, (await consumer.beginning_offsets([place]))[place])
             end = (await consumer.end_offsets([place]))[place]
+            if end < committed_end:
+                raise SourceError(
+                    f"{place.topic!r} {place.partition} ends at {end}, the app wrote its states up to {committed_end}:"
+                    f" what it needs is gone; delete the group {self._group!r} to begin anew"
+                )
             while await consumer.position(place) < end:
                 fetched = await consumer.getmany(timeout_ms=POLL_MS, max_records=RECORDS_MAX)
                 for record in fetched.get(place, ()):
@@ -58,4 +74,13 @@ class Changelog:
             for key, value in states.items()
         ]
         for delivery in sent:
-            await delivery
+            self.end = max(self.end, (await delivery).offset + 1)
+
+
+def topic_of(group: str) -> str:
+    """For the states of a group, whose name may have what that of a topic must not: a checksum then tells it apart."""
+    name = f"{group}-states"
+    if len(name) <= NAME_CHARS_MAX and not NOT_IN_NAMES.search(name):
+        return name
+    end = f"-{zlib.crc32(group.encode()):08x}-states"
+    return NOT_IN_NAMES.sub("-", group)[: NAME_CHARS_MAX - len(end)] + end

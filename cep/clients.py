@@ -2,11 +2,13 @@
 # pyright: reportPrivateUsage=false, reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
 
 import asyncio
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from types import MappingProxyType
 from typing import Any, NamedTuple, Protocol, Self, cast
 
 import aiokafka
+import aiokafka.errors
 import faust
 import msgspec
 from aiokafka.abc import ConsumerRebalanceListener
@@ -15,8 +17,10 @@ from aiokafka.cluster import ClusterMetadata
 from aiokafka.coordinator.assignors.abstract import AbstractPartitionAssignor
 from aiokafka.coordinator.protocol import ConsumerProtocolMemberAssignment, ConsumerProtocolMemberMetadata
 from aiokafka.errors import (
+    BrokerResponseError,
     CommitFailedError,
     ConcurrentTransactions,
+    CoordinatorLoadInProgressError,
     CorruptRecordException,
     FetchSessionIdNotFound,
     IllegalOperation,
@@ -30,8 +34,10 @@ from aiokafka.errors import (
     ListenerNotFound,
     NoError,
     NotControllerError,
+    OffsetOutOfRangeError,
     OutOfOrderSequenceNumber,
     ProducerFenced,
+    RebalanceInProgressError,
     ReplicaNotAvailableError,
     StaleLeaderEpochCodeError,
     TopicAlreadyExistsError,
@@ -39,6 +45,7 @@ from aiokafka.errors import (
     UnknownTopicOrPartitionError,
     for_code,
 )
+from aiokafka.protocol.commit import OffsetFetchRequest
 from aiokafka.protocol.metadata import MetadataRequest
 from aiokafka.structs import OffsetAndMetadata
 from faust.transport.drivers.aiokafka import credentials_to_aiokafka_auth
@@ -49,6 +56,8 @@ from .fetching import ColumnConsumer
 from .records import Record
 
 METADATA_MAX_AGE_MS = 10_000  # a partition that is added is read this soon
+COORDINATOR_S = 40.0  # as long as aiokafka waits for any answer
+ASK_AGAIN_S = 0.1
 WORKS = b"works"
 FOR_EVER: Mapping[str, str] = MappingProxyType({"retention.ms": "-1"})  # records may have any event time
 # Failures that pass though aiokafka does not call them retriable.
@@ -74,7 +83,10 @@ ALSO_PASSING = (
     IllegalOperation,
     # A rebalance took a partition away in the middle of a step.
     IllegalStateError,
+    RebalanceInProgressError,
 )
+SENDER_FAILED = "Unexpected error during batch delivery"
+NAMED_ERROR = re.compile(r"(\w+)\(\)$")
 
 
 class TopicPartition(NamedTuple):
@@ -100,6 +112,7 @@ class Consumer(Protocol):
     def assignment(self) -> frozenset[TopicPartition]: ...
     def seek(self, partition: TopicPartition, offset: int) -> None: ...
     def highwater(self, partition: TopicPartition) -> int | None: ...
+    def last_poll_timestamp(self, partition: TopicPartition) -> int | None: ...
     def paused(self) -> frozenset[TopicPartition]: ...
     def pause(self, *partitions: TopicPartition) -> None: ...
     def resume(self, *partitions: TopicPartition) -> None: ...
@@ -110,6 +123,13 @@ class Consumer(Protocol):
         self, timestamps: dict[TopicPartition, int]
     ) -> Mapping[TopicPartition, Found | None]: ...
     async def getmany(self, *, timeout_ms: int, max_records: int) -> Mapping[TopicPartition, Sequence[Record]]: ...
+
+
+class Settled(Protocol):
+    """Where a record is."""
+
+    partition: int
+    offset: int
 
 
 class Producer(Protocol):
@@ -123,7 +143,7 @@ class Producer(Protocol):
         partition: int | None = None,
         timestamp_ms: int | None = None,
         headers: Sequence[tuple[str, bytes]] | None = None,
-    ) -> asyncio.Future[object]: ...
+    ) -> asyncio.Future[Settled]: ...
 
 
 class TransactionalProducer(Producer, Protocol):
@@ -147,19 +167,30 @@ class Brokers(NamedTuple):
 def new_consumer(brokers: Brokers, group: str | None, *, shares: bool = False) -> Consumer:
     """`shares`: the members of the group share the partitions; else one of them has all.
 
-    With a group it reads events: `records.Records`, which come as columns.
+    With a group it reads events: `records.Records`, which come as columns. It reads from where it is told to, and
+    raises OffsetOutOfRangeError if that is deleted: to go on with what is left would give rows that miss events.
     """
     consumer = (aiokafka.AIOKafkaConsumer if group is None else ColumnConsumer)(
         **brokers.login,
         bootstrap_servers=brokers.addresses,
         group_id=group,
         enable_auto_commit=False,
-        auto_offset_reset="earliest",
+        auto_offset_reset="earliest" if group is None else "none",
         isolation_level="read_committed",
         partition_assignment_strategy=(_AllWork() if shares else _OneWorks(),),
         metadata_max_age_ms=METADATA_MAX_AGE_MS,
     )
     return cast("Consumer", consumer)
+
+
+async def high_watermarks(brokers: Brokers, partitions: Sequence[TopicPartition]) -> Mapping[TopicPartition, int]:
+    """Behind all that is committed. To other consumers here a partition ends before its first open transaction."""
+    consumer = cast("Consumer", aiokafka.AIOKafkaConsumer(**brokers.login, bootstrap_servers=brokers.addresses))
+    try:
+        await consumer.start()
+        return await consumer.end_offsets(partitions)
+    finally:
+        await consumer.stop()
 
 
 def new_producer(brokers: Brokers) -> Producer:
@@ -195,7 +226,11 @@ async def send_offsets(
 
 
 async def abort(producer: TransactionalProducer) -> None:
-    await cast("aiokafka.AIOKafkaProducer", producer).abort_transaction()
+    """May be cancelled, and the producer then discarded."""
+    inner = cast("aiokafka.AIOKafkaProducer", producer)
+    # Else its sender would wait for these records, and `discard`, after which none is sent, for the sender: for ever.
+    await inner.flush()
+    await inner.abort_transaction()
 
 
 async def discard(producer: Producer) -> None:
@@ -215,12 +250,12 @@ class Changes(Protocol):
         """The partitions may go to another worker as soon as this returns."""
 
     def assigned(self) -> None:
-        """A rebalance has ended; positions are those of the committed offsets."""
+        """A rebalance has ended; all positions are lost."""
 
 
 def subscribe(consumer: Consumer, topics: Sequence[str], changes: Changes) -> None:
-    """Join the group for these topics."""
-    cast("aiokafka.AIOKafkaConsumer", consumer).subscribe(topics, listener=_Listener(changes))
+    """Join the group for these topics. What is assigned is paused: seek, then resume."""
+    cast("aiokafka.AIOKafkaConsumer", consumer).subscribe(topics, listener=_Listener(consumer, changes))
 
 
 def pause_only(consumer: Consumer, wanted: set[TopicPartition]) -> None:
@@ -230,12 +265,43 @@ def pause_only(consumer: Consumer, wanted: set[TopicPartition]) -> None:
     consumer.pause(*(wanted - paused))
 
 
-async def committed(consumer: Consumer, partitions: Sequence[TopicPartition]) -> dict[TopicPartition, Committed]:
-    """Committed offsets with their metadata, which aiokafka's public method drops; absent if none."""
-    inner = cast("_WithCoordinator", consumer)
-    wanted = [aiokafka.TopicPartition(*partition) for partition in partitions]
-    found = await inner._coordinator.fetch_committed_offsets(wanted)  # noqa: SLF001
-    return {TopicPartition(*p): Committed(c.offset, c.metadata) for p, c in found.items() if c.offset >= 0}
+async def committed(consumer: Consumer, partitions: Sequence[TopicPartition] | None) -> dict[TopicPartition, Committed]:
+    """Committed offsets with their metadata, of these partitions or of all; absent if none.
+
+    aiokafka drops the metadata, and overlooks an error of the whole group (KIP-88): to it a coordinator that loads,
+    or has moved, says that nothing is committed.
+    """
+    coordinator = cast("_WithCoordinator", consumer)._coordinator  # noqa: SLF001
+    wanted = None
+    if partitions is not None:
+        topics = sorted({one.topic for one in partitions})
+        wanted = [(topic, [one.partition for one in partitions if one.topic == topic]) for topic in topics]
+    async with asyncio.timeout(COORDINATOR_S):
+        while True:
+            await coordinator.ensure_coordinator_known()
+            try:
+                answer = await coordinator._send_req(OffsetFetchRequest(coordinator.group_id, wanted))  # noqa: SLF001
+                return _offsets_of(answer, coordinator.group_id)
+            except KafkaError as error:
+                if not error.retriable:
+                    raise
+                if not isinstance(error, CoordinatorLoadInProgressError):
+                    coordinator.coordinator_dead()
+            await asyncio.sleep(ASK_AGAIN_S)
+
+
+def _offsets_of(answer: "_Offsets", group: str) -> dict[TopicPartition, Committed]:
+    """Raises: KafkaError."""
+    if answer.error_code:
+        raise for_code(answer.error_code)(group)
+    found: dict[TopicPartition, Committed] = {}
+    for topic, partitions in answer.topics:
+        for partition, offset, metadata, code in partitions:
+            if code not in {NoError.errno, UnknownTopicOrPartitionError.errno}:
+                raise for_code(code)(topic)
+            if offset >= 0:
+                found[TopicPartition(topic, partition)] = Committed(offset, metadata or "")
+    return found
 
 
 async def commit(consumer: Consumer, offsets: Mapping[TopicPartition, Committed]) -> bool:
@@ -279,9 +345,12 @@ class Topics:
         return [topic for topic in topics if topic not in there]
 
     async def partition_count_of(self, topic: str) -> int:
+        """Raises: KafkaError, also one that passes: a topic that was just made is not known everywhere."""
         answer = await self._admin._send_request(MetadataRequest([topic], False))  # noqa: SLF001
-        (found,) = cast("Sequence[Mapping[str, Sequence[object]]]", answer.to_object()["topics"])
-        return len(found["partitions"])
+        (found,) = cast("Sequence[Mapping[str, object]]", answer.to_object()["topics"])
+        if code := cast("int", found["error_code"]):
+            raise for_code(code)(topic)
+        return len(cast("Sequence[object]", found["partitions"]))
 
     async def create(
         self, topic: str, partition_count: int, replication_factor: int, configs: Mapping[str, str] = FOR_EVER
@@ -304,9 +373,25 @@ def is_passing(error: Exception) -> bool:
     """Whether to begin again, with new clients, may help."""
     if isinstance(error, ALSO_PASSING) or (isinstance(error, KafkaError) and bool(error.retriable)):
         return True
-    # aiokafka's producers wrap what a coordinator refuses.
-    cause = error.__cause__
-    return isinstance(error, KafkaError) and isinstance(cause, Exception) and is_passing(cause)
+    if not isinstance(error, KafkaError):
+        return False
+    if is_gone(error):
+        return True  # whoever begins again finds out what is there, and says what is missing
+    # aiokafka wraps what a coordinator refuses. Often it hands on a copy of that, which has a text and no cause.
+    if isinstance(cause := error.__cause__, Exception):
+        return is_passing(cause)
+    if type(error) is not KafkaError:
+        return False
+    if SENDER_FAILED in str(error):
+        return True  # its log has the cause; a missing right is told by its own name
+    named = NAMED_ERROR.search(str(error))
+    kind = getattr(aiokafka.errors, named[1], None) if named else None
+    return isinstance(kind, type) and issubclass(kind, BrokerResponseError) and is_passing(kind())
+
+
+def is_gone(error: Exception) -> bool:
+    """A consumer was to read at an offset that its partition does not have."""
+    return isinstance(error, OffsetOutOfRangeError)
 
 
 def brokers_of(app: faust.App) -> Brokers:
@@ -332,10 +417,17 @@ def is_exactly_once(app: faust.App) -> bool:
     return cast("ProcessingGuarantee", app.conf.processing_guarantee) is ProcessingGuarantee.EXACTLY_ONCE
 
 
+class _Offsets(Protocol):
+    error_code: int
+    topics: Sequence[tuple[str, Sequence[tuple[int, int, str | None, int]]]]
+
+
 class _Coordinator(Protocol):
-    async def fetch_committed_offsets(
-        self, partitions: Sequence[aiokafka.TopicPartition]
-    ) -> Mapping[aiokafka.TopicPartition, OffsetAndMetadata]: ...
+    group_id: str
+
+    async def ensure_coordinator_known(self) -> None: ...
+    def coordinator_dead(self) -> None: ...
+    async def _send_req(self, request: OffsetFetchRequest) -> _Offsets: ...
 
 
 class _WithCoordinator(Protocol):
@@ -366,15 +458,18 @@ class _Admin(Protocol):
 
 
 class _Listener(ConsumerRebalanceListener):
-    def __init__(self, changes: Changes) -> None:
+    def __init__(self, consumer: Consumer, changes: Changes) -> None:
+        self._consumer = consumer
         self._changes = changes
 
     async def on_partitions_revoked(self, revoked: object) -> None:  # pyright: ignore[reportIncompatibleMethodOverride] - aiokafka awaits it
         del revoked
         await self._changes.revoking()
 
-    def on_partitions_assigned(self, assigned: object) -> None:
-        del assigned
+    def on_partitions_assigned(self, assigned: Iterable[TopicPartition]) -> None:
+        for partition in assigned:
+            self._consumer.pause(partition)
+            self._consumer.seek(partition, 0)  # without a position it would look for one, and fail in a new group
         self._changes.assigned()
 
 

@@ -21,6 +21,8 @@ from .watermarks import GuessedWatermark
 PLACES_REMEMBERED_MAX = 4_096
 # A history has millions of ticks, and they are read faster than its events.
 TICKS_WAITING_MAX = 10_000
+# The tasks of a worker share their ticks: one that is ahead waits for them until the others have caught up.
+EVENTS_WAITING_MAX = 50_000
 
 _offset_of = attrgetter("offset")
 
@@ -87,6 +89,11 @@ class ViewReader:
     def has_ticks_enough(self) -> bool:
         """Until more events have come, no further ticks need be read."""
         return len(self._ticks) >= TICKS_WAITING_MAX
+
+    @property
+    def has_events_enough(self) -> bool:
+        """Until a tick has come, no further events need be read."""
+        return not self._ticks and len(self._events) + len(self._late) >= EVENTS_WAITING_MAX
 
     def ticks(self, ticks: Iterable[Tick]) -> None:
         """Raises: SourceError when a tick is missing."""
@@ -182,10 +189,13 @@ class TopicReader:
         self._events: list[Event] = []
         self._late: list[Event] = []
 
-    def records(self, number: int, records: Records, now_ms: int, *, is_at_end: bool) -> None:
-        """`is_at_end`: there is nothing to read behind these records now."""
+    def records(self, number: int, records: Records, now_ms: int, *, is_at_end: bool, next_offset: int = 0) -> None:
+        """`is_at_end`: there is nothing to read behind these records now.
+
+        `next_offset`: where reading goes on, if that is further: behind markers and what was aborted.
+        """
+        partition = self._partitions[number]
         if records:
-            partition = self._partitions[number]
             first, last = bounds_of(records)
             if first < partition.next_offset:
                 raise SourceError(f"offset {first} of partition {number} is not after the last one read")
@@ -193,7 +203,12 @@ class TopicReader:
             self._judge(partition, records)
             partition.chunks.add(_Chunk(first, partition.greatest_ms))
             self._guess.saw(number, partition.greatest_ms, now_ms)
+        partition.next_offset = max(partition.next_offset, next_offset)
         self._guess.reached_end(number, is_at_end=is_at_end)
+
+    def heard(self, number: int, at_ms: int) -> None:
+        """When the broker last answered for a partition."""
+        self._guess.heard(number, at_ms)
 
     def _judge(self, partition: _Partition, records: Records) -> None:
         events, marked = events_of(records, self._stream)

@@ -16,7 +16,7 @@ from weakref import WeakKeyDictionary, WeakValueDictionary
 import faust
 from mode import Service
 
-from .changelog import CONFIGS, Changelog
+from .changelog import CONFIGS, Changelog, topic_of
 from .clients import (
     Consumer,
     TopicPartition,
@@ -42,7 +42,7 @@ from .reporting import AppsTopic, Reporter
 from .reports import EVERY_S, About, report_of
 from .starting import Backfill, since_ms_of
 from .streams import Address, Asked, EventStream, Merged, MergePlan, check_topics
-from .task import Inputs, Part, Task
+from .task import Inputs, Part, Task, check_same_app, digest_of
 from .topics import Elsewhere, Size, TopicElsewhere, brokers_at
 
 POLL_MS = 100
@@ -168,7 +168,7 @@ class Runner(Service):
     @property
     def _states(self) -> str:
         """The topic for what no replay makes again."""
-        return f"{self._group}-states"
+        return topic_of(self._group)
 
     @property
     def asked(self) -> Asked:
@@ -213,7 +213,7 @@ class Runner(Service):
             self._at_work = None
 
     def assigned(self) -> None:
-        """Positions are those of the committed offsets again, so the state has to be as well."""
+        """Positions are lost, so the work begins at the committed offsets again."""
         self._change_count += 1
         self._is_moving = False
         self._at_work = None
@@ -289,7 +289,7 @@ class Runner(Service):
             delivery = AtLeastOnce(brokers, forget)
         if elsewhere := [sink for _, sink in outputs if isinstance(sink, TopicElsewhere)]:
             delivery = WithOthers(delivery, elsewhere)
-        changelog = Changelog(brokers, self._states, number or 0) if self._has_states else None
+        changelog = Changelog(brokers, self._group, number or 0) if self._has_states else None
         return self._parts.setdefault(number, Part(outputs, self._batches, delivery, changelog))
 
     def _sink(self, node: Node, given: Sink | Elsewhere, task: str) -> Sink:
@@ -309,7 +309,7 @@ class Runner(Service):
                 await self._take(fetched)
 
     async def _prepare(self) -> None:
-        """Wait until the topics exist, and make those of the results. Raises: SourceError, OutputError."""
+        """Wait until the topics exist, and make those of the results. Raises: SourceError, PlanError, OutputError."""
         told = False
         async with Topics(brokers_of(self._app)) as topics:
             while missing := await topics.missing_of(self._plan.topics):
@@ -324,6 +324,8 @@ class Runner(Service):
                     f"the broker has no {source!r}: it commits no watermarks for this topic"
                     ' (a topic with a schema has them); cep.merge(..., watermarks="guessed") reads any topic'
                 )
+            assert self._consumer is not None
+            await check_same_app(self._consumer, self._group, self._sources, digest_of(self._outputs, self._plan.key))
             wanted = [sink.topic for _, sink in self._outputs if isinstance(sink, TopicSink)]
             conf = self._app.conf
             for topic in await topics.missing_of(wanted) if wanted else ():
@@ -394,6 +396,8 @@ class Runner(Service):
             task = Task(self._consumer, self._group, self._plan, inputs, self._part(number), self._ticks)
             await task.begin()
             tasks.append(task)
+        if self._change_count != count:
+            return []  # their positions are lost again
         self._consumer.resume(*self._consumer.paused())
         if self._ticks is not None:
             partitions = [TopicPartition(topic + TICKS_VIEW, 0) for topic in self._plan.topics]

@@ -16,7 +16,7 @@ from .changelog import Changelog, States
 from .clients import Committed, Consumer, TopicPartition, committed
 from .delivery import Delivery
 from .errors import PlanError, SourceError
-from .events import NEVER_MS, Row
+from .events import NEVER_MS, Batch, Row
 from .first_places import first_watermark_ms, place_in_topic, place_in_view
 from .graph import Graph, Node, settings_of
 from .outlets import BatchOutlet, Sink, TopicSink
@@ -27,6 +27,7 @@ from .records import Record, Tick
 from .reports import Given
 from .starting import emitted_before
 from .streams import MergePlan
+from .topics import Elsewhere
 from .watermarks import GuessedWatermark
 
 COMMIT_EVERY_S: Final = 1.0
@@ -145,7 +146,7 @@ class Task:
         if self._changelog is None:
             return None
         if last is not None:
-            return await self._changelog.read()
+            return await self._changelog.read(last.states)
         # The group was deleted, or its offsets have expired: all events come again.
         await self._changelog.clear(self._delivery.producer)
         await self._delivery.commit(self._consumer, {})
@@ -184,9 +185,12 @@ class Task:
             self.pipeline.feed(stream, reader.arrived())
         for stream, reader in enumerate(self._topics):
             for one in self._inputs.by_stream[stream]:
+                position = await self._consumer.position(one)  # first: it fails in passing if `one` was taken away
                 end = self._consumer.highwater(one)
-                is_at_end = end is not None and await self._consumer.position(one) >= end
-                reader.records(one.partition, fetched.get(one, ()), now_ms, is_at_end=is_at_end)
+                is_at_end = end is not None and position >= end
+                reader.records(one.partition, fetched.get(one, ()), now_ms, is_at_end=is_at_end, next_offset=position)
+                if (heard_ms := self._consumer.last_poll_timestamp(one)) is not None:
+                    reader.heard(one.partition, heard_ms)
             self.pipeline.feed(stream, reader.arrived(now_ms))
 
     async def _has_more(self) -> bool:
@@ -207,6 +211,8 @@ class Task:
             elif rows:
                 published.append((sink, rows))
         if batch is not None:
+            # A replay passes watermarks again that are below those that were given.
+            batch = Batch(batch.events, self.pipeline.emitted_ms, batch.late)
             for outlet in self._outlets:
                 await outlet.give(batch)
         if published and self._delivery.has_transactions:
@@ -220,11 +226,13 @@ class Task:
 
     @property
     def ahead(self) -> set[TopicPartition]:
-        """While many events wait, only what holds the watermark is read; these are not."""
+        """What is not read now: it waits for its ticks, or many events wait and it does not hold the watermark."""
+        by_stream = self._inputs.by_stream
+        early = {by_stream[stream][0] for stream, reader in enumerate(self._views) if reader.has_events_enough}
         if self.pipeline.waiting_count <= ALIGN_ABOVE_EVENTS:
-            return set()
+            return early
         if self._plan.is_committed:
-            return self._inputs.all - {*self._inputs.by_stream[self.pipeline.slowest]}
+            return early | (self._inputs.all - {*by_stream[self.pipeline.slowest]})
         held = {
             TopicPartition(partitions[0].topic, number)
             for partitions, reader in zip(self._inputs.by_stream, self._topics, strict=True)
@@ -260,6 +268,7 @@ class Task:
                     self._digest,
                     begins_ms,
                     since=pipeline.since_ms,
+                    states=0 if self._changelog is None else self._changelog.end,
                 )
                 offsets[one] = Committed(resume.offsets[one.partition], text_of(state))
         if pipeline.late_count > self._late_told:
@@ -296,19 +305,49 @@ class Task:
                     f" {known.offset}: what it needs is gone; delete the group {self._group!r} to begin anew"
                 )
             offsets[one.partition] = known.offset
-            state = state_of(known.metadata)
-            if state.plans != self._digest:
-                raise PlanError(
-                    f"the results asked for are not those that {self._group!r} committed: open windows would be"
-                    " wrong; give the app a new id or version"
-                )
+            state = _state_of(known, self._group, self._digest)
             tick, watermark_ms = state.tick, state.watermark
             greatest[one.partition] = state.greatest
             last = state if last is None or state.emitted > last.emitted else last
         return Resume(offsets, tick, watermark_ms, greatest), last
 
 
-def digest_of(outputs: Sequence[tuple[Node, Sink]], key: str | None = None) -> str:
+async def check_same_app(consumer: Consumer, group: str, sources: Sequence[str], digest: str) -> None:
+    """Whatever the group has committed is of these results, read in this way; asked before another worker is disturbed.
+
+    With a key, or with other watermarks, an app reads other views of its topics, and would find no offsets there.
+    Raises: PlanError, SourceError.
+    """
+    found = await committed(consumer, None)
+    own = [known for place, known in found.items() if place.topic in sources]
+    if found and not own:
+        raise _other_plans(group)
+    for known in own:
+        _state_of(known, group, digest)
+
+
+def _state_of(known: Committed, group: str, digest: str) -> State:
+    """Raises: PlanError, SourceError."""
+    try:
+        state = state_of(known.metadata)
+    except msgspec.DecodeError as error:
+        raise SourceError(
+            f"the offsets of {group!r} were not committed by an app, and do not say which rows were given: delete the"
+            " group to begin anew; start=cep.backfill(since=…) says from when on"
+        ) from error
+    if state.plans != digest:
+        raise _other_plans(group)
+    return state
+
+
+def _other_plans(group: str) -> PlanError:
+    return PlanError(
+        f"the results asked for are not those that {group!r} committed: open windows would be wrong; give the app a new"
+        " id or version"
+    )
+
+
+def digest_of(outputs: Sequence[tuple[Node, Sink | Elsewhere]], key: str | None = None) -> str:
     """Of all that a state depends on: also whether partitions are tasks, each of which has given rows up to its own."""
     plans = list[object]()
     for node, sink in outputs:

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from types import SimpleNamespace
@@ -24,7 +25,7 @@ EVENT_COUNT, WINDOW_COUNT = 100, 9  # an event each 100 ms, in windows of 1 s: t
 # Codes whose exceptions are a RetriableException of Kafka's Java client, as far as aiokafka knows them.
 RETRIABLE_CODES = [2, 3, 5, 6, 7, 9, 13, 14, 15, 16, 19, 20, 41, 51, 56, 70, 71, 72]
 LOST_PRODUCER_CODES = [45, 47, 48, 49, 59]
-FINAL_CODES = [-1, 1, 10, 17, 29, 30, 31, 35, 37, 38, 44, 87]
+FINAL_CODES = [-1, 10, 17, 29, 30, 31, 35, 37, 38, 44, 87]
 
 
 def test_what_kafkas_own_clients_try_again_passes() -> None:
@@ -63,8 +64,9 @@ class Broker:
         self.fail_once("answer to commit")
         return True
 
-    async def find_committed(self, *_: object) -> dict[TopicPartition, Committed]:
-        self.fail_once("find committed")
+    async def find_committed(self, _: object, partitions: object) -> dict[TopicPartition, Committed]:
+        if partitions is not None:
+            self.fail_once("find committed")
         return dict(self.committed)
 
     async def discard(self, producer: "MemoryProducer") -> None:
@@ -102,6 +104,9 @@ class MemoryConsumer:
 
     def highwater(self, _: TopicPartition) -> int:
         return EVENT_COUNT
+
+    def last_poll_timestamp(self, _: TopicPartition) -> int | None:
+        return time.time_ns() // 1_000_000
 
     def paused(self) -> frozenset[TopicPartition]:
         return frozenset()
@@ -327,7 +332,7 @@ async def test_states_whose_offsets_are_gone_are_not_counted_again(monkeypatch: 
                 return await super().send(**more)
             states.append(SimpleNamespace(key=key, value=value))
             sent = asyncio.get_running_loop().create_future()
-            sent.set_result(None)
+            sent.set_result(SimpleNamespace(offset=len(states) - 1))
             return sent
 
     broker.connect(monkeypatch, MemoryConsumer)
@@ -455,6 +460,95 @@ async def test_ticks_are_not_read_far_ahead_of_their_events(monkeypatch: pytest.
     await until_true(lambda: len(broker.committed_rows) == WINDOW_COUNT or events.merged.runner.crashed)
     await events.merged.runner.stop()
     assert not events.merged.runner.crashed
+
+
+@pytest.mark.virtual_time
+async def test_events_are_not_read_far_ahead_of_their_ticks(monkeypatch: pytest.MonkeyPatch) -> None:
+    broker, view, ticks = Broker({}), TopicPartition("in.__time", 0), TopicPartition("in.__ticks", 0)
+    monkeypatch.setattr(readers, "EVENTS_WAITING_MAX", 20)
+
+    class Fast(MemoryConsumer):
+        """The view, ten events at a time."""
+
+        held: frozenset[TopicPartition] = frozenset()
+
+        def assignment(self) -> frozenset[TopicPartition]:
+            return frozenset({view})
+
+        def paused(self) -> frozenset[TopicPartition]:
+            return self.held
+
+        def pause(self, *places: TopicPartition) -> None:
+            self.held |= {*places}
+
+        def resume(self, *places: TopicPartition) -> None:
+            self.held -= {*places}
+
+        async def end_offsets(self, _: object) -> Mapping[TopicPartition, int]:
+            return {view: EVENT_COUNT}
+
+        async def getmany(self, *, timeout_ms: int, max_records: int) -> Mapping[TopicPartition, Sequence[object]]:
+            del max_records
+            await asyncio.sleep(timeout_ms / 1000)
+            found = [] if self.held else broker.input[self.next_offset : self.next_offset + 10]
+            self.next_offset += len(found)
+            assert self.next_offset <= ticks_read.next_offset + 30
+            return {view: found}
+
+    class Slow(MemoryConsumer):
+        """A tick for each event, one at a time: as when another task of the worker is far behind."""
+
+        def assign(self, _: object) -> None: ...
+        async def getmany(self, *, timeout_ms: int, max_records: int) -> Mapping[TopicPartition, Sequence[object]]:
+            del max_records
+            await asyncio.sleep(timeout_ms / 1000)
+            first, self.next_offset = self.next_offset, min(self.next_offset + 1, EVENT_COUNT)
+            return {ticks: [tick_record(n) for n in range(first, self.next_offset)]}
+
+    ticks_read = Slow(broker)
+    broker.connect(monkeypatch, MemoryConsumer)
+    monkeypatch.setattr(shell, "new_consumer", lambda _, group, **__: Fast(broker) if group else ticks_read)
+    events = cep.merge(faust.App("app", broker="kafka://127.0.0.1:1"), "in")
+    events.tumbling("1s").agg(cep.count()).final().to("out")
+    await events.merged.runner.start()
+    await until_true(lambda: len(broker.committed_rows) == WINDOW_COUNT or events.merged.runner.crashed)
+    await events.merged.runner.stop()
+    assert not events.merged.runner.crashed
+
+
+@pytest.mark.virtual_time
+@pytest.mark.parametrize(("is_heard", "row_count"), [(True, WINDOW_COUNT), (False, 0)])
+async def test_a_partition_whose_broker_does_not_answer_is_not_idle(
+    is_heard: bool, row_count: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    broker, other = Broker({}), TopicPartition("in", 1)
+    clock = SimpleNamespace(now_ms=0)
+
+    class Two(MemoryConsumer):
+        """Each turn takes a second. The other partition was empty in the beginning."""
+
+        def assignment(self) -> frozenset[TopicPartition]:
+            return frozenset({INPUT, other})
+
+        def highwater(self, place: TopicPartition) -> int:
+            return EVENT_COUNT if place == INPUT else 0
+
+        def last_poll_timestamp(self, place: TopicPartition) -> int:
+            return clock.now_ms if is_heard or place == INPUT else 0
+
+        async def getmany(self, *, timeout_ms: int, max_records: int) -> Mapping[TopicPartition, Sequence[object]]:
+            clock.now_ms += 1_000
+            return await super().getmany(timeout_ms=timeout_ms, max_records=max_records)
+
+    broker.connect(monkeypatch, Two)
+    monkeypatch.setattr(time, "time_ns", lambda: clock.now_ms * 1_000_000)
+    events = cep.merge(faust.App("app", broker="kafka://127.0.0.1:1"), "in", watermarks="guessed", lateness=0)
+    events.tumbling("1s").agg(cep.count()).final().to("out")
+    await events.merged.runner.start()
+    await until_true(lambda: clock.now_ms > 20_000 or events.merged.runner.crashed)
+    await events.merged.runner.stop()
+    assert not events.merged.runner.crashed
+    assert len(broker.committed_rows) == row_count
 
 
 def tick_record(rank: int) -> SimpleNamespace:
