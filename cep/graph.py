@@ -64,9 +64,9 @@ class _Working:
         self.places.add(_Place(watermark_ms, self.needed_ms(watermark_ms)))
 
     def needed_ms(self, watermark_ms: int) -> int:
-        """Of its inputs, for the state that it has."""
+        """Of its inputs, for the state that it has. What a replay makes of them before `from_ms` may be wrong."""
         needed_ms = self.operator.needed_ms_or_none
-        return watermark_ms + 1 if needed_ms is None else min(needed_ms, watermark_ms + 1)
+        return max(self.from_ms, watermark_ms + 1 if needed_ms is None else min(needed_ms, watermark_ms + 1))
 
     def begins_ms(self, given_ms: int) -> int:
         """Of its inputs, for everything that it gives at or after a time, which never falls: nor does this."""

@@ -91,6 +91,25 @@ def test_the_place_to_begin_again_follows_what_is_needed_and_never_falls(monkeyp
             assert ms < 1_800 or ms - 1_700 <= before_ms <= ms - 990
 
 
+def test_a_commit_early_in_a_replay_lets_no_operator_begin_earlier() -> None:
+    """Else it would see the row of a window that was cut in two, which there never was."""
+    tens = Stream(Merged(PLAN, runner=None), graph.EVENTS).tumbling(10).agg(cep.count()).final()
+    node = tens.filter(cep.col("count") == 1).tumbling(100).agg(cep.count()).node
+    events = [Event(ms, 0, 0, ms, {}) for ms in (21, 28, 35)]
+    pipeline, after_ms = Pipeline([0], [node], complete_ms=[NEVER_MS], emitted_ms=NEVER_MS), NEVER_MS
+    rows: list[Row] = []
+    # Up to where a worker comes, and behind what the next one begins to read.
+    for watermarks_ms, again_ms in (([29, 50], 20), ([25], 25), ([200], 200)):
+        for watermark_ms in watermarks_ms:
+            pipeline.feed(0, Arrived([one for one in events if after_ms < one[0] <= watermark_ms], (), watermark_ms))
+            rows += pipeline.step()[1][0]
+            after_ms = watermark_ms
+        assert again_ms < pipeline.needed_ms
+        after_ms, emitted_ms = again_ms, pipeline.emitted_ms
+        pipeline = Pipeline([0], [node], complete_ms=[after_ms], emitted_ms=emitted_ms, begins_ms=pipeline.begins_ms)
+    assert [row.values["count"] for row in rows] == [1]
+
+
 def lasting() -> list[Node]:
     """Windows over what lasts, over windows; and a join of both with the events that they are made of."""
     merged = Merged(PLAN, runner=None)
