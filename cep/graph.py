@@ -104,7 +104,7 @@ class _Lasting(_Working):
 
     def take(self, watermark_ms: int) -> None:
         assert isinstance(self.operator, Lasting)
-        self.states.add(_State(watermark_ms, max(self.from_ms, watermark_ms + 1), self.operator.changes()))
+        self.states.add(_State(watermark_ms, _Working.needed_ms(self, watermark_ms), self.operator.changes()))
 
     def keep(self, given_ms: int) -> dict[str, bytes | None]:
         """Go on to the last state before everything that is given at or after a time: what has changed up to it."""

@@ -18,9 +18,10 @@ from .events import NEVER_MS, Attributes, Value
 from .expressions import Compute, Expression, called, function_of, text_of
 from .graph import Node, is_of_topics
 from .joining import Joining
-from .operators.matching import PARTIAL_MAX, Matching, MatchPlan
+from .operators.matching import PARTIAL_MAX, MatchPlan
 from .operators.operator import Operator
 from .operators.single import Assign, Filter, Map, OfStreams, Select
+from .operators.skipping import matching_of
 from .patterns import Pattern
 from .remembering import Remembering
 from .windows import Plan, WindowKind, WindowWords, revised
@@ -238,7 +239,7 @@ class Grouped(WindowWords, Joining, Remembering):
         plan = MatchPlan(wanted, pattern, by=self.by, topics=topics, partial_max=max_partial)
         if name is not None:
             merged.claim(name)
-        return Stream(merged, Node(wanted, [wanted, self.by, *pattern.settings], (source,), partial(Matching, plan)))
+        return self.stream.named(wanted, [self.by, *pattern.settings], partial(matching_of, plan))
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from ..automaton import Moves, Take
-from ..events import NEVER_MS, Event
+from ..events import Event
 from ..patterns import Skip
 from .rules import Link, Rules, back
 
@@ -51,11 +51,12 @@ Partial = tuple[Attempt, Link]
 class Attempts:
     """Owns the attempts of one key, `count` partial matches in all. Nothing ends by itself before `due_ms`.
 
-    `found`: since somebody has taken it away.
+    `found`, `goal`: matches, and the last event to which one has skipped, since somebody has taken them away.
     """
 
     def __init__(self, rules: Rules) -> None:
         self.found: list[Found] = []
+        self.goal: Event | None = None
         self.count = 0
         self.due_ms = FOREVER_MS
         self._rules = rules
@@ -68,14 +69,12 @@ class Attempts:
         # What the event at hand has done: who waits elsewhere, and who is complete.
         self._moved: list[tuple[int, Sequence[Partial]]] = []
         self._complete: list[Partial] = []
-        # Whoever needs events up to the first has to begin at the second: a match there has skipped some of them.
-        self._skipped_ms = self._skipping_ms = NEVER_MS
 
     @property
     def needed_ms_or_none(self) -> int | None:
-        """From when on events make this again."""
+        """From when on events make this again, without those that were skipped."""
         self._settle()
-        return self._needed_ms() if self._attempts else None
+        return self._attempts[0].first_ms if self._attempts else None
 
     def take(self, event: Event, mask: int) -> None:
         """The next event, and the conditions that hold for it whatever came before."""
@@ -275,17 +274,17 @@ class Attempts:
 
     def _skip(self, attempt: Attempt, link: Link) -> None:
         """Ends the attempts that a match leaves no place for: those up to a number."""
-        skip, number, time_ms = self._rules.skip, link[3], link[2][0]
+        skip, goal, number = self._rules.skip, link, link[3]
         if skip is Skip.TO_NEXT:
-            number, time_ms = attempt.number, attempt.first_ms
+            number = attempt.number
         elif skip is not Skip.PAST_LAST:
             taken = [one for one in back(link) if one[1] == self._rules.skip_step]
             if not taken:
                 return
             goal = taken[0 if skip is Skip.TO_LAST else -1]
-            number, time_ms = goal[3] - 1, goal[2][0]
+            number = goal[3] - 1
         if number >= attempt.number:
-            self._skipping_ms, self._skipped_ms = self._needed_ms(), time_ms
+            self.goal = goal[2]
             while self._attempts and self._attempts[0].number <= number:
                 skipped = self._attempts.popleft()
                 skipped.found = []
@@ -297,10 +296,6 @@ class Attempts:
         attempt.count = 0
         attempt.pending = []
         self._pending.pop(attempt, None)
-
-    def _needed_ms(self) -> int:
-        first_ms = self._attempts[0].first_ms
-        return self._skipping_ms if first_ms <= self._skipped_ms else first_ms
 
     def _settle(self) -> None:
         attempts, within_ms = self._attempts, self._rules.within_ms

@@ -16,7 +16,10 @@ V = TypeVar("V")
 
 @runtime_checkable
 class Lasting(Operator, Protocol):
-    """Its state is kept by entries, as a compacted topic keeps them. It needs no events but those that follow."""
+    """Its state is kept by entries, as a compacted topic keeps them.
+
+    With these it needs no events but those that follow, and those that `needed_ms_or_none` has named beside them.
+    """
 
     def changes(self) -> Mapping[str, bytes | None]:
         """What has changed since the last call, by key; None: it is gone. The first call gives all that there is."""

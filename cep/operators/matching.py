@@ -59,7 +59,10 @@ class MatchPlan:
 
 
 class Matching:
-    """Owns what every key has begun; `partial_count` of them may still become matches."""
+    """Owns what every key has begun; `partial_count` of them may still become matches.
+
+    `skipping.matching_of` gives the one that can go on after a restart, however the pattern skips.
+    """
 
     def __init__(self, plan: MatchPlan) -> None:
         self.plan = plan
@@ -90,7 +93,7 @@ class Matching:
             if attempts is None:
                 attempts = self._keys[group] = Attempts(self.plan.rules)
             before = attempts.count
-            for event in members:
+            for event in self._not_skipped(group, members):
                 attempts.take(event, masks[places[id(event)]])
                 if attempts.count > self.plan.partial_max:
                     break
@@ -102,6 +105,14 @@ class Matching:
             self._settle(due[1], attempts, before, matches)
         return Batch(self._rows(matches, places), batch.watermark_ms)
 
+    def _not_skipped(self, group: Group, events: Sequence[Event]) -> Sequence[Event]:
+        """Without those that a match has skipped before a restart."""
+        del group
+        return events
+
+    def _skipped_to(self, group: Group, goal: Event) -> None:
+        del group, goal
+
     def _settle(self, group: Group, attempts: Attempts, before: int, matches: list[tuple[Group, Found]]) -> None:
         self.partial_count += attempts.count - before
         if self.partial_count > self.plan.partial_max:
@@ -112,6 +123,9 @@ class Matching:
         if attempts.found:
             matches += [(group, one) for one in attempts.found]
             attempts.found = []
+        if attempts.goal is not None:
+            self._skipped_to(group, attempts.goal)
+            attempts.goal = None
         attempts.tidy()
         needed_ms = attempts.needed_ms_or_none
         if needed_ms is None:

@@ -8,15 +8,16 @@ from typing import Any
 import pytest
 
 import cep
-from cep.events import NEVER_MS, Row
+from cep.events import NEVER_MS, Event, Row
 from cep.graph import EVENTS as ROOT
 from cep.graph import Node
+from cep.patterns import Pattern
 from cep.pipeline import Pipeline
 from cep.readers import Arrived
 from cep.records import json_of
 from cep.streams import EventStream, Merged
 
-from .test_graph import EVENTS, PLAN
+from .test_graph import EVENTS, PLAN, commit
 
 
 def wanted() -> list[Node]:
@@ -64,3 +65,44 @@ def test_matches_go_on_after_a_restart(seed: int) -> None:
             after_ms = max(NEVER_MS, pipeline.needed_ms - 1 - rng.choice([0, 0, 1, 25]))
             pipeline = Pipeline([0, 1], nodes, complete_ms=[after_ms] * 2, emitted_ms=cut, begins_ms=pipeline.begins_ms)
     assert found == whole
+
+
+THREE = cep.pattern("a").next("b").followed_by("c", cep.col("x") > 2).within(12)
+
+
+@pytest.mark.parametrize(
+    "pattern",
+    [THREE.skip_past_last_event(), THREE.skip_to_first("b"), THREE.skip_to_last("c"), THREE.skip_to_next()],
+    ids=lambda pattern: pattern.skip.value,
+)
+@pytest.mark.parametrize("seed", range(12))
+def test_what_a_match_has_skipped_begins_none_after_a_restart(pattern: Pattern, seed: int) -> None:
+    """A replay begins where one group needs it, which is within matches of others. It never goes far back."""
+    rng = random.Random(seed)
+    times = sorted(rng.randrange(200) for _ in range(300))
+    events = [Event(ms, 0, 0, n, {"g": rng.randrange(4), "x": rng.randrange(9)}) for n, ms in enumerate(times)]
+    matches = EventStream(Merged(PLAN, runner=None), ROOT).group_by("g").match(pattern)  # type: ignore[arg-type]
+    nodes = [matches.node, matches.group_by("g").tumbling(15).agg(cep.count()).node]
+
+    def step(pipeline: Pipeline, after_ms: int, until_ms: int) -> list[list[Row]]:
+        pipeline.feed(0, Arrived([event for event in events if after_ms < event[0] <= until_ms], (), until_ms))
+        return pipeline.step()[1]
+
+    whole = step(Pipeline([0], nodes, complete_ms=[NEVER_MS], emitted_ms=NEVER_MS), NEVER_MS, 300)
+    pipeline, after_ms = Pipeline([0], nodes, complete_ms=[NEVER_MS], emitted_ms=NEVER_MS), NEVER_MS
+    found: list[list[Row]] = [[], []]
+    entries: dict[str, dict[str, bytes]] = {}
+    while after_ms < 300:
+        cut = max(after_ms, 0) + rng.choice([1, 3, 9, 25])
+        found = [before + more for before, more in zip(found, step(pipeline, after_ms, cut), strict=True)]
+        after_ms = cut
+        commit(pipeline, entries)
+        assert cut < 100 or pipeline.needed_ms > cut - 100
+        if rng.random() < 0.25:
+            after_ms = max(NEVER_MS, pipeline.needed_ms - 1 - rng.choice([0, 0, 1, 9]))
+            pipeline = Pipeline(
+                [0], nodes, complete_ms=[after_ms], emitted_ms=pipeline.emitted_ms,
+                begins_ms=pipeline.begins_ms, kept={name: list(state.items()) for name, state in entries.items()},
+            )  # fmt: skip
+    assert found == whole
+    assert not any(entries.values()), "nothing is kept for good"

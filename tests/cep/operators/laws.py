@@ -46,14 +46,13 @@ def check(make: Callable[[], Operator], *inputs: Events, seed: int = 0, beyond_m
 
 
 def lasted(make: Callable[[], Operator], inputs: Sequence[Events], cuts: Sequence[int], stop: int) -> list[Event]:
-    """What comes if another one goes on with what was kept at a cut, in any order, and sees nothing again."""
+    """What comes if another one goes on with what was kept at a cut, in any order, and what it needs again."""
     entries: dict[str, bytes] = {}
     operator, found, before_ms = make(), list[Event](), NEVER_MS
     for place, cut in enumerate(cuts):
         found += fed(operator, inputs, before_ms, [cut])
         before_ms = cut
         assert isinstance(operator, Lasting)
-        assert operator.needed_ms_or_none is None, "it needs no events but those that follow"
         if place % 2 or place == stop:
             for key, value in operator.changes().items():
                 if value is None:
@@ -61,8 +60,10 @@ def lasted(make: Callable[[], Operator], inputs: Sequence[Events], cuts: Sequenc
                 else:
                     entries[key] = value
         if place == stop:
-            operator = make()
+            needed_ms, operator = operator.needed_ms_or_none, make()
             operator.restore(reversed(entries.items()))
+            if needed_ms is not None:
+                fed(operator, inputs, needed_ms - 1, [cut])
     return found
 
 

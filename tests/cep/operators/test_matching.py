@@ -9,6 +9,7 @@ import pytest
 import cep
 from cep.events import Batch, Event
 from cep.operators.matching import Matching, MatchPlan
+from cep.operators.skipping import matching_of
 from cep.patterns import How, Pattern, Skip, Step
 from tests.cep.flink_matches import taken_by
 from tests.cep.pattern_cases import BEYOND_MS, WORDS, Above, case_of, mixed_case_of
@@ -119,19 +120,19 @@ def test_matches_are_the_same_however_events_come(word: str) -> None:
             for place, event in enumerate(case.events)
         ]
         plan = MatchPlan("m", case.pattern, by=["group"])
-        grouped = check(lambda plan=plan: Matching(plan), events, seed=seed, beyond_ms=BEYOND_MS)
+        grouped = check(lambda plan=plan: matching_of(plan), events, seed=seed, beyond_ms=BEYOND_MS)
         for group in groups:
             own = [event for event in events if event[4]["group"] is group]
             alone = found(case.pattern, own, by=["group"]) if own else []
             assert [match for match in grouped if match[4]["group"] is group] == alone
         alone_plan = MatchPlan("m", case.pattern)
-        check(lambda plan=alone_plan: Matching(plan), case.events, seed=seed, beyond_ms=BEYOND_MS)
+        check(lambda plan=alone_plan: matching_of(plan), case.events, seed=seed, beyond_ms=BEYOND_MS)
 
 
 def test_matches_of_mixed_patterns_are_the_same_however_events_come() -> None:
     for case in map(mixed_case_of, range(100)):
         plan = MatchPlan("m", case.pattern)
-        check(lambda plan=plan: Matching(plan), case.events, beyond_ms=BEYOND_MS)
+        check(lambda plan=plan: matching_of(plan), case.events, beyond_ms=BEYOND_MS)
 
 
 def ticks(*prices: float | None, first_ms: int = -3) -> list[Event]:
