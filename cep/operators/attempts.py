@@ -49,8 +49,9 @@ Partial = tuple[Attempt, Link]
 
 
 class Attempts:
-    """Owns the attempts of one key, `count` partial matches in all. Nothing ends by itself before `due_ms`.
+    """Owns the attempts of one key, `count` partial matches in all, with the whole ones that wait for earlier attempts.
 
+    Nothing ends by itself before `due_ms`.
     `found`, `goal`: matches, and the last event to which one has skipped, since somebody has taken them away.
     """
 
@@ -255,6 +256,7 @@ class Attempts:
             return
         for attempt, link in found:
             attempt.found.append(link)
+        self.count += len(found)
         self._release(cause, timestamp_ms)
 
     def _release(self, cause: Event | None, timestamp_ms: int) -> None:
@@ -265,6 +267,7 @@ class Attempts:
             attempt = self._attempts[0]
             if attempt.found:
                 link = attempt.found.pop(0)
+                self.count -= 1
                 self.found.append(Found(timestamp_ms, cause, link))
                 self._skip(attempt, link)
             elif attempt.count:
@@ -287,6 +290,7 @@ class Attempts:
             self.goal = goal[2]
             while self._attempts and self._attempts[0].number <= number:
                 skipped = self._attempts.popleft()
+                self.count -= len(skipped.found)
                 skipped.found = []
                 self._end(skipped)
 
