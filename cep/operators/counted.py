@@ -53,7 +53,7 @@ class _Waiting:
 
 
 class CountedWindows:
-    """Owns the unfinished windows. `_told`: of each group, which pieces stand outside."""
+    """Owns the unfinished windows. `_told`: of each group, under which name which pieces stand outside."""
 
     def __init__(self, plan: CountedPlan) -> None:
         self._plan = plan
@@ -63,7 +63,7 @@ class CountedWindows:
         self._waiting: dict[Group, _Waiting] = {}
         self._changed: dict[Group, int] = {}
         """From which event number on, since `changes` was called."""
-        self._told: dict[Group, range] = {}
+        self._told: dict[Group, tuple[str, range]] = {}
         self._count = 0
         self._has_fold = any(one.fold is not None for one in plan.aggregates)
         self._needed = {one.attribute for one in plan.aggregates} | {*plan.by}
@@ -119,11 +119,13 @@ class CountedWindows:
         """What has to be kept since the last call, by name; None: it is needed no longer."""
         found: dict[str, bytes | None] = {}
         for group, changed in self._changed.items():
-            identity = names_of(group).identity
-            told, pieces = self._told.pop(group, range(0)), range(0)
+            # 1 and 1.0 are one group, with two names.
+            identity, told = self._told.pop(group, None) or (names_of(group).identity, range(0))
+            pieces = range(0)
             if waiting := self._waiting.get(group):
                 first, events = waiting.first, waiting.events
-                pieces = self._told[group] = range(first // PIECE, (first + len(events) - 1) // PIECE + 1)
+                pieces = range(first // PIECE, (first + len(events) - 1) // PIECE + 1)
+                self._told[group] = identity, pieces
                 for piece in pieces:
                     begin, end = max(piece * PIECE, first), (piece + 1) * PIECE
                     if piece not in told or begin == first or end > changed:
@@ -137,14 +139,13 @@ class CountedWindows:
 
     def restore(self, entries: Iterable[tuple[str, bytes]]) -> None:
         """Go on from what was kept, in any order."""
-        parts = sorted((json.loads(entry) for _, entry in entries), key=itemgetter(0))
-        for begin, written in parts:
+        parts = sorted(([*json.loads(entry), name] for name, entry in entries), key=itemgetter(0))
+        for begin, written, name in parts:
             events = [Event(at_ms, 0, 0, 0, attributes, None, place) for at_ms, place, attributes in written]
             group = group_of(events[0][4], self._plan.by)
             waiting = self._waiting.setdefault(group, _Waiting(begin))
             waiting.events += events
-            pieces = self._told.get(group, range(begin // PIECE, 0))
-            self._told[group] = range(pieces.start, begin // PIECE + 1)
+            self._told[group] = name.rpartition("/")[0], range(waiting.first // PIECE, begin // PIECE + 1)
             self._count += len(events)
 
     def _written(self, event: Event) -> tuple[int, str, Attributes]:

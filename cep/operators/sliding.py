@@ -5,11 +5,12 @@ Of events at the same time, each sees those of its group that stand before it in
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from itertools import groupby, repeat
 from operator import itemgetter
 
 from ..errors import PlanError
 from ..events import NEVER_MS, Batch, Event
-from ..groups import Group, by_group, group_of, names_of
+from ..groups import Group, Order, by_group, group_of, names_of
 from ..tallies import Tallies, Tally
 from .aggregation import AggregationPlan, Rows, check_kept, place_of
 from .moving import Contents, ends_of
@@ -93,20 +94,29 @@ class SlidingWindows:
     def feed(self, *inputs: Batch) -> Batch:
         """A row for each event, by (time, group). Raises: BufferFullError."""
         (batch,) = inputs
-        groups = by_group(batch.events, self._plan.by)
-        rows: list[Event] = []
-        for group in sorted(groups, key=lambda group: names_of(group).order):
-            rows += self._rows_of(group, groups[group])
-        rows.sort(key=itemgetter(0))
+        found: list[tuple[int, Order, Event]] = []
+        for group, events in by_group(batch.events, self._plan.by).items():
+            rows = self._rows_of(group, events)
+            found += zip(map(itemgetter(0), events), self._orders(group, events), rows, strict=True)
+        found.sort(key=itemgetter(0, 1))
         if batch.events:
             self._last_ms = batch.events[-1][0]
         self._forget(batch.watermark_ms)
         check_kept(self._plan.name, self._count)
-        return Batch(rows, batch.watermark_ms)
+        return Batch([row for _, _, row in found], batch.watermark_ms)
+
+    def _orders(self, group: Group, events: Sequence[Event]) -> Iterator[Order]:
+        """Of each event. 1 and 1.0 are one group, which stands among others as its first event of a time does."""
+        if not _has_numbers(group):
+            yield from repeat(names_of(group).order, len(events))
+            return
+        for _, together in groupby(events, itemgetter(0)):
+            first, *others = together
+            yield from repeat(names_of(group_of(first[4], self._plan.by)).order, 1 + len(others))
 
     def _rows_of(self, group: Group, events: Sequence[Event]) -> Iterator[Event]:
         size_ms, by, new, add = self._plan.size_ms, self._plan.by, self._tallies.new, self._tallies.add
-        has_numbers = any(isinstance(part, int | float) for part in group)
+        has_numbers = _has_numbers(group)
         latest = self._latest.get(group)
         if latest is None:
             contents = Contents(self._tallies) if self._tallies.contents else None
@@ -140,3 +150,7 @@ class SlidingWindows:
         for group in [group for group, latest in self._latest.items() if latest.block < block - 1]:
             gone = self._latest.pop(group)
             self._count -= gone.before + len(gone.parts)
+
+
+def _has_numbers(group: Group) -> bool:
+    return any(isinstance(part, int | float) for part in group)

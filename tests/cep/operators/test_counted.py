@@ -11,6 +11,7 @@ from cep.operators import aggregation
 from cep.operators.counted import COUNT_MAX, CountedPlan, CountedWindows
 from cep.operators.operator import OpenWindow, Windowing
 
+from .laws import check
 from .plainly import AGGREGATES, assert_rows, mark_of, random_events
 
 
@@ -66,3 +67,10 @@ def test_groups_that_never_fill_a_window_are_bounded(monkeypatch: pytest.MonkeyP
     monkeypatch.setattr(aggregation, "HELD_EVENTS_MAX", 20)
     with pytest.raises(cep.BufferFullError, match="c keeps 21 events"):
         new(3, 3).feed(Batch([Event(n, 0, 0, n, {"g": n}) for n in range(21)], 30))
+
+
+def test_a_group_is_kept_once_whether_it_is_written_1_or_1_0() -> None:
+    events = [Event(n, 0, 0, n, {"g": (1, 1.0, 1.0)[n % 3]}) for n in range(40)]
+    plan = CountedPlan(name="c", size=7, every=7, by=("g",), aggregates=(cep.count(),))
+    for seed in range(5):
+        assert len(check(lambda: CountedWindows(plan), events, seed=seed)) == 5

@@ -244,3 +244,22 @@ def test_any_expression_is_a_condition() -> None:
         ((price > 80) & (price < 100) & (cep.col("of") == "x"), [-3]),
     ):
         assert [match[0] for match in found(cep.pattern("a", condition), ticks(95, 70, None, 101))] == times
+
+
+def test_a_match_names_its_group_as_its_first_event_does() -> None:
+    """1 and 1.0 are one group: which of them a row shows must not depend on where a batch begins."""
+    events = [Event(n, 0, 0, n, {"of": (1, 1.0, 1.0, 0.5, 2)[n % 5]}) for n in range(15)]
+    for pattern in (cep.pattern("a").next("b"), cep.pattern("a").not_followed_by("b", HIGH).within(1)):
+        plan = MatchPlan("m", pattern, by=["of"])
+        matches = check(lambda plan=plan: Matching(plan), events, beyond_ms=BEYOND_MS)
+        assert [match.key for match in matches] == [str(match[4]["a"][0]["of"]) for match in matches]  # type: ignore[index]
+
+
+def test_matches_that_wait_for_an_earlier_one_are_bounded() -> None:
+    pattern = cep.pattern("a").followed_by("b", lambda event, match: event["price"] == match["a"][0]["price"])
+    operator = Matching(MatchPlan("m", pattern.skip_to_next(), partial_max=50))
+    with pytest.raises(cep.BufferFullError, match=r"51 partial matches, at most 50.*within\(\)"):
+        operator.feed(Batch(ticks(7, *[1] * 100), 200))
+    brief = Matching(MatchPlan("m", pattern.skip_to_next().within(20), partial_max=50))
+    assert len(brief.feed(Batch(ticks(7, *[1] * 100), 200)).events) == 99
+    assert brief.partial_count == 0

@@ -3,7 +3,7 @@
 import pytest
 
 import cep
-from cep.events import Batch
+from cep.events import Batch, Event
 from cep.operators import aggregation
 from cep.operators.sliding import SlidingPlan, SlidingWindows
 
@@ -42,3 +42,9 @@ def test_plans_without_meaning_and_too_many_events_are_refused(monkeypatch: pyte
     monkeypatch.setattr(aggregation, "HELD_EVENTS_MAX", 20)
     with pytest.raises(cep.BufferFullError, match="shorter"):
         new(1_000).feed(Batch(random_events(1), 155))
+
+
+def test_rows_of_one_time_have_one_order_whether_a_group_is_written_1_or_1_0() -> None:
+    events = [Event(n // 3, 0, 0, n, {"g": (1, 0, 1.0, 1, 0, 1, 1.0)[n % 7]}) for n in range(42)]
+    plan = SlidingPlan(name="s", size_ms=4, by=("g",), aggregates=(cep.count(),))
+    assert len(check(lambda: SlidingWindows(plan), events)) == 42
