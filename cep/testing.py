@@ -9,6 +9,7 @@ def test_candles():
 import random
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import accumulate
 from typing import TYPE_CHECKING, Final
 
 from .errors import PlanError
@@ -25,18 +26,20 @@ if TYPE_CHECKING:
 CHUNK_EVENTS_MAX: Final = 50
 END_MS: Final = 1 << 62
 """After every event: all windows are closed."""
+Written = tuple[int, Attributes | None] | tuple[int, Attributes | None, str | bytes | None]
+"""A timestamp in milliseconds, the attributes or a null value, and perhaps the key of the record."""
 
 
 def replay(
     app: "faust.App",
-    events: Mapping[str, Iterable[tuple[int, Attributes]]],
+    events: Mapping[str, Iterable[Written]],
     *,
     shuffle: int | None = None,
     until: int = END_MS,
 ) -> dict[str, list[Row]]:
     """The rows of each result, by its topic, or by its name where an agent takes it.
 
-    events: of each topic, with a timestamp in milliseconds and the attributes, in the order in which they are written.
+    events: of each topic, in the order in which they are written: `(timestamp_ms, attributes)`, or with a key behind.
     shuffle: the seed of another order of arrival, in other batches; the results are the same. until: how far event time
     has come. Raises: PlanError for topics that the app does not read.
     """
@@ -48,13 +51,18 @@ def replay(
     found: defaultdict[str, list[Row]] = defaultdict(list)
     for one in asked:
         given = [
-            Event(timestamp_ms, stream, 0, offset, attributes)
+            Event(written[0], stream, 0, offset, written[1] or {}, _key_or_none(written))
             for stream, topic in enumerate(one.plan.topics)
-            for offset, (timestamp_ms, attributes) in enumerate(events.get(topic, ()))
+            for offset, written in enumerate(events.get(topic, ()))
         ]
         for place, rows in _rows(one, given, shuffle, until):
             found[_name(*one.outputs[place])] += rows
     return dict(found)
+
+
+def _key_or_none(written: Written) -> bytes | None:
+    key = written[2] if len(written) == 3 else None
+    return key.encode() if isinstance(key, str) else key
 
 
 def _rows(asked: Asked, given: Sequence[Event], shuffle: int | None, until_ms: int) -> Iterator[tuple[int, list[Row]]]:
@@ -79,11 +87,15 @@ def _arrivals(given: Sequence[Event], shuffle: int | None, until_ms: int) -> Ite
         yield given, until_ms
         return
     rng = random.Random(shuffle)  # noqa: S311 - no secret
-    left = rng.sample(given, len(given))
-    while left:
-        size = rng.randint(1, CHUNK_EVENTS_MAX)
-        arrived, left = left[:size], left[size:]
-        yield arrived, min([until_ms, *(event[0] - 1 for event in left)])
+    # By how many places an event may be behind: where that is all of them, the watermark hardly moves before the last.
+    disorder = (len(given) + 1) ** rng.random()
+    places = sorted((place + rng.uniform(0, 2 * disorder), event) for place, event in enumerate(sorted(given)))
+    arriving = [event for _, event in places]
+    watermarks_ms = [*accumulate((event[0] - 1 for event in reversed(arriving)), min, initial=until_ms)][::-1]
+    end, size_max = 0, min(CHUNK_EVENTS_MAX, 1 + len(given) // 4)
+    while end < len(arriving):
+        first, end = end, min(len(arriving), end + rng.randint(1, size_max))
+        yield arriving[first:end], watermarks_ms[end]
     yield (), until_ms
 
 

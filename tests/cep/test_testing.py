@@ -6,7 +6,8 @@ import faust
 import pytest
 
 import cep
-from cep.testing import replay
+from cep.events import Event
+from cep.testing import _arrivals, replay
 
 
 def test_results_do_not_depend_on_how_events_come() -> None:
@@ -31,3 +32,28 @@ def test_results_do_not_depend_on_how_events_come() -> None:
 def test_a_topic_that_nobody_reads_is_refused() -> None:
     with pytest.raises(cep.PlanError, match="does not read trades"):
         replay(faust.App("nothing", broker="kafka://127.0.0.1:1"), {"trades": []})
+
+
+def test_events_have_keys_where_a_table_needs_them() -> None:
+    app = faust.App("keyed", broker="kafka://127.0.0.1:1")
+    both = cep.merge(app, "trades", "instruments")
+    both.only("trades").group_by("symbol").table_join(both.only("instruments")).to("named")
+    events = {
+        "instruments": [(0, {"name": "Acme"}, "ACME"), (2, None, "ACME")],
+        "trades": [(ms, {"symbol": "ACME"}) for ms in (1, 3)],
+    }
+    assert [row.values.get("name_right") for row in replay(app, events, shuffle=1)["named"]] == ["Acme", None]
+
+
+def test_shuffled_events_are_cut_into_many_batches() -> None:
+    """Were all of them shuffled alike, the watermark would hardly move before the last one."""
+    events = [Event(ms, 0, 0, ms, {}) for ms in range(20_000)]
+    counts = []
+    for seed in range(6):
+        arrivals, before_ms = list(_arrivals(events, seed, 30_000)), -1
+        for arrived, watermark_ms in arrivals:
+            assert all(event[0] > before_ms for event in arrived)
+            before_ms = watermark_ms
+        assert sorted(event for arrived, _ in arrivals for event in arrived) == events
+        counts.append(len({watermark_ms for _, watermark_ms in arrivals}))
+    assert max(counts) > 200
