@@ -1,14 +1,17 @@
 """Conditions and values that an app computes of an event: `col("price") * col("qty") > 1_000`. Pure.
 
-What is null, or of another kind than is asked for, makes null; a condition that is null does not hold. A function of an
-event's attributes does as well.
+What is null makes null, and so does a text where a number is asked for; `==` says of the two that they differ. A
+condition that is null does not hold. A function of an event's attributes does as well as an expression.
 """
 
 from __future__ import annotations
 
 import operator
 from collections.abc import Callable, Collection, Iterable, Sequence
+from functools import partial
+from inspect import iscoroutinefunction
 from itertools import repeat
+from numbers import Number
 from typing import Any, NamedTuple, TypeVar, cast
 
 from .errors import FunctionError, PlanError
@@ -62,16 +65,19 @@ class Expression:
         return _two("-", operator.sub, other, self)
 
     def __mul__(self, other: Expression | Value) -> Expression:
-        return _two("*", operator.mul, self, other)
+        return _two("*", _multiplied, self, other)
 
     def __rmul__(self, other: Value) -> Expression:
-        return _two("*", operator.mul, other, self)
+        return _two("*", _multiplied, other, self)
 
     def __truediv__(self, other: Expression | Value) -> Expression:
         return _two("/", _divided, self, other)
 
     def __rtruediv__(self, other: Value) -> Expression:
         return _two("/", _divided, other, self)
+
+    def __neg__(self) -> Expression:
+        return 0 - self
 
     def __lt__(self, other: Expression | Value) -> Expression:
         return _two("<", operator.lt, self, other)
@@ -103,6 +109,12 @@ class Expression:
     def __or__(self, other: Expression | bool) -> Expression:
         return ~(~self & ~_expression(other))
 
+    def __rand__(self, other: bool) -> Expression:
+        return _expression(other) & self
+
+    def __ror__(self, other: bool) -> Expression:
+        return _expression(other) | self
+
     def __invert__(self) -> Expression:
         compute = self.compute
         return Expression(f"~{self.text}", lambda event: None if (found := compute(event)) is None else not found)
@@ -111,11 +123,25 @@ class Expression:
         compute = self.compute
         return Expression(f"{self.text}.is_null()", lambda event: compute(event) is None)
 
-    def is_in(self, values: Collection[Value]) -> Expression:
-        found = _expression(False)
-        for value in values:
-            found |= self == value
-        return found
+    def is_in(self, values: Collection[Expression | Value]) -> Expression:
+        """As `==` of each, joined by `|`. Raises: PlanError."""
+        if isinstance(values, str | bytes):
+            raise PlanError(f"is_in() takes a list of values: write is_in([{values!r}])")
+        if not (given := list(values)):
+            return _expression(False)
+        own, texts = self.compute, sorted(_expression(one).text for one in given)
+        plain = {(isinstance(one, bool), one) for one in given if not isinstance(one, Expression)}
+        otherwise = None if (False, None) in plain else False
+
+        def compute(event: Attributes) -> Value:
+            value = own(event)
+            return None if value is None else (isinstance(value, bool), value) in plain or otherwise
+
+        found = Expression("", compute)
+        for one in given:
+            if isinstance(one, Expression):
+                found |= self == one
+        return Expression(f"{self.text}.is_in([{', '.join(texts)}])", found.compute)
 
 
 def col(name: str) -> Expression:
@@ -158,6 +184,7 @@ def called(function: Callable[[Attributes], R], where: str) -> Callable[[Event],
     """As `function_of`."""
     if not callable(function):
         raise PlanError(f"{where} takes a condition such as cep.col('price') > 100, or a function, not {function!r}")
+    check_not_async(function, where)
 
     def call(event: Event) -> R:
         try:
@@ -166,6 +193,12 @@ def called(function: Callable[[Attributes], R], where: str) -> Callable[[Event],
             raise failed_at(event, where, error) from error
 
     return call
+
+
+def check_not_async(function: object, where: str) -> None:
+    """Raises: PlanError. What such a function gives would be taken for true."""
+    if iscoroutinefunction(function):
+        raise PlanError(f"{where}: {text_of(function)} is async: write a plain function, and await in an agent")
 
 
 def failed_at(event: Event, where: str, error: Exception) -> FunctionError:
@@ -177,12 +210,25 @@ def failed_at(event: Event, where: str, error: Exception) -> FunctionError:
 
 
 def text_of(given: Expression | Callable[..., object]) -> str:
-    """How a plan shows it."""
-    return given.text if isinstance(given, Expression) else str(getattr(given, "__qualname__", repr(given)))
+    """How a plan shows it, and what is committed of it: the same in each process, so without addresses and sets."""
+    if isinstance(given, Expression):
+        return given.text
+    text = str(getattr(given, "__qualname__", repr(given)))
+    if " at 0x" not in text and "{" not in text:
+        return text
+    return f"partial({text_of(given.func)})" if isinstance(given, partial) else type(given).__qualname__
 
 
 def _expression(value: Expression | Value) -> Expression:
-    return value if isinstance(value, Expression) else Expression(repr(value), lambda _: value)
+    """Raises: PlanError."""
+    if isinstance(value, Expression):
+        return value
+    if not isinstance(cast("object", value), str | Number | None):
+        raise PlanError(
+            f"{value!r} is no value of an attribute: beside cep.col() stand texts, numbers and other expressions;"
+            " is_in([…]) takes several"
+        )
+    return Expression(repr(value), lambda _: value)
 
 
 def _two(
@@ -192,6 +238,8 @@ def _two(
     right: Expression | Value,
 ) -> Expression:
     one, other = _expression(left), _expression(right)
+    if right is None and sign in {"==", "!="}:
+        raise PlanError(f"{one.text} {sign} None never holds: write {'~' * (sign == '!=')}{one.text}.is_null()")
     first, second = one.compute, other.compute
 
     def compute(event: Attributes) -> Value:
@@ -213,6 +261,11 @@ def _is_plain(sign: str, value: object) -> bool:
     return (sign in {"<", "<=", ">", ">="} and isinstance(value, str | int | float)) or (
         sign == "==" and isinstance(value, str)
     )
+
+
+def _multiplied(left: float | str, right: float | str) -> float | None:
+    """Python would repeat a text."""
+    return None if isinstance(left, str) or isinstance(right, str) else left * right
 
 
 def _divided(left: float, right: float) -> float:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum
-from typing import Final
+from typing import Final, cast
 
 from .durations import milliseconds
 from .errors import PlanError
@@ -284,6 +284,8 @@ def pattern(step: str | Pattern, condition: Condition | None = None, *, topic: s
 def new_step(how: How, step: str | Pattern, condition: Condition | None, topic: str | None) -> Step:
     if isinstance(step, str):
         return Step(name=step, how=how, condition=condition, topic=topic)
+    if not isinstance(cast("object", step), Pattern):
+        raise PlanError(f"{step!r}: a step begins with its name, as in cep.pattern('high', cep.col('price') > 100)")
     if how.is_absence:
         raise PlanError(f"{how.value}() takes a name and a condition, not a group of steps")
     if condition is not None or topic is not None:

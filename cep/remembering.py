@@ -31,8 +31,8 @@ FOLDS: Final = {
 def ema(attribute: str, n: float, *, start: float | None = 0.0) -> Running:
     """The exponential moving average of an attribute: smoothing 2 / (1 + n), from `start`, or None: the first value."""
     _check_name(attribute, "ema()")
-    if not n > 0:
-        raise PlanError(f"ema({attribute!r}, {n!r}): over how many events, such as ema({attribute!r}, 38)")
+    if not n >= 1:
+        raise PlanError(f"ema({attribute!r}, {n!r}): over how many events, 1 or more, such as ema({attribute!r}, 38)")
     return Running(f"ema({attribute!r}, {n}, start={start})", attribute, folds.ema(n, start))
 
 
@@ -82,9 +82,10 @@ def running_of(name: str, given: object) -> Running:
     """Raises: PlanError."""
     if isinstance(given, Running):
         return given
-    if isinstance(given, Aggregate) and given.attribute is None:
+    if isinstance(given, Aggregate) and given.kind is Kind.COUNT and given.attribute is None:
         return Running("count()", None, folds.events)
     if isinstance(given, Aggregate) and given.kind in FOLDS:
+        _check_name(given.attribute, f"{given.kind}()")
         return Running(f"{given.kind}({given.attribute!r})", given.attribute, FOLDS[given.kind])
     raise PlanError(
         f"running({name}={given!r}): write cep.ema('price', 38), cep.previous('price'), or one of cep.count(),"

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar
+from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar, cast
 
 from .aggregates import Aggregate
 from .errors import NonFinalInputError, PlanError
@@ -80,7 +80,7 @@ class Merged:
     def claim(self, name: str) -> None:
         """No other stream of this merge may have this name: row ids are made from it. Raises: PlanError."""
         if name in self._names:
-            raise PlanError(f"two results are named {name!r}")
+            raise PlanError(f"two results are named {name!r}: tell them apart, as in agg(…, name='other')")
         self._names.add(name)
 
     def numbered(self, name: str) -> str:
@@ -114,14 +114,12 @@ class Stream(WindowWords, Joining, Remembering):
 
     def select(self, *names: str) -> Stream:
         """The events with these attributes alone."""
-        if not names:
-            raise PlanError("select() needs an attribute")
+        _check_names("select()", names)
         return self.made("select", names, partial(Select, names))
 
     def group_by(self, *attributes: str) -> Grouped:
         """One window for each combination of these attributes: top-level keys of JSON values."""
-        if not attributes:
-            raise PlanError("group_by() needs an attribute")
+        _check_names("group_by()", attributes)
         return Grouped(self, attributes)
 
     def windowed(self, kind: WindowKind) -> Windowed:
@@ -233,6 +231,8 @@ class Grouped(WindowWords, Joining, Remembering):
 
         `max_partial`: of partial matches that wait for more events, in all groups. Raises: PlanError.
         """
+        if not isinstance(cast("object", pattern), Pattern):
+            raise PlanError(f"match() takes a pattern, not {pattern!r}: cep.pattern('name', condition) begins one")
         merged, source = self.stream.merged, self.stream.node
         topics = merged.plan.topics if is_of_topics(source) else ()
         wanted = merged.numbered("match") if name is None else name
@@ -317,6 +317,18 @@ class Revisions(_NotFinal):
 @dataclass(frozen=True, slots=True)
 class FinalResults(Stream):
     """Results that never change: each row is given once its window is closed by the watermark."""
+
+
+def _check_names(word: str, names: Sequence[object]) -> None:
+    """Raises: PlanError."""
+    if not names:
+        raise PlanError(f"{word} needs an attribute")
+    for name in names:
+        if not isinstance(name, str):
+            raise PlanError(
+                f"{word} takes names of attributes, one behind the other, not {name!r}: assign(name=…) gives a value"
+                " a name"
+            )
 
 
 def _check_no_login(topic: str, credentials: object) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from datetime import timedelta
 from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
@@ -23,7 +24,7 @@ from .operators.tumbling import TumblingWindows, WindowPlan
 if TYPE_CHECKING:
     from .streams import Windowed
 
-Span = str | int
+Span = str | int | timedelta
 
 
 class Plan(Protocol):

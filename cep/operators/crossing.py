@@ -39,7 +39,7 @@ class Crossing:
         for event, group in zip(batch.events, groups_of(batch.events, self._by), strict=True):
             one = event[4].get(attribute)
             two = event[4].get(other) if isinstance(other, str) else other
-            if not _is_number(one) or not _is_number(two) or one == two:
+            if not _is_number(one) or not _is_number(two) or not (one > two or one < two):  # NaN is neither
                 continue
             is_above = one > two
             was_above = known.get(group)

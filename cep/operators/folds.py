@@ -5,6 +5,7 @@ keeps. What is no number changes nothing.
 """
 
 from collections.abc import Callable, Sequence
+from math import isnan
 from typing import Final, cast
 
 from ..events import Value
@@ -92,10 +93,10 @@ def _summed(
 
 
 def _numbers(values: Sequence[object]) -> list[Number | None]:
-    """A boolean is none."""
+    """A boolean is none, and neither is NaN, which would stay for good."""
     return [
         value
-        if isinstance(value, float)
+        if (isinstance(value, float) and not isnan(value))
         or (isinstance(value, int) and value.__class__ is not bool and -NUMBER_END < value < NUMBER_END)
         else None
         for value in values

@@ -8,14 +8,14 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from hashlib import blake2s
 from inspect import Parameter, signature
-from itertools import compress, count
+from itertools import compress, count, repeat
 from typing import Any, Final, cast
 
 from ..automaton import Asked, Automaton
 from ..errors import BufferFullError, PlanError
 from ..events import Attributes, Batch, Event, Value, found
-from ..expressions import Expression, column_of, failed_at, function_of
-from ..groups import Group, by_group, identity_of, key_of, sortable, values_of
+from ..expressions import Expression, check_not_async, column_of, failed_at, function_of
+from ..groups import Group, Names, by_group, group_of, key_of, names_of
 from ..patterns import MATCH_COLUMNS, MatchSoFar, Pattern, Skip, check
 from .attempts import Attempts, Found
 from .earliest import Earliest
@@ -85,7 +85,7 @@ class Matching:
     def feed(self, *inputs: Batch) -> Batch:
         """The matches that have become final. Raises: BufferFullError, FunctionError."""
         (batch,) = inputs
-        matches: list[tuple[Group, Found]] = []
+        matches: list[tuple[Names, Found]] = []
         masks = self._busy(batch.events)
         places = {id(batch.events[place]): place for place in masks}
         for group, members in by_group([batch.events[place] for place in masks], self.plan.by).items():
@@ -113,7 +113,7 @@ class Matching:
     def _skipped_to(self, group: Group, goal: Event) -> None:
         del group, goal
 
-    def _settle(self, group: Group, attempts: Attempts, before: int, matches: list[tuple[Group, Found]]) -> None:
+    def _settle(self, group: Group, attempts: Attempts, before: int, matches: list[tuple[Names, Found]]) -> None:
         self.partial_count += attempts.count - before
         if self.partial_count > self.plan.partial_max:
             raise BufferFullError(
@@ -121,7 +121,10 @@ class Matching:
                 f" {attempts.count} of them are of key {key_of(group)!r}: let them end by within(), or narrow the steps"
             )
         if attempts.found:
-            matches += [(group, one) for one in attempts.found]
+            if any(isinstance(part, int | float) for part in group):  # 1 and 1.0 are one group, with two names
+                matches += [(names_of(group_of(_first(one)[4], self.plan.by)), one) for one in attempts.found]
+            else:
+                matches += zip(repeat(names_of(group)), attempts.found)
             attempts.found = []
         if attempts.goal is not None:
             self._skipped_to(group, attempts.goal)
@@ -148,21 +151,21 @@ class Matching:
         busy = {mask for mask in {*masks.values()} if not rules.is_idle(mask)}
         return {place: mask for place, mask in sorted(masks.items()) if mask in busy}
 
-    def _rows(self, matches: list[tuple[Group, Found]], places: Mapping[int, int]) -> list[Event]:
+    def _rows(self, matches: list[tuple[Names, Found]], places: Mapping[int, int]) -> list[Event]:
         """In the order of the events that have made them final; what time has, behind those of the same instant."""
         if len(matches) > 1:
 
-            def order(match: tuple[Group, Found]) -> tuple[Any, ...]:
-                group, (timestamp_ms, cause, last) = match
+            def order(match: tuple[Names, Found]) -> tuple[Any, ...]:
+                names, (timestamp_ms, cause, _) = match
                 if cause is not None:
                     return timestamp_ms, 0, places[id(cause)]
-                return timestamp_ms, 1, [*back(last)][-1][2][0], sortable(group)
+                return timestamp_ms, 1, _first(match[1])[0], names.order
 
             matches.sort(key=order)
-        names = {group: (key_of(group), identity_of(group), values_of(group)) for group in {one[0] for one in matches}}
-        return [self._row(match, *names[group]) for group, match in matches]
+        return [self._row(match, names) for names, match in matches]
 
-    def _row(self, match: Found, key: str, identity: str, values: Sequence[Value]) -> Event:
+    def _row(self, match: Found, names: Names) -> Event:
+        key, identity, values, _ = names
         plan, links = self.plan, [*back(match.last)]
         first_ms, last_ms = links[-1][2][0], links[0][2][0]
         shown = dict(zip(MATCH_COLUMNS, (first_ms, last_ms), strict=True)) | dict(zip(plan.by, values, strict=True))
@@ -170,6 +173,10 @@ class Matching:
         row_id = f"{plan.name}/{first_ms}/{identity}/{blake2s(taken.encode(), digest_size=12).hexdigest()}"
         attributes = cast("Attributes", {**shown, **taken_of(match.last, plan.steps)})
         return found(match.timestamp_ms, attributes, key, row_id)
+
+
+def _first(match: Found) -> Event:
+    return [*back(match.last)][-1][2]
 
 
 def _plain(asked: Asked, stream: int | None) -> Column:
@@ -188,6 +195,7 @@ def _any(_: Event) -> Value:
 
 def _earlier(asked: Asked, stream: int | None, steps: Sequence[str]) -> Earlier:
     condition = cast("Callable[[Attributes, MatchSoFar], Value]", asked.condition)
+    check_not_async(condition, f"step {asked.step!r}")
 
     def holds(event: Event, last: Link | None) -> bool:
         if stream is not None and event[1] != stream:

@@ -2,8 +2,10 @@
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
+from typing import cast
 
 from ..events import Attributes, Batch, Event, Value
+from ..expressions import failed_at
 
 
 class Single(ABC):
@@ -54,8 +56,13 @@ class Map(Single):
         self._change = change
 
     def done(self, events: Sequence[Event]) -> Sequence[Event]:
-        change = self._change
-        return [event._replace(attributes=change(event)) for event in events]
+        change, changed = self._change, list[Event]()
+        for event in events:
+            attributes = change(event)
+            if attributes.__class__ is not dict and not isinstance(cast("object", attributes), Mapping):
+                raise failed_at(event, "map()", TypeError(f"it gave {attributes!r:.80}, not a dict of attributes"))
+            changed.append(event._replace(attributes=attributes))
+        return changed
 
 
 class Assign(Single):

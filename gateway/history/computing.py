@@ -105,7 +105,8 @@ def _applied(sign: str, parts: Sequence[Tree]) -> Expression:
         return expression(parts[0]).is_null()
     left, right = parts
     # A plain value beside an attribute is compared sooner.
-    return _DO[sign](expression(left), right.value if isinstance(right, Constant) else expression(right))
+    value = right.value if isinstance(right, Constant) else None
+    return _DO[sign](expression(left), expression(right) if value is None else value)
 
 
 def _taken(tree: Taken) -> Expression:

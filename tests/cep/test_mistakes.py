@@ -1,0 +1,115 @@
+"""What people write by mistake is refused while the app is built; what they write rightly means the same each time."""
+
+import math
+import re
+from collections.abc import Callable
+from datetime import date, timedelta
+from functools import partial
+from typing import Any
+
+import pytest
+
+import cep
+from cep.durations import milliseconds
+from cep.events import Batch, Event
+from cep.expressions import text_of
+from cep.graph import EVENTS, Graph
+from cep.streams import EventStream, Merged, Stream
+
+from .test_graph import PLAN
+
+X = cep.col("x")
+
+
+def stream() -> Any:
+    return EventStream(Merged(PLAN, runner=None), EVENTS)  # type: ignore[arg-type]
+
+
+def given(made: Stream, *values: object) -> list[Any]:
+    events = [Event(n, 0, 0, n, {"x": value}) for n, value in enumerate(values)]  # type: ignore[dict-item]
+    return [event.attributes for event in Graph([made.node]).feed(Batch(events, 99))[0].events]
+
+
+async def later(event: object) -> bool:
+    return bool(event)
+
+
+def twice(one: Any) -> None:
+    for source in (one, one.filter(X > 1)):
+        source.tumbling("1s").agg(cep.count())
+
+
+@pytest.mark.parametrize(
+    ("said", "build"),
+    [
+        ("group_by() takes names of attributes", lambda: stream().group_by(["a", "b"])),
+        ("group_by() takes names of attributes", lambda: stream().group_by(X)),
+        ("select() takes names of attributes", lambda: stream().select(X)),
+        ("a step begins with its name", lambda: cep.pattern(X > 1)),
+        ("a step begins with its name", lambda: cep.pattern("a").followed_by(lambda _: True)),
+        ("match() takes a pattern", lambda: stream().match(X > 1)),
+        ("is async", lambda: stream().filter(later)),
+        ("is async", lambda: stream().map(later)),
+        ("is async", lambda: stream().match(cep.pattern("a", later))),
+        ("write cep.ema(", lambda: stream().running(own=cep.fold("own", 0, lambda total, _: total))),
+        ("takes the name of an attribute", lambda: stream().running(total=cep.sum(X * 2))),
+        ("over how many events", lambda: cep.ema("x", 0.1)),
+        ("is_null()", lambda: X == None),  # noqa: E711
+        ("is_null()", lambda: X != None),  # noqa: E711
+        ("each side in brackets", lambda: X > 1 & X < 5),
+        ("each side in brackets", lambda: X < 1.5 | X > 5),
+        ("is no value of an attribute", lambda: X == ["a", "b"]),
+        ("is no value of an attribute", lambda: date(2026, 1, 1) < X),
+        ("is no value of an attribute", lambda: (X > 1) | (lambda _: True)),
+        ("is_in() takes a list", lambda: X.is_in("ACME")),
+        ("agg(…, name=", lambda: twice(stream())),
+        ("no span of time", lambda: stream().tumbling(True)),
+        ("not a whole number", lambda: milliseconds(timedelta(microseconds=5))),
+    ],
+)
+def test_a_mistake_is_named(said: str, build: Callable[[], object]) -> None:
+    with pytest.raises(cep.PlanError, match=re.escape(said)):
+        build()
+
+
+def test_a_map_that_gives_no_attributes_is_named() -> None:
+    with pytest.raises(cep.FunctionError, match=r"map\(\) failed at 0 .* gave None"):
+        given(stream().map(lambda _: None), 1)
+
+
+def test_spans_with_a_fraction_are_exact() -> None:
+    assert [milliseconds(f"{n / 1_000}s") for n in range(1, 3_000)] == list(range(1, 3_000))
+    assert (milliseconds("1.1h"), milliseconds(timedelta(minutes=5))) == (3_960_000, 300_000)
+
+
+def test_a_text_is_not_multiplied() -> None:
+    rows = given(stream().assign(a=X * 3, b=3 * X, c=-X), "5", 5)
+    assert [(row["a"], row["b"], row["c"]) for row in rows] == [(None, None, None), (15, 15, -5)]
+
+
+def test_is_in_takes_many_values_and_has_the_nulls_of_sql() -> None:
+    values = (4_999, 4_999.0, 5_000, "1", True, None, [1])
+    rows = given(stream().assign(many=X.is_in(range(5_000)), null=X.is_in([True, None]), none=X.is_in([])), *values)
+    assert [row["many"] for row in rows] == [True, True, False, False, False, None, None]
+    assert [row["null"] for row in rows] == [None, None, None, None, True, None, None]
+    assert [row["none"] for row in rows] == [False] * len(values)
+    assert given(stream().filter(X.is_in([cep.col("y"), X + 0, 7])), 1) == [{"x": 1}]
+
+
+class Above:
+    def __call__(self, event: object) -> bool:
+        return bool(event)
+
+
+def test_what_is_committed_of_a_condition_is_the_same_in_each_process() -> None:
+    """Else the app is refused after its first restart: addresses differ, and so does the order of a set of texts."""
+    assert text_of(partial(twice, {"a", "b"})) == "partial(twice)"
+    assert text_of(Above()) == "Above"
+    assert text_of(X.is_in(set("dcbea"))) == "col('x').is_in(['a', 'b', 'c', 'd', 'e'])"
+
+
+def test_nan_is_no_number_for_what_goes_on() -> None:
+    made = stream().running(ema=cep.ema("x", 3, start=None), total=cep.sum("x"), most=cep.max("x"))
+    last = given(made, math.nan, 2, math.nan, 4)[-1]
+    assert (last["ema"], last["total"], last["most"]) == (3, 6, 4)
+    assert given(stream().crossing("x", 1), 2, math.nan, 2) == []
