@@ -180,7 +180,8 @@ def _times(rng: random.Random, pattern: Pattern, word: str) -> Pattern:
             several = rng.choice((Pattern.consecutive, Pattern.allow_combinations, Pattern.one_or_more))
             repeated = pattern.times_or_more(least)
             repeated = repeated if several is Pattern.one_or_more else several(repeated)
-            return repeated.until(_condition(rng, rng.randrange(4)))
+            # Not the letter of the step itself, which would take nothing; as a second letter it may be.
+            return repeated.until(_condition(rng, len(pattern.steps) + rng.randrange(3)))
         case "within since previous":
             return pattern.within(rng.randint(1, 4), since="previous")
         case _:
@@ -196,7 +197,7 @@ def _condition(rng: random.Random, place: int, is_above: bool = False) -> Condit
 
 
 def _events(rng: random.Random, pattern: Pattern) -> Sequence[Event]:
-    """Some that may match, among others."""
+    """Some that may match, among others; numbers mostly rise where a step wants that."""
     letters = list[str]()
     for step in (one for group in pattern.steps for one in group.named() if not one.how.is_absence):
         for _ in range(rng.randint(step.least, min(step.least + 2, step.most or 9))):
@@ -206,9 +207,10 @@ def _events(rng: random.Random, pattern: Pattern) -> Sequence[Event]:
             letters.append(rng.choice(step.condition.letters))
     letters += rng.choices(LETTERS, k=rng.randint(0, 3))
     events, time = list[Event](), rng.randint(-5, 5)
+    rises = any(isinstance(step.condition, Above) for step in pattern.steps)
     for number, letter in enumerate(letters):
         time += rng.choice((0, 1, 1, 1, 2, 3))
-        events.append(Event(time, 0, 0, number, {"letter": letter, "number": rng.randint(0, 4)}))
+        events.append(Event(time, 0, 0, number, {"letter": letter, "number": rng.randint(0, 4) + number * rises}))
     return events
 
 

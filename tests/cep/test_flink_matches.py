@@ -6,8 +6,8 @@ import pytest
 
 from cep.patterns import Skip
 
-from .flink_matches import MIXED_SEEDS, SEEDS, STORED, check, why_left_out
-from .pattern_cases import WORDS, case_of, mixed_case_of
+from .flink_matches import MIXED_SEEDS, SEEDS, STORED, check, stored_cases, why_left_out
+from .pattern_cases import WORDS, Case
 
 
 @cache
@@ -19,21 +19,28 @@ def test_there_is_a_line_for_each_case() -> None:
     assert len(lines()) == len(SEEDS) + len(MIXED_SEEDS)
 
 
-@pytest.mark.parametrize("word", WORDS)
+@cache
+def compared() -> list[tuple[Case, str]]:
+    """The cases in which Flink does what it says, each with what it has found."""
+    return [(case, line) for case, line in zip(stored_cases(), lines(), strict=True) if why_left_out(case) is None]
+
+
+@pytest.mark.parametrize("word", [*WORDS, "mixed"])
 def test_matches_are_those_of_flink(word: str) -> None:
-    """Of each word at least a hundred, with each way to skip."""
-    has_found = dict[int, bool]()
-    for seed in range(WORDS.index(word), len(SEEDS), len(WORDS)):
-        case = case_of(seed)
-        if why_left_out(case) is None:
-            has_found[seed] = check(case, lines()[seed])
+    """Of each word at least a hundred, half of them with matches, and with each way to skip."""
+    cases = [(case, line) for case, line in compared() if case.word == word]
+    has_found = [check(case, line) for case, line in cases]
     assert len(has_found) >= 100
-    assert sum(has_found.values()) >= len(has_found) // 3
-    assert {seed // len(WORDS) % len(Skip) for seed in has_found} == {*range(len(Skip))}
+    assert 2 * sum(has_found) >= len(has_found)
+    assert {case.pattern.skip for case, _ in cases} == {*Skip}
 
 
-def test_matches_of_mixed_patterns_are_those_of_flink() -> None:
-    cases = zip(map(mixed_case_of, MIXED_SEEDS), lines()[len(SEEDS) :], strict=True)
-    compared = [check(case, line) for case, line in cases if why_left_out(case) is None]
-    assert len(compared) >= len(MIXED_SEEDS) // 2
-    assert sum(compared) >= len(compared) // 2
+@pytest.mark.parametrize("skip", Skip)
+def test_each_way_to_skip_has_a_hundred_cases_and_half_of_them_matches(skip: Skip) -> None:
+    has_found = [bool(line) for case, line in compared() if case.pattern.skip is skip]
+    assert len(has_found) >= 100
+    assert 2 * sum(has_found) >= len(has_found)
+
+
+def test_few_cases_are_left_out() -> None:
+    assert len(compared()) >= max(2_000, len(lines()) * 3 // 4)
