@@ -227,7 +227,8 @@ class _Reader:
             return found
         step, name = self._path(token.text)
         kind = self._names.attributes[name]
-        return Attribute(name, kind) if step is None else taken("last", step, name, kind)
+        # The last event of a step, in its own condition, is the one at hand.
+        return Attribute(name, kind) if step in {None, self._names.own} else taken("last", step, name, kind)
 
     def _of_sql_or_none(self, token: Token) -> Tree | None:
         """`INTERVAL 5 minutes`, `INTERVAL '5' MINUTE`, `TIMESTAMP '2026-01-05'`; FINAL and RUNNING are the same."""

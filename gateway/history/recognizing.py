@@ -2,7 +2,8 @@
 
 `cep`'s patterns give every match, and each number of repetitions is one; SQL wants one, the first in the order of
 preference. So a row's matches are tried in that order, and the first that is whole is taken. What needs rows that are
-not there yet waits, and goes on from there.
+not there yet waits, and goes on from there. Where no condition looks at the match so far, a choice that has failed at a
+row fails there again, and is not tried twice: else `(a | b)+ c` takes time by two to the power of the rows.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -28,6 +29,8 @@ Link: TypeAlias = tuple["Link | None", str, Event]
 """The last row that a match has taken, and as which variable."""
 State: TypeAlias = tuple[int, int, Link | None, tuple[int, ...]]
 """A step, the number of the next row, what was taken, and where each repetition has begun last."""
+Tried: TypeAlias = tuple[int, tuple[bool, ...]]
+"""A step, and which repetitions have taken no row since they have begun last."""
 Holds = Callable[[Event, Link | None], bool]
 
 
@@ -44,7 +47,8 @@ class Skip(Enum):
 class RowsPlan:
     """`conditions`: of the variables that have one. `goal`: the variable to which it skips.
 
-    `first`: one of these holds for the first row of a match; None: any row may be one.
+    `first`: one of these holds for the first row of a match; None: any row may be one. `looks_back`: some
+    condition depends on the match so far.
     """
 
     pattern: RowPattern
@@ -55,14 +59,34 @@ class RowsPlan:
     goal: str = ""
     within_ms: int | None = None
     first: Sequence[Expression] | None = None
+    looks_back: bool = True
 
 
 @dataclass(slots=True)
 class _Waiting:
-    """The rows of a group from where the next match may begin. `open`: choices that are left for the first of them."""
+    """The rows of a group from where the next match may begin. `open`: choices that are left for the first of them.
+
+    `tried`: choices by the number of their row in the group, in which `rows` begin at `first`.
+    """
 
     rows: list[Event] = field(default_factory=list[Event])
     open: list[State] = field(default_factory=list[State])
+    first: int = 0
+    tried: dict[int, set[Tried]] = field(default_factory=dict[int, set[Tried]])
+
+    def is_new(self, place: int, choice: Tried) -> bool:
+        """At this place in `rows`; from now on it is not."""
+        tried = self.tried.setdefault(self.first + place, set())
+        if choice in tried:
+            return False
+        tried.add(choice)
+        return True
+
+    def drop(self, count: int) -> None:
+        del self.rows[:count]
+        for number in range(self.first, self.first + count) if self.tried else ():
+            self.tried.pop(number, None)
+        self.first += count
 
 
 class Recognizing:
@@ -132,24 +156,25 @@ class Recognizing:
                     gone += 1
                     continue
                 waiting.open = [(0, 0, None, (-1,) * self._plan.pattern.rounds)]
-            result = self._preferred(rows, gone, waiting.open, watermark_ms)
+            result = self._preferred(waiting, gone, watermark_ms)
             if result is None:
                 break
             end, last = result
             waiting.open = []
+            # Not all that a match has tried has failed; and within a span the next one has more rows.
+            if end >= 0 or self._plan.within_ms is not None:
+                waiting.tried.clear()
             if end >= 0:
                 matches.append(self._row(group, rows[gone], last))
                 gone += self._skipped(end, last)
             else:
                 gone += 1
-        del rows[:gone]
+        waiting.drop(gone)
         return matches
 
-    def _preferred(
-        self, rows: Sequence[Event], first: int, left: list[State], watermark_ms: int
-    ) -> tuple[int, Link | None] | None:
+    def _preferred(self, waiting: _Waiting, first: int, watermark_ms: int) -> tuple[int, Link | None] | None:
         """How many rows the match has that begins with this one, -1 if there is none; None: more rows will tell."""
-        plan = self._plan
+        plan, rows, left = self._plan, waiting.rows, waiting.open
         steps, conditions, end_ms = plan.pattern.steps, plan.conditions, self._end_ms(rows[first][0])
         while left:
             at, count, last, rounds = left.pop()
@@ -157,7 +182,9 @@ class Recognizing:
                 return count, last
             step = steps[at]
             if isinstance(step, Choice):
-                left += [(to, count, last, rounds) for to in reversed(step.steps)]
+                is_plain = plan.looks_back or len(step.steps) == 1
+                if is_plain or waiting.is_new(first + count, (at, tuple(map(count.__eq__, rounds)))):
+                    left += [(to, count, last, rounds) for to in reversed(step.steps)]
             elif isinstance(step, Round):
                 if rounds[step.number] == count:
                     left.append((step.exit, count, last, rounds))

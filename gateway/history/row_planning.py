@@ -47,6 +47,7 @@ def recognizing_plan(question: Question, asked: RowsAsked, attributes: Mapping[s
         skip=skip,
         goal=goal,
         within_ms=_within_ms(asked.within, names),
+        looks_back=any(map(looks_back, trees.values())),
         first=[expression(trees[one]) for one in first or ()] if is_plain else None,
     )
     columns: dict[str, ColumnKind] = {name: attributes[name] for name in question.by}

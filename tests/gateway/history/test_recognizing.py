@@ -147,3 +147,53 @@ def test_to_skip_to_where_a_match_began_is_refused() -> None:
     asked = RowsAsked(pattern="a b?", define={}, measures={"n": "n"}, skip="TO FIRST a")
     with pytest.raises(InvalidQueryError, match="for ever"):
         found(rows_of([1, 2]), asked)
+
+
+class Counted(dict[str, object]):
+    """Attributes that count how often they are looked at."""
+
+    looks = 0
+
+    def get(self, name: str, default: object = None) -> object:
+        Counted.looks += 1
+        assert Counted.looks < 50_000, "the same rows are tried again and again"
+        return super().get(name, default)
+
+
+@pytest.mark.parametrize("size", [1_000, 7])
+@pytest.mark.parametrize(
+    ("text", "within"),
+    [("a b* c", ""), ("(a | b)+ c", ""), ("(a+ b*)+ c", ""), ("(a | b)+ c", "INTERVAL 0.02 seconds")],
+)
+def test_what_has_failed_is_not_tried_again(text: str, within: str, size: int) -> None:
+    """Else these take time by the square of the rows, or by two to the power of them."""
+    Counted.looks = 0
+    rows = [one._replace(attributes=Counted(one[4])) for one in rows_of([3] * 400)]
+    define = {"a": "a.n <= 4", "b": "b.n >= PREV(b.n)", "c": "c.n > 5"}
+    assert found(rows, RowsAsked(pattern=text, define=define, measures={"n": "n"}, within=within), size=size) == []
+
+
+def test_the_preferred_match_within_a_span_is_that_of_a_regular_expression() -> None:
+    for seed in range(SEEDS // 3):
+        rng = random.Random(seed)
+        text, numbers = pattern(rng), [rng.randint(0, 9) for _ in range(25)]
+        matches = (as_expression(text).match("".join(map(str, numbers)), place, place + 4) for place in range(25))
+        asked = RowsAsked(
+            pattern=text,
+            define={name: one for name, one in DEFINE.items() if name in text},
+            measures={"count": "count(*)"},
+            skip="TO NEXT ROW",
+            within="INTERVAL 4 milliseconds",
+        )
+        counts = [row["count"] for row in found(rows_of(numbers), asked, size=3)]
+        assert counts == [len(match[0]) for match in matches if match], (seed, text, numbers)
+
+
+def test_the_index_is_asked_for_first_rows_also_where_they_are_named_by_their_variable() -> None:
+    plans = [
+        planned(Question(topics=["t"], attributes=ATTRIBUTES, asked=asked, by=[]))
+        for name in ("n", "a.n")
+        for asked in [RowsAsked(pattern="a b", define={"a": f"{name} > 5"}, measures={"n": "n"})]
+    ]
+    assert plans[0].begins is not None
+    assert plans[1].begins == plans[0].begins
