@@ -3,6 +3,7 @@
 # pyarrow carries partial types:
 # pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
 
+from bisect import bisect_left
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, cast
 
@@ -63,7 +64,7 @@ class Working:
             self._merge.complete(stream, until_ms)
             if (batch := self._merge.pop()) is None:
                 return
-            for part in batch.parts(EVENTS_AT_ONCE):
+            for part in _parts(batch):
                 rows = self._operator.feed(self._with_those_before(part)).events
                 for first in range(0, len(rows), ROWS_AT_ONCE):
                     yield self._shown(rows[first : first + ROWS_AT_ONCE])
@@ -88,6 +89,17 @@ class Working:
         columns += [_array(name, values, self.schema.field(name).type) for name in self._plan.columns]
         columns.append(pa.array([row[0] > self._settled_ms or None for row in rows], pa.bool_()))
         return pa.RecordBatch.from_arrays(columns, schema=self.schema)
+
+
+def _parts(batch: Batch) -> Iterator[Batch]:
+    """Of some `EVENTS_AT_ONCE` events. Those of one time stay together, as an operator may count on."""
+    events, first = batch.events, 0
+    while first + EVENTS_AT_ONCE < len(events):
+        last_ms = events[first + EVENTS_AT_ONCE - 1][0]
+        end = bisect_left(events, (last_ms + 1,), first)
+        yield Batch(events[first:end], last_ms)
+        first = end
+    yield Batch(events[first:], batch.watermark_ms)
 
 
 def _array(name: str, rows: Sequence[Mapping[str, object]], kind: pa.DataType) -> "pa.Array[Any]":
