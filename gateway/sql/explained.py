@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from store.reading import Reading
 
+from .matches import MatchTable
 from .tables import TopicTable
 from .working import Table
 
@@ -28,6 +29,7 @@ def with_own_plan(
     keys, texts = plan.read_all().columns
     paths = [one.path.absolute() for table in tables.values() if isinstance(table, TopicTable) for one in table.files]
     lines = [_sources(name, table, readings[name]) for name, table in tables.items() if isinstance(table, TopicTable)]
+    lines += [f"{name}: {table.explained}" for name, table in tables.items() if isinstance(table, MatchTable)]
     lines += [f"{one}, no event read" if not _read(readings) else one for one in from_index]
     return pa.table(
         {

@@ -36,12 +36,13 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Asked:
-    """One of a statement, checked."""
+    """One of a statement, checked. `said`: what it looks for, and where."""
 
     topic: str
     question: Question
     plan: Plan
     wanted: Wanted
+    said: str
 
     @property
     def schema(self) -> "pa.Schema":
@@ -76,7 +77,9 @@ def asked_of(found: Recognized, node: NodeApi, asker: Asker | None, now_ms: int)
     )
     by = [names.attribute(one) for one in found.by]
     question = Question(topics=[name], attributes=attributes, asked=rows, by=by)
-    return Asked(name, question, planned(question), _wanted(found.where, names))
+    events = f"the events where {found.where}" if found.where else "all events"
+    said = f"PATTERN ({found.pattern}) in {events} of {name}"
+    return Asked(name, question, planned(question), _wanted(found.where, names), said)
 
 
 def _wanted(where: str, names: Names) -> Wanted:
@@ -103,6 +106,12 @@ class MatchTable:
         self._reading = reading.reading
         self._processes = processes
         self._searches: list[Search] = []
+
+    @property
+    def explained(self) -> str:
+        """What it looks for, and how much of its topic the statement has read so far."""
+        counts = self._reading.counts
+        return f"{self._asked.said}; {counts.events} events and {counts.row_groups} row groups read"
 
     def define(self, connection: Connection, name: str) -> None:
         connection.stream(name, self)

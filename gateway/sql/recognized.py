@@ -34,6 +34,8 @@ _SECTIONS: Final = {
     "define": "DEFINE",
 }
 """By their first words. They come in this order."""
+_BEFORE_TABLES: Final = frozenset(("from", "join", "lateral", "pivot", "unpivot", "summarize", "describe", "table"))
+_OF_WITH: Final = frozenset(("not", "materialized"))
 
 
 class Piece(NamedTuple):
@@ -83,6 +85,11 @@ def recognized(text: str) -> tuple[str, Mapping[str, Recognized]]:
         if end is None:
             raise InvalidQueryError("MATCH_RECOGNIZE: its parenthesis is not closed")
         first, table, where = _source(text, pieces[:at])
+        if len(table) == 1 and table[0].lower() in _names_of_with(pieces[:at]):
+            raise InvalidQueryError(
+                f"MATCH_RECOGNIZE sees topics, and {table[0]} is a table of WITH: choose events by a subquery"
+                " directly before it"
+            )
         inside = [one for one in pieces[at + 2 :] if one.end <= end.start]
         name = f"{_WORD} {len(found) + 1}"
         found[name] = _clause(text, inside, table, where)
@@ -127,7 +134,33 @@ def _source(text: str, before: Sequence[Piece]) -> tuple[int, Sequence[str], str
         at -= 1
     if (path := _path(before[at:])) is None:
         raise InvalidQueryError("MATCH_RECOGNIZE stands behind the name of a topic")
+    if at and len(path) == 1 and _ends_table(before[at - 1]):
+        raise InvalidQueryError(
+            "MATCH_RECOGNIZE stands directly behind its topic, and a name behind its matches:"
+            f" MATCH_RECOGNIZE (…) AS {path[0]}"
+        )
     return before[at].start, path, ""
+
+
+def _ends_table(piece: Piece) -> bool:
+    """Whether a name behind it is an alias."""
+    return piece.text == ")" or (piece.kind == "name" and piece.text.lower() not in _BEFORE_TABLES)
+
+
+def _names_of_with(before: Sequence[Piece]) -> set[str]:
+    """Of the tables that WITH has made, and that are seen behind these pieces; in lower case."""
+    seen: dict[str, int] = {}
+    begun: dict[int, str] = {}
+    for at, piece in enumerate(before):
+        if piece.text == ")":
+            seen = {name: depth for name, depth in seen.items() if depth <= piece.depth}
+            if piece.depth in begun:
+                seen.setdefault(begun.pop(piece.depth), piece.depth)
+        elif piece.text == "(":
+            words = [one.text.lower() for one in before[max(0, at - 5) : at] if one.text.lower() not in _OF_WITH]
+            if len(words) >= 3 and words[-1] == "as" and words[-3] in {"with", "recursive", ","}:
+                begun[piece.depth] = unquoted(words[-2])
+    return set(seen)
 
 
 def _path(pieces: Sequence[Piece]) -> Sequence[str] | None:
@@ -167,11 +200,11 @@ def _clause(text: str, pieces: Sequence[Piece], table: Sequence[str], where: str
         table=table,
         where=where,
         by=[one[-1] for one in by if one],
-        measures=dict(_named(text, one, "MEASURES", is_first=False) for one in _items(sections.get("measures", ()))),
+        measures=_by_name(text, sections.get("measures", ()), "MEASURES"),
         skip=" ".join(one.text for one in sections.get("after", ())),
         pattern=_text(text, pattern[1:-1]),
         within=_text(text, sections.get("within", ())),
-        define=dict(_named(text, one, "DEFINE", is_first=True) for one in _items(sections["define"])),
+        define=_by_name(text, sections["define"], "DEFINE"),
     )
 
 
@@ -189,6 +222,17 @@ def _items(pieces: Sequence[Piece]) -> Iterator[Sequence[Piece]]:
     commas = [at for at, one in enumerate(pieces) if one.text == "," and one.depth == pieces[0].depth]
     for first, end in pairwise([-1, *commas, len(pieces)]):
         yield pieces[first + 1 : end]
+
+
+def _by_name(text: str, pieces: Sequence[Piece], where: str) -> dict[str, str]:
+    """Raises: InvalidQueryError."""
+    found: dict[str, tuple[str, str]] = {}
+    for item in _items(pieces):
+        name, value = _named(text, item, where, is_first=where == "DEFINE")
+        if name.lower() in found:
+            raise InvalidQueryError(f"{where} has {name!r} twice")
+        found[name.lower()] = name, value
+    return dict(found.values())
 
 
 def _named(text: str, item: Sequence[Piece], where: str, *, is_first: bool) -> tuple[str, str]:

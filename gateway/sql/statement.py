@@ -33,6 +33,18 @@ WHOLE: Final = frozenset(("STAR", "POSITIONAL_REFERENCE", "NATURAL", "SHOW_REF",
 PARTS_MAX: Final = 3
 """Of a table's name: catalog, schema, table."""
 _EXPLAIN: Final = re.compile(r"\s*EXPLAIN\s+(ANALYZE\s+)?", re.IGNORECASE)
+_QUOTES: Final = "a name with a dash, or one that is a word of SQL, stands in double quotes"
+_HINTS: Final = (
+    (
+        re.compile(r"\bSAMPLE\s+BY\b", re.IGNORECASE),
+        "for SAMPLE BY write SELECT time_bucket(INTERVAL 1 hour, _ts) AS hour, … GROUP BY hour",
+    ),
+    (
+        re.compile(r"\bLATEST\s+(ON|BY)\b", re.IGNORECASE),
+        "for LATEST ON write SELECT DISTINCT ON (symbol) * FROM … ORDER BY symbol, _ts DESC",
+    ),
+)
+"""For words of other databases, where a statement has a syntax error."""
 _EPOCH: Final = {
     "class": "CAST",
     "type": "OPERATOR_CAST",
@@ -77,7 +89,7 @@ def read(text: str, serialized: Callable[[str], str], find: Callable[[Path], str
         raise InvalidQueryError(f"a statement of {len(text)} characters, at most {STATEMENT_CHARACTERS_MAX}")
     explained = _EXPLAIN.match(text)
     asked = text if explained is None else text[explained.end() :]
-    tree = _tree(json.loads(serialized(asked)))
+    tree = _tree(json.loads(serialized(asked)), asked)
     tables: dict[str, str] = {}
     is_changed, paths = False, set[Path]()
     for node in nodes(tree):
@@ -118,13 +130,13 @@ def read(text: str, serialized: Callable[[str], str], find: Callable[[Path], str
     )
 
 
-def _tree(answer: Json) -> Json:
+def _tree(answer: Json, text: str) -> Json:
     if answer.get("error"):
         said = text_in(answer, "error_message")
         if answer.get("error_type") == "not implemented":
             said = "only questions are answered here: SELECT, WITH, SHOW TABLES, DESCRIBE, SUMMARIZE, EXPLAIN"
         elif said.startswith("syntax error"):
-            said += "; a name with a dash, or one that is a word of SQL, stands in double quotes"
+            said += f"; {next((hint for words, hint in _HINTS if words.search(text)), _QUOTES)}"
         raise InvalidQueryError(said)
     if (count := len(objects(answer, "statements"))) != 1:
         raise InvalidQueryError(f"{count} statements; one is answered at a time")

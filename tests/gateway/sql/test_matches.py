@@ -75,6 +75,31 @@ async def test_the_statement_of_the_manual_is_answered(tmp_path: Path) -> None:
         assert (await answer(asked, text)).to_pylist() == [{"symbol": "ACME", "falls": 1, "deepest": 7.0}]
 
 
+async def test_explain_names_the_topic_of_matches(tmp_path: Path) -> None:
+    async with time_node(tmp_path, FakeClock(START_MS + 86_400_000)) as node, questions(node, tmp_path) as asked:
+        await filled(node)
+        for source, said in (("t", "all events"), ("(SELECT * FROM t WHERE x < 90)", "the events where x < 90")):
+            told = (await answer(asked, f"EXPLAIN {FALLS.format(source)}")).to_pylist()[0]["explain_value"]
+            assert told.startswith(f"match_recognize 1: PATTERN (strt down+) in {said} of t; ")
+
+
+async def test_a_syntax_error_hints_at_what_may_be_meant(tmp_path: Path) -> None:
+    async with time_node(tmp_path, FakeClock(START_MS)) as node, questions(node, tmp_path) as asked:
+        for text, said in (
+            ("SELECT _ts, avg(x) FROM t SAMPLE BY 1h", "time_bucket"),
+            ("SELECT * FROM t latest on _ts PARTITION BY word", "DISTINCT ON"),
+            ("SELECT * FROM my-topic", "with a dash"),
+        ):
+            with pytest.raises(InvalidQueryError, match=said):
+                await answer(asked, text)
+
+
+def test_tables_stand_wherever_sql_has_them() -> None:
+    clause = "MATCH_RECOGNIZE (ORDER BY _ts PATTERN (a) DEFINE a AS n > 1)"
+    for before in ("FROM", "FROM u,", "FROM u JOIN", "FROM (", "WITH u AS (SELECT 1) FROM", "WITH t AS (FROM"):
+        assert recognized(f"{before} t {clause}")[0] == f'{before} "match_recognize 1"'
+
+
 def test_a_statement_without_it_stays_as_it_is() -> None:
     for text in ("SELECT 1", "SELECT match_recognize FROM t", "SELECT 'match_recognize (a)' -- match_recognize ("):
         assert recognized(text) == (text, {})
@@ -102,6 +127,18 @@ def test_a_statement_without_it_stays_as_it_is() -> None:
         ),
         ("FROM (SELECT n FROM t) MATCH_RECOGNIZE (ORDER BY _ts PATTERN (a) DEFINE a AS n > 1)", "no other table"),
         ("FROM MATCH_RECOGNIZE ()", "its parts"),
+        ("FROM t AS x MATCH_RECOGNIZE (ORDER BY _ts PATTERN (a) DEFINE a AS n > 1)", "MATCH_RECOGNIZE (…) AS x"),
+        ("FROM main.t x MATCH_RECOGNIZE (ORDER BY _ts PATTERN (a) DEFINE a AS n > 1)", "MATCH_RECOGNIZE (…) AS x"),
+        ("FROM (SELECT * FROM t) x MATCH_RECOGNIZE (ORDER BY _ts PATTERN (a) DEFINE a AS n > 1)", "(…) AS x"),
+        ("FROM t MATCH_RECOGNIZE (ORDER BY _ts PATTERN (a) DEFINE a AS n > 1, A AS n < 5)", "DEFINE has 'A' twice"),
+        (
+            "FROM t MATCH_RECOGNIZE (ORDER BY _ts MEASURES n AS m, x AS m PATTERN (a) DEFINE a AS n > 1)",
+            "MEASURES has 'm' twice",
+        ),
+        (
+            "FROM (WITH T AS (FROM t LIMIT 5) FROM t MATCH_RECOGNIZE (ORDER BY _ts PATTERN (a) DEFINE a AS n > 1))",
+            "t is a table of WITH",
+        ),
     ],
 )
 def test_what_is_not_built_or_is_missing_is_named(text: str, said: str) -> None:
