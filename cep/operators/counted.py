@@ -7,7 +7,6 @@ Which events share a window depends on all that came before, of any age. So what
 import json
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from operator import itemgetter
 from typing import Final, cast
 
 from ..errors import PlanError
@@ -139,8 +138,8 @@ class CountedWindows:
 
     def restore(self, entries: Iterable[tuple[str, bytes]]) -> None:
         """Go on from what was kept, in any order."""
-        parts = sorted(([*json.loads(entry), name] for name, entry in entries), key=itemgetter(0))
-        for begin, written, name in parts:
+        parts = sorted(((json.loads(entry), name) for name, entry in entries), key=lambda part: part[0][0])
+        for (begin, written), name in parts:
             events = [Event(at_ms, 0, 0, 0, attributes, None, place) for at_ms, place, attributes in written]
             group = group_of(events[0][4], self._plan.by)
             waiting = self._waiting.setdefault(group, _Waiting(begin))
