@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar
+from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar, cast
 
 from .aggregates import Aggregate
 from .errors import NonFinalInputError, PlanError
@@ -18,9 +18,10 @@ from .events import NEVER_MS, Attributes, Value
 from .expressions import Compute, Expression, called, function_of, text_of
 from .graph import Node, is_of_topics
 from .joining import Joining
-from .operators.matching import PARTIAL_MAX, Matching, MatchPlan
+from .operators.matching import PARTIAL_MAX, MatchPlan
 from .operators.operator import Operator
 from .operators.single import Assign, Filter, Map, OfStreams, Select
+from .operators.skipping import matching_of
 from .patterns import Pattern
 from .remembering import Remembering
 from .windows import Plan, WindowKind, WindowWords, revised
@@ -79,7 +80,7 @@ class Merged:
     def claim(self, name: str) -> None:
         """No other stream of this merge may have this name: row ids are made from it. Raises: PlanError."""
         if name in self._names:
-            raise PlanError(f"two results are named {name!r}")
+            raise PlanError(f"two results are named {name!r}: tell them apart, as in agg(…, name='other')")
         self._names.add(name)
 
     def numbered(self, name: str) -> str:
@@ -113,14 +114,12 @@ class Stream(WindowWords, Joining, Remembering):
 
     def select(self, *names: str) -> Stream:
         """The events with these attributes alone."""
-        if not names:
-            raise PlanError("select() needs an attribute")
+        _check_names("select()", names)
         return self.made("select", names, partial(Select, names))
 
     def group_by(self, *attributes: str) -> Grouped:
         """One window for each combination of these attributes: top-level keys of JSON values."""
-        if not attributes:
-            raise PlanError("group_by() needs an attribute")
+        _check_names("group_by()", attributes)
         return Grouped(self, attributes)
 
     def windowed(self, kind: WindowKind) -> Windowed:
@@ -232,13 +231,15 @@ class Grouped(WindowWords, Joining, Remembering):
 
         `max_partial`: of partial matches that wait for more events, in all groups. Raises: PlanError.
         """
+        if not isinstance(cast("object", pattern), Pattern):
+            raise PlanError(f"match() takes a pattern, not {pattern!r}: cep.pattern('name', condition) begins one")
         merged, source = self.stream.merged, self.stream.node
         topics = merged.plan.topics if is_of_topics(source) else ()
         wanted = merged.numbered("match") if name is None else name
         plan = MatchPlan(wanted, pattern, by=self.by, topics=topics, partial_max=max_partial)
         if name is not None:
             merged.claim(name)
-        return Stream(merged, Node(wanted, [wanted, self.by, *pattern.settings], (source,), partial(Matching, plan)))
+        return self.stream.named(wanted, [self.by, *pattern.settings], partial(matching_of, plan))
 
 
 @dataclass(frozen=True, slots=True)
@@ -316,6 +317,18 @@ class Revisions(_NotFinal):
 @dataclass(frozen=True, slots=True)
 class FinalResults(Stream):
     """Results that never change: each row is given once its window is closed by the watermark."""
+
+
+def _check_names(word: str, names: Sequence[object]) -> None:
+    """Raises: PlanError."""
+    if not names:
+        raise PlanError(f"{word} needs an attribute")
+    for name in names:
+        if not isinstance(name, str):
+            raise PlanError(
+                f"{word} takes names of attributes, one behind the other, not {name!r}: assign(name=…) gives a value"
+                " a name"
+            )
 
 
 def _check_no_login(topic: str, credentials: object) -> None:
