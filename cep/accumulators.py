@@ -174,8 +174,12 @@ class Edges:
 
 
 def numbers_of(events: Sequence[Event], name: str) -> list[Number]:
-    """The attribute of each event that has it as a number; a boolean is not one."""
-    numbers = [v for event in events if (v := event[4].get(name)).__class__ is float or v.__class__ is int]
+    """The attribute of each event that has it as a number; a boolean is not one, nor is NaN."""
+    numbers = [
+        v
+        for event in events
+        if ((v := event[4].get(name)).__class__ is float and v == v) or v.__class__ is int  # noqa: PLR0124 - no NaN
+    ]
     return cast("list[Number]", numbers)
 
 

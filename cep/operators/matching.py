@@ -45,6 +45,7 @@ class MatchPlan:
         self.name = name
         self.by = by
         self.steps = pattern.names
+        self.columns = (*MATCH_COLUMNS, *by, *self.steps)
         self.partial_max = partial_max
         self.plain: list[tuple[int, Column]] = []
         earlier = list[tuple[int, Earlier]]()
@@ -166,13 +167,19 @@ class Matching:
 
     def _row(self, match: Found, names: Names) -> Event:
         key, identity, values, _ = names
-        plan, links = self.plan, [*back(match.last)]
-        first_ms, last_ms = links[-1][2][0], links[0][2][0]
-        shown = dict(zip(MATCH_COLUMNS, (first_ms, last_ms), strict=True)) | dict(zip(plan.by, values, strict=True))
-        taken = "\0".join([f"{step}\0{event[:4]}\0{event[6]}" for _, step, event, _ in links])
-        row_id = f"{plan.name}/{first_ms}/{identity}/{blake2s(taken.encode(), digest_size=12).hexdigest()}"
-        attributes = cast("Attributes", {**shown, **taken_of(match.last, plan.steps)})
-        return found(match.timestamp_ms, attributes, key, row_id)
+        plan, link = self.plan, match.last
+        first_ms = last_ms = link[2][0]
+        taken: dict[str, list[Attributes]] = {step: [] for step in plan.steps}
+        places: list[str] = []
+        while link is not None:
+            link, step, (first_ms, stream, partition, offset, attributes, _, row_id), _ = link
+            taken[step].append(attributes)
+            places.append(f"{step}\0({first_ms}, {stream}, {partition}, {offset})\0{row_id}")
+        for events in taken.values():
+            events.reverse()
+        digest = blake2s("\0".join(places).encode(), digest_size=12).hexdigest()
+        shown = dict(zip(plan.columns, (first_ms, last_ms, *values, *taken.values()), strict=True))
+        return found(match.timestamp_ms, cast("Attributes", shown), key, f"{plan.name}/{first_ms}/{identity}/{digest}")
 
 
 def _first(match: Found) -> Event:

@@ -93,3 +93,9 @@ def test_a_fold_that_fails_says_where() -> None:
         values_of(cep.fold("share", 0, lambda state, _: state, lambda state: 1 / state), [1])
     with pytest.raises(cep.FunctionError, match=r"gave \(0, 1\): write show="):
         values_of(cep.fold("pair", (0, 1), lambda state, _: state), [1])
+
+
+@pytest.mark.parametrize("cut", [0, 1, 2])
+def test_nan_is_no_number_wherever_values_are_cut(cut: int) -> None:
+    values = [1, math.nan, 5]
+    assert [values_of(one("x"), values, cut=cut) for one in (cep.max, cep.sum, cep.count)] == [5, 6, 2]
