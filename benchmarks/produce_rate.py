@@ -32,9 +32,9 @@ class Load(NamedTuple):
     connections: int
     in_flight: int
 
-    def frame(self) -> bytes:
+    def frame(self, topic: str = TOPIC) -> bytes:
         batch = batch_of(*[bytes(self.record_bytes)] * self.records, timestamp_ms=int(time.time() * 1000))
-        data = TopicProduceData(TOPIC, partition_data=[PartitionProduceData(0, memoryview(batch))])
+        data = TopicProduceData(topic, partition_data=[PartitionProduceData(0, memoryview(batch))])
         return request_frame("produce", VERSION, 1, ProduceRequest(None, -1, 30_000, [data]))
 
 
