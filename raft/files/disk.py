@@ -10,18 +10,19 @@ import mmap
 import os
 import threading
 from collections.abc import Sequence
-from concurrent.futures import Future, ThreadPoolExecutor, wait
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import suppress
 from pathlib import Path
 from typing import Protocol
 
 from ..interfaces import Buffer
+from .kernel_syncs import KernelSyncs
 
 BUFFERS_MAX = os.sysconf("SC_IOV_MAX")
 NEW_SUFFIX = ".new"
-SYNCS_MAX = 8  # at a time; more files than that of one round wait their turn
-# A thread costs as much CPU as the sync itself, and so few are done as soon without (measured; four are not).
-SYNCS_IN_TURN_MAX = 3
+SYNCS_MAX = 8  # by threads at a time; more files than that of one round wait their turn
+# So few are done as soon one after the other (measured).
+SYNCS_IN_TURN_MAX = 2
 NO_SPACE = frozenset({errno.ENOSPC, errno.EDQUOT})
 
 
@@ -89,41 +90,65 @@ class LocalFile:
     """An open file of this machine."""
 
     def __init__(self, descriptor: int) -> None:
-        self._descriptor = descriptor
+        self.descriptor = descriptor
 
     def write(self, buffers: Sequence[Buffer], position: int) -> None:
         for first in range(0, len(buffers), BUFFERS_MAX):
             chunk = buffers[first : first + BUFFERS_MAX]
             size = sum(map(len, chunk))
-            written = os.pwritev(self._descriptor, chunk, position)
+            written = os.pwritev(self.descriptor, chunk, position)
             if written < size:  # rare: a signal, or the disk is nearly full; only now it is worth a copy
                 self._write_rest(memoryview(b"".join(chunk))[written:], position + written)
             position += size
 
     def _write_rest(self, rest: memoryview, position: int) -> None:
         while rest:
-            written = os.pwrite(self._descriptor, rest, position)
+            written = os.pwrite(self.descriptor, rest, position)
             rest, position = rest[written:], position + written
 
     def sync(self) -> None:
-        os.fdatasync(self._descriptor)
+        os.fdatasync(self.descriptor)
 
     def close(self) -> None:
-        os.close(self._descriptor)
+        os.close(self.descriptor)
 
 
 class _Syncers:
-    """Threads that sync files side by side; made when they are first needed."""
+    """Syncs files side by side: by the kernel, or by threads where it does not. Both are made when first needed."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._threads: ThreadPoolExecutor | None = None
+        # One for each caller that was here at the same time as others.
+        self._unused: list[KernelSyncs] = []
 
-    def start(self, file: LocalFile) -> Future[None]:
+    def sync(self, files: Sequence[LocalFile]) -> None:
+        if left := self._by_kernel(files):
+            self._by_threads(left)
+
+    def _by_kernel(self, files: Sequence[LocalFile]) -> Sequence[LocalFile]:
+        """Those that it has not taken."""
+        with self._lock:
+            kernel = self._unused.pop() if self._unused else KernelSyncs.open_or_none()
+        if kernel is None:
+            return files
+        while files and (count := kernel.sync([file.descriptor for file in files])):
+            files = files[count:]
+        with self._lock:
+            self._unused.append(kernel)
+        return files
+
+    def _by_threads(self, files: Sequence[LocalFile]) -> None:
         with self._lock:
             if self._threads is None:
                 self._threads = ThreadPoolExecutor(SYNCS_MAX, "raft-sync")
-        return self._threads.submit(file.sync)
+        others = [self._threads.submit(file.sync) for file in files[1:]]
+        try:
+            files[0].sync()
+        finally:
+            wait(others)  # before anything else is done with the files
+        for other in others:
+            other.result()
 
 
 _syncers = _Syncers()
@@ -134,22 +159,13 @@ def sync_all(files: Sequence[DiskFile]) -> None:
 
     On this machine's disk many go side by side: the device takes their flushes together. Else one after the other.
     """
-    if len(files) <= SYNCS_IN_TURN_MAX:
-        for file in files:
-            file.sync()
+    local = [file for file in files if isinstance(file, LocalFile)] if len(files) > SYNCS_IN_TURN_MAX else ()
+    if local:
+        assert len(local) == len(files), "files of two kinds of disk"
+        _syncers.sync(local)
         return
-    others = [_syncers.start(file) for file in files[1:] if isinstance(file, LocalFile)]
-    if len(others) != len(files) - 1:
-        assert not others, "files of two kinds of disk"
-        for file in files:
-            file.sync()
-        return
-    try:
-        files[0].sync()
-    finally:
-        wait(others)  # before anything else is done with the files
-    for other in others:
-        other.result()
+    for file in files:
+        file.sync()
 
 
 class LocalDisk:

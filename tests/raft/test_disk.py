@@ -11,6 +11,7 @@ import pytest
 
 from raft.files import disk as disk_module
 from raft.files.disk import SYNCS_IN_TURN_MAX, LocalDisk, create_durably, sync_all
+from raft.files.kernel_syncs import KernelSyncs
 from raft.host import RaftHost
 from raft.interfaces import Buffer, GroupId, RoleChange
 from tests.raft.doubles import ME, SMALL, RememberingMachine
@@ -115,6 +116,13 @@ class LeadingMachine(RememberingMachine):
             self.leads.set()
 
 
+@pytest.fixture
+def without_the_kernel(monkeypatch: pytest.MonkeyPatch) -> None:
+    """As where it takes no syncs."""
+    monkeypatch.setattr(KernelSyncs, "sync", lambda *_: 0)
+
+
+@pytest.mark.usefixtures("without_the_kernel")
 def test_several_files_are_synced_side_by_side(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     files = [LocalDisk().create(f"{tmp_path}/{number}", 10) for number in range(4)]
     all_at_once = threading.Barrier(4, timeout=40)  # passes only while each of the four is under way
@@ -147,6 +155,7 @@ def test_few_files_are_synced_in_their_order_by_who_asks(tmp_path: Path, monkeyp
         file.close()
 
 
+@pytest.mark.usefixtures("without_the_kernel")
 @pytest.mark.parametrize("failing", range(SYNCS_IN_TURN_MAX + 1))
 def test_a_sync_that_fails_beside_others_is_raised_when_all_have_ended(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, failing: int

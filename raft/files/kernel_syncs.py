@@ -1,0 +1,88 @@
+"""Many files are synced by Linux itself, side by side: two calls for all of them, and no thread of ours.
+
+A request IOCB_CMD_FDSYNC is an fdatasync that a worker of the kernel makes, with the same errors. Linux has it since
+4.18; Python and the C library have no words for it. Source: io_submit(2), io_getevents(2), linux/aio_abi.h.
+"""
+
+import ctypes
+import errno
+import os
+import platform
+import struct
+import sys
+from collections.abc import Sequence
+from functools import cache
+from typing import Final, NamedTuple
+
+FILES_MAX: Final = 64
+"""At a time."""
+FDSYNC: Final = 3
+# struct iocb, of which only the command and the descriptor are set; struct io_event, of which the result is read.
+_REQUEST: Final = struct.Struct("<16xH2xI40x")
+_EVENT: Final = struct.Struct("<16xq8x")
+
+
+class _Calls(NamedTuple):
+    """Their numbers."""
+
+    setup: int
+    submit: int
+    get_events: int
+
+
+_CALLS: Final = {"x86_64": _Calls(206, 209, 208), "aarch64": _Calls(0, 2, 4)}
+
+
+class KernelSyncs:
+    """Owns a context of the kernel, until the process ends; for one thread at a time."""
+
+    def __init__(self, calls: _Calls, context: int) -> None:
+        self._calls = calls
+        self._context = context
+        self._requests = ctypes.create_string_buffer(FILES_MAX * _REQUEST.size)
+        self._events = ctypes.create_string_buffer(FILES_MAX * _EVENT.size)
+        first = ctypes.addressof(self._requests)
+        self._places = (ctypes.c_void_p * FILES_MAX)(*range(first, first + len(self._requests), _REQUEST.size))
+
+    @staticmethod
+    def open_or_none() -> "KernelSyncs | None":
+        """None: another system, or one that forbids it, or has no more of them."""
+        is_known = sys.platform == "linux" and ctypes.sizeof(ctypes.c_long) == 8
+        calls = _CALLS.get(platform.machine()) if is_known else None
+        context = ctypes.c_ulong(0)
+        if calls is None or _call(calls.setup, FILES_MAX, ctypes.addressof(context)) < 0:
+            return None
+        return KernelSyncs(calls, context.value)
+
+    def sync(self, descriptors: Sequence[int]) -> int:
+        """How many of them, from the first on, are durable; the kernel has not taken the others.
+
+        Raises: OSError of a sync that failed, when all have ended.
+        """
+        count = min(len(descriptors), FILES_MAX)
+        for number in range(count):
+            _REQUEST.pack_into(self._requests, number * _REQUEST.size, FDSYNC, descriptors[number])
+        taken = max(0, _call(self._calls.submit, self._context, count, ctypes.addressof(self._places)))
+        ended = 0
+        while ended < taken:
+            room = ctypes.addressof(self._events) + ended * _EVENT.size
+            if (more := _call(self._calls.get_events, self._context, taken - ended, taken - ended, room, 0)) >= 0:
+                ended += more
+            elif (code := ctypes.get_errno()) != errno.EINTR:
+                raise OSError(code, os.strerror(code))
+        for (result,) in _EVENT.iter_unpack(self._events.raw[: taken * _EVENT.size]):
+            if result < 0:
+                raise OSError(-result, os.strerror(-result))
+        return taken
+
+
+def _call(*numbers: int) -> int:
+    """Other threads run meanwhile."""
+    return _c_library().syscall(*map(ctypes.c_long, numbers))
+
+
+@cache
+def _c_library() -> ctypes.CDLL:
+    library = ctypes.CDLL(None, use_errno=True)
+    library.syscall.restype = ctypes.c_long
+    return library

@@ -1,0 +1,67 @@
+"""Files are synced by the kernel; what it does not take, and what fails there, is not taken for durable."""
+
+import ctypes
+import errno
+import os
+import struct
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from raft.files import kernel_syncs
+from raft.files.disk import LocalDisk, LocalFile, sync_all
+from raft.files.kernel_syncs import FILES_MAX, KernelSyncs
+
+
+@pytest.fixture
+def files(tmp_path: Path) -> Iterator[list[LocalFile]]:
+    made = [LocalDisk().create(f"{tmp_path}/{number}", 10) for number in range(FILES_MAX + 3)]
+    for file in made:
+        file.write([b"written"], 0)
+    yield made
+    for file in made:
+        file.close()
+
+
+def test_any_number_of_files_needs_no_sync_of_ours(files: list[LocalFile], monkeypatch: pytest.MonkeyPatch) -> None:
+    counts, sync = list[int](), KernelSyncs.sync
+    monkeypatch.setattr(KernelSyncs, "sync", lambda *given: counts.append(sync(*given)) or counts[-1])
+    monkeypatch.delattr(os, "fdatasync")
+    sync_all(files)
+    assert counts == [FILES_MAX, 3]
+
+
+def test_what_the_kernel_does_not_take_is_synced_all_the_same(files: list[LocalFile]) -> None:
+    """A pipe cannot be synced, whoever tries."""
+    reading, writing = os.pipe()
+    assert KernelSyncs.open_or_none().sync([files[0].descriptor, reading, files[1].descriptor]) == 1
+    with pytest.raises(OSError, match=os.strerror(errno.EINVAL)):
+        sync_all([files[0], LocalFile(reading), files[1]])
+    os.close(reading)
+    os.close(writing)
+
+
+@pytest.mark.parametrize("failing", range(3))
+def test_a_failure_is_raised_when_all_have_ended_whatever_signals_come(
+    files: list[LocalFile], monkeypatch: pytest.MonkeyPatch, failing: int
+) -> None:
+    kernel, call, waits = KernelSyncs.open_or_none(), kernel_syncs._call, list[int]()
+
+    def one_at_a_time(*numbers: int) -> int:
+        if len(numbers) == 4:  # io_submit
+            return call(*numbers)
+        number, context, least, _, room, timeout = numbers
+        waits.append(least)
+        if len(waits) % 2:
+            ctypes.set_errno(errno.EINTR)
+            return -1
+        assert call(number, context, 1, 1, room, timeout) == 1
+        if least == 3 - failing:
+            ctypes.memmove(room + 16, struct.pack("<q", -errno.EIO), 8)
+        return 1
+
+    monkeypatch.setattr(kernel_syncs, "_call", one_at_a_time)
+    with pytest.raises(OSError, match=os.strerror(errno.EIO)):
+        kernel.sync([file.descriptor for file in files[:3]])
+    assert waits == [3, 3, 2, 2, 1, 1]
