@@ -7,6 +7,8 @@ what was announced: a peer that announces much and sends little gets little.
 import struct
 from typing import Final
 
+import numpy as np
+
 from ..errors import MalformedFrameError, TlsHelloError
 
 LENGTH = struct.Struct(">I")
@@ -33,7 +35,7 @@ class FrameReader:
         self._read = memoryview(bytearray(LENGTH.size + frame_bytes_max))
         self._begin = self._end = 0
         """What is unread in the read buffer."""
-        self._large: bytearray | None = None
+        self._large: memoryview | None = None
         self._large_bytes = self._large_end = 0
         """The announced size of the large frame, and how much of it is there."""
 
@@ -51,7 +53,7 @@ class FrameReader:
         if large is not None:
             if self._large_end == len(large):
                 large = self._grow(large)
-            return memoryview(large)[self._large_end :]
+            return large[self._large_end :]
         if self._begin == self._end:
             self._begin = self._end = 0
         elif len(self._read) - self._end < len(self._read) // 2:
@@ -89,14 +91,14 @@ class FrameReader:
             return memoryview(bytes(self._read[begin : begin + size]))
         if size > LARGE_FRAME_BYTES:
             # The rest of it is all that can follow: the next bytes go to its own buffer.
-            self._large = bytearray(min(size, max(LARGE_BEGINS_WITH_BYTES, GROWTH * there)))
+            self._large = _unwritten(min(size, max(LARGE_BEGINS_WITH_BYTES, GROWTH * there)))
             self._large[:there] = self._read[begin : self._end]
             self._large_bytes, self._large_end = size, there
             self._begin = self._end = 0
         return None
 
-    def _grow(self, large: bytearray) -> bytearray:
-        grown = bytearray(min(self._large_bytes, GROWTH * len(large)))
+    def _grow(self, large: memoryview) -> memoryview:
+        grown = _unwritten(min(self._large_bytes, GROWTH * len(large)))
         grown[: self._large_end] = large
         self._large = grown
         return grown
@@ -106,4 +108,9 @@ class FrameReader:
         assert large is not None
         assert len(large) == self._large_bytes, "a frame's buffer has its size at the end"
         self._large = None
-        return memoryview(large)
+        return large
+
+
+def _unwritten(count: int) -> memoryview:
+    """A bytearray would be filled with zeros first. No frame is handed out before all of it has come."""
+    return np.empty(count, np.uint8).data

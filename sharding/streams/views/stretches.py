@@ -130,7 +130,7 @@ def records_of(
         block, ranks = taken(block, is_left), ranks[is_left]
     sources = block.columns[SOURCE].values
     found, places = RecordTable[Headers](), [np.zeros(0, np.int64)]
-    for code in np.unique(sources).tolist():
+    for code in map(int, np.unique(sources)):
         if (read := stretch.reads[code]) is not None:
             places.append(rows := np.flatnonzero(sources == code))
             found.extend(read(block.partitions[rows], block.offsets[rows]))
