@@ -50,6 +50,7 @@ def main() -> None:
     arguments = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     arguments.add_argument("--base", type=Path, required=True, help="the checkout to compare with")
     arguments.add_argument("--rounds", type=int, default=24)
+    arguments.add_argument("--loads", type=int, default=len(LOADS), help="so many of them, from the smallest on")
     arguments.add_argument("--seconds", type=float, default=0.5, help="of each turn")
     chosen = arguments.parse_args()
     base, this = chosen.base.absolute(), Path(__file__).parents[1]
@@ -59,7 +60,7 @@ def main() -> None:
         try:
             for node in nodes.values():
                 node.start().post_json("/api/v1/topics", {"name": TOPIC, "partitions": 1})
-            for load in LOADS:
+            for load in LOADS[: chosen.loads]:
                 compare(load, nodes, chosen.rounds, chosen.seconds)
         finally:
             for node in nodes.values():

@@ -15,10 +15,10 @@ length or count that they announce.
 """
 
 import struct
-from collections.abc import Iterator, Sequence
-from functools import lru_cache
+from collections.abc import Callable, Iterator, Sequence
+from functools import lru_cache, partial
 from itertools import chain, repeat
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, cast
 
 import numpy as np
 from crc32c import crc32c
@@ -197,7 +197,11 @@ def read_header(buffer: Buffer, position: int = 0) -> BatchHeader:
     fields = HEADER.unpack_from(buffer, position)
     if fields[3] != MAGIC:
         raise UnsupportedMagicError(f"magic {fields[3]}, only {MAGIC} is supported")
-    return BatchHeader(fields[0], fields[1] + PREFIX_BYTES, *fields[2:])
+    return _header_of((fields[0], fields[1] + PREFIX_BYTES, *fields[2:]))
+
+
+_header_of = cast("Callable[[tuple[int, ...]], BatchHeader]", partial(tuple.__new__, BatchHeader))  # pyright: ignore[reportUnknownMemberType] - of any tuple
+"""In half the time of its own constructor."""
 
 
 def check(batch: Buffer) -> BatchHeader:

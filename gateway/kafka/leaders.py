@@ -1,6 +1,7 @@
 """Where a client should go instead, which saves it a Metadata request. Source: KIP-951."""
 
 from collections.abc import Callable, Collection
+from functools import lru_cache
 from typing import NamedTuple, TypeVar
 from uuid import UUID
 
@@ -12,6 +13,7 @@ from .context import RequestContext
 from .error_map import REFUSALS
 
 Endpoint = TypeVar("Endpoint")
+IDS_KEPT = 4096
 
 
 class Leader(NamedTuple):
@@ -21,7 +23,13 @@ class Leader(NamedTuple):
 
 def topic_of(node: NodeApi, name: str, topic_id: bytes) -> Topic:
     """By id where the request has one. Raises: UnknownTopicError, UnknownTopicIdError."""
-    return node.topic(name) if topic_id == ZERO_UUID else node.topic_by_id(UUID(bytes=bytes(topic_id)))
+    return node.topic(name) if topic_id == ZERO_UUID else node.topic_by_id(_id_of(bytes(topic_id)))
+
+
+@lru_cache(IDS_KEPT)
+def _id_of(topic_id: bytes) -> UUID:
+    """New clients name their topics so in every request, and to make one costs as much as to check a small batch."""
+    return UUID(bytes=topic_id)
 
 
 def leader_or_none(node: NodeApi, error: Exception, topic: Topic, index: int) -> Leader | None:

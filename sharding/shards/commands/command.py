@@ -14,7 +14,7 @@ the shard.
 
 import struct
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, ClassVar, NamedTuple, Protocol, Self
+from typing import TYPE_CHECKING, ClassVar, Protocol, Self
 
 import msgspec
 
@@ -28,7 +28,7 @@ Buffer = bytes | bytearray | memoryview
 COMMAND_HEAD = struct.Struct(">BBI")
 
 
-class At(NamedTuple):
+class At(msgspec.Struct, frozen=True):
     """Where a command stands: its entry, and the place of the command's own bytes in this node's segment."""
 
     term: int
