@@ -5,6 +5,7 @@
 # make simulate NEW=1   seeds that nobody has run yet, those of this commit; make test runs some of them, and fails on a finding
 # make fuzz FUZZ_MINUTES=60   both twins of the store's kernel on damaged input, under sanitizers; each run takes new seeds
 # make hostile FRAMES=1000000   hostile requests beside a good client, and what that one feels; goes on where it stopped
+# make kills FAULTS=200   workers of a cep app are killed, stopped and frozen, on a node and on Apache Kafka; goes on where it stopped
 # make evidence   longer runs: seeds, clients at full size, speed against Apache Kafka
 SHELL := /bin/bash
 PYTHON ?= python3
@@ -16,7 +17,7 @@ TESTERS ?= $(shell expr $$(nproc) + 1)
 # Some machines forbid it; each process of the tests would then compile all modules anew, a second and more.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: demo test simulate fuzz hostile evidence lint types install tools messages clean
+.PHONY: demo test simulate fuzz hostile kills evidence lint types install tools messages clean
 
 $(BIN)/python:
 	$(PYTHON) -m venv $(VENV)
@@ -73,6 +74,10 @@ fuzz: $(STAMPS)/dev
 
 hostile: $(STAMPS)/dev
 	$(BIN)/python -m tests.fuzz.hostile --frames $(or $(FRAMES),1000000)
+
+kills: $(STAMPS)/dev $(STAMPS)/tools
+	for broker in timesplit kafka; do $(BIN)/python -m tests.evidence.killed_workers --broker $$broker \
+		--faults $(or $(FAULTS),200) --results $(STAMPS)/kills.jsonl || exit; done
 
 messages: $(STAMPS)/dev
 	$(BIN)/python -m gateway.wire.generate
