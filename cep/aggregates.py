@@ -13,6 +13,7 @@ from typing import TypeVar, cast
 
 from .errors import PlanError
 from .events import Attributes, Value
+from .names import check_attribute, field_or_none
 
 S = TypeVar("S")
 
@@ -201,6 +202,8 @@ def _check_kind(given: object) -> None:
     """Raises: PlanError, with the right way to write what was given as in the HTTP API, or without its brackets."""
     if isinstance(given, Aggregate):
         attribute = cast("object", given.attribute)
+        if field_or_none(attribute) is not None or callable(attribute):
+            check_attribute(f"{given.word or given.kind}()", attribute)
         if not isinstance(attribute, str | None):
             raise PlanError(
                 f"{given.kind}({attribute!r}) takes the name of an attribute: write cep.{given.kind}('value') of"

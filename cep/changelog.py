@@ -1,6 +1,5 @@
 """States that no replay makes again, in a compacted topic: changes go there with the results and the offsets."""
 
-import re
 import zlib
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Mapping
@@ -10,12 +9,11 @@ import msgspec
 
 from .clients import Brokers, Producer, TopicPartition, new_consumer
 from .errors import SourceError
+from .names import NOT_IN_TOPICS, TOPIC_CHARS_MAX
 
 RECORDS_MAX: Final = 8_192
 POLL_MS: Final = 100
 CONFIGS: Final[Mapping[str, str]] = {"cleanup.policy": "compact"}
-NAME_CHARS_MAX: Final = 249
-NOT_IN_NAMES: Final = re.compile(r"[^a-zA-Z0-9._-]")
 
 States = Mapping[str, Iterable[tuple[str, bytes]]]
 """By the name of an operator; each with its key."""
@@ -80,7 +78,7 @@ class Changelog:
 def topic_of(group: str) -> str:
     """For the states of a group, whose name may have what that of a topic must not: a checksum then tells it apart."""
     name = f"{group}-states"
-    if len(name) <= NAME_CHARS_MAX and not NOT_IN_NAMES.search(name):
+    if len(name) <= TOPIC_CHARS_MAX and not NOT_IN_TOPICS.search(name):
         return name
     end = f"-{zlib.crc32(group.encode()):08x}-states"
-    return NOT_IN_NAMES.sub("-", group)[: NAME_CHARS_MAX - len(end)] + end
+    return NOT_IN_TOPICS.sub("-", group)[: TOPIC_CHARS_MAX - len(end)] + end

@@ -13,6 +13,10 @@ class PlanError(CepError):
     """A stream is put together in a way that has no meaning; raised when the app is built."""
 
 
+class MisplacedWordError(PlanError, AttributeError):
+    """A word stands behind something that does not have it; to `hasattr` it is not there."""
+
+
 class BufferFullError(CepError):
     """More events wait for the watermark than the stated bound: a source is silent or its lateness is too large."""
 
@@ -27,3 +31,10 @@ class OutputError(CepError):
 
 class FunctionError(CepError):
     """A function of the app has failed with an event."""
+
+
+def missing_word(owner: object, word: str, advice: str | None) -> AttributeError:
+    """What `__getattr__` raises. `advice`: what to write instead, if the word is one that people try there."""
+    if advice is None:
+        return AttributeError(f"{type(owner).__name__!r} object has no attribute {word!r}", name=word, obj=owner)
+    return MisplacedWordError(f"{word}() {advice}")

@@ -16,6 +16,7 @@ from typing import Any, NamedTuple, TypeVar, cast
 
 from .errors import FunctionError, PlanError
 from .events import Attributes, Event, Value
+from .names import check_attribute
 
 Compute = Callable[[Attributes], Value]
 R = TypeVar("R")
@@ -145,7 +146,8 @@ class Expression:
 
 
 def col(name: str) -> Expression:
-    """An attribute: a top-level key of a JSON value. Lists and objects are null."""
+    """An attribute: a top-level key of a JSON value. Lists and objects are null. Raises: PlanError."""
+    check_attribute("col()", name)
 
     def compute(event: Attributes) -> Value:
         value = event.get(name)

@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum
-from typing import Final, cast
+from typing import TYPE_CHECKING, Final, cast
 
 from .durations import milliseconds
-from .errors import PlanError
+from .errors import PlanError, missing_word
 from .events import Attributes, Value
 from .expressions import Expression, text_of
 
@@ -22,6 +22,15 @@ MatchSoFar = Mapping[str, Sequence[Attributes]]
 """The events of a match so far, by the names of its steps."""
 
 Condition = Expression | Callable[[Attributes], Value] | Callable[[Attributes, MatchSoFar], Value]
+
+_ADVICE: Final = {
+    **dict.fromkeys(
+        ("where", "filter", "or_"),
+        "is no word of a pattern: a condition stands behind the name of its step, as in"
+        " cep.pattern('high', cep.col('price') > 100); & and | join several",
+    ),
+    **dict.fromkeys(("final", "to", "rows"), "needs events: write stream.group_by(…).match(pattern) first"),
+}
 
 
 class How(Enum):
@@ -223,6 +232,11 @@ class Pattern:
     @property
     def settings(self) -> Sequence[object]:
         return [self.within_ms, self.skip.value, self.skip_step, *(step.settings for step in self.steps)]
+
+    if not TYPE_CHECKING:
+
+        def __getattr__(self, word: str) -> object:
+            raise missing_word(self, word, _ADVICE.get(word))
 
     def _then(self, how: How, step: str | Pattern, condition: Condition | None, topic: str | None) -> Pattern:
         before = self.steps[-1]

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 from .aggregates import Aggregate, Kind
 from .errors import PlanError
 from .groupable import Groupable
+from .names import check_attribute
 from .operators import folds
 from .operators.crossing import Crossing
 from .operators.running import Running, RunningValues
@@ -30,7 +31,7 @@ FOLDS: Final = {
 
 def ema(attribute: str, n: float, *, start: float | None = 0.0) -> Running:
     """The exponential moving average of an attribute: smoothing 2 / (1 + n), from `start`, or None: the first value."""
-    _check_name(attribute, "ema()")
+    check_attribute("ema()", attribute)
     if not n >= 1:
         raise PlanError(f"ema({attribute!r}, {n!r}): over how many events, 1 or more, such as ema({attribute!r}, 38)")
     return Running(f"ema({attribute!r}, {n}, start={start})", attribute, folds.ema(n, start))
@@ -38,7 +39,7 @@ def ema(attribute: str, n: float, *, start: float | None = 0.0) -> Running:
 
 def previous(attribute: str) -> Running:
     """The attribute of the event before, in the same group; null for the first."""
-    _check_name(attribute, "previous()")
+    check_attribute("previous()", attribute)
     return Running(f"previous({attribute!r})", attribute, folds.previous)
 
 
@@ -64,18 +65,12 @@ class Remembering(Groupable):
 
     def crossing(self, attribute: str, other: str | float) -> Stream:
         """Each event at which an attribute has passed another, or a number; its `crossing` is "up" or "down"."""
-        _check_name(attribute, "crossing()")
+        check_attribute("crossing()", attribute)
         if isinstance(other, bool) or not isinstance(other, int | float):
-            _check_name(other, "crossing()")
+            check_attribute("crossing()", other)
         stream, by = self.as_grouped.stream, self.as_grouped.by
         name = stream.merged.numbered("crossing")
         return stream.named(name, [by, attribute, other], partial(Crossing, name, by, attribute, other))
-
-
-def _check_name(given: object, word: str) -> None:
-    """Raises: PlanError."""
-    if not isinstance(given, str):
-        raise PlanError(f"{word} takes the name of an attribute, not {given!r}: assign(name=…) gives a value a name")
 
 
 def running_of(name: str, given: object) -> Running:
@@ -85,7 +80,7 @@ def running_of(name: str, given: object) -> Running:
     if isinstance(given, Aggregate) and given.kind is Kind.COUNT and given.attribute is None:
         return Running("count()", None, folds.events)
     if isinstance(given, Aggregate) and given.kind in FOLDS:
-        _check_name(given.attribute, f"{given.kind}()")
+        check_attribute(f"{given.kind}()", given.attribute)
         return Running(f"{given.kind}({given.attribute!r})", given.attribute, FOLDS[given.kind])
     raise PlanError(
         f"running({name}={given!r}): write cep.ema('price', 38), cep.previous('price'), or one of cep.count(),"

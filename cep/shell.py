@@ -11,6 +11,7 @@ import logging
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from typing import cast
 from weakref import WeakKeyDictionary, WeakValueDictionary
 
 import faust
@@ -36,6 +37,7 @@ from .delivery import AtLeastOnce, Delivery, ExactlyOnce, WithOthers
 from .durations import milliseconds
 from .errors import PlanError, SourceError
 from .graph import EVENTS, Graph, Node
+from .names import check_attribute
 from .outlets import BatchOutlet, RowOutlet, Sink, TopicSink
 from .records import KEYED_VIEW, TICKS_VIEW, TIME_VIEW, Record, Tick, tick_of
 from .reporting import AppsTopic, Reporter
@@ -79,6 +81,10 @@ def merge(  # noqa: PLR0913 - one parameter a word of the stream
     start: `cep.backfill(since="2026-01-01")` has a new app give rows from then on; by default from the first event on.
     Raises: PlanError.
     """
+    if isinstance(cast("object", app), str):
+        raise PlanError(f"merge() takes the app first: write cep.merge(app, {app!r})")
+    if key is not None:
+        check_attribute("merge(key=…)", key)
     if watermarks not in {"committed", "guessed"}:
         raise PlanError(f'watermarks must be "committed" or "guessed", not {watermarks!r}')
     plan = MergePlan(

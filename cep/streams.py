@@ -10,14 +10,15 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar, cast
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, TypeVar, cast
 
 from .aggregates import Aggregate
-from .errors import NonFinalInputError, PlanError
+from .errors import NonFinalInputError, PlanError, missing_word
 from .events import NEVER_MS, Attributes, Value
 from .expressions import Compute, Expression, called, function_of, text_of
 from .graph import Node, is_of_topics
 from .joining import Joining
+from .names import check_topic, instead_of
 from .operators.matching import PARTIAL_MAX, MatchPlan
 from .operators.operator import Operator
 from .operators.single import Assign, Filter, Map, OfStreams, Select
@@ -32,6 +33,35 @@ if TYPE_CHECKING:
 P = TypeVar("P")
 Address = str | Sequence[str]
 """Of brokers, as `faust.App` takes it."""
+
+# Words that people try where they do not belong, and what is said of each.
+_AGGREGATES: Final = ("aggregate", "count", "sum", "min", "max", "mean", "ohlc", "reduce")
+_NEEDS_WINDOW: Final = dict.fromkeys(
+    ("agg", *_AGGREGATES),
+    "needs a window: write .tumbling('1m').agg(cep.count()), or .running(count=cep.count()) for all events so far",
+)
+_BEHIND_STREAM: Final = {
+    **_NEEDS_WINDOW,
+    "final": "belongs behind agg() alone: this stream is final as it is, so leave it out",
+    "revised": "belongs right behind agg(), in the place of final()",
+    "only": "belongs right behind cep.merge(…)",
+    "batches": "belongs right behind cep.merge(…): .rows() gives any other stream to an agent",
+    "where": "is no word of a stream: write filter()",
+}
+_BEHIND_GROUP: Final = {
+    **_NEEDS_WINDOW,
+    **dict.fromkeys(("filter", "map", "assign", "select", "only"), "takes no groups: write it before group_by()"),
+    **dict.fromkeys(
+        ("final", "to", "rows", "batches"),
+        "takes no groups: behind group_by() stands a window, a join, match(), running() or crossing()",
+    ),
+    "group_by": "is said once, with all attributes: group_by('a', 'b')",
+}
+_BEHIND_WINDOW: Final = {
+    **dict.fromkeys(_AGGREGATES, "is no word of a window: write .agg(cep.count(), cep.sum('price')).final()"),
+    **dict.fromkeys(("final", "revised", "to", "rows"), "needs rows: write .agg(cep.count()) behind the window first"),
+    **dict.fromkeys(("group_by", "filter", "map", "assign", "select"), "takes no windows: write it before the window"),
+}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -146,6 +176,7 @@ class Stream(WindowWords, Joining, Remembering):
         broker: another one, such as "kafka://other:9092". broker_credentials: who logs in there, as `faust.App` takes
         them; those of the app go to its own broker alone. Raises: PlanError.
         """
+        check_topic("to()", topic)
         if broker is None:
             _check_no_login(topic, broker_credentials)
             self.merged.runner.publish(self.node, topic, exactly_once=exactly_once)
@@ -174,6 +205,11 @@ class Stream(WindowWords, Joining, Remembering):
     @property
     def stream_and_groups(self) -> tuple[Stream, tuple[str, ...]]:
         return self, ()
+
+    if not TYPE_CHECKING:
+
+        def __getattr__(self, word: str) -> object:
+            raise missing_word(self, word, _BEHIND_STREAM.get(word))
 
 
 @dataclass(frozen=True, slots=True)
@@ -241,6 +277,11 @@ class Grouped(WindowWords, Joining, Remembering):
             merged.claim(name)
         return self.stream.named(wanted, [self.by, *pattern.settings], partial(matching_of, plan))
 
+    if not TYPE_CHECKING:
+
+        def __getattr__(self, word: str) -> object:
+            raise missing_word(self, word, _BEHIND_GROUP.get(word))
+
 
 @dataclass(frozen=True, slots=True)
 class Windowed:
@@ -259,6 +300,11 @@ class Windowed:
         plan = self.kind.plan(name=wanted, by=self.by, aggregates=aggregates)
         self.stream.merged.claim(wanted)
         return Results(self.stream.merged, self.kind.node(plan, self.stream.node), plan)
+
+    if not TYPE_CHECKING:
+
+        def __getattr__(self, word: str) -> object:
+            raise missing_word(self, word, _BEHIND_WINDOW.get(word))
 
 
 class _NotFinal:
@@ -306,6 +352,7 @@ class Revisions(_NotFinal):
 
     def to(self, topic: str, *, broker: Address | None = None, broker_credentials: object = None) -> None:
         """Publish each row, at least once, to a topic of its own; `broker`: as for final rows. Raises: PlanError."""
+        check_topic("to()", topic)
         if broker is None:
             _check_no_login(topic, broker_credentials)
             self.merged.runner.publish(self.node, topic, exactly_once=None)
@@ -325,10 +372,7 @@ def _check_names(word: str, names: Sequence[object]) -> None:
         raise PlanError(f"{word} needs an attribute")
     for name in names:
         if not isinstance(name, str):
-            raise PlanError(
-                f"{word} takes names of attributes, one behind the other, not {name!r}: assign(name=…) gives a value"
-                " a name"
-            )
+            raise PlanError(f"{word} takes names of attributes, one behind the other, not {instead_of(name)}")
 
 
 def _check_no_login(topic: str, credentials: object) -> None:
@@ -340,6 +384,8 @@ def _check_no_login(topic: str, credentials: object) -> None:
 def check_topics(topics: Sequence[str]) -> tuple[str, ...]:
     if not topics:
         raise PlanError("merge() needs a topic")
+    for topic in topics:
+        check_topic("merge()", topic)
     if len(set(topics)) != len(topics):
         raise PlanError(f"a topic is named twice: {list(topics)}")
     return tuple(topics)

@@ -10,7 +10,8 @@ import random
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import accumulate
-from typing import TYPE_CHECKING, Final
+from numbers import Real
+from typing import TYPE_CHECKING, Final, cast
 
 from .errors import PlanError
 from .events import NEVER_MS, Attributes, Event, Row
@@ -41,23 +42,42 @@ def replay(
 
     events: of each topic, in the order in which they are written: `(timestamp_ms, attributes)`, or with a key behind.
     shuffle: the seed of another order of arrival, in other batches; the results are the same. until: how far event time
-    has come. Raises: PlanError for topics that the app does not read.
+    has come. Raises: PlanError for topics that the app does not read, and for events of another form.
     """
     from .shell import asked_of
 
+    if not isinstance(cast("object", events), Mapping):
+        raise PlanError("replay() takes the events of each topic: write {'trades': [(0, {'price': 5})]}")
+    if not isinstance(cast("object", until), Real):
+        raise PlanError(f"until={until!r}: write the time as a number of milliseconds")
     asked = asked_of(app)
     if unread := events.keys() - {topic for one in asked for topic in one.plan.topics}:
         raise PlanError(f"the app does not read {', '.join(sorted(unread))}")
     found: defaultdict[str, list[Row]] = defaultdict(list)
     for one in asked:
         given = [
-            Event(written[0], stream, 0, offset, written[1] or {}, _key_or_none(written))
+            _event(topic, stream, offset, written)
             for stream, topic in enumerate(one.plan.topics)
             for offset, written in enumerate(events.get(topic, ()))
         ]
         for place, rows in _rows(one, given, shuffle, until):
             found[_name(*one.outputs[place])] += rows
     return dict(found)
+
+
+def _event(topic: str, stream: int, offset: int, written: Written) -> Event:
+    """Raises: PlanError."""
+    if fault := _fault_or_none(written):
+        raise PlanError(f"event {offset} of {topic} is {written!r:.200}: {fault}")
+    return Event(written[0], stream, 0, offset, written[1] or {}, _key_or_none(written))
+
+
+def _fault_or_none(written: object) -> str | None:
+    is_sequence = isinstance(written, Sequence) and not isinstance(written, str)
+    parts = cast("Sequence[object]", written if is_sequence else ())
+    if len(parts) not in {2, 3} or (parts[1] and not hasattr(parts[1], "get")):
+        return "write (milliseconds, attributes), such as (0, {'price': 5}), perhaps with a key behind"
+    return None if isinstance(parts[0], Real) else "write its time as a number of milliseconds"
 
 
 def _key_or_none(written: Written) -> bytes | None:

@@ -7,6 +7,7 @@ from datetime import date, timedelta
 from functools import partial
 from typing import Any
 
+import faust
 import pytest
 
 import cep
@@ -19,6 +20,21 @@ from cep.streams import EventStream, Merged, Stream
 from .test_graph import PLAN
 
 X = cep.col("x")
+
+
+class Trade(faust.Record):
+    symbol: str
+    price: float
+
+
+def app() -> Any:
+    return faust.App("mistaken", broker="kafka://127.0.0.1:1")
+
+
+def replayed(events: Any, **more: Any) -> None:
+    one = app()
+    cep.merge(one, "t").to("out")
+    cep.testing.replay(one, events, **more)
 
 
 def stream() -> Any:
@@ -65,11 +81,41 @@ def twice(one: Any) -> None:
         ("agg(…, name=", lambda: twice(stream())),
         ("no span of time", lambda: stream().tumbling(True)),
         ("not a whole number", lambda: milliseconds(timedelta(microseconds=5))),
+        ("write 'symbol'", lambda: stream().group_by(Trade.symbol)),
+        ("not a function: assign(", lambda: stream().group_by(lambda event: event["x"])),
+        ("write 'price'", lambda: stream().tumbling("1s").agg(cep.sum(Trade.price))),
+        ("write 'price'", lambda: stream().running(total=cep.sum(Trade.price))),
+        ("write 'price'", lambda: cep.col(Trade.price)),
+        ("write 'symbol'", lambda: cep.merge(app(), "t", key=Trade.symbol)),
+        ("takes the app first", lambda: cep.merge("t", "u")),
+        ("as a text, such as 'trades', not a Topic", lambda: cep.merge(one := app(), one.topic("t"))),
+        ("not a list", lambda: cep.merge(app(), ["t", "u"])),
+        ("no topic can be named 't,u'", lambda: cep.merge(app(), "t,u")),
+        ("no topic can be named 'my topic'", lambda: stream().to("my topic")),
+        ("no topic can be named ''", lambda: stream().tumbling("1s").agg(cep.count()).revised("1h").to("")),
+        ("not a Topic", lambda: stream().to(app().topic("t"))),
+        ("final() needs rows", lambda: stream().tumbling("1s").final()),
+        ("count() is no word of a window", lambda: stream().tumbling("1s").count()),
+        ("write it before group_by()", lambda: stream().group_by("g").filter(X > 1)),
+        ("agg() needs a window", lambda: stream().group_by("g").agg(cep.count())),
+        ("is final as it is", lambda: stream().match(cep.pattern("a")).final()),
+        ("right behind cep.merge", lambda: stream().filter(X > 1).batches()),
+        ("behind the name of its step", lambda: cep.pattern("a").where(X > 1)),
+        ("the events of each topic", lambda: replayed([(0, {"x": 1})])),
+        ("event 0 of t is {'x': 1, 'y': 2}: write (milliseconds,", lambda: replayed({"t": [{"x": 1, "y": 2}]})),
+        ("write (milliseconds, attributes)", lambda: replayed({"t": [({"x": 1}, 5)]})),
+        ("write its time as a number", lambda: replayed({"t": [("2026-01-01", {"x": 1})]})),
+        ("write the time as a number", lambda: replayed({"t": []}, until="5s")),
     ],
 )
 def test_a_mistake_is_named(said: str, build: Callable[[], object]) -> None:
     with pytest.raises(cep.PlanError, match=re.escape(said)):
         build()
+
+
+def test_a_word_in_the_wrong_place_is_still_no_attribute() -> None:
+    assert not hasattr(stream(), "final")
+    assert not hasattr(stream().group_by("g"), "anything")
 
 
 def test_a_map_that_gives_no_attributes_is_named() -> None:
