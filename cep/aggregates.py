@@ -71,6 +71,15 @@ class Aggregate:
             return tuple(f"{part}({self.attribute})" for part in ("open", "high", "low", "close"))
         return (f"{self.word or self.kind}({self.attribute})",)
 
+    @property
+    def words(self) -> str:
+        """As one writes it."""
+        if self.fold is not None:
+            return f"fold({self.fold.name!r}, …)"
+        if self.word and self.word not in _WORDS:
+            return f"percentile({self.attribute!r}, {self.word[1:]})"
+        return f"{self.word or self.kind}({'' if self.attribute is None else repr(self.attribute)})"
+
 
 def count(attribute: str | None = None) -> Aggregate:
     """All events, or those whose attribute is a number."""

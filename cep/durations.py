@@ -23,3 +23,14 @@ def milliseconds(span: str | int | timedelta) -> int:
     if exact != int(exact):
         raise PlanError(f"{span!r} is not a whole number of milliseconds")
     return int(exact)
+
+
+def span_text(span_ms: int) -> str:
+    """In the greatest unit that it is a whole number of."""
+    unit = next(unit for unit, unit_ms in reversed(_UNITS_MS.items()) if not span_ms % unit_ms)
+    return f"{span_ms // _UNITS_MS[unit]}{unit}"
+
+
+def as_written(span: str | int | timedelta) -> str | int:
+    """For messages: a `timedelta` as a text."""
+    return span_text(milliseconds(span)) if isinstance(span, timedelta) else span

@@ -2,8 +2,6 @@
 
 from collections.abc import Iterator, Sequence
 
-import msgspec
-
 from .events import NEVER_MS
 from .graph import Graph, Node
 from .operators.lasting import Lasting
@@ -50,14 +48,12 @@ def _steps(node: Node, depth: int) -> Iterator[tuple[int, str]]:
         yield depth, "the events"
         return
     operator = node.make()
-    _, *others = node.settings
-    settings = ", ".join(msgspec.json.encode(one).decode() for one in others)
     if isinstance(operator, Lasting):
         kept = "; what it knows is kept in a topic of the app"
     elif isinstance(operator, Windowing):
         kept = "; each row is given once its window is closed"
     else:
         kept = ""
-    yield depth, f"{node.name}({settings}){kept}"
+    yield depth, f"{node.written.words or node.name}{kept}"
     for one in node.inputs:
         yield from _steps(one, depth + 1)

@@ -33,19 +33,29 @@ class Compared(NamedTuple):
 class Expression:
     """A value made of an event's attributes. `text`: as one would write it.
 
-    `name`: of the attribute that it is. `compared`: it holds where all of these do.
+    `name`: of the attribute that it is. `compared`: it holds where all of these do. `words`: as it was written,
+    where `text`, which is committed, says it otherwise. `reads`: the attributes that it names.
     """
 
-    __slots__ = ("compared", "compute", "name", "text")
+    __slots__ = ("compared", "compute", "name", "reads", "text", "words")
     __hash__ = None  # pyright: ignore[reportAssignmentType] - `==` makes an expression
 
     def __init__(
-        self, text: str, compute: Compute, *, name: str | None = None, compared: Sequence[Compared] = ()
+        self,
+        text: str,
+        compute: Compute,
+        *,
+        name: str | None = None,
+        compared: Sequence[Compared] = (),
+        words: str = "",
+        reads: Sequence[str] = (),
     ) -> None:
         self.text = text
         self.compute = compute
         self.name = name
         self.compared = compared
+        self.words = words or text
+        self.reads = reads
 
     def __repr__(self) -> str:
         return self.text
@@ -105,10 +115,14 @@ class Expression:
             f"({self.text} & {also.text})",
             lambda event: _and(left(event), right(event)),
             compared=(*self.compared, *also.compared) if self.compared and also.compared else (),
+            words=f"({self.words} & {also.words})",
+            reads=reads_of(self, also),
         )
 
     def __or__(self, other: Expression | bool) -> Expression:
-        return ~(~self & ~_expression(other))
+        also = _expression(other)
+        found = ~(~self & ~also)
+        return Expression(found.text, found.compute, words=f"({self.words} | {also.words})", reads=found.reads)
 
     def __rand__(self, other: bool) -> Expression:
         return _expression(other) & self
@@ -118,11 +132,21 @@ class Expression:
 
     def __invert__(self) -> Expression:
         compute = self.compute
-        return Expression(f"~{self.text}", lambda event: None if (found := compute(event)) is None else not found)
+        return Expression(
+            f"~{self.text}",
+            lambda event: None if (found := compute(event)) is None else not found,
+            words=f"~{self.words}",
+            reads=self.reads,
+        )
 
     def is_null(self) -> Expression:
         compute = self.compute
-        return Expression(f"{self.text}.is_null()", lambda event: compute(event) is None)
+        return Expression(
+            f"{self.text}.is_null()",
+            lambda event: compute(event) is None,
+            words=f"{self.words}.is_null()",
+            reads=self.reads,
+        )
 
     def is_in(self, values: Collection[Expression | Value]) -> Expression:
         """As `==` of each, joined by `|`. Raises: PlanError."""
@@ -142,7 +166,8 @@ class Expression:
         for one in given:
             if isinstance(one, Expression):
                 found |= self == one
-        return Expression(f"{self.text}.is_in([{', '.join(texts)}])", found.compute)
+        among = f".is_in([{', '.join(texts)}])"
+        return Expression(self.text + among, found.compute, words=self.words + among, reads=reads_of(self, found))
 
 
 def col(name: str) -> Expression:
@@ -153,7 +178,7 @@ def col(name: str) -> Expression:
         value = event.get(name)
         return value if isinstance(value, str | int | float) else None
 
-    return Expression(f"col({name!r})", compute, name=name)
+    return Expression(f"col({name!r})", compute, name=name, reads=(name,))
 
 
 def column_of(given: Expression, events: Sequence[Event], known: dict[str, Sequence[object]]) -> Iterable[object]:
@@ -212,13 +237,26 @@ def failed_at(event: Event, where: str, error: Exception) -> FunctionError:
 
 
 def text_of(given: Expression | Callable[..., object]) -> str:
-    """How a plan shows it, and what is committed of it: the same in each process, so without addresses and sets."""
+    """What is committed of it: the same in each process, so without addresses and sets."""
     if isinstance(given, Expression):
         return given.text
     text = str(getattr(given, "__qualname__", repr(given)))
     if " at 0x" not in text and "{" not in text:
         return text
     return f"partial({text_of(given.func)})" if isinstance(given, partial) else type(given).__qualname__
+
+
+def words_of(given: Expression | Callable[..., object]) -> str:
+    """As an argument: an expression without the brackets around it, a function by its name."""
+    if not isinstance(given, Expression):
+        return text_of(given).rpartition("<locals>.")[2]
+    is_bracketed = given.words.startswith("(") and not given.words.endswith((".is_null()", "])"))
+    return given.words[1:-1] if is_bracketed else given.words
+
+
+def reads_of(*given: object) -> tuple[str, ...]:
+    """The attributes that expressions name; what a function reads is not known."""
+    return tuple(dict.fromkeys(name for one in given if isinstance(one, Expression) for name in one.reads))
 
 
 def _expression(value: Expression | Value) -> Expression:
@@ -255,7 +293,13 @@ def _two(
     compared: Sequence[Compared] = ()
     if one.name is not None and _is_plain(sign, right):
         compared = (Compared(one.name, do, cast("Value", right)),)
-    return Expression(f"({one.text} {sign} {other.text})", compute, compared=compared)
+    return Expression(
+        f"({one.text} {sign} {other.text})",
+        compute,
+        compared=compared,
+        words=f"({one.words} {sign} {other.words})",
+        reads=reads_of(one, other),
+    )
 
 
 def _is_plain(sign: str, value: object) -> bool:

@@ -15,6 +15,28 @@ PLACES_MAX: Final = 1_024
 STATES_MAX: Final = 64
 
 
+class Written(NamedTuple):
+    """A stream as the app has it, for messages alone: no result and no commit depends on this.
+
+    `by`: the groups in which it was made. `reads`: of each input the attributes that are named.
+    """
+
+    words: str = ""
+    by: tuple[str, ...] = ()
+    reads: tuple[Sequence[str], ...] = ()
+
+
+def in_groups(by: Sequence[str], words: str = "") -> str:
+    """With the `group_by` that stands before them."""
+    return ".".join(filter(None, [f"group_by({', '.join(map(repr, by))})" if by else "", words]))
+
+
+def call_of(word: str, *arguments: object, **named: object) -> str:
+    """As one writes it; arguments that are None are left out."""
+    parts = [repr(one) for one in arguments if one is not None]
+    return f"{word}({', '.join(parts + [f'{name}={one!r}' for name, one in named.items() if one is not None])})"
+
+
 @dataclass(frozen=True, slots=True, eq=False)
 class Node:
     """A stream. `make` gives the operator that makes it of `inputs`; the merged events themselves have neither.
@@ -28,6 +50,7 @@ class Node:
     inputs: tuple["Node", ...] = ()
     make: Callable[[], Operator] | None = None
     is_final: bool = True
+    written: Written = field(default_factory=Written)
 
 
 EVENTS: Final = Node("events", ())

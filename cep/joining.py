@@ -7,13 +7,14 @@ places = rides.group_by("car").interval_join(gps, before="3s", after="10s")
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from .durations import milliseconds
+from .durations import as_written, milliseconds
 from .errors import NonFinalInputError, PlanError
+from .graph import Written, call_of, in_groups
 from .groupable import Groupable
 from .operators.asof_join import AsofJoin, AsofJoinAhead, AsofPlan
 from .operators.interval_join import IntervalJoin
@@ -60,13 +61,20 @@ class Joining(Groupable):
         pairing, right = self._pairing("interval_join", other, suffix)
         keeps_left, keeps_right = KEPT[how]
         make = partial(IntervalJoin, pairing, before_ms, after_ms, keeps_left=keeps_left, keeps_right=keeps_right)
-        return self._joined(pairing, right, [before_ms, after_ms, how], make)
+        said = {"before": as_written(before), "after": as_written(after), "how": how}
+        written = _written("interval_join", pairing, said)
+        return self._joined(pairing, right, [before_ms, after_ms, how], make, written)
 
     def _joined(
-        self, pairing: Pairing, right: Stream, settings: Sequence[object], make: Callable[[], Operator]
+        self,
+        pairing: Pairing,
+        right: Stream,
+        settings: Sequence[object],
+        make: Callable[[], Operator],
+        written: Written,
     ) -> Stream:
         by = [pairing.by, pairing.right_by, pairing.suffix]
-        return self.as_grouped.stream.named(pairing.name, [*settings, *by], make, right)
+        return self.as_grouped.stream.named(pairing.name, [*settings, *by], make, right, written=written)
 
     def asof_join(
         self,
@@ -95,7 +103,10 @@ class Joining(Groupable):
         make = (
             partial(AsofJoin, plan) if direction == "backward" else partial(AsofJoinAhead, plan, is_nearest=is_nearest)
         )
-        return self._joined(pairing, right, [tolerance_ms, direction, how], make)
+        written = _written(
+            "asof_join", pairing, {"tolerance": as_written(tolerance), "direction": direction, "how": how}
+        )
+        return self._joined(pairing, right, [tolerance_ms, direction, how], make, written)
 
     def table_join(self, other: Stream | Grouped, *, how: str = "left", suffix: str = "_right") -> Stream:
         """Each event with the row that the other stream, as a table, has at its time: the latest of its key.
@@ -113,7 +124,8 @@ class Joining(Groupable):
         pairing, right = self._pairing("table_join", other, suffix)
         if not other.stream_and_groups[1]:
             pairing = replace(pairing, right_by=())
-        return self._joined(pairing, right, [how], partial(TableJoin, pairing, keeps_all=how == "left"))
+        make = partial(TableJoin, pairing, keeps_all=how == "left")
+        return self._joined(pairing, right, [how], make, _written("table_join", pairing, {"how": how}))
 
     def _pairing(self, word: str, other: object, suffix: object) -> tuple[Pairing, Stream]:
         """A stream that is not grouped has the groups of this one. Raises: PlanError."""
@@ -140,6 +152,12 @@ class Joining(Groupable):
             )
         name = merged.numbered(word)
         return Pairing(name=name, by=left.by, right_by=right_by, suffix=suffix), right
+
+
+def _written(word: str, pairing: Pairing, said: Mapping[str, object]) -> Written:
+    other = f"other.{in_groups(pairing.right_by)}" if pairing.right_by else "other"
+    more = call_of("", **said, suffix=None if pairing.suffix == "_right" else pairing.suffix).removeprefix("(")
+    return Written(in_groups(pairing.by, f"{word}({other}, {more}"), pairing.by, (pairing.by, pairing.right_by))
 
 
 def _check_how(how: str) -> None:

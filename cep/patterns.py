@@ -11,10 +11,10 @@ from dataclasses import dataclass, replace
 from enum import Enum
 from typing import TYPE_CHECKING, Final, cast
 
-from .durations import milliseconds
+from .durations import milliseconds, span_text
 from .errors import PlanError, missing_word
 from .events import Attributes, Value
-from .expressions import Expression, text_of
+from .expressions import Expression, reads_of, text_of, words_of
 
 STEPS_MAX: Final = 100
 MATCH_COLUMNS: Final = ("match_start", "match_end")
@@ -90,6 +90,36 @@ class Step:
         conditions = [None if one is None else text_of(one) for one in (self.condition, self.until)]
         count = [self.least, self.most, self.is_optional, self.is_greedy, self.between.value, self.gap_ms]
         return [self.name, self.how.value, self.topic, *conditions, *count, [step.settings for step in self.steps]]
+
+    @property
+    def reads(self) -> list[str]:
+        return [*reads_of(self.condition, self.until), *(name for step in self.steps for name in step.reads)]
+
+    def words(self, word: str) -> Iterator[str]:
+        """As one writes it; `word`: what begins it."""
+        given = [_words_of(self.steps) if self.steps else repr(self.name)]
+        given += [] if self.condition is None else [words_of(self.condition)]
+        given += [] if self.topic is None else [f"topic={self.topic!r}"]
+        yield f"{word}({', '.join(given)})"
+        if self.most is None:
+            yield "one_or_more()" if self.least == 1 else f"times_or_more({self.least})"
+        elif self.has_count:
+            yield f"times({self.least})" if self.least == self.most else f"times({self.least}, {self.most})"
+        said = {
+            "optional()": self.is_optional,
+            "greedy()": self.is_greedy,
+            "consecutive()": self.between is How.NEXT,
+            "allow_combinations()": self.between is How.FOLLOWED_BY_ANY,
+        }
+        yield from (one for one, is_said in said.items() if is_said)
+        if self.until is not None:
+            yield f"until({words_of(self.until)})"
+        if self.gap_ms is not None:
+            yield f"within({span_text(self.gap_ms)!r}, since='previous')"
+
+
+def _words_of(steps: Sequence[Step]) -> str:
+    return ".".join(word for n, step in enumerate(steps) for word in step.words(step.how.value if n else "pattern"))
 
 
 @dataclass(frozen=True, slots=True)
@@ -232,6 +262,13 @@ class Pattern:
     @property
     def settings(self) -> Sequence[object]:
         return [self.within_ms, self.skip.value, self.skip_step, *(step.settings for step in self.steps)]
+
+    @property
+    def words(self) -> str:
+        """As one writes it."""
+        within = "" if self.within_ms is None else f".within({span_text(self.within_ms)!r})"
+        step = "" if self.skip_step is None else repr(self.skip_step)
+        return _words_of(self.steps) + within + ("" if self.skip is Skip.NONE else f".{self.skip.value}({step})")
 
     if not TYPE_CHECKING:
 

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from .aggregates import Aggregate, Kind
 from .errors import PlanError
+from .graph import Written, call_of, in_groups
 from .groupable import Groupable
 from .names import check_attribute
 from .operators import folds
@@ -61,7 +62,10 @@ class Remembering(Groupable):
             raise PlanError(f"running({taken[0]}=…) has the name of an attribute of the group: give it another")
         name = stream.merged.numbered("running")
         settings = [by, [[name, one.text] for name, one in wanted.items()]]
-        return stream.named(name, settings, partial(RunningValues, name, by, wanted))
+        words = f"running({', '.join(f'{name}={one.text}' for name, one in wanted.items())})"
+        reads = [*by, *(one.attribute for one in wanted.values() if one.attribute is not None)]
+        written = Written(in_groups(by, words), by, (reads,))
+        return stream.named(name, settings, partial(RunningValues, name, by, wanted), written=written)
 
     def crossing(self, attribute: str, other: str | float) -> Stream:
         """Each event at which an attribute has passed another, or a number; its `crossing` is "up" or "down"."""
@@ -70,7 +74,11 @@ class Remembering(Groupable):
             check_attribute("crossing()", other)
         stream, by = self.as_grouped.stream, self.as_grouped.by
         name = stream.merged.numbered("crossing")
-        return stream.named(name, [by, attribute, other], partial(Crossing, name, by, attribute, other))
+        reads = [*by, attribute, *([other] if isinstance(other, str) else [])]
+        written = Written(in_groups(by, call_of("crossing", attribute, other)), by, (reads,))
+        return stream.named(
+            name, [by, attribute, other], partial(Crossing, name, by, attribute, other), written=written
+        )
 
 
 def running_of(name: str, given: object) -> Running:

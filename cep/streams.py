@@ -8,15 +8,16 @@ hourly.final().to("departures-hourly")
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, TypeVar, cast
 
 from .aggregates import Aggregate
+from .durations import as_written
 from .errors import NonFinalInputError, PlanError, missing_word
 from .events import NEVER_MS, Attributes, Value
-from .expressions import Compute, Expression, called, function_of, text_of
-from .graph import Node, is_of_topics
+from .expressions import Compute, Expression, called, function_of, reads_of, text_of, words_of
+from .graph import Node, Written, call_of, in_groups, is_of_topics
 from .joining import Joining
 from .names import check_topic, instead_of
 from .operators.matching import PARTIAL_MAX, MatchPlan
@@ -131,21 +132,28 @@ class Stream(WindowWords, Joining, Remembering):
 
     def filter(self, condition: Expression | Compute) -> Stream:
         """The events for which it holds: `cep.col("price") > 100`, or a function of an event's attributes."""
-        return self.made("filter", [text_of(condition)], partial(Filter, function_of(condition, "filter()")))
+        make = partial(Filter, function_of(condition, "filter()"))
+        written = Written(f"filter({words_of(condition)})", self.node.written.by, (reads_of(condition),))
+        return self.made("filter", [text_of(condition)], make, written)
 
     def map(self, change: Callable[[Attributes], Mapping[str, Value]]) -> Stream:
         """The events with the attributes that the function gives."""
-        return self.made("map", [text_of(change)], partial(Map, called(change, "map()")))
+        make = partial(Map, called(change, "map()"))
+        return self.made("map", [text_of(change)], make, Written(f"map({words_of(change)})", self.node.written.by))
 
     def assign(self, **values: Expression | Compute) -> Stream:
         """The events with more attributes: `assign(total=cep.col("price") * cep.col("qty"))`."""
         functions = {name: function_of(value, f"assign({name}=…)") for name, value in values.items()}
-        return self.made("assign", [[name, text_of(one)] for name, one in values.items()], partial(Assign, functions))
+        words = f"assign({', '.join(f'{name}={words_of(one)}' for name, one in values.items())})"
+        written = Written(words, self.node.written.by, (reads_of(*values.values()),))
+        settings = [[name, text_of(one)] for name, one in values.items()]
+        return self.made("assign", settings, partial(Assign, functions), written)
 
     def select(self, *names: str) -> Stream:
         """The events with these attributes alone."""
         _check_names("select()", names)
-        return self.made("select", names, partial(Select, names))
+        by = tuple(name for name in self.node.written.by if name in names)
+        return self.made("select", names, partial(Select, names), Written(call_of("select", *names), by, (names,)))
 
     def group_by(self, *attributes: str) -> Grouped:
         """One window for each combination of these attributes: top-level keys of JSON values."""
@@ -188,14 +196,16 @@ class Stream(WindowWords, Joining, Remembering):
         """A channel of `Row`, for an agent of this app; committed once the agent has come back for the next one."""
         return self.merged.runner.hand_rows(self.node)
 
-    def made(self, kind: str, settings: Sequence[object], make: Callable[[], Operator]) -> Stream:
+    def made(self, kind: str, settings: Sequence[object], make: Callable[[], Operator], written: Written) -> Stream:
         """What an operator makes of this stream alone."""
-        return self.named(self.merged.numbered(kind), settings, make)
+        return self.named(self.merged.numbered(kind), settings, make, written=written)
 
-    def named(self, name: str, settings: Sequence[object], make: Callable[[], Operator], *others: Stream) -> Stream:
+    def named(
+        self, name: str, settings: Sequence[object], make: Callable[[], Operator], *others: Stream, written: Written
+    ) -> Stream:
         """What an operator makes of this stream and others of its merge."""
         inputs = (self.node, *(other.node for other in others))
-        return Stream(self.merged, Node(name, [name, *settings], inputs, make))
+        return Stream(self.merged, Node(name, [name, *settings], inputs, make, written=written))
 
     @property
     def as_grouped(self) -> Grouped:
@@ -221,7 +231,8 @@ class EventStream(Stream):
         known = self.merged.plan.topics
         if missing := sorted({*topics} - {*known}) or (not topics and ["nothing"]):
             raise PlanError(f"only({', '.join(map(repr, missing))}): this stream has {', '.join(known)}")
-        return self.made("only", sorted(topics), partial(OfStreams, frozenset(map(known.index, topics))))
+        make = partial(OfStreams, frozenset(map(known.index, topics)))
+        return self.made("only", sorted(topics), make, Written(call_of("only", *topics)))
 
     def batches(self, *, max_rows: int = 8_192) -> BatchOutlet:
         """A channel of `Batch`: the events in total order with their watermark, for an agent of this app.
@@ -275,7 +286,9 @@ class Grouped(WindowWords, Joining, Remembering):
         plan = MatchPlan(wanted, pattern, by=self.by, topics=topics, partial_max=max_partial)
         if name is not None:
             merged.claim(name)
-        return self.stream.named(wanted, [self.by, *pattern.settings], partial(matching_of, plan))
+        reads = [*self.by, *(name for step in pattern.steps for name in step.reads)]
+        written = Written(in_groups(self.by, f"match({pattern.words})"), self.by, (reads,))
+        return self.stream.named(wanted, [self.by, *pattern.settings], partial(matching_of, plan), written=written)
 
     if not TYPE_CHECKING:
 
@@ -340,7 +353,8 @@ class Results(_NotFinal):
         """
         node = revised(self.plan, within, self.node.inputs[0])
         self.merged.claim(node.name)
-        return Revisions(self.merged, node)
+        words = f"{self.node.written.words}.{call_of('revised', within=as_written(within))}"
+        return Revisions(self.merged, replace(node, written=self.node.written._replace(words=words)))
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,9 +10,9 @@ from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
 from .aggregates import Aggregate
-from .durations import milliseconds
+from .durations import as_written, milliseconds
 from .errors import PlanError
-from .graph import EVENTS, Node, is_of_topics
+from .graph import EVENTS, Node, Written, call_of, in_groups, is_of_topics
 from .operators.counted import CountedPlan, CountedWindows
 from .operators.hopping import HoppingPlan, HoppingWindows
 from .operators.operator import Operator
@@ -42,14 +42,21 @@ class Plan(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class WindowKind:
-    """Windows before it is said what is computed of them. `word`: a part of the names of their results."""
+    """Windows before it is said what is computed of them. `word`: a part of the names of their results.
+
+    `words`: as they were written.
+    """
 
     word: str
     plan: Callable[..., Plan]
     operator: Callable[..., Operator]
+    words: str
 
     def node(self, plan: Plan, source: Node) -> Node:
-        return Node(plan.name, plan.settings, (source,), partial(self.operator, plan))
+        words = in_groups(plan.by, f"{self.words}.agg({', '.join(one.words for one in plan.aggregates)})")
+        named = [one.attribute for one in plan.aggregates if one.attribute is not None]
+        written = Written(words, plan.by, ([*plan.by, *named],))
+        return Node(plan.name, plan.settings, (source,), partial(self.operator, plan), written=written)
 
 
 class WindowWords(ABC):
@@ -65,29 +72,35 @@ class WindowWords(ABC):
         """Windows that follow one another: [k·size + origin, …)."""
         size_ms = milliseconds(size)
         plan = partial(WindowPlan, size_ms=size_ms, origin_ms=milliseconds(origin))
-        return self.windowed(WindowKind(f"tumbling-{size_ms}", plan, TumblingWindows))
+        words = call_of("tumbling", as_written(size), origin=as_written(origin) or None)
+        return self.windowed(WindowKind(f"tumbling-{size_ms}", plan, TumblingWindows, words))
 
     def hopping(self, size: Span, *, every: Span, origin: Span = 0) -> Windowed:
         """Windows that overlap: one begins `every` so often, [k·every + origin, … + size)."""
         size_ms, every_ms = milliseconds(size), milliseconds(every)
         plan = partial(HoppingPlan, size_ms=size_ms, every_ms=every_ms, origin_ms=milliseconds(origin))
-        return self.windowed(WindowKind(f"hopping-{size_ms}-{every_ms}", plan, HoppingWindows))
+        words = call_of("hopping", as_written(size), every=as_written(every), origin=as_written(origin) or None)
+        return self.windowed(WindowKind(f"hopping-{size_ms}-{every_ms}", plan, HoppingWindows, words))
 
     def sliding(self, size: Span) -> Windowed:
         """For each event a row of what its group had within `size`, up to and with it."""
         size_ms = milliseconds(size)
-        return self.windowed(WindowKind(f"sliding-{size_ms}", partial(SlidingPlan, size_ms=size_ms), SlidingWindows))
+        plan, words = partial(SlidingPlan, size_ms=size_ms), call_of("sliding", as_written(size))
+        return self.windowed(WindowKind(f"sliding-{size_ms}", plan, SlidingWindows, words))
 
     def session(self, gap: Span) -> Windowed:
         """Windows that end when a group was silent for `gap`."""
         gap_ms = milliseconds(gap)
-        return self.windowed(WindowKind(f"session-{gap_ms}", partial(SessionPlan, gap_ms=gap_ms), SessionWindows))
+        plan, words = partial(SessionPlan, gap_ms=gap_ms), call_of("session", as_written(gap))
+        return self.windowed(WindowKind(f"session-{gap_ms}", plan, SessionWindows, words))
 
     def count_window(self, size: int, *, every: int | None = None) -> Windowed:
         """The last `size` events of a group, each time that `every` more have come; by default windows follow."""
         step = size if every is None else every
         plan = partial(CountedPlan, size=size, every=step)
-        return self.windowed(WindowKind(f"count-{size}-{step}", plan, CountedWindows))
+        return self.windowed(
+            WindowKind(f"count-{size}-{step}", plan, CountedWindows, call_of("count_window", size, every=every))
+        )
 
 
 def revised(plan: Plan, within: Span, source: Node) -> Node:

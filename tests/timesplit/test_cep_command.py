@@ -47,14 +47,13 @@ def test_a_plan_is_told_without_a_broker(tmp_path: Path) -> None:
         "  final: up to the watermarks that the topics commit\n"
         "  workers: all share the partitions, by symbol\n"
         "  topic candles has tumbling-5000-symbol\n"
-        '    tumbling-5000-symbol(5000, 0, ["symbol"],'
-        ' [["open(price)","high(price)","low(price)","close(price)"]]); each row is given once its window is closed\n'
-        "      filter(\"(col('price') > 100)\")\n"
+        "    group_by('symbol').tumbling('5s').agg(ohlc('price')); each row is given once its window is closed\n"
+        "      filter(col('price') > 100)\n"
         "        the events\n"
         "  an agent has running\n"
-        '    running(["symbol"], [["average","ema(\'price\', 38, start=0.0)"]]);'
+        "    group_by('symbol').running(average=ema('price', 38, start=0.0));"
         " what it knows is kept in a topic of the app\n"
-        "      filter(\"(col('price') > 100)\")\n"
+        "      filter(col('price') > 100)\n"
         "        the events\n"
     )
 
