@@ -3,7 +3,7 @@
 
 import asyncio
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from types import MappingProxyType
 from typing import Any, NamedTuple, Protocol, Self, cast
 
@@ -398,6 +398,20 @@ def brokers_of(app: faust.App) -> Brokers:
     """Those of the app, with its `broker_credentials`."""
     login = credentials_to_aiokafka_auth(app.conf.broker_credentials, app.conf.ssl_context)
     return Brokers(",".join(f"{url.host}:{url.port}" for url in app.conf.broker), login)
+
+
+def channels_of_agents(app: faust.App) -> dict[str, object]:
+    """What each was given, by its name."""
+    return {name: getattr(agent, "_channel_arg", None) for name, agent in app.agents.items()}
+
+
+def before_worker(app: faust.App, check: Callable[[faust.App], None]) -> None:
+    """Have it called when the app is built, and its worker has not begun."""
+
+    def receive(sender: faust.App, **_: object) -> None:
+        check(sender)
+
+    cast("Any", app).on_worker_init.connect(receive)
 
 
 def id_of(app: faust.App) -> str:

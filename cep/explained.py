@@ -24,13 +24,15 @@ def _lines(asked: Asked) -> Iterator[str]:
         reads = "the first event" if from_ms == NEVER_MS else shown(from_ms)
         yield f"  a new app gives rows from {shown(plan.since_ms)} on, and reads from {reads} on"
     yield f"  workers: {f'all share the partitions, by {plan.key}' if plan.key else 'one works, the others stand by'}"
-    if not asked.outputs:
-        yield "  its events go to agents of the app; no result is wanted"
+    if asked.has_batches:
+        yield "  an agent has its events, in batches"
     for node, sink in asked.outputs:
         changes = "" if node.is_final else ", which late events change"
         yield f"  {'an agent' if sink == 'channel' else sink} has {node.name}{changes}"
         for depth, text in _steps(node, 2):
             yield f"{'  ' * depth}{text}"
+    for warning in asked.warnings:
+        yield f"  warning: {warning}"
 
 
 def _finality(plan: MergePlan) -> str:

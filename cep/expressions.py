@@ -259,6 +259,12 @@ def reads_of(*given: object) -> tuple[str, ...]:
     return tuple(dict.fromkeys(name for one in given if isinstance(one, Expression) for name in one.reads))
 
 
+def fixed_by(condition: object) -> set[str]:
+    """The attributes that have one value in all events for which it holds."""
+    compared = condition.compared if isinstance(condition, Expression) else ()
+    return {one.name for one in compared if one.compare is _is_equal}
+
+
 def _expression(value: Expression | Value) -> Expression:
     """Raises: PlanError."""
     if isinstance(value, Expression):

@@ -150,6 +150,8 @@ class Joining(Groupable):
                 f"{word}() of {len(left.by)} attributes with {len(right_by)}: group both streams by the same ones,"
                 " in the same order"
             )
+        if right.node.written.by:  # else each event of the other may well belong to all groups
+            left.warn_of_lost_groups(word)
         name = merged.numbered(word)
         return Pairing(name=name, by=left.by, right_by=right_by, suffix=suffix), right
 

@@ -60,6 +60,7 @@ class Remembering(Groupable):
         stream, by = self.as_grouped.stream, self.as_grouped.by
         if taken := sorted({*by} & {*wanted}):
             raise PlanError(f"running({taken[0]}=…) has the name of an attribute of the group: give it another")
+        self.as_grouped.warn_of_lost_groups("running")
         name = stream.merged.numbered("running")
         settings = [by, [[name, one.text] for name, one in wanted.items()]]
         words = f"running({', '.join(f'{name}={one.text}' for name, one in wanted.items())})"
@@ -73,6 +74,7 @@ class Remembering(Groupable):
         if isinstance(other, bool) or not isinstance(other, int | float):
             check_attribute("crossing()", other)
         stream, by = self.as_grouped.stream, self.as_grouped.by
+        self.as_grouped.warn_of_lost_groups("crossing")
         name = stream.merged.numbered("crossing")
         reads = [*by, attribute, *([other] if isinstance(other, str) else [])]
         written = Written(in_groups(by, call_of("crossing", attribute, other)), by, (reads,))

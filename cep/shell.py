@@ -22,7 +22,9 @@ from .clients import (
     Consumer,
     TopicPartition,
     Topics,
+    before_worker,
     brokers_of,
+    channels_of_agents,
     group_of,
     id_of,
     is_exactly_once,
@@ -43,9 +45,10 @@ from .records import KEYED_VIEW, TICKS_VIEW, TIME_VIEW, Record, Tick, tick_of
 from .reporting import AppsTopic, Reporter
 from .reports import EVERY_S, About, report_of
 from .starting import Backfill, since_ms_of
-from .streams import Address, Asked, EventStream, Merged, MergePlan, check_topics
+from .streams import Address, Asked, EventStream, Merged, MergePlan, advice_for_agent_or_none, check_topics
 from .task import Inputs, Part, Task, check_same_app, digest_of
 from .topics import Elsewhere, Size, TopicElsewhere, brokers_at
+from .windows import Span
 
 POLL_MS = 100
 TICK_MS = 25
@@ -55,6 +58,12 @@ RETRY_S = 1.0
 HANDOVER_S = 5.0
 # Then its clients have this long to end what they began, and as long again to close.
 CLOSE_S = 2.0
+LATENESS = "2s"
+IDLE = "5s"
+UNUSED = (
+    "nothing is asked of this stream, so it is not read: end a result with .to(topic), or give an agent .rows() or"
+    " .batches()"
+)
 
 log = logging.getLogger(__name__)
 
@@ -65,8 +74,8 @@ def merge(  # noqa: PLR0913 - one parameter a word of the stream
     app: faust.App,
     *topics: str,
     watermarks: str = "committed",
-    lateness: str | int = "2s",
-    idle: str | int = "5s",
+    lateness: Span | None = None,
+    idle: Span | None = None,
     reports: bool = True,
     key: str | None = None,
     start: Backfill | None = None,
@@ -74,7 +83,8 @@ def merge(  # noqa: PLR0913 - one parameter a word of the stream
     """The events of one or more topics as one stream in event-time order.
 
     watermarks: "committed" reads a Timesplit topic by its ticks (`t.__time`, `t.__ticks`): lateness and idleness are
-    the topic's own. "guessed" reads the topic of any Kafka broker, with `lateness` and `idle` judged on this side.
+    the topic's own. "guessed" reads the topic of any Kafka broker, with `lateness` and `idle` judged on this side:
+    2 and 5 seconds unless they are given.
     reports: a worker tells Timesplit every ten seconds how far it is; with guessed watermarks it never does.
     key: the attribute by which the records of all these topics are keyed. Then all workers of the app share their
     partitions, and whatever is grouped is grouped by it. By default one worker works, and the others stand by.
@@ -90,17 +100,32 @@ def merge(  # noqa: PLR0913 - one parameter a word of the stream
     plan = MergePlan(
         topics=check_topics(topics),
         is_committed=watermarks == "committed",
-        lateness_ms=milliseconds(lateness),
-        idle_ms=milliseconds(idle),
+        lateness_ms=milliseconds(LATENESS if lateness is None else lateness),
+        idle_ms=milliseconds(IDLE if idle is None else idle),
         is_reported=reports and watermarks == "committed",
         key=key,
         since_ms=since_ms_of(start),
     )
     group = "+".join(plan.topics)
-    if group in _merged.setdefault(app, WeakValueDictionary()):
+    if app not in _merged:
+        _merged[app] = WeakValueDictionary()
+        before_worker(app, check_agents)
+    if group in _merged[app]:
         raise PlanError(f"{list(topics)} are merged twice in this app: give the first stream several results")
     runner = _merged[app][group] = Runner(app, plan)
-    return EventStream(Merged(plan, runner), EVENTS)
+    app.service(runner)  # pyright: ignore[reportArgumentType] - faust takes an instance as well as a class
+    merged = Merged(plan, runner, runner.warnings)
+    for word, given in (("lateness", lateness), ("idle", idle)):
+        if plan.is_committed and given is not None:
+            merged.warn(f'{word}= counts only with watermarks="guessed": the setting {word}.ms of each topic holds')
+    return EventStream(merged, EVENTS)
+
+
+def check_agents(app: faust.App) -> None:
+    """Faust looks at what an agent was given only when it starts, and knows no streams. Raises: PlanError."""
+    for name, channel in channels_of_agents(app).items():
+        if advice := advice_for_agent_or_none(channel):
+            raise PlanError(f"the agent {name} is given no channel: {advice}")
 
 
 def asked_of(app: faust.App) -> list[Asked]:
@@ -109,7 +134,7 @@ def asked_of(app: faust.App) -> list[Asked]:
 
 
 class Runner(Service):
-    """Owns the clients and the pipeline of one merged stream; started by the app once a result is asked for.
+    """Owns the clients and the pipeline of one merged stream; started by the app, and idle if nothing is asked for.
 
     Invariant: `_at_work` is None while this worker stands by. It is changed under `_step_lock`, and taken away by a
     rebalance once the step under way has ended.
@@ -119,6 +144,7 @@ class Runner(Service):
         super().__init__()  # pyright: ignore[reportUnknownMemberType] - mode has no types
         self._app = app
         self._plan = plan
+        self.warnings: list[str] = []
         self._outputs: list[tuple[Node, Sink | Elsewhere]] = []
         self._batches: list[BatchOutlet] = []
         view = KEYED_VIEW if plan.key else TIME_VIEW
@@ -159,17 +185,15 @@ class Runner(Service):
 
     def hand_batches(self, rows_max: int) -> BatchOutlet:
         outlet = BatchOutlet(self._app, rows_max)
-        self._attach()
         self._batches.append(outlet)
         return outlet
 
     def _add(self, node: Node, sink: Sink | Elsewhere) -> None:
-        self._attach()
         self._outputs.append((node, sink))
 
-    def _attach(self) -> None:
-        if not self._outputs and not self._batches:
-            self._app.service(self)  # pyright: ignore[reportArgumentType] - faust takes an instance as well as a class
+    @property
+    def _is_used(self) -> bool:
+        return bool(self._outputs or self._batches)
 
     @property
     def _states(self) -> str:
@@ -178,7 +202,8 @@ class Runner(Service):
 
     @property
     def asked(self) -> Asked:
-        return Asked(self._plan, [(node, sink.name) for node, sink in self._outputs])
+        outputs = [(node, sink.name) for node, sink in self._outputs]
+        return Asked(self._plan, outputs, bool(self._batches), [*self.warnings, *([] if self._is_used else [UNUSED])])
 
     # -- life --
 
@@ -226,6 +251,9 @@ class Runner(Service):
 
     @Service.task
     async def _run(self) -> None:
+        if not self._is_used:
+            log.warning("%s: %s", self._group, UNUSED)
+            return
         self._running = asyncio.current_task()
         while not self.should_stop:
             try:
@@ -242,7 +270,7 @@ class Runner(Service):
 
     @Service.task
     async def _report(self) -> None:
-        if self._plan.is_reported:
+        if self._plan.is_reported and self._is_used:
             outbox = AppsTopic(brokers_of(self._app), self._app.conf.topic_replication_factor)
             self._reporter = Reporter(outbox, self._group, self._tell)
             await self._reporter.run(EVERY_S, self.sleep, lambda: self.should_stop)

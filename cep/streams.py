@@ -7,6 +7,7 @@ hourly.final().to("departures-hourly")
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -16,7 +17,7 @@ from .aggregates import Aggregate
 from .durations import as_written
 from .errors import NonFinalInputError, PlanError, missing_word
 from .events import NEVER_MS, Attributes, Value
-from .expressions import Compute, Expression, called, function_of, reads_of, text_of, words_of
+from .expressions import Compute, Expression, called, fixed_by, function_of, reads_of, text_of, words_of
 from .graph import Node, Written, call_of, in_groups, is_of_topics
 from .joining import Joining
 from .names import check_topic, instead_of
@@ -30,6 +31,8 @@ from .windows import Plan, WindowKind, WindowWords, revised
 
 if TYPE_CHECKING:
     from .outlets import BatchOutlet, RowOutlet
+
+log = logging.getLogger(__name__)
 
 P = TypeVar("P")
 Address = str | Sequence[str]
@@ -83,10 +86,15 @@ class MergePlan:
 
 
 class Asked(NamedTuple):
-    """A merged stream, and what is wanted of it, each with where it goes."""
+    """A merged stream, and what is wanted of it, each with where it goes.
+
+    `has_batches`: an agent takes the events themselves. `warnings`: of what is allowed, but hardly meant.
+    """
 
     plan: MergePlan
     outputs: Sequence[tuple[Node, str]]
+    has_batches: bool = False
+    warnings: Sequence[str] = ()
 
 
 class Running(Protocol):
@@ -106,7 +114,14 @@ class Merged:
 
     plan: MergePlan
     runner: Running
+    warnings: list[str] = field(default_factory=list[str])
     _names: set[str] = field(default_factory=set[str])
+
+    def warn(self, text: str) -> None:
+        """Of what is allowed, but hardly meant: in the log now, and wherever the plan is told."""
+        if text not in self.warnings:
+            self.warnings.append(text)
+            log.warning("%s: %s", " + ".join(self.plan.topics), text)
 
     def claim(self, name: str) -> None:
         """No other stream of this merge may have this name: row ids are made from it. Raises: PlanError."""
@@ -133,7 +148,8 @@ class Stream(WindowWords, Joining, Remembering):
     def filter(self, condition: Expression | Compute) -> Stream:
         """The events for which it holds: `cep.col("price") > 100`, or a function of an event's attributes."""
         make = partial(Filter, function_of(condition, "filter()"))
-        written = Written(f"filter({words_of(condition)})", self.node.written.by, (reads_of(condition),))
+        by = tuple(name for name in self.node.written.by if name not in fixed_by(condition))
+        written = Written(f"filter({words_of(condition)})", by, (reads_of(condition),))
         return self.made("filter", [text_of(condition)], make, written)
 
     def map(self, change: Callable[[Attributes], Mapping[str, Value]]) -> Stream:
@@ -186,7 +202,7 @@ class Stream(WindowWords, Joining, Remembering):
         """
         check_topic("to()", topic)
         if broker is None:
-            _check_no_login(topic, broker_credentials)
+            _check_own_broker(self.merged, topic, broker_credentials)
             self.merged.runner.publish(self.node, topic, exactly_once=exactly_once)
         else:
             runner = self.merged.runner
@@ -273,6 +289,14 @@ class Grouped(WindowWords, Joining, Remembering):
     def stream_and_groups(self) -> tuple[Stream, tuple[str, ...]]:
         return self.stream, self.by
 
+    def warn_of_lost_groups(self, word: str) -> None:
+        """Where a word takes all events together that were made by groups: a group lasts for one word."""
+        if not self.by and (before := self.stream.node.written.by):
+            self.stream.merged.warn(
+                f"{word}() takes the events of all groups together, as a group lasts for one word: write"
+                f" {in_groups(before, f'{word}(…)')} to keep them apart"
+            )
+
     def match(self, pattern: Pattern, *, name: str | None = None, max_partial: int = PARTIAL_MAX) -> Stream:
         """An event for each match within a group: `match_start`, `match_end`, the group, and a list for each step.
 
@@ -286,6 +310,7 @@ class Grouped(WindowWords, Joining, Remembering):
         plan = MatchPlan(wanted, pattern, by=self.by, topics=topics, partial_max=max_partial)
         if name is not None:
             merged.claim(name)
+        self.warn_of_lost_groups("match")
         reads = [*self.by, *(name for step in pattern.steps for name in step.reads)]
         written = Written(in_groups(self.by, f"match({pattern.words})"), self.by, (reads,))
         return self.stream.named(wanted, [self.by, *pattern.settings], partial(matching_of, plan), written=written)
@@ -368,7 +393,7 @@ class Revisions(_NotFinal):
         """Publish each row, at least once, to a topic of its own; `broker`: as for final rows. Raises: PlanError."""
         check_topic("to()", topic)
         if broker is None:
-            _check_no_login(topic, broker_credentials)
+            _check_own_broker(self.merged, topic, broker_credentials)
             self.merged.runner.publish(self.node, topic, exactly_once=None)
         else:
             runner = self.merged.runner
@@ -380,6 +405,19 @@ class FinalResults(Stream):
     """Results that never change: each row is given once its window is closed by the watermark."""
 
 
+def advice_for_agent_or_none(channel: object) -> str | None:
+    """What an agent has to be given instead, if this is a word of an app that is no channel."""
+    if isinstance(channel, Stream):
+        return "write .rows() behind it" + (", or .batches()" if isinstance(channel, EventStream) else "")
+    if isinstance(channel, Results):
+        return "write .final().rows() behind it"
+    if isinstance(channel, Revisions):
+        return "revisions go to a topic: write .to(…) behind them"
+    if isinstance(channel, Grouped | Windowed):
+        return "write a result, such as .tumbling('1m').agg(cep.count()).final().rows()"
+    return None
+
+
 def _check_names(word: str, names: Sequence[object]) -> None:
     """Raises: PlanError."""
     if not names:
@@ -389,10 +427,12 @@ def _check_names(word: str, names: Sequence[object]) -> None:
             raise PlanError(f"{word} takes names of attributes, one behind the other, not {instead_of(name)}")
 
 
-def _check_no_login(topic: str, credentials: object) -> None:
+def _check_own_broker(merged: Merged, topic: str, credentials: object) -> None:
     """Raises: PlanError."""
     if credentials is not None:
         raise PlanError(f"to({topic!r}, broker_credentials=…): also say to which broker=")
+    if topic in merged.plan.topics:
+        merged.warn(f"to({topic!r}) writes to a topic that this stream reads: its rows come back as events")
 
 
 def check_topics(topics: Sequence[str]) -> tuple[str, ...]:

@@ -44,12 +44,13 @@ def replay(
     shuffle: the seed of another order of arrival, in other batches; the results are the same. until: how far event time
     has come. Raises: PlanError for topics that the app does not read, and for events of another form.
     """
-    from .shell import asked_of
+    from .shell import asked_of, check_agents
 
     if not isinstance(cast("object", events), Mapping):
         raise PlanError("replay() takes the events of each topic: write {'trades': [(0, {'price': 5})]}")
     if not isinstance(cast("object", until), Real):
         raise PlanError(f"until={until!r}: write the time as a number of milliseconds")
+    check_agents(app)
     asked = asked_of(app)
     if unread := events.keys() - {topic for one in asked for topic in one.plan.topics}:
         raise PlanError(f"the app does not read {', '.join(sorted(unread))}")

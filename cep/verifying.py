@@ -74,7 +74,7 @@ async def rows_again(app: "faust.App", asked: Sequence[Asked], span: Span) -> As
 
 async def given_span(app: "faust.App", asked: Sequence[Asked]) -> Span:
     """From when on, and up to when, all results of an app stand in their topics. Raises: SourceError."""
-    spans = [span for one in asked for span in await _spans_of(app, one)]
+    spans = [span for one in asked if one.outputs or one.has_batches for span in await _spans_of(app, one)]
     return Span(max(span.since_ms for span in spans), min(span.end_ms for span in spans))
 
 

@@ -46,7 +46,7 @@ def test_from_since_on_rows_are_those_of_an_app_that_has_read_everything(seed: i
 
 
 def test_an_app_reads_as_far_back_as_its_streams_reach() -> None:
-    ((_, outputs),) = asked_of(new_app())
+    ((_, outputs, *_),) = asked_of(new_app())
     reads = {sink: Graph([node]).reads_from(1_000_000) for node, sink in outputs}
     assert reads == {
         "topic minutes": 1_000_000 - 60_000,

@@ -58,6 +58,13 @@ def test_a_plan_is_told_without_a_broker(tmp_path: Path) -> None:
     )
 
 
+def test_an_agent_without_rows_is_said(tmp_path: Path) -> None:
+    path = tmp_path / "rowless_agent.py"
+    path.write_text(APP + "@app.agent(candles.final())\nasync def show(rows): ...\n")
+    with pytest.raises(TimesplitError, match=r"show is given no channel: write \.rows\(\)"):
+        said(path, "--check")
+
+
 def test_what_is_no_app_is_said(tmp_path: Path) -> None:
     path = tmp_path / "no_app.py"
     path.write_text("x = 1")

@@ -4,6 +4,7 @@ import sys
 
 import click
 
+from ..errors import TimesplitError
 from .apps import app_of
 from .computing_again import backfill, verify
 
@@ -22,10 +23,15 @@ def run(app: str, options: tuple[str, ...], *, check: bool) -> None:
     if app.startswith("-"):
         raise click.UsageError(f"{app} is no option of this command; those of the worker stand behind APP")
     found = app_of(app)
-    if check:
-        from cep.explained import explained
-        from cep.shell import asked_of
+    from cep.errors import PlanError
+    from cep.explained import explained
+    from cep.shell import asked_of, check_agents
 
+    try:
+        check_agents(found)
+    except PlanError as error:
+        raise TimesplitError(str(error)) from error
+    if check:
         click.echo(explained(asked_of(found)))
         return
     # Who comes from `python candles.py worker` says that word here, too.
