@@ -172,9 +172,9 @@ class Graph:
     def feed(self, batch: Batch) -> list[Batch]:
         """What the wanted streams have, up to the watermark of the batch."""
         for working in self._working.values():  # inputs stand before what is made of them
-            working.feed([self._last(node, batch) for node in working.inputs], batch.watermark_ms)
+            working.feed([self.last_of(node, batch) for node in working.inputs], batch.watermark_ms)
         self._watermark_ms = batch.watermark_ms
-        return [self._last(node, batch) for node in self._wanted]
+        return [self.last_of(node, batch) for node in self._wanted]
 
     def reads_from(self, given_ms: int) -> int:
         """From when on the merged events make all that is given at or after a time; NEVER_MS: it takes all of them."""
@@ -239,7 +239,8 @@ class Graph:
                     events_ms = min(events_ms, begin_ms)
         return begins[::-1], events_ms
 
-    def _last(self, node: Node, batch: Batch) -> Batch:
+    def last_of(self, node: Node, batch: Batch) -> Batch:
+        """What a stream had in the step that was fed this batch."""
         found = self._working.get(node)
         return batch if found is None else found.last
 

@@ -1,7 +1,8 @@
 """The pure heart of an app: merged events in, final rows out, and the time from which a replay must begin."""
 
 from bisect import bisect_left
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
 
 from .events import NEVER_MS, Batch, Event, Row
 from .graph import Graph, Node
@@ -23,14 +24,17 @@ class Pipeline:
         begins_ms: Sequence[int] = (),
         kept: Mapping[str, Iterable[tuple[str, bytes]]] | None = None,
         since_ms: int = NEVER_MS,
+        look: Callable[[Callable[[Node], Batch]], None] | None = None,
     ) -> None:
         """`begins_ms`: as the last one had it at `emitted_ms`; `kept`: all that its `changes()` gave.
 
-        `since_ms`: older events and rows are not given, late ones neither.
+        `since_ms`: older events and rows are not given, late ones neither. `look`: is shown what each stream had in
+        a step.
         """
         self.since_ms = since_ms
         self._merge = OrderedMerge(inputs)
         self._wanted = wanted
+        self._look = look
         self._emitted_ms = emitted_ms
         for stream, watermark_ms in zip(inputs, complete_ms, strict=True):
             self._merge.complete(stream, watermark_ms)
@@ -76,6 +80,8 @@ class Pipeline:
             return None, [[] for _ in self._wanted]
         before_ms, since_ms = self._emitted_ms, self.since_ms
         found = self._graph.feed(batch)
+        if self._look is not None:
+            self._look(partial(self._graph.last_of, batch=batch))
         rows = [
             [
                 _row(node.name, event)

@@ -48,6 +48,7 @@ from .starting import Backfill, since_ms_of
 from .streams import Address, Asked, EventStream, Merged, MergePlan, advice_for_agent_or_none, check_topics
 from .task import Inputs, Part, Task, check_same_app, digest_of
 from .topics import Elsewhere, Size, TopicElsewhere, brokers_at
+from .watching import Watch
 from .windows import Span
 
 POLL_MS = 100
@@ -160,6 +161,7 @@ class Runner(Service):
         self._change_count = 0
         self._is_moving = False
         self._has_states = False
+        self._watch = Watch((), plan.topics)
         self._reporter: Reporter | None = None
 
     # -- what is asked for, while the app is built --
@@ -209,7 +211,9 @@ class Runner(Service):
 
     async def on_start(self) -> None:
         let_rest()
-        self._has_states = Graph([node for node, _ in self._outputs]).has_states
+        wanted = [node for node, _ in self._outputs]
+        self._has_states = Graph(wanted).has_states
+        self._watch = Watch(wanted, self._plan.topics, self._plan.key)
         self._group = group_of(self._app, self._plan.topics)
         if self._app.should_stop:
             # Faust starts its services also when it was told to stop meanwhile, and then never stops them.
@@ -324,7 +328,7 @@ class Runner(Service):
         if elsewhere := [sink for _, sink in outputs if isinstance(sink, TopicElsewhere)]:
             delivery = WithOthers(delivery, elsewhere)
         changelog = Changelog(brokers, self._group, number or 0) if self._has_states else None
-        return self._parts.setdefault(number, Part(outputs, self._batches, delivery, changelog))
+        return self._parts.setdefault(number, Part(outputs, self._batches, delivery, changelog, self._watch))
 
     def _sink(self, node: Node, given: Sink | Elsewhere, task: str) -> Sink:
         """Each task has its own for topics."""
@@ -409,6 +413,8 @@ class Runner(Service):
                 await self._commit(task)
             if self._at_work is not tasks:
                 return
+        for warning in self._watch.warnings(time.monotonic_ns() // 1_000_000):
+            log.warning("%s: %s", self._group, warning)
         pause_only(self._consumer, {one for task in tasks for one in task.ahead})
         if self._ticks is not None:
             enough = zip(*(task.has_ticks_enough for task in tasks), strict=True)

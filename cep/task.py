@@ -8,6 +8,7 @@ import hashlib
 import logging
 import time
 from collections.abc import Mapping, Sequence
+from functools import partial
 from typing import Final, NamedTuple
 
 import msgspec
@@ -28,6 +29,7 @@ from .reports import Given
 from .starting import emitted_before
 from .streams import MergePlan
 from .topics import Elsewhere
+from .watching import Watch
 from .watermarks import GuessedWatermark
 
 COMMIT_EVERY_S: Final = 1.0
@@ -68,6 +70,8 @@ class Part(NamedTuple):
     delivery: Delivery
     changelog: Changelog | None = None
     """None: a replay makes every state again."""
+    watch: Watch | None = None
+    """The same for all tasks of a worker."""
 
 
 class Task:
@@ -82,7 +86,7 @@ class Task:
         self._group = group
         self._plan = plan
         self._inputs = inputs
-        self._outputs, self._outlets, self._delivery, self._changelog = part
+        self._outputs, self._outlets, self._delivery, self._changelog, self._watch = part
         self._digest = digest_of(part.outputs, plan.key)
         self._committed_at_s = 0.0
         self._has_given = self._is_behind = False
@@ -115,6 +119,7 @@ class Task:
             since_ms=since_ms if last is None else last.since,
             begins_ms=() if last is None else last.begins,
             kept=await self._kept(last),
+            look=None if self._watch is None else partial(self._watch.look, self.number),
         )
         log.info("%s begins at %s, rows given up to %s", self._group, resumes, self.pipeline.emitted_ms)
         is_committed = self._plan.is_committed

@@ -6,9 +6,11 @@ def test_candles():
     assert row.values["high(price)"] == 7
 """
 
+import logging
 import random
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from itertools import accumulate
 from numbers import Real
 from typing import TYPE_CHECKING, Final, cast
@@ -20,6 +22,7 @@ from .pipeline import Pipeline
 from .readers import Arrived
 from .starting import emitted_before
 from .streams import Asked
+from .watching import Watch
 
 if TYPE_CHECKING:
     import faust
@@ -29,6 +32,8 @@ END_MS: Final = 1 << 62
 """After every event: all windows are closed."""
 Written = tuple[int, Attributes | None] | tuple[int, Attributes | None, str | bytes | None]
 """A timestamp in milliseconds, the attributes or a null value, and perhaps the key of the record."""
+
+log = logging.getLogger(__name__)
 
 
 def replay(
@@ -42,7 +47,8 @@ def replay(
 
     events: of each topic, in the order in which they are written: `(timestamp_ms, attributes)`, or with a key behind.
     shuffle: the seed of another order of arrival, in other batches; the results are the same. until: how far event time
-    has come. Raises: PlanError for topics that the app does not read, and for events of another form.
+    has come. Attributes that the app names and no event has are logged as a warning.
+    Raises: PlanError for topics that the app does not read, and for events of another form.
     """
     from .shell import asked_of, check_agents
 
@@ -89,17 +95,22 @@ def _key_or_none(written: Written) -> bytes | None:
 def _rows(asked: Asked, given: Sequence[Event], shuffle: int | None, until_ms: int) -> Iterator[tuple[int, list[Row]]]:
     """Of each output, step by step."""
     streams = range(len(asked.plan.topics))
+    wanted = [node for node, _ in asked.outputs]
+    watch = Watch(wanted, asked.plan.topics)
     pipeline = Pipeline(
         streams,
-        [node for node, _ in asked.outputs],
+        wanted,
         complete_ms=[NEVER_MS] * len(streams),
         emitted_ms=emitted_before(asked.plan.since_ms),
         since_ms=asked.plan.since_ms,
+        look=partial(watch.look, 0),
     )
     for arrived, watermark_ms in _arrivals(given, shuffle, until_ms):
         for stream in streams:
             pipeline.feed(stream, Arrived([event for event in arrived if event[1] == stream], (), watermark_ms))
         yield from enumerate(pipeline.step()[1])
+    for warning in watch.warnings(None):
+        log.warning("%s", warning)
 
 
 def _arrivals(given: Sequence[Event], shuffle: int | None, until_ms: int) -> Iterator[tuple[Sequence[Event], int]]:
