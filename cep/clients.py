@@ -3,7 +3,8 @@
 
 import asyncio
 import re
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
+from contextlib import contextmanager
 from types import MappingProxyType
 from typing import Any, NamedTuple, Protocol, Self, cast
 
@@ -41,6 +42,7 @@ from aiokafka.errors import (
     ReplicaNotAvailableError,
     StaleLeaderEpochCodeError,
     TopicAlreadyExistsError,
+    TopicAuthorizationFailedError,
     UnknownProducerId,
     UnknownTopicOrPartitionError,
     for_code,
@@ -51,7 +53,7 @@ from aiokafka.structs import OffsetAndMetadata
 from faust.transport.drivers.aiokafka import credentials_to_aiokafka_auth
 from faust.types.enums import ProcessingGuarantee
 
-from .errors import OutputError
+from .errors import OutputError, SourceError
 from .fetching import ColumnConsumer
 from .records import Record
 
@@ -258,6 +260,17 @@ def subscribe(consumer: Consumer, topics: Sequence[str], changes: Changes) -> No
     cast("aiokafka.AIOKafkaConsumer", consumer).subscribe(topics, listener=_Listener(consumer, changes))
 
 
+@contextmanager
+def staying_in_group(consumer: Consumer) -> Generator[None]:
+    """However long this takes. Else aiokafka leaves the group when nobody has asked for records for five minutes."""
+    asking = cast("Any", consumer)._subscription.fetch_context()  # noqa: SLF001 - what `getmany` does while it waits
+    asking.__enter__()
+    try:
+        yield
+    finally:
+        asking.__exit__(None, None, None)  # told of an error, it would count as asking for ever
+
+
 def pause_only(consumer: Consumer, wanted: set[TopicPartition]) -> None:
     """These rest, all others are read."""
     paused = set(consumer.paused())
@@ -331,8 +344,12 @@ class Topics:
     async def __aexit__(self, *_: object) -> None:
         await self._admin.close()
 
-    async def missing_of(self, topics: Sequence[str]) -> list[str]:
-        """Those that do not exist; asking creates none. Works for views as well, which no list of topics shows."""
+    async def missing_of(self, topics: Sequence[str], *, is_read: bool = False) -> list[str]:
+        """Those that do not exist; asking creates none. Works for views as well, which no list of topics shows.
+
+        Of a topic that the login may not describe, no broker says whether it exists. It counts as missing, so that to
+        create it tells what is wrong. Raises: SourceError instead if the topics are to be read (`is_read`).
+        """
         answer = await self._admin._send_request(MetadataRequest(list(topics), False))  # noqa: SLF001
         found = cast("Sequence[Mapping[str, object]]", answer.to_object()["topics"])
         there: set[object] = set()
@@ -340,6 +357,8 @@ class Topics:
             error = for_code(cast("int", topic["error_code"]))
             if error is NoError:
                 there.add(topic["topic"])
+            elif error is TopicAuthorizationFailedError and is_read:
+                raise SourceError(f"the login of the app may not describe {topic['topic']!r}: it needs Read on it")
             elif error is not UnknownTopicOrPartitionError and is_passing(failure := error(topic["topic"])):
                 raise failure
         return [topic for topic in topics if topic not in there]

@@ -130,7 +130,7 @@ async def histories(brokers: Brokers, group: str, plan: MergePlan) -> list[Histo
     """All of a merged stream: one, or one of each partition. Raises: SourceError."""
     check_committed(plan)
     async with Topics(brokers) as topics:
-        if missing := await topics.missing_of([topic + TICKS_VIEW for topic in plan.topics]):
+        if missing := await topics.missing_of([topic + TICKS_VIEW for topic in plan.topics], is_read=True):
             raise SourceError(f"the broker has no {', '.join(missing)}")
         if plan.key is None:
             return [History(brokers, group, plan)]

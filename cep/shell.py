@@ -31,6 +31,7 @@ from .clients import (
     is_passing,
     new_consumer,
     pause_only,
+    staying_in_group,
     subscribe,
     version_of,
 )
@@ -205,7 +206,8 @@ class Runner(Service):
     @property
     def asked(self) -> Asked:
         outputs = [(node, sink.name) for node, sink in self._outputs]
-        return Asked(self._plan, outputs, bool(self._batches), [*self.warnings, *([] if self._is_used else [UNUSED])])
+        warnings = [*self.warnings, *([] if self._is_used else [UNUSED])]
+        return Asked(self._plan, outputs, bool(self._batches), warnings, self._is_exactly_once)
 
     # -- life --
 
@@ -350,14 +352,14 @@ class Runner(Service):
         """Wait until the topics exist, and make those of the results. Raises: SourceError, PlanError, OutputError."""
         told = False
         async with Topics(brokers_of(self._app)) as topics:
-            while missing := await topics.missing_of(self._plan.topics):
+            while missing := await topics.missing_of(self._plan.topics, is_read=True):
                 if not told:
                     log.warning("%s waits for %s, which the broker does not have yet", self._group, missing)
                     told = True
                 await self.sleep(RETRY_S)
                 if self.should_stop:
                     return
-            for source in await topics.missing_of(self._sources):
+            for source in await topics.missing_of(self._sources, is_read=True):
                 raise SourceError(
                     f"the broker has no {source!r}: it commits no watermarks for this topic"
                     ' (a topic with a schema has them); cep.merge(..., watermarks="guessed") reads any topic'
@@ -395,7 +397,8 @@ class Runner(Service):
         if self._at_work is None:
             count = self._change_count
             try:
-                tasks = await self._begin(assigned)
+                with staying_in_group(self._consumer):  # to restore states may take long
+                    tasks = await self._begin(assigned)
             except Exception as error:
                 if self._change_count == count or not is_passing(error):
                     raise

@@ -89,12 +89,14 @@ class Asked(NamedTuple):
     """A merged stream, and what is wanted of it, each with where it goes.
 
     `has_batches`: an agent takes the events themselves. `warnings`: of what is allowed, but hardly meant.
+    `exactly_once`: as `to` has said it of the topics of the app's own broker; None: as the app says.
     """
 
     plan: MergePlan
     outputs: Sequence[tuple[Node, str]]
     has_batches: bool = False
     warnings: Sequence[str] = ()
+    exactly_once: bool | None = None
 
 
 class Running(Protocol):

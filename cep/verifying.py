@@ -14,6 +14,7 @@ from .clients import (
     committed,
     group_of,
     high_watermarks,
+    is_exactly_once,
     new_consumer,
 )
 from .errors import BufferFullError, SourceError
@@ -21,7 +22,7 @@ from .events import Row
 from .first_places import last_watermark_ms
 from .history import POLL_MS, RECORDS_MAX, Span, check_committed, histories
 from .progress import state_of
-from .records import KEYED_VIEW, ROW_HEADER, TIME_VIEW, json_of
+from .records import KEYED_VIEW, ROW_HEADER, TICKS_VIEW, TIME_VIEW, json_of
 from .streams import Asked
 
 if TYPE_CHECKING:
@@ -46,17 +47,22 @@ class Mark(NamedTuple):
 
 
 class Compared(NamedTuple):
-    """The rows of one topic. Ids of those that are wrong, the first ones first."""
+    """The rows of one topic. Ids of those that are wrong, the first ones first.
+
+    `repeated_count`: records that equal one before them. They are wrong where the app publishes exactly once.
+    """
 
     topic: str
     agree_count: int
     different: Sequence[str]
     missing: Sequence[str]
     surplus: Sequence[str]
+    repeated_count: int
+    is_exactly_once: bool
 
     @property
     def is_right(self) -> bool:
-        return not (self.different or self.missing or self.surplus)
+        return not (self.different or self.missing or self.surplus or (self.repeated_count and self.is_exactly_once))
 
 
 async def rows_again(app: "faust.App", asked: Sequence[Asked], span: Span) -> AsyncGenerator[Given, None]:
@@ -78,10 +84,21 @@ async def given_span(app: "faust.App", asked: Sequence[Asked]) -> Span:
     return Span(max(span.since_ms for span in spans), min(span.end_ms for span in spans))
 
 
-async def final_end_ms(app: "faust.App", asked: Sequence[Asked]) -> int:
-    """Up to when, exclusively, all topics of an app are final."""
+async def check_streams(app: "faust.App", asked: Sequence[Asked]) -> None:
+    """All merged topics exist and commit watermarks: else a client asks for ticks for ever. Raises: SourceError."""
     for one in asked:
         check_committed(one.plan)
+    names = sorted({topic for one in asked for topic in one.plan.topics})
+    async with Topics(brokers_of(app)) as topics:
+        for name in await topics.missing_of(names, is_read=True):
+            raise SourceError(f"the broker has no topic {name!r}, which the app merges")
+        for view in await topics.missing_of([name + TICKS_VIEW for name in names], is_read=True):
+            raise SourceError(f"{view.removesuffix(TICKS_VIEW)!r} commits no watermarks: a topic with a schema does")
+
+
+async def final_end_ms(app: "faust.App", asked: Sequence[Asked]) -> int:
+    """Up to when, exclusively, all topics of an app are final. Raises: SourceError."""
+    await check_streams(app, asked)
     ticks = new_consumer(brokers_of(app), None)
     try:
         await ticks.start()
@@ -107,7 +124,16 @@ async def verified(app: "faust.App", asked: Sequence[Asked], span: Span) -> list
             marks = wanted[result]
             marks[row.row_id] = _mark(row.timestamp_ms, row.key.encode(), json_of(row))
             _check_room(marks)
-    return [_compared(topic, marks, await _marks_in(brokers_of(app), topic, span)) for topic, marks in wanted.items()]
+    may_repeat = {
+        sink.removeprefix(TOPIC)
+        for one in published
+        for _, sink in one.outputs
+        if not (is_exactly_once(app) if one.exactly_once is None else one.exactly_once)
+    }
+    return [
+        _compared(topic, marks, *await _marks_in(brokers_of(app), topic, span), is_once=topic not in may_repeat)
+        for topic, marks in wanted.items()
+    ]
 
 
 async def _spans_of(app: "faust.App", asked: Asked) -> Iterator[Span]:
@@ -132,17 +158,18 @@ async def _spans_of(app: "faust.App", asked: Asked) -> Iterator[Span]:
     return (Span(state.since, state.emitted + 1) for state in states)
 
 
-async def _marks_in(brokers: Brokers, topic: str, span: Span) -> dict[str, Mark]:
-    """Of the rows that stand in a topic; what is no row of an app has none.
+async def _marks_in(brokers: Brokers, topic: str, span: Span) -> tuple[dict[str, Mark], int]:
+    """Of the rows that stand in a topic, and how many records repeat one; what is no row of an app has no mark.
 
     Rows that are committed may stand behind an open transaction of another task: its end is waited for.
     """
     async with Topics(brokers) as topics:
-        if await topics.missing_of([topic]):
+        if await topics.missing_of([topic], is_read=True):
             raise SourceError(f"the broker has no topic {topic!r}")
         count = await topics.partition_count_of(topic)
     places = [TopicPartition(topic, number) for number in range(count)]
     marks: dict[str, Mark] = {}
+    repeated_count = 0
     consumer = new_consumer(brokers, None)
     try:
         await consumer.start()
@@ -160,12 +187,14 @@ async def _marks_in(brokers: Brokers, topic: str, span: Span) -> dict[str, Mark]
                 row_id = dict(record.headers).get(ROW_HEADER)
                 if row_id is not None and span.since_ms <= record.timestamp < span.end_ms:
                     mark = _mark(record.timestamp, record.key or b"", record.value or b"")
-                    if marks.setdefault(row_id.decode(errors="replace"), mark) != mark:
-                        marks[row_id.decode(errors="replace")] = Mark(record.timestamp, b"")  # two rows, one id
+                    name = row_id.decode(errors="replace")
+                    repeated_count += marks.get(name) == mark
+                    if marks.setdefault(name, mark) != mark:
+                        marks[name] = Mark(record.timestamp, b"")  # two rows, one id
             _check_room(marks)
     finally:
         await consumer.stop()
-    return marks
+    return marks, repeated_count
 
 
 def _mark(timestamp_ms: int, key: bytes, value: bytes) -> Mark:
@@ -177,7 +206,9 @@ def _check_room(marks: Mapping[str, Mark]) -> None:
         raise BufferFullError(f"more than {ROWS_MAX:,} rows at once: take a shorter time")
 
 
-def _compared(topic: str, wanted: Mapping[str, Mark], found: Mapping[str, Mark]) -> Compared:
+def _compared(
+    topic: str, wanted: Mapping[str, Mark], found: Mapping[str, Mark], repeated_count: int, *, is_once: bool
+) -> Compared:
     both = wanted.keys() & found.keys()
     different = [row_id for row_id in both if wanted[row_id] != found[row_id]]
     return Compared(
@@ -186,6 +217,8 @@ def _compared(topic: str, wanted: Mapping[str, Mark], found: Mapping[str, Mark])
         _in_order(different, wanted),
         _in_order(wanted.keys() - both, wanted),
         _in_order(found.keys() - both, found),
+        repeated_count,
+        is_once,
     )
 
 

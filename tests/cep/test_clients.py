@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -14,8 +14,18 @@ from aiokafka.producer.sender import AddPartitionsToTxnHandler
 from aiokafka.protocol.commit import OffsetFetchRequest, OffsetFetchResponse_v3
 
 from cep import delivery
-from cep.clients import Brokers, Committed, TopicPartition, Topics, committed, is_passing, new_consumer
+from cep.clients import (
+    Brokers,
+    Committed,
+    TopicPartition,
+    Topics,
+    committed,
+    is_passing,
+    new_consumer,
+    staying_in_group,
+)
 from cep.delivery import ExactlyOnce
+from cep.errors import SourceError
 from tests.support.served import ServedNode
 
 pytestmark = [pytest.mark.clients, pytest.mark.timeout(120)]
@@ -116,6 +126,34 @@ async def test_a_topic_without_a_leader_is_not_one_without_partitions(
         monkeypatch.setattr(AIOKafkaAdminClient, "_send_request", just_made)
         with pytest.raises(errors.LeaderNotAvailableError):
             await topics.partition_count_of("new")
+
+
+async def test_a_source_that_is_forbidden_is_not_one_that_is_missing(
+    node: ServedNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def forbidden(*_: object) -> object:
+        topic = {"error_code": errors.TopicAuthorizationFailedError.errno, "topic": "secret", "partitions": []}
+        return SimpleNamespace(to_object=lambda: {"topics": [topic]})
+
+    async with Topics(Brokers(node.kafka)) as topics:
+        monkeypatch.setattr(AIOKafkaAdminClient, "_send_request", forbidden)
+        with pytest.raises(SourceError, match="may not describe 'secret'"):
+            await topics.missing_of(["secret"], is_read=True)
+
+
+async def test_a_worker_that_restores_its_states_is_not_idle_to_its_client(node: ServedNode) -> None:
+    consumer = new_consumer(Brokers(node.kafka), "restoring")
+    state = consumer._subscription
+    try:
+        state._last_fetch_ended -= 600
+        with suppress(SourceError), staying_in_group(consumer):
+            assert state.fetcher_idle_time == 0
+            raise SourceError
+        assert state.fetcher_idle_time < 300
+        state._last_fetch_ended -= 600
+        assert state.fetcher_idle_time >= 600, "one that hangs later gives its work to another"
+    finally:
+        await consumer.stop()
 
 
 async def test_a_transaction_with_rows_that_cannot_be_sent_is_given_up(

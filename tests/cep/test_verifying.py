@@ -5,12 +5,16 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
+import faust
 import orjson
 import pytest
 from click.testing import CliRunner, Result
 from confluent_kafka import Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
+import cep
+from cep.shell import asked_of
+from cep.verifying import final_end_ms
 from tests.support.served import ServedNode
 from timesplit.commands.cep import command
 from timesplit.errors import TimesplitError
@@ -61,6 +65,7 @@ def test_rows_are_compared_with_what_history_gives_again(
         "different": 0,
         "missing": 0,
         "surplus": 0,
+        "repeated": 0,
         "first": {},
     }
 
@@ -70,11 +75,22 @@ def test_rows_are_compared_with_what_history_gives_again(
     assert again == {place: row[1] for place, row in wanted.items() if place[0] + WINDOW_MS > since_ms}
     assert {line["result"] for line in lines} == {f"app-{name}-out"}
 
+    last = lines[-1]
+    producer = Producer({"bootstrap.servers": node.kafka})
+    value, headers = orjson.dumps(last["value"]), {"timesplit.row": last["row"]}
+    producer.produce(last["result"], value, last["key"], timestamp=last["timestamp_ms"], headers=headers)
+    assert producer.flush(30) == 0
+    for promise, code in (("1", 3), ("", 0)):
+        monkeypatch.setenv("EXACTLY_ONCE", promise)
+        found = told("verify", str(APP))
+        assert (found.return_value, found.output.split()[7:12]) == (code, [str(len(wanted)), "0", "0", "0", "1"])
+        assert ("though the app publishes exactly once" in found.output) == bool(promise)
+
     ids = sorted((line["timestamp_ms"], line["row"]) for line in lines)
     spoil(node, f"app-{name}-out", {ids[-1][1]: ids[-1][0], "another": since_ms})
     found = told("backfill", str(APP), "--since", str(T0 - WINDOW_MS), "--verify")
     assert found.return_value == 3
-    assert found.output.split()[5:10] == [f"app-{name}-out", str(len(wanted) - 2), "1", "1", "1"]
+    assert found.output.split()[6:12] == [f"app-{name}-out", str(len(wanted) - 2), "1", "1", "1", "1"]
     assert f"the first different row is {ids[-1][1]}" in found.output
     assert "the first missing row is tumbling-10000-g/" in found.output
     assert "the first surplus row is another" in found.output
@@ -106,3 +122,13 @@ def test_an_app_that_has_committed_nothing_has_nothing_to_compare(
     monkeypatch.setenv("WATERMARKS", "guessed")
     with pytest.raises(TimesplitError, match="a watermark that is guessed may differ each time"):
         told("backfill", str(APP), "--since", "2026-01-01")
+
+
+@pytest.mark.parametrize(("topic", "said"), [("absent", "has no topic 'absent'"), ("plain", "commits no watermarks")])
+async def test_a_topic_without_ticks_is_not_asked_for_them(node: ServedNode, topic: str, said: str) -> None:
+    if topic == "plain":
+        node.post_json("/api/v1/topics", {"name": topic, "partitions": 1})
+    app = faust.App("tickless", broker=f"kafka://{node.kafka}")
+    cep.merge(app, topic).to("out")
+    with pytest.raises(cep.SourceError, match=said):
+        await final_end_ms(app, asked_of(app))

@@ -78,6 +78,7 @@ def _compare(app: str, since: str | None, until: str | None, *, is_json: bool) -
             "different": len(one.different),
             "missing": len(one.missing),
             "surplus": len(one.surplus),
+            "repeated": one.repeated_count,
         }
         for one in topics
     ]
@@ -91,6 +92,8 @@ def _compare(app: str, since: str | None, until: str | None, *, is_json: bool) -
         for one in topics:
             for name, ids in _wrong(one):
                 click.echo(f"{one.topic}: the first {name} row is {ids[0]}")
+            if one.repeated_count and one.is_exactly_once:
+                click.echo(f"{one.topic}: rows are repeated, though the app publishes exactly once")
         for sink in left_out:
             click.echo(f"not compared: {sink}")
     return 0 if all(one.is_right for one in topics) else EXIT_DATA
@@ -106,9 +109,9 @@ async def _compared(
     app: "faust.App", asked: "Sequence[Asked]", since_ms: int | None, end_ms: int | None
 ) -> "tuple[Span, list[Compared]]":
     from cep.history import Span
-    from cep.verifying import given_span, verified
+    from cep.verifying import check_streams, given_span, verified
 
-    await _check_streams(app, asked)
+    await check_streams(app, asked)
     given = await given_span(app, asked)
     if end_ms is not None and end_ms > given.end_ms:
         raise TimesplitError(f"--until: so far the app has given {_rows_before(given.end_ms)}")
@@ -124,9 +127,9 @@ async def _compared(
 async def _print(app: "faust.App", asked: "Sequence[Asked]", since_ms: int | None, end_ms: int | None) -> None:
     from cep.events import NEVER_MS
     from cep.history import Span
-    from cep.verifying import final_end_ms, rows_again
+    from cep.verifying import check_streams, final_end_ms, rows_again
 
-    await _check_streams(app, asked)
+    await check_streams(app, asked)
     span = Span(
         NEVER_MS if since_ms is None else since_ms, await final_end_ms(app, asked) if end_ms is None else end_ms
     )
@@ -135,22 +138,6 @@ async def _print(app: "faust.App", asked: "Sequence[Asked]", since_ms: int | Non
     async with aclosing(rows_again(app, asked, span)) as rows:
         async for one in rows:
             click.echo(_line(one))
-
-
-async def _check_streams(app: "faust.App", asked: "Sequence[Asked]") -> None:
-    """A client would ask for the ticks of such a topic for ever. Raises: TimesplitError."""
-    from cep.clients import Topics, brokers_of
-    from cep.history import check_committed
-    from cep.records import TICKS_VIEW
-
-    for one in asked:
-        check_committed(one.plan)
-    names = sorted({topic for one in asked for topic in one.plan.topics})
-    async with Topics(brokers_of(app)) as topics:
-        for name in await topics.missing_of(names):
-            raise TimesplitError(f"the broker has no topic {name!r}, which the app merges")
-        for view in await topics.missing_of([name + TICKS_VIEW for name in names]):
-            raise TimesplitError(f"{view.removesuffix(TICKS_VIEW)!r} commits no watermarks: a topic with a schema does")
 
 
 def _rows_before(end_ms: int) -> str:
