@@ -13,6 +13,7 @@ from typing import TypeVar, cast
 
 from .errors import PlanError
 from .events import Attributes, Value
+from .names import check_attribute, field_or_none
 
 S = TypeVar("S")
 
@@ -69,6 +70,15 @@ class Aggregate:
         if self.kind is Kind.OHLC:
             return tuple(f"{part}({self.attribute})" for part in ("open", "high", "low", "close"))
         return (f"{self.word or self.kind}({self.attribute})",)
+
+    @property
+    def words(self) -> str:
+        """As one writes it."""
+        if self.fold is not None:
+            return f"fold({self.fold.name!r}, …)"
+        if self.word and self.word not in _WORDS:
+            return f"percentile({self.attribute!r}, {self.word[1:]})"
+        return f"{self.word or self.kind}({'' if self.attribute is None else repr(self.attribute)})"
 
 
 def count(attribute: str | None = None) -> Aggregate:
@@ -201,6 +211,8 @@ def _check_kind(given: object) -> None:
     """Raises: PlanError, with the right way to write what was given as in the HTTP API, or without its brackets."""
     if isinstance(given, Aggregate):
         attribute = cast("object", given.attribute)
+        if field_or_none(attribute) is not None or callable(attribute):
+            check_attribute(f"{given.word or given.kind}()", attribute)
         if not isinstance(attribute, str | None):
             raise PlanError(
                 f"{given.kind}({attribute!r}) takes the name of an attribute: write cep.{given.kind}('value') of"

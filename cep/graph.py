@@ -15,6 +15,28 @@ PLACES_MAX: Final = 1_024
 STATES_MAX: Final = 64
 
 
+class Written(NamedTuple):
+    """A stream as the app has it, for messages alone: no result and no commit depends on this.
+
+    `by`: the groups in which it was made. `reads`: of each input the attributes that are named.
+    """
+
+    words: str = ""
+    by: tuple[str, ...] = ()
+    reads: tuple[Sequence[str], ...] = ()
+
+
+def in_groups(by: Sequence[str], words: str = "") -> str:
+    """With the `group_by` that stands before them."""
+    return ".".join(filter(None, [f"group_by({', '.join(map(repr, by))})" if by else "", words]))
+
+
+def call_of(word: str, *arguments: object, **named: object) -> str:
+    """As one writes it; arguments that are None are left out."""
+    parts = [repr(one) for one in arguments if one is not None]
+    return f"{word}({', '.join(parts + [f'{name}={one!r}' for name, one in named.items() if one is not None])})"
+
+
 @dataclass(frozen=True, slots=True, eq=False)
 class Node:
     """A stream. `make` gives the operator that makes it of `inputs`; the merged events themselves have neither.
@@ -28,6 +50,7 @@ class Node:
     inputs: tuple["Node", ...] = ()
     make: Callable[[], Operator] | None = None
     is_final: bool = True
+    written: Written = field(default_factory=Written)
 
 
 EVENTS: Final = Node("events", ())
@@ -149,9 +172,9 @@ class Graph:
     def feed(self, batch: Batch) -> list[Batch]:
         """What the wanted streams have, up to the watermark of the batch."""
         for working in self._working.values():  # inputs stand before what is made of them
-            working.feed([self._last(node, batch) for node in working.inputs], batch.watermark_ms)
+            working.feed([self.last_of(node, batch) for node in working.inputs], batch.watermark_ms)
         self._watermark_ms = batch.watermark_ms
-        return [self._last(node, batch) for node in self._wanted]
+        return [self.last_of(node, batch) for node in self._wanted]
 
     def reads_from(self, given_ms: int) -> int:
         """From when on the merged events make all that is given at or after a time; NEVER_MS: it takes all of them."""
@@ -216,7 +239,8 @@ class Graph:
                     events_ms = min(events_ms, begin_ms)
         return begins[::-1], events_ms
 
-    def _last(self, node: Node, batch: Batch) -> Batch:
+    def last_of(self, node: Node, batch: Batch) -> Batch:
+        """What a stream had in the step that was fed this batch."""
         found = self._working.get(node)
         return batch if found is None else found.last
 

@@ -11,7 +11,9 @@ from typing import TYPE_CHECKING, Final
 
 from .aggregates import Aggregate, Kind
 from .errors import PlanError
+from .graph import Written, call_of, in_groups
 from .groupable import Groupable
+from .names import check_attribute
 from .operators import folds
 from .operators.crossing import Crossing
 from .operators.running import Running, RunningValues
@@ -30,7 +32,7 @@ FOLDS: Final = {
 
 def ema(attribute: str, n: float, *, start: float | None = 0.0) -> Running:
     """The exponential moving average of an attribute: smoothing 2 / (1 + n), from `start`, or None: the first value."""
-    _check_name(attribute, "ema()")
+    check_attribute("ema()", attribute)
     if not n >= 1:
         raise PlanError(f"ema({attribute!r}, {n!r}): over how many events, 1 or more, such as ema({attribute!r}, 38)")
     return Running(f"ema({attribute!r}, {n}, start={start})", attribute, folds.ema(n, start))
@@ -38,7 +40,7 @@ def ema(attribute: str, n: float, *, start: float | None = 0.0) -> Running:
 
 def previous(attribute: str) -> Running:
     """The attribute of the event before, in the same group; null for the first."""
-    _check_name(attribute, "previous()")
+    check_attribute("previous()", attribute)
     return Running(f"previous({attribute!r})", attribute, folds.previous)
 
 
@@ -58,24 +60,27 @@ class Remembering(Groupable):
         stream, by = self.as_grouped.stream, self.as_grouped.by
         if taken := sorted({*by} & {*wanted}):
             raise PlanError(f"running({taken[0]}=…) has the name of an attribute of the group: give it another")
+        self.as_grouped.warn_of_lost_groups("running")
         name = stream.merged.numbered("running")
         settings = [by, [[name, one.text] for name, one in wanted.items()]]
-        return stream.named(name, settings, partial(RunningValues, name, by, wanted))
+        words = f"running({', '.join(f'{name}={one.text}' for name, one in wanted.items())})"
+        reads = [*by, *(one.attribute for one in wanted.values() if one.attribute is not None)]
+        written = Written(in_groups(by, words), by, (reads,))
+        return stream.named(name, settings, partial(RunningValues, name, by, wanted), written=written)
 
     def crossing(self, attribute: str, other: str | float) -> Stream:
         """Each event at which an attribute has passed another, or a number; its `crossing` is "up" or "down"."""
-        _check_name(attribute, "crossing()")
+        check_attribute("crossing()", attribute)
         if isinstance(other, bool) or not isinstance(other, int | float):
-            _check_name(other, "crossing()")
+            check_attribute("crossing()", other)
         stream, by = self.as_grouped.stream, self.as_grouped.by
+        self.as_grouped.warn_of_lost_groups("crossing")
         name = stream.merged.numbered("crossing")
-        return stream.named(name, [by, attribute, other], partial(Crossing, name, by, attribute, other))
-
-
-def _check_name(given: object, word: str) -> None:
-    """Raises: PlanError."""
-    if not isinstance(given, str):
-        raise PlanError(f"{word} takes the name of an attribute, not {given!r}: assign(name=…) gives a value a name")
+        reads = [*by, attribute, *([other] if isinstance(other, str) else [])]
+        written = Written(in_groups(by, call_of("crossing", attribute, other)), by, (reads,))
+        return stream.named(
+            name, [by, attribute, other], partial(Crossing, name, by, attribute, other), written=written
+        )
 
 
 def running_of(name: str, given: object) -> Running:
@@ -85,7 +90,7 @@ def running_of(name: str, given: object) -> Running:
     if isinstance(given, Aggregate) and given.kind is Kind.COUNT and given.attribute is None:
         return Running("count()", None, folds.events)
     if isinstance(given, Aggregate) and given.kind in FOLDS:
-        _check_name(given.attribute, f"{given.kind}()")
+        check_attribute(f"{given.kind}()", given.attribute)
         return Running(f"{given.kind}({given.attribute!r})", given.attribute, FOLDS[given.kind])
     raise PlanError(
         f"running({name}={given!r}): write cep.ema('price', 38), cep.previous('price'), or one of cep.count(),"

@@ -11,6 +11,7 @@ import logging
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from typing import cast
 from weakref import WeakKeyDictionary, WeakValueDictionary
 
 import faust
@@ -21,13 +22,16 @@ from .clients import (
     Consumer,
     TopicPartition,
     Topics,
+    before_worker,
     brokers_of,
+    channels_of_agents,
     group_of,
     id_of,
     is_exactly_once,
     is_passing,
     new_consumer,
     pause_only,
+    staying_in_group,
     subscribe,
     version_of,
 )
@@ -36,14 +40,17 @@ from .delivery import AtLeastOnce, Delivery, ExactlyOnce, WithOthers
 from .durations import milliseconds
 from .errors import PlanError, SourceError
 from .graph import EVENTS, Graph, Node
+from .names import check_attribute
 from .outlets import BatchOutlet, RowOutlet, Sink, TopicSink
 from .records import KEYED_VIEW, TICKS_VIEW, TIME_VIEW, Record, Tick, tick_of
 from .reporting import AppsTopic, Reporter
 from .reports import EVERY_S, About, report_of
 from .starting import Backfill, since_ms_of
-from .streams import Address, Asked, EventStream, Merged, MergePlan, check_topics
+from .streams import Address, Asked, EventStream, Merged, MergePlan, advice_for_agent_or_none, check_topics
 from .task import Inputs, Part, Task, check_same_app, digest_of
 from .topics import Elsewhere, Size, TopicElsewhere, brokers_at
+from .watching import Watch
+from .windows import Span
 
 POLL_MS = 100
 TICK_MS = 25
@@ -53,6 +60,12 @@ RETRY_S = 1.0
 HANDOVER_S = 5.0
 # Then its clients have this long to end what they began, and as long again to close.
 CLOSE_S = 2.0
+LATENESS = "2s"
+IDLE = "5s"
+UNUSED = (
+    "nothing is asked of this stream, so it is not read: end a result with .to(topic), or give an agent .rows() or"
+    " .batches()"
+)
 
 log = logging.getLogger(__name__)
 
@@ -63,8 +76,8 @@ def merge(  # noqa: PLR0913 - one parameter a word of the stream
     app: faust.App,
     *topics: str,
     watermarks: str = "committed",
-    lateness: str | int = "2s",
-    idle: str | int = "5s",
+    lateness: Span | None = None,
+    idle: Span | None = None,
     reports: bool = True,
     key: str | None = None,
     start: Backfill | None = None,
@@ -72,29 +85,49 @@ def merge(  # noqa: PLR0913 - one parameter a word of the stream
     """The events of one or more topics as one stream in event-time order.
 
     watermarks: "committed" reads a Timesplit topic by its ticks (`t.__time`, `t.__ticks`): lateness and idleness are
-    the topic's own. "guessed" reads the topic of any Kafka broker, with `lateness` and `idle` judged on this side.
+    the topic's own. "guessed" reads the topic of any Kafka broker, with `lateness` and `idle` judged on this side:
+    2 and 5 seconds unless they are given.
     reports: a worker tells Timesplit every ten seconds how far it is; with guessed watermarks it never does.
     key: the attribute by which the records of all these topics are keyed. Then all workers of the app share their
     partitions, and whatever is grouped is grouped by it. By default one worker works, and the others stand by.
     start: `cep.backfill(since="2026-01-01")` has a new app give rows from then on; by default from the first event on.
     Raises: PlanError.
     """
+    if isinstance(cast("object", app), str):
+        raise PlanError(f"merge() takes the app first: write cep.merge(app, {app!r})")
+    if key is not None:
+        check_attribute("merge(key=…)", key)
     if watermarks not in {"committed", "guessed"}:
         raise PlanError(f'watermarks must be "committed" or "guessed", not {watermarks!r}')
     plan = MergePlan(
         topics=check_topics(topics),
         is_committed=watermarks == "committed",
-        lateness_ms=milliseconds(lateness),
-        idle_ms=milliseconds(idle),
+        lateness_ms=milliseconds(LATENESS if lateness is None else lateness),
+        idle_ms=milliseconds(IDLE if idle is None else idle),
         is_reported=reports and watermarks == "committed",
         key=key,
         since_ms=since_ms_of(start),
     )
     group = "+".join(plan.topics)
-    if group in _merged.setdefault(app, WeakValueDictionary()):
+    if app not in _merged:
+        _merged[app] = WeakValueDictionary()
+        before_worker(app, check_agents)
+    if group in _merged[app]:
         raise PlanError(f"{list(topics)} are merged twice in this app: give the first stream several results")
     runner = _merged[app][group] = Runner(app, plan)
-    return EventStream(Merged(plan, runner), EVENTS)
+    app.service(runner)  # pyright: ignore[reportArgumentType] - faust takes an instance as well as a class
+    merged = Merged(plan, runner, runner.warnings)
+    for word, given in (("lateness", lateness), ("idle", idle)):
+        if plan.is_committed and given is not None:
+            merged.warn(f'{word}= counts only with watermarks="guessed": the setting {word}.ms of each topic holds')
+    return EventStream(merged, EVENTS)
+
+
+def check_agents(app: faust.App) -> None:
+    """Faust looks at what an agent was given only when it starts, and knows no streams. Raises: PlanError."""
+    for name, channel in channels_of_agents(app).items():
+        if advice := advice_for_agent_or_none(channel):
+            raise PlanError(f"the agent {name} is given no channel: {advice}")
 
 
 def asked_of(app: faust.App) -> list[Asked]:
@@ -103,7 +136,7 @@ def asked_of(app: faust.App) -> list[Asked]:
 
 
 class Runner(Service):
-    """Owns the clients and the pipeline of one merged stream; started by the app once a result is asked for.
+    """Owns the clients and the pipeline of one merged stream; started by the app, and idle if nothing is asked for.
 
     Invariant: `_at_work` is None while this worker stands by. It is changed under `_step_lock`, and taken away by a
     rebalance once the step under way has ended.
@@ -113,6 +146,7 @@ class Runner(Service):
         super().__init__()  # pyright: ignore[reportUnknownMemberType] - mode has no types
         self._app = app
         self._plan = plan
+        self.warnings: list[str] = []
         self._outputs: list[tuple[Node, Sink | Elsewhere]] = []
         self._batches: list[BatchOutlet] = []
         view = KEYED_VIEW if plan.key else TIME_VIEW
@@ -128,6 +162,7 @@ class Runner(Service):
         self._change_count = 0
         self._is_moving = False
         self._has_states = False
+        self._watch = Watch((), plan.topics)
         self._reporter: Reporter | None = None
 
     # -- what is asked for, while the app is built --
@@ -153,17 +188,15 @@ class Runner(Service):
 
     def hand_batches(self, rows_max: int) -> BatchOutlet:
         outlet = BatchOutlet(self._app, rows_max)
-        self._attach()
         self._batches.append(outlet)
         return outlet
 
     def _add(self, node: Node, sink: Sink | Elsewhere) -> None:
-        self._attach()
         self._outputs.append((node, sink))
 
-    def _attach(self) -> None:
-        if not self._outputs and not self._batches:
-            self._app.service(self)  # pyright: ignore[reportArgumentType] - faust takes an instance as well as a class
+    @property
+    def _is_used(self) -> bool:
+        return bool(self._outputs or self._batches)
 
     @property
     def _states(self) -> str:
@@ -172,13 +205,17 @@ class Runner(Service):
 
     @property
     def asked(self) -> Asked:
-        return Asked(self._plan, [(node, sink.name) for node, sink in self._outputs])
+        outputs = [(node, sink.name) for node, sink in self._outputs]
+        warnings = [*self.warnings, *([] if self._is_used else [UNUSED])]
+        return Asked(self._plan, outputs, bool(self._batches), warnings, self._is_exactly_once)
 
     # -- life --
 
     async def on_start(self) -> None:
         let_rest()
-        self._has_states = Graph([node for node, _ in self._outputs]).has_states
+        wanted = [node for node, _ in self._outputs]
+        self._has_states = Graph(wanted).has_states
+        self._watch = Watch(wanted, self._plan.topics, self._plan.key)
         self._group = group_of(self._app, self._plan.topics)
         if self._app.should_stop:
             # Faust starts its services also when it was told to stop meanwhile, and then never stops them.
@@ -220,6 +257,9 @@ class Runner(Service):
 
     @Service.task
     async def _run(self) -> None:
+        if not self._is_used:
+            log.warning("%s: %s", self._group, UNUSED)
+            return
         self._running = asyncio.current_task()
         while not self.should_stop:
             try:
@@ -236,7 +276,7 @@ class Runner(Service):
 
     @Service.task
     async def _report(self) -> None:
-        if self._plan.is_reported:
+        if self._plan.is_reported and self._is_used:
             outbox = AppsTopic(brokers_of(self._app), self._app.conf.topic_replication_factor)
             self._reporter = Reporter(outbox, self._group, self._tell)
             await self._reporter.run(EVERY_S, self.sleep, lambda: self.should_stop)
@@ -290,7 +330,7 @@ class Runner(Service):
         if elsewhere := [sink for _, sink in outputs if isinstance(sink, TopicElsewhere)]:
             delivery = WithOthers(delivery, elsewhere)
         changelog = Changelog(brokers, self._group, number or 0) if self._has_states else None
-        return self._parts.setdefault(number, Part(outputs, self._batches, delivery, changelog))
+        return self._parts.setdefault(number, Part(outputs, self._batches, delivery, changelog, self._watch))
 
     def _sink(self, node: Node, given: Sink | Elsewhere, task: str) -> Sink:
         """Each task has its own for topics."""
@@ -312,14 +352,14 @@ class Runner(Service):
         """Wait until the topics exist, and make those of the results. Raises: SourceError, PlanError, OutputError."""
         told = False
         async with Topics(brokers_of(self._app)) as topics:
-            while missing := await topics.missing_of(self._plan.topics):
+            while missing := await topics.missing_of(self._plan.topics, is_read=True):
                 if not told:
                     log.warning("%s waits for %s, which the broker does not have yet", self._group, missing)
                     told = True
                 await self.sleep(RETRY_S)
                 if self.should_stop:
                     return
-            for source in await topics.missing_of(self._sources):
+            for source in await topics.missing_of(self._sources, is_read=True):
                 raise SourceError(
                     f"the broker has no {source!r}: it commits no watermarks for this topic"
                     ' (a topic with a schema has them); cep.merge(..., watermarks="guessed") reads any topic'
@@ -357,7 +397,8 @@ class Runner(Service):
         if self._at_work is None:
             count = self._change_count
             try:
-                tasks = await self._begin(assigned)
+                with staying_in_group(self._consumer):  # to restore states may take long
+                    tasks = await self._begin(assigned)
             except Exception as error:
                 if self._change_count == count or not is_passing(error):
                     raise
@@ -375,6 +416,8 @@ class Runner(Service):
                 await self._commit(task)
             if self._at_work is not tasks:
                 return
+        for warning in self._watch.warnings(time.monotonic_ns() // 1_000_000):
+            log.warning("%s: %s", self._group, warning)
         pause_only(self._consumer, {one for task in tasks for one in task.ahead})
         if self._ticks is not None:
             enough = zip(*(task.has_ticks_enough for task in tasks), strict=True)

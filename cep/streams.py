@@ -7,17 +7,20 @@ hourly.final().to("departures-hourly")
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar, cast
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, TypeVar, cast
 
 from .aggregates import Aggregate
-from .errors import NonFinalInputError, PlanError
+from .durations import as_written
+from .errors import NonFinalInputError, PlanError, missing_word
 from .events import NEVER_MS, Attributes, Value
-from .expressions import Compute, Expression, called, function_of, text_of
-from .graph import Node, is_of_topics
+from .expressions import Compute, Expression, called, fixed_by, function_of, reads_of, text_of, words_of
+from .graph import Node, Written, call_of, in_groups, is_of_topics
 from .joining import Joining
+from .names import check_topic, instead_of
 from .operators.matching import PARTIAL_MAX, MatchPlan
 from .operators.operator import Operator
 from .operators.single import Assign, Filter, Map, OfStreams, Select
@@ -29,9 +32,40 @@ from .windows import Plan, WindowKind, WindowWords, revised
 if TYPE_CHECKING:
     from .outlets import BatchOutlet, RowOutlet
 
+log = logging.getLogger(__name__)
+
 P = TypeVar("P")
 Address = str | Sequence[str]
 """Of brokers, as `faust.App` takes it."""
+
+# Words that people try where they do not belong, and what is said of each.
+_AGGREGATES: Final = ("aggregate", "count", "sum", "min", "max", "mean", "ohlc", "reduce")
+_NEEDS_WINDOW: Final = dict.fromkeys(
+    ("agg", *_AGGREGATES),
+    "needs a window: write .tumbling('1m').agg(cep.count()), or .running(count=cep.count()) for all events so far",
+)
+_BEHIND_STREAM: Final = {
+    **_NEEDS_WINDOW,
+    "final": "belongs behind agg() alone: this stream is final as it is, so leave it out",
+    "revised": "belongs right behind agg(), in the place of final()",
+    "only": "belongs right behind cep.merge(…)",
+    "batches": "belongs right behind cep.merge(…): .rows() gives any other stream to an agent",
+    "where": "is no word of a stream: write filter()",
+}
+_BEHIND_GROUP: Final = {
+    **_NEEDS_WINDOW,
+    **dict.fromkeys(("filter", "map", "assign", "select", "only"), "takes no groups: write it before group_by()"),
+    **dict.fromkeys(
+        ("final", "to", "rows", "batches"),
+        "takes no groups: behind group_by() stands a window, a join, match(), running() or crossing()",
+    ),
+    "group_by": "is said once, with all attributes: group_by('a', 'b')",
+}
+_BEHIND_WINDOW: Final = {
+    **dict.fromkeys(_AGGREGATES, "is no word of a window: write .agg(cep.count(), cep.sum('price')).final()"),
+    **dict.fromkeys(("final", "revised", "to", "rows"), "needs rows: write .agg(cep.count()) behind the window first"),
+    **dict.fromkeys(("group_by", "filter", "map", "assign", "select"), "takes no windows: write it before the window"),
+}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -52,10 +86,17 @@ class MergePlan:
 
 
 class Asked(NamedTuple):
-    """A merged stream, and what is wanted of it, each with where it goes."""
+    """A merged stream, and what is wanted of it, each with where it goes.
+
+    `has_batches`: an agent takes the events themselves. `warnings`: of what is allowed, but hardly meant.
+    `exactly_once`: as `to` has said it of the topics of the app's own broker; None: as the app says.
+    """
 
     plan: MergePlan
     outputs: Sequence[tuple[Node, str]]
+    has_batches: bool = False
+    warnings: Sequence[str] = ()
+    exactly_once: bool | None = None
 
 
 class Running(Protocol):
@@ -75,7 +116,14 @@ class Merged:
 
     plan: MergePlan
     runner: Running
+    warnings: list[str] = field(default_factory=list[str])
     _names: set[str] = field(default_factory=set[str])
+
+    def warn(self, text: str) -> None:
+        """Of what is allowed, but hardly meant: in the log now, and wherever the plan is told."""
+        if text not in self.warnings:
+            self.warnings.append(text)
+            log.warning("%s: %s", " + ".join(self.plan.topics), text)
 
     def claim(self, name: str) -> None:
         """No other stream of this merge may have this name: row ids are made from it. Raises: PlanError."""
@@ -101,21 +149,29 @@ class Stream(WindowWords, Joining, Remembering):
 
     def filter(self, condition: Expression | Compute) -> Stream:
         """The events for which it holds: `cep.col("price") > 100`, or a function of an event's attributes."""
-        return self.made("filter", [text_of(condition)], partial(Filter, function_of(condition, "filter()")))
+        make = partial(Filter, function_of(condition, "filter()"))
+        by = tuple(name for name in self.node.written.by if name not in fixed_by(condition))
+        written = Written(f"filter({words_of(condition)})", by, (reads_of(condition),))
+        return self.made("filter", [text_of(condition)], make, written)
 
     def map(self, change: Callable[[Attributes], Mapping[str, Value]]) -> Stream:
         """The events with the attributes that the function gives."""
-        return self.made("map", [text_of(change)], partial(Map, called(change, "map()")))
+        make = partial(Map, called(change, "map()"))
+        return self.made("map", [text_of(change)], make, Written(f"map({words_of(change)})", self.node.written.by))
 
     def assign(self, **values: Expression | Compute) -> Stream:
         """The events with more attributes: `assign(total=cep.col("price") * cep.col("qty"))`."""
         functions = {name: function_of(value, f"assign({name}=…)") for name, value in values.items()}
-        return self.made("assign", [[name, text_of(one)] for name, one in values.items()], partial(Assign, functions))
+        words = f"assign({', '.join(f'{name}={words_of(one)}' for name, one in values.items())})"
+        written = Written(words, self.node.written.by, (reads_of(*values.values()),))
+        settings = [[name, text_of(one)] for name, one in values.items()]
+        return self.made("assign", settings, partial(Assign, functions), written)
 
     def select(self, *names: str) -> Stream:
         """The events with these attributes alone."""
         _check_names("select()", names)
-        return self.made("select", names, partial(Select, names))
+        by = tuple(name for name in self.node.written.by if name in names)
+        return self.made("select", names, partial(Select, names), Written(call_of("select", *names), by, (names,)))
 
     def group_by(self, *attributes: str) -> Grouped:
         """One window for each combination of these attributes: top-level keys of JSON values."""
@@ -146,8 +202,9 @@ class Stream(WindowWords, Joining, Remembering):
         broker: another one, such as "kafka://other:9092". broker_credentials: who logs in there, as `faust.App` takes
         them; those of the app go to its own broker alone. Raises: PlanError.
         """
+        check_topic("to()", topic)
         if broker is None:
-            _check_no_login(topic, broker_credentials)
+            _check_own_broker(self.merged, topic, broker_credentials)
             self.merged.runner.publish(self.node, topic, exactly_once=exactly_once)
         else:
             runner = self.merged.runner
@@ -157,14 +214,16 @@ class Stream(WindowWords, Joining, Remembering):
         """A channel of `Row`, for an agent of this app; committed once the agent has come back for the next one."""
         return self.merged.runner.hand_rows(self.node)
 
-    def made(self, kind: str, settings: Sequence[object], make: Callable[[], Operator]) -> Stream:
+    def made(self, kind: str, settings: Sequence[object], make: Callable[[], Operator], written: Written) -> Stream:
         """What an operator makes of this stream alone."""
-        return self.named(self.merged.numbered(kind), settings, make)
+        return self.named(self.merged.numbered(kind), settings, make, written=written)
 
-    def named(self, name: str, settings: Sequence[object], make: Callable[[], Operator], *others: Stream) -> Stream:
+    def named(
+        self, name: str, settings: Sequence[object], make: Callable[[], Operator], *others: Stream, written: Written
+    ) -> Stream:
         """What an operator makes of this stream and others of its merge."""
         inputs = (self.node, *(other.node for other in others))
-        return Stream(self.merged, Node(name, [name, *settings], inputs, make))
+        return Stream(self.merged, Node(name, [name, *settings], inputs, make, written=written))
 
     @property
     def as_grouped(self) -> Grouped:
@@ -174,6 +233,11 @@ class Stream(WindowWords, Joining, Remembering):
     @property
     def stream_and_groups(self) -> tuple[Stream, tuple[str, ...]]:
         return self, ()
+
+    if not TYPE_CHECKING:
+
+        def __getattr__(self, word: str) -> object:
+            raise missing_word(self, word, _BEHIND_STREAM.get(word))
 
 
 @dataclass(frozen=True, slots=True)
@@ -185,7 +249,8 @@ class EventStream(Stream):
         known = self.merged.plan.topics
         if missing := sorted({*topics} - {*known}) or (not topics and ["nothing"]):
             raise PlanError(f"only({', '.join(map(repr, missing))}): this stream has {', '.join(known)}")
-        return self.made("only", sorted(topics), partial(OfStreams, frozenset(map(known.index, topics))))
+        make = partial(OfStreams, frozenset(map(known.index, topics)))
+        return self.made("only", sorted(topics), make, Written(call_of("only", *topics)))
 
     def batches(self, *, max_rows: int = 8_192) -> BatchOutlet:
         """A channel of `Batch`: the events in total order with their watermark, for an agent of this app.
@@ -226,6 +291,14 @@ class Grouped(WindowWords, Joining, Remembering):
     def stream_and_groups(self) -> tuple[Stream, tuple[str, ...]]:
         return self.stream, self.by
 
+    def warn_of_lost_groups(self, word: str) -> None:
+        """Where a word takes all events together that were made by groups: a group lasts for one word."""
+        if not self.by and (before := self.stream.node.written.by):
+            self.stream.merged.warn(
+                f"{word}() takes the events of all groups together, as a group lasts for one word: write"
+                f" {in_groups(before, f'{word}(…)')} to keep them apart"
+            )
+
     def match(self, pattern: Pattern, *, name: str | None = None, max_partial: int = PARTIAL_MAX) -> Stream:
         """An event for each match within a group: `match_start`, `match_end`, the group, and a list for each step.
 
@@ -239,7 +312,15 @@ class Grouped(WindowWords, Joining, Remembering):
         plan = MatchPlan(wanted, pattern, by=self.by, topics=topics, partial_max=max_partial)
         if name is not None:
             merged.claim(name)
-        return self.stream.named(wanted, [self.by, *pattern.settings], partial(matching_of, plan))
+        self.warn_of_lost_groups("match")
+        reads = [*self.by, *(name for step in pattern.steps for name in step.reads)]
+        written = Written(in_groups(self.by, f"match({pattern.words})"), self.by, (reads,))
+        return self.stream.named(wanted, [self.by, *pattern.settings], partial(matching_of, plan), written=written)
+
+    if not TYPE_CHECKING:
+
+        def __getattr__(self, word: str) -> object:
+            raise missing_word(self, word, _BEHIND_GROUP.get(word))
 
 
 @dataclass(frozen=True, slots=True)
@@ -259,6 +340,11 @@ class Windowed:
         plan = self.kind.plan(name=wanted, by=self.by, aggregates=aggregates)
         self.stream.merged.claim(wanted)
         return Results(self.stream.merged, self.kind.node(plan, self.stream.node), plan)
+
+    if not TYPE_CHECKING:
+
+        def __getattr__(self, word: str) -> object:
+            raise missing_word(self, word, _BEHIND_WINDOW.get(word))
 
 
 class _NotFinal:
@@ -294,7 +380,8 @@ class Results(_NotFinal):
         """
         node = revised(self.plan, within, self.node.inputs[0])
         self.merged.claim(node.name)
-        return Revisions(self.merged, node)
+        words = f"{self.node.written.words}.{call_of('revised', within=as_written(within))}"
+        return Revisions(self.merged, replace(node, written=self.node.written._replace(words=words)))
 
 
 @dataclass(frozen=True, slots=True)
@@ -306,8 +393,9 @@ class Revisions(_NotFinal):
 
     def to(self, topic: str, *, broker: Address | None = None, broker_credentials: object = None) -> None:
         """Publish each row, at least once, to a topic of its own; `broker`: as for final rows. Raises: PlanError."""
+        check_topic("to()", topic)
         if broker is None:
-            _check_no_login(topic, broker_credentials)
+            _check_own_broker(self.merged, topic, broker_credentials)
             self.merged.runner.publish(self.node, topic, exactly_once=None)
         else:
             runner = self.merged.runner
@@ -319,27 +407,41 @@ class FinalResults(Stream):
     """Results that never change: each row is given once its window is closed by the watermark."""
 
 
+def advice_for_agent_or_none(channel: object) -> str | None:
+    """What an agent has to be given instead, if this is a word of an app that is no channel."""
+    if isinstance(channel, Stream):
+        return "write .rows() behind it" + (", or .batches()" if isinstance(channel, EventStream) else "")
+    if isinstance(channel, Results):
+        return "write .final().rows() behind it"
+    if isinstance(channel, Revisions):
+        return "revisions go to a topic: write .to(…) behind them"
+    if isinstance(channel, Grouped | Windowed):
+        return "write a result, such as .tumbling('1m').agg(cep.count()).final().rows()"
+    return None
+
+
 def _check_names(word: str, names: Sequence[object]) -> None:
     """Raises: PlanError."""
     if not names:
         raise PlanError(f"{word} needs an attribute")
     for name in names:
         if not isinstance(name, str):
-            raise PlanError(
-                f"{word} takes names of attributes, one behind the other, not {name!r}: assign(name=…) gives a value"
-                " a name"
-            )
+            raise PlanError(f"{word} takes names of attributes, one behind the other, not {instead_of(name)}")
 
 
-def _check_no_login(topic: str, credentials: object) -> None:
+def _check_own_broker(merged: Merged, topic: str, credentials: object) -> None:
     """Raises: PlanError."""
     if credentials is not None:
         raise PlanError(f"to({topic!r}, broker_credentials=…): also say to which broker=")
+    if topic in merged.plan.topics:
+        merged.warn(f"to({topic!r}) writes to a topic that this stream reads: its rows come back as events")
 
 
 def check_topics(topics: Sequence[str]) -> tuple[str, ...]:
     if not topics:
         raise PlanError("merge() needs a topic")
+    for topic in topics:
+        check_topic("merge()", topic)
     if len(set(topics)) != len(topics):
         raise PlanError(f"a topic is named twice: {list(topics)}")
     return tuple(topics)

@@ -6,11 +6,14 @@ def test_candles():
     assert row.values["high(price)"] == 7
 """
 
+import logging
 import random
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from itertools import accumulate
-from typing import TYPE_CHECKING, Final
+from numbers import Real
+from typing import TYPE_CHECKING, Final, cast
 
 from .errors import PlanError
 from .events import NEVER_MS, Attributes, Event, Row
@@ -19,6 +22,7 @@ from .pipeline import Pipeline
 from .readers import Arrived
 from .starting import emitted_before
 from .streams import Asked
+from .watching import Watch
 
 if TYPE_CHECKING:
     import faust
@@ -28,6 +32,8 @@ END_MS: Final = 1 << 62
 """After every event: all windows are closed."""
 Written = tuple[int, Attributes | None] | tuple[int, Attributes | None, str | bytes | None]
 """A timestamp in milliseconds, the attributes or a null value, and perhaps the key of the record."""
+
+log = logging.getLogger(__name__)
 
 
 def replay(
@@ -41,23 +47,44 @@ def replay(
 
     events: of each topic, in the order in which they are written: `(timestamp_ms, attributes)`, or with a key behind.
     shuffle: the seed of another order of arrival, in other batches; the results are the same. until: how far event time
-    has come. Raises: PlanError for topics that the app does not read.
+    has come. Attributes that the app names and no event has are logged as a warning.
+    Raises: PlanError for topics that the app does not read, and for events of another form.
     """
-    from .shell import asked_of
+    from .shell import asked_of, check_agents
 
+    if not isinstance(cast("object", events), Mapping):
+        raise PlanError("replay() takes the events of each topic: write {'trades': [(0, {'price': 5})]}")
+    if not isinstance(cast("object", until), Real):
+        raise PlanError(f"until={until!r}: write the time as a number of milliseconds")
+    check_agents(app)
     asked = asked_of(app)
     if unread := events.keys() - {topic for one in asked for topic in one.plan.topics}:
         raise PlanError(f"the app does not read {', '.join(sorted(unread))}")
     found: defaultdict[str, list[Row]] = defaultdict(list)
     for one in asked:
         given = [
-            Event(written[0], stream, 0, offset, written[1] or {}, _key_or_none(written))
+            _event(topic, stream, offset, written)
             for stream, topic in enumerate(one.plan.topics)
             for offset, written in enumerate(events.get(topic, ()))
         ]
         for place, rows in _rows(one, given, shuffle, until):
             found[_name(*one.outputs[place])] += rows
     return dict(found)
+
+
+def _event(topic: str, stream: int, offset: int, written: Written) -> Event:
+    """Raises: PlanError."""
+    if fault := _fault_or_none(written):
+        raise PlanError(f"event {offset} of {topic} is {written!r:.200}: {fault}")
+    return Event(written[0], stream, 0, offset, written[1] or {}, _key_or_none(written))
+
+
+def _fault_or_none(written: object) -> str | None:
+    is_sequence = isinstance(written, Sequence) and not isinstance(written, str)
+    parts = cast("Sequence[object]", written if is_sequence else ())
+    if len(parts) not in {2, 3} or (parts[1] and not hasattr(parts[1], "get")):
+        return "write (milliseconds, attributes), such as (0, {'price': 5}), perhaps with a key behind"
+    return None if isinstance(parts[0], Real) else "write its time as a number of milliseconds"
 
 
 def _key_or_none(written: Written) -> bytes | None:
@@ -68,17 +95,22 @@ def _key_or_none(written: Written) -> bytes | None:
 def _rows(asked: Asked, given: Sequence[Event], shuffle: int | None, until_ms: int) -> Iterator[tuple[int, list[Row]]]:
     """Of each output, step by step."""
     streams = range(len(asked.plan.topics))
+    wanted = [node for node, _ in asked.outputs]
+    watch = Watch(wanted, asked.plan.topics)
     pipeline = Pipeline(
         streams,
-        [node for node, _ in asked.outputs],
+        wanted,
         complete_ms=[NEVER_MS] * len(streams),
         emitted_ms=emitted_before(asked.plan.since_ms),
         since_ms=asked.plan.since_ms,
+        look=partial(watch.look, 0),
     )
     for arrived, watermark_ms in _arrivals(given, shuffle, until_ms):
         for stream in streams:
             pipeline.feed(stream, Arrived([event for event in arrived if event[1] == stream], (), watermark_ms))
         yield from enumerate(pipeline.step()[1])
+    for warning in watch.warnings(None):
+        log.warning("%s", warning)
 
 
 def _arrivals(given: Sequence[Event], shuffle: int | None, until_ms: int) -> Iterator[tuple[Sequence[Event], int]]:
