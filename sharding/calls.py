@@ -38,6 +38,9 @@ class CallKind(IntEnum):
     TELL_GROUP = 88
     PLACE_GROUP = 89
     TELL_FIGURES = 96
+    BUFFER_BATCH = 104
+    RESEND_FLUSH = 105
+    FLUSH_BUFFERS = 106
 
 
 CallHandler = Callable[[Peer, memoryview], Awaitable[Sequence[Buffer]]]

@@ -227,7 +227,7 @@ class DiskBudget:
             roomy = [one for one in others if int(one.node_id) not in full]
             if shard.is_leader and roomy and self._has_room(shard):
                 try:
-                    await shard.group.transfer(max(roomy, key=lambda one: one.match).node_id)
+                    await shard.transfer(max(roomy, key=lambda one: one.match).node_id)
                 except RaftError as error:
                     self._logger.info("shard %d stays on a full disk: %s", shard.shard_id, error)
         return HAND_OVER_PAUSE_S

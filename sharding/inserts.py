@@ -4,6 +4,8 @@ A key chooses the partition as Kafka's producers do (murmur2); records without o
 that go to one partition keep their order, in as few batches as the topic's `max.message.bytes` allows. Partitions are
 independent: where one refuses, the others still store, and the outcome says so per record. A partition that is led by
 another node gets its batches there, one after the other.
+
+With `ack="buffer"` the same batches go to the buffers of the leaders instead (`buffers`), and are answered from there.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -16,15 +18,22 @@ import anyio.to_thread
 
 from store.errors import BatchError
 
+from .buffer_values import Ack
 from .checking import checked
 from .errors import InvalidTopicError, NotLeaderError, ShardingError, TimedOutError
 from .interfaces import OFFSETS_TOPIC, Appended, NodeApi, PartitionApi, Topic
-from .record_batches import Built, BuiltBatch, NewRecord, RecordColumns, Rows, batched
+from .record_batches import Built, BuiltBatch, NewRecord, RecordColumns, Rows, batched, size_bound
 from .streams.tokens import written
 from .topic_configs import integer_of
 
 BATCH_BYTES_MAX = 512 * 1024
+# A buffer reads a batch in the event loop: about a millisecond.
+BUFFERED_BATCH_BYTES_MAX = 128 * 1024
+# So little is built in less time than it takes to wake a thread.
+INLINE_RECORDS_MAX = 100
+INLINE_BYTES_MAX = 8 * 1024
 APPEND_DEADLINE_S = 30.0
+NO_OFFSET = -1
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,6 +42,13 @@ class Stored:
 
     partition: int
     offset: int
+
+
+@dataclass(frozen=True, slots=True)
+class Buffered(Stored):
+    """A record in the memory of its partition's leader, which flushes it within `rpo_ms`. Its offset is -1."""
+
+    rpo_ms: int
 
 
 Outcome = Stored | Exception
@@ -50,7 +66,7 @@ class Inserts:
         self._limiter = limiter
         self._turns = count()
 
-    async def insert(self, topic: Topic, records: Sequence[NewRecord]) -> list[Outcome]:
+    async def insert(self, topic: Topic, records: Sequence[NewRecord], ack: Ack = "quorum") -> list[Outcome]:
         """Where each record is, or why it is not known to be stored; in the order given.
 
         An error is a refusal, or TimedOutError and NotLeaderError: then the record may be stored all the same.
@@ -59,22 +75,58 @@ class Inserts:
         if topic.name == OFFSETS_TOPIC and not self._is_of_node:
             raise InvalidTopicError(f"{topic.name!r} is written by the nodes alone")
         now_ms = self._now_ms()
-        bytes_max = min(BATCH_BYTES_MAX, integer_of(topic.configs, "max.message.bytes"))
+        bytes_max = BATCH_BYTES_MAX if ack == "quorum" else BUFFERED_BATCH_BYTES_MAX
+        bytes_max = min(bytes_max, integer_of(topic.configs, "max.message.bytes"))
 
         def build() -> Built:
             return batched(records, self._rows_by_partition(topic, records), now_ms, bytes_max)
 
         # Hashing and building are pure computing over up to 100,000 records: they must not hold up the loop.
-        built = await anyio.to_thread.run_sync(build, limiter=self._limiter)
+        is_small = len(records) <= INLINE_RECORDS_MAX and sum(map(size_bound, records)) <= INLINE_BYTES_MAX
+        built = build() if is_small else await anyio.to_thread.run_sync(build, limiter=self._limiter)
         partitions = {index: self._partition_or_none(topic, index) for index in built.partitions}
         outcomes: list[Outcome] = [TimedOutError("no answer in time: the record may be stored")] * len(records)
         for row, error in built.refused:
             outcomes[row] = error
+        if ack == "buffer":
+            await self._buffer(topic, built.batches, outcomes)
+            return outcomes
         appends = _Appends(
             outcomes, lambda index, batch: self._node.append_elsewhere(topic, index, batch), self._limiter, self._now_ms
         )
         await appends.run(built.batches, partitions)
         return outcomes
+
+    async def _buffer(self, topic: Topic, built: Sequence[BuiltBatch], outcomes: list[Outcome]) -> None:
+        """The partitions side by side: one that is led elsewhere, or whose buffer is full, holds up no other."""
+        of_partitions: dict[int, list[BuiltBatch]] = {}
+        for batch in built:
+            of_partitions.setdefault(batch.partition, []).append(batch)
+        with anyio.move_on_after(APPEND_DEADLINE_S):
+            if len(of_partitions) == 1:
+                await self._buffer_in_order(topic, built, outcomes)
+                return
+            async with anyio.create_task_group() as tasks:
+                for of_partition in of_partitions.values():
+                    tasks.start_soon(self._buffer_in_order, topic, of_partition, outcomes)
+
+    async def _buffer_in_order(self, topic: Topic, built: Sequence[BuiltBatch], outcomes: list[Outcome]) -> None:
+        """Of one partition; what follows a refused batch would overtake it."""
+        index = built[0].partition
+        outcome: Outcome = Buffered(index, NO_OFFSET, integer_of(topic.configs, "buffer.ms"))
+        for number, batch in enumerate(built):
+            if number:
+                await anyio.lowlevel.checkpoint()
+            try:
+                if isinstance(outcome, Buffered) and not await self._node.buffers.take(
+                    topic.topic_id, index, batch.content
+                ):
+                    _tell_stored(outcomes, batch, await self._node.append_elsewhere(topic, index, batch.content))
+                    continue
+            except ShardingError as error:
+                outcome = error
+            for row in batch.rows:
+                outcomes[row] = outcome
 
     def _partition_or_none(self, topic: Topic, index: int) -> PartitionApi | None:
         """None if it is led elsewhere. Raises: UnknownPartitionError."""
@@ -117,6 +169,16 @@ def as_of_insert(topic: Topic, outcomes: Sequence[Outcome]) -> str:
 
 def failures(outcomes: Sequence[Outcome]) -> list[Exception]:
     return [outcome for outcome in outcomes if isinstance(outcome, Exception)]
+
+
+def _tell_stored(outcomes: list[Outcome], batch: BuiltBatch, appended: Appended) -> None:
+    first, rows = appended.base_offset, batch.rows
+    places = [Stored(batch.partition, offset) for offset in range(first, first + len(rows))]
+    if isinstance(rows, range):
+        outcomes[rows.start : rows.stop : rows.step] = places
+        return
+    for row, place in zip(rows, places, strict=True):
+        outcomes[row] = place
 
 
 Forward = Callable[[int, memoryview], Awaitable[Appended]]
@@ -173,18 +235,9 @@ class _Appends:
                 except (ShardingError, BatchError) as error:
                     refused = error
                 else:
-                    self._tell_stored(batch, appended)
+                    _tell_stored(self._outcomes, batch, appended)
                     continue
             self._settle(batch.rows, refused)
-
-    def _tell_stored(self, batch: BuiltBatch, appended: Appended) -> None:
-        first, rows = appended.base_offset, batch.rows
-        places = [Stored(batch.partition, offset) for offset in range(first, first + len(rows))]
-        if isinstance(rows, range):
-            self._outcomes[rows.start : rows.stop : rows.step] = places
-            return
-        for row, place in zip(rows, places, strict=True):
-            self._outcomes[row] = place
 
     async def _append(self, batch: BuiltBatch, partition: PartitionApi) -> Exception | None:
         def on_done(answer: Appended | Exception) -> None:
@@ -192,7 +245,7 @@ class _Appends:
                 self._refused.setdefault(batch.partition, answer)
                 self._settle(batch.rows, answer)
             else:
-                self._tell_stored(batch, answer)
+                _tell_stored(self._outcomes, batch, answer)
             self._pending -= 1
             if not self._pending:
                 self._done.set()

@@ -10,6 +10,7 @@ from uuid import UUID
 import msgspec
 
 from .access.interfaces import AccessApi
+from .buffer_values import BuffersApi
 from .consistency import HAS_ALL, LINEARIZABLE, Consistency, Freshness
 from .descriptions import (
     ClusterAdminApi,
@@ -690,6 +691,8 @@ class NodeApi(Protocol):
     def leaders(self) -> LeadersApi: ...
     @property
     def access(self) -> AccessApi: ...
+    @property
+    def buffers(self) -> BuffersApi: ...
     @property
     def has_consumer_groups(self) -> bool:
         """Whether all nodes know groups whose coordinator assigns."""

@@ -22,6 +22,7 @@ from uuid import UUID
 
 from store.events import TimeRange
 
+from .buffers.buffers import Buffers
 from .calls import NodePeers
 from .cluster.access import Access
 from .cluster.catalog import PRODUCER_IDS_PER_BLOCK, SLOT_KINDS, Catalog, NodeRecord, TopicRecord, check_new_name
@@ -187,6 +188,7 @@ class Node:
             logger=logger,
         )
         self._forwarding = Forwarding(self, peers)
+        self.buffers = Buffers(self, bytes_max=settings.shard.inflight_bytes, folder=settings.folder, logger=logger)
         self._group_list = GroupList(lambda: self._groups, peers, logger=logger)
         self._behind_as_of: dict[int, tuple[int, frozenset[int]]] = {}
 
@@ -194,6 +196,7 @@ class Node:
 
     async def start(self) -> None:
         """Open everything and return when this node serves. Raises: raft.errors.DataDirectoryError, OSError."""
+        await self.buffers.start()
         await self._follower.start()
         await self.upkeep.start_files()
         if self._parts.time is not None:
@@ -249,6 +252,7 @@ class Node:
 
     async def hand_over(self) -> None:
         """Give leadership to others, because this node goes; clients are served all the while. Then comes `close`."""
+        await self.buffers.drain()
         await self._follower.membership.hand_over()
 
     async def close(self) -> None:
@@ -268,7 +272,10 @@ class Node:
             self._groups.close()
         self._refusals.close()
         await self._follower.stop()
-        await self._follower.close()
+        try:
+            await self._follower.close()
+        finally:
+            await self.buffers.close()
 
     # interfaces.NodeApi
 

@@ -85,7 +85,7 @@ def batched(records: Sequence[NewRecord], rows_of: dict[int, Rows], now_ms: int,
         sizes = _sizes_of_columns(records)
         build = _columns_builder(records, now_ms)
     else:
-        sizes = [_size_bound(record) for record in records]
+        sizes = [size_bound(record) for record in records]
         build = _rows_builder(records, now_ms)
     found: list[BuiltBatch] = []
     refused: list[tuple[int, Exception]] = []
@@ -144,7 +144,7 @@ def _sizes_of_columns(records: RecordColumns) -> list[int]:
     return [size + (0 if key is None else len(key)) for size, key in zip(values, records.keys, strict=True)]
 
 
-def _size_bound(record: NewRecord) -> int:
+def size_bound(record: NewRecord) -> int:
     headers = sum(HEADER_OVERHEAD_BYTES + 4 * len(name) + len(value or b"") for name, value in record.headers)
     return RECORD_OVERHEAD_BYTES + len(record.key or b"") + len(record.value or b"") + headers
 

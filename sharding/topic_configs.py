@@ -212,6 +212,14 @@ _OURS = (
         "split.bytes", 256 * MIB,
         "A time split is cut at this size over all partitions, bytes.", least=65_536, acts=True,
     ),
+    _int(
+        "buffer.bytes", MIB, "Records inserted with ack=buffer are flushed at this size, bytes.",
+        least=1, most=16 * MIB, acts=True,
+    ),
+    _int(
+        "buffer.ms", 200, "Records inserted with ack=buffer are flushed this long after the first of them came, ms.",
+        least=1, most=60_000, acts=True,
+    ),
     _long(
         "lateness.ms", 2_000,
         "How far the watermark stays behind the greatest timestamp and the broker's clock, ms.", acts=True,

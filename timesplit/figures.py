@@ -172,6 +172,23 @@ def memory_figures(node: Node) -> Iterable[Figure]:
     yield Figure(name="memory_state", help="0: roomy … 3: records are refused", value=int(memory.state))
 
 
+def buffer_figures(node: Node) -> Iterable[Figure]:
+    state = node.buffers.state()
+    yield Figure(name="buffer_records", help="acknowledged and not committed", value=state.records)
+    yield Figure(name="buffer_bytes", help="acknowledged and not committed", value=state.size_bytes)
+    yield Figure(name="buffer_oldest_seconds", help="since the first of them came", value=state.oldest_ms / 1000)
+    yield Figure(name="buffer_cut_short", help="1: the last run ended while it buffered", value=state.was_cut_short)
+    counters = {
+        "buffer_taken_records": state.taken_records,
+        "buffer_flushes": state.flushes,
+        "buffer_resent_batches": state.resent_batches,
+        "buffer_refused_batches": state.refused_batches,
+        "buffer_lost_records": state.lost_records,
+    }
+    for name, value in counters.items():
+        yield Figure(name=name, help="since start", value=value, is_counter=True)
+
+
 def peer_figures(peering: Peering | None) -> Iterable[Figure]:
     with_tls, without = (0, 0) if peering is None else peering.links.counts()
     for answer, count in (("yes", with_tls), ("no", without)):

@@ -22,6 +22,7 @@ from .door_security import DoorSecurity
 from .exposition import Exposition
 from .exposures import exposures
 from .figures import (
+    buffer_figures,
     build_figures,
     certificate_figures,
     disk_figures,
@@ -103,6 +104,7 @@ def wire_http(  # noqa: PLR0913 - all but two by name
     exposition.add(lambda: group_figures(standings))
     exposition.add(lambda: disk_figures(node))
     exposition.add(lambda: memory_figures(node))
+    exposition.add(lambda: buffer_figures(node))
     exposition.add(lambda: scrub_figures(node))
     exposition.add(lambda: http_figures(counted))
     exposition.add(lambda: flight_figures(flight))

@@ -3,6 +3,8 @@
 from collections.abc import Iterator
 
 from gateway.http.reason import Reason
+from sharding.buffer_values import BufferState
+from sharding.buffers.rules import OVERDUE_MS
 from sharding.disk_rules import DiskState
 from sharding.memory_rules import MemoryState
 from sharding.node import Node
@@ -27,13 +29,24 @@ def reasons(node: Node, *, is_ready: bool, is_stopping: bool) -> list[Reason]:
         found.append(Reason("disk", f"the disk is full, {disk.space.free_bytes} bytes are free: records are refused"))
     if memory is not None and memory.state >= MemoryState.FULL:
         found.append(Reason("memory", f"{memory.used_bytes} bytes of memory are in use: records are refused"))
+    found += _of_buffers(node.buffers.state())
     if is_stopping:
         found.append(Reason("stop", "the node is being stopped"))
     elif not is_ready:
         if unread := _unread(node):
             found.append(Reason("index", f"{unread} records are still to be read into indexes"))
-        found = found or [Reason("start", "the node begins to serve")]
+        if all(one.kind == "buffer" for one in found):
+            found.append(Reason("start", "the node begins to serve"))
     return found
+
+
+def _of_buffers(state: BufferState) -> Iterator[Reason]:
+    if state.oldest_ms > state.rpo_ms + OVERDUE_MS:
+        yield Reason("buffer", f"buffered records have waited {state.oldest_ms} ms for their commit")
+    if state.lost_records:
+        yield Reason("buffer", f"{state.lost_records} buffered records were lost since the start; the log says why")
+    if state.was_cut_short:
+        yield Reason("buffer", "the node's last run ended while it buffered: its last records may be lost")
 
 
 def _unread(node: Node) -> int:

@@ -42,10 +42,11 @@ class RecordPlace(msgspec.Struct):
 
 
 class RecordsAnswer(msgspec.Struct):
-    """Where each record lies, in the order given."""
+    """Where each record lies, in the order given. A buffered one has offset -1, and is flushed within `rpo_ms`."""
 
-    ack: Literal["quorum"]
+    ack: Literal["quorum", "buffer"]
     records: list[RecordPlace]
+    rpo_ms: int = 0
 
 
 class ErasureNode(msgspec.Struct):
@@ -496,11 +497,20 @@ class LoginAnswer(msgspec.Struct):
     is_guarded: bool
 
 
+class BufferedRecords(msgspec.Struct):
+    """`records`: acknowledged and not committed, the first of them `oldest_ms` ago. `lost_records`: since the start."""
+
+    records: int
+    oldest_ms: int
+    lost_records: int
+
+
 class ReadyAnswer(msgspec.Struct):
     """`reasons`: why it is not ready; or, while it is, what it does not do now. `warnings`: who could do harm."""
 
     status: Literal["ready", "not ready"]
     buffered_rpo_ms: int
+    buffered: BufferedRecords | None = None
     reasons: list[Reason] = []
     warnings: list[str] = []
 

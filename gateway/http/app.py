@@ -109,7 +109,17 @@ def build_app(  # noqa: PLR0913 - all but one by name
 
     async def ready(_: Request) -> Response:
         status = 200 if is_ready() else 503
-        said: dict[str, object] = {"status": "ready" if status == 200 else "not ready", "buffered_rpo_ms": 0}
+        buffered = node.buffers.state()
+        said: dict[str, object] = {
+            "status": "ready" if status == 200 else "not ready",
+            "buffered_rpo_ms": buffered.rpo_ms,
+        }
+        if buffered.taken_records:
+            said["buffered"] = {
+                "records": buffered.records,
+                "oldest_ms": buffered.oldest_ms,
+                "lost_records": buffered.lost_records,
+            }
         found = {"reasons": [msgspec.to_builtins(one) for one in reasons()], "warnings": list(warnings())}
         headers = {"Retry-After": str(RETRY_AFTER_S)} if status == 503 else None
         return JSONResponse(said | {name: one for name, one in found.items() if one}, status, headers)
@@ -137,6 +147,7 @@ def build_app(  # noqa: PLR0913 - all but one by name
         route("DELETE", one, topics.delete),
         route("PATCH", one, altering.alter),
         route("POST", one + "/records", topics.append_records),
+        route("POST", one + "/flush", topics.flush),
         route("GET", one + "/events", streams.events),
         route("GET", one + "/aggregate", streams.aggregate),
         route("GET", one + "/latest", streams.latest),

@@ -5,11 +5,12 @@ from typing import Final
 
 from store.queries import Complete, Fill, Order
 
-from .bodies import FILE_CHOICES
+from .bodies import ACKS, FILE_CHOICES
 from .formats import Format
 from .parameters import LIMIT_MAX
 
 PARAMETERS: Final[Mapping[str, str]] = {
+    "ack": "quorum: answered when durable; buffer: answered from the leader's memory",
     "after": "the X-As-Of of an earlier answer: what has come since",
     "agg": "aggregates such as count,sum(qty),ohlc(price); default count",
     "as_of": "with consistency=session: the X-As-Of of what the session has seen",
@@ -80,6 +81,7 @@ NUMBERS: Final[Mapping[tuple[str, str], Mapping[str, object]]] = {
 YES_OR_NO: Final = frozenset(("follow", "part"))
 CHOICES: Final[Mapping[str, tuple[str, ...]]] = {
     **FILE_CHOICES,
+    "ack": ACKS,
     "complete": tuple(Complete),
     "emit": ("final", "changes"),
     "fill": tuple(Fill),

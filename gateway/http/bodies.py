@@ -16,6 +16,7 @@ import msgspec
 import orjson
 from starlette.datastructures import Headers, QueryParams
 
+from sharding.buffer_values import Ack
 from sharding.record_batches import NewRecord
 from store.names import split_at_commas, unquoted
 from store.schema import Schema
@@ -68,7 +69,8 @@ FILE_MEDIA_TYPES: Final = (
 """Those of a kind that most clients know, for who asks what is taken."""
 FILE_CHOICES: Final = {"decimal": (".", ","), "dates": (DAY_FIRST, MONTH_FIRST), "unit": tuple(UNITS)}
 FILE_PARAMETERS: Final = frozenset(("time", "key", "text", "mixed", "unit", "decimal", "dates", "sheet"))
-RECORDS_NAMES: Final = FILE_PARAMETERS | {"rows"}
+RECORDS_NAMES: Final = FILE_PARAMETERS | {"rows", "ack"}
+ACKS: Final = ("quorum", "buffer")
 _ROWS = re.compile(r"(\d{1,9})-(\d{1,9})", re.ASCII)
 
 
@@ -80,6 +82,7 @@ class WantedBody:
     options: Options
     is_plain: bool
     rows: slice | None = None
+    ack: Ack = "quorum"
 
 
 def wanted_body(headers: Headers, parameters: QueryParams, schema: Schema | None, bytes_max: int) -> WantedBody:
@@ -104,7 +107,9 @@ def wanted_body(headers: Headers, parameters: QueryParams, schema: Schema | None
         rows_max=RECORDS_MAX if rows is None else None,
     )
     is_plain = form in {"json", "lines"} and not packing and options.encoding is None and rows is None
-    return WantedBody(form, options, is_plain, rows)
+    if (ack := asked.get("ack", "quorum")) not in ACKS:
+        raise HttpError(400, f"ack: {ack!r} must be one of {' '.join(ACKS)}")
+    return WantedBody(form, options, is_plain, rows, ack)
 
 
 def file_options(asked: Mapping[str, str]) -> Options:

@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from sharding.altering import TopicChanges
+from sharding.buffer_values import Flushed
 
 from ..files.envelopes import RecordWanted
 from . import answered as of
@@ -89,13 +90,14 @@ OPERATIONS: Final[Mapping[str, Operation]] = {
     "PATCH /topics/{topic}": Operation("Change its settings", of.TopicAnswer, body=TopicChanges, others=WRITES),
     "DELETE /topics/{topic}": Operation("Delete it", status=204, others=WRITES),
     "POST /topics/{topic}/records": Operation(
-        "Put records in; durable when answered",
+        "Put records in; durable when answered, unless ack=buffer",
         of.RecordsAnswer,
         names=RECORDS_NAMES,
         body=RecordsWanted,
         others=(415, 504, 507),
         files=FILE_MEDIA_TYPES,
     ),
+    "POST /topics/{topic}/flush": Operation("Wait until what was put in with ack=buffer is committed", Flushed),
     "GET /topics/{topic}/events": Operation(
         "Events of a time range", of.RowsAnswer, names=EVENTS_NAMES, media=FOLLOWED, others=(410, 413)
     ),

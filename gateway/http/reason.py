@@ -4,7 +4,7 @@ import msgspec
 
 
 class Reason(msgspec.Struct, omit_defaults=True):
-    """In words. `kind`: coordinators, shard, node, index, disk, memory, start or stop; `id`: which one."""
+    """In words. `kind`: coordinators, shard, node, index, disk, memory, buffer, start or stop; `id`: which one."""
 
     kind: str
     what: str

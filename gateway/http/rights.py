@@ -81,6 +81,7 @@ RIGHTS: Final[Mapping[str, Need | str]] = {
     "PATCH /topics/{topic}": "`AlterConfigs` topic; for partitions `Alter` topic",
     "DELETE /topics/{topic}": "`Delete` cluster or `Delete` topic",
     "POST /topics/{topic}/records": topic(Operation.WRITE),
+    "POST /topics/{topic}/flush": topic(Operation.WRITE),
     "GET /topics/{topic}/events": topic(Operation.READ),
     "GET /topics/{topic}/aggregate": topic(Operation.READ),
     "GET /topics/{topic}/latest": topic(Operation.READ),
@@ -132,7 +133,15 @@ LIMITED: Final[Mapping[str, QuotaKey]] = {
 }
 """What counts for a quota."""
 UNNOTED: Final = frozenset(
-    {"POST /topics/{topic}/records", "POST /login", "DELETE /login", "POST /sql", "POST /queries", "POST /preview"}
+    {
+        "POST /topics/{topic}/records",
+        "POST /topics/{topic}/flush",
+        "POST /login",
+        "DELETE /login",
+        "POST /sql",
+        "POST /queries",
+        "POST /preview",
+    }
 )
 """What changes something and does not stand in the audit log, or there by other words."""
 _SEEING: Final = (Operation.DESCRIBE, Operation.READ, Operation.WRITE, Operation.DELETE, Operation.ALTER)

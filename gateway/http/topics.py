@@ -11,7 +11,7 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
 from sharding.access.interfaces import Asker, Operation, ResourceType
-from sharding.inserts import Inserts, Outcome, Stored, as_of_insert, failures
+from sharding.inserts import Buffered, Inserts, Outcome, Stored, as_of_insert, failures
 from sharding.interfaces import NewTopic, NodeApi, Topic
 from store.schema import Schema
 
@@ -121,18 +121,22 @@ class Topics:
         return Response(status_code=204)
 
     async def append_records(self, request: Request) -> Response:
-        """Store records, durable when answered: where each one is, in the order given."""
+        """Store records, durable when answered unless `ack=buffer`: where each one is, in the order given."""
         topic = self._topic(request)
         wanted = wanted_body(request.headers, request.query_params, topic.schema, self._body_bytes_max)
         async with self._admission.body(request) as body:
             is_small = wanted.is_plain and len(body) <= INLINE_BYTES_MAX
             records = await self._computed(is_small, lambda: new_records(body, wanted))
-            outcomes = await self._inserts.insert(topic, records)
+            outcomes = await self._inserts.insert(topic, records, wanted.ack)
         refused = failures(outcomes)
         self._metrics.rows_inserted += len(outcomes) - len(refused)
         answer = await self._computed(len(outcomes) <= INLINE_RECORDS_MAX, lambda: _inserted(outcomes, refused))
         answer.headers["X-As-Of"] = as_of_insert(topic, outcomes)
         return answer
+
+    async def flush(self, request: Request) -> Response:
+        """Answer when all that was acknowledged with `ack=buffer` before is committed."""
+        return JSONResponse(msgspec.to_builtins(await self._node.buffers.flush(self._topic(request).topic_id)))
 
     def _topic(self, request: Request) -> Topic:
         return self._node.topic(request.path_params["topic"])
@@ -145,10 +149,13 @@ class Topics:
 
 def _inserted(outcomes: Sequence[Outcome], refused: Sequence[Exception]) -> Response:
     places = [_stored_json(outcome) for outcome in outcomes]
+    buffered = next((outcome for outcome in outcomes if isinstance(outcome, Buffered)), None)
+    promise = {} if buffered is None else {"rpo_ms": buffered.rpo_ms}
     if refused:
         # The first refusal speaks for all; the places say what is stored in spite of it.
-        return of_error(refused[0], refused=len(refused), records=places)
-    return Response(orjson.dumps({"ack": "quorum", "records": places}), media_type="application/json")
+        return of_error(refused[0], refused=len(refused), records=places, **promise)
+    said = {"ack": "quorum" if buffered is None else "buffer", **promise, "records": places}
+    return Response(orjson.dumps(said), media_type="application/json")
 
 
 def _stored_json(outcome: Outcome) -> dict[str, int] | None:

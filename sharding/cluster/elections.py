@@ -97,7 +97,7 @@ class Elections:
                 refusals.append((shard_id, "it is led by another node now"))
                 continue
             try:
-                await shard.group.transfer(NodeId(self._preferred(shard_id)))
+                await shard.transfer(NodeId(self._preferred(shard_id)))
             except RaftError as error:
                 refusals.append((shard_id, str(error)))
         return Refusals(tuple(refusals))

@@ -270,7 +270,7 @@ class Membership:
 
     async def _hand_over(self, shard: Shard, to: NodeId) -> None:
         try:
-            await shard.group.transfer(to)
+            await shard.transfer(to)
         except RaftError as error:
             self._cluster.logger.info("shard %d stays here: %s", shard.shard_id, error)
 

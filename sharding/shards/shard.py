@@ -30,7 +30,8 @@ import asyncio
 import logging
 import math
 from collections import deque
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Generator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from time import perf_counter_ns
 from typing import NamedTuple, Protocol, TypeVar
@@ -42,7 +43,7 @@ import numpy as np
 
 from raft.errors import EntryTooLargeError, GroupStoppedError, LogBusyError, LogFullError, RaftError
 from raft.errors import NotLeaderError as RaftNotLeaderError
-from raft.interfaces import Buffer, GroupId, Index, LogPosition, RaftGroup, Role, RoleChange, Term
+from raft.interfaces import Buffer, GroupId, Index, LogPosition, NodeId, RaftGroup, Role, RoleChange, Term
 from store.batches import BatchHeader, stamp
 from store.errors import DamagedPackError
 from store.pack_history import PackHistory
@@ -187,6 +188,8 @@ class Shard:
         self.had_all_s = -math.inf
         self.history = PackHistory()
         self.mend_packs: Callable[[], Awaitable[bool]] = _cannot_mend
+        # Called before a command is submitted, and with None as leadership ends: buffered records go first (`buffers`).
+        self.flush_buffers: Callable[[Shard, Command | None], None] = _nothing_buffered
         self._readers = anyio.CapacityLimiter(READERS_MAX)
 
     def attach(self, group: RaftGroup) -> None:
@@ -296,6 +299,7 @@ class Shard:
         Raises: NotLeaderError, ClosingError.
         """
         self._check_leading()
+        self.flush_buffers(self, command)
         future: asyncio.Future[object] = asyncio.get_running_loop().create_future()
 
         def settle(result: object) -> None:
@@ -311,11 +315,20 @@ class Shard:
         self._gather(_Pending(command, -1, settle, parts, sum(map(len, parts))))
         return future
 
-    def append(
-        self, chain: Chain, batch: memoryview, header: BatchHeader, *, least_ms: int, acks: int, on_done: OnDone
+    def append(  # noqa: PLR0913 - all but three by name
+        self,
+        chain: Chain,
+        batch: memoryview,
+        header: BatchHeader,
+        *,
+        least_ms: int,
+        acks: int,
+        on_done: OnDone,
+        is_promised: bool = False,
     ) -> None:
         """Admit one batch that `admission.check` let pass: its memory is stamped, and is ours from now on.
 
+        `is_promised`: a buffer has acknowledged it while there was room, and bounds such batches itself.
         Raises: NotLeaderError, ClosingError, OverloadedError, StorageFullError, and what idempotence refuses
         (`producers`).
         """
@@ -324,9 +337,10 @@ class Shard:
             self._check_leading()
         if not split.is_admitting:
             raise NotLeaderError
-        if self._inflight_bytes > self._settings.inflight_bytes:
+        if self._inflight_bytes > self._settings.inflight_bytes and not is_promised:
             self._check_room()
-        if (self.room.left_bytes < 0 or self.no_room_elsewhere or self.no_memory) and not self.is_known(split, header):
+        is_full = self.room.left_bytes < 0 or self.no_room_elsewhere or self.no_memory
+        if is_full and not is_promised and not self.is_known(split, header):
             raise StorageFullError(self.refusal) if self.refusal else OverloadedError(self.no_memory)
         if header.producer_id >= 0:
             # Before its sequence is judged: after a batch that the log refused, the next one would be "out of order",
@@ -355,6 +369,22 @@ class Shard:
         self.room.left_bytes -= len(batch)
         parts = append.whole_head(), batch
         self._gather(_Pending(append, acks, on_done, parts, len(parts[0]) + len(batch)))
+
+    @contextmanager
+    def one_entry(self) -> Generator[None]:
+        """What is appended inside stands in one entry, however large it is."""
+        before, self._is_applying = self._is_applying, True
+        try:
+            yield
+        finally:
+            self._is_applying = before
+
+    async def transfer(self, node: NodeId) -> None:
+        """Hand leadership over, behind what is buffered. Raises: as `RaftGroup.transfer`."""
+        self.flush_buffers(self, None)
+        if self._gathered:
+            self._propose()
+        await self.group.transfer(node)
 
     def tell_time(self, now_ms: int) -> None:
         """What is appended from here on arrives now. Raises: NotLeaderError, ClosingError."""
@@ -570,6 +600,7 @@ class Shard:
         if self.is_leader:
             self.is_leader = False
             self._fail_all(NotLeaderError(change.leader))
+            self.flush_buffers(self, None)
         self.term = change.term
         if change.role is Role.LEADER:
             # The no-op of this term is applied: the committed state is the appended one.
@@ -699,6 +730,10 @@ class Shard:
 
 async def _cannot_mend() -> bool:
     return False
+
+
+def _nothing_buffered(_shard: Shard, _command: Command | None) -> None:
+    """Nobody has asked for `ack=buffer` here."""
 
 
 def _unheard(_result: object) -> None:

@@ -6,6 +6,7 @@ import asyncio
 import uuid
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 
+from sharding.buffer_values import BufferState, Flushed
 from sharding.descriptions import (
     AbortWanted,
     ClusterChronicle,
@@ -422,6 +423,19 @@ class FakeLeaders:
             self._node.is_leaderless = False
 
 
+class NoBuffers:
+    """As a node that stops: it buffers nothing."""
+
+    async def take(self, topic_id: uuid.UUID, index: int, batch: memoryview) -> bool:
+        return False
+
+    async def flush(self, topic_id: uuid.UUID) -> Flushed:
+        return Flushed(0, [])
+
+    def state(self) -> BufferState:
+        return BufferState()
+
+
 class FakeNode:
     """Fulfils `sharding.interfaces.NodeApi` but for the questions by event time."""
 
@@ -429,6 +443,7 @@ class FakeNode:
         self.node_id = 7
         self.cluster_id = "fake-cluster"
         self.controller_id = 7
+        self.buffers = NoBuffers()
         self.groups = FakeGroups()
         self.access = memory_access()
         self.told_transactions = FakeTransactions()

@@ -1,0 +1,1 @@
+"""The buffer beside the durable insert (`ack=buffer`). Begin with `buffers`."""

@@ -1,0 +1,72 @@
+"""What one shard has gathered of one topic and not flushed yet: it becomes one entry of the shard's log."""
+
+import asyncio
+from collections.abc import Callable
+from typing import NamedTuple
+
+from ..shards.commands.command import Command
+from ..shards.commands.erase import Erase
+from ..shards.commands.splits import Close
+from ..shards.commands.ticks import Fence
+from ..shards.shard import Shard
+from ..shards.shard_state import Chain
+from .lane import Kept, Lane
+from .rules import BufferRule, Gathered
+
+
+class _Part(NamedTuple):
+    gathered: Gathered
+    lane: Lane
+    chain: Chain
+
+
+class Buffer:
+    """Owns the timer of its deadline. Filled while its shard is led here, and flushed once.
+
+    `on_flush` is told the bytes of the batches that it became, before any of them is sent.
+    """
+
+    def __init__(self, shard: Shard, rule: BufferRule, on_flush: Callable[["Buffer", int], None]) -> None:
+        loop = asyncio.get_running_loop()
+        self.shard = shard
+        self.since_s = loop.time()
+        self.size_bytes = 0
+        self.record_count = 0
+        self._rule = rule
+        self._on_flush = on_flush
+        self._parts: dict[int, _Part] = {}
+        self._timer = loop.call_later(rule.flush_ms / 1000, self.flush)
+
+    def add(self, batch: memoryview, record_count: int, lane: Lane, chain: Chain, rule: BufferRule) -> None:
+        """`rule`: the topic's now."""
+        if (part := self._parts.get(index := chain.newest.partition)) is None:
+            part = self._parts[index] = _Part(Gathered(), lane, chain)
+        # The leader's stamp is the same for all: they stay in the order in which they came.
+        part.gathered.add(batch, chain.newest.last_append_ms if rule.policy.is_log_append_time else None)
+        self.size_bytes += len(batch)
+        self.record_count += record_count
+        if rule.is_due(self.size_bytes, self.record_count):
+            self.flush()
+
+    def must_precede(self, command: Fence | Close | Erase) -> bool:
+        """Behind a fence its records would be late, behind a close shut out, behind an erasure not erased."""
+        if (part := self._parts.get(command.partition)) is None:
+            return False
+        return not isinstance(command, Fence) or part.gathered.least_ms <= command.watermark_ms
+
+    def flush(self) -> None:
+        self._timer.cancel()
+        policy = self._rule.policy
+        built = [(part, one) for part in self._parts.values() for one in part.gathered.flushes(policy.batch_bytes_max)]
+        self._on_flush(self, sum(len(flush.content) for _, flush in built))
+        with self.shard.one_entry():
+            for (_, lane, chain), flush in built:
+                lane.send(Kept(flush, self.since_s, chain.erasures), self.shard, chain, policy)
+
+    def discard(self) -> None:
+        self._timer.cancel()
+
+
+def ordering_or_none(command: Command) -> Fence | Close | Erase | None:
+    """The command, if it matters whether buffered records stand before it in the log."""
+    return command if isinstance(command, Fence | Close | Erase) else None

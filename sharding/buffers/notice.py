@@ -1,0 +1,110 @@
+"""The file `buffering` of a data directory: the ids of the topics of which the node may have records in memory alone.
+
+A topic stands in it, durably, before its first record is acknowledged. The file goes when the buffers have been empty
+for a while, and at a stop. So a start that finds it knows that records may be lost, and says so.
+"""
+
+import asyncio
+import logging
+import os
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+from uuid import UUID
+
+import anyio.to_thread
+
+from ..errors import StorageFullError
+
+NAME: Final = "buffering"
+ID_BYTES: Final = 16
+QUIET_S: Final = 5.0
+
+
+class Notice:
+    """Owns the file, and the task that removes it. `cut_short`: the topics that it named at the start."""
+
+    def __init__(self, folder: str, is_holding: Callable[[], bool], logger: logging.Logger) -> None:
+        """`folder` empty: there is no directory, and nothing is noted."""
+        self.cut_short = frozenset[UUID]()
+        self._path = Path(folder, NAME) if folder else None
+        self._is_holding = is_holding
+        self._logger = logger
+        self._named: set[UUID] = set()
+        self._is_used = False
+        self._lock = asyncio.Lock()
+        self._task: asyncio.Task[None] | None = None
+
+    async def read(self) -> None:
+        """Raises: OSError."""
+        if self._path is not None:
+            self.cut_short = await anyio.to_thread.run_sync(_taken, self._path)
+        if self.cut_short:
+            self._logger.error(
+                "the node was not stopped in order while it buffered: records that it acknowledged with ack=buffer"
+                " just before its end may be lost; ids of the topics: %s",
+                ", ".join(sorted(map(str, self.cut_short))),
+            )
+
+    def names(self, topic_id: UUID) -> bool:
+        """Asked before each batch, which keeps the file."""
+        self._is_used = True
+        return self._path is None or topic_id in self._named
+
+    async def add(self, topic_id: UUID) -> None:
+        """Raises: StorageFullError."""
+        async with self._lock:
+            if self._path is None or topic_id in self._named:
+                return
+            try:
+                await anyio.to_thread.run_sync(_append, self._path, topic_id)
+            except OSError as error:
+                raise StorageFullError(f"nothing is buffered, since {NAME!r} cannot be written: {error}") from error
+            self._named.add(topic_id)
+            if self._task is None:
+                self._task = asyncio.get_running_loop().create_task(self._remove_when_quiet(), name="buffering notice")
+
+    async def close(self) -> None:
+        if self._task is not None:
+            self._task.cancel()
+            await asyncio.gather(self._task, return_exceptions=True)
+        async with self._lock:
+            self._remove()
+
+    async def _remove_when_quiet(self) -> None:
+        while True:
+            self._is_used = False
+            await asyncio.sleep(QUIET_S)
+            if not (self._is_used or self._is_holding() or self._lock.locked()):
+                self._remove()
+                self._task = None
+                return
+
+    def _remove(self) -> None:
+        if self._path is not None and self._named:
+            self._named.clear()
+            # If it stays, the next start warns without need.
+            with suppress(OSError):
+                self._path.unlink()
+
+
+def _taken(path: Path) -> frozenset[UUID]:
+    try:
+        content = path.read_bytes()
+    except FileNotFoundError:
+        return frozenset()
+    path.unlink()
+    return frozenset(UUID(bytes=content[at : at + ID_BYTES]) for at in range(0, len(content) - ID_BYTES + 1, ID_BYTES))
+
+
+def _append(path: Path, topic_id: UUID) -> None:
+    with path.open("ab") as file:
+        file.write(topic_id.bytes)
+        file.flush()
+        os.fsync(file.fileno())
+    folder = os.open(path.parent, os.O_RDONLY)
+    try:
+        os.fsync(folder)
+    finally:
+        os.close(folder)

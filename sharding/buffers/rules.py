@@ -1,0 +1,130 @@
+"""When a buffer flushes, when it pushes back, and what a flush is made of. Pure."""
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from itertools import accumulate
+from typing import Final, NamedTuple
+
+from store import batches
+from store.erasures import Erasure
+from store.events import TIMESTAMP_MS_MAX
+from store.record_tables import RecordTable
+
+from ..record_batches import RECORD_OVERHEAD_BYTES
+from ..shards.admission import TopicPolicy
+from ..topic_configs import integer_of
+
+# A flush is sorted and built in the event loop: so many records take a few milliseconds.
+FLUSH_RECORDS_MAX: Final = 20_000
+# So many times `buffer.bytes` may wait for their commit.
+FLUSHES_MAX: Final = 4
+# A record that has waited so much longer than `buffer.ms` stops all others: the recovery point does not hold.
+OVERDUE_MS: Final = 1_000
+# Timestamps in a batch are 64-bit differences from its first one.
+SPAN_MS_MAX: Final = 1 << 62
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BufferRule:
+    """The settings of a topic that its buffers go by."""
+
+    flush_bytes: int
+    flush_ms: int
+    policy: TopicPolicy
+
+    @staticmethod
+    def of(configs: Mapping[str, str]) -> "BufferRule":
+        return BufferRule(
+            flush_bytes=integer_of(configs, "buffer.bytes"),
+            flush_ms=integer_of(configs, "buffer.ms"),
+            policy=TopicPolicy.of(configs),
+        )
+
+    def is_due(self, size_bytes: int, record_count: int) -> bool:
+        """Of what is gathered and not flushed."""
+        return size_bytes >= self.flush_bytes or record_count >= FLUSH_RECORDS_MAX
+
+    def refusal(self, held_bytes: int, oldest_ms: int) -> str:
+        """Why a buffer takes no more while so much of it is not committed; empty: it takes a batch of any size."""
+        if held_bytes >= FLUSHES_MAX * self.flush_bytes:
+            return f"{held_bytes} bytes wait for their commit, at most {FLUSHES_MAX} times buffer.bytes"
+        if oldest_ms > self.flush_ms + OVERDUE_MS:
+            return f"records have waited {oldest_ms} ms for their commit, and buffer.ms is {self.flush_ms}"
+        return ""
+
+
+class Flush(NamedTuple):
+    """A batch of so many records, without producer and offsets."""
+
+    content: bytes
+    record_count: int
+
+
+@dataclass(slots=True)
+class Gathered:
+    """Records of one partition in the order in which they came; `headers` as they stand in a batch."""
+
+    timestamps: list[int] = field(default_factory=list[int])
+    keys: list[bytes | None] = field(default_factory=list[bytes | None])
+    values: list[bytes | None] = field(default_factory=list[bytes | None])
+    headers: list[bytes] = field(default_factory=list[bytes])
+    sizes: list[int] = field(default_factory=list[int])
+    least_ms: int = TIMESTAMP_MS_MAX
+
+    def add(self, batch: batches.Buffer, stamp_ms: int | None = None) -> None:
+        """The records of a batch that was checked. `stamp_ms`: the time of all, in place of their own."""
+        found = batches.positions(batch)
+        payload = bytes(found.payload)
+        timestamps: list[int] = found.timestamps.tolist() if stamp_ms is None else [stamp_ms] * len(found.timestamps)
+        places = zip(found.headers_starts.tolist(), found.record_ends.tolist(), strict=True)
+        sizes = found.key_ends - found.key_starts + found.value_ends - found.value_starts
+        self.timestamps += timestamps
+        self.keys += found.keys()
+        self.values += found.values()
+        self.headers += [payload[start:end] for start, end in places]
+        self.sizes += (sizes + found.record_ends - found.headers_starts + RECORD_OVERHEAD_BYTES).tolist()
+        self.least_ms = min(self.least_ms, *timestamps)
+
+    def flushes(self, bytes_max: int) -> list[Flush]:
+        """By event time, and at equal times as they came; each of at most `bytes_max`, or of one record."""
+        rows = sorted(range(len(self.timestamps)), key=self.timestamps.__getitem__)
+        ends = list(accumulate(map(self.sizes.__getitem__, rows)))
+        found: list[Flush] = []
+        first = 0
+        while first < len(rows):
+            fitting = bisect_right(ends, (ends[first - 1] if first else 0) + bytes_max - batches.HEADER_BYTES)
+            near = bisect_left(rows, self.timestamps[rows[first]] + SPAN_MS_MAX, key=self.timestamps.__getitem__)
+            end = max(first + 1, min(fitting, near))
+            found.append(self.built(rows[first:end]))
+            first = end
+        return found
+
+    def built(self, rows: Sequence[int]) -> Flush:
+        """At least one."""
+        table = RecordTable(
+            offsets=list(range(len(rows))),
+            timestamps=list(map(self.timestamps.__getitem__, rows)),
+            keys=list(map(self.keys.__getitem__, rows)),
+            values=list(map(self.values.__getitem__, rows)),
+            headers=list(map(self.headers.__getitem__, rows)),
+        )
+        return Flush(batches.build_table(table), len(rows))
+
+
+class Sifted(NamedTuple):
+    """`kept` None: nothing is left."""
+
+    kept: Flush | None
+    late_count: int
+    erased_count: int
+
+
+def sifted(batch: batches.Buffer, fence_ms: int | None, erasures: Sequence[Erasure]) -> Sifted:
+    """A batch without the records of erased keys, and without those at or below a fence that rejects them."""
+    gathered = Gathered()
+    gathered.add(batch)
+    erased = {key for key in {*gathered.keys} if key is not None and any(one.is_of(key) for one in erasures)}
+    left = [row for row, key in enumerate(gathered.keys) if key not in erased]
+    kept = [row for row in left if fence_ms is None or gathered.timestamps[row] > fence_ms]
+    return Sifted(gathered.built(kept) if kept else None, len(left) - len(kept), len(gathered.keys) - len(left))
