@@ -69,6 +69,13 @@ groups:
           summary: "{{ $labels.instance }}: the disk has changed a {{ $labels.kind }}, and nobody has a whole copy"
           description: "`timesplit cluster` says what is damaged. Restore it from a backup, and replace the disk."
           manual: docs/operations.md#what-the-disk-changes
+      - alert: TimesplitBufferedRecordsLost
+        expr: increase(timesplit_buffer_lost_records_total[1h]) > 0 or timesplit_buffer_cut_short > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has lost records that it acknowledged with ack=buffer, or may have"
+          description: Its log names the topics and the cause. Insert the records of that time again from their source.
+          manual: docs/operations.md#buffered-inserts
       - alert: TimesplitFault
         expr: >-
           increase(timesplit_kafka_errors_total{code="UNKNOWN_SERVER_ERROR"}[10m]) > 0

@@ -1,12 +1,13 @@
 """What doors ask of the buffers of a node, and what they are told."""
 
-from typing import Literal, Protocol
+from typing import Final, Literal, Protocol
 from uuid import UUID
 
 import msgspec
 
 Ack = Literal["quorum", "buffer"]
 """When an insert is answered: once a majority of the disks has its records, or once the leader's memory has."""
+ACKS: Final[tuple[Ack, ...]] = ("quorum", "buffer")
 
 
 class BufferState(msgspec.Struct, frozen=True, kw_only=True):

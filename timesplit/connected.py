@@ -21,10 +21,11 @@ from starlette.datastructures import QueryParams
 from gateway.http.levels import wanted_consistency
 from gateway.http.parameters import aggregate_query, events_query, latest_query, seal_watermark_ms
 from sharding.altering import TopicChanges
+from sharding.buffer_values import Ack, Flushed
 from sharding.cluster.view_names import split_view_name
 from sharding.consistency import Level
 from sharding.errors import InvalidRequestError, ShardingError, UnknownPartitionError, UnknownTopicError
-from sharding.inserts import Outcome, Stored, failures
+from sharding.inserts import NO_OFFSET, Buffered, Outcome, Stored, failures
 from sharding.interfaces import NewTopic, SplitDescription, Topic, WatermarkDescription
 from sharding.record_batches import NewRecord
 from store.errors import InvalidQueryError, InvalidSchemaError, StoreError
@@ -128,11 +129,11 @@ class _ServedNode:
     def delete_topic(self, name: str) -> None:
         self._ask("DELETE", _path(name))
 
-    def insert(self, topic: str, records: Sequence[NewRecord]) -> list[Outcome]:
+    def insert(self, topic: str, records: Sequence[NewRecord], ack: Ack) -> list[Outcome]:
         outcomes: list[Outcome] = []
         for body, count in http_records.bodies(records):
             try:
-                found = self._insert(topic, body)
+                found = self._insert(topic, body, ack)
             except (TimesplitError, ShardingError, StoreError) as error:
                 if not outcomes:
                     raise
@@ -142,6 +143,9 @@ class _ServedNode:
                 # What is left would overtake what was refused.
                 return outcomes + [refused[0]] * (len(records) - len(outcomes))
         return outcomes
+
+    def flush(self, topic: str) -> Flushed:
+        return msgspec.json.decode(self._ask("POST", f"{_path(topic)}/flush"), type=Flushed)
 
     def events(self, topic: str, asked: QueryParams) -> "pa.Table":
         return self._table(topic, "events", asked, lambda: (events_query(asked, wall_ms()), wanted_consistency(asked)))
@@ -185,21 +189,21 @@ class _ServedNode:
         self._sessions.saw(topic, (table.schema.metadata or {}).get(b"as_of", b"").decode())
         return table
 
-    def _insert(self, topic: str, body: Body) -> list[Outcome]:
+    def _insert(self, topic: str, body: Body, ack: Ack) -> list[Outcome]:
         try:
-            answer = self._asked("POST", f"{_path(topic)}/records", body=body)
+            # A node of a release before knows no `ack`.
+            answer = self._asked("POST", f"{_path(topic)}/records", None if ack == "quorum" else {"ack": ack}, body)
             self._sessions.saw(topic, answer.as_of)
-            return [_stored(place) for place in _objects(answer.content, "records")]
+            return _outcomes(msgspec.json.decode(answer.content, type=_Inserted), None)
         except RefusedError as refusal:
             error = error_of(refusal, UnknownTopicError)
             if isinstance(error, UnknownTopicError):
                 self.topic(topic)
                 # The topic is there: it is the partition of a record that is not.
                 error = UnknownPartitionError(refusal.detail)
-            places = refusal.more.get("records")
-            if places is None:
+            if refusal.more.get("records") is None:
                 raise error from refusal
-            return [error if place is None else _stored(place) for place in cast("list[Members | None]", places)]
+            return _outcomes(msgspec.convert(refusal.more, _Inserted), error)
 
     def _ask(
         self,
@@ -238,8 +242,22 @@ def _objects(body: bytes, name: str) -> list[Members]:
     return msgspec.convert(_object(body)[name], list[Mapping[str, object]])
 
 
-def _stored(place: Members) -> Stored:
-    return msgspec.convert(place, Stored)
+class _Inserted(msgspec.Struct):
+    records: list[Stored | None]
+    rpo_ms: int = 0
+
+
+def _outcomes(said: _Inserted, error: Exception | None) -> list[Outcome]:
+    """`error`: of the records without a place."""
+    places = [error if place is None else place for place in said.records]
+    if said.rpo_ms:
+        places = [
+            Buffered(one.partition, NO_OFFSET, said.rpo_ms)
+            if isinstance(one, Stored) and one.offset == NO_OFFSET
+            else one
+            for one in places
+        ]
+    return cast("list[Outcome]", places)
 
 
 def _topic(found: Members) -> Topic:

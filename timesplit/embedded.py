@@ -31,6 +31,7 @@ from gateway.sql.errors import SqlEndedError, SqlMissingError
 from gateway.sql.questions import SqlQuestions
 from raft.interfaces import GroupId
 from sharding.altering import TopicChanges, alter_topic
+from sharding.buffer_values import Ack, Flushed
 from sharding.consistency import LINEARIZABLE, Consistency
 from sharding.inserts import Inserts, Outcome
 from sharding.interfaces import NewTopic, SplitDescription, StreamApi, Topic, WatermarkDescription
@@ -43,7 +44,7 @@ from .databases.database import Database
 from .databases.moments import understood
 from .databases.parameters import Parameters
 from .databases.records import Record
-from .errors import ClosedError, DataDirectoryError, NodeFailedError, QuestionError
+from .errors import ClosedError, DataDirectoryError, NodeFailedError, QuestionError, RecordsLostError
 from .history import history_processes
 from .memory import fitted, machine_bytes
 from .settings import Settings
@@ -96,7 +97,7 @@ class _EmbeddedNode:
         self._core = core
         self._closing: ExitStack | None = closing
         self._lock = threading.Lock()
-        # Who forgets to close has everything stored all the same; this only spares the next start its replay.
+        # For who forgets to close: it commits what is buffered, and spares the next start its replay.
         atexit.register(self.close)
 
     def close(self) -> None:
@@ -121,8 +122,11 @@ class _EmbeddedNode:
     def delete_topic(self, name: str) -> None:
         self._call(lambda: self._core.node.delete_topic(name))
 
-    def insert(self, topic: str, records: Sequence[NewRecord]) -> list[Outcome]:
-        return self._call(lambda: self._core.insert(topic, records))
+    def insert(self, topic: str, records: Sequence[NewRecord], ack: Ack) -> list[Outcome]:
+        return self._call(lambda: self._core.insert(topic, records, ack))
+
+    def flush(self, topic: str) -> Flushed:
+        return self._call(lambda: self._core.node.buffers.flush(self._core.node.topic(topic).topic_id))
 
     def events(self, topic: str, asked: QueryParams) -> "pa.Table":
         query = understood(lambda: events_query(asked, wall_ms()))
@@ -175,8 +179,8 @@ class _Core:
     def stream(self, topic: str) -> StreamApi:
         return self.node.stream(topic)
 
-    async def insert(self, topic: str, records: Sequence[NewRecord]) -> list[Outcome]:
-        return await self.inserts.insert(self.node.topic(topic), records)
+    async def insert(self, topic: str, records: Sequence[NewRecord], ack: Ack) -> list[Outcome]:
+        return await self.inserts.insert(self.node.topic(topic), records, ack)
 
     async def events(self, topic: str, query: EventsQuery, wanted: Consistency) -> "pa.Table":
         import pyarrow as pa
@@ -200,8 +204,12 @@ class _Core:
             raise QuestionError(str(error)) from error
 
     async def close(self) -> None:
+        """Raises: RecordsLostError."""
         self.questions.close()
+        before = self.node.buffers.state().lost_records
         await self.wired.close()
+        if lost_count := self.node.buffers.state().lost_records - before:
+            raise RecordsLostError(f"the database is closed, and {lost_count} buffered records could not be committed")
 
 
 async def _opened(settings: Settings) -> _Core:

@@ -47,6 +47,7 @@ __all__ = [
     "PortInUseError",
     "QueryTooLargeError",
     "QuestionError",
+    "RecordsLostError",
     "SealingError",
     "SettingsError",
     "StorageFullError",
@@ -108,6 +109,10 @@ class ClosedError(TimesplitError):
 
 class QuestionError(TimesplitError, ValueError):
     """A question or a record that has no meaning, before anything was asked or stored."""
+
+
+class RecordsLostError(TimesplitError):
+    """Records that were acknowledged with `ack="buffer"` could not be stored; the node's log says why."""
 
 
 class InsertError(TimesplitError):

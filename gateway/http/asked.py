@@ -3,9 +3,10 @@
 from collections.abc import Mapping
 from typing import Final
 
+from sharding.buffer_values import ACKS
 from store.queries import Complete, Fill, Order
 
-from .bodies import ACKS, FILE_CHOICES
+from .bodies import FILE_CHOICES
 from .formats import Format
 from .parameters import LIMIT_MAX
 

@@ -16,7 +16,7 @@ import msgspec
 import orjson
 from starlette.datastructures import Headers, QueryParams
 
-from sharding.buffer_values import Ack
+from sharding.buffer_values import ACKS, Ack
 from sharding.record_batches import NewRecord
 from store.names import split_at_commas, unquoted
 from store.schema import Schema
@@ -70,7 +70,6 @@ FILE_MEDIA_TYPES: Final = (
 FILE_CHOICES: Final = {"decimal": (".", ","), "dates": (DAY_FIRST, MONTH_FIRST), "unit": tuple(UNITS)}
 FILE_PARAMETERS: Final = frozenset(("time", "key", "text", "mixed", "unit", "decimal", "dates", "sheet"))
 RECORDS_NAMES: Final = FILE_PARAMETERS | {"rows", "ack"}
-ACKS: Final = ("quorum", "buffer")
 _ROWS = re.compile(r"(\d{1,9})-(\d{1,9})", re.ASCII)
 
 

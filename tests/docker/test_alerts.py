@@ -51,6 +51,10 @@ FIRING = {
         {'timesplit_damaged_files{kind="run"}': "1x180"},
         {'timesplit_damaged_files{kind="run"}': "0x180"},
     ),
+    "TimesplitBufferedRecordsLost": (
+        {"timesplit_buffer_lost_records_total": "0x175 1x5"},
+        {"timesplit_buffer_lost_records_total": "3x180", "timesplit_buffer_cut_short": "0x180"},
+    ),
     "TimesplitFault": (
         {'timesplit_kafka_closed_total{reason="a fault of ours"}': "0x175 1x5"},
         {'timesplit_kafka_errors_total{code="UNKNOWN_SERVER_ERROR"}': "3x180"},

@@ -10,7 +10,7 @@ import pyarrow as pa
 import pytest
 
 import timesplit
-from sharding.inserts import Stored, failures, partition_of
+from sharding.inserts import Buffered, Stored, failures, partition_of
 from tests.support.served import ServedNode
 from timesplit.errors import (
     ClosedError,
@@ -19,6 +19,7 @@ from timesplit.errors import (
     InvalidQueryError,
     InvalidRequestError,
     InvalidSchemaError,
+    InvalidTimestampError,
     InvalidTopicError,
     QuestionError,
     TopicExistsError,
@@ -310,6 +311,29 @@ def test_a_mistake_far_behind_in_a_stream_of_records_says_what_is_stored(
     with pytest.raises(InsertError, match=r"1 records refused, 1000 stored: records\[1000\]: partition 9 of long"):
         database.insert("long", rows(1_000, timesplit.Record(1, partition=9)))
     assert database.aggregate("long").to_pylist()[0]["count"] == 2_000
+
+
+def test_buffered_records_are_there_after_a_flush_in_the_order_of_their_times(database: timesplit.Database) -> None:
+    database.create_topic("buffered", partitions=1, schema=SCHEMA, configs={"buffer.ms": 60_000})
+    for record in trades(4):
+        assert database.insert("buffered", record, ack="buffer") == [Buffered(0, -1, 60_000)]
+    assert len(database.events("buffered")) == 0
+    assert database.flush("buffered").unsure_nodes == []
+    found = database.events("buffered", columns="qty,_offset")
+    assert found.to_pydict() == {"qty": [2, 1, 0, 3], "_offset": [0, 1, 2, 3]}
+
+
+def test_a_buffered_insert_says_which_records_it_refuses(database: timesplit.Database) -> None:
+    database.create_topic("partly", partitions=2)
+    records = [timesplit.Record(1, partition=0), timesplit.Record(2, partition=1, timestamp=9 * 10**12)]
+    with pytest.raises(InsertError) as refused:
+        database.insert("partly", records, ack="buffer")
+    assert refused.value.outcomes[0] == Buffered(0, -1, 200)
+    assert isinstance(refused.value.outcomes[1], InvalidTimestampError)
+    with pytest.raises(QuestionError, match="ack: 'none' must be one of quorum buffer"):
+        database.insert("partly", records, ack="none")
+    with pytest.raises(UnknownTopicError):
+        database.flush("nowhere")
 
 
 def test_a_closed_database_says_so(database: timesplit.Database) -> None:

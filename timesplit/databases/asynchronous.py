@@ -44,6 +44,7 @@ class AsyncDatabase:
     alter_topic = _awaited(Database.alter_topic)
     delete_topic = _awaited(Database.delete_topic)
     insert = _awaited(Database.insert)
+    flush = _awaited(Database.flush)
     events = _awaited(Database.events)
     aggregate = _awaited(Database.aggregate)
     latest = _awaited(Database.latest)

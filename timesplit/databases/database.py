@@ -3,11 +3,12 @@
 from collections.abc import Mapping, Sequence
 from datetime import timedelta, tzinfo
 from types import TracebackType
-from typing import TYPE_CHECKING, Protocol, Self, TypeVar
+from typing import TYPE_CHECKING, NoReturn, Protocol, Self, TypeVar, cast
 
 from starlette.datastructures import QueryParams
 
 from sharding.altering import TopicChanges
+from sharding.buffer_values import ACKS, Ack, Flushed
 from sharding.errors import ShardingError, TopicExistsError
 from sharding.inserts import Outcome, Stored, failures
 from sharding.interfaces import NewTopic, SplitDescription, Topic, WatermarkDescription
@@ -16,7 +17,7 @@ from store.errors import InvalidSchemaError, StoreError
 from store.names import quoted, split_at_commas, unquoted
 from store.schema import AttributeType, Schema
 
-from ..errors import InsertError, QuestionError, TimesplitError
+from ..errors import InsertError, QuestionError, RecordsLostError, TimesplitError
 from ..wiring import wall_ms
 from .answers import chosen, stored_names, with_times
 from .moments import Moment, Span, moment_word, origin_word, span_word, whole_ms
@@ -39,7 +40,8 @@ class DatabaseNode(Protocol):
     def topics(self) -> list[Topic]: ...
     def alter_topic(self, name: str, wanted: TopicChanges) -> Topic: ...
     def delete_topic(self, name: str) -> None: ...
-    def insert(self, topic: str, records: Sequence[NewRecord]) -> list[Outcome]: ...
+    def insert(self, topic: str, records: Sequence[NewRecord], ack: Ack) -> list[Outcome]: ...
+    def flush(self, topic: str) -> Flushed: ...
     def events(self, topic: str, asked: QueryParams) -> "pa.Table": ...
     def aggregate(self, topic: str, asked: QueryParams) -> "pa.Table": ...
     def latest(self, topic: str, asked: QueryParams) -> "pa.Table": ...
@@ -56,6 +58,8 @@ class Database:
 
     def __init__(self, node: DatabaseNode) -> None:
         self._node = node
+        # By topic, as of its last flush.
+        self._lost_counts: dict[str, int] = {}
 
     def __enter__(self) -> Self:
         return self
@@ -66,7 +70,10 @@ class Database:
         self.close()
 
     def close(self) -> None:
-        """Commit what is under way, save checkpoints, release the directory. A second close does nothing."""
+        """Commit what is under way, save checkpoints, release the directory. A second close does nothing.
+
+        Raises: RecordsLostError (an embedded database could not commit what it had buffered).
+        """
         self._node.close()
 
     def create_topic(  # noqa: PLR0913 - one parameter a word of the topic
@@ -142,7 +149,9 @@ class Database:
         """Delete a topic and everything in it. Raises: UnknownTopicError."""
         self._node.delete_topic(_name(name))
 
-    def insert(self, topic: str, records: Records, *, time: str | None = None, key: str | None = None) -> list[Stored]:
+    def insert(
+        self, topic: str, records: Records, *, time: str | None = None, key: str | None = None, ack: Ack = "quorum"
+    ) -> list[Stored]:
         """Store records; durable when this returns. Where each one is, in the order given.
 
             database.insert("trades", {"symbol": "ACME", "price": 101.5})
@@ -150,15 +159,20 @@ class Database:
 
         `records`: dicts, `timesplit.Record`s, or one of them; a table of pandas, polars or Arrow; a table that `events`
         gave. `time`, `key`: the member or column that is the time of a record, and its key; it stays in the value.
+        `ack="buffer"`: return once the records are in the leader's memory. Their offset is -1 then, and their `rpo_ms`
+        says within which time they are flushed; `flush` waits for that.
         Raises: QuestionError (a record has no meaning; up to 100,000 are read before the first is stored, so nothing
         is, or the error says how many are), InsertError (`outcomes` say what is stored in spite of it),
         UnknownTopicError, UnknownPartitionError.
         """
+        if ack not in ACKS:
+            raise QuestionError(f"ack: {ack!r} must be one of {' '.join(ACKS)}")
         outcomes: list[Outcome] = []
         try:
             for part in parts_of(records, Reader(time, key, wall_ms())):
-                outcomes += self._insert(_name(topic), part, len(outcomes))
-                _check(outcomes)
+                outcomes += (found := self._insert(_name(topic), part, ack, len(outcomes)))
+                if failures(found):
+                    _refuse(outcomes)
         except QuestionError as error:
             if outcomes:
                 raise QuestionError(f"{error}; the {len(outcomes)} before are stored") from error
@@ -167,7 +181,20 @@ class Database:
             if outcomes and not isinstance(error, InsertError):
                 error.add_note(f"timesplit: the {len(outcomes)} records before are stored")
             raise
-        return [outcome for outcome in outcomes if isinstance(outcome, Stored)]
+        return cast("list[Stored]", outcomes)
+
+    def flush(self, topic: str) -> Flushed:
+        """Return when all that was inserted into a topic with `ack="buffer"` is durable.
+
+        `unsure_nodes` of the result did not answer, or were killed while they buffered: what they had may be missing.
+        Raises: RecordsLostError (of anybody's records, since this database last flushed the topic), TimedOutError (they
+        are still kept), UnknownTopicError.
+        """
+        flushed = self._node.flush(_name(topic))
+        before, self._lost_counts[topic] = self._lost_counts.get(topic, 0), flushed.lost_records
+        if flushed.lost_records > before:
+            raise RecordsLostError(f"{flushed.lost_records - before} buffered records of {topic!r} were lost")
+        return flushed
 
     def events(  # noqa: PLR0913 - one parameter a word of the question
         self,
@@ -301,22 +328,21 @@ class Database:
         word = None if watermark is None else moment_word("watermark", watermark)
         return self._node.seal(_name(topic), _asked({"watermark": word}))
 
-    def _insert(self, topic: str, part: Sequence[NewRecord], stored_count: int) -> list[Outcome]:
+    def _insert(self, topic: str, part: Sequence[NewRecord], ack: Ack, stored_count: int) -> list[Outcome]:
         """An error of a later part becomes its outcome: what was stored before it has to be told."""
         try:
-            return self._node.insert(topic, part)
+            return self._node.insert(topic, part, ack)
         except (TimesplitError, ShardingError, StoreError) as error:
             if not stored_count:
                 raise
             return [error] * len(part)
 
 
-def _check(outcomes: Sequence[Outcome]) -> None:
+def _refuse(outcomes: Sequence[Outcome]) -> NoReturn:
     """Raises: InsertError."""
-    if refused := failures(outcomes):
-        stored = len(outcomes) - len(refused)
-        first = outcomes.index(refused[0])
-        raise InsertError(f"{len(refused)} records refused, {stored} stored: records[{first}]: {refused[0]}", outcomes)
+    refused = failures(outcomes)
+    stored, first = len(outcomes) - len(refused), outcomes.index(refused[0])
+    raise InsertError(f"{len(refused)} records refused, {stored} stored: records[{first}]: {refused[0]}", outcomes)
 
 
 def _name(topic: object) -> str:
