@@ -1,13 +1,20 @@
-"""Rows a second from an Arrow table into an embedded database, beside SQLite: `python -m benchmarks.inserts`.
+"""Rows a second into a database, beside SQLite: `python -m benchmarks.inserts`.
 
-Both are durable when the insert returns: SQLite in one transaction, which is flushed, ours on the disk of its node.
-Rows have a time, a word, a double and a whole number. By turns; a ratio is that of the medians.
+**A table** of Arrow at once: embedded, by `timesplit.connect`, and as the body of a request to a served node. All are
+durable when the insert returns: SQLite in one transaction, which is flushed, ours on the disk of its node.
+**One row a call**, embedded: durable, and with `ack="buffer"` and one flush at the end; SQLite commits each in its WAL.
+
+Rows have a time, a word, a double and a whole number. By turns; a ratio is that of the medians. CPU is that of this
+process and of the served node, with the live index that the rows go into.
 """
 
 import argparse
 import sqlite3
 import tempfile
 import time
+import urllib.request
+from collections.abc import Callable, Mapping
+from contextlib import ExitStack, closing
 from pathlib import Path
 from statistics import median
 
@@ -15,6 +22,12 @@ import numpy as np
 import pyarrow as pa
 
 import timesplit
+from tests.support.served import ServedNode
+
+SCHEMA = {"symbol": "string", "price": "double", "qty": "long"}
+# As many as a request takes.
+BODY_ROWS = 100_000
+INSERT = "INSERT INTO trades VALUES (?, ?, ?, ?)"
 
 
 def made_table(rows: int) -> pa.Table:
@@ -27,28 +40,103 @@ def made_table(rows: int) -> pa.Table:
 def main() -> None:
     arguments = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     arguments.add_argument("--rows", type=int, default=300_000)
+    arguments.add_argument("--calls", type=int, default=1_000, help="of one row each")
     arguments.add_argument("--rounds", type=int, default=5)
     chosen = arguments.parse_args()
     table = made_table(chosen.rows)
-    taken: dict[str, list[float]] = {"timesplit": [], "sqlite": []}
-    with tempfile.TemporaryDirectory() as folder, timesplit.open(Path(folder, "data")) as database:
-        database.create_topic("trades", partitions=4, schema={"symbol": "string", "price": "double", "qty": "long"})
-        other = sqlite3.connect(Path(folder, "trades.db"))
-        other.execute("PRAGMA synchronous = FULL")
-        other.execute("CREATE TABLE trades (at INTEGER, symbol TEXT, price REAL, qty INTEGER)")
-        for _ in range(chosen.rounds):
-            begun = time.perf_counter()
-            database.insert("trades", table, time="at")
-            taken["timesplit"].append(time.perf_counter() - begun)
-            begun = time.perf_counter()
-            columns = [table["at"].cast(pa.int64()), *table.columns[1:]]
-            with other:
-                rows = zip(*(column.to_pylist() for column in columns), strict=True)
-                other.executemany("INSERT INTO trades VALUES (?, ?, ?, ?)", rows)
-            taken["sqlite"].append(time.perf_counter() - begun)
-        other.close()
-    ours, theirs = (median(taken[name]) for name in ("timesplit", "sqlite"))
-    print(f"timesplit {chosen.rows / ours:,.0f} rows/s, SQLite {chosen.rows / theirs:,.0f}: {theirs / ours:.2f}")
+    with ExitStack() as stack:
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        node = ServedNode(folder / "served").start()
+        stack.callback(node.stop)
+        embedded = stack.enter_context(timesplit.open(folder / "embedded"))
+        connected = stack.enter_context(timesplit.connect(node.http))
+        for database in (embedded, connected):
+            database.create_topic("trades", partitions=4, schema=SCHEMA)
+        bulk, single = (stack.enter_context(closing(_sqlite(folder, mode))) for mode in ("DELETE", "WAL"))
+
+        def cpu_s() -> float:
+            return time.process_time() + node.metric("process_cpu_seconds_total")
+
+        def settle() -> None:
+            for database in (embedded, connected):
+                database.aggregate("trades")
+
+        ways = {
+            "SQLite": lambda: _at_once(bulk, table),
+            "embedded": lambda: embedded.insert("trades", table, time="at"),
+            "embedded, with keys": lambda: embedded.insert("trades", table, time="at", key="symbol"),
+            "connected": lambda: connected.insert("trades", table, time="at"),
+            "Arrow by HTTP": lambda: _post(node, table),
+        }
+        _compare(f"a table of {chosen.rows:,} rows", ways, chosen.rows, chosen.rounds, cpu_s, settle)
+        rows = made_table(chosen.calls).drop_columns("at").to_pylist()
+        ways = {
+            "SQLite": lambda: _one_by_one(single, rows),
+            "durable": lambda: [embedded.insert("trades", row) for row in rows],
+            "buffered": lambda: (
+                [embedded.insert("trades", row, ack="buffer") for row in rows],
+                embedded.flush("trades"),
+            ),
+        }
+        _compare("one row a call", ways, chosen.calls, chosen.rounds, time.process_time, settle)
+
+
+def _compare(
+    title: str,
+    ways: Mapping[str, Callable[[], object]],
+    rows: int,
+    rounds: int,
+    cpu_s: Callable[[], float],
+    settle: Callable[[], None],
+) -> None:
+    """`settle` returns when the live indexes have all, so that nobody pays for who came before."""
+    taken: dict[str, list[tuple[float, float]]] = {name: [] for name in ways}
+    for _ in range(rounds):
+        for name, way in ways.items():
+            cpu_before_s, begun = cpu_s(), time.perf_counter()
+            way()
+            wall_s = time.perf_counter() - begun
+            settle()
+            taken[name].append((wall_s, cpu_s() - cpu_before_s))
+    medians = {name: [median(one) for one in zip(*found, strict=True)] for name, found in taken.items()}
+    print(f"{title:<28}{'rows/s':>12}{'of SQLite':>11}{'CPU µs/row':>12}")
+    for name, (wall_s, used_s) in medians.items():
+        print(f"  {name:<26}{rows / wall_s:>12,.0f}{medians['SQLite'][0] / wall_s:>11.2f}{1e6 * used_s / rows:>12.2f}")
+
+
+def _sqlite(folder: Path, journal: str) -> sqlite3.Connection:
+    other = sqlite3.connect(folder / f"{journal}.db")
+    other.execute(f"PRAGMA journal_mode = {journal}")
+    other.execute("PRAGMA synchronous = FULL")
+    other.execute("CREATE TABLE trades (at INTEGER, symbol TEXT, price REAL, qty INTEGER)")
+    return other
+
+
+def _at_once(other: sqlite3.Connection, table: pa.Table) -> None:
+    columns = [table["at"].cast(pa.int64()), *table.columns[1:]]
+    with other:
+        other.executemany(INSERT, zip(*(column.to_pylist() for column in columns), strict=True))
+
+
+def _one_by_one(other: sqlite3.Connection, rows: list[dict[str, object]]) -> None:
+    for row in rows:
+        with other:
+            other.execute(INSERT, (time.time_ns() // 1_000_000, *row.values()))
+
+
+def _post(node: ServedNode, table: pa.Table) -> None:
+    url, headers = (
+        f"http://{node.http}/api/v1/topics/trades/records?time=at",
+        {"Content-Type": "application/vnd.apache.arrow.stream"},
+    )
+    for first in range(0, len(table), BODY_ROWS):
+        sink = pa.BufferOutputStream()
+        with pa.ipc.new_stream(sink, table.schema) as writer:
+            writer.write_table(table.slice(first, BODY_ROWS))
+        with urllib.request.urlopen(
+            urllib.request.Request(url, sink.getvalue().to_pybytes(), headers), timeout=120
+        ) as answer:
+            answer.read()
 
 
 if __name__ == "__main__":

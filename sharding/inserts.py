@@ -9,12 +9,13 @@ With `ack="buffer"` the same batches go to the buffers of the leaders instead (`
 """
 
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
-from itertools import count
+from itertools import count, repeat
 
 import anyio
 import anyio.lowlevel
 import anyio.to_thread
+import msgspec
+import numpy as np
 
 from store.errors import BatchError
 
@@ -22,7 +23,8 @@ from .buffer_values import Ack
 from .checking import checked
 from .errors import InvalidTopicError, NotLeaderError, ShardingError, TimedOutError
 from .interfaces import OFFSETS_TOPIC, Appended, NodeApi, PartitionApi, Topic
-from .record_batches import Built, BuiltBatch, NewRecord, RecordColumns, Rows, batched, size_bound
+from .partitioning import partition_of, partitions_of
+from .record_batches import Built, BuiltBatch, NewRecord, RecordColumns, Rows, batched, size_bounds
 from .streams.tokens import written
 from .topic_configs import integer_of
 
@@ -36,16 +38,14 @@ APPEND_DEADLINE_S = 30.0
 NO_OFFSET = -1
 
 
-@dataclass(frozen=True, slots=True)
-class Stored:
-    """Where a record was stored."""
+class Stored(msgspec.Struct, frozen=True, gc=False):
+    """Where a record was stored. There is one for each row of a table, so the collector of cycles is kept out."""
 
     partition: int
     offset: int
 
 
-@dataclass(frozen=True, slots=True)
-class Buffered(Stored):
+class Buffered(Stored, frozen=True, gc=False):
     """A record in the memory of its partition's leader, which flushes it within `rpo_ms`. Its offset is -1."""
 
     rpo_ms: int
@@ -82,7 +82,7 @@ class Inserts:
             return batched(records, self._rows_by_partition(topic, records), now_ms, bytes_max)
 
         # Hashing and building are pure computing over up to 100,000 records: they must not hold up the loop.
-        is_small = len(records) <= INLINE_RECORDS_MAX and sum(map(size_bound, records)) <= INLINE_BYTES_MAX
+        is_small = len(records) <= INLINE_RECORDS_MAX and sum(size_bounds(records)) <= INLINE_BYTES_MAX
         built = build() if is_small else await anyio.to_thread.run_sync(build, limiter=self._limiter)
         partitions = {index: self._partition_or_none(topic, index) for index in built.partitions}
         outcomes: list[Outcome] = [TimedOutError("no answer in time: the record may be stored")] * len(records)
@@ -154,17 +154,21 @@ class Inserts:
                 (first + row) % partition_count: range(row, count, partition_count) for row in range(partition_count)
             }
             return {index: rows for index, rows in turns.items() if rows}
-        partitions = {key: partition_of(key, partition_count) for key in {*records.keys} if key is not None}
-        rows_of: dict[int, list[int]] = {}
-        for row, key in enumerate(records.keys):
-            index = (first + row) % partition_count if key is None else partitions[key]
-            rows_of.setdefault(index, []).append(row)
-        return {**rows_of}
+        of_keys: dict[bytes | None, int] = {None: -1}
+        of_keys.update(partitions_of((key for key in {*records.keys} if key is not None), partition_count).items())
+        chosen = np.fromiter(map(of_keys.__getitem__, records.keys), np.int64, count)
+        keyless = np.flatnonzero(chosen < 0)
+        chosen[keyless] = (first + keyless) % partition_count
+        rows = np.argsort(chosen, kind="stable")
+        indexes, starts = np.unique(chosen[rows], return_index=True)
+        return {int(index): part.tolist() for index, part in zip(indexes, np.split(rows, starts[1:]), strict=False)}
 
 
 def as_of_insert(topic: Topic, outcomes: Sequence[Outcome]) -> str:
     """What a session has to see from then on (`Consistency.tokens`): those that are known to be stored."""
-    return written(topic.topic_id.bytes, ((one.partition, one.offset) for one in outcomes if isinstance(one, Stored)))
+    # In a partition they keep their order: the last one is the furthest.
+    last = {one.partition: one.offset for one in outcomes if isinstance(one, Stored) and one.offset != NO_OFFSET}
+    return written(topic.topic_id.bytes, last.items())
 
 
 def failures(outcomes: Sequence[Outcome]) -> list[Exception]:
@@ -173,7 +177,7 @@ def failures(outcomes: Sequence[Outcome]) -> list[Exception]:
 
 def _tell_stored(outcomes: list[Outcome], batch: BuiltBatch, appended: Appended) -> None:
     first, rows = appended.base_offset, batch.rows
-    places = [Stored(batch.partition, offset) for offset in range(first, first + len(rows))]
+    places = list(map(Stored, repeat(batch.partition), range(first, first + len(rows))))
     if isinstance(rows, range):
         outcomes[rows.start : rows.stop : rows.step] = places
         return
@@ -264,27 +268,3 @@ class _Appends:
     def _settle(self, rows: Sequence[int], error: Exception) -> None:
         for row in rows:
             self._outcomes[row] = error
-
-
-_SEED = 0x9747B28C
-_M = 0x5BD1E995
-_MASK = 0xFFFFFFFF
-
-
-def murmur2(key: bytes) -> int:
-    """The 32-bit hash, unsigned; Kafka's default partitioner takes `toPositive(murmur2(key)) % partitions`."""
-    length = len(key)
-    h = (_SEED ^ length) & _MASK
-    whole = length & ~3
-    for i in range(0, whole, 4):
-        k = int.from_bytes(key[i : i + 4], "little") * _M & _MASK
-        k = (k ^ k >> 24) * _M & _MASK
-        h = (h * _M & _MASK) ^ k
-    if whole < length:
-        h = (h ^ int.from_bytes(key[whole:], "little")) * _M & _MASK
-    h = (h ^ h >> 13) * _M & _MASK
-    return h ^ h >> 15
-
-
-def partition_of(key: bytes, partition_count: int) -> int:
-    return (murmur2(key) & 0x7FFFFFFF) % partition_count

@@ -81,12 +81,8 @@ Build = Callable[[Rows], bytes]
 
 def batched(records: Sequence[NewRecord], rows_of: dict[int, Rows], now_ms: int, bytes_max: int) -> Built:
     """Batches of at most `bytes_max`, or of one record."""
-    if isinstance(records, RecordColumns):
-        sizes = _sizes_of_columns(records)
-        build = _columns_builder(records, now_ms)
-    else:
-        sizes = [size_bound(record) for record in records]
-        build = _rows_builder(records, now_ms)
+    sizes = size_bounds(records)
+    build = _columns_builder(records, now_ms) if isinstance(records, RecordColumns) else _rows_builder(records, now_ms)
     found: list[BuiltBatch] = []
     refused: list[tuple[int, Exception]] = []
     for partition, rows in rows_of.items():
@@ -97,6 +93,11 @@ def batched(records: Sequence[NewRecord], rows_of: dict[int, Rows], now_ms: int,
                 wrong = InvalidRecordError(f"a record that Kafka's format cannot hold: {error}")
                 refused.extend((row, wrong) for row in part)
     return Built(list(rows_of), found, refused)
+
+
+def size_bounds(records: Sequence[NewRecord]) -> list[int]:
+    """What each takes in a batch, at most."""
+    return _sizes_of_columns(records) if isinstance(records, RecordColumns) else list(map(_size_bound, records))
 
 
 def _parts(rows: Rows, sizes: Sequence[int], bytes_max: int) -> Iterator[Rows]:
@@ -144,7 +145,7 @@ def _sizes_of_columns(records: RecordColumns) -> list[int]:
     return [size + (0 if key is None else len(key)) for size, key in zip(values, records.keys, strict=True)]
 
 
-def size_bound(record: NewRecord) -> int:
+def _size_bound(record: NewRecord) -> int:
     headers = sum(HEADER_OVERHEAD_BYTES + 4 * len(name) + len(value or b"") for name, value in record.headers)
     return RECORD_OVERHEAD_BYTES + len(record.key or b"") + len(record.value or b"") + headers
 

@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from enum import StrEnum
+from functools import cached_property
 from itertools import chain
 from pathlib import PurePath
 from typing import Final, Protocol, cast
@@ -49,6 +50,10 @@ NAMES_MAX: Final = 1_000
 # One in so many objects has a rare member.
 RARE: Final = 8
 OWN_NAMES: Final = frozenset(("_ts", "_partition", "_offset", "_key", "_headers", "_unsettled"))
+_STORED_TYPES: Final = {
+    **dict.fromkeys(("_value", "_key"), (pa.binary(), pa.large_binary())),
+    **dict.fromkeys(("_ts", "_partition"), (pa.int32(), pa.int64())),
+}
 
 
 class Format(StrEnum):
@@ -227,18 +232,29 @@ class ExportedTable:
         self.place = table.place
         self.time = self.key = self.hours = None
         _check_own(options)
-        members = Members(table.place, Options())
+        self._options = options
         self.row_count = 0
         self.is_timed = "_ts" in table.names
         for records in self.records():
-            members.look([_object_or_none(value) for value in records.values], self.row_count)
             self.row_count += len(records.values)
             check_count(self.row_count, options)
-        self.columns = members.settled(options)
+
+    @cached_property
+    def columns(self) -> Sequence[Column]:
+        """Of the values, each of which is parsed for it: who only stores them need not."""
+        members, first_row = Members(self.place, Options()), 0
+        for records in self.records():
+            members.look([_object_or_none(value) for value in records.values], first_row)
+            first_row += len(records.values)
+        return members.settled(self._options)
 
     def records(self) -> Iterator[Records]:
         first_row = 0
         for batch in self._table.batches():
+            if self._table.is_typed and (found := _as_stored_or_none(batch)) is not None:
+                yield found
+                first_row += batch.num_rows
+                continue
             rows = cast("list[dict[str, object]]", batch.to_pylist())
             if not self._table.is_typed:
                 for row in rows:
@@ -487,6 +503,23 @@ def _object_or_none(value: bytes | None) -> dict[str, object] | None:
     except orjson.JSONDecodeError:
         return None
     return cast("dict[str, object]", found) if isinstance(found, dict) else None
+
+
+def _as_stored_or_none(batch: pa.RecordBatch) -> Records | None:
+    """By column, of records without headers whose columns have the types of our answers; None: it goes by rows."""
+    columns = dict(zip(batch.schema.names, batch.columns, strict=True))
+    if "_value" not in columns or not batch.num_rows:
+        return None
+    if any(columns[name].type not in kinds for name, kinds in _STORED_TYPES.items() if name in columns):
+        return None
+    headers = columns.get("_headers")
+    if headers is not None and (not pa.types.is_list(headers.type) or len(headers.flatten())):
+        return None
+    nothing = [None] * batch.num_rows
+    values, keys, times_ms, partitions = (
+        columns[name].to_pylist() if name in columns else nothing for name in _STORED_TYPES
+    )
+    return Records(values, keys, times_ms, [()] * batch.num_rows, partitions)
 
 
 def _filled(batch: pa.RecordBatch) -> pa.Array:

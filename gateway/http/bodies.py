@@ -6,7 +6,7 @@ the Content-Type says otherwise. A refusal names the record, the line or the row
 
 import re
 from codecs import BOM_UTF8, BOM_UTF16_BE, BOM_UTF16_LE
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, replace
 from itertools import islice
@@ -17,13 +17,14 @@ import orjson
 from starlette.datastructures import Headers, QueryParams
 
 from sharding.buffer_values import ACKS, Ack
-from sharding.record_batches import NewRecord
+from sharding.record_batches import NewRecord, RecordColumns
 from store.names import split_at_commas, unquoted
 from store.schema import Schema
 
 from ..files.envelopes import FIELDS, new_record, strict_or_none
 from ..files.errors import FileError, FileTooLargeError
 from ..files.options import DAY_FIRST, MONTH_FIRST, UNITS, Options
+from ..files.records import Records
 from .problems import HttpError
 
 RECORDS_MAX: Final = 100_000
@@ -280,10 +281,29 @@ def _read(body: bytes, wanted: WantedBody) -> Sequence[NewRecord]:
     # Names of columns with a line end are an empty table.
     if is_line and not found.row_count:
         raise HttpError(400, f"there is no record in it; {ONE_LINE}")
-    records = (record for piece in found.records() for record in zip(*piece, strict=True))
+    pieces: Iterable[Records] = found.records()
+    if wanted.rows is None and (columns := _columns_or_none(pieces := list(pieces))) is not None:
+        return columns
+    records = (record for piece in pieces for record in zip(*piece, strict=True))
     if wanted.rows is not None:
         records = islice(records, wanted.rows.start, wanted.rows.stop)
     return [NewRecord(value, key, time_ms, partition, headers) for value, key, time_ms, headers, partition in records]
+
+
+def _columns_or_none(pieces: Sequence[Records]) -> RecordColumns | None:
+    """None: some have headers or a partition, or only some a time."""
+    values, keys, times_ms = list[bytes | None](), list[bytes | None](), list[int | None]()
+    for piece in pieces:
+        if any(piece.headers) or {*piece.partitions} - {None}:
+            return None
+        values += piece.values
+        keys += piece.keys
+        times_ms += piece.times_ms
+    untimed_count = times_ms.count(None)
+    if not values or 0 < untimed_count < len(values):
+        return None
+    has_keys = keys.count(None) < len(keys)
+    return RecordColumns(values, keys if has_keys else None, None if untimed_count else cast("list[int]", times_ms))
 
 
 def _check_count(count: int) -> None:

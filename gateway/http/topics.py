@@ -128,10 +128,8 @@ class Topics:
             is_small = wanted.is_plain and len(body) <= INLINE_BYTES_MAX
             records = await self._computed(is_small, lambda: new_records(body, wanted))
             outcomes = await self._inserts.insert(topic, records, wanted.ack)
-        refused = failures(outcomes)
-        self._metrics.rows_inserted += len(outcomes) - len(refused)
-        answer = await self._computed(len(outcomes) <= INLINE_RECORDS_MAX, lambda: _inserted(outcomes, refused))
-        answer.headers["X-As-Of"] = as_of_insert(topic, outcomes)
+        answer, count = await self._computed(len(outcomes) <= INLINE_RECORDS_MAX, lambda: _answered(topic, outcomes))
+        self._metrics.rows_inserted += count
         return answer
 
     async def flush(self, request: Request) -> Response:
@@ -147,16 +145,23 @@ class Topics:
         return await anyio.to_thread.run_sync(work, limiter=self._limiter)
 
 
+def _answered(topic: Topic, outcomes: Sequence[Outcome]) -> tuple[Response, int]:
+    """With the number of records that were taken."""
+    refused = failures(outcomes)
+    answer = _inserted(outcomes, refused)
+    answer.headers["X-As-Of"] = as_of_insert(topic, outcomes)
+    return answer, len(outcomes) - len(refused)
+
+
 def _inserted(outcomes: Sequence[Outcome], refused: Sequence[Exception]) -> Response:
-    places = [_stored_json(outcome) for outcome in outcomes]
     buffered = next((outcome for outcome in outcomes if isinstance(outcome, Buffered)), None)
+    found: Sequence[Outcome | None] = outcomes
+    if refused or buffered is not None:
+        found = [Stored(one.partition, one.offset) if isinstance(one, Stored) else None for one in outcomes]
+    places = orjson.Fragment(msgspec.json.encode(found))
     promise = {} if buffered is None else {"rpo_ms": buffered.rpo_ms}
     if refused:
         # The first refusal speaks for all; the places say what is stored in spite of it.
         return of_error(refused[0], refused=len(refused), records=places, **promise)
     said = {"ack": "quorum" if buffered is None else "buffer", **promise, "records": places}
     return Response(orjson.dumps(said), media_type="application/json")
-
-
-def _stored_json(outcome: Outcome) -> dict[str, int] | None:
-    return {"partition": outcome.partition, "offset": outcome.offset} if isinstance(outcome, Stored) else None

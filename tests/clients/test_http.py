@@ -17,7 +17,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from sharding.inserts import partition_of
+from sharding.partitioning import partition_of
 from tests.support.served import ServedNode
 from tests.support.waiting import wait_until
 

@@ -19,8 +19,9 @@ from sharding.errors import (
     TimedOutError,
     UnknownPartitionError,
 )
-from sharding.inserts import Inserts, Outcome, Stored, failures, partition_of
+from sharding.inserts import Inserts, Outcome, Stored, failures
 from sharding.interfaces import OFFSETS_TOPIC, CheckedBatch
+from sharding.partitioning import partition_of
 from sharding.record_batches import NewRecord
 from store.batches import BatchHeader, records
 from tests.support.fake_node import FakeNode, FakePartition

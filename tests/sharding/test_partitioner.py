@@ -4,7 +4,7 @@ from aiokafka.partitioner import murmur2 as theirs
 from hypothesis import given
 from hypothesis import strategies as st
 
-from sharding.inserts import murmur2, partition_of
+from sharding.partitioning import MANY_KEYS, murmur2, partition_of, partitions_of
 
 
 @given(st.binary(max_size=40))
@@ -17,3 +17,9 @@ def test_a_key_always_goes_to_the_same_partition(key: bytes, partitions: int) ->
     chosen = partition_of(key, partitions)
     assert 0 <= chosen < partitions
     assert chosen == (theirs(key) & 0x7FFFFFFF) % partitions
+
+
+@given(st.lists(st.binary(max_size=13), max_size=4), st.integers(1, 64))
+def test_many_keys_at_a_time_go_where_each_would(ends: list[bytes], partitions: int) -> None:
+    keys = [bytes([first]) + end for end in ends for first in range(255 - MANY_KEYS, 256)] + ends
+    assert partitions_of(keys, partitions) == {key: partition_of(key, partitions) for key in keys}

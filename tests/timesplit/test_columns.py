@@ -20,6 +20,12 @@ KINDS = (
     (pa.float32(), st.floats(width=32)),
     (pa.bool_(), st.booleans()),
     (pa.string(), st.text(st.characters(codec="utf-8"))),
+    (pa.large_string(), st.text("aü ,")),
+    (pa.string_view(), st.text('aü"')),
+    (pa.dictionary(pa.int8(), pa.string()), st.sampled_from(["a", "", "\n"])),
+    (pa.timestamp("us"), st.datetimes()),
+    (pa.timestamp("ns"), st.integers(0, 2**63 - 1)),
+    (pa.timestamp("s"), st.integers(0, 2**37)),
     (pa.binary(), st.binary()),
     (pa.date32(), st.dates()),
     (
@@ -41,7 +47,8 @@ def tables(draw: st.DrawFn) -> pa.Table:
         cells = draw(st.lists(st.none() | values, min_size=rows, max_size=rows))
         columns[name] = pa.array(cells, kind)
     moments = draw(st.lists(st.integers(10**11, 10**13), min_size=rows, max_size=rows))
-    return pa.table({**columns, "at": pa.array(moments, pa.timestamp("ms"))})
+    table = pa.table({**columns, "at": pa.array(moments, pa.timestamp("ms"))})
+    return table.slice(draw(st.integers(0, rows - 1)))
 
 
 @given(tables(), st.sampled_from([None, "at"]), st.booleans())

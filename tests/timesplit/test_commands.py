@@ -15,7 +15,7 @@ import pyarrow.parquet as pq
 import pytest
 from confluent_kafka import Consumer, TopicPartition
 
-from sharding.inserts import partition_of
+from sharding.partitioning import partition_of
 from tests.support.served import ServedNode
 from tests.support.waiting import wait_until
 from timesplit.cli import COMMANDS, NOT_BUILT, main

@@ -10,7 +10,8 @@ import pyarrow as pa
 import pytest
 
 import timesplit
-from sharding.inserts import Buffered, Stored, failures, partition_of
+from sharding.inserts import Buffered, Stored, failures
+from sharding.partitioning import partition_of
 from tests.support.served import ServedNode
 from timesplit.errors import (
     ClosedError,

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple, cast
 
 import click
 
-from sharding.inserts import partition_of
+from sharding.partitioning import partition_of
 from store.batches import build, check
 from store.events import Record
 

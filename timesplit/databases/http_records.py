@@ -2,11 +2,17 @@
 # pyarrow carries partial types:
 # pyright: reportUnknownMemberType=false
 
+from bisect import bisect_right
 from collections.abc import Iterator, Sequence
+from itertools import accumulate
+from typing import TYPE_CHECKING, Any
 
-from sharding.record_batches import NewRecord
+from sharding.record_batches import NewRecord, RecordColumns, size_bounds
 
 from ..clients.http_api import Body
+
+if TYPE_CHECKING:
+    import pyarrow as pa
 
 MEDIA_TYPE = "application/vnd.apache.arrow.stream"
 # A node takes 16 MiB; so few let it take several at a time.
@@ -15,36 +21,43 @@ BODY_BYTES_MAX = 4 << 20
 
 def bodies(records: Sequence[NewRecord]) -> Iterator[tuple[Body, int]]:
     """Bodies of requests, with the number of records in each."""
-    first = size = 0
-    for number, record in enumerate(records):
-        record_bytes = _size(record)
-        if number > first and size + record_bytes > BODY_BYTES_MAX:
-            yield _body(records[first:number]), number - first
-            first, size = number, 0
-        size += record_bytes
-    yield _body(records[first:]), len(records) - first
+    ends, first = list(accumulate(size_bounds(records))), 0
+    while first < len(records):
+        end = max(first + 1, bisect_right(ends, (ends[first - 1] if first else 0) + BODY_BYTES_MAX))
+        yield _body(records[first:end]), end - first
+        first = end
 
 
 def _body(records: Sequence[NewRecord]) -> Body:
     import pyarrow as pa
 
-    header = pa.struct([pa.field("key", pa.string()), pa.field("value", pa.binary())])
-    headers = [[{"key": name, "value": value} for name, value in record.headers] for record in records]
-    batch = pa.record_batch(
-        {
-            "_ts": pa.array([record.timestamp_ms for record in records], pa.int64()),
-            "_partition": pa.array([record.partition for record in records], pa.int64()),
-            "_key": pa.array([record.key for record in records], pa.binary()),
-            "_value": pa.array([record.value for record in records], pa.binary()),
-            "_headers": pa.array(headers, pa.list_(header)),
-        }
-    )
+    batch = pa.record_batch(_of_columns(records) if isinstance(records, RecordColumns) else _of_rows(records))
     sink = pa.BufferOutputStream()
     with pa.ipc.new_stream(sink, batch.schema) as writer:
         writer.write_batch(batch)
     return Body(sink.getvalue().to_pybytes(), MEDIA_TYPE)
 
 
-def _size(record: NewRecord) -> int:
-    headers = sum(len(name) + len(value or b"") for name, value in record.headers)
-    return len(record.key or b"") + len(record.value or b"") + headers
+def _of_columns(records: RecordColumns) -> "dict[str, pa.Array[Any]]":
+    import pyarrow as pa
+
+    nothing = [None] * len(records)
+    return {
+        "_ts": pa.array(records.timestamps or nothing, pa.int64()),
+        "_key": pa.array(records.keys or nothing, pa.binary()),
+        "_value": pa.array(records.values, pa.binary()),
+    }
+
+
+def _of_rows(records: Sequence[NewRecord]) -> "dict[str, pa.Array[Any]]":
+    import pyarrow as pa
+
+    header = pa.struct([pa.field("key", pa.string()), pa.field("value", pa.binary())])
+    headers = [[{"key": name, "value": value} for name, value in record.headers] for record in records]
+    return {
+        "_ts": pa.array([record.timestamp_ms for record in records], pa.int64()),
+        "_partition": pa.array([record.partition for record in records], pa.int64()),
+        "_key": pa.array([record.key for record in records], pa.binary()),
+        "_value": pa.array([record.value for record in records], pa.binary()),
+        "_headers": pa.array(headers, pa.list_(header)),
+    }

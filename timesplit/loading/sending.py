@@ -15,7 +15,7 @@ from numpy.typing import NDArray
 
 from gateway.files.ahead import ahead
 from gateway.files.records import Records
-from sharding.inserts import partition_of
+from sharding.partitioning import partition_of
 from sharding.record_batches import Headers
 from store.batches import BatchHeader, build, build_plain, read_header
 from store.compression import Compression

@@ -22,8 +22,8 @@ from sharding.consistency import Consistency, Freshness, Level
 from sharding.errors import InvalidTimestampError, NotLeaderError, OverloadedError
 from sharding.groups.consumer_group import Classic, Consumer, ConsumerGroupState, described
 from sharding.groups.subscriptions import assignment_bytes
-from sharding.inserts import partition_of
 from sharding.interfaces import CommittedOffset
+from sharding.partitioning import partition_of
 from store.batches import records
 from store.errors import InvalidQueryError, QueryTooLargeError
 from store.events import ALL_TIME, TimeRange

@@ -3,13 +3,15 @@
 import gzip
 import json
 
+import pyarrow as pa
 import pytest
 import zstandard
 from starlette.datastructures import Headers, QueryParams
 
+from gateway.files.records import exported
 from gateway.http.bodies import new_records, wanted_body
 from gateway.http.problems import HttpError
-from sharding.record_batches import NewRecord
+from sharding.record_batches import NewRecord, RecordColumns
 from store.schema import Schema
 
 T0 = 1_767_605_400_000  # 2026-01-05T09:30:00Z
@@ -135,3 +137,29 @@ def test_what_is_said_beside_the_body_is_checked() -> None:
     with pytest.raises(HttpError, match="'br' is not taken") as refused:
         found(OWN, "application/json", content_encoding="br")
     assert refused.value.status == 415
+
+
+@pytest.mark.parametrize(
+    ("more", "is_by_column"),
+    [
+        ({}, True),
+        ({"_ts": pa.array([None, None], pa.int64())}, True),
+        ({"_ts": [T0, None]}, False),
+        ({"_partition": [None, 0]}, False),
+        ({"_headers": [[], [{"key": "h", "value": b"x"}]]}, False),
+        ({"_headers": pa.array([[], None], pa.list_(pa.struct({"key": pa.string(), "value": pa.binary()})))}, True),
+        ({"_key": ["k", None]}, True),
+    ],
+)
+def test_arrow_goes_by_column_where_that_gives_the_same_records(more: dict[str, object], is_by_column: bool) -> None:
+    table = pa.table({"_ts": [T0, T0 + 1], "_key": [b"k", None], "_value": [None, b"\xff"], **more})
+    sink = pa.BufferOutputStream()
+    with pa.ipc.new_stream(sink, table.schema) as writer:
+        writer.write_table(table)
+    wanted = wanted_body(Headers({"content-type": "application/vnd.apache.arrow.stream"}), QueryParams(), None, 1 << 20)
+    records = new_records(sink.getvalue().to_pybytes(), wanted)
+    assert isinstance(records, RecordColumns) == is_by_column
+    by_rows = zip(*exported(table.to_pylist(), str), strict=True)
+    assert [(one.value, one.key, one.timestamp_ms, list(one.headers), one.partition) for one in records] == [
+        (value, key, time_ms, list(headers), partition) for value, key, time_ms, headers, partition in by_rows
+    ]

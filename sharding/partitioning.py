@@ -1,0 +1,60 @@
+"""Which partition a key goes to, as Kafka's Java producer chooses it: of one key, and of many at a time. Pure."""
+
+from collections.abc import Iterable
+from typing import Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+_SEED: Final = 0x9747B28C
+_M: Final = 0x5BD1E995
+_MASK: Final = 0xFFFFFFFF
+# Of one length. Fewer are hashed faster one by one.
+MANY_KEYS: Final = 16
+
+
+def murmur2(key: bytes) -> int:
+    """The 32-bit hash, unsigned; Kafka's default partitioner takes `toPositive(murmur2(key)) % partitions`."""
+    length = len(key)
+    h = (_SEED ^ length) & _MASK
+    whole = length & ~3
+    for i in range(0, whole, 4):
+        k = int.from_bytes(key[i : i + 4], "little") * _M & _MASK
+        k = (k ^ k >> 24) * _M & _MASK
+        h = (h * _M & _MASK) ^ k
+    if whole < length:
+        h = (h ^ int.from_bytes(key[whole:], "little")) * _M & _MASK
+    h = (h ^ h >> 13) * _M & _MASK
+    return h ^ h >> 15
+
+
+def partition_of(key: bytes, partition_count: int) -> int:
+    return (murmur2(key) & 0x7FFFFFFF) % partition_count
+
+
+def partitions_of(keys: Iterable[bytes], partition_count: int) -> dict[bytes, int]:
+    """`partition_of` each; keys of one length are hashed side by side."""
+    by_length: dict[int, list[bytes]] = {}
+    for key in keys:
+        by_length.setdefault(len(key), []).append(key)
+    found: dict[bytes, int] = {}
+    for length, alike in by_length.items():
+        if len(alike) < MANY_KEYS:
+            found.update((key, partition_of(key, partition_count)) for key in alike)
+        else:
+            found.update(zip(alike, ((_hashes(alike, length) & 0x7FFFFFFF) % partition_count).tolist(), strict=True))
+    return found
+
+
+def _hashes(keys: list[bytes], length: int) -> NDArray[np.uint32]:
+    """`murmur2` of keys of this length."""
+    padding, m = bytes(-length % 4), np.uint32(_M)
+    words = np.frombuffer(padding.join(keys) + padding, "<u4").reshape(len(keys), -(-length // 4))
+    h = np.full(len(keys), _SEED ^ length, np.uint32)
+    for at in range(length // 4):
+        k = words[:, at] * m
+        h = (h * m) ^ ((k ^ k >> 24) * m)
+    if padding:
+        h = (h ^ words[:, -1]) * m
+    h = (h ^ h >> 13) * m
+    return (h ^ h >> 15).astype(np.uint32)

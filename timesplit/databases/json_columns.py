@@ -1,0 +1,87 @@
+"""The rows of a table as JSON objects, a column at a time: the bytes that `records.json_text` makes of each row.
+
+Numbers, times and plain text never become objects of Python: Arrow and orjson write them from the column's memory.
+"""
+# pyarrow carries partial types:
+# pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
+# pyright: reportCallIssue=false, reportArgumentType=false, reportAttributeAccessIssue=false
+
+from collections.abc import Mapping
+from typing import Any, Final, cast
+
+import numpy as np
+import orjson
+import pyarrow as pa
+import pyarrow.compute as pc
+from numpy.typing import NDArray
+
+from store.float32 import column_as_written
+
+from .records import json_text
+from .tables import plain_column, utc
+
+TEXT: Final = pa.large_binary()
+# From 1970 until the year 9999 ends, orjson and numpy write a time alike.
+END_US: Final = 253_402_300_800_000_000
+COMMA, QUOTE, BACKSLASH, SPACE = b',"\\ '
+
+
+def objects_of(columns: "Mapping[str, pa.Array[Any]]") -> list[bytes | None]:
+    """At least one column, of at least one row. Raises: QuestionError."""
+    parts: list[object] = []
+    for name, column in columns.items():
+        parts += (_scalar((b"," if parts else b"{") + orjson.dumps(name) + b":"), _texts(column))
+    return pc.binary_join_element_wise(*parts, _scalar(b"}"), _scalar(b"")).to_pylist()
+
+
+def _texts(column: "pa.Array[Any]") -> "pa.Array[Any]":
+    """Each cell as JSON."""
+    if (texts := _texts_or_none(column)) is None:
+        return pa.array(list(map(json_text, plain_column(column))), TEXT)
+    return pc.if_else(column.is_valid(), texts, _scalar(b"null")) if column.null_count else texts
+
+
+def _texts_or_none(column: "pa.Array[Any]") -> "pa.Array[Any] | None":
+    """With anything in the place of nulls. None: somebody has to look at them one by one."""
+    kind, is_kind = column.type, pa.types
+    if is_kind.is_integer(kind) or is_kind.is_boolean(kind):
+        return column.cast(pa.large_string()).cast(TEXT)
+    if is_kind.is_float64(kind) or is_kind.is_float32(kind):
+        doubles = column if is_kind.is_float64(kind) else column_as_written(column)
+        return _written(doubles.to_numpy(zero_copy_only=False))
+    if is_kind.is_timestamp(kind):
+        times_us = pc.fill_null(utc(column, "us").cast(pa.int64()), 0).to_numpy()
+        return _written(times_us.view("datetime64[us]")) if times_us.min() >= 0 and times_us.max() < END_US else None
+    if is_kind.is_dictionary(kind) and _is_text(kind.value_type) and not column.dictionary.null_count:
+        return _texts(column.dictionary).take(column.indices) if 0 < len(column.dictionary) <= len(column) else None
+    return _quoted_or_none(column.cast(pa.large_string())) if _is_text(kind) else None
+
+
+def _is_text(kind: pa.DataType) -> bool:
+    return pa.types.is_string(kind) or pa.types.is_large_string(kind) or pa.types.is_string_view(kind)
+
+
+def _written(values: NDArray[Any]) -> "pa.Array[Any]":
+    """Of numbers or times, which have no comma."""
+    listed = np.frombuffer(orjson.dumps(values, option=orjson.OPT_SERIALIZE_NUMPY | orjson.OPT_NAIVE_UTC), np.uint8)
+    cells = listed[1:-1]
+    is_comma = cast("NDArray[np.bool_]", cells == COMMA)
+    commas = np.flatnonzero(is_comma)
+    ends = np.concatenate([[0], commas - np.arange(len(commas)), [len(cells) - len(commas)]]).astype(np.int64)
+    return pa.Array.from_buffers(TEXT, len(values), [None, pa.py_buffer(ends), pa.py_buffer(cells[~is_comma])])
+
+
+def _quoted_or_none(texts: "pa.Array[Any]") -> "pa.Array[Any] | None":
+    """None: one of them needs an escape, or is no UTF-8."""
+    content = np.frombuffer(texts.buffers()[2] or b"", np.uint8)
+    if bool(((content < SPACE) | (content == QUOTE) | (content == BACKSLASH)).any()):
+        return None
+    try:
+        texts.validate(full=True)
+    except pa.ArrowInvalid:
+        return None
+    return pc.binary_join_element_wise(_scalar(b'"'), texts.cast(TEXT), _scalar(b'"'), _scalar(b""))
+
+
+def _scalar(text: bytes) -> "pa.Scalar[Any]":
+    return pa.scalar(text, TEXT)
