@@ -55,7 +55,10 @@ class Frame(Protocol):
 
 
 def is_table(given: object) -> bool:
-    return isinstance(given, ArrowSource | Frame) or hasattr(given, "__arrow_c_array__")
+    if hasattr(given, "__arrow_c_stream__") or hasattr(given, "__arrow_c_array__"):
+        return True
+    # To ask a protocol takes as long as all else of a small insert.
+    return hasattr(given, "reset_index") and isinstance(given, Frame)
 
 
 def table_or_none(given: object, time: str | None, key: str | None) -> "pa.Table | None":
