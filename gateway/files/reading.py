@@ -11,7 +11,6 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from enum import StrEnum
-from functools import cached_property
 from itertools import chain
 from pathlib import PurePath
 from typing import Final, Protocol, cast
@@ -233,20 +232,23 @@ class ExportedTable:
         self.time = self.key = self.hours = None
         _check_own(options)
         self._options = options
+        self._columns: Sequence[Column] | None = None
         self.row_count = 0
         self.is_timed = "_ts" in table.names
         for records in self.records():
             self.row_count += len(records.values)
             check_count(self.row_count, options)
 
-    @cached_property
+    @property
     def columns(self) -> Sequence[Column]:
         """Of the values, each of which is parsed for it: who only stores them need not."""
-        members, first_row = Members(self.place, Options()), 0
-        for records in self.records():
-            members.look([_object_or_none(value) for value in records.values], first_row)
-            first_row += len(records.values)
-        return members.settled(self._options)
+        if self._columns is None:
+            members, first_row = Members(self.place, Options()), 0
+            for records in self.records():
+                members.look([_object_or_none(value) for value in records.values], first_row)
+                first_row += len(records.values)
+            self._columns = members.settled(self._options)
+        return self._columns
 
     def records(self) -> Iterator[Records]:
         first_row = 0
