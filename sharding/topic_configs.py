@@ -214,7 +214,7 @@ _OURS = (
     ),
     _int(
         "buffer.bytes", MIB, "Records inserted with ack=buffer are flushed at this size, bytes.",
-        least=1, most=16 * MIB, acts=True,
+        least=1, most=4 * MIB, acts=True,
     ),
     _int(
         "buffer.ms", 200, "Records inserted with ack=buffer are flushed this long after the first of them came, ms.",

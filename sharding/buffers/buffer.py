@@ -45,7 +45,7 @@ class Buffer:
         part.gathered.add(batch, chain.newest.last_append_ms if rule.policy.is_log_append_time else None)
         self.size_bytes += len(batch)
         self.record_count += record_count
-        if rule.is_due(self.size_bytes, self.record_count):
+        if rule.is_due(self.size_bytes, self.record_count, len(self._parts)):
             self.flush()
 
     def must_precede(self, command: Fence | Close | Erase) -> bool:
@@ -64,6 +64,7 @@ class Buffer:
                 lane.send(Kept(flush, self.since_s, chain.erasures), self.shard, chain, policy)
 
     def discard(self) -> None:
+        """In place of `flush`."""
         self._timer.cancel()
 
 

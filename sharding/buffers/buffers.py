@@ -51,6 +51,8 @@ from .rules import BufferRule
 ROOM_DEADLINE_S: Final = 2.0
 LOOK_S: Final = 0.02
 FLUSH_DEADLINE_S: Final = 10.0
+# What the objects of a gathered record take beside its bytes.
+RECORD_MEMORY_BYTES: Final = 150
 # Of the 10 s that a node has from SIGTERM to its exit.
 STOP_DEADLINE_S: Final = 3.0
 
@@ -129,7 +131,8 @@ class Buffers:
         """The node stops: commit what is held. From now on it buffers nothing, and such inserts are durable ones."""
         if self._stop_by_s is None:
             self._stop_by_s = asyncio.get_running_loop().time() + STOP_DEADLINE_S
-        self._flush_all()
+        for of_topic in self._topics.values():
+            of_topic.flush()
         await self._until(lambda: not self._held_count, self._stop_by_s)
 
     async def close(self) -> None:
@@ -185,9 +188,11 @@ class Buffers:
             return "its next split is not open yet"
         if lane is not None and lane.is_resending:
             return "records from before a change of the leader are not committed yet"
-        if self._held_bytes >= self._bytes_max:
-            self._flush_all()
-            return f"this node has {self._held_bytes} bytes in buffers, at most {self._bytes_max} (inflight_bytes)"
+        if (used_bytes := self._held_bytes + RECORD_MEMORY_BYTES * self._held_count) >= self._bytes_max:
+            # One at each look: all of them together would hold up the loop.
+            if gathered := [buffer for one in self._topics.values() for buffer in one.buffers.values()]:
+                max(gathered, key=lambda buffer: buffer.size_bytes).flush()
+            return f"this node has {used_bytes} bytes in buffers, at most {self._bytes_max} (inflight_bytes)"
         since_s = now_s if lane is None or lane.since_s is None else lane.since_s
         if refusal := of_topic.rule.refusal(of_topic.held_bytes, int(1000 * (now_s - since_s))):
             # What other shards have gathered would keep the room until its deadline.
@@ -229,10 +234,6 @@ class Buffers:
             buffer = None if of_topic is None else of_topic.buffers.get(shard)
             if buffer is not None and buffer.must_precede(ordering):
                 buffer.flush()
-
-    def _flush_all(self) -> None:
-        for of_topic in self._topics.values():
-            of_topic.flush()
 
     async def _flush_here(self, topic_id: UUID) -> NodeFlushed:
         """Raises: TimedOutError."""

@@ -28,7 +28,8 @@ from .resending import Objection, Resending
 from .rules import Flush, sifted
 
 RESEND_PAUSE_S: Final = 0.1
-# What a leader says of the batch itself, and would say again.
+FAULT_PAUSE_S: Final = 5.0
+# What a leader says of the batch itself, and would say again. One of a release without buffers judges it anew.
 FINAL: Final = (
     errors.InvalidTimestampError,
     errors.InvalidRecordError,
@@ -137,38 +138,36 @@ class Lane:
         self._parts.on_settled(self._topic_id, record_count, len(content), loss=loss)
 
     async def _resend_all(self) -> None:
-        while self._kept:
+        while self._kept or self._producer_id < 0:
             try:
-                await self._resend_first()
+                if self._producer_id < 0:
+                    self._producer_id = await self._parts.node.allocate_producer_id()
+                else:
+                    await self._resend_first()
             except ShardingError as error:
                 self._parts.logger.debug("a flush is not committed yet: %s", error)
                 await asyncio.sleep(RESEND_PAUSE_S)
-            except Exception as error:
-                self._parts.logger.exception("a flush cannot be sent again")
-                self._lose_first(repr(error))
+            except Exception:
+                self._parts.logger.exception("a flush could not be sent again, and is kept")
+                await asyncio.sleep(FAULT_PAUSE_S)
         self._task = None
 
     async def _resend_first(self) -> None:
         """Raises: ShardingError (to be tried again)."""
         node, kept = self._parts.node, self._kept[0]
-        if self._producer_id < 0:
-            self._producer_id = await node.allocate_producer_id()
         topic, batch = node.topic_by_id(self._topic_id), self._stamped(kept.flush, self._sequence)
         try:
             objection = await self._parts.resending.objection_or_none(topic, self._index, batch, kept.erasures)
         except FINAL as error:
-            self._lose_first(f"the next leader refuses them: {error}")
+            self._settle_first(f"the next leader refuses them: {error}")
+            # Nobody knows whether its sequences were used: another producer goes on.
+            self._producer_id = -1
             return
         if objection is None:
             self._parts.on_resent()
             self._settle_first()
         else:
             self._sift_first(objection)
-
-    def _lose_first(self, loss: str) -> None:
-        """Nobody knows whether its sequences were used: another producer goes on."""
-        self._settle_first(loss)
-        self._producer_id = -1
 
     def _sift_first(self, objection: Objection) -> None:
         """Nothing of it is stored, so nothing behind it is: their sequences move up."""

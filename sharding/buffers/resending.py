@@ -8,6 +8,7 @@ import asyncio
 import struct
 from collections.abc import Sequence
 from contextlib import suppress
+from enum import Enum, auto
 from typing import Final
 
 import msgspec
@@ -16,12 +17,14 @@ from store import batches
 from store.erasures import Erasure
 
 from ..calls import CallKind
-from ..errors import DuplicateSequenceError, OverloadedError, StorageFullError, TimedOutError
+from ..errors import DuplicateSequenceError, OutOfOrderSequenceError, OverloadedError, StorageFullError, TimedOutError
 from ..interfaces import Topic
 from ..shards.admission import TopicPolicy
 from ..shards.barriers import pass_barrier
-from ..shards.producers import Sequenced
+from ..shards.producers import Admission, Sequenced
+from ..shards.shard import Shard
 from ..shards.shard_state import Chain
+from ..shards.write_split import WriteSplit
 from .appending import append_flush
 from .interfaces import BufferingNode
 from .leaders import AtLeader, led_here
@@ -38,6 +41,15 @@ class Objection(msgspec.Struct, array_like=True, frozen=True):
     erasures: tuple[Erasure, ...]
 
 
+class _Standing(Enum):
+    """Of a flush in the leader's log, by its sequences."""
+
+    COMMITTED = auto()
+    UNDER_WAY = auto()
+    NEW = auto()
+    AFTER_A_GAP = auto()
+
+
 class Resending:
     """Sends flushes to other leaders, and stores theirs."""
 
@@ -50,31 +62,43 @@ class Resending:
     ) -> Objection | None:
         """None: it is committed, once. Raises: ShardingError."""
         listed = msgspec.msgpack.encode(known)
-        with suppress(DuplicateSequenceError):
-            answer = await self._call.ask_or_none(topic, index, memoryview(_LENGTH.pack(len(listed)) + listed + batch))
-            if isinstance(answer, bytes):
-                return msgspec.msgpack.decode(answer, type=Objection)
-            if answer is None:
+        answer = await self._call.ask_or_none(topic, index, memoryview(_LENGTH.pack(len(listed)) + listed + batch))
+        if answer is None:
+            with suppress(DuplicateSequenceError):
                 await self._node.append_elsewhere(topic, index, memoryview(batch))
-        return None
+        return msgspec.msgpack.decode(answer, type=Objection) if isinstance(answer, bytes) else None
 
     async def _store(self, topic: Topic, index: int, body: memoryview) -> bool | bytes:
         end = _LENGTH.size + _LENGTH.unpack_from(body)[0]
         known = msgspec.msgpack.decode(body[_LENGTH.size : end], type=list[Erasure])
         batch, policy = bytearray(body[end:]), TopicPolicy.of(topic.configs)
         shard, chain = led_here(self._node, topic, index)
-        if _objection_or_none(chain, batch, policy, known) is not None:
-            # Only who still leads knows that the batch is not stored.
+        standing = _standing(chain.newest, batch)
+        is_new = standing is _Standing.NEW
+        if standing is _Standing.AFTER_A_GAP or (is_new and _objection_or_none(chain, batch, policy, known)):
+            # Only who still leads knows what is not stored.
             await pass_barrier(shard)
             shard, chain = led_here(self._node, topic, index)
-            if (objection := _objection_or_none(chain, batch, policy, known)) is not None:
-                return msgspec.msgpack.encode(objection)
-        if not shard.is_known(chain.newest, batches.read_header(batch)):
-            # Nothing was set aside for it here. It is safe where it is, and comes again.
-            if shard.refusal:
-                raise StorageFullError(shard.refusal)
-            if shard.no_memory:
-                raise OverloadedError(shard.no_memory)
+            standing = _standing(chain.newest, batch)
+        match standing:
+            case _Standing.COMMITTED:
+                return True
+            case _Standing.UNDER_WAY:
+                raise OverloadedError("the flush is in the log, and not committed yet")
+            case _Standing.AFTER_A_GAP:
+                raise OutOfOrderSequenceError("the flush does not follow the one before it")
+            case _Standing.NEW:
+                if (objection := _objection_or_none(chain, batch, policy, known)) is not None:
+                    return msgspec.msgpack.encode(objection)
+                await self._commit(shard, chain, batch, policy)
+                return True
+
+    async def _commit(self, shard: Shard, chain: Chain, batch: bytearray, policy: TopicPolicy) -> None:
+        # No room was promised to it here. It is kept where it is, and comes again.
+        if shard.refusal:
+            raise StorageFullError(shard.refusal)
+        if shard.no_memory:
+            raise OverloadedError(shard.no_memory)
         done: asyncio.Future[object] = asyncio.get_running_loop().create_future()
         append_flush(shard, chain, batch, policy, self._node.now_ms(), done.set_result)
         await asyncio.wait([done], timeout=COMMIT_DEADLINE_S)
@@ -82,20 +106,34 @@ class Resending:
             raise TimedOutError(f"no commit within {COMMIT_DEADLINE_S:g} s")
         if isinstance(answer := done.result(), Exception):
             raise answer
-        return True
+
+
+def _standing(split: WriteSplit, batch: bytearray) -> _Standing:
+    header = batches.read_header(batch)
+    sequenced = Sequenced(header.producer_id, header.producer_epoch, header.base_sequence, header.record_count)
+
+    def is_in(known: Admission) -> bool:
+        try:
+            return known.duplicate_or_none(sequenced) is not None
+        except DuplicateSequenceError:
+            return True
+
+    with suppress(OutOfOrderSequenceError):  # what goes before it may be under way
+        if is_in(Admission(split.producers)):
+            return _Standing.COMMITTED
+    try:
+        return _Standing.UNDER_WAY if is_in(split.admission) else _Standing.NEW
+    except OutOfOrderSequenceError:
+        return _Standing.AFTER_A_GAP
 
 
 def _objection_or_none(
     chain: Chain, batch: bytearray, policy: TopicPolicy, known: Sequence[Erasure]
 ) -> Objection | None:
-    """Raises: DuplicateSequenceError, OutOfOrderSequenceError."""
-    split, header = chain.newest, batches.read_header(batch)
-    sequenced = Sequenced(header.producer_id, header.producer_epoch, header.base_sequence, header.record_count)
-    if split.admission.duplicate_or_none(sequenced) is not None:
-        return None
+    fence_ms = chain.newest.admitted_fence_ms
     is_rejecting = policy.is_rejecting_late and not policy.is_log_append_time
-    is_late = is_rejecting and header.base_timestamp_ms <= split.admitted_fence_ms
+    is_late = is_rejecting and batches.read_header(batch).base_timestamp_ms <= fence_ms
     erasures = tuple(one for one in chain.erasures if one not in known)
     if is_late or (erasures and sifted(batch, None, erasures).erased_count):
-        return Objection(split.admitted_fence_ms if is_late else None, erasures)
+        return Objection(fence_ms if is_late else None, erasures)
     return None

@@ -4,7 +4,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import accumulate
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeVar
 
 from store import batches
 from store.erasures import Erasure
@@ -15,14 +15,17 @@ from ..record_batches import RECORD_OVERHEAD_BYTES
 from ..shards.admission import TopicPolicy
 from ..topic_configs import integer_of
 
-# A flush is sorted and built in the event loop: so many records take a few milliseconds.
-FLUSH_RECORDS_MAX: Final = 20_000
+# A flush is sorted and built in the event loop: so many records take some milliseconds, and so many partitions.
+FLUSH_RECORDS_MAX: Final = 10_000
+FLUSH_PARTITIONS_MAX: Final = 200
 # So many times `buffer.bytes` may wait for their commit.
 FLUSHES_MAX: Final = 4
 # A record that has waited so much longer than `buffer.ms` stops all others: the recovery point does not hold.
 OVERDUE_MS: Final = 1_000
 # Timestamps in a batch are 64-bit differences from its first one.
 SPAN_MS_MAX: Final = 1 << 62
+
+T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -41,9 +44,10 @@ class BufferRule:
             policy=TopicPolicy.of(configs),
         )
 
-    def is_due(self, size_bytes: int, record_count: int) -> bool:
+    def is_due(self, size_bytes: int, record_count: int, partition_count: int) -> bool:
         """Of what is gathered and not flushed."""
-        return size_bytes >= self.flush_bytes or record_count >= FLUSH_RECORDS_MAX
+        is_long = record_count >= FLUSH_RECORDS_MAX or partition_count >= FLUSH_PARTITIONS_MAX
+        return is_long or size_bytes >= self.flush_bytes
 
     def refusal(self, held_bytes: int, oldest_ms: int) -> str:
         """Why a buffer takes no more while so much of it is not committed; empty: it takes a batch of any size."""
@@ -89,7 +93,7 @@ class Gathered:
     def flushes(self, bytes_max: int) -> list[Flush]:
         """By event time, and at equal times as they came; each of at most `bytes_max`, or of one record."""
         rows = sorted(range(len(self.timestamps)), key=self.timestamps.__getitem__)
-        ends = list(accumulate(map(self.sizes.__getitem__, rows)))
+        ends = list(accumulate(_chosen(self.sizes, rows)))
         found: list[Flush] = []
         first = 0
         while first < len(rows):
@@ -104,12 +108,16 @@ class Gathered:
         """At least one."""
         table = RecordTable(
             offsets=list(range(len(rows))),
-            timestamps=list(map(self.timestamps.__getitem__, rows)),
-            keys=list(map(self.keys.__getitem__, rows)),
-            values=list(map(self.values.__getitem__, rows)),
-            headers=list(map(self.headers.__getitem__, rows)),
+            timestamps=_chosen(self.timestamps, rows),
+            keys=_chosen(self.keys, rows),
+            values=_chosen(self.values, rows),
+            headers=_chosen(self.headers, rows),
         )
         return Flush(batches.build_table(table), len(rows))
+
+
+def _chosen(column: list[T], rows: Sequence[int]) -> list[T]:
+    return [column[row] for row in rows]
 
 
 class Sifted(NamedTuple):

@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from sharding.buffers.rules import FLUSH_RECORDS_MAX, OVERDUE_MS, BufferRule, Gathered, sifted
+from sharding.buffers.rules import FLUSH_PARTITIONS_MAX, FLUSH_RECORDS_MAX, OVERDUE_MS, BufferRule, Gathered, sifted
 from store import batches
 from store.erasures import SALT_BYTES, Erasure
 from store.events import Record
@@ -56,9 +56,10 @@ def test_every_record_is_kept_or_counted_as_late_or_erased(rows: list[tuple], fe
 
 def test_a_buffer_is_due_by_bytes_or_records_and_full_by_bytes_or_age() -> None:
     rule = BufferRule.of({"buffer.bytes": "100", "buffer.ms": "50"})
-    assert not rule.is_due(99, FLUSH_RECORDS_MAX - 1)
-    assert rule.is_due(100, 1)
-    assert rule.is_due(1, FLUSH_RECORDS_MAX)
+    assert not rule.is_due(99, FLUSH_RECORDS_MAX - 1, FLUSH_PARTITIONS_MAX - 1)
+    assert rule.is_due(100, 1, 1)
+    assert rule.is_due(1, FLUSH_RECORDS_MAX, 1)
+    assert rule.is_due(1, 1, FLUSH_PARTITIONS_MAX)
     assert not rule.refusal(399, 50 + OVERDUE_MS)
     assert "buffer.bytes" in rule.refusal(400, 0)
     assert "buffer.ms" in rule.refusal(1, 51 + OVERDUE_MS)

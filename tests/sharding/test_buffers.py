@@ -2,10 +2,14 @@
 
 import asyncio
 from collections.abc import Sequence
+from contextlib import suppress
+from itertools import count
+from random import Random
 
 import anyio
 import pytest
 
+from raft.errors import RaftError
 from raft.interfaces import NodeId
 from sharding.buffer_values import Flushed
 from sharding.calls import CallKind
@@ -14,6 +18,7 @@ from sharding.errors import (
     InvalidTimestampError,
     MessageTooLargeError,
     OverloadedError,
+    ShardingError,
     StorageFullError,
     TimedOutError,
 )
@@ -200,6 +205,14 @@ async def test_a_full_buffer_has_a_batch_wait_and_then_refuses_it() -> None:
         assert (state.records, state.refused_batches) == (1, 1)
 
 
+async def test_a_node_whose_buffers_are_full_flushes_before_their_deadline() -> None:
+    async with node_cluster(1, shard=ShardSettings(inflight_bytes=500)) as cluster:
+        await create(cluster, buffer_ms=LONG)
+        await buffer(cluster[1], 1, 2, 3, 4)
+        await buffer(cluster[1], 5)
+        assert times(cluster) == [1, 2, 3, 4]
+
+
 @pytest.mark.parametrize("has_next_leader_the_call", [True, False])
 @pytest.mark.parametrize("were_flushes_replicated", [True, False])
 async def test_a_deposed_leader_hands_on_what_it_keeps_and_nothing_is_stored_twice(
@@ -285,3 +298,69 @@ async def test_a_node_that_stops_without_a_majority_tells_its_loss(caplog: pytes
         assert wall_ms() - begun_ms < 10_000
         assert leader.node.buffers.state().lost_records == 2
         assert "2 buffered records of t are lost: the node stops" in caplog.text
+
+
+async def test_a_lane_goes_on_after_a_leader_without_buffers_has_refused_a_flush() -> None:
+    async with node_cluster() as cluster:
+        topic = await create(cluster, buffer_ms="10", late_policy="reject")
+        old = cluster.leader("t")
+        await buffer(old, 1)
+        await old.node.buffers.flush(topic.topic_id)
+        cluster.network.isolate(old.node_id)
+        await buffer(old, 10)
+        new = await depose(cluster, old)
+        del new.peers._served[CallKind.RESEND_FLUSH]
+        await shard_of(new).submit(Fence(topic.topic_id.bytes, 0, 1, 10))
+        cluster.network.rejoin(old.node_id)
+        assert (await old.node.buffers.flush(topic.topic_id)).lost_records == 1
+        await shard_of(new).transfer(NodeId(old.node_id))
+        await buffer(old, 20)
+        await old.node.buffers.flush(topic.topic_id)
+        assert times(cluster) == [1, 20]
+        assert len(old.partition("t").producers()) == 2
+
+
+@pytest.mark.parametrize("seed", range(2))
+async def test_what_is_acknowledged_is_stored_once_whatever_happens_to_links_and_leaders(seed: int) -> None:
+    random, numbers = Random(seed), count()
+    acknowledged: list[int] = []
+    async with node_cluster(seed=seed) as cluster:
+        topic = await create(
+            cluster, buffer_ms=str(random.choice((20, 300))), buffer_bytes=str(random.choice((150, 9999)))
+        )
+
+        async def write(life: NodeLife) -> None:
+            while True:
+                number = next(numbers)
+                if isinstance((await insert(life, [NewRecord(b"v", None, number)]))[0], Stored):
+                    acknowledged.append(number)
+                await asyncio.sleep(random.random() / 10)
+
+        writers = [asyncio.create_task(write(life)) for life in cluster.running]
+        for _ in range(8):
+            leader, other = await cluster.until_led("t"), random.choice(cluster.running)
+            with suppress(RaftError, ShardingError):
+                match random.randrange(4):
+                    case 0:
+                        await shard_of(leader).transfer(NodeId(other.node_id))
+                    case 1:
+                        await other.node.cut(topic.topic_id)
+                    case kind:
+                        if kind == 2:
+                            for one in cluster.running:
+                                cluster.network.hold(one.node_id, leader.node_id)
+                            await asyncio.sleep(0.2)
+                        cluster.network.isolate(leader.node_id)
+                        await asyncio.sleep(random.random() * 3)
+            for one in cluster.running:
+                cluster.network.let_go(one.node_id, leader.node_id)
+            cluster.network.rejoin(leader.node_id)
+            await asyncio.sleep(random.random() / 2)
+        for writer in writers:
+            writer.cancel()
+        await asyncio.gather(*writers, return_exceptions=True)
+        assert await cluster.node(1).buffers.flush(topic.topic_id) == Flushed(0, [])
+        await cluster.until_led("t")
+        stored = times(cluster)
+        assert len(stored) == len(set(stored))
+        assert set(stored) >= set(acknowledged) != set()
