@@ -112,15 +112,13 @@ class Inserts:
 
     async def _buffer_in_order(self, topic: Topic, built: Sequence[BuiltBatch], outcomes: list[Outcome]) -> None:
         """Of one partition; what follows a refused batch would overtake it."""
-        index = built[0].partition
+        index, take = built[0].partition, self._node.buffers.take
         outcome: Outcome = Buffered(index, NO_OFFSET, integer_of(topic.configs, "buffer.ms"))
         for number, batch in enumerate(built):
             if number:
                 await anyio.lowlevel.checkpoint()
             try:
-                if isinstance(outcome, Buffered) and not await self._node.buffers.take(
-                    topic.topic_id, index, batch.content
-                ):
+                if isinstance(outcome, Buffered) and not await take(topic.topic_id, index, batch.content):
                     _tell_stored(outcomes, batch, await self._node.append_elsewhere(topic, index, batch.content))
                     continue
             except ShardingError as error:
@@ -150,10 +148,8 @@ class Inserts:
     def _rows_of_columns(self, records: RecordColumns, partition_count: int) -> dict[int, Rows]:
         first, count = next(self._turns), len(records)
         if records.keys is None:
-            turns = {
-                (first + row) % partition_count: range(row, count, partition_count) for row in range(partition_count)
-            }
-            return {index: rows for index, rows in turns.items() if rows}
+            firsts = range(min(count, partition_count))
+            return {(first + row) % partition_count: range(row, count, partition_count) for row in firsts}
         of_keys: dict[bytes | None, int] = {None: -1}
         of_keys.update(partitions_of((key for key in {*records.keys} if key is not None), partition_count).items())
         chosen = np.fromiter(map(of_keys.__getitem__, records.keys), np.int64, count)

@@ -172,6 +172,7 @@ class Shard:
         # (topic id, partition, base offset) of a pending batch -> those who sent it again.
         self._repeaters: dict[tuple[bytes, int, int], list[OnDone]] = {}
         self._held: dict[Chain, deque[_Held]] = {}
+        # Also inside `one_entry`: nothing is proposed meanwhile.
         self._is_applying = False
         self._pace = CheckpointPace(self._settings.checkpoint_bytes, self._checkpoint, call_soon)
         self._on_idle: asyncio.Future[None] | None = None
