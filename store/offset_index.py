@@ -67,12 +67,13 @@ class OffsetIndex:
     """The batches of one partition in offset order, as far as the log has them; each begins where the last one ends.
 
     Owned by one thread; `snapshot` makes bytes that anyone may keep. Each full chunk is packed for it once, when it
-    gets full: a checkpoint of a million batches must not hold up the loop that it is taken in.
+    gets full, and the rest again only when it has grown: a checkpoint of a million batches, or of thousands of
+    partitions, must not hold up the loop that it is taken in.
     """
 
     __slots__ = (
-        "_bytes_before", "_first_offset", "_greatest", "_last_offsets", "_least", "_lengths", "_packed", "_peaks",
-        "_positions", "_segments", "_size_bytes",
+        "_bytes_before", "_first_offset", "_greatest", "_last_offsets", "_least", "_lengths", "_packed",
+        "_packed_rest", "_packed_rest_end", "_peaks", "_positions", "_segments", "_size_bytes",
     )  # fmt: skip
 
     def __init__(self) -> None:
@@ -87,6 +88,9 @@ class OffsetIndex:
         self._bytes_before = array("q")
         self._size_bytes = 0
         self._packed: list[bytes] = []
+        # What followed the full chunks when there were so many rows.
+        self._packed_rest = b""
+        self._packed_rest_end = 0
 
     def __len__(self) -> int:
         return len(self._last_offsets)
@@ -299,7 +303,9 @@ class OffsetIndex:
         self._pack_full_chunks()
         chunks = list(self._packed)
         if (packed := len(chunks) * CHUNK_ROWS) < len(self):
-            chunks.append(self._pack(packed, len(self)))
+            if self._packed_rest_end != len(self):
+                self._packed_rest, self._packed_rest_end = self._pack(packed, len(self)), len(self)
+            chunks.append(self._packed_rest)
         parts = [SNAPSHOT_HEAD.pack(SNAPSHOT_VERSION, self._first_offset, len(self))]
         for chunk in chunks:
             parts += (CHUNK_HEAD.pack(len(chunk)), chunk)
@@ -333,8 +339,11 @@ class OffsetIndex:
 
     def _pack(self, first: int, end: int) -> bytes:
         # Differences of neighbours are small or constant, which is what a compressor likes.
-        columns = [np.diff(_view(column, first, end), prepend=0).astype("<i8") for column in self._columns()]
-        return bytes(compress(Compression.ZSTD, b"".join(column.tobytes() for column in columns)))
+        joined = b"".join([column[first:end] for column in self._columns()])
+        columns = np.frombuffer(joined, np.int64).reshape(-1, end - first)
+        differences = columns.astype("<i8")
+        differences[:, 1:] -= columns[:, :-1]
+        return compress(Compression.ZSTD, differences.tobytes())
 
     def _unpack(self, snapshot: bytes, position: int, rows: int) -> int:
         """Append the rows of the chunk at `position`; returns where the next one begins."""
@@ -352,11 +361,13 @@ class OffsetIndex:
             raise DamagedIndexError(f"a chunk of {rows} rows: {error}") from error
         if len(body) != size:
             raise DamagedIndexError(f"a chunk of {rows} rows in {len(body)} bytes, not {size}")
+        sums = np.frombuffer(body, "<i8").reshape(-1, rows).cumsum(axis=1, dtype=np.int64)
         for number, column in enumerate(columns):
-            differences = np.frombuffer(body, "<i8", rows, number * rows * 8)
-            column.frombytes(np.cumsum(differences, dtype=np.int64).tobytes())
+            column.frombytes(sums[number].tobytes())
         if rows == CHUNK_ROWS:
             self._packed.append(bytes(chunk))
+        else:
+            self._packed_rest, self._packed_rest_end = bytes(chunk), len(self)
         return behind
 
     def _columns(self) -> tuple["array[int]", ...]:

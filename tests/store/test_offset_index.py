@@ -1,11 +1,13 @@
 import random
 from collections.abc import Sequence
 from itertools import pairwise
+from unittest.mock import patch
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from store import offset_index
 from store.errors import DamagedIndexError
 from store.events import TIMESTAMP_MS_MIN, TimeRange
 from store.offset_index import CHUNK_ROWS, IndexedBatch, OffsetIndex, Slice
@@ -207,3 +209,14 @@ def test_a_snapshot_of_several_chunks_gives_back_every_row(count: int, segment: 
             each.add(each.end_offset, each.end_offset, 99, 5, 70, 3, 1)
     assert contents(OffsetIndex.restored(again.snapshot())) == contents(index)
     assert again.snapshot() == index.snapshot()
+
+
+@given(logs())
+def test_a_snapshot_packs_only_what_has_grown(batches: list[IndexedBatch]) -> None:
+    index = OffsetIndex()
+    for count, at in enumerate(batches, 1):
+        index.add(at.base_offset, at.last_offset, at.segment, at.position, at.length, at.greatest_ms, at.least_ms)
+        saved = index.snapshot()
+        assert saved == index_of(batches[:count]).snapshot()
+        with patch.object(offset_index, "compress", side_effect=AssertionError("packed again")):
+            assert index.snapshot() == OffsetIndex.restored(saved).snapshot() == saved
