@@ -281,7 +281,7 @@ class Shard:
 
     def save_checkpoint(self) -> None:
         """A restart replays only what follows. Not to be called while an entry is applied."""
-        self._pace.on_saved()
+        self._pace.on_saved(len(self.state.chains))
         self.group.save_checkpoint(self.state.snapshot())
 
     def fail_pending(self) -> None:

@@ -16,6 +16,7 @@ class Bench:
     """Saves when it is asked to, and counts."""
 
     bytes_max: int = 64 << 20
+    partition_count: int = 1
     saved: int = 0
     soon: list[Callable[[], object]] = field(default_factory=list[Callable[[], object]])
 
@@ -24,7 +25,7 @@ class Bench:
 
     def save(self) -> None:
         self.saved += 1
-        self.pace.on_saved()
+        self.pace.on_saved(self.partition_count)
 
     def turn(self) -> None:
         due, self.soon[:] = list(self.soon), []
@@ -58,6 +59,17 @@ async def test_many_small_commands_want_one_after_a_second() -> None:
     assert bench.saved == 1
     await asyncio.sleep(5)
     assert not bench.soon
+
+
+async def test_a_shard_of_many_partitions_waits_for_as_many_commands() -> None:
+    bench = Bench(partition_count=3 * COMMANDS_MAX)
+    bench.save()
+    bench.pace.on_applied(10, bench.partition_count - 1)
+    await asyncio.sleep(5)
+    assert not bench.soon
+    bench.pace.on_applied(10, 1)
+    await asyncio.sleep(1.1)
+    assert bench.soon
 
 
 async def test_after_its_end_nothing_is_saved_by_the_clock() -> None:
