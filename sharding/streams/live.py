@@ -11,10 +11,11 @@ sealed is left out, so that runs and live index never share an event.
 
 import asyncio
 import logging
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from heapq import heappop, heappush
 from typing import Protocol
 from uuid import UUID
@@ -334,6 +335,8 @@ class LiveTopic:
         self._tick_or_none = tick_or_none
         self.on_emitted: Callable[[], None] = _nothing
         self._on_log_changed: Callable[[], None] = _nothing
+        # By number, those that may have something to index: a record must not cost a look at all the others.
+        self._due: set[int] = set()
         self._emission = None if ledger is None else LiveEmission(ledger)
         self._watchers: list[Callable[[], None]] = []
         self._undo: list[Callable[[], None]] = []
@@ -396,15 +399,24 @@ class LiveTopic:
 
     def watch_logs(self, on_change: Callable[[], None]) -> None:
         self._on_log_changed = on_change
-        self._undo += [partition.log.watch(on_change) for partition in self.partitions]
+        self._watch(self.partitions)
+
+    def look_again(self, number: int) -> None:
+        """This partition may have something to index."""
+        self._due.add(number)
+        self._on_log_changed()
+
+    def take_due(self) -> list[LivePartition]:
+        """Those to look at, in order; each is due again when its log changes."""
+        due, self._due = self._due, set()
+        return [self.partitions[number] for number in sorted(due)]
 
     def add(self, partitions: Sequence[LivePartition]) -> None:
         """The topic has got these too, and they are open here."""
         self.partitions = [*self.partitions, *partitions]
         if self._emission is not None:
             self._emission.widen(len(self.partitions))
-        self._undo += [partition.log.watch(self._on_log_changed) for partition in partitions]
-        self._on_log_changed()
+        self._watch(partitions)
 
     def close(self, error: Exception) -> None:
         for undo in self._undo:
@@ -413,6 +425,11 @@ class LiveTopic:
             partition.fail(error)
         # Who waits for more to be shown looks again, and is told.
         self.tell_watchers()
+
+    def _watch(self, partitions: Sequence[LivePartition]) -> None:
+        for partition in partitions:
+            self._undo.append(partition.log.watch(partial(self.look_again, partition.partition)))
+            self.look_again(partition.partition)
 
     def _tell(self) -> None:
         self.on_emitted()
@@ -443,7 +460,7 @@ class LiveIndexes:
         self._limiter = limiter
         self._logger = logger
         self._live: dict[bytes, LiveTopic] = {}
-        self._dirty: deque[LiveTopic] = deque()
+        self._dirty: OrderedDict[LiveTopic, None] = OrderedDict()
         self._wake = anyio.Event()
         # Not set: there is no memory for more events.
         self._may_grow = asyncio.Event()
@@ -493,7 +510,8 @@ class LiveIndexes:
         """The shard had fallen far behind and got its leader's files: its chains are the same, and further on."""
         for topic_id in {topic_id for topic_id, _ in shard.state.chains}:
             if (topic := self._live.get(topic_id)) is not None:
-                self._mark(topic)
+                for partition in topic.partitions:
+                    topic.look_again(partition.partition)
 
     def _begin(self, held: LocalTopic) -> None:
         """Index what no run here holds, from the log."""
@@ -553,7 +571,6 @@ class LiveIndexes:
         assert topic.topic_id not in self._live, f"topic {topic.topic_id.hex()} is live already"
         self._live[topic.topic_id] = topic
         topic.watch_logs(lambda: self._mark(topic))
-        self._mark(topic)
 
     def remove(self, topic_id: bytes, error: Exception) -> None:
         if (topic := self._live.pop(topic_id, None)) is not None:
@@ -571,7 +588,7 @@ class LiveIndexes:
         while True:
             while self._dirty:
                 await self._may_grow.wait()
-                topic = self._dirty.popleft()
+                topic, _ = self._dirty.popitem(last=False)
                 if self._live.get(topic.topic_id) is topic:
                     await self._feed(topic)
             self._wake = anyio.Event()
@@ -579,18 +596,18 @@ class LiveIndexes:
 
     def _mark(self, topic: LiveTopic) -> None:
         if topic not in self._dirty:
-            self._dirty.append(topic)
+            self._dirty[topic] = None
             self._wake.set()
 
     async def _feed(self, topic: LiveTopic) -> None:
-        """A round over the topic's partitions, a chunk of each; what is left is for the next round."""
+        """A round over the partitions that are due, a chunk of each; what is left is for the next round."""
         try:
-            is_more = False
             started = self._monotonic()
-            for partition in topic.partitions:
+            for partition in topic.take_due():
                 if partition.log.exists and partition.lag:
                     await self._take_chunk(partition)
-                    is_more = is_more or partition.lag > 0
+                    if partition.lag:
+                        topic.look_again(partition.partition)
                 started = await self._breathe(started)
             while topic.emit_next():
                 started = await self._breathe(started)
@@ -601,9 +618,6 @@ class LiveIndexes:
                 self.remove(topic.topic_id, error)
                 if (held := self._topics.held.get(topic.topic_id)) is not None:
                     self._begin_anew_later(held)
-            return
-        if is_more:
-            self._mark(topic)
 
     async def _take_chunk(self, partition: LivePartition) -> None:
         chunk = await partition.next_chunk()

@@ -6,13 +6,14 @@ import random
 import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from unittest.mock import patch
 
 import anyio
 import pytest
 
 from sharding.errors import UnknownTopicIdError
 from sharding.shards.commands.ticks import Tick as TickCommand
-from sharding.shards.partition_log import DecodedBatches
+from sharding.shards.partition_log import DecodedBatches, PartitionLog
 from sharding.streams.live import LiveIndexes, LivePartition, LiveTopic
 from sharding.streams.local_topics import tick_of
 from sharding.streams.views.shown import ShownTicks
@@ -255,3 +256,18 @@ async def test_waiting_fails_when_the_topic_is_removed_and_afterwards() -> None:
             await asyncio.wait_for(waiting, 20)
         with pytest.raises(UnknownTopicIdError):
             await asyncio.wait_for(topic.partitions[0].wait_indexed(1), 20)
+
+
+async def test_a_record_costs_no_look_at_other_partitions() -> None:
+    node = StreamNode(MemoryDisk())
+    node.add_topic(50, schema='{"n": "long"}')
+    await node.open_splits()
+    partitions = [LivePartition(node.log(p), p, SCHEMA, start_offset=0, sealed=no_tick(50)) for p in range(50)]
+    looked_at: set[PartitionLog] = set()
+    async with indexing(LiveTopic(TOPIC, partitions, lambda _: None, None)):
+        await node.append(49, [1])
+        await partitions[49].wait_indexed(1)
+        with patch.object(PartitionLog, "exists", property(lambda log: looked_at.add(log) or True)):
+            await node.append(7, [2])
+            await partitions[7].wait_indexed(1)
+    assert looked_at == {partitions[7].log}
