@@ -8,6 +8,7 @@ Every change is one of `catalog_commands`, executed in log order: equal logs giv
 (a name taken, a lost compare-and-set) is returned, never raised.
 """
 
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import ClassVar, Final
 
@@ -20,6 +21,7 @@ from raft.interfaces import NodeId
 
 from ..errors import InvalidTopicError, ShardingError, TopicExistsError
 from ..interfaces import Endpoint
+from ..topic_configs import lies_together
 from ..topic_names import INTERNAL_NAMES, check_topic_name
 from .view_names import split_view_name
 
@@ -143,6 +145,9 @@ class Catalog:
 
     `change_count` rises with each change: whoever keeps something derived from the catalog compares it. `format`: the
     data format that the cluster uses (`formats`). `left`: (node, disk) of those that went for good, the newest last.
+
+    Kept with each change, so that nobody has to go through all topics for them: `partition_counts` by shard, and
+    `stream_counts` by the shards that a topic lies on, of those whose partitions lie together.
     """
 
     NAME: ClassVar[str] = "catalog"
@@ -159,6 +164,9 @@ class Catalog:
         self.slots: dict[str, list[int]] = {}
         self.next_producer_id = 0
         self.manifests: dict[bytes, dict[int, ManifestRecord]] = {}
+        self.partition_counts: Counter[int] = Counter()
+        self.stream_counts: Counter[frozenset[int]] = Counter()
+        self._changed_topic_id: bytes | None = None
         self._ids_by_name: dict[str, bytes] = {}
         self._names_by_collision_key: dict[str, str] = {}
 
@@ -169,6 +177,10 @@ class Catalog:
     def topics_by_name(self) -> Iterator[TopicRecord]:
         for name in sorted(self._ids_by_name):
             yield self.topics[self._ids_by_name[name]]
+
+    def only_changed_or_none(self, change_count: int) -> bytes | None:
+        """The id of a topic, if all that has changed since then is its record or its manifests."""
+        return self._changed_topic_id if self.change_count == change_count + 1 else None
 
     def shards_of_class(self, replication_factor: int) -> list[ShardRecord]:
         """Those that can take something, in order of id."""
@@ -264,7 +276,7 @@ class Catalog:
         if (refusal := self.refusal_of_name_or_none(topic.name)) is not None:
             return refusal
         assert topic.topic_id not in self.topics, f"topic id {topic.topic_id.hex()} is used twice"
-        self._changed()
+        self._changed(topic.topic_id)
         self.topics[topic.topic_id] = topic
         self._index(topic)
         return topic
@@ -272,7 +284,8 @@ class Catalog:
     def remove_topic(self, topic_id: bytes) -> TopicRecord | None:
         topic = self.topics.pop(topic_id, None)
         if topic is not None:
-            self._changed()
+            self._changed(topic_id)
+            self._uncount(topic)
             del self._ids_by_name[topic.name]
             del self._names_by_collision_key[collision_key(topic.name)]
             self.manifests.pop(topic_id, None)
@@ -291,7 +304,7 @@ class Catalog:
                 configs.pop(name, None)
             else:
                 configs[name] = text
-        self._changed()
+        self._changed(topic_id)
         return self._put(msgspec.structs.replace(topic, configs=configs))
 
     def add_partitions(self, topic_id: bytes, present_count: int, shards: tuple[int, ...]) -> TopicRecord | None:
@@ -299,7 +312,7 @@ class Catalog:
         topic = self.topics.get(topic_id)
         if topic is None or topic.partition_count != present_count:
             return None
-        self._changed()
+        self._changed(topic_id)
         joined_count = topic.joined_count + len(shards)
         return self._put(msgspec.structs.replace(topic, shards=topic.shards + shards, joined_count=joined_count))
 
@@ -308,7 +321,7 @@ class Catalog:
         topic = self.topics.get(topic_id)
         if topic is None or topic.split_number + 1 != number or len(shards) != len(topic.shards):
             return None
-        self._changed()
+        self._changed(topic_id)
         return self._put(msgspec.structs.replace(topic, split_number=number, shards=shards))
 
     def publish(self, topic_id: bytes, number: int, record: ManifestRecord) -> bool:
@@ -323,7 +336,7 @@ class Catalog:
         if present is None and manifests and number < max(manifests):
             # Splits are sealed in order: this one was merged with others, or dropped.
             return False
-        self._changed()
+        self._changed(topic_id)
         manifests[number] = record
         return True
 
@@ -336,7 +349,7 @@ class Catalog:
         present = {number: record.version for number, record in manifests.items() if first <= number <= last}
         if last not in present or list(present.values()) != list(versions):
             return False
-        self._changed()
+        self._changed(topic_id)
         left = {number: record for number, record in manifests.items() if number == last or number not in present}
         self.manifests[topic_id] = {**left, last: ManifestRecord(present[last] + 1, manifest)}
         return True
@@ -346,7 +359,7 @@ class Catalog:
         manifests = self.manifests.get(topic_id, {})
         old = [number for number in manifests if number < min(end, max(manifests))]
         if old:
-            self._changed()
+            self._changed(topic_id)
         for number in old:
             del manifests[number]
         return len(old)
@@ -404,20 +417,35 @@ class Catalog:
             self.manifests.setdefault(topic_id, {})[number] = record
         self._ids_by_name = {}
         self._names_by_collision_key = {}
+        self.partition_counts, self.stream_counts, self._changed_topic_id = Counter(), Counter(), None
         for topic in saved.topics:
             self._index(topic)
 
-    def _changed(self) -> None:
+    def _changed(self, topic_id: bytes | None = None) -> None:
         self.change_count += 1
+        self._changed_topic_id = topic_id
 
     def _index(self, topic: TopicRecord) -> None:
         self._ids_by_name[topic.name] = topic.topic_id
         self._names_by_collision_key[collision_key(topic.name)] = topic.name
+        self._count(topic)
+
+    def _count(self, topic: TopicRecord) -> None:
+        self.partition_counts.update(topic.shards)
+        if lies_together(topic.configs):
+            self.stream_counts[frozenset(topic.shards)] += 1
+
+    def _uncount(self, topic: TopicRecord) -> None:
+        self.partition_counts -= Counter(topic.shards)
+        if lies_together(topic.configs):
+            self.stream_counts -= Counter([frozenset(topic.shards)])
 
     def _put(self, topic: TopicRecord) -> TopicRecord:
         """In place of what the topic was."""
         # Sorted: the bytes of a snapshot must not tell in which order settings were made.
         after = msgspec.structs.replace(topic, configs=dict(sorted(topic.configs.items())))
+        self._uncount(self.topics[topic.topic_id])
+        self._count(after)
         self.topics[topic.topic_id] = after
         return after
 

@@ -110,11 +110,10 @@ def stream_neighbours(catalog: Catalog, shard_id: int) -> Counter[int]:
 
 def stream_companions(catalog: Catalog, shard_id: int) -> list[int]:
     """The shard and all that hold a part of a stream with it, with these, and so on: they have the same replicas."""
-    streams = [topic.shards for topic in catalog.topics.values() if _is_stream(topic)]
     found, due = {shard_id}, [shard_id]
     while due:
         one = due.pop()
-        more = {other for shards in streams if one in shards for other in shards} - found
+        more = {other for shards in catalog.stream_counts if one in shards for other in shards} - found
         found |= more
         due += more
     return sorted(found)
@@ -175,10 +174,7 @@ def replica_loads(catalog: Catalog) -> Counter[int]:
 
 def shard_loads(catalog: Catalog) -> Counter[int]:
     """Partitions wanted on each shard."""
-    loads: Counter[int] = Counter()
-    for topic in catalog.topics.values():
-        loads.update(topic.shards)
-    return loads
+    return catalog.partition_counts.copy()
 
 
 def shards_for(

@@ -187,7 +187,9 @@ class Reconciler:
         await asyncio.gather(*(shard.submit(Drop(topic_id, index)) for topic_id, index in still))
 
     def _unlisted(self, shard: Shard, topics: Iterable[bytes] | None) -> list[tuple[bytes, int]]:
-        among = None if topics is None else {*topics}
+        among = None if topics is None else {one for one in topics if one not in self._catalog.topics}
+        if among is not None and not among:
+            return []
         return [
             key
             for key in shard.state.chains

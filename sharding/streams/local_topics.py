@@ -197,13 +197,18 @@ class LocalTopics:
         catalog = self._node.catalog
         if self._parsed_as_of == catalog.change_count:
             return
-        before, self._parsed = self._parsed, {}
-        for topic_id, record in catalog.topics.items():
-            known = before.get(topic_id)
-            # The catalog replaces a record when it changes.
-            is_known = known is not None and known[0] is record
-            self._parsed[topic_id] = known if known is not None and is_known else (record, StreamTopic.of(record))
+        if (only := catalog.only_changed_or_none(self._parsed_as_of)) is None:
+            self._parsed = {topic_id: self._parsed_of(record) for topic_id, record in catalog.topics.items()}
+        elif only in catalog.topics:
+            self._parsed[only] = self._parsed_of(catalog.topics[only])
+        else:
+            del self._parsed[only]
         self._parsed_as_of = catalog.change_count
+
+    def _parsed_of(self, record: TopicRecord) -> tuple[TopicRecord, StreamTopic]:
+        known = self._parsed.get(record.topic_id)
+        # The catalog replaces a record when it changes.
+        return known if known is not None and known[0] is record else (record, StreamTopic.of(record))
 
     # What is held of it.
 

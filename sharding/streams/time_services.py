@@ -138,6 +138,7 @@ class TimeServices:
             views=questions,
             levels=self.levels,
         )
+        self._followed_as_of = -1
         self._observed: set[int] = set()
         self._undo: list[Callable[[], None]] = []
         self._tasks: list[asyncio.Task[None]] = []
@@ -237,7 +238,13 @@ class TimeServices:
     # Following the catalog and the shards.
 
     def _on_catalog_changed(self) -> None:
-        self._follow()
+        catalog = self._node.catalog
+        only = catalog.only_changed_or_none(self._followed_as_of)
+        if only is None or self._observed != {*self._node.shards}:
+            self._follow()
+        else:
+            self._followed_as_of = catalog.change_count
+            self._follow_topic(only)
         self.sealer.on_catalog_changed()
 
     def _follow(self) -> None:
@@ -250,15 +257,21 @@ class TimeServices:
             for held in self.topics.held.values():
                 if held.live_or_none is not None and gone.intersection(held.topic.shards):
                     self.indexes.drop(held, self.topics.elsewhere(held.topic))
-        listed = self._node.catalog.topics
-        for topic_id in [one for one in self.topics.held if one not in listed]:
-            self._let_go(self.topics.held.pop(topic_id))
-        for topic in self.topics.all():
-            held = self.topics.held.get(topic.topic_id)
-            manifests = self._node.catalog.manifests_of(topic.topic_id)
-            is_due = held is None or held.topic is not topic or not held.history.has_all(manifests)
-            if is_due or (topic.is_live and held is not None and held.live_or_none is None):
-                self._hold(topic, manifests)
+        catalog = self._node.catalog
+        self._followed_as_of = catalog.change_count
+        for topic_id in [*(one for one in self.topics.held if one not in catalog.topics), *catalog.topics]:
+            self._follow_topic(topic_id)
+
+    def _follow_topic(self, topic_id: bytes) -> None:
+        held = self.topics.held.get(topic_id)
+        if (topic := self.topics.get_or_none(topic_id)) is None:
+            if held is not None:
+                self._let_go(self.topics.held.pop(topic_id))
+            return
+        manifests = self._node.catalog.manifests_of(topic_id)
+        is_due = held is None or held.topic is not topic or not held.history.has_all(manifests)
+        if is_due or (topic.is_live and held is not None and held.live_or_none is None):
+            self._hold(topic, manifests)
 
     def _let_go(self, held: LocalTopic) -> None:
         """The topic was deleted."""

@@ -1,3 +1,5 @@
+from collections import Counter
+
 import msgspec
 import pytest
 from hypothesis import given
@@ -24,9 +26,11 @@ from sharding.errors import InvalidTopicError, TopicExistsError
 from sharding.shards.commands.command import At, StructCommand
 from sharding.shards.commands.table import decode_body, encode
 from sharding.shards.shard_state import ShardState
+from sharding.topic_configs import lies_together
 
 IDS = st.sampled_from([bytes([number]) * 16 for number in range(3)])
 NUMBERS = st.integers(0, 3)
+VIEWS = st.sampled_from([(("view.enabled", "true"),), (("view.enabled", None), ("schema", None))])
 COMMANDS = st.one_of(
     st.builds(
         lambda number, disk: RegisterNode(NodeRecord(number, disk, "h", "k", 1, 2, None, 1)),
@@ -91,6 +95,21 @@ def test_the_same_commands_give_the_same_bytes_on_every_replica(wanted: list[obj
     assert leader.snapshot() == follower.snapshot() == restarted.snapshot()
     assert [one.name for one in restarted.topics_by_name()] == [one.name for one in leader.topics_by_name()]
     assert restarted.change_count == leader.change_count
+
+
+@given(wanted=st.lists(COMMANDS | st.builds(SetConfig, IDS, VIEWS), max_size=30), restart_after=st.integers(0, 30))
+def test_what_is_kept_with_each_change_is_what_all_topics_say(wanted: list[object], restart_after: int) -> None:
+    commands: list[StructCommand] = [CreateTopic(topic(f"t{n}", n, (n, 2), schema="{}")) for n in range(2)]
+    commands += [CreateTopic(topic("plain", 2)), *(one for one in wanted if isinstance(one, StructCommand))]
+    before, catalog = applied(commands[:-1]), applied(commands, restart_after=restart_after)
+    topics = catalog.topics.values()
+    assert dict(catalog.partition_counts) == Counter(shard for one in topics for shard in one.shards)
+    assert dict(catalog.stream_counts) == Counter(frozenset(one.shards) for one in topics if lies_together(one.configs))
+    assert catalog.only_changed_or_none(before.change_count - 1) is None or catalog.change_count == before.change_count
+    if (only := catalog.only_changed_or_none(before.change_count)) is not None:
+        for other in {*before.topics, *catalog.topics} - {only}:
+            assert catalog.topics[other] == before.topics[other]
+            assert catalog.manifests_of(other) == before.manifests_of(other)
 
 
 @pytest.mark.parametrize("name", ["a", "A.b_c-9", "x" * 249, "__consumer", "a.__timer"])
