@@ -161,11 +161,11 @@ class MemoryBudget:
             return SAY_EVERY_S
         if self.state >= MemoryState.TIGHT:
             self._time.freed.tell()
-        led = {topic.topic_id for topic in self._time.topics.led() if self._time.topics.makes_runs(topic)}
         live = {held.topic.topic_id: held.live for held in self._live()}
         unsealed = [self._unsealed(held, self._time.topics) for held in self._live()]
         for topic_id in memory_rules.to_seal(unsealed, self.used_bytes, self.bytes_max, self.state):
-            if topic_id in led:
+            topic = self._time.topics.led_or_none(topic_id)
+            if topic is not None and self._time.topics.makes_runs(topic):
                 try:
                     await self._time.sealer.end_split(topic_id)
                     for partition in live[topic_id].partitions:

@@ -234,7 +234,7 @@ class Timekeeper:
     def _look_at(self, topic_id: bytes, now_ms: int, tasks: anyio.abc.TaskGroup) -> None:
         """Propose the fences of the next tick if it is due; else forget the topic or look at it later."""
         topic = self._topics.led_or_none(topic_id)
-        if topic is None:
+        if topic is None or not (topic.is_live or topic_id in self._wishes):
             self._drop(topic_id)
             return
         self._due_ms[topic_id] = now_ms + (WISH_RETRY_MS if topic_id in self._wishes else topic.tick_ms)
@@ -257,7 +257,7 @@ class Timekeeper:
                 return
             wanted = self._wanted_or_none(topic, splits, before, now_ms)
             if wanted is None:
-                if topic_id not in self._wishes and (not topic.is_live or self._is_settled(topic, splits, before)):
+                if topic_id not in self._wishes and self._is_settled(topic, splits, before):
                     self._rest(topic_id)
                 return
             for partition in range(topic.partition_count):

@@ -4,6 +4,7 @@ import asyncio
 import logging
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from unittest.mock import patch
 
 import pytest
 
@@ -196,6 +197,17 @@ async def test_a_topic_without_schema_and_view_is_ticked_only_when_a_cut_asks() 
 
 
 @pytest.mark.virtual_time
+async def test_the_partitions_of_a_topic_that_nobody_ticks_are_not_looked_at() -> None:
+    node = StreamNode(MemoryDisk())
+    node.add_topic()
+    await node.open_splits()
+    with patch.object(node.topics, "shard_and_chain", wraps=node.topics.shard_and_chain) as asked:
+        async with running(node):
+            await node.append(0, [5000])
+            await passing(node, 2_500)
+    assert not asked.called
+
+
 async def test_a_topic_that_becomes_a_stream_while_it_is_written_is_ticked() -> None:
     node = StreamNode(MemoryDisk())
     node.add_topic(idle_ms="10", tick_ms="10")
