@@ -6,6 +6,7 @@
 # make fuzz FUZZ_MINUTES=60   both twins of the store's kernel on damaged input, under sanitizers; each run takes new seeds
 # make hostile FRAMES=1000000   hostile requests beside a good client, and what that one feels; goes on where it stopped
 # make evidence   longer runs: seeds, clients at full size, speed against Apache Kafka
+# make study   cost curves and the study of inserts, into docs/performance.md; goes on where it stopped (ANEW=1: does not)
 SHELL := /bin/bash
 PYTHON ?= python3
 VENV := .venv
@@ -16,7 +17,7 @@ TESTERS ?= $(shell expr $$(nproc) + 1)
 # Some machines forbid it; each process of the tests would then compile all modules anew, a second and more.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: demo test simulate fuzz hostile evidence lint types install tools messages clean
+.PHONY: demo test simulate fuzz hostile evidence study lint types install tools messages clean
 
 $(BIN)/python:
 	$(PYTHON) -m venv $(VENV)
@@ -63,6 +64,11 @@ test: lint $(STAMPS)/tools
 evidence: $(STAMPS)/dev $(STAMPS)/tools $(STAMPS)/programs
 	$(BIN)/pytest -m evidence -rP --durations=30 -p no:cacheprovider --numprocesses 2 --dist worksteal
 	$(BIN)/python -m benchmarks.against_kafka
+
+# The curves are measured even if a cell of the study fails.
+study: $(STAMPS)/dev
+	$(BIN)/python -m benchmarks.study $(if $(ANEW),--anew); code=$$?; \
+		$(BIN)/python -m benchmarks.curves $(if $(ANEW),--anew) && exit $$code
 
 simulate: $(STAMPS)/dev
 	$(BIN)/python -m tests.simulation --engine $(or $(ENGINE),both) $(if $(NEW),--new --for-s $(or $(FOR_S),600),$(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),100)) \

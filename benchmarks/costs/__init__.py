@@ -1,0 +1,1 @@
+"""What `benchmarks.curves` and `benchmarks.study` are made of."""

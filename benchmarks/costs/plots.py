@@ -1,0 +1,61 @@
+"""Lines over a logarithmic axis, as small SVG files."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from itertools import cycle
+from pathlib import Path
+from typing import Final
+
+import matplotlib as mpl
+from matplotlib.axes import Axes
+from matplotlib.figure import Figure
+from matplotlib.ticker import FuncFormatter, LogLocator, NullLocator
+
+COLOURS: Final = ("#4477aa", "#ee6677", "#228833", "#ccbb44", "#66ccee", "#aa3377", "#222222")
+MARKERS: Final = "osD^vPX"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Panel:
+    """`ticks`: the places on the x axis, with their words. `lines`: a value for each of them, by name."""
+
+    x_label: str
+    y_label: str
+    ticks: Mapping[float, str]
+    lines: Mapping[str, Sequence[float]]
+    has_diagonal: bool = False
+
+
+def draw(path: Path, panels: Sequence[Panel]) -> None:
+    """Side by side. All have lines of the same names, which one legend tells, and the same y axis."""
+    figure = Figure(figsize=(8, 3), layout="constrained")
+    values = [value for panel in panels for line in panel.lines.values() for value in line]
+    least, most = min(values) / 1.5, max(values) * 1.5
+    for panel, axes in zip(panels, figure.subplots(1, len(panels), squeeze=False, sharey=True)[0], strict=True):
+        _draw_panel(axes, panel, least, most)
+        axes.label_outer()
+    handles, names = figure.axes[0].get_legend_handles_labels()
+    if len(panels) == 1:
+        figure.legend(handles, names, loc="outside right center", frameon=False)
+    else:
+        figure.legend(handles, names, loc="outside upper center", ncols=3, frameon=False)
+    path.parent.mkdir(parents=True, exist_ok=True)
+    # Text stays text, and the same figures give the same bytes.
+    with mpl.rc_context({"svg.fonttype": "none", "svg.hashsalt": path.stem}):
+        figure.savefig(path, metadata={"Date": None})
+
+
+def _draw_panel(axes: Axes, panel: Panel, least: float, most: float) -> None:
+    places = list(panel.ticks)
+    for (name, values), colour, marker in zip(panel.lines.items(), cycle(COLOURS), cycle(MARKERS)):
+        axes.plot(places, values, label=name, color=colour, marker=marker, markersize=4)
+    axes.set(xscale="log", yscale="log", xlabel=panel.x_label, ylabel=panel.y_label)
+    if panel.has_diagonal:
+        axes.plot(places, [place / places[0] for place in places], label="in proportion", color="#999999", ls=":")
+    axes.set_ylim(least, most)
+    axes.set_xticks(places, list(panel.ticks.values()))
+    axes.yaxis.set_major_locator(LogLocator(subs=(1,) if most > 100 * least else (1, 2, 5)))
+    axes.yaxis.set_major_formatter(FuncFormatter(lambda value, _: f"{value:,.0f}" if value >= 1 else f"{value:g}"))
+    for axis in (axes.xaxis, axes.yaxis):
+        axis.set_minor_locator(NullLocator())
+    axes.spines[["top", "right"]].set_visible(False)

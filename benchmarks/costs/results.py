@@ -1,0 +1,124 @@
+"""Figures that outlive a run that is broken off, and the sections of the manual that are written from them.
+
+A results file has one JSON line for each point that was measured to its end. A line counts for as long as the source of
+the product and of the measurement is the same, so a table never mixes two versions.
+"""
+
+import argparse
+import hashlib
+import json
+import os
+import signal
+import sys
+import time
+import traceback
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+ROOT: Final = Path(__file__).parents[2]
+MEASURED: Final = ("timesplit", "gateway", "sharding", "raft", "store", "benchmarks/costs")
+POINT_DEADLINE_S: Final = 900
+
+Figures = Mapping[str, float]
+
+
+class Results:
+    """Owns a results file. A point that fails is told of and left out: the others go on, and the next run tries it."""
+
+    def __init__(self, path: Path, *, is_anew: bool = False) -> None:
+        self.failed: list[str] = []
+        self._path = path
+        self._source = _source_digest()
+        self._known: dict[str, Figures] = {}
+        path.parent.mkdir(parents=True, exist_ok=True)
+        for line in path.read_text().splitlines() if path.exists() and not is_anew else ():
+            with suppress(ValueError):  # the run ended in the middle of it
+                row = json.loads(line)
+                if row["source"] == self._source:
+                    self._known[row["point"]] = row["figures"]
+        path.write_text("".join(map(self._line, self._known)))
+
+    def figures_or_none(self, point: str, measure: Callable[[], Figures]) -> Figures | None:
+        """Those of the file, or else new ones."""
+        if point in self._known:
+            return self._known[point]
+        begun = time.monotonic()
+        signal.signal(signal.SIGALRM, _too_long)
+        signal.alarm(POINT_DEADLINE_S)
+        try:
+            self._known[point] = figures = measure()
+        except Exception:  # noqa: BLE001 - whatever ends one point must not end an hour's run
+            print(f"{point}: failed\n{traceback.format_exc()}", file=sys.stderr, flush=True)
+            self.failed.append(point)
+            return None
+        finally:
+            signal.alarm(0)
+        with self._path.open("a") as file:
+            file.write(self._line(point))
+        told = ", ".join(f"{name} {number(value)}" for name, value in figures.items())
+        print(f"{point}: {told} ({time.monotonic() - begun:.0f} s)", flush=True)
+        return figures
+
+    def _line(self, point: str) -> str:
+        return json.dumps({"source": self._source, "point": point, "figures": self._known[point]}) + "\n"
+
+
+def parser_of(description: str | None, name: str) -> argparse.ArgumentParser:
+    """With the options that both commands have."""
+    parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--results", type=Path, default=ROOT / "build" / f"{name}.jsonl", help="goes on from this file")
+    parser.add_argument("--anew", action="store_true", help="forget what the file has")
+    parser.add_argument("--page", type=Path, default=ROOT / "docs" / "performance.md", help="images/ lies beside it")
+    return parser
+
+
+def run(measure: Callable[[], Results]) -> None:
+    """As a command: SIGTERM leaves no node behind, and the exit code says whether all points were measured."""
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    try:
+        failed = measure().failed
+    except KeyboardInterrupt:
+        sys.exit("broken off; the same command goes on from here")
+    if failed:
+        sys.exit(f"not measured, and their sections left as they were: {'; '.join(failed)}")
+
+
+def write_section(page: Path, name: str, text: str) -> None:
+    """Replace what stands between `<!-- measured: NAME -->` and `<!-- end -->`; a page without them gets them."""
+    first, last = f"<!-- measured: {name} -->\n", "<!-- end -->\n"
+    before, is_there, rest = (page.read_text() if page.exists() else "").partition(first)
+    after = rest[rest.index(last) + len(last) :] if is_there else ""
+    page.write_text(f"{before}{first}{text}\n\n{last}{after}")
+
+
+def table(head: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
+    lines = [f"| {' | '.join(row)} |" for row in (head, *rows)]
+    return "\n".join([lines[0], "|" + "---|" * len(head), *lines[1:]])
+
+
+def number(value: float) -> str:
+    """Two digits below 100, three from there on."""
+    rounded = float(f"{value:.{2 if value < 100 else 3}g}")
+    return f"{rounded:,.0f}" if rounded >= 10 or not rounded else f"{rounded:#.2g}"
+
+
+def with_ratio(value: float, base: float | None) -> str:
+    return number(value) + ("" if base is None else f" ({number(value / base)}\N{MULTIPLICATION SIGN})")
+
+
+def machine() -> str:
+    return f"{len(os.sched_getaffinity(0))} cores"
+
+
+def _source_digest() -> str:
+    digest = hashlib.sha256()
+    paths = [path for folder in MEASURED for path in (ROOT / folder).rglob("*") if path.suffix in (".py", ".c")]
+    for path in sorted(paths):
+        digest.update(path.read_bytes())
+    return digest.hexdigest()[:12]
+
+
+def _too_long(*_: object) -> None:
+    raise TimeoutError(f"a point takes at most {POINT_DEADLINE_S} s")
