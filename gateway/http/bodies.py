@@ -6,7 +6,7 @@ the Content-Type says otherwise. A refusal names the record, the line or the row
 
 import re
 from codecs import BOM_UTF8, BOM_UTF16_BE, BOM_UTF16_LE
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, replace
 from itertools import islice
@@ -16,13 +16,15 @@ import msgspec
 import orjson
 from starlette.datastructures import Headers, QueryParams
 
-from sharding.record_batches import NewRecord
+from sharding.buffer_values import ACKS, Ack
+from sharding.record_batches import NewRecord, RecordColumns
 from store.names import split_at_commas, unquoted
 from store.schema import Schema
 
 from ..files.envelopes import FIELDS, new_record, strict_or_none
 from ..files.errors import FileError, FileTooLargeError
 from ..files.options import DAY_FIRST, MONTH_FIRST, UNITS, Options
+from ..files.records import Records
 from .problems import HttpError
 
 RECORDS_MAX: Final = 100_000
@@ -68,7 +70,7 @@ FILE_MEDIA_TYPES: Final = (
 """Those of a kind that most clients know, for who asks what is taken."""
 FILE_CHOICES: Final = {"decimal": (".", ","), "dates": (DAY_FIRST, MONTH_FIRST), "unit": tuple(UNITS)}
 FILE_PARAMETERS: Final = frozenset(("time", "key", "text", "mixed", "unit", "decimal", "dates", "sheet"))
-RECORDS_NAMES: Final = FILE_PARAMETERS | {"rows"}
+RECORDS_NAMES: Final = FILE_PARAMETERS | {"rows", "ack"}
 _ROWS = re.compile(r"(\d{1,9})-(\d{1,9})", re.ASCII)
 
 
@@ -80,6 +82,7 @@ class WantedBody:
     options: Options
     is_plain: bool
     rows: slice | None = None
+    ack: Ack = "quorum"
 
 
 def wanted_body(headers: Headers, parameters: QueryParams, schema: Schema | None, bytes_max: int) -> WantedBody:
@@ -104,7 +107,9 @@ def wanted_body(headers: Headers, parameters: QueryParams, schema: Schema | None
         rows_max=RECORDS_MAX if rows is None else None,
     )
     is_plain = form in {"json", "lines"} and not packing and options.encoding is None and rows is None
-    return WantedBody(form, options, is_plain, rows)
+    if (ack := asked.get("ack", "quorum")) not in ACKS:
+        raise HttpError(400, f"ack: {ack!r} must be one of {' '.join(ACKS)}")
+    return WantedBody(form, options, is_plain, rows, ack)
 
 
 def file_options(asked: Mapping[str, str]) -> Options:
@@ -276,10 +281,29 @@ def _read(body: bytes, wanted: WantedBody) -> Sequence[NewRecord]:
     # Names of columns with a line end are an empty table.
     if is_line and not found.row_count:
         raise HttpError(400, f"there is no record in it; {ONE_LINE}")
-    records = (record for piece in found.records() for record in zip(*piece, strict=True))
+    pieces: Iterable[Records] = found.records()
+    if wanted.rows is None and (columns := _columns_or_none(pieces := list(pieces))) is not None:
+        return columns
+    records = (record for piece in pieces for record in zip(*piece, strict=True))
     if wanted.rows is not None:
         records = islice(records, wanted.rows.start, wanted.rows.stop)
     return [NewRecord(value, key, time_ms, partition, headers) for value, key, time_ms, headers, partition in records]
+
+
+def _columns_or_none(pieces: Sequence[Records]) -> RecordColumns | None:
+    """None: some have headers or a partition, or only some a time."""
+    values, keys, times_ms = list[bytes | None](), list[bytes | None](), list[int | None]()
+    for piece in pieces:
+        if any(piece.headers) or {*piece.partitions} - {None}:
+            return None
+        values += piece.values
+        keys += piece.keys
+        times_ms += piece.times_ms
+    untimed_count = times_ms.count(None)
+    if not values or 0 < untimed_count < len(values):
+        return None
+    has_keys = keys.count(None) < len(keys)
+    return RecordColumns(values, keys if has_keys else None, None if untimed_count else cast("list[int]", times_ms))
 
 
 def _check_count(count: int) -> None:
