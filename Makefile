@@ -7,6 +7,7 @@
 # make hostile FRAMES=1000000   hostile requests beside a good client, and what that one feels; goes on where it stopped
 # make kills FAULTS=200   workers of a cep app are killed, stopped and frozen, on a node and on Apache Kafka; goes on where it stopped
 # make evidence   longer runs: seeds, clients at full size, speed against Apache Kafka
+# make study   cost curves and the study of inserts, into docs/performance.md; goes on where it stopped (ANEW=1: does not)
 SHELL := /bin/bash
 PYTHON ?= python3
 VENV := .venv
@@ -17,7 +18,7 @@ TESTERS ?= $(shell expr $$(nproc) + 1)
 # Some machines forbid it; each process of the tests would then compile all modules anew, a second and more.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: demo test simulate fuzz hostile kills evidence lint types install tools messages clean
+.PHONY: demo test simulate fuzz hostile kills study evidence lint types install tools messages clean
 
 $(BIN)/python:
 	$(PYTHON) -m venv $(VENV)
@@ -64,6 +65,11 @@ test: lint $(STAMPS)/tools
 evidence: $(STAMPS)/dev $(STAMPS)/tools $(STAMPS)/programs
 	$(BIN)/pytest -m evidence -rP --durations=30 -p no:cacheprovider --numprocesses 2 --dist worksteal
 	$(BIN)/python -m benchmarks.against_kafka
+
+# The curves are measured even if a cell of the study fails.
+study: $(STAMPS)/dev
+	$(BIN)/python -m benchmarks.study $(if $(ANEW),--anew); code=$$?; \
+		$(BIN)/python -m benchmarks.curves $(if $(ANEW),--anew) && exit $$code
 
 simulate: $(STAMPS)/dev
 	$(BIN)/python -m tests.simulation --engine $(or $(ENGINE),both) $(if $(NEW),--new --for-s $(or $(FOR_S),600),$(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),100)) \
