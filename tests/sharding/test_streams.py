@@ -11,6 +11,7 @@ from sharding.cluster.view_names import view_name
 from sharding.consistency import Consistency, Level
 from sharding.errors import InvalidTopicError, OffsetOutOfRangeError
 from sharding.interfaces import EventsAnswer, PartitionEnd, Topic
+from store.batches import records
 from store.emission import ViewKind
 from store.events import Record, TimeRange
 from store.queries import AggregateQuery, Complete, Condition, EventsQuery, Function, Measure, Order
@@ -421,3 +422,20 @@ async def test_what_the_leader_stamps_is_never_late(tmp_path: Path) -> None:
         await node.append(topic, 0, [0])
         first, second = records_of(node.node.partition(topic, 0))
         assert second.timestamp_ms == first.timestamp_ms + 1
+
+
+@pytest.mark.parametrize("is_historic", [False, True])
+async def test_large_records_behind_small_ones_keep_to_a_fetch_s_size(tmp_path: Path, is_historic: bool) -> None:
+    clock = FakeClock()
+    async with time_node(tmp_path, clock) as node:
+        topic = await node.create(**CONFIGS)
+        values = [b"{}"] * 100 + [b"x" * 10_000] * 50
+        rows = [Record(n, clock.now_ms() + n, None, value) for n, value in enumerate(values)]
+        await append(node.node.partition(topic, 0), rows, now_ms=clock.now_ms())
+        await (node.seal(topic) if is_historic else node.settle(topic))
+        shown, found = node.view(topic, ViewKind.TIME), list[Record]()
+        while len(found) < len(values):
+            fetched = await shown.read(len(found), 30_000)
+            assert fetched.size_bytes < 41_000
+            found += [one for batch in fetched.records for one in records(batch)]
+        assert [(one.offset, one.value) for one in found] == list(enumerate(values))

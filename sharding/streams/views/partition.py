@@ -371,11 +371,29 @@ class ViewPartition:
                     read = records_of(stretch, last, *hidden)
                     # Empty ranks count, too: a fetch passes so many, and the next one goes on.
                     size += _size_of(read) + RECORD_BYTES * len(last.block)
-                    rows.extend(read)
                     if size >= bytes_max:
+                        read, last = _shortened(read, last, size - bytes_max)
+                        rows.extend(read)
                         return rows, _place_after(last)
+                    rows.extend(read)
             after = None
         return rows, None if last is None else _place_after(last)
+
+
+def _shortened(read: RecordTable[bytes], part: Emitted, excess_bytes: int) -> tuple[RecordTable[bytes], Emitted]:
+    """Without the last records that lie wholly in the excess: how many were read was a guess from those before."""
+    count = len(read)
+    while count > 1:
+        row = count - 1
+        pieces = read.keys[row], read.values[row], read.headers[row]
+        excess_bytes -= RECORD_BYTES + sum(map(len, filter(None, pieces)))
+        if excess_bytes < 0:
+            break
+        count = row
+    if count == len(read):
+        return read, part
+    block = sliced(part.block, 0, read.offsets[count - 1] + 1 - part.first_rank)
+    return read.sliced(0, count), Emitted(block, part.first_rank, part.is_late)
 
 
 def _place_after(part: Emitted) -> tuple[int, Key]:
