@@ -105,7 +105,11 @@ class Cluster:
     def breadth(self) -> int:
         """Over how many places replicas go that nobody has counted: nodes, or machines where these have several."""
         members = self.members()
-        return max(1, len({one.host for one in members.values()} - {""})) if self.has_workers else len(members)
+        if not self.has_workers:
+            return len(members)
+        hosts = [self.me.host, *(one.host for node_id, one in members.items() if node_id != self.node_id)]
+        # Only a founder is a member before it has told its host, and each machine has one founder.
+        return len({*hosts} - {""}) + hosts.count("")
 
     def listed(self, topic_id: bytes) -> TopicRecord:
         """Raises: UnknownTopicIdError."""
