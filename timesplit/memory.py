@@ -7,11 +7,12 @@ quarter at most; the rest is for events that are in no Parquet file yet, and for
 
 from collections.abc import Collection, Iterator
 from dataclasses import fields, replace
-from pathlib import Path, PurePosixPath
+from pathlib import Path
 from typing import Final
 
 from sharding.disk_words import size_text
 
+from .control_groups import group_folders, text_of
 from .errors import SettingsError
 from .settings import MIB, Settings
 
@@ -78,32 +79,14 @@ def machine_bytes(root: Path = Path("/")) -> int | None:
 
 
 def _memory_of_machine(path: Path) -> Iterator[int]:
-    for line in _text_of(path).splitlines():
+    for line in text_of(path).splitlines():
         if line.startswith("MemTotal:"):
             yield int(line.split()[1]) * 1024
 
 
 def _limits_of_groups(root: Path) -> Iterator[int]:
-    """Of both versions. A group's limit holds for those below it, too. Source: cgroups(7)."""
-    mounted = root / "sys/fs/cgroup"
-    for line in _text_of(root / "proc/self/cgroup").splitlines():
-        _, controllers, group = line.split(":", 2)
-        if not controllers:
-            folders, names = (mounted, mounted / "unified"), ("memory.max", "memory.high")
-        elif "memory" in controllers.split(","):
-            folders, names = (mounted / "memory",), ("memory.limit_in_bytes",)
-        else:
-            continue
-        inside = PurePosixPath(group.lstrip("/"))
-        # In a container its own group may be all that is mounted, under the name that it has outside.
-        for path in [folder / one / name for folder in folders for one in (inside, *inside.parents) for name in names]:
+    for folder in group_folders("memory", root):
+        for name in ("memory.max", "memory.high", "memory.limit_in_bytes"):
             # "max": no limit
-            if (text := _text_of(path).strip()).isdecimal():
+            if (text := text_of(folder / name).strip()).isdecimal():
                 yield int(text)
-
-
-def _text_of(path: Path) -> str:
-    try:
-        return path.read_text()
-    except OSError:
-        return ""

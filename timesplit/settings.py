@@ -20,12 +20,14 @@ from typing import cast
 
 from store.near_names import nearest_or_none
 
+from .control_groups import core_count
 from .errors import SettingsError
 
 KIB = 1024
 MIB = 1024 * KIB
 
 SQL_BYTES_MIN = 64 * MIB
+WORKERS_MAX = 64
 
 Value = str | int | float | bool
 # Of two names with their common beginning: one or two letters are other ones.
@@ -74,7 +76,7 @@ class Settings:
     data: str = _text("./timesplit-data", "the data directory")
     node_id: int = _count(1, "", 1, 2**31 - 1, "Kafka broker id and Raft node id")
     host: str = _text("", "label of the machine; replicas of a shard avoid sharing one (empty: the host name)")
-    workers: int = _count(1, "nodes", 1, 64, "nodes started on this machine; auto: one for each core")
+    workers: int = _count(1, "nodes", 1, WORKERS_MAX, "nodes started on this machine; auto: one for each core")
     kafka: str = _text("127.0.0.1:9092", "address of the Kafka listener")
     http: str = _text("127.0.0.1:8080", "address of the HTTP listener")
     peer: str = _text("127.0.0.1:9192", "address of the listener for other nodes; a node alone opens it only if given")
@@ -426,7 +428,7 @@ def _typed(setting: Field[Value], raw: Value) -> Value:
         raise SettingsError(f"{name} must be true or false, not {raw!r}")
     if wanted is int:
         if name == "workers" and raw == "auto":
-            return min(len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1, 64)
+            return min(core_count(), WORKERS_MAX)
         if isinstance(raw, bool) or not isinstance(raw, str | int):
             raise SettingsError(f"{name} must be a whole number, not {raw!r}")
         try:

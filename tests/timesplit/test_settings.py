@@ -1,12 +1,12 @@
 """Settings: precedence, bounds, and what is refused because it is not built."""
 
-import os
 import re
 from dataclasses import fields
 from pathlib import Path
 
 import pytest
 
+from timesplit.control_groups import core_count
 from timesplit.errors import SettingsError
 from timesplit.settings import Origin, Settings, address, join_addresses, load, members_of, misspelt
 
@@ -155,4 +155,4 @@ def test_variables_that_look_like_a_setting_are_found() -> None:
 
 
 def test_there_can_be_a_node_for_each_core() -> None:
-    assert load({"workers": "auto"}, environment={}).settings.workers == len(os.sched_getaffinity(0))
+    assert load({"workers": "auto"}, environment={}).settings.workers == min(core_count(), 64)
