@@ -1,14 +1,14 @@
 """Where each of several nodes of one machine keeps its data and listens. Pure."""
 
 from dataclasses import replace
+from itertools import combinations, count
 from pathlib import Path
 
 from sharding.disk_usage import WORKERS_NAME
 
 from ..advertising import is_any, written
 from ..errors import SettingsError
-from ..kafka_listeners import listeners_of
-from ..settings import Settings, address, advertised_or_none
+from ..settings import WORKERS_MAX, Settings, address, advertised_or_none
 
 
 def laid_out(settings: Settings) -> list[Settings]:
@@ -19,12 +19,20 @@ def laid_out(settings: Settings) -> list[Settings]:
     host, peer_port = address(settings.peer, "peer")
     if not peer_port:
         raise SettingsError("peer must say a port: several nodes of one machine find each other there")
-    ports = [one.port for one in listeners_of(settings)]
-    step = max(ports) - min(ports) + 1
+    step = _step(settings)
     if settings.node_id + settings.workers > 2**31:
         raise SettingsError(f"node_id is {settings.node_id}, and the others of this machine have those behind it")
     first_peer = written("127.0.0.1" if is_any(host) else host, peer_port)
     return [_node(settings, place, step, first_peer) for place in range(1, settings.workers + 1)]
+
+
+def _step(settings: Settings) -> int:
+    """From one node's listeners to the next one's: the least at which no ports meet, however many nodes there are."""
+    distances: set[int] = set()
+    for text in (settings.listeners, settings.advertised_listeners):
+        ports = {int(port) for one in text.split(",") if (port := one.strip().rpartition(":")[2]).isdecimal()}
+        distances |= {high - low for low, high in combinations(sorted(ports - {0}), 2)}
+    return next(step for step in count(1) if all(one % step or one > step * WORKERS_MAX for one in distances))
 
 
 def _node(settings: Settings, place: int, step: int, first_peer: str) -> Settings:

@@ -1,5 +1,7 @@
 """Where each node of a machine lies and listens."""
 
+from dataclasses import replace
+
 import pytest
 
 from timesplit.errors import SettingsError
@@ -55,3 +57,9 @@ def test_an_advertised_port_moves_along_and_a_name_alone_stays() -> None:
 def test_what_leaves_no_room_is_refused(settings: Settings, why: str) -> None:
     with pytest.raises(SettingsError, match=why):
         laid_out(settings)
+
+
+def test_listeners_that_lie_far_apart_leave_room_for_all_nodes() -> None:
+    settings = Settings(workers=64, listeners="PLAINTEXT://127.0.0.1:9092,B://127.0.0.1:29092,C://127.0.0.1:0")
+    nodes = laid_out(replace(settings, listener_security_protocol_map="B:PLAINTEXT,C:PLAINTEXT"))
+    assert nodes[-1].listeners == "PLAINTEXT://127.0.0.1:9156,B://127.0.0.1:29156,C://127.0.0.1:0"
