@@ -223,3 +223,15 @@ def test_damage_is_not_accepted_as_a_torn_tail(data: Path, check: Check) -> None
 def test_nothing_is_accepted_in_a_directory_in_use(tmp_path: Path, check: Check) -> None:
     with timesplit.open(tmp_path / "data"):
         assert check(tmp_path / "data", "--accept-torn-tails").code == 3
+
+
+def test_further_nodes_of_the_machine_are_read_too(data: Path, whole: Path, check: Check) -> None:
+    second = Path(shutil.copytree(whole, data / "workers" / "2"))
+    assert check(data).code == 0
+    flip(one_run(second), 100)
+    shown = check(data)
+    assert shown.code == 3
+    assert not shown.out.rstrip().endswith("whole")
+    found = json.loads(check(data, "--json").out)
+    assert found["is_damaged"]
+    assert [(one["directory"], one["is_damaged"]) for one in found["workers"]] == [(str(second), True)]

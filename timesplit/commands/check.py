@@ -7,6 +7,7 @@ import click
 from .. import checking
 from ..checking import DirectoryReport, check_directory
 from ..errors import EXIT_DATA
+from ..workers.folders import further_folders
 from .asking import show_json, show_table
 
 
@@ -25,14 +26,21 @@ def command(data_dir: Path, *, is_json: bool, accept_torn_tails: bool) -> int:
         for shard in checking.accept_torn_tails(data_dir):
             click.echo(f"shard {shard}: its torn tail is accepted", err=True)
     report = check_directory(data_dir)
+    further = {folder: check_directory(folder) for folder in further_folders(data_dir)}
+    damages = sum(finding.is_damage for one in (report, *further.values()) for finding in one.findings)
     if is_json:
-        show_json(_as_json(data_dir, report))
+        of_workers = {"workers": [_as_json(*one) for one in further.items()]} if further else {}
+        show_json({**_as_json(data_dir, report), "is_damaged": bool(damages), **of_workers})
     else:
         _show(report)
-    return EXIT_DATA if report.is_damaged else 0
+        for folder, one in further.items():
+            click.echo(f"\n{folder}")
+            _show(one)
+        click.echo(f"{damages} damages" if damages else "whole")
+    return EXIT_DATA if damages else 0
 
 
-def _as_json(data_dir: Path, report: DirectoryReport) -> object:
+def _as_json(data_dir: Path, report: DirectoryReport) -> dict[str, object]:
     node = report.node
     return {
         "directory": str(data_dir),
@@ -75,5 +83,3 @@ def _show(report: DirectoryReport) -> None:
     click.echo(f"{report.run_count} runs, {report.run_bytes:,} bytes; {compared}")
     for finding in report.findings:
         click.echo(f"{'DAMAGED' if finding.is_damage else 'note   '} {finding.path}: {finding.what}")
-    damages = sum(finding.is_damage for finding in report.findings)
-    click.echo(f"{damages} damages" if damages else "whole")
