@@ -113,7 +113,8 @@ class Doors:
         """Tell who asks for /health what the start waits for, until the doors open. Empty reasons: not yet."""
         security = self._security
         tls = security.tls if self._settings.http_tls and security is not None else None
-        self._early = EarlyHealth(self._settings, reasons, self._shared.http)
+        shared = None if self._shared.do_others_serve else self._shared.http
+        self._early = EarlyHealth(self._settings, reasons, shared)
         self._early_task = asyncio.create_task(self._early.serve(tls), name="early health")
 
     async def end_early(self) -> socket.socket | None:

@@ -12,6 +12,7 @@ import os
 import signal
 import sys
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from pathlib import Path
 
 import anyio
@@ -73,7 +74,7 @@ async def _serve(settings: Settings, shared: Shared, is_peer_given: bool) -> Non
         must_stop.set()
 
     async with anyio.create_task_group() as signals:
-        await signals.start(_stop_on_signal, must_stop)
+        await signals.start(partial(_stop_on_signal, must_stop, is_supervised=bool(shared.siblings)))
         try:
             await _served(settings, Doors(settings, shared), must_stop, on_failure, is_peer_given=is_peer_given)
         except Exception as error:  # noqa: BLE001 - raised again below, without the group around it
@@ -271,10 +272,14 @@ def _lost(node: Node) -> list[str]:
     return said
 
 
-async def _stop_on_signal(must_stop: anyio.Event, *, task_status: anyio.abc.TaskStatus[None]) -> None:
+async def _stop_on_signal(
+    must_stop: anyio.Event, *, is_supervised: bool, task_status: anyio.abc.TaskStatus[None]
+) -> None:
+    """A second signal ends a node at once; not one with a supervisor, which gets one of it and one of systemd."""
     with anyio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
         task_status.started()
         async for number in signals:
             log.info("stopping on %s", number.name)
             must_stop.set()
-            return
+            if not is_supervised:
+                return

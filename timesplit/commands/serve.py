@@ -45,6 +45,10 @@ def command(config: Path | None, *, is_print: bool, **options: Value | None) -> 
         _print_settings(loaded)
         return 0
     given = [name for name, origin in loaded.origins.items() if origin is not Origin.DEFAULT]
+    if os.path.isdir(Path(loaded.settings.data, "workers")):  # noqa: PTH112 - an unreadable one is told of later
+        from ..workers.folders import check_none_is_left_out
+
+        check_none_is_left_out(Path(loaded.settings.data), loaded.settings.workers)
     if loaded.settings.workers > 1:
         from ..workers.supervisor import supervise
 

@@ -18,6 +18,8 @@ class Handed(msgspec.Struct, frozen=True, kw_only=True):
     http: int
     siblings: tuple[int, ...]
     """All nodes of this machine."""
+    do_others_serve: bool = False
+    """Then it leaves the shared addresses to them until it serves itself."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,6 +29,7 @@ class Shared:
     kafka: Mapping[str, socket.socket] = field(default_factory=dict[str, socket.socket])
     http: socket.socket | None = None
     siblings: tuple[int, ...] = ()
+    do_others_serve: bool = False
 
 
 NOTHING_SHARED = Shared()
@@ -37,4 +40,5 @@ def shared_of(handed: Handed) -> Shared:
         {name: socket.socket(fileno=number) for name, number in handed.kafka.items()},
         socket.socket(fileno=handed.http),
         handed.siblings,
+        handed.do_others_serve,
     )

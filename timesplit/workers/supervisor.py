@@ -8,6 +8,7 @@ import logging
 import signal
 import socket
 import sys
+import time
 from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
@@ -29,6 +30,8 @@ from .layout import laid_out
 LOOK_S: Final = 0.02
 PAUSE_S: Final = 1.0
 PAUSE_S_MAX: Final = 60.0
+STEADY_S: Final = 60.0
+"""A node that has run so long is in no row of failures."""
 GRACE_S: Final = 10.0
 """Beyond a node's own deadline for its end."""
 
@@ -73,27 +76,27 @@ class Supervisor:
         loop = asyncio.get_running_loop()
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self._is_stopping.set)
-        renewing: set[asyncio.Task[None]] = set()
-
-        def renew() -> None:
-            if not renewing:
-                renewing.add(task := loop.create_task(self._renew(), name="renew"))
-                task.add_done_callback(renewing.discard)
-
-        loop.add_signal_handler(signal.SIGHUP, renew)
+        is_asked = asyncio.Event()
+        loop.add_signal_handler(signal.SIGHUP, is_asked.set)
+        renewing = loop.create_task(self._renew(is_asked), name="renew")
         keeping = [loop.create_task(self._keep(one), name=f"node {one.node_id}") for one in self._nodes]
         saying = loop.create_task(self._say_ready(), name="ready")
         await self._is_stopping.wait()
-        for task in (saying, *renewing, *keeping):
+        for task in (saying, renewing, *keeping):
             task.cancel()
-        await asyncio.gather(saying, *renewing, *keeping, return_exceptions=True)
+        await asyncio.gather(saying, renewing, *keeping, return_exceptions=True)
         codes = await asyncio.gather(*(one.end(self._deadline_s) for one in self._nodes))
-        return next((code for code in (*self._codes, *codes) if code), 0)
+        # SIGTERM itself ends only a node that has opened nothing yet, or has closed all. Another signal is a fault.
+        faults = [code for code in codes if code not in {0, -signal.SIGTERM}]
+        return next((max(code, 1) for code in (*self._codes, *faults)), 0)
 
     async def _say_ready(self) -> None:
-        for one in self._nodes:
-            await one.is_ready.wait()
+        await self._until_all_serve()
         print("ready", flush=True)  # noqa: T201 - scripts wait for this line
+
+    async def _until_all_serve(self) -> None:
+        while away := [one for one in self._nodes if not one.is_ready.is_set()]:
+            await away[0].is_ready.wait()
 
     async def _keep(self, node: "NodeProcess") -> None:
         """Start it again, however often it ends; but whoever cannot start at all ends them all."""
@@ -101,24 +104,32 @@ class Supervisor:
         if node is not self._nodes[0]:
             await _begun(self._nodes[0].folder)
         while True:
-            code = await node.run()
+            began_s = time.monotonic()
+            code = await node.run(do_others_serve=any(one.is_ready.is_set() for one in self._nodes))
             if node.is_renewed:
                 node.is_renewed, pause_s = False, PAUSE_S
                 continue
             if not node.has_served:
                 log.critical("node %d cannot serve: exit code %d", node.node_id, code)
-                self._codes.append(code or 1)
+                self._codes.append(code)
                 self._is_stopping.set()
                 return
+            if time.monotonic() - began_s >= STEADY_S:
+                pause_s = PAUSE_S
             log.error("node %d has ended with %d, and begins again in %.0f s", node.node_id, code, pause_s)
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, PAUSE_S_MAX)
 
-    async def _renew(self) -> None:
-        for node in self._nodes:
-            log.info("node %d starts anew", node.node_id)
-            await node.renew(self._deadline_s)
-        log.info("all nodes have started anew")
+    async def _renew(self, is_asked: asyncio.Event) -> None:
+        """Who asks during a round gets another one: the first nodes may have an older release."""
+        while True:
+            await is_asked.wait()
+            is_asked.clear()
+            for node in self._nodes:
+                await self._until_all_serve()
+                log.info("node %d starts anew", node.node_id)
+                await node.renew(self._deadline_s)
+            log.info("all nodes have started anew")
 
 
 class NodeProcess:
@@ -133,9 +144,9 @@ class NodeProcess:
         self._handed = handed
         self._process: asyncio.subprocess.Process | None = None
 
-    async def run(self) -> int:
+    async def run(self, *, do_others_serve: bool) -> int:
         """Until it ends; its exit code."""
-        handed = self._handed
+        handed = msgspec.structs.replace(self._handed, do_others_serve=do_others_serve)
         self._process = process = await asyncio.create_subprocess_exec(
             *_command(),
             stdin=asyncio.subprocess.PIPE,
@@ -170,7 +181,9 @@ class NodeProcess:
             return 0
         process.terminate()
         try:
-            return await asyncio.wait_for(process.wait(), deadline_s)
+            # Not `wait_for`: in Python 3.11 it swallows a cancellation that comes as the process ends.
+            async with asyncio.timeout(deadline_s):
+                return await process.wait()
         except TimeoutError:
             log.warning("node %d does not end, and is killed", self.node_id)
             process.kill()
@@ -185,4 +198,6 @@ async def _begun(folder: str) -> None:
 
 
 def _command() -> Sequence[str]:
-    return sys.executable, "-m", "timesplit.workers"
+    """`-m` looks for modules in the working directory first: a node does so only if its supervisor does."""
+    is_searched = "" in sys.path or str(Path.cwd()) in sys.path
+    return sys.executable, *(() if is_searched else ("-P",)), "-m", "timesplit.workers"

@@ -8,8 +8,10 @@ import sys
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 
+import anyio
 import pytest
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
@@ -18,6 +20,7 @@ from tests.support.ports import adjoining_ports
 from tests.support.served import ServedNode
 from tests.support.served_machine import ServedMachine
 from tests.support.waiting import wait_until
+from timesplit import lifecycle
 from timesplit.settings import Settings
 from timesplit.workers import supervisor
 from timesplit.workers.supervisor import Supervisor
@@ -156,3 +159,25 @@ async def test_a_new_release_that_does_not_start_ends_no_other_node(
         assert not owner._is_stopping.is_set()
         keeping.cancel()
         await node.end(30)
+
+
+@pytest.mark.parametrize("workers", [1, 2])
+def test_no_node_that_has_data_is_left_out(tmp_path: Path, workers: int) -> None:
+    for place in (2, 3):
+        (folder := tmp_path / "data" / "workers" / str(place)).mkdir(parents=True)
+        (folder / "node.json").touch()
+    served = ServedMachine(tmp_path / "data", workers)
+    with pytest.raises(RuntimeError, match="ended with 2"):
+        served.start()
+    assert "--workers 3" in served.log.read_text()
+
+
+async def test_a_node_that_stops_outlives_a_second_signal() -> None:
+    """systemd tells each process of a service to stop, and then the supervisor tells its nodes."""
+    before, must_stop = signal.getsignal(signal.SIGTERM), anyio.Event()
+    async with anyio.create_task_group() as tasks:
+        await tasks.start(partial(lifecycle._stop_on_signal, must_stop, is_supervised=True))
+        os.kill(os.getpid(), signal.SIGTERM)
+        await must_stop.wait()
+        assert signal.getsignal(signal.SIGTERM) not in {before, signal.SIG_DFL}
+        tasks.cancel_scope.cancel()
