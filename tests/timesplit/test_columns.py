@@ -70,3 +70,34 @@ def test_a_mistake_is_named_by_its_row_in_the_whole_table(monkeypatch: pytest.Mo
     table = pa.table({"at": [10**12, 10**12, 10**12, -5]})
     with pytest.raises(QuestionError, match=r"row 3: timestamp -5 is not in"):
         list(parts_of(table, Reader("at", None, 0)))
+
+
+def _coded(*texts: str | None) -> pa.Array:
+    return pa.DictionaryArray.from_arrays(pa.array([0], pa.int8()), pa.array(texts, pa.string()))
+
+
+@pytest.mark.parametrize(
+    "column",
+    [
+        pa.array([datetime.max.replace(tzinfo=UTC), datetime(9999, 12, 31, tzinfo=UTC)]),
+        pa.chunked_array([_coded(None), _coded("b")]),
+        pa.chunked_array([_coded(*(f"{letter}{number}" for number in range(100))) for letter in "ab"]),
+    ],
+    ids=["the last day", "a dictionary with null", "dictionaries too large for one"],
+)
+def test_what_fails_by_column_alone_is_stored_as_by_row(column: pa.Array) -> None:
+    table, reader = pa.table({"x": column}), Reader(None, None, 0)
+    assert [record for part in parts_of(table, reader) for record in part] == list(reader.read(table))
+
+
+@pytest.mark.parametrize(
+    ("column", "said"),
+    [
+        (pa.array([b"\xff"]).view(pa.string()), "can't decode byte 0xff"),
+        (pa.array([2**30], pa.date32()), "no table of records"),
+        (pa.array([None, (1, 2, 3)], pa.month_day_nano_interval()), "row 1: a value that is neither"),
+    ],
+)
+def test_a_cell_without_meaning_is_told_as_by_row(column: pa.Array, said: str) -> None:
+    with pytest.raises(QuestionError, match=said):
+        list(parts_of(pa.table({"x": column}), Reader(None, None, 0)))

@@ -24,21 +24,32 @@ def columns_of(table: "pa.Table", time: str | None, key: str | None, rows: int) 
     """The table in parts of so many rows; None in the place of one that has to go by rows."""
     import pyarrow as pa
 
-    from .json_columns import objects_of  # loads Arrow's functions
-
     names = table.schema.names
     if not names or (time is None and key is None and {*names} >= EVENT_COLUMNS):
         yield from (None for _ in range(0, len(table), rows))
         return
     for first in range(0, len(table), rows):
-        part = table.slice(first, rows).combine_chunks()
-        stored = {name: pa.concat_arrays(part[name].chunks) for name in names}
-        timestamps = None if time is None else _timestamps_or_none(stored[time])
-        keys = None if key is None else _keys_or_none(key, stored[key])
-        if (time is not None and timestamps is None) or (key is not None and keys is None):
-            yield None
-            continue
-        yield RecordColumns(objects_of(stored), keys, timestamps)
+        try:
+            found = _part_or_none(table.slice(first, rows), time, key)
+        except (QuestionError, pa.ArrowException, TypeError, ValueError, OverflowError):
+            # By rows it is stored after all, as chunks whose dictionaries cannot be joined are, or the fault is named.
+            found = None
+        yield found
+
+
+def _part_or_none(part: "pa.Table", time: str | None, key: str | None) -> RecordColumns | None:
+    """Raises: QuestionError, and whatever Arrow or orjson say of a cell."""
+    import pyarrow as pa
+
+    from .json_columns import objects_of  # loads Arrow's functions
+
+    part = part.combine_chunks()
+    stored = {name: pa.concat_arrays(part[name].chunks) for name in part.schema.names}
+    timestamps = None if time is None else _timestamps_or_none(stored[time])
+    keys = None if key is None else _keys_or_none(key, stored[key])
+    if (time is not None and timestamps is None) or (key is not None and keys is None):
+        return None
+    return RecordColumns(objects_of(stored), keys, timestamps)
 
 
 def _timestamps_or_none(column: "pa.Array[Any]") -> list[int] | None:

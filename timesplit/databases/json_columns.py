@@ -21,8 +21,8 @@ from .records import json_text
 from .tables import plain_column, utc
 
 TEXT: Final = pa.large_binary()
-# From 1970 until the year 9999 ends, orjson and numpy write a time alike.
-END_US: Final = 253_402_300_800_000_000
+# From 1970 until the year 9999 begins, orjson and numpy write a time alike; orjson refuses the last days of that year.
+END_US: Final = 253_370_764_800_000_000
 COMMA, QUOTE, BACKSLASH, SPACE = b',"\\ '
 
 
