@@ -125,6 +125,18 @@ def test_a_topic_is_altered(run: Run) -> None:
     run("topics", "delete", "later")
 
 
+def test_a_record_is_inserted_into_the_buffer_if_asked(run: Run) -> None:
+    run("topics", "create", "quick", "--config", "buffer.ms=50")
+    assert "buffered for partition 0; it is flushed within 50 ms" in run("insert", "quick", "1", "--ack", "buffer").out
+    assert run("insert", "quick", "2", "--ack", "buffer", "--json").json() == {
+        "partition": 0,
+        "offset": -1,
+        "rpo_ms": 50,
+    }
+    assert run("insert", "quick", "3", "--ack", "all").code == 2
+    run("topics", "delete", "quick")
+
+
 def test_attributes_are_altered_and_the_command_says_what_follows(run: Run) -> None:
     run("topics", "create", "later", "--schema", '{"price": "long", "a=b": "string"}', "--aggregates", "price")
     run("insert", "later", '{"price": 1.5, "a=b": "x"}')

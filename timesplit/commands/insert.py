@@ -3,6 +3,8 @@
 import click
 import orjson
 
+from sharding.buffer_values import ACKS
+
 from .asking import Asker, NodeAddress, node_options, path_of, rows_of, show_json, topic_argument
 from .clock import record_time
 
@@ -12,9 +14,15 @@ from .clock import record_time
 @click.argument("value")
 @click.option("--key", help="Chooses the partition, as Kafka's producers do.")
 @click.option("--timestamp", help="Event time: RFC 3339, epoch milliseconds, or now-15m; default now.")
+@click.option(
+    "--ack",
+    type=click.Choice(ACKS),
+    default="quorum",
+    help="quorum, the default: answered when durable; buffer: answered from the leader's memory.",
+)
 @node_options
-def command(
-    topic: str, value: str, *, key: str | None, timestamp: str | None, address: NodeAddress, is_json: bool
+def command(  # noqa: PLR0913 - one parameter an option
+    topic: str, value: str, *, key: str | None, timestamp: str | None, ack: str, address: NodeAddress, is_json: bool
 ) -> None:
     """Put one record in; VALUE is JSON, such as '{"price": 101.5}'."""
     try:
@@ -23,9 +31,14 @@ def command(
         raise click.UsageError(f"VALUE is not JSON: {error}") from error
     if timestamp is not None:
         wanted["timestamp"] = record_time(timestamp, "--timestamp")
-    found = Asker(address).mapping("POST", path_of("topics", topic, "records"), body={"records": [wanted]})
+    # A node of a release without buffers knows no `ack`.
+    query = None if ack == "quorum" else {"ack": ack}
+    found = Asker(address).mapping("POST", path_of("topics", topic, "records"), query=query, body={"records": [wanted]})
     (place,) = rows_of(found, "records")
+    is_buffered = found.get("ack") == "buffer"
     if is_json:
-        show_json(place)
+        show_json({**place, "rpo_ms": found["rpo_ms"]} if is_buffered else place)
+    elif is_buffered:
+        click.echo(f"buffered for partition {place['partition']}; it is flushed within {found['rpo_ms']} ms")
     else:
         click.echo(f"stored in partition {place['partition']} at offset {place['offset']}")
