@@ -58,6 +58,8 @@ class Left(IntEnum):
     PACK = 2
     UNSEALED = 3
     RUN = 4
+    BUFFER = 5
+    """Maybe in flushes that this node keeps for the next leader, which leaves them out while the erasure is open."""
 
 
 class RunsApi(Protocol):
@@ -152,6 +154,8 @@ class Eraser:
         self._looking = anyio.Lock()
         self._wake = anyio.Event()
         self._task: asyncio.Task[None] | None = None
+        # Whether buffered records of a topic id and partition are older than an erasure (`buffers`).
+        self.is_buffered: Callable[[bytes, int, Erasure], bool] = lambda _topic_id, _partition, _erasure: False
         if peers is not None:
             peers.serve(CallKind.TELL_ERASURES, self._on_asked)
 
@@ -385,6 +389,8 @@ class Eraser:
             for partition, chain in _erased_topics(shard).get(topic_id, {}).items():
                 for one in chain.erasures:
                     left = (Left.UNSEEN,) if sight is None else sight.left_of(partition, one)
+                    if self.is_buffered(topic_id, partition, one):
+                        left = (*left, Left.BUFFER)
                     count = self._found.get(((topic_id, partition), one.digest), 0)
                     found.append(ToldErasure(partition, one, count, left))
         return found + [one for (key, _), one in self._over.items() if key[0] == topic_id]

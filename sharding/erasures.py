@@ -21,6 +21,7 @@ WORDS: Final[Mapping[int, str]] = {
     Left.PACK: "packs have some",
     Left.UNSEALED: "some are not sealed yet",
     Left.RUN: "runs have some",
+    Left.BUFFER: "buffered records are not committed yet",
 }
 
 

@@ -189,6 +189,8 @@ class Node:
         )
         self._forwarding = Forwarding(self, peers)
         self.buffers = Buffers(self, bytes_max=settings.shard.inflight_bytes, folder=settings.folder, logger=logger)
+        if self.upkeep.eraser is not None:
+            self.upkeep.eraser.is_buffered = self.buffers.has_older_than
         self._group_list = GroupList(lambda: self._groups, peers, logger=logger)
         self._behind_as_of: dict[int, tuple[int, frozenset[int]]] = {}
 

@@ -21,6 +21,7 @@ from uuid import UUID
 
 from raft.errors import RaftError
 from store import batches
+from store.erasures import Erasure
 from store.errors import BatchError
 
 from ..buffer_values import BufferState, Flushed
@@ -126,6 +127,11 @@ class Buffers:
             lost_records=self._counts["lost"],
             was_cut_short=bool(self._notice.cut_short),
         )
+
+    def has_older_than(self, topic_id: bytes, index: int, erasure: Erasure) -> bool:
+        """Flushes of the partition are kept that this erasure covers: it must not end before they are settled."""
+        lane = self._topics[topic_id].lanes.get(index) if topic_id in self._topics else None
+        return lane is not None and lane.has_older_than(erasure)
 
     async def drain(self) -> None:
         """The node stops: commit what is held. From now on it buffers nothing, and such inserts are durable ones."""

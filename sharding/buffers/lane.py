@@ -94,6 +94,9 @@ class Lane:
     def has(self, kept: Kept) -> bool:
         return kept in self._kept
 
+    def has_older_than(self, erasure: Erasure) -> bool:
+        return any(erasure not in kept.erasures for kept in self._kept)
+
     def send(self, kept: Kept, shard: Shard, chain: Chain, policy: TopicPolicy) -> None:
         sequence = self._sequence + self.record_count
         self._kept.append(kept)
@@ -159,8 +162,12 @@ class Lane:
         try:
             objection = await self._parts.resending.objection_or_none(topic, self._index, batch, kept.erasures)
         except FINAL as error:
+            # A leader without buffers judges the records before it sees that it has them already.
+            if await self._parts.resending.is_committed(topic, self._index, batch):
+                self._settle_first()
+                return
             self._settle_first(f"the next leader refuses them: {error}")
-            # Nobody knows whether its sequences were used: another producer goes on.
+            # Nothing behind it is stored. An earlier attempt may still take its sequences: another producer goes on.
             self._producer_id = -1
             return
         if objection is None:

@@ -17,7 +17,14 @@ from store import batches
 from store.erasures import Erasure
 
 from ..calls import CallKind
-from ..errors import DuplicateSequenceError, OutOfOrderSequenceError, OverloadedError, StorageFullError, TimedOutError
+from ..errors import (
+    DuplicateSequenceError,
+    NotLeaderError,
+    OutOfOrderSequenceError,
+    OverloadedError,
+    StorageFullError,
+    TimedOutError,
+)
 from ..interfaces import Topic
 from ..shards.admission import TopicPolicy
 from ..shards.barriers import pass_barrier
@@ -67,6 +74,21 @@ class Resending:
             with suppress(DuplicateSequenceError):
                 await self._node.append_elsewhere(topic, index, memoryview(batch))
         return msgspec.msgpack.decode(answer, type=Objection) if isinstance(answer, bytes) else None
+
+    async def is_committed(self, topic: Topic, index: int, batch: bytearray) -> bool:
+        """By this node's own replica, once that has all that is committed; False if it has none any more.
+
+        Raises: ShardingError.
+        """
+        try:
+            shard, _ = self._node.shard_and_chain_of(topic.topic_id.bytes, index)
+        except NotLeaderError:
+            if self._node.node_id in self._node.leader_of(topic, index)[2]:
+                raise
+            return False
+        await pass_barrier(shard)
+        _, chain = self._node.shard_and_chain_of(topic.topic_id.bytes, index)
+        return _standing(chain.newest, batch) is _Standing.COMMITTED
 
     async def _store(self, topic: Topic, index: int, body: memoryview) -> bool | bytes:
         end = _LENGTH.size + _LENGTH.unpack_from(body)[0]

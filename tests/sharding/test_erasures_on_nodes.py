@@ -7,9 +7,11 @@ from pathlib import Path
 from raft.interfaces import GroupId, NodeId
 from sharding.interfaces import ErasureDescription, NewTopic, Topic
 from sharding.packing import PackingSettings
+from sharding.record_batches import NewRecord
 from store.emission import ViewKind
 from store.events import Record
 from store.queries import EventsQuery
+from tests.sharding.test_buffers import depose, insert
 from tests.sharding.test_erasures import KEY, kept
 from tests.sharding.test_packing import pack_in_thread
 from tests.sharding.test_packing_on_nodes import PackingCluster
@@ -157,3 +159,39 @@ async def test_runs_of_a_stream_lose_a_key_on_every_replica(tmp_path: Path) -> N
         assert shown[: len(before) - 1] == [row for row in before if row.key != b"k%d" % gone[0][0]]
     finally:
         await nodes.close()
+
+
+async def test_an_erasure_is_not_over_while_a_deposed_leader_keeps_flushes(tmp_path: Path) -> None:
+    cluster = PackingCluster(folder=tmp_path)
+    try:
+        await cluster.start(1, 2, 3)
+        topic = await cluster.node(1).create_topic(NewTopic(name="t", replication_factor=3))
+        old, is_heard = await cluster.until_led(topic), asyncio.Event()
+        resending = old.node.buffers._lane_parts.resending
+        resend = resending.objection_or_none
+
+        async def resend_later(*asked: object) -> object:
+            await is_heard.wait()
+            return await resend(*asked)
+
+        resending.objection_or_none = resend_later
+        await insert(old, [NewRecord(b"v", b"first", cluster.wall.now_ms())])
+        await old.node.buffers.flush(topic.topic_id)
+        cluster.network.isolate(old.node_id)
+        await insert(old, [NewRecord(b"v", key, cluster.wall.now_ms()) for key in (KEY, b"other")])
+        await depose(cluster, old)
+        cluster.network.rejoin(old.node_id)
+        await cluster.leader(topic).node.erase("t", KEY)
+
+        async def is_left_to_the_buffer() -> bool:
+            found = await described(cluster, "t")
+            assert not found.is_over
+            return [words for one in found.nodes for words in one.left] == ["buffered records are not committed yet"]
+
+        await until_so(is_left_to_the_buffer)
+        is_heard.set()
+        assert (await old.node.buffers.flush(topic.topic_id)).lost_records == 0
+        assert await kept(cluster.leader(topic).partition(topic)) == {0: b"first", 1: b"other"}
+        assert [one.left for one in (await described(cluster, "t")).nodes if "buffered" in str(one.left)] == []
+    finally:
+        await cluster.close()
