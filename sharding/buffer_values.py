@@ -29,14 +29,24 @@ class BufferState(msgspec.Struct, frozen=True, kw_only=True):
     was_cut_short: bool = False
 
 
-class Flushed(msgspec.Struct, frozen=True):
+class Loss(msgspec.Struct, frozen=True):
+    """What one run of a node has lost of a topic, the first of it at `since_ms`."""
+
+    node: int
+    since_ms: int
+    records: int
+
+
+class Flushed(msgspec.Struct, frozen=True, omit_defaults=True):
     """All that the nodes had buffered of a topic is committed, but for `lost_records`, counted since they started.
 
-    `unsure_nodes` did not answer, or were killed while they buffered the topic: what they had may be missing.
+    `unsure_nodes` did not answer, or ended while they buffered the topic: what they had may be missing.
+    `losses`: what `lost_records` is the sum of.
     """
 
     lost_records: int
     unsure_nodes: list[int]
+    losses: list[Loss] = []
 
 
 class BuffersApi(Protocol):

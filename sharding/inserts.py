@@ -9,6 +9,7 @@ With `ack="buffer"` the same batches go to the buffers of the leaders instead (`
 """
 
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
 from itertools import count, repeat
 
 import anyio
@@ -50,6 +51,10 @@ class Buffered(Stored, frozen=True, gc=False):
 
     rpo_ms: int
 
+
+# Programs give the places that `insert` returns to whatever takes dataclasses: `asdict`, pandas, orjson.
+for _place in (Stored, Buffered):
+    dataclass(_place, init=False, repr=False, eq=False, match_args=False)
 
 Outcome = Stored | Exception
 

@@ -13,7 +13,7 @@ node's leadership. Each partition's `Lane` keeps the flushes until they are comm
 import asyncio
 import logging
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
@@ -68,9 +68,18 @@ class _OfTopic:
     lanes: dict[int, Lane] = field(default_factory=dict[int, Lane])
     held_bytes: int = 0
     lost_count: int = 0
+    lost_since_ms: int = 0
 
-    def flush(self) -> None:
-        for buffer in list(self.buffers.values()):
+    async def flush(self) -> None:
+        """What is gathered now, a buffer in each turn of the loop: all of them together would hold it up."""
+        for number, buffer in enumerate(list(self.buffers.values())):
+            if number:
+                await asyncio.sleep(0)
+            self.flush_one(buffer)
+
+    def flush_one(self, buffer: Buffer) -> None:
+        """Unless it was flushed or given up meanwhile."""
+        if self.buffers.get(buffer.shard) is buffer:
             buffer.flush()
 
     def since(self) -> Iterator[float]:
@@ -137,16 +146,18 @@ class Buffers:
         """The node stops: commit what is held. From now on it buffers nothing, and such inserts are durable ones."""
         if self._stop_by_s is None:
             self._stop_by_s = asyncio.get_running_loop().time() + STOP_DEADLINE_S
-        for of_topic in self._topics.values():
-            of_topic.flush()
+        for of_topic in [one for one in self._topics.values() if one.buffers]:
+            await of_topic.flush()
+            await asyncio.sleep(0)
         await self._until(lambda: not self._held_count, self._stop_by_s)
 
     async def close(self) -> None:
         """After `drain`, and after the shards have committed what they could."""
+        has_lost = self._is_holding()
         for of_topic in self._topics.values():
             self._give_up(of_topic, "the node stops, and no majority has confirmed them")
+        await self._notice.close(has_lost=has_lost)
         await asyncio.gather(*self._cancelled, return_exceptions=True)
-        await self._notice.close()
 
     # Taking.
 
@@ -195,14 +206,12 @@ class Buffers:
         if lane is not None and lane.is_resending:
             return "records from before a change of the leader are not committed yet"
         if (used_bytes := self._held_bytes + RECORD_MEMORY_BYTES * self._held_count) >= self._bytes_max:
-            # One at each look: all of them together would hold up the loop.
-            if gathered := [buffer for one in self._topics.values() for buffer in one.buffers.values()]:
-                max(gathered, key=lambda buffer: buffer.size_bytes).flush()
+            _flush_largest(buffer for one in self._topics.values() for buffer in one.buffers.values())
             return f"this node has {used_bytes} bytes in buffers, at most {self._bytes_max} (inflight_bytes)"
         since_s = now_s if lane is None or lane.since_s is None else lane.since_s
         if refusal := of_topic.rule.refusal(of_topic.held_bytes, int(1000 * (now_s - since_s))):
             # What other shards have gathered would keep the room until its deadline.
-            of_topic.flush()
+            _flush_largest(of_topic.buffers.values())
         return refusal
 
     def _add(self, of_topic: _OfTopic, shard: Shard, chain: Chain, batch: memoryview, producer_id: int) -> None:
@@ -246,13 +255,13 @@ class Buffers:
         is_unsure = topic_id in self._notice.cut_short
         if (of_topic := self._topics.get(topic_id.bytes)) is None:
             return NodeFlushed(0, is_unsure)
-        of_topic.flush()
+        await of_topic.flush()
         last = [(lane, kept) for lane in of_topic.lanes.values() if (kept := lane.last_or_none) is not None]
         deadline_s = asyncio.get_running_loop().time() + FLUSH_DEADLINE_S
         if not await self._until(lambda: not any(lane.has(kept) for lane, kept in last), deadline_s):
             node_id, seconds = self._node.node_id, f"{FLUSH_DEADLINE_S:g} s"
             raise TimedOutError(f"what node {node_id} has buffered was not committed within {seconds}; it is kept")
-        return NodeFlushed(of_topic.lost_count, is_unsure)
+        return NodeFlushed(of_topic.lost_count, is_unsure, of_topic.lost_since_ms)
 
     def _on_flush(self, of_topic: _OfTopic, buffer: Buffer, size_bytes: int) -> None:
         del of_topic.buffers[buffer.shard]
@@ -266,6 +275,7 @@ class Buffers:
         of_topic = self._topics[topic_id.bytes]
         self._hold(of_topic, -record_count, -size_bytes)
         if loss:
+            of_topic.lost_since_ms = of_topic.lost_since_ms or self._node.now_ms()
             of_topic.lost_count += record_count
             self._counts["lost"] += record_count
             self._logger.error("%d buffered records of %s are lost: %s", record_count, of_topic.topic.name, loss)
@@ -293,7 +303,8 @@ class Buffers:
                 continue
             if topic.configs != of_topic.topic.configs:
                 # What was promised by the former settings is kept by them.
-                asyncio.get_running_loop().call_soon(of_topic.flush)
+                for buffer in of_topic.buffers.values():
+                    asyncio.get_running_loop().call_soon(of_topic.flush_one, buffer)
                 of_topic.topic, of_topic.rule = topic, BufferRule.of(topic.configs)
 
     def _give_up(self, of_topic: _OfTopic, loss: str) -> None:
@@ -320,3 +331,9 @@ class Buffers:
             await asyncio.wait([waiting], timeout=timeout_s)
         finally:
             self._waiting.discard(waiting)
+
+
+def _flush_largest(buffers: Iterable[Buffer]) -> None:
+    """One at each look for room: all of them together would hold up the loop."""
+    if (largest := max(buffers, key=lambda buffer: buffer.size_bytes, default=None)) is not None:
+        largest.flush()

@@ -15,7 +15,7 @@ from raft.errors import CallRefusedError, PeerUnreachableError
 from raft.interfaces import Buffer, NodeId
 from raft.links.peers import NOT_SERVED
 
-from ..buffer_values import Flushed
+from ..buffer_values import Flushed, Loss
 from ..calls import CallKind
 from ..cluster.outcomes import decode_outcome, encode_outcome
 from ..errors import ShardingError
@@ -28,6 +28,7 @@ CALL_TIMEOUT_MS: Final = 12_000
 class NodeFlushed(msgspec.Struct, array_like=True, frozen=True):
     lost_count: int
     is_unsure: bool
+    lost_since_ms: int = 0
 
 
 class Flushing:
@@ -43,14 +44,15 @@ class Flushing:
         """Raises: TimedOutError."""
         node_ids = sorted({self._node.node_id, *(one.node_id for one in self._node.nodes())})
         answers = await asyncio.gather(*(self._ask(one, topic_id) for one in node_ids), return_exceptions=True)
-        lost_count, unsure = 0, list[int]()
+        losses, unsure = list[Loss](), list[int]()
         for node_id, answer in zip(node_ids, answers, strict=True):
             if isinstance(answer, BaseException):
                 raise answer
-            lost_count += answer.lost_count
+            if answer.lost_count:
+                losses.append(Loss(node_id, answer.lost_since_ms, answer.lost_count))
             if answer.is_unsure:
                 unsure.append(node_id)
-        return Flushed(lost_count, unsure)
+        return Flushed(sum(loss.records for loss in losses), unsure, losses)
 
     async def _ask(self, node_id: int, topic_id: UUID) -> NodeFlushed:
         if node_id == self._node.node_id:

@@ -1,7 +1,7 @@
 """The file `buffering` of a data directory: the ids of the topics of which the node may have records in memory alone.
 
 A topic stands in it, durably, before its first record is acknowledged. The file goes when the buffers have been empty
-for a while, and at a stop. So a start that finds it knows that records may be lost, and says so.
+for a while, and at a stop that lost nothing. So a start that finds it says that records may be lost.
 """
 
 import asyncio
@@ -42,7 +42,7 @@ class Notice:
             self.cut_short = await anyio.to_thread.run_sync(_taken, self._path)
         if self.cut_short:
             self._logger.error(
-                "the node was not stopped in order while it buffered: records that it acknowledged with ack=buffer"
+                "the node's last run ended while it buffered: records that it acknowledged with ack=buffer"
                 " just before its end may be lost; ids of the topics: %s",
                 ", ".join(sorted(map(str, self.cut_short))),
             )
@@ -65,12 +65,14 @@ class Notice:
             if self._task is None:
                 self._task = asyncio.get_running_loop().create_task(self._remove_when_quiet(), name="buffering notice")
 
-    async def close(self) -> None:
+    async def close(self, *, has_lost: bool) -> None:
+        """`has_lost`: the stop gave records up. Their count ends with this process, so the file stays."""
         if self._task is not None:
             self._task.cancel()
             await asyncio.gather(self._task, return_exceptions=True)
         async with self._lock:
-            self._remove()
+            if not has_lost:
+                self._remove()
 
     async def _remove_when_quiet(self) -> None:
         while True:

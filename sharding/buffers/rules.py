@@ -15,7 +15,8 @@ from ..record_batches import RECORD_OVERHEAD_BYTES
 from ..shards.admission import TopicPolicy
 from ..topic_configs import integer_of
 
-# A flush is sorted and built in the event loop: so many records take some milliseconds, and so many partitions.
+# A flush is sorted and built in the event loop. Each of these takes about 10 ms there, so their shares add up.
+FLUSH_BYTES_MAX: Final = 4 << 20
 FLUSH_RECORDS_MAX: Final = 10_000
 FLUSH_PARTITIONS_MAX: Final = 200
 # So many times `buffer.bytes` may wait for their commit.
@@ -46,8 +47,8 @@ class BufferRule:
 
     def is_due(self, size_bytes: int, record_count: int, partition_count: int) -> bool:
         """Of what is gathered and not flushed."""
-        is_long = record_count >= FLUSH_RECORDS_MAX or partition_count >= FLUSH_PARTITIONS_MAX
-        return is_long or size_bytes >= self.flush_bytes
+        share = size_bytes / FLUSH_BYTES_MAX + record_count / FLUSH_RECORDS_MAX + partition_count / FLUSH_PARTITIONS_MAX
+        return share >= 1 or size_bytes >= self.flush_bytes
 
     def refusal(self, held_bytes: int, oldest_ms: int) -> str:
         """Why a buffer takes no more while so much of it is not committed; empty: it takes a batch of any size."""
@@ -93,6 +94,9 @@ class Gathered:
     def flushes(self, bytes_max: int) -> list[Flush]:
         """By event time, and at equal times as they came; each of at most `bytes_max`, or of one record."""
         rows = sorted(range(len(self.timestamps)), key=self.timestamps.__getitem__)
+        is_near = self.timestamps[rows[-1]] - self.timestamps[rows[0]] < SPAN_MS_MAX
+        if is_near and sum(self.sizes) <= bytes_max - batches.HEADER_BYTES:
+            return [self.built(rows)]
         ends = list(accumulate(_chosen(self.sizes, rows)))
         found: list[Flush] = []
         first = 0

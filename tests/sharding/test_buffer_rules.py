@@ -56,10 +56,17 @@ def test_every_record_is_kept_or_counted_as_late_or_erased(rows: list[tuple], fe
 
 def test_a_buffer_is_due_by_bytes_or_records_and_full_by_bytes_or_age() -> None:
     rule = BufferRule.of({"buffer.bytes": "100", "buffer.ms": "50"})
-    assert not rule.is_due(99, FLUSH_RECORDS_MAX - 1, FLUSH_PARTITIONS_MAX - 1)
+    assert not rule.is_due(99, FLUSH_RECORDS_MAX // 3, FLUSH_PARTITIONS_MAX // 2)
     assert rule.is_due(100, 1, 1)
     assert rule.is_due(1, FLUSH_RECORDS_MAX, 1)
     assert rule.is_due(1, 1, FLUSH_PARTITIONS_MAX)
     assert not rule.refusal(399, 50 + OVERDUE_MS)
     assert "buffer.bytes" in rule.refusal(400, 0)
     assert "buffer.ms" in rule.refusal(1, 51 + OVERDUE_MS)
+
+
+def test_bytes_records_and_partitions_add_up_to_the_work_of_one_flush() -> None:
+    rule = BufferRule.of({"buffer.bytes": str(4 << 20)})
+    assert not rule.is_due(3 << 20, 1_000, 1)
+    assert rule.is_due(2 << 20, FLUSH_RECORDS_MAX // 2, 1)
+    assert rule.is_due(1, FLUSH_RECORDS_MAX // 2, FLUSH_PARTITIONS_MAX // 2)

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
 from itertools import count
+from pathlib import Path
 from random import Random
 
 import anyio
@@ -12,6 +13,7 @@ import pytest
 from raft.errors import RaftError
 from raft.interfaces import NodeId
 from sharding.buffer_values import Flushed
+from sharding.buffers import notice
 from sharding.calls import CallKind
 from sharding.errors import (
     InvalidRecordError,
@@ -318,6 +320,54 @@ async def test_a_lane_goes_on_after_a_leader_without_buffers_has_refused_a_flush
         await old.node.buffers.flush(topic.topic_id)
         assert times(cluster) == [1, 20]
         assert len(old.partition("t").producers()) == 2
+
+
+async def test_a_refusal_of_a_flush_that_is_stored_is_no_loss_and_doubles_nothing() -> None:
+    async with node_cluster() as cluster:
+        topic = await create(cluster, buffer_ms="10", late_policy="reject")
+        old = cluster.leader("t")
+        await buffer(old, 1)
+        await old.node.buffers.flush(topic.topic_id)
+        others = [one for one in cluster.running if one is not old]
+        for other in others:
+            cluster.network.hold(other.node_id, old.node_id)
+            del other.peers._served[CallKind.RESEND_FLUSH]
+        for time_ms in (10, 20):
+            await buffer(old, time_ms)
+            await asyncio.sleep(0.015)
+        new = await depose(cluster, old)
+        # A leader without buffers looks at the times before the sequences.
+        await shard_of(new).submit(Fence(topic.topic_id.bytes, 0, 1, 10))
+        for other in others:
+            cluster.network.let_go(other.node_id, old.node_id)
+        cluster.network.rejoin(old.node_id)
+        lost_count = (await old.node.buffers.flush(topic.topic_id)).lost_records
+        assert (times(cluster), lost_count) == ([1, 10, 20], 0)
+
+
+async def test_the_start_after_a_stop_that_lost_records_is_unsure(tmp_path: Path) -> None:
+    async with node_cluster() as cluster:
+        topic = await create(cluster, buffer_ms=LONG)
+        leader = cluster.leader("t")
+        leader.node.buffers._notice._path = tmp_path / notice.NAME
+        leader.node.buffers._notice._named.add(topic.topic_id)
+        (tmp_path / notice.NAME).write_bytes(topic.topic_id.bytes)
+        await buffer(leader, 1)
+        cluster.network.isolate(leader.node_id)
+        await cluster.stop(leader.node_id)
+        assert (tmp_path / notice.NAME).exists()
+
+
+async def test_the_buffers_of_a_topic_are_flushed_in_a_turn_of_the_loop_each() -> None:
+    async with node_cluster(1, shards_per_node=3) as cluster:
+        topic, buffers = await create(cluster, 3, buffer_ms=LONG), cluster.node(1).buffers
+        await insert(cluster[1], [NewRecord(b"v", partition=index) for index in range(3)])
+        flushing, seen = asyncio.create_task(buffers.flush(topic.topic_id)), set()
+        while buffers.state().flushes < 3:
+            seen.add(buffers.state().flushes)
+            await asyncio.sleep(0)
+        await flushing
+        assert seen == {0, 1, 2}
 
 
 @pytest.mark.parametrize("seed", range(2))

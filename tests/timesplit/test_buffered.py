@@ -1,14 +1,17 @@
 """Buffered records and the end of a process: a stop commits them, and the start after a kill says what it knows."""
 
+import dataclasses
 import subprocess
 import sys
 from pathlib import Path
 from types import SimpleNamespace
 
+import orjson
 import pytest
 
 import timesplit
-from sharding.buffer_values import Flushed
+from sharding.buffer_values import Flushed, Loss
+from sharding.inserts import Buffered, Stored
 from tests.support.served import ServedNode
 from timesplit.errors import RecordsLostError
 
@@ -46,10 +49,23 @@ def test_an_exit_and_a_stop_commit_the_buffer_and_a_kill_is_told(tmp_path: Path)
         assert len(database.events("t")) == 501
 
 
-def test_a_loss_is_raised_by_one_flush() -> None:
-    counts = iter((0, 2, 2))
-    database = timesplit.Database(SimpleNamespace(flush=lambda _: Flushed(next(counts), [])))
+def test_a_loss_is_raised_by_one_flush_also_when_nodes_start_again_or_are_away() -> None:
+    losses: list[Loss] = []
+    database = timesplit.Database(SimpleNamespace(flush=lambda _: Flushed(sum(x.records for x in losses), [], losses)))
     database.flush("t")
-    with pytest.raises(RecordsLostError, match="2 buffered records of 't' were lost"):
+    for loss, news in ((Loss(1, 10, 5), 5), (Loss(1, 10, 7), 2), (Loss(1, 20, 7), 7), (Loss(2, 20, 3), 3)):
+        losses[:] = [loss]
+        with pytest.raises(RecordsLostError, match=f"^{news} buffered records of 't' were lost"):
+            database.flush("t")
+        losses.clear()
         database.flush("t")
-    assert database.flush("t").lost_records == 2
+        losses.append(loss)
+        assert database.flush("t").lost_records == loss.records
+
+
+def test_places_are_dataclasses() -> None:
+    places = [Stored(1, 2), Buffered(1, -1, 200)]
+    wanted = [{"partition": 1, "offset": 2}, {"partition": 1, "offset": -1, "rpo_ms": 200}]
+    assert [dataclasses.asdict(place) for place in places] == wanted
+    assert orjson.loads(orjson.dumps(places)) == wanted
+    assert dataclasses.replace(places[0], offset=3) == Stored(1, 3)

@@ -58,8 +58,8 @@ class Database:
 
     def __init__(self, node: DatabaseNode) -> None:
         self._node = node
-        # By topic, as of its last flush.
-        self._lost_counts: dict[str, int] = {}
+        # What `flush` has raised, by topic, node and run: the sum alone falls when a node starts again or is away.
+        self._lost_counts: dict[tuple[str, int, int], int] = {}
 
     def __enter__(self) -> Self:
         return self
@@ -186,14 +186,15 @@ class Database:
     def flush(self, topic: str) -> Flushed:
         """Return when all that was inserted into a topic with `ack="buffer"` is durable.
 
-        `unsure_nodes` of the result did not answer, or were killed while they buffered: what they had may be missing.
+        `unsure_nodes` of the result did not answer, or ended while they buffered: what they had may be missing.
         Raises: RecordsLostError (of anybody's records, since this database last flushed the topic), TimedOutError (they
         are still kept), UnknownTopicError.
         """
         flushed = self._node.flush(_name(topic))
-        before, self._lost_counts[topic] = self._lost_counts.get(topic, 0), flushed.lost_records
-        if flushed.lost_records > before:
-            raise RecordsLostError(f"{flushed.lost_records - before} buffered records of {topic!r} were lost")
+        counts = {(topic, loss.node, loss.since_ms): loss.records for loss in flushed.losses}
+        if news := sum(max(0, count - self._lost_counts.get(run, 0)) for run, count in counts.items()):
+            self._lost_counts.update(counts)
+            raise RecordsLostError(f"{news} buffered records of {topic!r} were lost")
         return flushed
 
     def events(  # noqa: PLR0913 - one parameter a word of the question
