@@ -474,6 +474,9 @@ class TypedColumn:
             self._has_digits_below_ms |= _has_digits_below_ms(_microseconds(cells))
             self._has_days_alone = self._has_days_alone and _has_days_alone(_microseconds(cells))
             self.may_lack_times |= _is_early(_microseconds(cells))
+        elif kind is None and _may_exceed_python(cells.type):
+            # Before the first record is used, and not when its turn comes.
+            cells.to_pylist()
 
     def sides(self) -> dict[str, str]:
         return self._texts.sides()
@@ -597,6 +600,11 @@ def _kind_of_type(kind: pa.DataType) -> AttributeType | None:
     if is_kind.is_boolean(kind):
         return AttributeType.BOOLEAN
     return _TIMESTAMP if is_kind.is_timestamp(kind) or is_kind.is_date(kind) else None
+
+
+def _may_exceed_python(kind: pa.DataType) -> bool:
+    """It has times or spans, at any depth: those of Arrow reach further than those of Python."""
+    return pa.types.is_temporal(kind) or any(_may_exceed_python(kind.field(at).type) for at in range(kind.num_fields))
 
 
 def _has_point(texts: pa.Array) -> bool:

@@ -13,7 +13,7 @@ from collections.abc import Set as AbstractSet
 from enum import StrEnum
 from itertools import chain
 from pathlib import PurePath
-from typing import Final, Protocol, cast
+from typing import Final, Protocol, TypeVar, cast
 from unicodedata import is_normalized, normalize
 
 import msgspec
@@ -25,6 +25,7 @@ from store.schema import AttributeType
 from store.written_json import is_too_deep, members_as_written_or_none, sound_or_none
 
 from .ahead import ahead
+from .arrow_cells import refusals_named
 from .clocks import (
     asked_clock,
     check_clock,
@@ -53,6 +54,8 @@ _STORED_TYPES: Final = {
     **dict.fromkeys(("_value", "_key"), (pa.binary(), pa.large_binary())),
     **dict.fromkeys(("_ts", "_partition"), (pa.int32(), pa.int64())),
 }
+
+T = TypeVar("T")
 
 
 class Format(StrEnum):
@@ -172,7 +175,8 @@ class TableFile:
         first_row = 0
         for batch in ahead(table.batches()):
             for column, cells in zip(all_columns, batch.columns, strict=True):
-                column.look(cells, first_row)
+                with refusals_named(column.name):
+                    column.look(cells, first_row)
             first_row += batch.num_rows
             self.row_count += len(_filled(batch))
             check_count(self.row_count, options)
@@ -198,8 +202,8 @@ class TableFile:
         first_row = 0
         for batch in ahead(self._table.batches()):
             rows = _filled(batch)
-            kept = batch if len(rows) == batch.num_rows else batch.take(rows)
-            cells = [column.values(kept.column(at)) for at, column in zip(self._used, self.columns, strict=True)]
+            kept = batch if len(rows) == batch.num_rows else _taken(batch, rows)
+            cells = [_of_column(kept, at, self._all_columns[at].values) for at in self._used]
             values = objects_bytes(names, cells, are_scalars=not self._table.is_typed)
             times = None
             if self.time is not None:
@@ -207,10 +211,10 @@ class TableFile:
                 if clock.is_in_ms and self.time in names:
                     times = cast("Sequence[int | None]", cells[names.index(self.time)])
                 else:
-                    times = clock.times_ms(kept.column(at))
+                    times = _of_column(kept, at, clock.times_ms)
                 if self.hours is not None:
                     of_day = self._all_columns[at := by_name[self.hours]]
-                    times = together(times, of_day.hours_ms(kept.column(at)))
+                    times = together(times, _of_column(kept, at, of_day.hours_ms))
                 check_times(times, _place_among(rows, first_row, self.place), self.time)
             if values:
                 yield plain(values, None if self.key is None else self._keys(kept, by_name[self.key]), times)
@@ -218,8 +222,9 @@ class TableFile:
 
     def _keys(self, batch: pa.RecordBatch, at: int) -> Sequence[object]:
         """A text is the key as it stands: 1.50 is another one than 1.5."""
-        cells = batch.column(at)
-        return self._all_columns[at].values(cells) if self._table.is_typed else cells.cast(pa.binary()).to_pylist()
+        if self._table.is_typed:
+            return _of_column(batch, at, self._all_columns[at].values)
+        return batch.column(at).cast(pa.binary()).to_pylist()
 
 
 class ExportedTable:
@@ -257,7 +262,9 @@ class ExportedTable:
                 yield found
                 first_row += batch.num_rows
                 continue
-            rows = cast("list[dict[str, object]]", batch.to_pylist())
+            names = batch.schema.names
+            columns = [_of_column(batch, at, lambda cells: cells.to_pylist()) for at in range(len(names))]
+            rows: list[dict[str, object]] = [dict(zip(names, row, strict=True)) for row in zip(*columns, strict=True)]
             if not self._table.is_typed:
                 for row in rows:
                     for name in ("_key", "_value"):
@@ -532,6 +539,18 @@ def _filled(batch: pa.RecordBatch) -> pa.Array:
             break
         is_filled = pc.or_(is_filled, cells.is_valid())
     return pc.indices_nonzero(is_filled)
+
+
+def _taken(batch: pa.RecordBatch, rows: pa.Array) -> pa.RecordBatch:
+    """Raises: FileError."""
+    columns = [_of_column(batch, at, lambda cells: cells.take(rows)) for at in range(batch.num_columns)]
+    return pa.record_batch(columns, batch.schema.names)
+
+
+def _of_column(batch: pa.RecordBatch, at: int, work: Callable[[pa.Array], T]) -> T:
+    """Raises: FileError."""
+    with refusals_named(batch.field(at).name):
+        return work(batch.column(at))
 
 
 def _place_among(rows: pa.Array, first_row: int, place: Callable[[int], str]) -> Callable[[int], str]:

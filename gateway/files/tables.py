@@ -22,6 +22,7 @@ import pyarrow.compute as pc
 import pyarrow.csv
 import pyarrow.parquet as pq
 
+from .arrow_cells import plain_cells, refusals_named
 from .dialect import checked_names, dialect_of, header_at
 from .errors import FileError, FileTooLargeError
 from .opening import PIECE_BYTES, Source, Text, Unpacked
@@ -272,11 +273,22 @@ class ArrowTable:
     def batches(self) -> Iterator[pa.RecordBatch]:
         with self._opened() as (_, batches):
             for batch in batches:
-                for first in range(0, batch.num_rows, BATCH_ROWS):
-                    yield batch.slice(first, BATCH_ROWS).rename_columns(list(self.names))
+                plain = pa.record_batch(list(self._plain_columns(batch)), list(self.names))
+                for first in range(0, plain.num_rows, BATCH_ROWS):
+                    yield plain.slice(first, BATCH_ROWS)
 
     def place(self, row: int) -> str:
         return f"row {row + 1}"
+
+    def _plain_columns(self, batch: pa.RecordBatch) -> Iterator[pa.Array]:
+        """Raises: FileError."""
+        for at, name in enumerate(self.names):
+            with refusals_named(name):
+                cells = batch.column(at)
+                # Arrow's readers and functions take offsets and indices on trust. Numbers and times have none.
+                cells.validate(full=not (pa.types.is_primitive(cells.type) or pa.types.is_decimal(cells.type)))
+                cells = plain_cells(cells)
+            yield cells
 
     @contextmanager
     def _opened(self) -> Generator[tuple[pa.Schema, Iterator[pa.RecordBatch]]]:

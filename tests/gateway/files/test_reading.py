@@ -9,6 +9,7 @@ from collections.abc import Callable
 from datetime import date, time
 from decimal import Decimal
 
+import polars as pl
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
@@ -490,6 +491,56 @@ def test_parquet_and_arrow_say_what_their_columns_are() -> None:
             (T0, b"A", {"symbol": "A", "qty": 3.0, "day": 0, "sizes": [1]}),
             (T0 + 1, None, {"symbol": None, "qty": None, "day": 86_400_000, "sizes": []}),
         ]
+
+
+VIEW = pa.string_view()
+
+
+@pytest.mark.parametrize("categories", [pl.Categorical, pl.Enum(["a", "b"])])
+def test_categories_of_polars_are_their_texts(categories: pl.DataType) -> None:
+    columns = {"k": pl.Series(["a", None, "b"], dtype=categories)}
+    columns["all"] = pl.Series([["b"], None, []], dtype=pl.List(categories))
+    file = read(pl.DataFrame(columns).write_ipc_stream(None).getvalue(), Options(key="k"))
+    assert kinds_of(file) == {"k": "string"}
+    assert rows_of(file) == [(None, b"a", {"k": "a", "all": ["b"]}), (None, b"b", {"k": "b", "all": []})]
+
+
+@pytest.mark.parametrize(
+    ("cells", "value"),
+    [
+        (pa.array([None, "a"], VIEW), "a"),
+        (pa.array([None, b"a"], pa.binary_view()), "a"),
+        (pa.array([None, ["a"]], pa.list_(VIEW)), ["a"]),
+        (pa.array([None, ["a"]], pa.list_(VIEW, 1)), ["a"]),
+        (pa.array([None, ["a", "b"]], pa.list_view(VIEW)), ["a", "b"]),
+        (pa.array([None, [["a"]]], pa.large_list(pa.large_list_view(VIEW))), [["a"]]),
+        (pa.array([None, [("a", "b")]], pa.map_(VIEW, VIEW)), [["a", "b"]]),
+        (pa.array([None, ("a", [1])], pa.struct({"s": VIEW, "l": pa.list_view(pa.int8())})), {"s": "a", "l": [1]}),
+        (pa.RunEndEncodedArray.from_arrays([1, 2], pa.array([None, "a"], VIEW)), "a"),
+        (pa.RunEndEncodedArray.from_arrays([1, 2], [None, 7]), 7),
+        (pa.ExtensionArray.from_storage(pa.json_(VIEW), pa.array([None, "1"], VIEW)), "1"),
+    ],
+    ids=lambda one: str(getattr(one, "type", "")),
+)
+def test_views_and_runs_are_their_values_also_beside_an_empty_row(cells: pa.Array, value: object) -> None:
+    assert rows_of(read(arrow(pa.table({"v": cells})))) == [(None, None, {"v": value})]
+
+
+@pytest.mark.parametrize("beside", [{}, {"_ts": [T0, T0]}])
+@pytest.mark.parametrize(
+    "cells",
+    [
+        pa.array([b"a", b"\xff"]).view(pa.string()),
+        pa.DictionaryArray.from_arrays([0, 9], ["a"], safe=False),
+        pa.array([[0], [2**62]], pa.list_(pa.timestamp("ms"))),
+        pa.array([0, 2**62], pa.duration("s")),
+        pa.array([0, 1], pa.timestamp("ms", "Nowhere/Land")),
+    ],
+    ids=lambda one: str(one.type),
+)
+def test_what_arrow_cannot_read_is_refused_by_its_column_before_any_record(cells: pa.Array, beside: dict) -> None:
+    with pytest.raises(FileError, match="column odd: it cannot be read"):
+        read(arrow(pa.table({"n": [1, 2], "odd": cells, **beside})))
 
 
 def test_an_answer_of_some_columns_gives_their_values() -> None:

@@ -1,0 +1,66 @@
+"""Columns of Parquet and Arrow in the types that Arrow's functions take, and what Arrow refuses of one as a FileError.
+
+Polars writes texts and bytes as views, also within categories, lists and structs; Arrow cannot pick rows of those.
+"""
+# The stubs of pyarrow know few of its functions, and not what they take:
+# pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
+# pyright: reportUnknownParameterType=false, reportMissingTypeArgument=false, reportCallIssue=false
+# pyright: reportArgumentType=false, reportAttributeAccessIssue=false
+
+from collections.abc import Generator
+from contextlib import contextmanager
+
+import pyarrow as pa
+
+from .errors import FileError
+
+
+@contextmanager
+def refusals_named(column: str) -> Generator[None]:
+    """Raises: FileError, for what Arrow cannot do with the column, or Python cannot hold of it."""
+    try:
+        yield
+    except (pa.ArrowException, ValueError, OverflowError, KeyError) as error:
+        raise FileError(f"it cannot be read: {error}", None, column) from error
+
+
+def plain_cells(cells: pa.Array) -> pa.Array:
+    """The same values, without views of texts or bytes and without runs. Raises: as `refusals_named` takes it."""
+    if isinstance(cells, pa.ExtensionArray) and _plain_type(cells.storage.type) != cells.storage.type:
+        cells = cells.storage
+    if (plain := _plain_type(cells.type)) == cells.type:
+        return cells
+    try:
+        return cells.cast(plain)
+    except pa.ArrowNotImplementedError:
+        return pa.array(cells.to_pylist(), plain)
+
+
+def _plain_type(kind: pa.DataType) -> pa.DataType:
+    """Views of lists stay: Arrow picks rows of them whatever they hold, and its cast to lists loses values."""
+    is_kind = pa.types
+    if is_kind.is_string_view(kind) or is_kind.is_binary_view(kind):
+        return pa.large_string() if is_kind.is_string_view(kind) else pa.large_binary()
+    if is_kind.is_run_end_encoded(kind):
+        return _plain_type(kind.value_type)
+    if is_kind.is_dictionary(kind):
+        return pa.dictionary(kind.index_type, _plain_type(kind.value_type), kind.ordered)
+    if is_kind.is_struct(kind):
+        return pa.struct([_plain_field(field) for field in kind])
+    return _plain_list_type(kind)
+
+
+def _plain_list_type(kind: pa.DataType) -> pa.DataType:
+    """What is no list or map stays."""
+    is_kind = pa.types
+    if is_kind.is_map(kind):
+        return pa.map_(_plain_field(kind.key_field), _plain_field(kind.item_field), kind.keys_sorted)
+    if is_kind.is_fixed_size_list(kind):
+        return pa.list_(_plain_field(kind.value_field), kind.list_size)
+    if is_kind.is_large_list(kind):
+        return pa.large_list(_plain_field(kind.value_field))
+    return pa.list_(_plain_field(kind.value_field)) if is_kind.is_list(kind) else kind
+
+
+def _plain_field(field: pa.Field) -> pa.Field:
+    return field.with_type(_plain_type(field.type))
