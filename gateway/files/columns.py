@@ -9,9 +9,11 @@ if none does, the user is asked.
 # pyright: reportUnknownParameterType=false, reportMissingTypeArgument=false, reportCallIssue=false
 # pyright: reportArgumentType=false, reportAttributeAccessIssue=false
 
+import math
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from decimal import Decimal
 from typing import Final, NamedTuple, Protocol, cast
 
 import numpy as np
@@ -559,13 +561,23 @@ class TypedColumn:
 
     def values(self, cells: pa.Array) -> Sequence[object]:
         cells = _plain(cells)
+        is_zoned = pa.types.is_timestamp(cells.type) and cells.type.tz is not None
+        if is_zoned and self._wanted is AttributeType.STRING:
+            return _time_texts(cells)
         if self._wanted is AttributeType.STRING and _kind_of_type(cells.type) is not None:
             return cells.cast(pa.string()).to_pylist()
         if _kind_of_type(cells.type) is _TIMESTAMP:
             if self._has_digits_below_ms:
-                return pc.replace_substring(cells.cast(pa.string()), " ", "T").to_pylist()
+                return _time_texts(cells)
             return milliseconds(_microseconds(cells))
         return cells.to_pylist()
+
+    def keys(self, cells: pa.Array) -> Sequence[object]:
+        """As `values`, but 5 and 5.0 are one customer: one missing value makes pandas write the latter."""
+        cells = _plain(cells)
+        if _kind_of_type(cells.type) is not _DOUBLE:
+            return self.values(cells)
+        return [_key_of_number(number) for number in cells.to_pylist()]
 
     def times_ms(self, cells: pa.Array) -> Sequence[int | None]:
         cells = _plain(cells)
@@ -587,6 +599,19 @@ class TypedColumn:
 def _plain(cells: pa.Array) -> pa.Array:
     cells = cells.dictionary_decode() if pa.types.is_dictionary(cells.type) else cells
     return column_as_written(cells) if pa.types.is_float32(cells.type) else cells
+
+
+def _time_texts(times: pa.Array) -> Sequence[object]:
+    """With a zone in UTC: Arrow writes any other as +0100, which is not RFC 3339."""
+    if times.type.tz is not None:
+        times = times.cast(pa.timestamp(times.type.unit, "UTC"))
+    return pc.replace_substring(times.cast(pa.string()), " ", "T").to_pylist()
+
+
+def _key_of_number(number: float | Decimal | None) -> object:
+    if number is None or not math.isfinite(number):
+        return None
+    return str(whole) if (whole := int(number)) == number else number
 
 
 def _kind_of_type(kind: pa.DataType) -> AttributeType | None:

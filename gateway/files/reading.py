@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from enum import StrEnum
 from itertools import chain
+from operator import methodcaller
 from pathlib import PurePath
 from typing import Final, Protocol, TypeVar, cast
 from unicodedata import is_normalized, normalize
@@ -167,6 +168,8 @@ class TableFile:
         own = OWN_NAMES if "_ts" in names else frozenset[str]()
         clock, self.hours = asked_clock(names, options.time or ("_ts" if own else None))
         self.key = found_or_none(names, options.key or ("_key" if own and "_key" in names else None), "key")
+        spare = {name for name, given in zip(names, table.names, strict=True) if given in table.spare}
+        wanted = {name: kind for name, kind in wanted.items() if name not in spare - {clock, self.key}}
         make = TypedColumn if table.is_typed else TextColumn
         all_columns = [
             make(name, table.place, _said(name, wanted.get(name), options, is_clock=name == clock)) for name in names
@@ -188,9 +191,11 @@ class TableFile:
             if one.name not in own and (one.kind is not None or table.is_typed or one.name != f"column{at + 1}")
         ]
         self._all_columns = all_columns
-        self.columns = [all_columns[at] for at in self._used]
-        self.time = clock or clock_or_none(self.columns, options)
+        self.time = clock or clock_or_none([all_columns[at] for at in self._used], options)
         self.is_timed = self.time is not None
+        unused = spare - {self.time, self.hours, self.key}
+        self._used = [at for at in self._used if names[at] not in unused]
+        self.columns = [all_columns[at] for at in self._used]
         for column in all_columns:
             if column.name == self.time:
                 column.become_clock()
@@ -222,8 +227,8 @@ class TableFile:
 
     def _keys(self, batch: pa.RecordBatch, at: int) -> Sequence[object]:
         """A text is the key as it stands: 1.50 is another one than 1.5."""
-        if self._table.is_typed:
-            return _of_column(batch, at, self._all_columns[at].values)
+        if isinstance(column := self._all_columns[at], TypedColumn):
+            return _of_column(batch, at, column.keys)
         return batch.column(at).cast(pa.binary()).to_pylist()
 
 
@@ -263,7 +268,7 @@ class ExportedTable:
                 first_row += batch.num_rows
                 continue
             names = batch.schema.names
-            columns = [_of_column(batch, at, lambda cells: cells.to_pylist()) for at in range(len(names))]
+            columns = [_of_column(batch, at, methodcaller("to_pylist")) for at in range(len(names))]
             rows: list[dict[str, object]] = [dict(zip(names, row, strict=True)) for row in zip(*columns, strict=True)]
             if not self._table.is_typed:
                 for row in rows:
@@ -543,7 +548,7 @@ def _filled(batch: pa.RecordBatch) -> pa.Array:
 
 def _taken(batch: pa.RecordBatch, rows: pa.Array) -> pa.RecordBatch:
     """Raises: FileError."""
-    columns = [_of_column(batch, at, lambda cells: cells.take(rows)) for at in range(batch.num_columns)]
+    columns = [_of_column(batch, at, methodcaller("take", rows)) for at in range(batch.num_columns)]
     return pa.record_batch(columns, batch.schema.names)
 
 

@@ -4,6 +4,7 @@ import base64
 import binascii
 import re
 from collections.abc import Callable, Mapping, Sequence
+from datetime import datetime
 from decimal import Decimal
 from typing import Final, NamedTuple, cast
 
@@ -92,7 +93,8 @@ def _json(value: object) -> object:
             return value.decode()
         except UnicodeDecodeError:
             return {"base64": base64.b64encode(value).decode()}
-    return str(value)
+    # Nanoseconds come as a class of pandas, where that is installed.
+    return value.isoformat() if isinstance(value, datetime) and value.tzinfo is not None else str(value)
 
 
 def exported(rows: Sequence[Mapping[str, object]], place: Callable[[int], str]) -> Records:

@@ -26,7 +26,8 @@ from .arrow_cells import plain_cells, refusals_named
 from .dialect import checked_names, dialect_of, header_at
 from .errors import FileError, FileTooLargeError
 from .opening import PIECE_BYTES, Source, Text, Unpacked
-from .options import Options
+from .options import Options, folded
+from .pandas_columns import periods_as_text, unnamed_indexes
 
 SAMPLE_BYTES: Final = 1 << 18
 # A row must fit into it.
@@ -43,7 +44,10 @@ LINE: Final = re.compile(rb"[^\r\n]*(?:\r\n|\r(?!\n)|\n)")
 
 
 class Table(Protocol):
-    """`is_typed`: its cells are more than texts. `decimal`: the mark that goes with its separator."""
+    """`is_typed`: its cells are more than texts. `decimal`: the mark that goes with its separator.
+
+    `spare`: columns that are stored only where they have the time or the key.
+    """
 
     @property
     def names(self) -> Sequence[str]: ...
@@ -51,6 +55,8 @@ class Table(Protocol):
     def is_typed(self) -> bool: ...
     @property
     def decimal(self) -> str | None: ...
+    @property
+    def spare(self) -> frozenset[str]: ...
     def batches(self) -> Iterator[pa.RecordBatch]: ...
     def place(self, row: int) -> str:
         """What a person calls this row; the first one is 0."""
@@ -61,6 +67,7 @@ class CsvTable:
     """Also with tabs, semicolons or bars between its fields, and with lines above its names."""
 
     is_typed = False
+    spare = frozenset[str]()
 
     def __init__(self, source: Source, options: Options) -> None:
         """Raises: FileError."""
@@ -211,6 +218,7 @@ class SheetTable:
 
     is_typed = False
     decimal = None
+    spare = frozenset[str]()
 
     def __init__(self, source: Source, options: Options) -> None:
         """Raises: FileError."""
@@ -268,7 +276,11 @@ class ArrowTable:
         self._options = options
         self._is_parquet = is_parquet
         with self._opened() as (schema, _):
-            self.names = checked_names(schema.names, "the schema")
+            names = checked_names(schema.names, "the schema")
+        said = {folded(name) for name in (options.time, options.key, *options.types, *options.text) if name}
+        indexes = unnamed_indexes(names, [name for name in names if folded(name) in said])
+        self.names = [indexes.get(name, name) for name in names]
+        self.spare = frozenset(indexes.values())
 
     def batches(self) -> Iterator[pa.RecordBatch]:
         with self._opened() as (_, batches):
@@ -287,7 +299,7 @@ class ArrowTable:
                 cells = batch.column(at)
                 # Arrow's readers and functions take offsets and indices on trust. Numbers and times have none.
                 cells.validate(full=not (pa.types.is_primitive(cells.type) or pa.types.is_decimal(cells.type)))
-                cells = plain_cells(cells)
+                cells = plain_cells(periods_as_text(batch.field(at), cells))
             yield cells
 
     @contextmanager

@@ -145,11 +145,17 @@ def _as_json(value: object) -> object:
     if isinstance(value, Mapping):
         return dict(cast("Mapping[object, object]", value))
     if isinstance(value, bytes):
-        try:
-            return value.decode()
-        except UnicodeDecodeError:
-            return {"base64": base64.b64encode(value).decode()}
+        return _bytes_as_json(value)
+    if _is_period(value):
+        return str(value)
     raise TypeError(f"{_kind(value)} has no form in JSON")
+
+
+def _bytes_as_json(value: bytes) -> object:
+    try:
+        return value.decode()
+    except UnicodeDecodeError:
+        return {"base64": base64.b64encode(value).decode()}
 
 
 def is_missing(value: object) -> bool:
@@ -160,6 +166,10 @@ def is_missing(value: object) -> bool:
         return bool(value != value)  # noqa: PLR0124 - so do NaN and NaT
     pandas = sys.modules.get("pandas")
     return pandas is not None and value is getattr(pandas, "NA", None)
+
+
+def _is_period(value: object) -> bool:
+    return isinstance(value, getattr(sys.modules.get("pandas"), "Period", ()))
 
 
 def _member(row: Row, name: str) -> object:
@@ -173,6 +183,8 @@ def key_of_member(name: str, value: object) -> bytes | None:
     """Numbers as their text: 5 and 5.0 are one customer."""
     if type(value) is str or is_missing(value):
         return _bytes_or_none(name, value)
+    if _is_period(value):
+        return str(value).encode()
     whole = whole_or_none(value)
     return _bytes_or_none(f"{name!r}, its key", value if whole is None else str(whole))
 

@@ -79,6 +79,7 @@ def table_or_none(given: object, time: str | None, key: str | None) -> "pa.Table
                 return None
         else:
             table = pa.table(cast("pa.Table", given))
+        table = _as_pandas_means(table, wanted)
         _check_names(table.schema.names, wanted)
         if time is not None:
             _check_times(time, table[time])
@@ -99,8 +100,9 @@ def rows_of(given: object, time: str | None, key: str | None) -> Iterator[tuple[
         if table is not None:
             yield from _rows(table.to_batches(max_chunksize=ROWS_AT_A_TIME), time)
         elif isinstance(given, pa.RecordBatchReader):
-            _check_names(given.schema.names, wanted)
-            yield from _rows(given, time)
+            _check_names(_as_pandas_means(pa.Table.from_batches([], given.schema), wanted).schema.names, wanted)
+            for batch in given:
+                yield from _rows(_as_pandas_means(pa.Table.from_batches([batch]), wanted).to_batches(), time)
         else:
             yield from _rows_of_frame(_with_index(cast("Frame", given), wanted), wanted, time)
 
@@ -135,6 +137,21 @@ def _with_index(frame: Frame, wanted: Sequence[str]) -> Frame:
         return cast("Frame", frame.reset_index())
     named = [name for name in names if name is not None and name not in columns]
     return cast("Frame", frame.reset_index(level=named)) if named else frame
+
+
+def _as_pandas_means(table: "pa.Table", wanted: Sequence[str]) -> "pa.Table":
+    """Periods as text, and an index without a name only if it is asked for."""
+    import pyarrow as pa
+
+    from gateway.files.pandas_columns import has_periods, periods_as_text, unnamed_indexes  # loads Arrow
+
+    for at, field in enumerate(table.schema):
+        if has_periods(field):
+            texts = [periods_as_text(field, chunk) for chunk in table.column(at).chunks]
+            table = table.set_column(at, field.name, pa.chunked_array(texts, pa.string()))
+    for name, called in unnamed_indexes(table.schema.names, wanted).items():
+        table = table.rename_columns({name: called}) if called in wanted else table.drop_columns(name)
+    return table
 
 
 def _rows_of_frame(frame: Frame, wanted: Sequence[str], time: str | None) -> Iterator[tuple[Row, object]]:

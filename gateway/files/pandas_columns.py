@@ -1,0 +1,101 @@
+"""What pandas leaves in an Arrow table: periods as counts, and an index without a name as a column.
+
+For files and for `insert`, so that both store the same. pandas is not imported: a node has none.
+"""
+# The stubs of pyarrow know few of its functions, and not what they take:
+# pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
+# pyright: reportUnknownParameterType=false, reportMissingTypeArgument=false, reportCallIssue=false
+# pyright: reportArgumentType=false, reportAttributeAccessIssue=false
+
+import re
+from collections.abc import Collection, Sequence
+from typing import Final
+
+import numpy as np
+import orjson
+import pyarrow as pa
+
+INDEX: Final = "index"
+"""The name that pandas itself gives to an index without one."""
+_UNNAMED: Final = re.compile(r"__index_level_\d+__")
+_PERIOD: Final = "pandas.period"
+# Such as `2M` or `W-SUN`. A period counts single units since 1970, however many it spans.
+_FREQUENCY: Final = re.compile(r"\d*([A-Za-z]+)(?:-([A-Z]{3}))?")
+# As numpy calls them; pandas before 2.2 wrote the capitals.
+_UNITS: Final = {
+    "Y": "Y",
+    "A": "Y",
+    "M": "M",
+    "D": "D",
+    "h": "h",
+    "H": "h",
+    "min": "m",
+    "T": "m",
+    "s": "s",
+    "S": "s",
+    "ms": "ms",
+    "L": "ms",
+    "us": "us",
+    "U": "us",
+    "ns": "ns",
+    "N": "ns",
+}
+_LAST_DAYS: Final = ("SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT")
+# Of the week 0 that ends on a Sunday, in days since 1970.
+_FIRST_MONDAY: Final = -10
+
+
+def unnamed_indexes(names: Sequence[str], asked: Collection[str]) -> dict[str, str]:
+    """The columns that are such an index, each with the name that asks for it; but those `asked` for as they are."""
+    found = [name for name in names if _UNNAMED.fullmatch(name)]
+    is_alone = len(found) == 1 and INDEX not in map(str.casefold, names)
+    # A table of nothing else would have no rows left.
+    return {name: INDEX if is_alone else name for name in found if name not in asked and len(found) < len(names)}
+
+
+def has_periods(field: pa.Field) -> bool:
+    return _frequency_or_none(field) is not None
+
+
+def periods_as_text(field: pa.Field, cells: pa.Array) -> pa.Array:
+    """As pandas prints them: `2026-01`, `2026Q1`. Other cells stay. Raises: ValueError."""
+    if (frequency := _frequency_or_none(field)) is None:
+        return cells
+    cells = cells.storage if isinstance(cells, pa.ExtensionArray) else cells
+    if pa.types.is_dictionary(cells.type):
+        return periods_as_text(field, cells.dictionary).take(cells.indices)
+    texts = _texts(np.asarray(cells.cast(pa.int64()).fill_null(0)), frequency)
+    return pa.array(texts, pa.string(), mask=np.asarray(cells.is_null()))
+
+
+def _frequency_or_none(field: pa.Field) -> str | None:
+    """In the type where pandas has made it known to Arrow, else beside it. Raises: ValueError."""
+    kind = field.type.value_type if pa.types.is_dictionary(field.type) else field.type
+    metadata = field.metadata or {}
+    if getattr(kind, "extension_name", None) == _PERIOD:
+        said = kind.__arrow_ext_serialize__()
+    elif metadata.get(b"ARROW:extension:name") == _PERIOD.encode():
+        said = metadata.get(b"ARROW:extension:metadata", b"")
+    else:
+        return None
+    found = orjson.loads(said)
+    return str(found.get("freq") if isinstance(found, dict) else found)
+
+
+def _texts(counts: np.ndarray, frequency: str) -> list[str]:
+    """Raises: ValueError."""
+    parts = _FREQUENCY.fullmatch(frequency)
+    unit, last = parts.groups("SUN") if parts else ("", "")
+    if unit == "Q":
+        return [f"{1970 + count // 4}Q{count % 4 + 1}" for count in counts.tolist()]
+    if unit == "W" and last in _LAST_DAYS:
+        days = 7 * counts + _FIRST_MONDAY + _LAST_DAYS.index(last)
+        return [f"{first}/{end}" for first, end in zip(_texts(days, "D"), _texts(days + 6, "D"), strict=True)]
+    if unit == "B":
+        weeks, days = np.divmod(counts + 3, 5)  # 1970 began three days after a Monday
+        return _texts(7 * weeks + days - 3, "D")
+    if unit not in _UNITS:
+        raise ValueError(f"periods of the unknown frequency {frequency!r}: save them as text, with .astype(str)")
+    times = counts.astype(f"datetime64[{_UNITS[unit]}]")
+    texts = np.datetime_as_string(times, "m" if _UNITS[unit] == "h" else None)
+    return [text.replace("T", " ") for text in texts.tolist()]
