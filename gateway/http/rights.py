@@ -81,7 +81,7 @@ RIGHTS: Final[Mapping[str, Need | str]] = {
     "PATCH /topics/{topic}": "`AlterConfigs` topic; for partitions `Alter` topic",
     "DELETE /topics/{topic}": "`Delete` cluster or `Delete` topic",
     "POST /topics/{topic}/records": topic(Operation.WRITE),
-    "POST /topics/{topic}/flush": topic(Operation.WRITE),
+    "POST /topics/{topic}/flush": "`Write` topic or `Read` topic",
     "GET /topics/{topic}/events": topic(Operation.READ),
     "GET /topics/{topic}/aggregate": topic(Operation.READ),
     "GET /topics/{topic}/latest": topic(Operation.READ),

@@ -133,7 +133,13 @@ class Topics:
         return answer
 
     async def flush(self, request: Request) -> Response:
-        """Answer when all that was acknowledged with `ack=buffer` before is committed."""
+        """Answer when all that was acknowledged with `ack=buffer` before is committed.
+
+        A reader may ask too, as a backup does: it stores nothing that would not be stored anyway.
+        """
+        access, asker, name = self._node.access, asker_of(request), request.path_params["topic"]
+        if not access.may(asker, Operation.READ, ResourceType.TOPIC, name):
+            access.check(asker, Operation.WRITE, ResourceType.TOPIC, name)
         return JSONResponse(msgspec.to_builtins(await self._node.buffers.flush(self._topic(request).topic_id)))
 
     def _topic(self, request: Request) -> Topic:

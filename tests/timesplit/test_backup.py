@@ -107,6 +107,13 @@ def contents(kafka: BlockingKafka, topic: str, partitions: int) -> list[list[Rec
     return [kafka.read_all(topic, index, kafka.offset_at(topic, index, -2)[0]) for index in range(partitions)]
 
 
+def test_records_that_wait_in_a_buffer_are_saved(node: ServedNode, tmp_path: Path) -> None:
+    node.post_json("/api/v1/topics", {"name": "waiting", "configs": {"buffer.ms": "60000"}})
+    node.post_json("/api/v1/topics/waiting/records?ack=buffer", {"records": [{"value": 1}, {"value": 2}]})
+    ran = run(node, "backup", tmp_path / "b", "waiting")
+    assert (ran.code, ran.out.startswith("waiting: 2 new records"), ran.err) == (0, True, "")
+
+
 def test_a_plain_topic_comes_back_with_its_offsets_settings_and_groups(node: ServedNode, tmp_path: Path) -> None:
     chance, folder = random.Random(1), tmp_path / "b"
     configs = {"retention.ms": str(40_000 * DAY_MS), "message.timestamp.before.max.ms": str(30_000 * DAY_MS)}

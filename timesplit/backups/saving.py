@@ -1,9 +1,9 @@
 """`timesplit backup`: what is new in a running cluster goes into a folder.
 
-The moment that is saved lies at the beginning. First what groups have committed is read, and of event streams the ticks
-so far; then the end of every partition, all at one moment. Up to there the records are copied, whatever is written
-meanwhile. So every record that was acknowledged before is there, no group is ahead of its topic, and a stream stands as
-it did at its last tick: what that had made final, and behind it what was still open.
+The moment that is saved lies at the beginning. First buffers are flushed. Then what groups have committed is read, and
+of event streams the ticks so far; then the end of every partition, all at one moment. Up to there the records are
+copied, whatever is written meanwhile. So every record that was acknowledged before is there, no group is ahead of its
+topic, and a stream stands as it did at its last tick: what that had made final, and behind it what was still open.
 
 Of transactions those are there that were committed. A partition ends where its oldest open one begins; the next backup
 has what follows.
@@ -26,6 +26,7 @@ from ..clients.kafka import Batch, BelowLogStartError, Bounds, Commit, KafkaClus
 from ..clients.servers import servers_of
 from ..commands.asking import Asker, Row, listed_topics, path_of, rows_of
 from .errors import BackupError
+from .flushing import flush
 from .folder import (
     FORMAT,
     PACK_SUFFIX,
@@ -61,9 +62,16 @@ class Progress(NamedTuple):
     new_bytes: int
 
 
-def save(asker: Asker, path: Path, names: Sequence[str], on_topic: Callable[[Progress], None]) -> Backup:
+def save(
+    asker: Asker,
+    path: Path,
+    names: Sequence[str],
+    on_topic: Callable[[Progress], None],
+    on_doubt: Callable[[str], None],
+) -> Backup:
     """Bring the backup in a folder up to now, of these topics or, without names, of all.
 
+    `on_doubt` is told why buffered records may be missing.
     Raises: BackupError, AskError; then the backup that was there before is still there.
     """
     with disk_faults_told(path), Lock(path):
@@ -78,6 +86,8 @@ def save(asker: Asker, path: Path, names: Sequence[str], on_topic: Callable[[Pro
         listed = {cast("str", one["name"]): one for one in listed_topics(asker)}
         if unknown := [name for name in names if name not in listed]:
             raise BackupError(f"no topic {unknown[0]!r}")
+        for doubt in flush(asker, names or list(listed), rows_of(seen, "nodes")):
+            on_doubt(doubt)
         with KafkaCluster(servers_of(rows_of(seen, "nodes"), asker.credentials)) as kafka:
             known = {} if before is None else {one.topic_id: one for one in before.topics}
             saved = _Saving(asker, kafka, folder, known).save([listed[name] for name in names or listed], on_topic)

@@ -29,7 +29,10 @@ def command(folder: Path, topics: tuple[str, ...], *, is_check: bool, address: N
             new = f"{progress.new_records:,} new records, {progress.new_bytes:,} bytes"
             click.echo(f"{progress.topic.name}: {new}")
 
-    backup = save(PatientAsker(address), folder, topics, on_topic)
+    def on_doubt(doubt: str) -> None:
+        click.echo(f"timesplit: records inserted with ack=buffer may be missing: {doubt}", err=True)
+
+    backup = save(PatientAsker(address), folder, topics, on_topic, on_doubt)
     if is_json:
         show_json(
             {

@@ -201,6 +201,15 @@ async def test_nobody_gets_what_nothing_allows(name: str) -> None:
     assert not door.stream.asked
 
 
+@pytest.mark.parametrize(
+    ("operation", "status"), [(Operation.READ, 200), (Operation.WRITE, 200), (Operation.DESCRIBE, 403)]
+)
+async def test_who_may_read_or_write_may_flush(operation: Operation, status: int) -> None:
+    door = await guarded()
+    await door.node.access.add_acls([acl("User:bob", operation, "t")])
+    assert (await door.client().ask("POST", f"{API}/topics/t/flush", authorization=BOB)).status == status
+
+
 async def test_what_is_allowed_is_answered_and_what_is_seen_depends_on_who_asks() -> None:
     door = await guarded()
     door.node.add_stream("hidden")
