@@ -19,7 +19,7 @@ from store.erasures import Erasure
 from .. import errors
 from ..errors import ShardingError
 from ..shards.admission import TopicPolicy
-from ..shards.producers import SEQUENCES
+from ..shards.producers import SEQUENCES, Sequenced
 from ..shards.shard import Shard
 from ..shards.shard_state import Chain
 from .appending import append_flush
@@ -99,6 +99,10 @@ class Lane:
 
     def send(self, kept: Kept, shard: Shard, chain: Chain, policy: TopicPolicy) -> None:
         sequence = self._sequence + self.record_count
+        if self._task is None and self._kept and not self._is_last_admitted(chain):
+            # The log has refused it, and says so in the next turn. This one would take its place there: a producer
+            # that the log does not know may begin at any sequence.
+            self._begin_resending()
         self._kept.append(kept)
         self.record_count += kept.flush.record_count
         if self._task is None:
@@ -120,6 +124,15 @@ class Lane:
             self._parts.on_settled(self._topic_id, record_count, size_bytes, loss=loss)
         return task
 
+    def _is_last_admitted(self, chain: Chain) -> bool:
+        record_count = self._kept[-1].flush.record_count
+        sequence = (self._sequence + self.record_count - record_count) % SEQUENCES
+        last = Sequenced(self._producer_id, 0, sequence, record_count)
+        try:
+            return chain.newest.admission.duplicate_or_none(last) is not None
+        except ShardingError:
+            return False
+
     def _stamped(self, flush: Flush, sequence: int) -> bytearray:
         batch = bytearray(flush.content)
         producer = batches.Producer(self._producer_id, 0, sequence % SEQUENCES)
@@ -130,9 +143,12 @@ class Lane:
         if self._task is not None or kept not in self._kept:
             return
         if isinstance(answer, Exception) or kept is not self._kept[0]:
-            self._task = asyncio.get_running_loop().create_task(self._resend_all(), name="send flushes again")
+            self._begin_resending()
         else:
             self._settle_first()
+
+    def _begin_resending(self) -> None:
+        self._task = asyncio.get_running_loop().create_task(self._resend_all(), name="send flushes again")
 
     def _settle_first(self, loss: str = "") -> None:
         content, record_count = self._kept.popleft().flush

@@ -6,6 +6,7 @@ from contextlib import suppress
 from itertools import count
 from pathlib import Path
 from random import Random
+from unittest.mock import patch
 
 import anyio
 import pytest
@@ -30,7 +31,9 @@ from sharding.record_batches import NewRecord
 from sharding.shards.commands.erase import Erase
 from sharding.shards.commands.ticks import Fence
 from sharding.shards.shard import Shard, ShardSettings
+from store.batches import build
 from store.erasures import SALT_BYTES, Erasure
+from store.events import Record
 from tests.support.node_cluster import NodeCluster, NodeLife, node_cluster, wall_ms
 
 pytestmark = pytest.mark.virtual_time
@@ -343,6 +346,25 @@ async def test_a_refusal_of_a_flush_that_is_stored_is_no_loss_and_doubles_nothin
         cluster.network.rejoin(old.node_id)
         lost_count = (await old.node.buffers.flush(topic.topic_id)).lost_records
         assert (times(cluster), lost_count) == ([1, 10, 20], 0)
+
+
+@pytest.mark.parametrize("committed", [[], [0]])
+async def test_a_flush_does_not_overtake_one_that_the_log_has_just_refused(committed: list[int]) -> None:
+    async with node_cluster(1) as cluster:
+        topic, buffers = await create(cluster, buffer_ms=LONG), cluster.node(1).buffers
+        shard = shard_of(cluster[1])
+        for time_ms in committed:
+            await buffer(cluster[1], time_ms)
+            await buffers.flush(topic.topic_id)
+        await buffer(cluster[1], 1)
+        # All in one turn of the loop: the lane hears of the refusal in the next.
+        shard.flush_buffers(shard, None)
+        with patch.object(shard.group, "propose", side_effect=RaftError("not now")):
+            shard._propose()
+        assert await buffers.take(topic.topic_id, 0, memoryview(build([Record(0, 2, None, b"v", ())], base_offset=0)))
+        shard.flush_buffers(shard, None)
+        lost_count = (await buffers.flush(topic.topic_id)).lost_records
+        assert (times(cluster), lost_count) == ([*committed, 1, 2], 0)
 
 
 async def test_the_start_after_a_stop_that_lost_records_is_unsure(tmp_path: Path) -> None:
