@@ -12,13 +12,25 @@ import msgspec
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
+from sharding import altering
 from sharding.access.interfaces import Operation, ResourceType
-from sharding.altering import TopicChanges, alter_topic
 from sharding.interfaces import NodeApi
 
 from .admission import Admission
 from .rights import asker_of, tell_done
-from .topics import topic_json
+from .topics import Setting, setting_text, topic_json
+
+
+class TopicChanges(altering.TopicChanges):
+    """What is not named stays. `null` brings a setting back to its default, and takes an attribute away."""
+
+    configs: dict[str, Setting | None] = msgspec.field(  # pyright: ignore[reportIncompatibleVariableOverride] - see `with_texts`
+        default_factory=dict[str, Setting | None]
+    )
+
+    def with_texts(self) -> altering.TopicChanges:
+        texts = {name: None if value is None else setting_text(value) for name, value in self.configs.items()}
+        return msgspec.structs.replace(altering.TopicChanges(**msgspec.structs.asdict(self)), configs=texts)
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,7 +46,7 @@ class Altering:
             self.node.access.check(asker, Operation.ALTER, ResourceType.TOPIC, name)
         if wanted.partitions is None or msgspec.structs.replace(wanted, partitions=None) != TopicChanges():
             self.node.access.check(asker, Operation.ALTER_CONFIGS, ResourceType.TOPIC, name)
-        changed = await alter_topic(self.node, self.node.topic(name).name, wanted)
+        changed = await altering.alter_topic(self.node, self.node.topic(name).name, wanted.with_texts())
         others = [one for one in ("partitions", "schema", "aggregates", "indexes") if getattr(wanted, one) is not None]
         tell_done(request, f"change {', '.join([*wanted.configs, *others])} of topic {name!r}")
         return JSONResponse(topic_json(self.node, changed, asker))

@@ -8,12 +8,12 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from sharding.altering import TopicChanges
 from sharding.buffer_values import Flushed
 
 from ..files.envelopes import RecordWanted
 from . import answered as of
 from .acls import FILTER_NAMES, AclsWanted
+from .altering import TopicChanges
 from .bodies import FILE_MEDIA_TYPES, RECORDS_NAMES
 from .cluster import GrowthWanted, ReplicasWanted
 from .doorway import LoginWanted

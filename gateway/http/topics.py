@@ -28,6 +28,7 @@ INLINE_RECORDS_MAX = 1_000
 
 T = TypeVar("T")
 Offset = Annotated[int, msgspec.Meta(ge=0, lt=1 << 62)]
+Setting = str | int | float | bool
 
 
 class TopicWanted(msgspec.Struct, forbid_unknown_fields=True):
@@ -39,8 +40,13 @@ class TopicWanted(msgspec.Struct, forbid_unknown_fields=True):
     schema: dict[str, str] | None = None
     aggregates: list[str] | None = None
     indexes: list[str] | None = None
-    configs: dict[str, str] = msgspec.field(default_factory=dict[str, str])
+    configs: dict[str, Setting] = msgspec.field(default_factory=dict[str, Setting])
     first_offsets: list[Offset] = msgspec.field(default_factory=list[Offset])
+
+
+def setting_text(value: Setting) -> str:
+    """As Kafka has settings: `500`, `true`."""
+    return str(value).lower() if isinstance(value, bool) else str(value)
 
 
 def topic_json(node: NodeApi, topic: Topic, asker: Asker) -> dict[str, object]:
@@ -106,7 +112,7 @@ class Topics:
                 name=wanted.name,
                 partitions=wanted.partitions,
                 replication_factor=wanted.replication_factor,
-                configs=wanted.configs,
+                configs={name: setting_text(value) for name, value in wanted.configs.items()},
                 schema=schema,
                 first_offsets=wanted.first_offsets,
             )

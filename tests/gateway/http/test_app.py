@@ -4,6 +4,7 @@ import io
 import json
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
+from unittest.mock import AsyncMock
 
 import anyio
 import pyarrow as pa
@@ -352,6 +353,18 @@ def test_what_has_come_since_an_answer_is_waited_for() -> None:
         "after=A&wait=61s": "at most 60s",
     }.items():
         assert_problem(get(f"{API}/topics/t/events", wrong, door), 400, said)
+
+
+def test_a_setting_may_be_a_number_or_a_boolean() -> None:
+    door = Door()
+    configs = {"buffer.ms": 500, "min.cleanable.dirty.ratio": 0.5, "preallocate": False}
+    texts = {"buffer.ms": "500", "min.cleanable.dirty.ratio": "0.5", "preallocate": "false"}
+    door.node.create_topic = create_topic = AsyncMock(wraps=door.node.create_topic)
+    assert post(f"{API}/topics", {"name": "new", "configs": configs}, door).status == 201
+    assert create_topic.call_args.args[0].configs == texts
+    assert patch({"configs": {"retention.ms": 500, "cleanup.policy": None}}, door).status == 200
+    assert door.node.configs["t"] == {"retention.ms": "500"}
+    assert_problem(post(f"{API}/topics", {"name": "other", "configs": {"buffer.ms": [5]}}, door), 400, "configs")
 
 
 def patch(body: object, door: Door, topic: str = "t") -> Answer:
