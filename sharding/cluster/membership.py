@@ -12,8 +12,8 @@ The leader of the catalog also replaces nodes that were not heard of for `replac
 only where a majority of the replicas is live: another node becomes wanted in the place of the dead one. And it brings
 the shards of a stream together again that have had different replicas for `APART_S`: a move of several broke off.
 
-Every node is a member of the catalog's own group, and up to three of them vote there. Every node leaves replicas
-that nobody wants, if they know no member who could tell them to.
+Every node is a member of the catalog's own group, and up to three of them vote there, on different hosts as far as that
+can be (`hosts`). Every node leaves replicas that nobody wants, if they know no member who could tell them to.
 """
 
 import asyncio
@@ -31,6 +31,7 @@ from ..shards.shard import Shard
 from .catalog import ShardRecord
 from .changes import Changes
 from .cluster import Cluster
+from .hosts import catalog_voters
 from .placement import (
     Members,
     apart,
@@ -43,10 +44,11 @@ from .placement import (
 
 LOOK_S = 1.0
 RETRY_PAUSE_S = 1.0
-CATALOG_VOTERS_MAX = 3
 BEHIND_ENTRIES_MAX = 64
 APART_S = 10.0
 USELESS_S = 5.0
+# So long a node is live before it takes over what works where it is: a machine that comes and goes moves nothing.
+STEADY_S = 30.0
 
 
 class Wanted(NamedTuple):
@@ -70,6 +72,7 @@ class Membership:
         self._led: dict[int, tuple[int, float]] = {}
         # When this node last saw others go, and when it began to look.
         self._seen_live: dict[int, float] = {}
+        self._live_since: dict[int, float] = {}
         # Shard -> since when it has other replicas than those that hold a stream with it.
         self._apart: dict[int, float] = {}
         # Replicas that nobody wants, and that know no other, since when.
@@ -165,6 +168,7 @@ class Membership:
             await self._cluster.bell.wait(LOOK_S)
 
     def _look(self) -> None:
+        self._live_since = {one: self._live_since.get(one, self._now()) for one in self._cluster.router.live_nodes()}
         for shard in (self._cluster.catalog_shard, *self._cluster.shards.values()):
             if shard.is_leader and shard.shard_id not in self._changing:
                 wanted = self._wanted_or_none(shard)
@@ -187,15 +191,19 @@ class Membership:
         return Wanted(tuple(members[one].peer for one in record.replicas))
 
     def _wanted_of_catalog(self, members: Members) -> Wanted | None:
-        """All nodes follow the catalog; up to three of them vote, and those who do go on doing so while they live."""
-        present = {peer.node_id for peer in self._cluster.catalog_shard.group.configuration.voters}
+        """All nodes follow the catalog; those that do not vote are learners."""
+        present = {int(peer.node_id) for peer in self._cluster.catalog_shard.group.configuration.voters}
         dead = {one for one in members if self._is_dead(one)}
-        ranked = sorted(members, key=lambda one: (one in dead, NodeId(one) not in present, one))
-        voters = ranked[:CATALOG_VOTERS_MAX]
+        live = self._cluster.router.live_nodes()
+        voters = catalog_voters(members, present, dead=dead, live=live, steady=self._steady())
         return Wanted(
-            tuple(members[one].peer for one in sorted(voters)),
-            tuple(members[one].peer for one in sorted(ranked[CATALOG_VOTERS_MAX:])),
+            tuple(members[one].peer for one in voters),
+            tuple(members[one].peer for one in sorted(members) if one not in voters),
         )
+
+    def _steady(self) -> set[int]:
+        live, now = self._cluster.router.live_nodes(), self._now()
+        return {one for one, since in self._live_since.items() if one in live and now - since >= STEADY_S}
 
     async def _change(self, shard: Shard) -> None:
         """Until its members are the wanted ones, or it is led elsewhere; what is wanted meanwhile is followed."""

@@ -36,7 +36,8 @@ async def join(cluster: NodeCluster, node_id: int, disk_id: str = "") -> None:
     """A node with an empty disk, let in by one that runs."""
     cluster.disks[node_id] = FaultyDisk(node_id)
     cluster.disk_ids[node_id] = disk_id or f"disk-{node_id}"
-    record = NodeRecord(node_id, cluster.disk_ids[node_id].encode(), f"host{node_id}", "", 0, 0, None, 0, release=OWN)
+    host = cluster.host_of(node_id)
+    record = NodeRecord(node_id, cluster.disk_ids[node_id].encode(), host, "", 0, 0, None, 0, release=OWN)
     await cluster.running[0].node.register_node(record)
     await cluster.start(node_id)
 

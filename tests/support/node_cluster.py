@@ -7,7 +7,7 @@ Where a test must say itself who leads and who lags behind, use `memory_cluster`
 
 import asyncio
 import logging
-from collections.abc import AsyncGenerator, Callable, Mapping
+from collections.abc import AsyncGenerator, Callable, Collection, Mapping
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from itertools import count
@@ -190,9 +190,14 @@ class NodeCluster:
         folder: Path | None = None,
         checkpoint_bytes: int = 1 << 20,
         seed: int = 0,
+        hosts: str = "",
+        workers: Collection[int] = (),
         **settings: object,
     ) -> None:
+        """`hosts`: a letter for each node from 1 on, else it has its own. `workers`: the nodes with a supervisor."""
         self.folder = folder
+        self._hosts = dict(enumerate(hosts, 1))
+        self._workers = workers
         self.network = Network()
         self.members: dict[int, NodeLife] = {}
         self.disks: dict[int, FaultyDisk] = {at: FaultyDisk(at) for at in range(1, size + 1)}
@@ -207,6 +212,9 @@ class NodeCluster:
 
     def node(self, node_id: int) -> Node:
         return self.members[node_id].node
+
+    def host_of(self, node_id: int) -> str:
+        return self._hosts.get(node_id, f"host{node_id}")
 
     @property
     def running(self) -> list[NodeLife]:
@@ -228,7 +236,8 @@ class NodeCluster:
             node_id=node_id,
             cluster_id="c",
             disk_id=peer.disk_id.encode(),
-            host=f"host{node_id}",
+            host=self.host_of(node_id),
+            is_worker=node_id in self._workers,
             founders=self.founders if peer in self.founders else (),
             drain_timeout_ms=1_000,
             **self._settings,
