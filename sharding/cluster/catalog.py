@@ -66,7 +66,9 @@ class ShardRecord(msgspec.Struct, array_like=True, frozen=True):
     `is_lost`: its only replica was wanted on a node that came back with another disk. No new topic is put there. If
     somebody leads it all the same, a move to that node had not ended, and goes on.
     Data format 6: `target` is where a reassignment takes it, a step at a time, `origin` where it lay before; both are
-    empty without one. `is_placed`: it was made for partitions whose replicas somebody chose, and takes no others.
+    empty without one. But an `origin` alone is where it lay before a dead node's stand-in had to share a host with
+    another replica (`hosts.partings`). `is_placed`: it was made for partitions whose replicas somebody chose, and takes
+    no others.
     """
 
     shard_id: int

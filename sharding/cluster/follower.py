@@ -171,13 +171,18 @@ class CatalogFollower:
             shards_per_node=settings.shards_per_node,
             is_forgotten=lambda topic_id: topic_id not in self._forgetting,
         )
-        self.membership = Membership(
-            self.cluster, self.changes, replace_after_ms=settings.replace_after_ms, balance_ms=settings.balance_ms
-        )
         self.view = ClusterView(self.cluster)
         self.chronicle = Chronicle(self.catalog, peers, now_ms=now_ms, logger=logger)
         self.router.on_told = self.chronicle.on_led
         self.formats = FormatInUse(self.cluster, settings.release, settings.note_format)
+        self.membership = Membership(
+            self.cluster,
+            self.changes,
+            self.view,
+            self.formats.may_use,
+            replace_after_ms=settings.replace_after_ms,
+            balance_ms=settings.balance_ms,
+        )
         self.admin = ClusterAdmin(self.cluster, self.changes, self.view, self.formats.has_begun)
         self._controller = Controller(self.cluster, self.changes, self.formats)
         self._reconciler = Reconciler(

@@ -11,13 +11,14 @@ Every node looks at the groups that it leads, once a second and whenever the cat
 The leader of the catalog also replaces nodes that were not heard of for `replace_after_ms`, one shard at a time, and
 only where a majority of the replicas is live: another node becomes wanted in the place of the dead one. And it brings
 the shards of a stream together again that have had different replicas for `APART_S`: a move of several broke off.
+A stand-in that had to share a host with another replica gives way when a node of another host is steady, one at a time.
 
 Every node is a member of the catalog's own group, and up to three of them vote there, on different hosts as far as that
 can be (`hosts`). Every node leaves replicas that nobody wants, if they know no member who could tell them to.
 """
 
 import asyncio
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
 import msgspec
@@ -31,7 +32,8 @@ from ..shards.shard import Shard
 from .catalog import ShardRecord
 from .changes import Changes
 from .cluster import Cluster
-from .hosts import catalog_voters
+from .cluster_view import ClusterView
+from .hosts import catalog_voters, origin_after, partings
 from .placement import (
     Members,
     apart,
@@ -41,6 +43,7 @@ from .placement import (
     stream_companions,
     stream_neighbours,
 )
+from .reassignments import MOVES_FROM, is_settled
 
 LOOK_S = 1.0
 RETRY_PAUSE_S = 1.0
@@ -49,6 +52,7 @@ APART_S = 10.0
 USELESS_S = 5.0
 # So long a node is live before it takes over what works where it is: a machine that comes and goes moves nothing.
 STEADY_S = 30.0
+PART_PAUSE_S = 5.0
 
 
 class Wanted(NamedTuple):
@@ -59,8 +63,19 @@ class Wanted(NamedTuple):
 class Membership:
     """Owns the task that looks, and one for each group whose members change."""
 
-    def __init__(self, cluster: Cluster, changes: Changes, *, replace_after_ms: int, balance_ms: int) -> None:
-        """`balance_ms` 0: leadership stays where it is."""
+    def __init__(
+        self,
+        cluster: Cluster,
+        changes: Changes,
+        view: ClusterView,
+        may_use: Callable[[int], bool],
+        *,
+        replace_after_ms: int,
+        balance_ms: int,
+    ) -> None:
+        """`may_use`: whether a data format is in use. `balance_ms` 0: leadership stays where it is."""
+        self._view = view
+        self._may_use = may_use
         self._cluster = cluster
         self._changes = changes
         self._replace_after_s = replace_after_ms / 1000
@@ -75,6 +90,8 @@ class Membership:
         self._live_since: dict[int, float] = {}
         # Shard -> since when it has other replicas than those that hold a stream with it.
         self._apart: dict[int, float] = {}
+        # When it was last looked whether replicas can be parted.
+        self._parting_at = 0.0
         # Replicas that nobody wants, and that know no other, since when.
         self._useless: dict[Shard, float] = {}
         self._task: asyncio.Task[None] | None = None
@@ -121,7 +138,7 @@ class Membership:
                     break
                 replicas.append(chosen)
             if len(replicas) > len(record.replicas):
-                await self._want(record, replicas, replication_factor=len(replicas))
+                await self._want(record, replicas, replication_factor=len(replicas), origin=record.origin)
                 changed.append(shard_id)
         return changed
 
@@ -149,7 +166,7 @@ class Membership:
                 )
         for companion in companions:
             towards = [*replicas] if companion is record else replicas_towards(companion.replicas, replicas)
-            if tuple(towards) != companion.replicas or companion.target:
+            if tuple(towards) != companion.replicas or companion.target or companion.origin:
                 await self._want(companion, towards)
 
     async def _run(self) -> None:
@@ -158,6 +175,7 @@ class Membership:
                 self._look()
                 await self._replace_dead()
                 await self._bring_together()
+                await self._part()
                 await self._leave_what_nobody_led()
             except (ShardingError, RaftError) as error:
                 self._cluster.logger.warning("the replicas are not where they should be yet: %s", error)
@@ -308,10 +326,35 @@ class Membership:
             chosen = replacement_or_none(record.replicas, gone[0], live, loads, neighbours)
             if chosen is not None:
                 # The survivors first: one of them leads already. A reassignment to a dead node ends here.
-                survivors = [one for one in record.replicas if one != gone[0]]
-                await self._want(record, [*survivors, chosen], is_moving=gone[0] not in record.target)
+                replicas = [*(one for one in record.replicas if one != gone[0]), chosen]
+                if record.target and gone[0] not in record.target:
+                    await self._want(record, replicas, target=record.target, origin=record.origin)
+                else:
+                    origin = origin_after(record, replicas, members) if self._may_use(MOVES_FROM) else ()
+                    await self._want(record, replicas, origin=origin)
                 cluster.logger.warning("shard %d: node %d takes the place of %d", record.shard_id, chosen, gone[0])
                 return
+
+    async def _part(self) -> None:
+        """Want a node of another host in the place of one stand-in, while no other shard's members change."""
+        cluster = self._cluster
+
+        def due() -> list[ShardRecord]:
+            return partings(cluster.catalog, cluster.members(), self._steady(), cluster.full_nodes)
+
+        if not cluster.catalog_shard.is_leader or self._now() - self._parting_at < PART_PAUSE_S:
+            return
+        self._parting_at = self._now()
+        if not due():
+            return
+        led = await self._view.led()
+        shards, wanted = cluster.catalog.shards, due()
+        # One that nobody leads, or that waits for a node that is away, may stay so for good.
+        busy = [one for one in shards.values() if one.shard_id in led and {*one.replicas} <= self._steady()]
+        if all(is_settled(one, led) for one in (*busy, *(shards[one.shard_id] for one in wanted))):
+            for one in wanted:
+                await self._changes.want_shard(one)
+                cluster.logger.info("shard %d goes to nodes %s: they share fewer hosts", one.shard_id, one.replicas)
 
     # Replicas of no use.
 
@@ -358,16 +401,17 @@ class Membership:
         replicas: Iterable[int],
         *,
         replication_factor: int | None = None,
-        is_moving: bool = False,
+        target: tuple[int, ...] = (),
+        origin: tuple[int, ...] = (),
     ) -> None:
-        """Returns when the catalog has it. `is_moving`: a reassignment goes on. Raises: as `Changes.want_shard`."""
+        """Returns when the catalog has it. Without `target` a reassignment ends. Raises: as `Changes.want_shard`."""
         wanted = msgspec.structs.replace(
             record,
             replicas=tuple(replicas),
             version=record.version + 1,
             replication_factor=replication_factor or record.replication_factor,
-            target=record.target if is_moving else (),
-            origin=record.origin if is_moving else (),
+            target=target,
+            origin=origin,
         )
         await self._changes.want_shard(wanted)
 

@@ -128,12 +128,12 @@ class _Planned:
 
 def _towards(present: ShardRecord, target: tuple[int, ...]) -> ShardRecord | None:
     """The shard on its way there; None: that is so already. Another order of the same nodes needs no way."""
-    if present.target == target or (present.replicas == target and not present.target):
+    if present.target == target or (present.replicas == target and not present.target and not present.origin):
         return None
     version = present.version + 1
     if not present.target and {*present.replicas} == {*target}:
-        return msgspec.structs.replace(present, replicas=target, version=version)
-    origin = present.origin or present.replicas
+        return msgspec.structs.replace(present, replicas=target, origin=(), version=version)
+    origin = present.origin if present.target else present.replicas
     return msgspec.structs.replace(present, target=target, origin=origin, version=version)
 
 

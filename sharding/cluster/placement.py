@@ -86,14 +86,15 @@ def replacement_or_none(
 ) -> int | None:
     """The node that takes the place of a dead one: another host before the same, then the least loaded.
 
-    Before that, one of the `neighbours` (`stream_neighbours`): whoever answers for a stream has all its partitions.
+    Before the load count the `neighbours` (`stream_neighbours`): whoever answers for a stream has all its partitions.
+    Its shards have the same replicas, so hosts rank alike for all of them.
     """
     left = [one for one in replicas if one != dead]
     hosts = Counter(members[one].host for one in left if one in members)
     candidates = [one for one in members if one not in replicas]
 
     def rank(one: int) -> tuple[int, int, int, int]:
-        return -neighbours.get(one, 0), hosts[members[one].host], loads.get(one, 0), one
+        return hosts[members[one].host], -neighbours.get(one, 0), loads.get(one, 0), one
 
     return min(candidates, key=rank, default=None)
 

@@ -101,7 +101,7 @@ class Reassignments:
         if not self._cluster.catalog_shard.is_leader or not any(one.target for one in self._catalog.shards.values()):
             return
         led = await self._view.led()
-        settled = {one.shard_id for one in self._catalog.shards.values() if _is_settled(one, led)}
+        settled = {one.shard_id for one in self._catalog.shards.values() if is_settled(one, led)}
         for step in next_steps(self._catalog, settled):
             joining = {*step.replicas} - {*self._catalog.shards[step.shard_id].replicas}
             # One that is away would be no replica, and cost the shard one that is.
@@ -113,7 +113,7 @@ class Reassignments:
         await asyncio.sleep(LOOK_S)
 
 
-def _is_settled(record: ShardRecord, led: Mapping[int, SeenShard]) -> bool:
+def is_settled(record: ShardRecord, led: Mapping[int, SeenShard]) -> bool:
     """The replicas that are wanted now are its members for good."""
     seen = led.get(record.shard_id)
     return seen is not None and seen.is_settled and {one.node_id for one in seen.replicas} == {*record.replicas}

@@ -8,9 +8,11 @@ from hypothesis.strategies import integers, sampled_from, sets, text
 
 from sharding.cluster.hosts import catalog_voters
 from sharding.cluster.membership import STEADY_S
+from sharding.descriptions import WantedReplicas
+from sharding.interfaces import NewTopic
 from tests.sharding.test_cluster_members import ids, join, members
 from tests.sharding.test_placement import members as on_hosts
-from tests.support.node_cluster import node_cluster
+from tests.support.node_cluster import NodeCluster, node_cluster
 
 NODES = sets(integers(1, 6))
 
@@ -69,3 +71,59 @@ async def test_the_catalog_outlives_the_machine_that_founded_it() -> None:
         for node_id in (1, 2, 3):
             await cluster.crash(node_id)
         await cluster.until(lambda: members(cluster, 0), what="the catalog is led")
+
+
+def crowded(cluster: NodeCluster) -> set[int]:
+    shards = cluster.node(1).catalog.shards.values()
+    return {one.shard_id for one in shards if len({*map(cluster.host_of, one.replicas)}) < len(one.replicas)}
+
+
+async def lose_the_third_machine(cluster: NodeCluster) -> set[int]:
+    """Of "abca". Returns the shards of a stream, once node 4 stands in for node 3 everywhere."""
+    topic = await cluster.node(1).create_topic(NewTopic(name="t", partitions=2, configs={"view.enabled": "true"}))
+    await cluster.append(topic, b"0")
+    await join(cluster, 4)
+    await cluster.crash(3)
+    catalog = cluster.node(1).catalog
+    await cluster.until(lambda: all(members(cluster, one) == ids(1, 2, 4) for one in catalog.shards), what="replaced")
+    assert crowded(cluster) == {*catalog.shards}
+    return {*catalog.topics[topic.topic_id.bytes].shards}
+
+
+@pytest.mark.virtual_time
+@pytest.mark.parametrize("comer", [3, 5])
+async def test_replicas_on_one_host_are_parted_when_a_machine_returns_or_joins(comer: int) -> None:
+    async with node_cluster(3, hosts="abcad", replace_after_ms=5_000, balance_ms=0) as cluster:
+        stream = await lose_the_third_machine(cluster)
+        shards = cluster.node(1).catalog.shards
+        await (cluster.start(3) if comer == 3 else join(cluster, 5))
+        await asyncio.sleep(STEADY_S / 2)
+        assert crowded(cluster) == {*shards}, "it has only just come"
+
+        def are_parted() -> bool:
+            changing = {one for one in shards if members(cluster, one) not in (ids(*shards[one].replicas), set())}
+            assert len(changing) <= 1 or changing <= stream
+            assert all(len(members(cluster, one)) in {0, 3, 4} for one in shards)
+            return all(members(cluster, one) == ids(1, 2, comer) for one in shards)
+
+        await cluster.until(are_parted, what="parted")
+        assert {(one.version, one.origin) for one in shards.values()} == {(2, ())}
+        assert (await cluster.append("t", b"1")).base_offset == 1
+
+
+@pytest.mark.virtual_time
+@pytest.mark.parametrize("is_by_kafka", [False, True])
+async def test_replicas_that_somebody_chose_stay_on_one_host(is_by_kafka: bool) -> None:
+    async with node_cluster(3, hosts="abca", replace_after_ms=5_000, balance_ms=0) as cluster:
+        stream = await lose_the_third_machine(cluster)
+        node = cluster.node(1)
+        first = node.catalog.shards[node.catalog.topic_or_none("t").shards[0]]
+        if is_by_kafka:
+            wanted = WantedReplicas(topic="t", partition=0, replicas=first.replicas)
+            assert await node.cluster_admin.reassign([wanted]) == [None]
+        else:
+            await node.want_replicas(first.shard_id, first.replicas)
+        await cluster.start(3)
+        await cluster.until(lambda: crowded(cluster) == stream, what="the others are parted")
+        await asyncio.sleep(STEADY_S)
+        assert crowded(cluster) == stream

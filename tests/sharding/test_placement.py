@@ -127,8 +127,10 @@ def test_a_replacement_keeps_hosts_apart_and_loads_equal(
     assert replacement_or_none(replicas, 1, members(*hosts), loads, {}) == expected
     assert replacement_or_none(replicas, 1, members(*hosts), loads, {replicas[-1]: 9}) == expected, "it is in already"
     others = [one for one in members(*hosts) if one not in replicas]
+    taken = {hosts[one - 1] for one in replicas[1:]}
     for neighbour in others:
-        assert replacement_or_none(replicas, 1, members(*hosts), loads, {neighbour: 1}) == neighbour
+        wanted = expected if hosts[neighbour - 1] in taken else neighbour
+        assert replacement_or_none(replicas, 1, members(*hosts), loads, {neighbour: 1}) == wanted
 
 
 def test_companions_are_all_shards_that_hold_a_stream_together_over_any_number_of_streams() -> None:
