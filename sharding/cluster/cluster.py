@@ -76,8 +76,6 @@ class Cluster:
     bell: Bell
     logger: logging.Logger
     full_nodes: set[int] = field(default_factory=set[int])
-    has_workers: bool = False
-    """Several nodes of a machine were started as one."""
 
     @property
     def node_id(self) -> int:
@@ -103,9 +101,9 @@ class Cluster:
         return dict(sorted(members.items()))
 
     def breadth(self) -> int:
-        """Over how many places replicas go that nobody has counted: nodes, or machines where these have several."""
+        """Over how many places replicas go that nobody has counted: nodes, or machines if any of these has workers."""
         members = self.members()
-        if not self.has_workers:
+        if self.router.workers.isdisjoint({self.node_id, *members}):
             return len(members)
         hosts = [self.me.host, *(one.host for node_id, one in members.items() if node_id != self.node_id)]
         # Only a founder is a member before it has told its host, and each machine has one founder.

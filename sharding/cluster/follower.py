@@ -154,6 +154,7 @@ class CatalogFollower:
             shard_or_none=self._shard_or_none,
             members_of=self._members_of,
             logger=logger,
+            is_worker=settings.is_worker,
         )
         self.cluster = Cluster(
             me=Member(me, settings.host),
@@ -164,7 +165,6 @@ class CatalogFollower:
             peers=peers,
             bell=self._bell,
             logger=logger,
-            has_workers=settings.is_worker,
         )
         self.changes = Changes(
             self.cluster,

@@ -36,13 +36,17 @@ _SHARD = struct.Struct(">I")
 
 
 class LedShards(msgspec.Struct, array_like=True, frozen=True):
-    """(shard, term) of those that the calling node leads."""
+    """(shard, term) of those that the calling node leads. `is_worker`: further nodes were started with it."""
 
     shards: tuple[tuple[int, int], ...]
+    is_worker: bool = False
 
 
 class Router:
-    """Owns the calls that are under way. `members_of` gives the nodes that may lead a shard, for want of a better."""
+    """Owns the calls that are under way. `members_of` gives the nodes that may lead a shard, for want of a better.
+
+    `workers`: the nodes that have said, since this one started, that they are one of several under a supervisor.
+    """
 
     def __init__(
         self,
@@ -52,7 +56,10 @@ class Router:
         shard_or_none: Callable[[int], Shard | None],
         members_of: Callable[[int], Sequence[int]],
         logger: logging.Logger,
+        is_worker: bool = False,
     ) -> None:
+        self.workers: set[int] = {node_id} if is_worker else set()
+        self._is_worker = is_worker
         self._node_id = node_id
         self._peers = peers
         self._shard_or_none = shard_or_none
@@ -229,7 +236,12 @@ class Router:
             return error
 
     async def _on_told(self, sender: Peer, body: memoryview) -> Sequence[Buffer]:
-        for shard_id, term in msgspec.msgpack.decode(body, type=LedShards).shards:
+        told = msgspec.msgpack.decode(body, type=LedShards)
+        if told.is_worker:
+            self.workers.add(int(sender.node_id))
+        else:
+            self.workers.discard(int(sender.node_id))
+        for shard_id, term in told.shards:
             if term >= self._told.get(shard_id, (0, 0))[0]:
                 self._told[shard_id] = term, int(sender.node_id)
                 self.on_told(shard_id, term, int(sender.node_id))
@@ -238,14 +250,16 @@ class Router:
     async def _tell(self, node: NodeId, led: tuple[tuple[int, int], ...]) -> None:
         assert self._peers is not None, "a node alone tells nobody"
         try:
-            await self._peers.call(node, CallKind.TELL_LEADERS, encoded(LedShards(led)), TELL_TIMEOUT_MS)
+            await self._peers.call(
+                node, CallKind.TELL_LEADERS, encoded(LedShards(led, self._is_worker)), TELL_TIMEOUT_MS
+            )
         except (PeerUnreachableError, TimeoutError, CallRefusedError) as error:
             # It asks in vain once, and is told then.
             self._logger.debug("node %d was not told what this node leads: %s", node, error)
 
     def _on_up(self, peer: Peer) -> None:
         self._live |= {int(peer.node_id)}
-        if self._led and not self._is_closed:
+        if (self._led or self._is_worker) and not self._is_closed:
             self._spawn(self._tell(peer.node_id, tuple(self._led.items())))
 
     def _on_down(self, peer: Peer) -> None:

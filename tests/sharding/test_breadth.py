@@ -5,6 +5,8 @@ from types import SimpleNamespace
 import pytest
 
 from sharding.cluster.cluster import Cluster
+from sharding.interfaces import NewTopic
+from tests.support.node_cluster import node_cluster
 
 
 @pytest.mark.parametrize(
@@ -18,5 +20,21 @@ from sharding.cluster.cluster import Cluster
 )
 def test_a_founder_that_is_slow_to_register_is_a_machine(hosts: dict[int, str], wanted: int) -> None:
     members = {node_id: SimpleNamespace(host=host) for node_id, host in hosts.items()}
-    cluster = SimpleNamespace(node_id=1, me=SimpleNamespace(host="a"), has_workers=True, members=lambda: members)
+    cluster = SimpleNamespace(
+        node_id=1, me=SimpleNamespace(host="a"), router=SimpleNamespace(workers={1}), members=lambda: members
+    )
     assert Cluster.breadth(cluster) == wanted
+
+
+@pytest.mark.virtual_time
+@pytest.mark.parametrize(
+    ("hosts", "workers", "wanted"),
+    [("aab", (1, 2), 2), ("aaa", (1, 2), 1), ("aaa", (), 3), ("aab", (), 3), ("abc", (), 3)],
+)
+async def test_all_nodes_have_the_same_default(hosts: str, workers: tuple[int, ...], wanted: int) -> None:
+    async with node_cluster(3, hosts=hosts, workers=workers) as cluster:
+        await cluster.crash(3)
+        await cluster.start(3)
+        for node_id in (1, 2, 3):
+            topic = await cluster.node(node_id).create_topic(NewTopic(name=f"t{node_id}"))
+            assert topic.replication_factor == wanted
