@@ -25,10 +25,17 @@ class NotLeaderError(ShardingError):
 class NotReplicatedHereError(ShardingError):
     """What this needs is not on this node, or not whole; `node_ids`: who may have it, the likeliest first."""
 
-    def __init__(self, what: str, node_ids: Sequence[int] = ()) -> None:
+    def __init__(self, what: str, node_ids: Sequence[int] = (), *, message: str = "") -> None:
         where = f"nodes {', '.join(map(str, node_ids))} have it" if node_ids else "no node has all of it"
-        super().__init__(f"{what} is not on this node; {where}")
+        super().__init__(message or f"{what} is not on this node; {where}")
         self.node_ids = tuple(node_ids)
+
+
+class SpreadTopicError(NotReplicatedHereError):
+    """No node has all partitions of a topic, and none will until somebody changes its replicas."""
+
+    def __init__(self, message: str) -> None:
+        super().__init__("the topic", message=message)
 
 
 class ShardStoppedError(ShardingError):

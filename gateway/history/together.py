@@ -37,7 +37,11 @@ def better_error(error: NotReplicatedHereError, homes: Mapping[str, AbstractSet[
     if common:
         return NotReplicatedHereError(f"one of the topics {', '.join(homes)}", sorted(common))
     where = "; ".join(f"{name!r} is on {_told(nodes)}" for name, nodes in homes.items())
-    return InvalidQueryError(f"no node has all topics of the question: {where}")
+    return InvalidQueryError(
+        f"no node has all topics of the question: {where}. Move their shards onto one node"
+        " (PUT /api/v1/cluster/shards/N), or give every node a replica of all topics"
+        " (POST /api/v1/cluster/grow with the number of nodes as replication_factor)"
+    )
 
 
 def _told(nodes: AbstractSet[int]) -> str:

@@ -66,6 +66,7 @@ PROBLEMS: tuple[tuple[type[Exception], Problem], ...] = (
     (sharding.StorageFullError, Problem(507, "KAFKA_STORAGE_ERROR")),
     (sharding.TimedOutError, Problem(504, "REQUEST_TIMED_OUT")),
     (sharding.NotLeaderError, Problem(503, "NOT_LEADER_OR_FOLLOWER")),
+    (sharding.SpreadTopicError, Problem(400, "INVALID_REQUEST")),
     (sharding.NotReplicatedHereError, Problem(503, "NOT_LEADER_OR_FOLLOWER")),
     (sharding.OffsetNotAvailableError, Problem(503, "OFFSET_NOT_AVAILABLE")),
     (sharding.NotCoordinatorError, Problem(503, "NOT_COORDINATOR")),

@@ -22,6 +22,7 @@ from ..errors import (
     NotReplicatedHereError,
     OffsetNotAvailableError,
     ShardingError,
+    SpreadTopicError,
     UnknownTopicIdError,
 )
 from ..shards.commands.command import Command
@@ -29,7 +30,7 @@ from ..shards.shard import Shard
 from ..shards.shard_state import Chain
 from ..shards.ticks import TickRule
 from ..shards.write_split import TickState, WriteSplit
-from ..topic_configs import integer_of, is_compacted, is_view_enabled, makes_runs, schema_or_none
+from ..topic_configs import integer_of, is_compacted, is_view_enabled, lies_together, makes_runs, schema_or_none
 from .historic import HistoricSplit, TopicHistory
 from .kept_runs import HistoryBounds
 from .schema_lookup import SchemaLookup
@@ -384,6 +385,16 @@ class LocalTopics:
 
     def elsewhere(self, topic: StreamTopic) -> NotReplicatedHereError:
         """What says that a shard of the topic is not on this node."""
+        catalog = self._node.catalog
+        record = catalog.topics.get(topic.topic_id)
+        # The shards of a stream are apart only while they move.
+        if record is not None and not lies_together(record.configs) and not self.replicas_of(topic):
+            return SpreadTopicError(
+                f"no node has all partitions of topic {topic.name!r}, and a question needs one that has: move its"
+                f" shards {', '.join(map(str, sorted({*topic.shards})))} onto one node (PUT /api/v1/cluster/shards/N),"
+                " or give every node a replica of all topics"
+                f' (POST /api/v1/cluster/grow with {{"replication_factor": {len(catalog.nodes)}}})'
+            )
         return NotReplicatedHereError(f"topic {topic.name!r}", self.other_replicas(topic.topic_id))
 
 

@@ -17,6 +17,7 @@ def test_without_such_a_node_the_statement_cannot_be_answered() -> None:
     found = better_error(MISSING, {"a": {1}, "b": {3, 2}, "c": set()}, 1)
     assert isinstance(found, InvalidQueryError)
     assert "'a' is on nodes 1; 'b' is on nodes 2, 3; 'c' is on no node as a whole" in str(found)
+    assert "POST /api/v1/cluster/grow" in str(found)
 
 
 def test_one_topic_and_a_file_that_is_missing_stay_what_they_are() -> None:
