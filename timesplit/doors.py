@@ -56,7 +56,8 @@ class Addresses:
 class Doors:
     """Owns the listeners; made inside the event loop, where loading begins. `is_ready`: what /health/ready says.
 
-    `page_url`: where a browser on this machine finds the node's page, once the doors are open.
+    `page_url`: where a browser on this machine finds the node's page, once the doors are open; of a worker, at
+    the address that it shares.
     """
 
     def __init__(self, settings: Settings, shared: Shared = NOTHING_SHARED) -> None:
@@ -154,7 +155,8 @@ class Doors:
         self._offsets = wire_offsets_topic(wired)
         self._offsets.start()
         scheme = "https" if self._settings.http_tls else "http"
-        self.page_url = f"{scheme}://{written('127.0.0.1' if is_any(http[0]) else http[0], http[1])}/"
+        host, port = http if self._shared.http is None else address_of(self._shared.http)
+        self.page_url = f"{scheme}://{written('127.0.0.1' if is_any(host) else host, port)}/"
         self._answering = asyncio.create_task(self._answer(wired, self._kafka, security), name="open the http door")
         return Addresses(kafka, http, flight)
 

@@ -55,7 +55,7 @@ def serve(
     nodes have, too.
     """
     sys.setswitchinterval(THREAD_WAIT_S)
-    logs.begin(settings)
+    logs.begin(settings, is_worker=bool(shared.siblings))
     for text in warnings:
         log.warning("%s", text)
     anyio.run(_serve, settings, shared, is_peer_given, backend_options={"use_uvloop": True})

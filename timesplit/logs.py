@@ -46,9 +46,9 @@ class LogFormat(StrEnum):
     JSON = "json"
 
 
-def begin(settings: Settings) -> None:
+def begin(settings: Settings, *, is_worker: bool = False) -> None:
     """Log to standard error as the settings say. Levels change later through `gateway.kafka.log_levels`."""
-    telemetry.log_to_stderr(LEVELS[settings.log_level.upper()])
+    telemetry.log_to_stderr(LEVELS[settings.log_level.upper()], settings.node_id if is_worker else None)
     if settings.log_format == LogFormat.JSON:
         logging.captureWarnings(capture=True)
         threading.excepthook = _on_thread

@@ -71,9 +71,11 @@ class TextLines(logging.Formatter):
         return super().formatMessage(record)
 
 
-def log_to_stderr(level: int = logging.INFO) -> None:
+def log_to_stderr(level: int = logging.INFO, node_id: int | None = None) -> None:
+    """`node_id`: named in each line, where several nodes write to one log."""
+    node = "" if node_id is None else f"[node {node_id}] "
     handler = logging.StreamHandler(sys.stderr)
-    handler.setFormatter(TextLines("%(asctime)s %(levelname)s %(name)s %(message)s"))
+    handler.setFormatter(TextLines(f"%(asctime)s %(levelname)s %(name)s {node}%(message)s"))
     logging.basicConfig(level=level, handlers=[handler], force=True)
     # One JSON object a line, and nothing before it: programs read it.
     audit = logging.StreamHandler(sys.stderr)

@@ -95,6 +95,11 @@ def test_one_address_has_the_figures_of_all(machine: ServedMachine) -> None:
     assert 'timesplit_ready{node="2"} 1.0' in text
 
 
+def test_the_log_names_the_shared_page_and_the_node_of_each_line(machine: ServedMachine) -> None:
+    for number in (1, 2):
+        assert f"[node {number}] ready: the page is at http://{machine.http}/" in machine.log.read_text()
+
+
 def test_a_node_that_is_killed_comes_back(machine: ServedMachine) -> None:
     make(machine, "killed")
     produce(machine, "killed", 50)
