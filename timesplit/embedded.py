@@ -29,6 +29,7 @@ from gateway.http.levels import wanted_consistency
 from gateway.http.parameters import aggregate_query, events_query, latest_query, seal_watermark_ms
 from gateway.sql.errors import SqlEndedError, SqlMissingError
 from gateway.sql.questions import SqlQuestions
+from raft.errors import SingleMemberOnlyError
 from raft.interfaces import GroupId
 from sharding.altering import TopicChanges, alter_topic
 from sharding.buffer_values import Ack, Flushed
@@ -50,6 +51,7 @@ from .memory import fitted, machine_bytes
 from .settings import Settings
 from .sql import sql_questions
 from .wiring import Wired, open_directory, wall_ms, wire_node
+from .workers.folders import further_folders
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -223,6 +225,12 @@ async def _opened(settings: Settings) -> _Core:
     if directory.founders != (directory.peer,):
         directory.close()
         raise DataDirectoryError(f"{directory.path}: of a node of a cluster: serve it, it cannot be opened alone")
+    if further := further_folders(Path(directory.path)):
+        directory.close()
+        raise DataDirectoryError(
+            f"{directory.path}: served with --workers {further[-1].name}, and a part of its data is that of the further"
+            " nodes: serve it so and connect, it cannot be opened alone"
+        )
     try:
         wired = wire_node(settings, directory, on_failure, is_embedded=True)
     except BaseException:
@@ -230,9 +238,13 @@ async def _opened(settings: Settings) -> _Core:
         raise
     try:
         await wired.start()
-    except BaseException:
+    except BaseException as error:
         with anyio.CancelScope(shield=True):
             await wired.close()
+        if isinstance(error.__cause__, SingleMemberOnlyError):
+            raise DataDirectoryError(
+                f"{directory.path}: other nodes have joined this one: serve it and connect, it cannot be opened alone"
+            ) from error
         raise
     inserts = Inserts(wired.node, now_ms=wall_ms, limiter=anyio.CapacityLimiter(1))
     return _Core(wired, inserts, sql_questions(settings, wired, history_processes(settings)), failed)

@@ -20,5 +20,5 @@ def check_none_is_left_out(data: Path, workers: int) -> None:
     if (folders := further_folders(data)) and (needed := int(folders[-1].name)) > workers:
         raise SettingsError(
             f"workers is {workers}, and {folders[-1]} has the data of a further node: start with --workers {needed},"
-            " or, if its replicas have been moved and the cluster has forgotten it, remove that folder"
+            ' or take the steps of "Fewer workers" in docs/operations.md'
         )
