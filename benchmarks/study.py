@@ -22,12 +22,12 @@ from .costs.plots import Panel, draw
 from .costs.results import Figures, Results, machine, number, parser_of, run, table, with_ratio, write_section
 
 ACKS: Final = ("quorum", "buffer")
-WARM_S: Final = 0.5
+WARM_EVENTS: Final = 5_000
 COLUMNS: Final = {
     "cpu_us": "CPU an event, µs",
     "rate": "events a second",
-    "p50_ms": "answer: median, ms",
-    "p99_ms": "p99, ms",
+    "alone_ms": "answer alone, ms",
+    "p99_ms": "p99 under load, ms",
     "entry_events": "events a log entry",
     "read_us": "CPU to read one in order, µs",
 }
@@ -55,14 +55,14 @@ class Clusters(ExitStack):
         self._nodes: Sequence[ServedNode] = ()
         self._suits: tuple[int, int, int] | None = None
 
-    def measure(self, cell: Cell, seconds: float) -> Figures:
+    def measure(self, cell: Cell, event_count: int) -> Figures:
         suited, wanted, self._suits = self._suits, (cell.nodes, cell.replicas, cell.buffer_bytes), None
         if suited != wanted:
             self.close()
             self._nodes = self.enter_context(served(cell.nodes, buffer_bytes=cell.buffer_bytes, balance_ms=0))
             # The first requests load modules and start threads.
-            measure(self._nodes, replace(cell, late_percent=10), WARM_S)
-        figures = measure(self._nodes, cell, seconds)
+            measure(self._nodes, replace(cell, late_percent=10), WARM_EVENTS)
+        figures = measure(self._nodes, cell, event_count)
         self._suits = wanted
         return figures
 
@@ -74,7 +74,7 @@ def main() -> Results:
     parser.add_argument("--buffers", type=int, nargs="+", default=[4, 64, 1_024], metavar="KIB", help="at least 4")
     parser.add_argument("--late", type=int, nargs="+", default=[0, 10, 50], metavar="PERCENT")
     parser.add_argument("--acks", choices=ACKS, nargs="+", default=ACKS)
-    parser.add_argument("--seconds", type=float, default=4.0, help="that each cell writes for")
+    parser.add_argument("--events", type=int, default=60_000, help="of each cell")
     chosen = parser.parse_args()
     cells = {
         Cell(nodes=nodes, replicas=replicas, buffer_bytes=kib << 10, ack=ack, late_percent=late): None
@@ -84,11 +84,11 @@ def main() -> Results:
     with Clusters() as clusters:
         for cell in cells:
             point = ", ".join([*(f"{one.what} {one.level(cell)}" for one in FACTORS), f"ack={cell.ack}"])
-            work = partial(clusters.measure, cell, chosen.seconds)
-            if figures := results.figures_or_none(f"{point}, {chosen.seconds:g} s", work):
+            work = partial(clusters.measure, cell, chosen.events)
+            if figures := results.figures_or_none(f"{point}, {chosen.events:,} events", work):
                 found[cell] = figures
     if len(found) == len(cells):
-        write(chosen.page, found, chosen.seconds)
+        write(chosen.page, found, chosen.events)
     return results
 
 
@@ -99,15 +99,15 @@ def cluster_of(text: str) -> tuple[int, int]:
     return nodes, replicas
 
 
-def write(page: Path, found: Found, seconds: float) -> None:
+def write(page: Path, found: Found, event_count: int) -> None:
     by_ack = _split(found, lambda cell: cell.ack)
     pictures = []
-    for key, name, words in (("cpu_us", "cpu", "CPU an event, µs"), ("p50_ms", "answer", "median answer, ms")):
+    for key, name, words in (("cpu_us", "cpu", "CPU an event, µs"), ("alone_ms", "answer", "answer alone, ms")):
         image = f"images/study-{name}.svg"
         draw(page.parent / image, [_panel(by_ack, factor, key, words) for factor in FACTORS])
         pictures.append(f"![{words}: by cluster, by buffer and by late events]({image})")
     parts = [
-        f"`python -m benchmarks.study`, on {machine()}: {len(found)} cells of {seconds:g} s.",
+        f"`python -m benchmarks.study`, on {machine()}: {len(found)} cells of {event_count:,} events.",
         "Geometric means of the cells of each cluster, with the ratio of `buffer` to `quorum`:",
         _by_cluster(found),
         *pictures,

@@ -1,7 +1,8 @@
 """One cell of the study: events into new streams over HTTP, as fast as they are acknowledged, and all out again.
 
 Every cell has the same load, whatever the cluster: five streams of one partition, each written at its leader by two
-connections with one request in flight. Each event of a stream has a number of its own, by which it is found again.
+connections with one request in flight. Some requests come first and alone, for the time that an answer takes without
+a queue. Each event of a stream has a number of its own, by which it is found again.
 """
 
 import http.client
@@ -11,9 +12,10 @@ from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import dataclass, field
-from functools import partial
+from functools import cache, partial
 from itertools import count
-from statistics import quantiles
+from math import ceil
+from statistics import median, quantiles
 from typing import Final
 from uuid import uuid4
 
@@ -24,12 +26,13 @@ from benchmarks.questions import ARROW
 from tests.support.served import ServedNode
 from tests.support.waiting import wait_until
 
-from .meters import cpu_s
+from .meters import cpu_s, cpu_s_of
 from .results import Figures
 
 STREAMS: Final = 5
 WRITERS_A_STREAM: Final = 2
 EVENTS_A_REQUEST: Final = 50
+ALONE_SHARE: Final = 0.05
 LATE_MS: Final = 10_000, 70_000
 """A late event is so old, at least and at most; the watermark is 2 s behind."""
 SCHEMA: Final = {"n": "long", "symbol": "string", "price": "double"}
@@ -48,45 +51,49 @@ class Cell:
 
 @dataclass(slots=True)
 class _Stream:
-    """`requests` gives each request its number; event 0 comes before them."""
+    """`requests` gives each request its number; event 0 comes before them. `acknowledged`: events, by writer."""
 
     path: str
     leader: ServedNode
     replicas: Sequence[ServedNode]
     requests: "count[int]" = field(default_factory=count)
-    waited_s: list[float] = field(default_factory=list[float])
+    acknowledged: list[int] = field(default_factory=list[int])
 
     @property
     def event_count(self) -> int:
-        return 1 + len(self.waited_s) * EVENTS_A_REQUEST
+        return 1 + sum(self.acknowledged)
 
 
-def measure(nodes: Sequence[ServedNode], cell: Cell, seconds: float) -> Figures:
+def measure(nodes: Sequence[ServedNode], cell: Cell, event_count: int) -> Figures:
     """Time and CPU count until every replica answers with all events. Raises: AssertionError if one is amiss."""
     streams = [_new_stream(nodes, cell) for _ in range(STREAMS)]
     for stream in streams:
         wait_until(partial(_has_watermark, stream), what="a watermark")
+    request_count = ceil(event_count / EVENTS_A_REQUEST / STREAMS / WRITERS_A_STREAM)
+    event_count = request_count * EVENTS_A_REQUEST * STREAMS * WRITERS_A_STREAM
+    alone_count = ceil(ALONE_SHARE * request_count * WRITERS_A_STREAM)
+    alone_s = [one for stream in streams for one in _write(stream, cell, alone_count)]
+    for stream in streams:
+        _settle(stream, cell)
     entries_before, before_s, begun = _entry_count(nodes), cpu_s(nodes), time.perf_counter()
     with ThreadPoolExecutor(STREAMS * WRITERS_A_STREAM) as threads:
-        list(threads.map(partial(_write, cell=cell, end=begun + seconds), streams * WRITERS_A_STREAM))
+        writers = threads.map(partial(_write, cell=cell, request_count=request_count), streams * WRITERS_A_STREAM)
+        waited_s = [one for of_writer in writers for one in of_writer]
         list(threads.map(partial(_settle, cell=cell), streams))
     taken_s, written_s = time.perf_counter() - begun, cpu_s(nodes)
-    for stream in streams:
-        _read_all(stream)
-    read_s, entry_count = cpu_s(nodes) - written_s, _entry_count(nodes) - entries_before
+    entry_count = _entry_count(nodes) - entries_before
+    read_s = median(cpu_s_of([one.leader], partial(_read_all, one)) / one.event_count for one in streams)
     marks = [stream.leader.get_json(f"{stream.path}/watermark") for stream in streams]
     for stream in streams:
         with closing(http.client.HTTPConnection(stream.leader.http, timeout=60)) as connection:
             _call(connection, "DELETE", stream.path)
-    event_count = sum(stream.event_count for stream in streams)
-    percentiles = quantiles([one for stream in streams for one in stream.waited_s], n=100, method="inclusive")
     return {
         "cpu_us": 1e6 * (written_s - before_s) / event_count,
         "rate": event_count / taken_s,
-        "p50_ms": 1e3 * percentiles[49],
-        "p99_ms": 1e3 * percentiles[98],
+        "alone_ms": 1e3 * median(alone_s),
+        "p99_ms": 1e3 * quantiles(waited_s, n=100, method="inclusive")[-1],
         "entry_events": event_count / entry_count,
-        "read_us": 1e6 * read_s / event_count,
+        "read_us": 1e6 * read_s,
         "found_late_percent": 100 * sum(one["late_count"] for one in marks) / sum(sum(one["cut"]) for one in marks),
     }
 
@@ -108,13 +115,12 @@ def _has_watermark(stream: _Stream) -> bool:
     return bool(stream.leader.get_json(f"{stream.path}/watermark")["tick"])
 
 
-def _write(stream: _Stream, cell: Cell, end: float) -> None:
-    chance = random.Random(cell.late_percent)
-    ages_ms = [chance.randint(*LATE_MS) if at % 100 < cell.late_percent else 0 for at in range(100 * EVENTS_A_REQUEST)]
-    chance.shuffle(ages_ms)
+def _write(stream: _Stream, cell: Cell, request_count: int) -> list[float]:
+    """Returns how long each answer took."""
+    ages_ms, waited_s = _ages_ms(cell.late_percent), list[float]()
     path = f"{stream.path}/records{'?ack=buffer' if cell.ack == 'buffer' else ''}"
     with closing(http.client.HTTPConnection(stream.leader.http, timeout=60)) as connection:
-        while time.perf_counter() < end:
+        for _ in range(request_count):
             first, now_ms = 1 + next(stream.requests) * EVENTS_A_REQUEST, int(time.time() * 1000)
             records = [
                 b'{"timestamp":%d,"value":{"n":%d,"symbol":"S%d","price":%d.5}}'
@@ -123,8 +129,18 @@ def _write(stream: _Stream, cell: Cell, end: float) -> None:
             ]
             begun = time.perf_counter()
             answer = _call(connection, "POST", path, b'{"records":[%b]}' % b",".join(records))
-            stream.waited_s.append(time.perf_counter() - begun)
+            waited_s.append(time.perf_counter() - begun)
             assert b'"ack":"%b"' % cell.ack.encode() in answer, answer[:200]
+    stream.acknowledged.append(request_count * EVENTS_A_REQUEST)
+    return waited_s
+
+
+@cache
+def _ages_ms(late_percent: int) -> Sequence[int]:
+    chance = random.Random(late_percent)
+    ages_ms = [chance.randint(*LATE_MS) if at % 100 < late_percent else 0 for at in range(100 * EVENTS_A_REQUEST)]
+    chance.shuffle(ages_ms)
+    return ages_ms
 
 
 def _settle(stream: _Stream, cell: Cell) -> None:

@@ -12,10 +12,11 @@ from pathlib import Path
 from statistics import median
 from tempfile import TemporaryDirectory
 from typing import Final
+from urllib.parse import urlencode
 
 from benchmarks.large_topic import NEWEST, TOPIC
 from benchmarks.made_trades import START_MS
-from benchmarks.questions import Connection, Question, aggregate_of, scan, windows
+from benchmarks.questions import ARROW, Question, aggregate_of, scan, windows
 from gateway.wire.messages.api_versions import ApiVersionsRequest
 from store.events import TimeRange
 from tests.support.produce import fetch_of, fetched
@@ -119,12 +120,13 @@ def events(count: int, effort: float) -> Figures:
             (row,) = node.get_json(f"/api/v1/topics/{TOPIC}/aggregate?agg=count&format=json")["rows"]
             assert row["count"] == count + NEWEST, row
             found = {"start_s": cpu_s(nodes), "idle_percent": idle_percent(nodes, IDLE_S * effort, after_s=effort)}
-            door, chance = Connection(node.http), random.Random(1)
+            chance = random.Random(1)
 
             def cpu_ms(question: Question, length_ms: int) -> float:
                 def ask() -> None:
                     first_ms = START_MS + chance.randrange(count - length_ms)
-                    door.ask(question, TimeRange(first_ms=first_ms, end_ms=first_ms + length_ms))
+                    path, words = question.asked(TimeRange(first_ms=first_ms, end_ms=first_ms + length_ms))
+                    node.get(f"/api/v1/{path}?{urlencode(words)}", accept=ARROW)
 
                 return 1e3 * _typical_s(nodes, ask, max(1, round(15 * effort)))
 

@@ -45,7 +45,7 @@ class Results:
         if point in self._known:
             return self._known[point]
         begun = time.monotonic()
-        signal.signal(signal.SIGALRM, _too_long)
+        handler = signal.signal(signal.SIGALRM, _too_long)
         signal.alarm(POINT_DEADLINE_S)
         try:
             self._known[point] = figures = measure()
@@ -55,6 +55,7 @@ class Results:
             return None
         finally:
             signal.alarm(0)
+            signal.signal(signal.SIGALRM, handler)
         with self._path.open("a") as file:
             file.write(self._line(point))
         told = ", ".join(f"{name} {number(value)}" for name, value in figures.items())
