@@ -6,7 +6,7 @@
 # make fuzz FUZZ_MINUTES=60   both twins of the store's kernel on damaged input, under sanitizers; each run takes new seeds
 # make hostile FRAMES=1000000   hostile requests beside a good client, and what that one feels; goes on where it stopped
 # make evidence   longer runs: seeds, clients at full size, speed against Apache Kafka
-# make study   cost curves and the study of inserts, into docs/performance.md; goes on where it stopped (ANEW=1: does not)
+# make study   cost curves and the study of inserts, into docs/performance.md (25 minutes); goes on where it stopped
 SHELL := /bin/bash
 PYTHON ?= python3
 VENV := .venv

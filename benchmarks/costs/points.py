@@ -36,6 +36,8 @@ TOPIC_PARTITIONS_MAX: Final = 10_000
 CLUSTER_PARTITIONS: Final = 30
 SCANNED_MS: Final = 10_000
 """As many events."""
+CHECKED_EVENTS_A_S: Final = 10**7
+"""At least: after its start a node compares its runs with their SHA-256."""
 
 
 def partitions(count: int, effort: float, *, a_topic: int = TOPIC_PARTITIONS_MAX, is_stream: bool = False) -> Figures:
@@ -119,7 +121,8 @@ def events(count: int, effort: float) -> Figures:
             nodes = [node.start()]
             (row,) = node.get_json(f"/api/v1/topics/{TOPIC}/aggregate?agg=count&format=json")["rows"]
             assert row["count"] == count + NEWEST, row
-            found = {"start_s": cpu_s(nodes), "idle_percent": idle_percent(nodes, IDLE_S * effort, after_s=effort)}
+            found = {"start_s": cpu_s(nodes)}
+            found["idle_percent"] = idle_percent(nodes, IDLE_S * effort, after_s=effort + count / CHECKED_EVENTS_A_S)
             chance = random.Random(1)
 
             def cpu_ms(question: Question, length_ms: int) -> float:
