@@ -12,10 +12,11 @@ from pathlib import Path
 from statistics import median
 from tempfile import TemporaryDirectory
 from typing import Final
+from urllib.parse import urlencode
 
 from benchmarks.large_topic import NEWEST, TOPIC
 from benchmarks.made_trades import START_MS
-from benchmarks.questions import Connection, Question, aggregate_of, scan, windows
+from benchmarks.questions import ARROW, Question, aggregate_of, scan, windows
 from gateway.wire.messages.api_versions import ApiVersionsRequest
 from store.events import TimeRange
 from tests.support.produce import fetch_of, fetched
@@ -35,6 +36,8 @@ TOPIC_PARTITIONS_MAX: Final = 10_000
 CLUSTER_PARTITIONS: Final = 30
 SCANNED_MS: Final = 10_000
 """As many events."""
+CHECKED_EVENTS_A_S: Final = 10**7
+"""At least: after its start a node compares its runs with their SHA-256."""
 
 
 def partitions(count: int, effort: float, *, a_topic: int = TOPIC_PARTITIONS_MAX, is_stream: bool = False) -> Figures:
@@ -118,13 +121,15 @@ def events(count: int, effort: float) -> Figures:
             nodes = [node.start()]
             (row,) = node.get_json(f"/api/v1/topics/{TOPIC}/aggregate?agg=count&format=json")["rows"]
             assert row["count"] == count + NEWEST, row
-            found = {"start_s": cpu_s(nodes), "idle_percent": idle_percent(nodes, IDLE_S * effort, after_s=effort)}
-            door, chance = Connection(node.http), random.Random(1)
+            found = {"start_s": cpu_s(nodes)}
+            found["idle_percent"] = idle_percent(nodes, IDLE_S * effort, after_s=effort + count / CHECKED_EVENTS_A_S)
+            chance = random.Random(1)
 
             def cpu_ms(question: Question, length_ms: int) -> float:
                 def ask() -> None:
                     first_ms = START_MS + chance.randrange(count - length_ms)
-                    door.ask(question, TimeRange(first_ms=first_ms, end_ms=first_ms + length_ms))
+                    path, words = question.asked(TimeRange(first_ms=first_ms, end_ms=first_ms + length_ms))
+                    node.get(f"/api/v1/{path}?{urlencode(words)}", accept=ARROW)
 
                 return 1e3 * _typical_s(nodes, ask, max(1, round(15 * effort)))
 
