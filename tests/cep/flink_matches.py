@@ -75,7 +75,19 @@ def why_left_out(case: Case) -> str | None:
         all_matches = ours(case, replace(case.pattern, skip=Skip.NONE, skip_step=None))
         if len({(time, taken[0][0], taken[-1][0]) for time, taken in all_matches}) < len(all_matches):
             return "which of several matches with the same first and last event skips the others depends on a heap"
+        if _has_waited_beside_another(ours(case), all_matches):
+            return "so does which of those with the same first event, if they have waited together"
     return None
+
+
+def _has_waited_beside_another(given: Sequence[Found], all_matches: Sequence[Found]) -> bool:
+    """A match has skipped one with its first event that was complete too when it was given."""
+    shown = {taken for _, taken in given}
+    return any(
+        other not in shown and other[0][0] == taken[0][0] and complete_ms <= given_ms
+        for given_ms, taken in given
+        for complete_ms, other in all_matches
+    )
 
 
 def check(case: Case, line: str) -> bool:
