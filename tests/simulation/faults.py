@@ -94,9 +94,10 @@ class Nemesis:
     def _accept_torn_tails(self) -> None:
         """A node is gone for good, and the others have waited for it: its disk was the one that may rot, not theirs."""
         gone = [one for one in self.cluster.processes if one.phase is Phase.REFUSED or "swapped" in one.peer.disk_id]
-        for process in self.cluster.processes:
-            if gone and process.node_id not in self._options.sick:
-                process.accept_torn_tails()
+        others = [one for one in self.cluster.processes if gone and one.node_id not in self._options.sick]
+        if sum(process.accept_torn_tails() for process in others):
+            # A node opens its shards once the catalog has a leader: their tails may not have been looked at yet.
+            self.world.after(ACCEPT_S, self._accept_torn_tails)
 
     def inject(self, kind: str) -> bool:
         """False: it does not fit now."""

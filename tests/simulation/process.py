@@ -350,13 +350,15 @@ class NodeProcess:
         if is_new:
             self._cuts_of_all.on_doubt(self.node_id, directory)
 
-    def accept_torn_tails(self) -> None:
-        """As `timesplit check --accept-torn-tails`, with the node stopped."""
-        if (doubtful := self.disk.doubtful_directories()) and self.phase is not Phase.REFUSED:
-            self.crash(is_power_cut=False)
-            for directory in doubtful:
-                accept_doubt(self.disk, directory)
-            self.world.counts["torn tails accepted"] += 1
+    def accept_torn_tails(self) -> bool:
+        """As `timesplit check --accept-torn-tails`, with the node stopped. Whether there were any."""
+        if not (doubtful := self.disk.doubtful_directories()) or self.phase is Phase.REFUSED:
+            return False
+        self.crash(is_power_cut=False)
+        for directory in doubtful:
+            accept_doubt(self.disk, directory)
+        self.world.counts["torn tails accepted"] += 1
+        return True
 
     def _on_cut(self) -> None:
         """The call that the power went off in raises, and nobody is there any more whom that could concern."""
