@@ -189,7 +189,7 @@ class AllTopics:
         return self
 
     async def __aexit__(self, *_: object) -> None: ...
-    async def missing_of(self, _: object) -> list[str]:
+    async def missing_of(self, _: object, **_how: bool) -> list[str]:
         return []
 
     async def partition_count_of(self, _: object) -> int:

@@ -100,7 +100,11 @@ async def test_a_replica_that_packs_are_coming_to_does_not_say_that_it_is_clean(
         async def is_clean() -> bool:
             return [one.left for one in eraser.told(topic.topic_id.bytes)] == [()]
 
+        async def has_packs_to_give() -> bool:
+            return [one.left for one in cluster.node(2).upkeep.eraser.told(topic.topic_id.bytes)] == [()]
+
         await until_so(is_clean)
+        await until_so(has_packs_to_give)
         history, copies = cluster.node(1).shards[shard_id].history, cluster.node(1).upkeep.packer._copies
         for path, _ in history.files():
             history.remove(path)

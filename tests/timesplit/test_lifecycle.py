@@ -23,7 +23,7 @@ def test_a_start_whose_disk_fails_ends_with_the_disk_s_error(tmp_path: Path, mon
         sync(file)
 
     monkeypatch.setattr(LocalFile, "sync", failing)
-    monkeypatch.setattr(logs, "begin", lambda settings: None)
+    monkeypatch.setattr(logs, "begin", lambda settings, **_: None)
     with pytest.raises(NodeFailedError, match="input/output error") as failed:
         serve(Settings(data=str(tmp_path / "data"), kafka="127.0.0.1:0", http="127.0.0.1:0"))
     assert isinstance(failed.value.__cause__, OSError)
@@ -46,7 +46,7 @@ ELSEWHERE = "192.0.2.1:9192"
 def test_a_listener_whose_host_is_not_here_is_named(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, given: dict[str, str], said: str
 ) -> None:
-    monkeypatch.setattr(logs, "begin", lambda settings: None)
+    monkeypatch.setattr(logs, "begin", lambda settings, **_: None)
     wanted = {"data": str(tmp_path / "data"), "kafka": "127.0.0.1:0", "http": "127.0.0.1:0", **given}
     with pytest.raises(PortInUseError, match=said):
         serve(Settings(**wanted), is_peer_given="peer" in given)  # pyright: ignore[reportArgumentType] - all are texts
