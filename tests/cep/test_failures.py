@@ -4,6 +4,7 @@ import asyncio
 import json
 import time
 from collections.abc import Mapping, Sequence
+from contextlib import nullcontext
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Self
@@ -81,6 +82,7 @@ class Broker:
         monkeypatch.setattr(delivery, "new_transactional_producer", lambda *_: MemoryProducer(self))
         monkeypatch.setattr(shell, "Topics", AllTopics)
         monkeypatch.setattr(shell, "subscribe", lambda *_: None)
+        monkeypatch.setattr(shell, "staying_in_group", nullcontext)
         monkeypatch.setattr(delivery, "commit", self.commit)
         monkeypatch.setattr(delivery, "begin", begin)
         monkeypatch.setattr(delivery, "send_offsets", send_offsets)
