@@ -3,7 +3,8 @@
 Ticks come at a steady rate, with the time at which they are sent; an app makes candles of a second for 100 symbols
 and publishes them exactly once; a consumer of committed records waits for them. A window is complete `lateness.ms`
 after its end at the soonest. What lies between that and the arrival of its row is the latency: of ticks of event time,
-of the app, of a transaction, of the consumer.
+of the app, of a transaction, of the consumer. `stolen`: the share of the time for which the host of a virtual machine
+withheld its cores; the 99th percentile rises with it.
 """
 
 import argparse
@@ -16,6 +17,7 @@ from pathlib import Path
 
 import numpy as np
 import orjson
+import psutil
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 from tests.support.served import ServedNode
@@ -81,14 +83,16 @@ def measure(folder: Path, rate: int, seconds: float, tick_ms: int) -> str:
             load = threading.Thread(target=send, args=(node.kafka, rate, is_over))
             load.start()
             try:
+                psutil.cpu_times_percent()
                 found, windows = latencies(node.kafka, seconds)
+                stolen = psutil.cpu_times_percent().steal
             finally:
                 is_over.set()
                 load.join()
     finally:
         node.stop()
     middle, high, worst = np.percentile(found, [50, 99, 100])
-    return f"| {tick_ms} ms | {middle:.0f} ms | {high:.0f} ms | {worst:.0f} ms | {windows} |"
+    return f"| {tick_ms} ms | {middle:.0f} ms | {high:.0f} ms | {worst:.0f} ms | {windows} | {stolen:.0f} % |"
 
 
 def main() -> None:
@@ -97,7 +101,7 @@ def main() -> None:
     arguments.add_argument("--seconds", type=float, default=30.0)
     arguments.add_argument("--tick-ms", type=int, nargs="+", default=[250, 50], help="settings `tick.ms` of the topic")
     chosen = arguments.parse_args()
-    print("| tick.ms | median | p99 | worst | windows |\n|---|---|---|---|---|")
+    print("| tick.ms | median | p99 | worst | windows | stolen |\n|---|---|---|---|---|---|")
     with tempfile.TemporaryDirectory() as name:
         for tick_ms in chosen.tick_ms:
             print(measure(Path(name), chosen.rate, chosen.seconds, tick_ms), flush=True)
