@@ -1,6 +1,6 @@
 # make demo   run the main job on real data with the embedded default (ONCE=1: end by itself, exit 0 only if verified)
 # make demo CLUSTER=3   the same against three nodes
-# make test   install what is needed and run everything (about 12 minutes)
+# make test   install what is needed and run everything (about 20 minutes)
 # make simulate SEEDS=100   whole nodes in one process under faults, on two engines (SEED=17 ENGINE=trio: replay one)
 # make simulate NEW=1   seeds that nobody has run yet, those of this commit; make test runs some of them, and fails on a finding
 # make fuzz FUZZ_MINUTES=60   both twins of the store's kernel on damaged input, under sanitizers; each run takes new seeds
