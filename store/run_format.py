@@ -28,8 +28,7 @@ from .aggregates import Summary
 from .blocks import BLOCK_EVENTS, Block, BoolArray, Column, Int32Array, Int64Array
 from .compression import Compression, compress, decompress
 from .errors import DamagedRunError, StoreError
-from .events import Record
-from .record_tables import Headers, RecordTable, records_in
+from .record_tables import Headers, RecordTable
 from .schema import AttributeType, Schema
 from .spans import Spans
 
@@ -229,10 +228,6 @@ def keys_of(batch: "pa.RecordBatch | pa.Table") -> Block:
     """The events of rows as a block without columns."""
     partitions = int64s(batch.column("_partition")).astype(np.int32)
     return Block(int64s(batch.column("_ts")), partitions, int64s(batch.column("_offset")))
-
-
-def records_of(table: "pa.Table | pa.RecordBatch") -> list[Record]:
-    return records_in(table_of(table))
 
 
 def table_of(table: "pa.Table | pa.RecordBatch") -> RecordTable[Headers]:
