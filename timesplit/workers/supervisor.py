@@ -143,17 +143,31 @@ class NodeProcess:
         self.is_renewed = False
         self._handed = handed
         self._process: asyncio.subprocess.Process | None = None
+        self._life: asyncio.Task[int] | None = None
+        self._is_started = asyncio.Event()
+        """Or could not be."""
 
     async def run(self, *, do_others_serve: bool) -> int:
-        """Until it ends; its exit code."""
+        """Until it ends; its exit code. A cancellation leaves the process to `end`, even one that is being started."""
+        self._is_started.clear()
         handed = msgspec.structs.replace(self._handed, do_others_serve=do_others_serve)
-        self._process = process = await asyncio.create_subprocess_exec(
-            *_command(),
-            stdin=asyncio.subprocess.PIPE,
-            stdout=asyncio.subprocess.PIPE,
-            pass_fds=(*handed.kafka.values(), handed.http),
-            start_new_session=True,  # Ctrl-C is for the supervisor
-        )
+        self._life = asyncio.create_task(self._live(handed), name=f"process of node {self.node_id}")
+        return await asyncio.shield(self._life)
+
+    async def _live(self, handed: Handed) -> int:
+        try:
+            self._process = process = await asyncio.create_subprocess_exec(
+                *_command(),
+                stdin=asyncio.subprocess.PIPE,
+                stdout=asyncio.subprocess.PIPE,
+                pass_fds=(*handed.kafka.values(), handed.http),
+                start_new_session=True,  # Ctrl-C is for the supervisor
+            )
+        except OSError as error:
+            log.error("no process for node %d: %s", self.node_id, error)  # noqa: TRY400 - the cause says it all
+            return 1
+        finally:
+            self._is_started.set()
         assert process.stdin is not None
         assert process.stdout is not None
         process.stdin.write(msgspec.json.encode(handed) + b"\n")
@@ -176,18 +190,22 @@ class NodeProcess:
 
     async def end(self, deadline_s: float) -> int:
         """Its exit code; 0 if it was not running."""
-        process = self._process
-        if process is None or process.returncode is not None:
+        life = self._life
+        if life is None:
             return 0
-        process.terminate()
-        try:
-            # Not `wait_for`: in Python 3.11 it swallows a cancellation that comes as the process ends.
-            async with asyncio.timeout(deadline_s):
-                return await process.wait()
-        except TimeoutError:
+        await self._is_started.wait()
+        process = self._process
+        was_running = process is not None and process.returncode is None
+        if process is not None and was_running:
+            process.terminate()
+        await asyncio.wait([life], timeout=deadline_s)
+        if process is None or not was_running:
+            return 0
+        if process.returncode is None:
             log.warning("node %d does not end, and is killed", self.node_id)
             process.kill()
-            return await process.wait()
+            await asyncio.wait([life], timeout=GRACE_S)
+        return await process.wait()
 
 
 async def _begun(folder: str) -> None:

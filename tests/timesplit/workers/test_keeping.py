@@ -73,6 +73,25 @@ async def test_a_stop_before_the_nodes_listen_for_signals_ends_with_0(
     assert machine.ended.result() == 0
 
 
+@pytest.mark.parametrize("turns", range(2, 8))
+async def test_a_stop_while_a_process_is_being_made_leaves_none_behind(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, turns: int
+) -> None:
+    async with running("signal.pause()", 1, tmp_path, monkeypatch) as machine:
+        for _ in range(turns):
+            await asyncio.sleep(0)
+    assert machine.ended.result() == 0
+    assert machine.nodes[0]._process.returncode == -signal.SIGTERM
+
+
+async def test_a_node_for_which_there_is_no_process_ends_them_all(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with running("", 1, tmp_path, monkeypatch) as machine:
+        monkeypatch.setattr(supervisor, "_command", lambda: (str(tmp_path / "no-python"),))
+        assert await machine.ended == 1
+
+
 async def test_a_node_that_is_killed_while_it_starts_is_a_fault(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
