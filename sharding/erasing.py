@@ -239,8 +239,7 @@ class Eraser:
             if sight is None or sight.erased != erased:
                 sight = self._sights[shard.shard_id, topic_id] = _Sight(erased)
             if sight.logged is None:
-                sight.logged_from = {partition: chain.index.first_offset for partition, chain in chains.items()}
-                sight.logged = await self._search_log(shard, chains, erased)
+                sight.logged, sight.logged_from = await self._search_log(shard, chains, erased)
             # Before files and packs are listed: what the log lets go of after this is in one of them by then.
             logged = [hit for hit in sight.logged if chains[hit.partition].index.first_offset <= hit.last_offset]
             is_urgent = is_urgent or bool(logged) or _has_idle_segment(shard)
@@ -262,12 +261,16 @@ class Eraser:
 
     async def _search_log(
         self, shard: Shard, chains: Mapping[int, Chain], erased: Mapping[int, tuple[Erasure, ...]]
-    ) -> Sequence[Hit]:
+    ) -> tuple[Sequence[Hit], dict[int, int]]:
+        """And where the search began in each partition: until its thread looks, the log may let go of more."""
+        firsts: dict[int, int] = {}
+
         def planned() -> SearchJob:
             logged: list[PartitionRows] = []
             segments: set[int] = set()
             for partition, chain in sorted(chains.items()):
                 rows = chain.index.columns_before(END_OF_LOG, 0)
+                firsts[partition] = int(rows[0, 3]) if len(rows) else END_OF_LOG
                 rows = rows[rows[:, 3] < end_of(erased[partition])]
                 segments.update(np.unique(rows[:, 0]).tolist())
                 logged.append(PartitionRows.of(partition, np.column_stack([rows, np.zeros(len(rows), np.int64)])))
@@ -275,7 +278,8 @@ class Eraser:
             return SearchJob(erased=_listed(erased), segments=paths, logged=logged)
 
         size_bytes = sum(chain.index.size_bytes for chain in chains.values())
-        return await self._packer.search(await anyio.to_thread.run_sync(planned, limiter=self._limiter), size_bytes)
+        job = await anyio.to_thread.run_sync(planned, limiter=self._limiter)
+        return await self._packer.search(job, size_bytes), firsts
 
     async def _free_packs(self, shard: Shard, topic_id: bytes, sight: _Sight) -> None:
         """Rewrite those that have what may go, and look again."""

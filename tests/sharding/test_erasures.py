@@ -96,6 +96,27 @@ async def test_a_key_is_hidden_at_once_and_leaves_every_file(tmp_path: Path) -> 
     assert files_with(tmp_path, b"k198")
 
 
+async def test_records_are_counted_that_the_log_lets_go_of_as_the_search_begins(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with packing_node(tmp_path, FakeClock()) as node:
+        topic = await node.node.create_topic(NewTopic(name="t"))
+        partition, eraser = node.node.partition(topic, 0), node.node.upkeep.eraser
+        search_log = eraser._search_log
+
+        async def later(*arguments: object) -> object:
+            monkeypatch.undo()
+            while partition.chain.index.first_offset < 200:
+                await write(node, partition, 50)
+                node.clock.advance(10)
+            return await search_log(*arguments)
+
+        monkeypatch.setattr(eraser, "_search_log", later)
+        await write(node, partition, 200)
+        await node.node.erase("t", KEY)
+        assert (await erased(node, topic)).nodes[0].found == 29 + 1
+
+
 async def test_a_segment_that_leaves_the_disk_counts_until_it_has(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
