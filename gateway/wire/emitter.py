@@ -32,8 +32,6 @@ PYTHON_TYPES: Final = {
 }
 """The annotations of primitive types; all others are `int`, `records` differs by direction."""
 
-LINE_WIDTH_MAX: Final = 110
-
 
 @dataclass(slots=True)
 class ModuleEmitter:
@@ -127,23 +125,13 @@ class ModuleEmitter:
         names = [found.snake_name for found in fields]
         if LOCAL_NAMES.intersection(names):
             raise GenerateError(f"{structure.name} has a field called like a local variable")
-        slots = ", ".join(f'"{found}"' for found in names) + ("," if len(names) == 1 else "")
-        lines = [f"class {name}(Message):", *wrapped("    __slots__ = (", slots, ")")]
-        if fields:
-            lines.append("")
-            parameters = ", ".join(["self", *(self._parameter(schema, found) for found in fields)])
-            lines += wrapped("    def __init__(", parameters, ") -> None:")
-        for found in fields:
-            value = found.snake_name
-            if needs_fresh_default(found, self.parts.versions):
-                value = f"{self.parts.class_names[schema.top.name, found.kind]}() if {value} is None else {value}"
-            lines.append(f"        self.{found.snake_name} = {value}")
-        return "\n".join(lines)
+        lines = [f"    {self._field(schema, found)}" for found in fields]
+        return "\n".join([f"class {name}(Message):", *(lines or ["    pass"])])
 
-    def _parameter(self, schema: MessageSchema, found: FieldSchema) -> str:
+    def _field(self, schema: MessageSchema, found: FieldSchema) -> str:
         kind = self._annotation(schema, found)
         if needs_fresh_default(found, self.parts.versions):
-            return f"{found.snake_name}: {kind} | None = None"
+            return f"{found.snake_name}: {kind} = fresh({kind})"
         return f"{found.snake_name}: {kind} = {default_of(found, self.parts.versions)}"
 
     def _annotation(self, schema: MessageSchema, found: FieldSchema) -> str:
@@ -170,6 +158,7 @@ PRIMITIVE_NAMES: Final = (
     "check_tag_end",
     "decoders",
     "encoders",
+    "fresh",
     *(
         f"read_{style}_{kind}"
         for style in ("compact", "legacy")
@@ -188,14 +177,6 @@ PRIMITIVE_NAMES: Final = (
     ),
     "write_tags",
 )
-
-
-def wrapped(head: str, items: str, tail: str) -> list[str]:
-    """Return one line, or one per item if it would be too long."""
-    line = head + items + tail
-    if len(line) <= LINE_WIDTH_MAX:
-        return [line]
-    return [head, *(f"        {item}," for item in items.removesuffix(",").split(", ")), "    " + tail]
 
 
 def ranges_of(functions: Mapping[int, str]) -> list[str]:

@@ -11,6 +11,8 @@ from collections.abc import Callable, Iterable, Sequence
 from struct import Struct
 from typing import Final, TypeVar, cast, final
 
+import msgspec
+
 from .errors import MalformedError, UnencodableError
 
 Buffer = bytes | bytearray | memoryview
@@ -51,23 +53,32 @@ SECRET_FIELDS: Final = frozenset({"salted_password", "auth_bytes"})
 """What proves who somebody is: shown nowhere, not even in a log of ours."""
 
 
-class Message:
-    """Base of the generated classes: equal if all fields are (a tuple equals a list of the same elements)."""
+class Message(msgspec.Struct, eq=False):
+    """Base of the generated classes: equal if all fields are (a tuple equals a list of the same elements).
 
-    __slots__ = ()
+    A `Struct` is made in a fifth of the time of a class with an `__init__`.
+    """
 
     def __eq__(self, other: object) -> bool:
         if type(other) is not type(self):
             return NotImplemented
-        return all(_is_same(getattr(self, name), getattr(other, name)) for name in self.__slots__)
+        return all(_is_same(getattr(self, name), getattr(other, name)) for name in self.__struct_fields__)
+
+    def __ne__(self, other: object) -> bool:
+        return not self == other  # else it is that of `Struct`, by identity
 
     __hash__ = None  # pyright: ignore[reportAssignmentType]  mutable: no hash, as for every class with __eq__ alone
 
     def __repr__(self) -> str:
         fields = ", ".join(
-            f"{name}={'…' if name in SECRET_FIELDS else repr(getattr(self, name))}" for name in self.__slots__
+            f"{name}={'…' if name in SECRET_FIELDS else repr(getattr(self, name))}" for name in self.__struct_fields__
         )
         return f"{type(self).__name__}({fields})"
+
+
+def fresh(kind: Callable[[], T]) -> T:
+    """As the default of a field: each message has one of its own."""
+    return msgspec.field(default_factory=kind)
 
 
 def _is_same(first: object, second: object) -> bool:
@@ -137,6 +148,8 @@ def _not_null(value: T | None, position: int) -> T:
 
 
 def read_compact_nullable_string(buffer: memoryview, position: int, end: int) -> tuple[str | None, int]:
+    if position < end and not buffer[position]:
+        return None, position + 1
     value, position = read_compact_records(buffer, position, end)
     return None if value is None else str(value, "utf-8"), position
 

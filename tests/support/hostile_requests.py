@@ -160,7 +160,7 @@ class HostileRequests:
 def count_of(message: Message) -> int:
     """Of the elements in all its lists."""
     count = 0
-    for name in message.__slots__:
+    for name in message.__struct_fields__:
         value = getattr(message, name)
         if isinstance(value, list):
             # Four numbers count as one element.
@@ -272,7 +272,7 @@ def check(sent: Drawn, answer: bytes, tally: Tally) -> None:
 
 def codes_in(message: Message) -> Iterator[int]:
     """Error codes at the beginning of each list."""
-    for name in message.__slots__:
+    for name in message.__struct_fields__:
         value = getattr(message, name)
         if name.endswith("error_code"):
             yield value

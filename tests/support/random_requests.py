@@ -59,7 +59,7 @@ def structure_of(api: str, version: int) -> Structure:
 
 
 def _structure(ours: type, theirs: type, names: dict[str, Any]) -> Structure:
-    our_hints, their_hints = typing.get_type_hints(ours.__init__, names), typing.get_type_hints(theirs)
+    our_hints, their_hints = typing.get_type_hints(ours, names), typing.get_type_hints(theirs)
     fields: list[Field] = []
     for found in dataclasses.fields(theirs):
         name = found.name if found.name in our_hints else f"{found.name}_ms"
@@ -140,7 +140,7 @@ class RandomRequests:
 
 def lists_in(message: Message) -> Iterator[tuple[Message, str]]:
     """Where a message has lists that are not empty: the structure, and the field's name."""
-    for name in message.__slots__:
+    for name in message.__struct_fields__:
         value = getattr(message, name)
         if isinstance(value, list) and value:
             yield message, name
@@ -169,7 +169,7 @@ def _numbered(element: Any, number: int) -> Any:
             return number.to_bytes(16)
         case Message():
             made = copy.copy(element)
-            name = element.__slots__[0]
+            name = element.__struct_fields__[0]
             setattr(made, name, _numbered(getattr(element, name), number))
             return made
         case _:

@@ -35,64 +35,30 @@ _ihB = Struct(">ihB")
 _qh = Struct(">qh")
 
 class AddPartitionsToTxnTopic(Message):
-    __slots__ = ("name", "partitions")
-
-    def __init__(self, name: str = "", partitions: Sequence[int] = ()) -> None:
-        self.name = name
-        self.partitions = partitions
+    name: str = ""
+    partitions: Sequence[int] = ()
 
 
 class AddPartitionsToTxnRequest(Message):
-    __slots__ = (
-        "v3_and_below_transactional_id",
-        "v3_and_below_producer_id",
-        "v3_and_below_producer_epoch",
-        "v3_and_below_topics",
-    )
-
-    def __init__(
-        self,
-        v3_and_below_transactional_id: str = "",
-        v3_and_below_producer_id: int = 0,
-        v3_and_below_producer_epoch: int = 0,
-        v3_and_below_topics: Sequence[AddPartitionsToTxnTopic] = (),
-    ) -> None:
-        self.v3_and_below_transactional_id = v3_and_below_transactional_id
-        self.v3_and_below_producer_id = v3_and_below_producer_id
-        self.v3_and_below_producer_epoch = v3_and_below_producer_epoch
-        self.v3_and_below_topics = v3_and_below_topics
+    v3_and_below_transactional_id: str = ""
+    v3_and_below_producer_id: int = 0
+    v3_and_below_producer_epoch: int = 0
+    v3_and_below_topics: Sequence[AddPartitionsToTxnTopic] = ()
 
 
 class AddPartitionsToTxnPartitionResult(Message):
-    __slots__ = ("partition_index", "partition_error_code")
-
-    def __init__(self, partition_index: int = 0, partition_error_code: int = 0) -> None:
-        self.partition_index = partition_index
-        self.partition_error_code = partition_error_code
+    partition_index: int = 0
+    partition_error_code: int = 0
 
 
 class AddPartitionsToTxnTopicResult(Message):
-    __slots__ = ("name", "results_by_partition")
-
-    def __init__(
-        self,
-        name: str = "",
-        results_by_partition: Sequence[AddPartitionsToTxnPartitionResult] = (),
-    ) -> None:
-        self.name = name
-        self.results_by_partition = results_by_partition
+    name: str = ""
+    results_by_partition: Sequence[AddPartitionsToTxnPartitionResult] = ()
 
 
 class AddPartitionsToTxnResponse(Message):
-    __slots__ = ("throttle_time_ms", "results_by_topic_v3_and_below")
-
-    def __init__(
-        self,
-        throttle_time_ms: int = 0,
-        results_by_topic_v3_and_below: Sequence[AddPartitionsToTxnTopicResult] = (),
-    ) -> None:
-        self.throttle_time_ms = throttle_time_ms
-        self.results_by_topic_v3_and_below = results_by_topic_v3_and_below
+    throttle_time_ms: int = 0
+    results_by_topic_v3_and_below: Sequence[AddPartitionsToTxnTopicResult] = ()
 
 
 def _decode_add_partitions_to_txn_topic_0(b, p, end, counted):

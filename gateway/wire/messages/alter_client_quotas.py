@@ -40,58 +40,35 @@ _h = Struct(">h")
 _i = Struct(">i")
 
 class OpData(Message):
-    __slots__ = ("key", "value", "remove")
-
-    def __init__(self, key: str = "", value: float = 0, remove: bool = False) -> None:
-        self.key = key
-        self.value = value
-        self.remove = remove
+    key: str = ""
+    value: float = 0
+    remove: bool = False
 
 
 class EntityData(Message):
-    __slots__ = ("entity_type", "entity_name")
-
-    def __init__(self, entity_type: str = "", entity_name: str | None = "") -> None:
-        self.entity_type = entity_type
-        self.entity_name = entity_name
+    entity_type: str = ""
+    entity_name: str | None = ""
 
 
 class EntryData(Message):
-    __slots__ = ("entity", "ops")
-
-    def __init__(self, entity: Sequence[EntityData] = (), ops: Sequence[OpData] = ()) -> None:
-        self.entity = entity
-        self.ops = ops
+    entity: Sequence[EntityData] = ()
+    ops: Sequence[OpData] = ()
 
 
 class AlterClientQuotasRequest(Message):
-    __slots__ = ("entries", "validate_only")
-
-    def __init__(self, entries: Sequence[EntryData] = (), validate_only: bool = False) -> None:
-        self.entries = entries
-        self.validate_only = validate_only
+    entries: Sequence[EntryData] = ()
+    validate_only: bool = False
 
 
 class EntryDataResponse(Message):
-    __slots__ = ("error_code", "error_message", "entity")
-
-    def __init__(
-        self,
-        error_code: int = 0,
-        error_message: str | None = "",
-        entity: Sequence[EntityData] = (),
-    ) -> None:
-        self.error_code = error_code
-        self.error_message = error_message
-        self.entity = entity
+    error_code: int = 0
+    error_message: str | None = ""
+    entity: Sequence[EntityData] = ()
 
 
 class AlterClientQuotasResponse(Message):
-    __slots__ = ("throttle_time_ms", "entries")
-
-    def __init__(self, throttle_time_ms: int = 0, entries: Sequence[EntryDataResponse] = ()) -> None:
-        self.throttle_time_ms = throttle_time_ms
-        self.entries = entries
+    throttle_time_ms: int = 0
+    entries: Sequence[EntryDataResponse] = ()
 
 
 def _decode_entity_data_0(b, p, end, counted):

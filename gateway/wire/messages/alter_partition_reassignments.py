@@ -35,74 +35,38 @@ _ith = Struct(">i?h")
 _ih = Struct(">ih")
 
 class ReassignablePartition(Message):
-    __slots__ = ("partition_index", "replicas")
-
-    def __init__(self, partition_index: int = 0, replicas: Sequence[int] | None = None) -> None:
-        self.partition_index = partition_index
-        self.replicas = replicas
+    partition_index: int = 0
+    replicas: Sequence[int] | None = None
 
 
 class ReassignableTopic(Message):
-    __slots__ = ("name", "partitions")
-
-    def __init__(self, name: str = "", partitions: Sequence[ReassignablePartition] = ()) -> None:
-        self.name = name
-        self.partitions = partitions
+    name: str = ""
+    partitions: Sequence[ReassignablePartition] = ()
 
 
 class AlterPartitionReassignmentsRequest(Message):
-    __slots__ = ("timeout_ms", "allow_replication_factor_change", "topics")
-
-    def __init__(
-        self,
-        timeout_ms: int = 60000,
-        allow_replication_factor_change: bool = True,
-        topics: Sequence[ReassignableTopic] = (),
-    ) -> None:
-        self.timeout_ms = timeout_ms
-        self.allow_replication_factor_change = allow_replication_factor_change
-        self.topics = topics
+    timeout_ms: int = 60000
+    allow_replication_factor_change: bool = True
+    topics: Sequence[ReassignableTopic] = ()
 
 
 class ReassignablePartitionResponse(Message):
-    __slots__ = ("partition_index", "error_code", "error_message")
-
-    def __init__(self, partition_index: int = 0, error_code: int = 0, error_message: str | None = "") -> None:
-        self.partition_index = partition_index
-        self.error_code = error_code
-        self.error_message = error_message
+    partition_index: int = 0
+    error_code: int = 0
+    error_message: str | None = ""
 
 
 class ReassignableTopicResponse(Message):
-    __slots__ = ("name", "partitions")
-
-    def __init__(self, name: str = "", partitions: Sequence[ReassignablePartitionResponse] = ()) -> None:
-        self.name = name
-        self.partitions = partitions
+    name: str = ""
+    partitions: Sequence[ReassignablePartitionResponse] = ()
 
 
 class AlterPartitionReassignmentsResponse(Message):
-    __slots__ = (
-        "throttle_time_ms",
-        "allow_replication_factor_change",
-        "error_code",
-        "error_message",
-        "responses",
-    )
-
-    def __init__(
-        self,
-        throttle_time_ms: int = 0,
-        allow_replication_factor_change: bool = True,
-        error_code: int = 0,
-        error_message: str | None = "",
-        responses: Sequence[ReassignableTopicResponse] = (),
-    ) -> None:
-        self.throttle_time_ms = throttle_time_ms
-        self.allow_replication_factor_change = allow_replication_factor_change
-        self.error_code = error_code
-        self.error_message = error_message
-        self.responses = responses
+    throttle_time_ms: int = 0
+    allow_replication_factor_change: bool = True
+    error_code: int = 0
+    error_message: str | None = ""
+    responses: Sequence[ReassignableTopicResponse] = ()
 
 
 def _decode_reassignable_partition_0(b, p, end, counted):

@@ -35,62 +35,32 @@ _h = Struct(">h")
 _i = Struct(">i")
 
 class ScramCredentialUpsertion(Message):
-    __slots__ = ("name", "mechanism", "iterations", "salt", "salted_password")
-
-    def __init__(
-        self,
-        name: str = "",
-        mechanism: int = 0,
-        iterations: int = 0,
-        salt: bytes = b"",
-        salted_password: bytes = b"",
-    ) -> None:
-        self.name = name
-        self.mechanism = mechanism
-        self.iterations = iterations
-        self.salt = salt
-        self.salted_password = salted_password
+    name: str = ""
+    mechanism: int = 0
+    iterations: int = 0
+    salt: bytes = b""
+    salted_password: bytes = b""
 
 
 class ScramCredentialDeletion(Message):
-    __slots__ = ("name", "mechanism")
-
-    def __init__(self, name: str = "", mechanism: int = 0) -> None:
-        self.name = name
-        self.mechanism = mechanism
+    name: str = ""
+    mechanism: int = 0
 
 
 class AlterUserScramCredentialsRequest(Message):
-    __slots__ = ("deletions", "upsertions")
-
-    def __init__(
-        self,
-        deletions: Sequence[ScramCredentialDeletion] = (),
-        upsertions: Sequence[ScramCredentialUpsertion] = (),
-    ) -> None:
-        self.deletions = deletions
-        self.upsertions = upsertions
+    deletions: Sequence[ScramCredentialDeletion] = ()
+    upsertions: Sequence[ScramCredentialUpsertion] = ()
 
 
 class AlterUserScramCredentialsResult(Message):
-    __slots__ = ("user", "error_code", "error_message")
-
-    def __init__(self, user: str = "", error_code: int = 0, error_message: str | None = "") -> None:
-        self.user = user
-        self.error_code = error_code
-        self.error_message = error_message
+    user: str = ""
+    error_code: int = 0
+    error_message: str | None = ""
 
 
 class AlterUserScramCredentialsResponse(Message):
-    __slots__ = ("throttle_time_ms", "results")
-
-    def __init__(
-        self,
-        throttle_time_ms: int = 0,
-        results: Sequence[AlterUserScramCredentialsResult] = (),
-    ) -> None:
-        self.throttle_time_ms = throttle_time_ms
-        self.results = results
+    throttle_time_ms: int = 0
+    results: Sequence[AlterUserScramCredentialsResult] = ()
 
 
 def _decode_scram_credential_deletion_0(b, p, end, counted):

@@ -39,56 +39,27 @@ _h = Struct(">h")
 _i = Struct(">i")
 
 class AclCreation(Message):
-    __slots__ = (
-        "resource_type",
-        "resource_name",
-        "resource_pattern_type",
-        "principal",
-        "host",
-        "operation",
-        "permission_type",
-    )
-
-    def __init__(
-        self,
-        resource_type: int = 0,
-        resource_name: str = "",
-        resource_pattern_type: int = 3,
-        principal: str = "",
-        host: str = "",
-        operation: int = 0,
-        permission_type: int = 0,
-    ) -> None:
-        self.resource_type = resource_type
-        self.resource_name = resource_name
-        self.resource_pattern_type = resource_pattern_type
-        self.principal = principal
-        self.host = host
-        self.operation = operation
-        self.permission_type = permission_type
+    resource_type: int = 0
+    resource_name: str = ""
+    resource_pattern_type: int = 3
+    principal: str = ""
+    host: str = ""
+    operation: int = 0
+    permission_type: int = 0
 
 
 class CreateAclsRequest(Message):
-    __slots__ = ("creations",)
-
-    def __init__(self, creations: Sequence[AclCreation] = ()) -> None:
-        self.creations = creations
+    creations: Sequence[AclCreation] = ()
 
 
 class AclCreationResult(Message):
-    __slots__ = ("error_code", "error_message")
-
-    def __init__(self, error_code: int = 0, error_message: str | None = "") -> None:
-        self.error_code = error_code
-        self.error_message = error_message
+    error_code: int = 0
+    error_message: str | None = ""
 
 
 class CreateAclsResponse(Message):
-    __slots__ = ("throttle_time_ms", "results")
-
-    def __init__(self, throttle_time_ms: int = 0, results: Sequence[AclCreationResult] = ()) -> None:
-        self.throttle_time_ms = throttle_time_ms
-        self.results = results
+    throttle_time_ms: int = 0
+    results: Sequence[AclCreationResult] = ()
 
 
 def _decode_acl_creation_1(b, p, end, counted):

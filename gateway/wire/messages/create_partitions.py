@@ -41,59 +41,30 @@ _it = Struct(">i?")
 _itB = Struct(">i?B")
 
 class CreatePartitionsAssignment(Message):
-    __slots__ = ("broker_ids",)
-
-    def __init__(self, broker_ids: Sequence[int] = ()) -> None:
-        self.broker_ids = broker_ids
+    broker_ids: Sequence[int] = ()
 
 
 class CreatePartitionsTopic(Message):
-    __slots__ = ("name", "count", "assignments")
-
-    def __init__(
-        self,
-        name: str = "",
-        count: int = 0,
-        assignments: Sequence[CreatePartitionsAssignment] | None = (),
-    ) -> None:
-        self.name = name
-        self.count = count
-        self.assignments = assignments
+    name: str = ""
+    count: int = 0
+    assignments: Sequence[CreatePartitionsAssignment] | None = ()
 
 
 class CreatePartitionsRequest(Message):
-    __slots__ = ("topics", "timeout_ms", "validate_only")
-
-    def __init__(
-        self,
-        topics: Sequence[CreatePartitionsTopic] = (),
-        timeout_ms: int = 0,
-        validate_only: bool = False,
-    ) -> None:
-        self.topics = topics
-        self.timeout_ms = timeout_ms
-        self.validate_only = validate_only
+    topics: Sequence[CreatePartitionsTopic] = ()
+    timeout_ms: int = 0
+    validate_only: bool = False
 
 
 class CreatePartitionsTopicResult(Message):
-    __slots__ = ("name", "error_code", "error_message")
-
-    def __init__(self, name: str = "", error_code: int = 0, error_message: str | None = None) -> None:
-        self.name = name
-        self.error_code = error_code
-        self.error_message = error_message
+    name: str = ""
+    error_code: int = 0
+    error_message: str | None = None
 
 
 class CreatePartitionsResponse(Message):
-    __slots__ = ("throttle_time_ms", "results")
-
-    def __init__(
-        self,
-        throttle_time_ms: int = 0,
-        results: Sequence[CreatePartitionsTopicResult] = (),
-    ) -> None:
-        self.throttle_time_ms = throttle_time_ms
-        self.results = results
+    throttle_time_ms: int = 0
+    results: Sequence[CreatePartitionsTopicResult] = ()
 
 
 def _decode_create_partitions_assignment_0(b, p, end, counted):

@@ -33,26 +33,17 @@ _hB = Struct(">hB")
 _i = Struct(">i")
 
 class DeleteGroupsRequest(Message):
-    __slots__ = ("groups_names",)
-
-    def __init__(self, groups_names: Sequence[str] = ()) -> None:
-        self.groups_names = groups_names
+    groups_names: Sequence[str] = ()
 
 
 class DeletableGroupResult(Message):
-    __slots__ = ("group_id", "error_code")
-
-    def __init__(self, group_id: str = "", error_code: int = 0) -> None:
-        self.group_id = group_id
-        self.error_code = error_code
+    group_id: str = ""
+    error_code: int = 0
 
 
 class DeleteGroupsResponse(Message):
-    __slots__ = ("throttle_time_ms", "results")
-
-    def __init__(self, throttle_time_ms: int = 0, results: Sequence[DeletableGroupResult] = ()) -> None:
-        self.throttle_time_ms = throttle_time_ms
-        self.results = results
+    throttle_time_ms: int = 0
+    results: Sequence[DeletableGroupResult] = ()
 
 
 def _decode_delete_groups_request_0(b, p, end, counted):

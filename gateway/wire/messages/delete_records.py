@@ -37,52 +37,34 @@ _iqh = Struct(">iqh")
 _iqhB = Struct(">iqhB")
 
 class DeleteRecordsPartition(Message):
-    __slots__ = ("partition_index", "offset")
-
-    def __init__(self, partition_index: int = 0, offset: int = 0) -> None:
-        self.partition_index = partition_index
-        self.offset = offset
+    partition_index: int = 0
+    offset: int = 0
 
 
 class DeleteRecordsTopic(Message):
-    __slots__ = ("name", "partitions")
-
-    def __init__(self, name: str = "", partitions: Sequence[DeleteRecordsPartition] = ()) -> None:
-        self.name = name
-        self.partitions = partitions
+    name: str = ""
+    partitions: Sequence[DeleteRecordsPartition] = ()
 
 
 class DeleteRecordsRequest(Message):
-    __slots__ = ("topics", "timeout_ms")
-
-    def __init__(self, topics: Sequence[DeleteRecordsTopic] = (), timeout_ms: int = 0) -> None:
-        self.topics = topics
-        self.timeout_ms = timeout_ms
+    topics: Sequence[DeleteRecordsTopic] = ()
+    timeout_ms: int = 0
 
 
 class DeleteRecordsPartitionResult(Message):
-    __slots__ = ("partition_index", "low_watermark", "error_code")
-
-    def __init__(self, partition_index: int = 0, low_watermark: int = 0, error_code: int = 0) -> None:
-        self.partition_index = partition_index
-        self.low_watermark = low_watermark
-        self.error_code = error_code
+    partition_index: int = 0
+    low_watermark: int = 0
+    error_code: int = 0
 
 
 class DeleteRecordsTopicResult(Message):
-    __slots__ = ("name", "partitions")
-
-    def __init__(self, name: str = "", partitions: Sequence[DeleteRecordsPartitionResult] = ()) -> None:
-        self.name = name
-        self.partitions = partitions
+    name: str = ""
+    partitions: Sequence[DeleteRecordsPartitionResult] = ()
 
 
 class DeleteRecordsResponse(Message):
-    __slots__ = ("throttle_time_ms", "topics")
-
-    def __init__(self, throttle_time_ms: int = 0, topics: Sequence[DeleteRecordsTopicResult] = ()) -> None:
-        self.throttle_time_ms = throttle_time_ms
-        self.topics = topics
+    throttle_time_ms: int = 0
+    topics: Sequence[DeleteRecordsTopicResult] = ()
 
 
 def _decode_delete_records_partition_0(b, p, end, counted):

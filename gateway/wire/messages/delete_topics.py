@@ -40,49 +40,26 @@ _i = Struct(">i")
 _iB = Struct(">iB")
 
 class DeleteTopicState(Message):
-    __slots__ = ("name", "topic_id")
-
-    def __init__(self, name: str | None = None, topic_id: bytes = ZERO_UUID) -> None:
-        self.name = name
-        self.topic_id = topic_id
+    name: str | None = None
+    topic_id: bytes = ZERO_UUID
 
 
 class DeleteTopicsRequest(Message):
-    __slots__ = ("topics", "topic_names", "timeout_ms")
-
-    def __init__(
-        self,
-        topics: Sequence[DeleteTopicState] = (),
-        topic_names: Sequence[str] = (),
-        timeout_ms: int = 0,
-    ) -> None:
-        self.topics = topics
-        self.topic_names = topic_names
-        self.timeout_ms = timeout_ms
+    topics: Sequence[DeleteTopicState] = ()
+    topic_names: Sequence[str] = ()
+    timeout_ms: int = 0
 
 
 class DeletableTopicResult(Message):
-    __slots__ = ("name", "topic_id", "error_code", "error_message")
-
-    def __init__(
-        self,
-        name: str | None = "",
-        topic_id: bytes = ZERO_UUID,
-        error_code: int = 0,
-        error_message: str | None = None,
-    ) -> None:
-        self.name = name
-        self.topic_id = topic_id
-        self.error_code = error_code
-        self.error_message = error_message
+    name: str | None = ""
+    topic_id: bytes = ZERO_UUID
+    error_code: int = 0
+    error_message: str | None = None
 
 
 class DeleteTopicsResponse(Message):
-    __slots__ = ("throttle_time_ms", "responses")
-
-    def __init__(self, throttle_time_ms: int = 0, responses: Sequence[DeletableTopicResult] = ()) -> None:
-        self.throttle_time_ms = throttle_time_ms
-        self.responses = responses
+    throttle_time_ms: int = 0
+    responses: Sequence[DeletableTopicResult] = ()
 
 
 def _decode_delete_topics_request_1(b, p, end, counted):

@@ -45,60 +45,36 @@ _i = Struct(">i")
 _ih = Struct(">ih")
 
 class ComponentData(Message):
-    __slots__ = ("entity_type", "match_type", "match")
-
-    def __init__(self, entity_type: str = "", match_type: int = 0, match: str | None = "") -> None:
-        self.entity_type = entity_type
-        self.match_type = match_type
-        self.match = match
+    entity_type: str = ""
+    match_type: int = 0
+    match: str | None = ""
 
 
 class DescribeClientQuotasRequest(Message):
-    __slots__ = ("components", "strict")
-
-    def __init__(self, components: Sequence[ComponentData] = (), strict: bool = False) -> None:
-        self.components = components
-        self.strict = strict
+    components: Sequence[ComponentData] = ()
+    strict: bool = False
 
 
 class ValueData(Message):
-    __slots__ = ("key", "value")
-
-    def __init__(self, key: str = "", value: float = 0) -> None:
-        self.key = key
-        self.value = value
+    key: str = ""
+    value: float = 0
 
 
 class EntityData(Message):
-    __slots__ = ("entity_type", "entity_name")
-
-    def __init__(self, entity_type: str = "", entity_name: str | None = "") -> None:
-        self.entity_type = entity_type
-        self.entity_name = entity_name
+    entity_type: str = ""
+    entity_name: str | None = ""
 
 
 class EntryData(Message):
-    __slots__ = ("entity", "values")
-
-    def __init__(self, entity: Sequence[EntityData] = (), values: Sequence[ValueData] = ()) -> None:
-        self.entity = entity
-        self.values = values
+    entity: Sequence[EntityData] = ()
+    values: Sequence[ValueData] = ()
 
 
 class DescribeClientQuotasResponse(Message):
-    __slots__ = ("throttle_time_ms", "error_code", "error_message", "entries")
-
-    def __init__(
-        self,
-        throttle_time_ms: int = 0,
-        error_code: int = 0,
-        error_message: str | None = "",
-        entries: Sequence[EntryData] | None = (),
-    ) -> None:
-        self.throttle_time_ms = throttle_time_ms
-        self.error_code = error_code
-        self.error_message = error_message
-        self.entries = entries
+    throttle_time_ms: int = 0
+    error_code: int = 0
+    error_message: str | None = ""
+    entries: Sequence[EntryData] | None = ()
 
 
 def _decode_component_data_0(b, p, end, counted):

@@ -40,76 +40,39 @@ _qqtB = Struct(">qq?B")
 _qqB = Struct(">qqB")
 
 class DescribableLogDirTopic(Message):
-    __slots__ = ("topic", "partitions")
-
-    def __init__(self, topic: str = "", partitions: Sequence[int] = ()) -> None:
-        self.topic = topic
-        self.partitions = partitions
+    topic: str = ""
+    partitions: Sequence[int] = ()
 
 
 class DescribeLogDirsRequest(Message):
-    __slots__ = ("topics",)
-
-    def __init__(self, topics: Sequence[DescribableLogDirTopic] | None = ()) -> None:
-        self.topics = topics
+    topics: Sequence[DescribableLogDirTopic] | None = ()
 
 
 class DescribeLogDirsPartition(Message):
-    __slots__ = ("partition_index", "partition_size", "offset_lag", "is_future_key")
-
-    def __init__(
-        self,
-        partition_index: int = 0,
-        partition_size: int = 0,
-        offset_lag: int = 0,
-        is_future_key: bool = False,
-    ) -> None:
-        self.partition_index = partition_index
-        self.partition_size = partition_size
-        self.offset_lag = offset_lag
-        self.is_future_key = is_future_key
+    partition_index: int = 0
+    partition_size: int = 0
+    offset_lag: int = 0
+    is_future_key: bool = False
 
 
 class DescribeLogDirsTopic(Message):
-    __slots__ = ("name", "partitions")
-
-    def __init__(self, name: str = "", partitions: Sequence[DescribeLogDirsPartition] = ()) -> None:
-        self.name = name
-        self.partitions = partitions
+    name: str = ""
+    partitions: Sequence[DescribeLogDirsPartition] = ()
 
 
 class DescribeLogDirsResult(Message):
-    __slots__ = ("error_code", "log_dir", "topics", "total_bytes", "usable_bytes", "is_cordoned")
-
-    def __init__(
-        self,
-        error_code: int = 0,
-        log_dir: str = "",
-        topics: Sequence[DescribeLogDirsTopic] = (),
-        total_bytes: int = -1,
-        usable_bytes: int = -1,
-        is_cordoned: bool = False,
-    ) -> None:
-        self.error_code = error_code
-        self.log_dir = log_dir
-        self.topics = topics
-        self.total_bytes = total_bytes
-        self.usable_bytes = usable_bytes
-        self.is_cordoned = is_cordoned
+    error_code: int = 0
+    log_dir: str = ""
+    topics: Sequence[DescribeLogDirsTopic] = ()
+    total_bytes: int = -1
+    usable_bytes: int = -1
+    is_cordoned: bool = False
 
 
 class DescribeLogDirsResponse(Message):
-    __slots__ = ("throttle_time_ms", "error_code", "results")
-
-    def __init__(
-        self,
-        throttle_time_ms: int = 0,
-        error_code: int = 0,
-        results: Sequence[DescribeLogDirsResult] = (),
-    ) -> None:
-        self.throttle_time_ms = throttle_time_ms
-        self.error_code = error_code
-        self.results = results
+    throttle_time_ms: int = 0
+    error_code: int = 0
+    results: Sequence[DescribeLogDirsResult] = ()
 
 
 def _decode_describable_log_dir_topic_1(b, p, end, counted):

@@ -41,123 +41,58 @@ _iqB = Struct(">iqB")
 _iqqqB = Struct(">iqqqB")
 
 class PartitionData(Message):
-    __slots__ = ("partition_index",)
-
-    def __init__(self, partition_index: int = 0) -> None:
-        self.partition_index = partition_index
+    partition_index: int = 0
 
 
 class TopicData(Message):
-    __slots__ = ("topic_name", "partitions")
-
-    def __init__(self, topic_name: str = "", partitions: Sequence[PartitionData] = ()) -> None:
-        self.topic_name = topic_name
-        self.partitions = partitions
+    topic_name: str = ""
+    partitions: Sequence[PartitionData] = ()
 
 
 class DescribeQuorumRequest(Message):
-    __slots__ = ("topics",)
-
-    def __init__(self, topics: Sequence[TopicData] = ()) -> None:
-        self.topics = topics
+    topics: Sequence[TopicData] = ()
 
 
 class Listener(Message):
-    __slots__ = ("name", "host", "port")
-
-    def __init__(self, name: str = "", host: str = "", port: int = 0) -> None:
-        self.name = name
-        self.host = host
-        self.port = port
+    name: str = ""
+    host: str = ""
+    port: int = 0
 
 
 class Node(Message):
-    __slots__ = ("node_id", "listeners")
-
-    def __init__(self, node_id: int = 0, listeners: Sequence[Listener] = ()) -> None:
-        self.node_id = node_id
-        self.listeners = listeners
+    node_id: int = 0
+    listeners: Sequence[Listener] = ()
 
 
 class ReplicaState(Message):
-    __slots__ = (
-        "replica_id",
-        "replica_directory_id",
-        "log_end_offset",
-        "last_fetch_timestamp",
-        "last_caught_up_timestamp",
-    )
-
-    def __init__(
-        self,
-        replica_id: int = 0,
-        replica_directory_id: bytes = ZERO_UUID,
-        log_end_offset: int = 0,
-        last_fetch_timestamp: int = -1,
-        last_caught_up_timestamp: int = -1,
-    ) -> None:
-        self.replica_id = replica_id
-        self.replica_directory_id = replica_directory_id
-        self.log_end_offset = log_end_offset
-        self.last_fetch_timestamp = last_fetch_timestamp
-        self.last_caught_up_timestamp = last_caught_up_timestamp
+    replica_id: int = 0
+    replica_directory_id: bytes = ZERO_UUID
+    log_end_offset: int = 0
+    last_fetch_timestamp: int = -1
+    last_caught_up_timestamp: int = -1
 
 
 class PartitionDataResponse(Message):
-    __slots__ = (
-        "partition_index",
-        "error_code",
-        "error_message",
-        "leader_id",
-        "leader_epoch",
-        "high_watermark",
-        "current_voters",
-        "observers",
-    )
-
-    def __init__(
-        self,
-        partition_index: int = 0,
-        error_code: int = 0,
-        error_message: str | None = "",
-        leader_id: int = 0,
-        leader_epoch: int = 0,
-        high_watermark: int = 0,
-        current_voters: Sequence[ReplicaState] = (),
-        observers: Sequence[ReplicaState] = (),
-    ) -> None:
-        self.partition_index = partition_index
-        self.error_code = error_code
-        self.error_message = error_message
-        self.leader_id = leader_id
-        self.leader_epoch = leader_epoch
-        self.high_watermark = high_watermark
-        self.current_voters = current_voters
-        self.observers = observers
+    partition_index: int = 0
+    error_code: int = 0
+    error_message: str | None = ""
+    leader_id: int = 0
+    leader_epoch: int = 0
+    high_watermark: int = 0
+    current_voters: Sequence[ReplicaState] = ()
+    observers: Sequence[ReplicaState] = ()
 
 
 class TopicDataResponse(Message):
-    __slots__ = ("topic_name", "partitions")
-
-    def __init__(self, topic_name: str = "", partitions: Sequence[PartitionDataResponse] = ()) -> None:
-        self.topic_name = topic_name
-        self.partitions = partitions
+    topic_name: str = ""
+    partitions: Sequence[PartitionDataResponse] = ()
 
 
 class DescribeQuorumResponse(Message):
-    __slots__ = ("error_code", "error_message", "topics", "nodes")
-
-    def __init__(
-        self,
-        error_code: int = 0,
-        error_message: str | None = "",
-        topics: Sequence[TopicDataResponse] = (),
-        nodes: Sequence[Node] = (),
-    ) -> None:
-        self.error_code = error_code
-        self.error_message = error_message
-        self.topics = topics
-        self.nodes = nodes
+    error_code: int = 0
+    error_message: str | None = ""
+    topics: Sequence[TopicDataResponse] = ()
+    nodes: Sequence[Node] = ()
 
 
 def _decode_partition_data_0(b, p, end, counted):

@@ -30,63 +30,28 @@ _i = Struct(">i")
 _iqqh = Struct(">iqqh")
 
 class DescribeTransactionsRequest(Message):
-    __slots__ = ("transactional_ids",)
-
-    def __init__(self, transactional_ids: Sequence[str] = ()) -> None:
-        self.transactional_ids = transactional_ids
+    transactional_ids: Sequence[str] = ()
 
 
 class TopicData(Message):
-    __slots__ = ("topic", "partitions")
-
-    def __init__(self, topic: str = "", partitions: Sequence[int] = ()) -> None:
-        self.topic = topic
-        self.partitions = partitions
+    topic: str = ""
+    partitions: Sequence[int] = ()
 
 
 class TransactionState(Message):
-    __slots__ = (
-        "error_code",
-        "transactional_id",
-        "transaction_state",
-        "transaction_timeout_ms",
-        "transaction_start_time_ms",
-        "producer_id",
-        "producer_epoch",
-        "topics",
-    )
-
-    def __init__(
-        self,
-        error_code: int = 0,
-        transactional_id: str = "",
-        transaction_state: str = "",
-        transaction_timeout_ms: int = 0,
-        transaction_start_time_ms: int = 0,
-        producer_id: int = 0,
-        producer_epoch: int = 0,
-        topics: Sequence[TopicData] = (),
-    ) -> None:
-        self.error_code = error_code
-        self.transactional_id = transactional_id
-        self.transaction_state = transaction_state
-        self.transaction_timeout_ms = transaction_timeout_ms
-        self.transaction_start_time_ms = transaction_start_time_ms
-        self.producer_id = producer_id
-        self.producer_epoch = producer_epoch
-        self.topics = topics
+    error_code: int = 0
+    transactional_id: str = ""
+    transaction_state: str = ""
+    transaction_timeout_ms: int = 0
+    transaction_start_time_ms: int = 0
+    producer_id: int = 0
+    producer_epoch: int = 0
+    topics: Sequence[TopicData] = ()
 
 
 class DescribeTransactionsResponse(Message):
-    __slots__ = ("throttle_time_ms", "transaction_states")
-
-    def __init__(
-        self,
-        throttle_time_ms: int = 0,
-        transaction_states: Sequence[TransactionState] = (),
-    ) -> None:
-        self.throttle_time_ms = throttle_time_ms
-        self.transaction_states = transaction_states
+    throttle_time_ms: int = 0
+    transaction_states: Sequence[TransactionState] = ()
 
 
 def _decode_describe_transactions_request_0(b, p, end, counted):

@@ -33,57 +33,30 @@ _h = Struct(">h")
 _ih = Struct(">ih")
 
 class UserName(Message):
-    __slots__ = ("name",)
-
-    def __init__(self, name: str = "") -> None:
-        self.name = name
+    name: str = ""
 
 
 class DescribeUserScramCredentialsRequest(Message):
-    __slots__ = ("users",)
-
-    def __init__(self, users: Sequence[UserName] | None = ()) -> None:
-        self.users = users
+    users: Sequence[UserName] | None = ()
 
 
 class CredentialInfo(Message):
-    __slots__ = ("mechanism", "iterations")
-
-    def __init__(self, mechanism: int = 0, iterations: int = 0) -> None:
-        self.mechanism = mechanism
-        self.iterations = iterations
+    mechanism: int = 0
+    iterations: int = 0
 
 
 class DescribeUserScramCredentialsResult(Message):
-    __slots__ = ("user", "error_code", "error_message", "credential_infos")
-
-    def __init__(
-        self,
-        user: str = "",
-        error_code: int = 0,
-        error_message: str | None = "",
-        credential_infos: Sequence[CredentialInfo] = (),
-    ) -> None:
-        self.user = user
-        self.error_code = error_code
-        self.error_message = error_message
-        self.credential_infos = credential_infos
+    user: str = ""
+    error_code: int = 0
+    error_message: str | None = ""
+    credential_infos: Sequence[CredentialInfo] = ()
 
 
 class DescribeUserScramCredentialsResponse(Message):
-    __slots__ = ("throttle_time_ms", "error_code", "error_message", "results")
-
-    def __init__(
-        self,
-        throttle_time_ms: int = 0,
-        error_code: int = 0,
-        error_message: str | None = "",
-        results: Sequence[DescribeUserScramCredentialsResult] = (),
-    ) -> None:
-        self.throttle_time_ms = throttle_time_ms
-        self.error_code = error_code
-        self.error_message = error_message
-        self.results = results
+    throttle_time_ms: int = 0
+    error_code: int = 0
+    error_message: str | None = ""
+    results: Sequence[DescribeUserScramCredentialsResult] = ()
 
 
 def _decode_user_name_0(b, p, end, counted):

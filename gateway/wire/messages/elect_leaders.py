@@ -43,56 +43,31 @@ _iB = Struct(">iB")
 _ih = Struct(">ih")
 
 class TopicPartitions(Message):
-    __slots__ = ("topic", "partitions")
-
-    def __init__(self, topic: str = "", partitions: Sequence[int] = ()) -> None:
-        self.topic = topic
-        self.partitions = partitions
+    topic: str = ""
+    partitions: Sequence[int] = ()
 
 
 class ElectLeadersRequest(Message):
-    __slots__ = ("election_type", "topic_partitions", "timeout_ms")
-
-    def __init__(
-        self,
-        election_type: int = 0,
-        topic_partitions: Sequence[TopicPartitions] | None = (),
-        timeout_ms: int = 60000,
-    ) -> None:
-        self.election_type = election_type
-        self.topic_partitions = topic_partitions
-        self.timeout_ms = timeout_ms
+    election_type: int = 0
+    topic_partitions: Sequence[TopicPartitions] | None = ()
+    timeout_ms: int = 60000
 
 
 class PartitionResult(Message):
-    __slots__ = ("partition_id", "error_code", "error_message")
-
-    def __init__(self, partition_id: int = 0, error_code: int = 0, error_message: str | None = "") -> None:
-        self.partition_id = partition_id
-        self.error_code = error_code
-        self.error_message = error_message
+    partition_id: int = 0
+    error_code: int = 0
+    error_message: str | None = ""
 
 
 class ReplicaElectionResult(Message):
-    __slots__ = ("topic", "partition_result")
-
-    def __init__(self, topic: str = "", partition_result: Sequence[PartitionResult] = ()) -> None:
-        self.topic = topic
-        self.partition_result = partition_result
+    topic: str = ""
+    partition_result: Sequence[PartitionResult] = ()
 
 
 class ElectLeadersResponse(Message):
-    __slots__ = ("throttle_time_ms", "error_code", "replica_election_results")
-
-    def __init__(
-        self,
-        throttle_time_ms: int = 0,
-        error_code: int = 0,
-        replica_election_results: Sequence[ReplicaElectionResult] = (),
-    ) -> None:
-        self.throttle_time_ms = throttle_time_ms
-        self.error_code = error_code
-        self.replica_election_results = replica_election_results
+    throttle_time_ms: int = 0
+    error_code: int = 0
+    replica_election_results: Sequence[ReplicaElectionResult] = ()
 
 
 def _decode_topic_partitions_0(b, p, end, counted):

@@ -39,62 +39,32 @@ _h = Struct(">h")
 _i = Struct(">i")
 
 class AlterableConfig(Message):
-    __slots__ = ("name", "config_operation", "value")
-
-    def __init__(self, name: str = "", config_operation: int = 0, value: str | None = "") -> None:
-        self.name = name
-        self.config_operation = config_operation
-        self.value = value
+    name: str = ""
+    config_operation: int = 0
+    value: str | None = ""
 
 
 class AlterConfigsResource(Message):
-    __slots__ = ("resource_type", "resource_name", "configs")
-
-    def __init__(
-        self,
-        resource_type: int = 0,
-        resource_name: str = "",
-        configs: Sequence[AlterableConfig] = (),
-    ) -> None:
-        self.resource_type = resource_type
-        self.resource_name = resource_name
-        self.configs = configs
+    resource_type: int = 0
+    resource_name: str = ""
+    configs: Sequence[AlterableConfig] = ()
 
 
 class IncrementalAlterConfigsRequest(Message):
-    __slots__ = ("resources", "validate_only")
-
-    def __init__(self, resources: Sequence[AlterConfigsResource] = (), validate_only: bool = False) -> None:
-        self.resources = resources
-        self.validate_only = validate_only
+    resources: Sequence[AlterConfigsResource] = ()
+    validate_only: bool = False
 
 
 class AlterConfigsResourceResponse(Message):
-    __slots__ = ("error_code", "error_message", "resource_type", "resource_name")
-
-    def __init__(
-        self,
-        error_code: int = 0,
-        error_message: str | None = "",
-        resource_type: int = 0,
-        resource_name: str = "",
-    ) -> None:
-        self.error_code = error_code
-        self.error_message = error_message
-        self.resource_type = resource_type
-        self.resource_name = resource_name
+    error_code: int = 0
+    error_message: str | None = ""
+    resource_type: int = 0
+    resource_name: str = ""
 
 
 class IncrementalAlterConfigsResponse(Message):
-    __slots__ = ("throttle_time_ms", "responses")
-
-    def __init__(
-        self,
-        throttle_time_ms: int = 0,
-        responses: Sequence[AlterConfigsResourceResponse] = (),
-    ) -> None:
-        self.throttle_time_ms = throttle_time_ms
-        self.responses = responses
+    throttle_time_ms: int = 0
+    responses: Sequence[AlterConfigsResourceResponse] = ()
 
 
 def _decode_alterable_config_0(b, p, end, counted):

@@ -39,54 +39,27 @@ _i = Struct(">i")
 _ih = Struct(">ih")
 
 class MemberIdentity(Message):
-    __slots__ = ("member_id", "group_instance_id", "reason")
-
-    def __init__(
-        self,
-        member_id: str = "",
-        group_instance_id: str | None = None,
-        reason: str | None = None,
-    ) -> None:
-        self.member_id = member_id
-        self.group_instance_id = group_instance_id
-        self.reason = reason
+    member_id: str = ""
+    group_instance_id: str | None = None
+    reason: str | None = None
 
 
 class LeaveGroupRequest(Message):
-    __slots__ = ("group_id", "member_id", "members")
-
-    def __init__(
-        self,
-        group_id: str = "",
-        member_id: str = "",
-        members: Sequence[MemberIdentity] = (),
-    ) -> None:
-        self.group_id = group_id
-        self.member_id = member_id
-        self.members = members
+    group_id: str = ""
+    member_id: str = ""
+    members: Sequence[MemberIdentity] = ()
 
 
 class MemberResponse(Message):
-    __slots__ = ("member_id", "group_instance_id", "error_code")
-
-    def __init__(self, member_id: str = "", group_instance_id: str | None = "", error_code: int = 0) -> None:
-        self.member_id = member_id
-        self.group_instance_id = group_instance_id
-        self.error_code = error_code
+    member_id: str = ""
+    group_instance_id: str | None = ""
+    error_code: int = 0
 
 
 class LeaveGroupResponse(Message):
-    __slots__ = ("throttle_time_ms", "error_code", "members")
-
-    def __init__(
-        self,
-        throttle_time_ms: int = 0,
-        error_code: int = 0,
-        members: Sequence[MemberResponse] = (),
-    ) -> None:
-        self.throttle_time_ms = throttle_time_ms
-        self.error_code = error_code
-        self.members = members
+    throttle_time_ms: int = 0
+    error_code: int = 0
+    members: Sequence[MemberResponse] = ()
 
 
 def _decode_leave_group_request_0(b, p, end, counted):

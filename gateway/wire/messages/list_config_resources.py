@@ -29,32 +29,18 @@ _bB = Struct(">bB")
 _ih = Struct(">ih")
 
 class ListConfigResourcesRequest(Message):
-    __slots__ = ("resource_types",)
-
-    def __init__(self, resource_types: Sequence[int] = ()) -> None:
-        self.resource_types = resource_types
+    resource_types: Sequence[int] = ()
 
 
 class ConfigResource(Message):
-    __slots__ = ("resource_name", "resource_type")
-
-    def __init__(self, resource_name: str = "", resource_type: int = 16) -> None:
-        self.resource_name = resource_name
-        self.resource_type = resource_type
+    resource_name: str = ""
+    resource_type: int = 16
 
 
 class ListConfigResourcesResponse(Message):
-    __slots__ = ("throttle_time_ms", "error_code", "config_resources")
-
-    def __init__(
-        self,
-        throttle_time_ms: int = 0,
-        error_code: int = 0,
-        config_resources: Sequence[ConfigResource] = (),
-    ) -> None:
-        self.throttle_time_ms = throttle_time_ms
-        self.error_code = error_code
-        self.config_resources = config_resources
+    throttle_time_ms: int = 0
+    error_code: int = 0
+    config_resources: Sequence[ConfigResource] = ()
 
 
 def _decode_list_config_resources_request_0(b, p, end, counted):

@@ -33,41 +33,21 @@ _i = Struct(">i")
 _ih = Struct(">ih")
 
 class ListGroupsRequest(Message):
-    __slots__ = ("states_filter", "types_filter")
-
-    def __init__(self, states_filter: Sequence[str] = (), types_filter: Sequence[str] = ()) -> None:
-        self.states_filter = states_filter
-        self.types_filter = types_filter
+    states_filter: Sequence[str] = ()
+    types_filter: Sequence[str] = ()
 
 
 class ListedGroup(Message):
-    __slots__ = ("group_id", "protocol_type", "group_state", "group_type")
-
-    def __init__(
-        self,
-        group_id: str = "",
-        protocol_type: str = "",
-        group_state: str = "",
-        group_type: str = "",
-    ) -> None:
-        self.group_id = group_id
-        self.protocol_type = protocol_type
-        self.group_state = group_state
-        self.group_type = group_type
+    group_id: str = ""
+    protocol_type: str = ""
+    group_state: str = ""
+    group_type: str = ""
 
 
 class ListGroupsResponse(Message):
-    __slots__ = ("throttle_time_ms", "error_code", "groups")
-
-    def __init__(
-        self,
-        throttle_time_ms: int = 0,
-        error_code: int = 0,
-        groups: Sequence[ListedGroup] = (),
-    ) -> None:
-        self.throttle_time_ms = throttle_time_ms
-        self.error_code = error_code
-        self.groups = groups
+    throttle_time_ms: int = 0
+    error_code: int = 0
+    groups: Sequence[ListedGroup] = ()
 
 
 def _decode_list_groups_request_0(b, p, end, counted):

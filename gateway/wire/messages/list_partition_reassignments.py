@@ -32,63 +32,32 @@ _i = Struct(">i")
 _ih = Struct(">ih")
 
 class ListPartitionReassignmentsTopics(Message):
-    __slots__ = ("name", "partition_indexes")
-
-    def __init__(self, name: str = "", partition_indexes: Sequence[int] = ()) -> None:
-        self.name = name
-        self.partition_indexes = partition_indexes
+    name: str = ""
+    partition_indexes: Sequence[int] = ()
 
 
 class ListPartitionReassignmentsRequest(Message):
-    __slots__ = ("timeout_ms", "topics")
-
-    def __init__(
-        self,
-        timeout_ms: int = 60000,
-        topics: Sequence[ListPartitionReassignmentsTopics] | None = None,
-    ) -> None:
-        self.timeout_ms = timeout_ms
-        self.topics = topics
+    timeout_ms: int = 60000
+    topics: Sequence[ListPartitionReassignmentsTopics] | None = None
 
 
 class OngoingPartitionReassignment(Message):
-    __slots__ = ("partition_index", "replicas", "adding_replicas", "removing_replicas")
-
-    def __init__(
-        self,
-        partition_index: int = 0,
-        replicas: Sequence[int] = (),
-        adding_replicas: Sequence[int] = (),
-        removing_replicas: Sequence[int] = (),
-    ) -> None:
-        self.partition_index = partition_index
-        self.replicas = replicas
-        self.adding_replicas = adding_replicas
-        self.removing_replicas = removing_replicas
+    partition_index: int = 0
+    replicas: Sequence[int] = ()
+    adding_replicas: Sequence[int] = ()
+    removing_replicas: Sequence[int] = ()
 
 
 class OngoingTopicReassignment(Message):
-    __slots__ = ("name", "partitions")
-
-    def __init__(self, name: str = "", partitions: Sequence[OngoingPartitionReassignment] = ()) -> None:
-        self.name = name
-        self.partitions = partitions
+    name: str = ""
+    partitions: Sequence[OngoingPartitionReassignment] = ()
 
 
 class ListPartitionReassignmentsResponse(Message):
-    __slots__ = ("throttle_time_ms", "error_code", "error_message", "topics")
-
-    def __init__(
-        self,
-        throttle_time_ms: int = 0,
-        error_code: int = 0,
-        error_message: str | None = "",
-        topics: Sequence[OngoingTopicReassignment] = (),
-    ) -> None:
-        self.throttle_time_ms = throttle_time_ms
-        self.error_code = error_code
-        self.error_message = error_message
-        self.topics = topics
+    throttle_time_ms: int = 0
+    error_code: int = 0
+    error_message: str | None = ""
+    topics: Sequence[OngoingTopicReassignment] = ()
 
 
 def _decode_list_partition_reassignments_topics_0(b, p, end, counted):

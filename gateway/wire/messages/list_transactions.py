@@ -33,44 +33,23 @@ _q = Struct(">q")
 _qB = Struct(">qB")
 
 class ListTransactionsRequest(Message):
-    __slots__ = ("state_filters", "producer_id_filters", "duration_filter", "transactional_id_pattern")
-
-    def __init__(
-        self,
-        state_filters: Sequence[str] = (),
-        producer_id_filters: Sequence[int] = (),
-        duration_filter: int = -1,
-        transactional_id_pattern: str | None = None,
-    ) -> None:
-        self.state_filters = state_filters
-        self.producer_id_filters = producer_id_filters
-        self.duration_filter = duration_filter
-        self.transactional_id_pattern = transactional_id_pattern
+    state_filters: Sequence[str] = ()
+    producer_id_filters: Sequence[int] = ()
+    duration_filter: int = -1
+    transactional_id_pattern: str | None = None
 
 
 class TransactionState(Message):
-    __slots__ = ("transactional_id", "producer_id", "transaction_state")
-
-    def __init__(self, transactional_id: str = "", producer_id: int = 0, transaction_state: str = "") -> None:
-        self.transactional_id = transactional_id
-        self.producer_id = producer_id
-        self.transaction_state = transaction_state
+    transactional_id: str = ""
+    producer_id: int = 0
+    transaction_state: str = ""
 
 
 class ListTransactionsResponse(Message):
-    __slots__ = ("throttle_time_ms", "error_code", "unknown_state_filters", "transaction_states")
-
-    def __init__(
-        self,
-        throttle_time_ms: int = 0,
-        error_code: int = 0,
-        unknown_state_filters: Sequence[str] = (),
-        transaction_states: Sequence[TransactionState] = (),
-    ) -> None:
-        self.throttle_time_ms = throttle_time_ms
-        self.error_code = error_code
-        self.unknown_state_filters = unknown_state_filters
-        self.transaction_states = transaction_states
+    throttle_time_ms: int = 0
+    error_code: int = 0
+    unknown_state_filters: Sequence[str] = ()
+    transaction_states: Sequence[TransactionState] = ()
 
 
 def _decode_list_transactions_request_0(b, p, end, counted):

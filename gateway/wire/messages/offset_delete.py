@@ -27,56 +27,33 @@ _i = Struct(">i")
 _ih = Struct(">ih")
 
 class OffsetDeleteRequestPartition(Message):
-    __slots__ = ("partition_index",)
-
-    def __init__(self, partition_index: int = 0) -> None:
-        self.partition_index = partition_index
+    partition_index: int = 0
 
 
 class OffsetDeleteRequestTopic(Message):
-    __slots__ = ("name", "partitions")
-
-    def __init__(self, name: str = "", partitions: Sequence[OffsetDeleteRequestPartition] = ()) -> None:
-        self.name = name
-        self.partitions = partitions
+    name: str = ""
+    partitions: Sequence[OffsetDeleteRequestPartition] = ()
 
 
 class OffsetDeleteRequest(Message):
-    __slots__ = ("group_id", "topics")
-
-    def __init__(self, group_id: str = "", topics: Sequence[OffsetDeleteRequestTopic] = ()) -> None:
-        self.group_id = group_id
-        self.topics = topics
+    group_id: str = ""
+    topics: Sequence[OffsetDeleteRequestTopic] = ()
 
 
 class OffsetDeleteResponsePartition(Message):
-    __slots__ = ("partition_index", "error_code")
-
-    def __init__(self, partition_index: int = 0, error_code: int = 0) -> None:
-        self.partition_index = partition_index
-        self.error_code = error_code
+    partition_index: int = 0
+    error_code: int = 0
 
 
 class OffsetDeleteResponseTopic(Message):
-    __slots__ = ("name", "partitions")
-
-    def __init__(self, name: str = "", partitions: Sequence[OffsetDeleteResponsePartition] = ()) -> None:
-        self.name = name
-        self.partitions = partitions
+    name: str = ""
+    partitions: Sequence[OffsetDeleteResponsePartition] = ()
 
 
 class OffsetDeleteResponse(Message):
-    __slots__ = ("error_code", "throttle_time_ms", "topics")
-
-    def __init__(
-        self,
-        error_code: int = 0,
-        throttle_time_ms: int = 0,
-        topics: Sequence[OffsetDeleteResponseTopic] = (),
-    ) -> None:
-        self.error_code = error_code
-        self.throttle_time_ms = throttle_time_ms
-        self.topics = topics
+    error_code: int = 0
+    throttle_time_ms: int = 0
+    topics: Sequence[OffsetDeleteResponseTopic] = ()
 
 
 def _decode_offset_delete_request_partition_0(b, p, end, counted):

@@ -46,145 +46,68 @@ _iq = Struct(">iq")
 _iqi = Struct(">iqi")
 
 class OffsetFetchRequestTopics(Message):
-    __slots__ = ("name", "topic_id", "partition_indexes")
-
-    def __init__(
-        self,
-        name: str = "",
-        topic_id: bytes = ZERO_UUID,
-        partition_indexes: Sequence[int] = (),
-    ) -> None:
-        self.name = name
-        self.topic_id = topic_id
-        self.partition_indexes = partition_indexes
+    name: str = ""
+    topic_id: bytes = ZERO_UUID
+    partition_indexes: Sequence[int] = ()
 
 
 class OffsetFetchRequestGroup(Message):
-    __slots__ = ("group_id", "member_id", "member_epoch", "topics")
-
-    def __init__(
-        self,
-        group_id: str = "",
-        member_id: str | None = None,
-        member_epoch: int = -1,
-        topics: Sequence[OffsetFetchRequestTopics] | None = (),
-    ) -> None:
-        self.group_id = group_id
-        self.member_id = member_id
-        self.member_epoch = member_epoch
-        self.topics = topics
+    group_id: str = ""
+    member_id: str | None = None
+    member_epoch: int = -1
+    topics: Sequence[OffsetFetchRequestTopics] | None = ()
 
 
 class OffsetFetchRequestTopic(Message):
-    __slots__ = ("name", "partition_indexes")
-
-    def __init__(self, name: str = "", partition_indexes: Sequence[int] = ()) -> None:
-        self.name = name
-        self.partition_indexes = partition_indexes
+    name: str = ""
+    partition_indexes: Sequence[int] = ()
 
 
 class OffsetFetchRequest(Message):
-    __slots__ = ("group_id", "topics", "groups", "require_stable")
-
-    def __init__(
-        self,
-        group_id: str = "",
-        topics: Sequence[OffsetFetchRequestTopic] | None = (),
-        groups: Sequence[OffsetFetchRequestGroup] = (),
-        require_stable: bool = False,
-    ) -> None:
-        self.group_id = group_id
-        self.topics = topics
-        self.groups = groups
-        self.require_stable = require_stable
+    group_id: str = ""
+    topics: Sequence[OffsetFetchRequestTopic] | None = ()
+    groups: Sequence[OffsetFetchRequestGroup] = ()
+    require_stable: bool = False
 
 
 class OffsetFetchResponsePartitions(Message):
-    __slots__ = ("partition_index", "committed_offset", "committed_leader_epoch", "metadata", "error_code")
-
-    def __init__(
-        self,
-        partition_index: int = 0,
-        committed_offset: int = 0,
-        committed_leader_epoch: int = -1,
-        metadata: str | None = "",
-        error_code: int = 0,
-    ) -> None:
-        self.partition_index = partition_index
-        self.committed_offset = committed_offset
-        self.committed_leader_epoch = committed_leader_epoch
-        self.metadata = metadata
-        self.error_code = error_code
+    partition_index: int = 0
+    committed_offset: int = 0
+    committed_leader_epoch: int = -1
+    metadata: str | None = ""
+    error_code: int = 0
 
 
 class OffsetFetchResponseTopics(Message):
-    __slots__ = ("name", "topic_id", "partitions")
-
-    def __init__(
-        self,
-        name: str = "",
-        topic_id: bytes = ZERO_UUID,
-        partitions: Sequence[OffsetFetchResponsePartitions] = (),
-    ) -> None:
-        self.name = name
-        self.topic_id = topic_id
-        self.partitions = partitions
+    name: str = ""
+    topic_id: bytes = ZERO_UUID
+    partitions: Sequence[OffsetFetchResponsePartitions] = ()
 
 
 class OffsetFetchResponseGroup(Message):
-    __slots__ = ("group_id", "topics", "error_code")
-
-    def __init__(
-        self,
-        group_id: str = "",
-        topics: Sequence[OffsetFetchResponseTopics] = (),
-        error_code: int = 0,
-    ) -> None:
-        self.group_id = group_id
-        self.topics = topics
-        self.error_code = error_code
+    group_id: str = ""
+    topics: Sequence[OffsetFetchResponseTopics] = ()
+    error_code: int = 0
 
 
 class OffsetFetchResponsePartition(Message):
-    __slots__ = ("partition_index", "committed_offset", "committed_leader_epoch", "metadata", "error_code")
-
-    def __init__(
-        self,
-        partition_index: int = 0,
-        committed_offset: int = 0,
-        committed_leader_epoch: int = -1,
-        metadata: str | None = "",
-        error_code: int = 0,
-    ) -> None:
-        self.partition_index = partition_index
-        self.committed_offset = committed_offset
-        self.committed_leader_epoch = committed_leader_epoch
-        self.metadata = metadata
-        self.error_code = error_code
+    partition_index: int = 0
+    committed_offset: int = 0
+    committed_leader_epoch: int = -1
+    metadata: str | None = ""
+    error_code: int = 0
 
 
 class OffsetFetchResponseTopic(Message):
-    __slots__ = ("name", "partitions")
-
-    def __init__(self, name: str = "", partitions: Sequence[OffsetFetchResponsePartition] = ()) -> None:
-        self.name = name
-        self.partitions = partitions
+    name: str = ""
+    partitions: Sequence[OffsetFetchResponsePartition] = ()
 
 
 class OffsetFetchResponse(Message):
-    __slots__ = ("throttle_time_ms", "topics", "error_code", "groups")
-
-    def __init__(
-        self,
-        throttle_time_ms: int = 0,
-        topics: Sequence[OffsetFetchResponseTopic] = (),
-        error_code: int = 0,
-        groups: Sequence[OffsetFetchResponseGroup] = (),
-    ) -> None:
-        self.throttle_time_ms = throttle_time_ms
-        self.topics = topics
-        self.error_code = error_code
-        self.groups = groups
+    throttle_time_ms: int = 0
+    topics: Sequence[OffsetFetchResponseTopic] = ()
+    error_code: int = 0
+    groups: Sequence[OffsetFetchResponseGroup] = ()
 
 
 def _decode_offset_fetch_request_topic_1(b, p, end, counted):

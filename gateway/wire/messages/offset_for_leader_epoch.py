@@ -36,60 +36,36 @@ _iii = Struct(">iii")
 _iiiB = Struct(">iiiB")
 
 class OffsetForLeaderPartition(Message):
-    __slots__ = ("partition", "current_leader_epoch", "leader_epoch")
-
-    def __init__(self, partition: int = 0, current_leader_epoch: int = -1, leader_epoch: int = 0) -> None:
-        self.partition = partition
-        self.current_leader_epoch = current_leader_epoch
-        self.leader_epoch = leader_epoch
+    partition: int = 0
+    current_leader_epoch: int = -1
+    leader_epoch: int = 0
 
 
 class OffsetForLeaderTopic(Message):
-    __slots__ = ("topic", "partitions")
-
-    def __init__(self, topic: str = "", partitions: Sequence[OffsetForLeaderPartition] = ()) -> None:
-        self.topic = topic
-        self.partitions = partitions
+    topic: str = ""
+    partitions: Sequence[OffsetForLeaderPartition] = ()
 
 
 class OffsetForLeaderEpochRequest(Message):
-    __slots__ = ("replica_id", "topics")
-
-    def __init__(self, replica_id: int = -2, topics: Sequence[OffsetForLeaderTopic] = ()) -> None:
-        self.replica_id = replica_id
-        self.topics = topics
+    replica_id: int = -2
+    topics: Sequence[OffsetForLeaderTopic] = ()
 
 
 class EpochEndOffset(Message):
-    __slots__ = ("error_code", "partition", "leader_epoch", "end_offset")
-
-    def __init__(
-        self,
-        error_code: int = 0,
-        partition: int = 0,
-        leader_epoch: int = -1,
-        end_offset: int = -1,
-    ) -> None:
-        self.error_code = error_code
-        self.partition = partition
-        self.leader_epoch = leader_epoch
-        self.end_offset = end_offset
+    error_code: int = 0
+    partition: int = 0
+    leader_epoch: int = -1
+    end_offset: int = -1
 
 
 class OffsetForLeaderTopicResult(Message):
-    __slots__ = ("topic", "partitions")
-
-    def __init__(self, topic: str = "", partitions: Sequence[EpochEndOffset] = ()) -> None:
-        self.topic = topic
-        self.partitions = partitions
+    topic: str = ""
+    partitions: Sequence[EpochEndOffset] = ()
 
 
 class OffsetForLeaderEpochResponse(Message):
-    __slots__ = ("throttle_time_ms", "topics")
-
-    def __init__(self, throttle_time_ms: int = 0, topics: Sequence[OffsetForLeaderTopicResult] = ()) -> None:
-        self.throttle_time_ms = throttle_time_ms
-        self.topics = topics
+    throttle_time_ms: int = 0
+    topics: Sequence[OffsetForLeaderTopicResult] = ()
 
 
 def _decode_offset_for_leader_partition_2(b, p, end, counted):

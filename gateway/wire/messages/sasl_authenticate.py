@@ -33,26 +33,14 @@ _q = Struct(">q")
 _qB = Struct(">qB")
 
 class SaslAuthenticateRequest(Message):
-    __slots__ = ("auth_bytes",)
-
-    def __init__(self, auth_bytes: bytes = b"") -> None:
-        self.auth_bytes = auth_bytes
+    auth_bytes: bytes = b""
 
 
 class SaslAuthenticateResponse(Message):
-    __slots__ = ("error_code", "error_message", "auth_bytes", "session_lifetime_ms")
-
-    def __init__(
-        self,
-        error_code: int = 0,
-        error_message: str | None = "",
-        auth_bytes: bytes = b"",
-        session_lifetime_ms: int = 0,
-    ) -> None:
-        self.error_code = error_code
-        self.error_message = error_message
-        self.auth_bytes = auth_bytes
-        self.session_lifetime_ms = session_lifetime_ms
+    error_code: int = 0
+    error_message: str | None = ""
+    auth_bytes: bytes = b""
+    session_lifetime_ms: int = 0
 
 
 def _decode_sasl_authenticate_request_0(b, p, end, counted):

@@ -25,18 +25,12 @@ _h = Struct(">h")
 _i = Struct(">i")
 
 class SaslHandshakeRequest(Message):
-    __slots__ = ("mechanism",)
-
-    def __init__(self, mechanism: str = "") -> None:
-        self.mechanism = mechanism
+    mechanism: str = ""
 
 
 class SaslHandshakeResponse(Message):
-    __slots__ = ("error_code", "mechanisms")
-
-    def __init__(self, error_code: int = 0, mechanisms: Sequence[str] = ()) -> None:
-        self.error_code = error_code
-        self.mechanisms = mechanisms
+    error_code: int = 0
+    mechanisms: Sequence[str] = ()
 
 
 def _decode_sasl_handshake_request_0(b, p, end, counted):

@@ -26,24 +26,13 @@ _iB = Struct(">iB")
 _ih = Struct(">ih")
 
 class UnregisterBrokerRequest(Message):
-    __slots__ = ("broker_id",)
-
-    def __init__(self, broker_id: int = 0) -> None:
-        self.broker_id = broker_id
+    broker_id: int = 0
 
 
 class UnregisterBrokerResponse(Message):
-    __slots__ = ("throttle_time_ms", "error_code", "error_message")
-
-    def __init__(
-        self,
-        throttle_time_ms: int = 0,
-        error_code: int = 0,
-        error_message: str | None = "",
-    ) -> None:
-        self.throttle_time_ms = throttle_time_ms
-        self.error_code = error_code
-        self.error_message = error_message
+    throttle_time_ms: int = 0
+    error_code: int = 0
+    error_message: str | None = ""
 
 
 def _decode_unregister_broker_request_0(b, p, end, counted):

@@ -31,67 +31,39 @@ _q = Struct(">q")
 _qht = Struct(">qh?")
 
 class WritableTxnMarkerTopic(Message):
-    __slots__ = ("name", "partition_indexes")
-
-    def __init__(self, name: str = "", partition_indexes: Sequence[int] = ()) -> None:
-        self.name = name
-        self.partition_indexes = partition_indexes
+    name: str = ""
+    partition_indexes: Sequence[int] = ()
 
 
 class WritableTxnMarker(Message):
-    __slots__ = ("producer_id", "producer_epoch", "transaction_result", "topics", "coordinator_epoch")
-
-    def __init__(
-        self,
-        producer_id: int = 0,
-        producer_epoch: int = 0,
-        transaction_result: bool = False,
-        topics: Sequence[WritableTxnMarkerTopic] = (),
-        coordinator_epoch: int = 0,
-    ) -> None:
-        self.producer_id = producer_id
-        self.producer_epoch = producer_epoch
-        self.transaction_result = transaction_result
-        self.topics = topics
-        self.coordinator_epoch = coordinator_epoch
+    producer_id: int = 0
+    producer_epoch: int = 0
+    transaction_result: bool = False
+    topics: Sequence[WritableTxnMarkerTopic] = ()
+    coordinator_epoch: int = 0
 
 
 class WriteTxnMarkersRequest(Message):
-    __slots__ = ("markers",)
-
-    def __init__(self, markers: Sequence[WritableTxnMarker] = ()) -> None:
-        self.markers = markers
+    markers: Sequence[WritableTxnMarker] = ()
 
 
 class WritableTxnMarkerPartitionResult(Message):
-    __slots__ = ("partition_index", "error_code")
-
-    def __init__(self, partition_index: int = 0, error_code: int = 0) -> None:
-        self.partition_index = partition_index
-        self.error_code = error_code
+    partition_index: int = 0
+    error_code: int = 0
 
 
 class WritableTxnMarkerTopicResult(Message):
-    __slots__ = ("name", "partitions")
-
-    def __init__(self, name: str = "", partitions: Sequence[WritableTxnMarkerPartitionResult] = ()) -> None:
-        self.name = name
-        self.partitions = partitions
+    name: str = ""
+    partitions: Sequence[WritableTxnMarkerPartitionResult] = ()
 
 
 class WritableTxnMarkerResult(Message):
-    __slots__ = ("producer_id", "topics")
-
-    def __init__(self, producer_id: int = 0, topics: Sequence[WritableTxnMarkerTopicResult] = ()) -> None:
-        self.producer_id = producer_id
-        self.topics = topics
+    producer_id: int = 0
+    topics: Sequence[WritableTxnMarkerTopicResult] = ()
 
 
 class WriteTxnMarkersResponse(Message):
-    __slots__ = ("markers",)
-
-    def __init__(self, markers: Sequence[WritableTxnMarkerResult] = ()) -> None:
-        self.markers = markers
+    markers: Sequence[WritableTxnMarkerResult] = ()
 
 
 def _decode_writable_txn_marker_topic_1(b, p, end, counted):

@@ -155,7 +155,7 @@ def words(operation: Operation, resource_type: ResourceType) -> str:
 def codes_of(answer: object) -> Iterator[int]:
     """Every error code in an answer, however deep."""
     if isinstance(answer, Message):
-        for name in answer.__slots__:
+        for name in answer.__struct_fields__:
             field = getattr(answer, name)
             if name.endswith("error_code"):
                 yield field
