@@ -256,7 +256,7 @@ class ClusterDescription:
     damages: Sequence[DamageDescription] = ()
 
 
-class CheckedBatch(NamedTuple):
+class CheckedBatch(msgspec.Struct, frozen=True):
     """A batch whose header and records are sound: the answer of `PartitionApi.check_records`."""
 
     content: memoryview

@@ -201,7 +201,8 @@ def read_header(buffer: Buffer, position: int = 0) -> BatchHeader:
 
 
 _header_of = cast("Callable[[tuple[int, ...]], BatchHeader]", partial(tuple.__new__, BatchHeader))  # pyright: ignore[reportUnknownMemberType] - of any tuple
-"""In half the time of its own constructor."""
+_bounds_of = cast("Callable[[tuple[int, int]], TimeBounds]", partial(tuple.__new__, TimeBounds))  # pyright: ignore[reportUnknownMemberType] - the same
+"""In half the time of their own constructors."""
 
 
 def check(batch: Buffer) -> BatchHeader:
@@ -672,7 +673,7 @@ def _bounds(header: BatchHeader, least_delta: int, greatest_delta: int) -> TimeB
     least_ms, greatest_ms = base_ms + least_delta, base_ms + greatest_delta
     if least_ms < TIMESTAMP_MS_MIN or greatest_ms > TIMESTAMP_MS_MAX:
         raise InvalidRecordError(f"timestamps from {least_ms} to {greatest_ms} do not fit into 64 bits")
-    return TimeBounds(least_ms, greatest_ms)
+    return _bounds_of((least_ms, greatest_ms))
 
 
 # Lengths and deltas come again and again.

@@ -183,7 +183,9 @@ class Connection(asyncio.BufferedProtocol):
                         self._server.wait_for_room(self)
                     break
                 self._begin(*found)
-                if reader.has_unread and spare.is_over:  # most have one request there, which asks no clock
+                if not reader.has_unread:  # most have one request there, which asks no clock
+                    break
+                if spare.is_over:
                     self._block |= AT_TURN
                     spare.wait(self._next_turn)
         except (MalformedFrameError, MalformedError) as error:
@@ -197,7 +199,8 @@ class Connection(asyncio.BufferedProtocol):
             self._frame_begun_ms = self._server.now_ms
         if self._out:
             self._write_out()
-        self._pause_or_resume()
+        if self._block or self._is_reading_paused:
+            self._pause_or_resume()
 
     def _malformed(self, error: Exception) -> None:
         self._metrics.malformed_frames += 1
@@ -364,7 +367,8 @@ class Connection(asyncio.BufferedProtocol):
     # Answers out
 
     def answered(self, context: RequestContext) -> None:
-        self._release(context)
+        if context.held_bytes:
+            self._release(context)
         unanswered = self._unanswered
         if not unanswered or unanswered[0] is not context or self._is_write_due:
             return

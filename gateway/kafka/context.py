@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol, TypeVar
 
 import anyio
+import msgspec
 
 from sharding.access.interfaces import Asker, Principal
 from sharding.interfaces import NodeAddress, NodeApi
@@ -68,7 +69,7 @@ class AnswerTaker(Protocol):
     def failed(self, error: Exception) -> None: ...
 
 
-class RequestContext:
+class RequestContext(msgspec.Struct, eq=False):
     """One request on its way.
 
     A handler returns its response, or `PENDING` and calls `answer` later, exactly once, from the loop; so does one that
@@ -76,41 +77,24 @@ class RequestContext:
     a deadline; `hurry` is called when the server stops: answer with what is there.
     """
 
-    __slots__ = (
-        "_asker",
-        "_client_id",
-        "_turn",
-        "connection",
-        "correlation_id",
-        "door",
-        "expire",
-        "expires_ms",
-        "held_bytes",
-        "hurry",
-        "is_answered",
-        "parts",
-        "route",
-        "taken",
-    )
+    connection: AnswerTaker
+    door: Door
+    route: Route
+    correlation_id: int
+    client_id: str = ""
+    held_bytes: int = 0
+    taken: Taken | None = None
+    """Only while there are quotas."""
+    is_answered: bool = False
+    parts: Sequence[Buffer] = ()
+    expires_ms: int = 0
+    expire: Callable[[], None] | None = None
+    hurry: Callable[[], None] | None = None
+    _asker: Asker | None = None
+    _turn: Turn | None = None
 
-    def __init__(
-        self, connection: AnswerTaker, door: Door, route: Route, correlation_id: int, client_id: bytes
-    ) -> None:
-        self.connection = connection
-        self.door = door
-        self.route = route
-        self.correlation_id = correlation_id
-        self._client_id = client_id
-        self._asker: Asker | None = None
-        self._turn: Turn | None = None
-        self.held_bytes = 0
-        self.taken: Taken | None = None
-        """Only while there are quotas."""
-        self.is_answered = False
-        self.parts: Sequence[Buffer] = ()
-        self.expires_ms = 0
-        self.expire: Callable[[], None] | None = None
-        self.hurry: Callable[[], None] | None = None
+    def __repr__(self) -> str:
+        return f"RequestContext({self.route.api.messages} {self.correlation_id})"
 
     @property
     def node(self) -> NodeApi:
@@ -123,10 +107,6 @@ class RequestContext:
     @property
     def version(self) -> int:
         return self.route.version
-
-    @property
-    def client_id(self) -> str:
-        return self._client_id.decode("utf-8", "replace")
 
     @property
     def asker(self) -> Asker:

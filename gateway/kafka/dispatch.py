@@ -169,6 +169,7 @@ assert max(API_TABLE) < API_KEYS_MAX
 
 _HEADER = struct.Struct(">Iih")
 _HEADER_BYTES = _HEADER.size
+_header_of = cast("Callable[[memoryview], tuple[int, int, int]]", _HEADER.unpack_from)
 _SMALL_HEAD = struct.Struct(">ii")
 _FLEXIBLE_HEAD = struct.Struct(">iiB")
 
@@ -254,7 +255,7 @@ def read_request(frame: memoryview, connection: AnswerTaker, door: Door) -> tupl
     """Raises: MalformedFrameError, gateway.wire.errors.MalformedError, UnknownRequestError."""
     if len(frame) < _HEADER_BYTES:
         raise MalformedFrameError(f"frame of {len(frame)} bytes, a header has {_HEADER_BYTES}")
-    key_and_version, correlation_id, client_id_bytes = cast("tuple[int, int, int]", _HEADER.unpack_from(frame))
+    key_and_version, correlation_id, client_id_bytes = _header_of(frame)
     route = ROUTES.get(key_and_version)
     if route is None:
         return _unknown(key_and_version, correlation_id, connection, door)
@@ -268,9 +269,10 @@ def read_request(frame: memoryview, connection: AnswerTaker, door: Door) -> tupl
     if size > LARGE_FRAME_BYTES:
         route = route.large or route
     if route.has_tags:
-        position = skip_tags(frame, position, size, counted_in(frame))
+        is_untagged = position < size and not frame[position]
+        position = position + 1 if is_untagged else skip_tags(frame, position, size, counted_in(frame))
     request, _ = route.decode(frame, position)
-    client_id = bytes(frame[_HEADER_BYTES:client_id_end])
+    client_id = str(frame[_HEADER_BYTES:client_id_end], "utf-8", "replace")
     return RequestContext(connection, door, route, correlation_id, client_id), request
 
 
@@ -283,4 +285,4 @@ def _unknown(
     # A newer client: answered in version 0 with our list, so that it can choose again.
     door.metrics.requests[key] += 1
     route = ROUTES[key << 16]
-    return RequestContext(connection, door, route, correlation_id, b""), api_versions.TOO_NEW
+    return RequestContext(connection, door, route, correlation_id), api_versions.TOO_NEW

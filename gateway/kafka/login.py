@@ -73,7 +73,7 @@ class Login:
     def read(self, frame: memoryview, connection: Connection, door: Door) -> tuple[RequestContext, object]:
         """As `dispatch.read_request`, for what may be asked now. Raises: NotLoggedInError, and what that raises."""
         if self._is_bare:
-            return RequestContext(connection, door, _BARE, 0, b""), SaslAuthenticateRequest(bytes(frame))
+            return RequestContext(connection, door, _BARE, 0), SaslAuthenticateRequest(bytes(frame))
         if len(frame) >= FRAME_BYTES_MIN and int.from_bytes(frame[:2]) not in FIRST_REQUESTS:
             raise NotLoggedInError("the session has ended" if self.is_done else "a request before the login")
         return read_request(frame, connection, door)

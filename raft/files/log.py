@@ -29,6 +29,7 @@ from .entries import (
     Entry,
     EntryHeader,
     EntryRun,
+    ImageRun,
     MadeRun,
     joined_run,
     make,
@@ -179,7 +180,7 @@ class SegmentLog:
 
     def _as_run(self, entries: Sequence[Entry]) -> EntryRun:
         """As they came, or in one piece for the followers if all are small; the disk then takes that as well."""
-        if isinstance(entries, EntryRun):
+        if type(entries) is ImageRun or isinstance(entries, EntryRun):  # as `run_of`
             return entries
         is_small = self.hot.bytes_max and max([entry.size for entry in entries]) <= COPIED_BYTES_MAX
         return joined_run(entries) if is_small else MadeRun(entries)

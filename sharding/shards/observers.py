@@ -27,10 +27,6 @@ class Observers:
         self._roles: list[RoleObserver] = []
         self._restores: list[Callable[[], None]] = []
 
-    @property
-    def has_any_for_appends(self) -> bool:
-        return bool(self._appends)
-
     def add_for_appends(self, observer: AppendObserver) -> Callable[[], None]:
         self._appends.append(observer)
         return lambda: self._appends.remove(observer)

@@ -105,7 +105,8 @@ class Partition:
 
     def check_records(self, content: memoryview, header: BatchHeader, *, is_brief: bool = False) -> CheckedBatch | None:
         # Clients bring all their batches here for a while after the leader changed: none of them is worth unpacking.
-        self._check_leading()
+        if not self._shard.is_leader:
+            raise self._not_leader()
         times = check_records(self._policy, content, header, is_brief=is_brief)
         return None if times is None else CheckedBatch(content, header, times)
 
@@ -121,7 +122,7 @@ class Partition:
     ) -> None:
         if not self._shard.is_leader:
             raise self._not_leader()
-        content, header, times = batch
+        content, header, times = batch.content, batch.header, batch.times
         split = self._chain.splits[-1]
         if not split.is_admitting or (header.producer_id >= 0 and not self._has_entered(header)):
             retry = partial(

@@ -42,7 +42,7 @@ class ProducerState(msgspec.Struct, array_like=True, frozen=True):
     batches: tuple[KeptBatch, ...]
 
 
-class Sequenced(NamedTuple):
+class Sequenced(msgspec.Struct, frozen=True):
     """The producer part of one batch."""
 
     producer_id: int

@@ -102,17 +102,14 @@ class CallSoon(Protocol):
     def __call__(self, callback: Callable[[], object], /) -> object: ...
 
 
-class _Pending:
+class _Pending(msgspec.Struct, eq=False):
     """A command on its way to the log: its bytes (`size` of them in `parts`), and how it is answered."""
 
-    __slots__ = ("acks", "command", "on_done", "parts", "size")
-
-    def __init__(self, command: Command, acks: int, on_done: OnDone, parts: Sequence[Buffer], size: int) -> None:
-        self.command = command
-        self.acks = acks
-        self.on_done = on_done
-        self.parts = parts
-        self.size = size
+    command: Command
+    acks: int
+    on_done: OnDone
+    parts: Sequence[Buffer]
+    size: int
 
 
 class _Held(NamedTuple):
@@ -583,9 +580,7 @@ class Shard:
     def _execute(self, command: Command, at: At) -> object:
         result = command.execute(self.state, at)
         if isinstance(command, Append):
-            if self._observers.has_any_for_appends:
-                split = self.state.chains[command.topic_id, command.partition].newest
-                self._observers.tell_append(split, command, at)
+            self._observers.tell_append(self.state.chains[command.topic_id, command.partition].splits[-1], command, at)
         else:
             self._observers.tell_command(command, result, at)
         return result

@@ -182,9 +182,10 @@ class WriteSplit:
         """The append took its place in the log."""
         assert self.is_admitting, f"{append} after its split's close"
         assert append.base_offset == self.next_offset, f"{append}, the next offset is {self.next_offset}"
-        self.next_offset = append.end_offset
-        if (batch := append.sequenced_or_none) is not None:
-            self.admission.add(batch, append.base_offset)
+        header = append.header
+        self.next_offset += header.last_offset_delta + 1
+        if header.producer_id >= 0:
+            self.admission.add(append.sequenced, append.base_offset)
 
     def admitted_marker(self, mark: "Mark") -> None:
         """The marker took its place in the log."""
@@ -204,9 +205,9 @@ class WriteSplit:
         if greatest_ms > self.greatest_ms and not header.attributes & TRANSACTIONAL:
             self.greatest_ms = greatest_ms
         self.record_count += header.record_count
-        if (batch := append.sequenced_or_none) is not None:
-            self.producers.add(batch, base_offset, kept)
-            self.admission.settle(batch.producer_id)
+        if header.producer_id >= 0:
+            self.producers.add(append.sequenced, base_offset, kept)
+            self.admission.settle(header.producer_id)
 
     def commit_marker(self, mark: "Mark", greatest_ms: int, kept: Container[int]) -> None:
         """Execute a mark. `greatest_ms`: of the records that it commits; `kept`: as in `commit`."""

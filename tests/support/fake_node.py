@@ -116,7 +116,7 @@ class FakePartition:
         if self.topic.is_view:
             raise InvalidTopicError(f"{self.topic.name} is a view")
         base = self.next_offset
-        content, header, _ = batch
+        content, header = batch.content, batch.header
         stamp(content, base, self.leader_epoch)
         self.next_offset = base + header.last_offset_delta + 1
         self.batches.append((base, content))

@@ -17,6 +17,7 @@ from time import perf_counter_ns
 
 import anyio
 import anyio.to_thread
+import msgspec
 
 from sharding.access.interfaces import Operation, ResourceType
 from sharding.errors import (
@@ -35,7 +36,6 @@ from ...wire.messages.produce import (
     BatchIndexAndErrorMessage,
     LeaderIdAndEpoch,
     NodeEndpoint,
-    PartitionProduceData,
     PartitionProduceResponse,
     ProduceRequest,
     ProduceResponse,
@@ -55,13 +55,17 @@ RECORD_ERRORS_MAX = 1_000
 """So many records of a refused batch are named."""
 NAMED_AT_ONCE_MAX = 500
 """To look for them in a larger batch would hold up the event loop."""
+_NO_RECORDS = memoryview(b"")
 
 
 def handle(request: ProduceRequest, context: RequestContext) -> object:
     """Append each batch; answered when the last one is done, at once if all are refused, never with acks=0."""
-    answer = _ProduceAnswer(context, request)
+    answer = _ProduceAnswer(context, request.acks, request.timeout_ms, perf_counter_ns())
+    if request.transactional_id is not None:
+        answer.membership = Membership(request.transactional_id, may_add=context.version >= ADDED_BY_PRODUCE_FROM)
     fault = _fault_of(request, context)
-    is_guarded = context.node.access.is_guarded
+    node = context.door.node
+    is_guarded = node.access.is_guarded
     now_ms = context.door.wall_ms()
     has_begun = False
     waiting: list[_Batch] = []
@@ -71,7 +75,7 @@ def handle(request: ProduceRequest, context: RequestContext) -> object:
         answer.topics.append(TopicProduceResponse(name, wanted.topic_id, responses))
         if wanted.topic_id != ZERO_UUID:
             try:
-                name = topic_of(context.node, name, wanted.topic_id).name
+                name = topic_of(node, name, wanted.topic_id).name
             except REFUSALS as error:
                 topic_fault = topic_fault or error
         if is_guarded and topic_fault is None:
@@ -82,7 +86,7 @@ def handle(request: ProduceRequest, context: RequestContext) -> object:
             if topic_fault is not None:
                 answer.refuse(name, response, topic_fault)
                 continue
-            batch = _Batch(name, wanted.topic_id, data, response)
+            batch = _Batch(name, wanted.topic_id, data.records or _NO_RECORDS, response)
             # What follows one that waits does so too: both may be for the same partition.
             if waiting or (has_begun and context.turn.is_over) or not answer.append_if_brief(batch, now_ms):
                 waiting.append(batch)
@@ -134,19 +138,14 @@ def _fault_of(request: ProduceRequest, context: RequestContext) -> Exception | N
     return None
 
 
-class _Batch:
+class _Batch(msgspec.Struct, eq=False):
     """What a request has for one partition, on its way."""
 
-    __slots__ = ("_header", "_topic_id", "content", "response", "topic")
-
-    def __init__(
-        self, topic: str, topic_id: bytes, data: PartitionProduceData, response: PartitionProduceResponse
-    ) -> None:
-        self.topic = topic
-        self._topic_id = topic_id
-        self.response = response
-        self.content = memoryview(b"") if data.records is None else data.records
-        self._header: BatchHeader | None = None
+    topic: str
+    topic_id: bytes
+    content: memoryview
+    response: PartitionProduceResponse
+    _header: BatchHeader | None = None
 
     def opened(self, context: RequestContext) -> tuple[PartitionApi, BatchHeader]:
         """The partition as it is now, and the header, which is right.
@@ -154,7 +153,7 @@ class _Batch:
         Raises: what the node says about the partition, and `store.batches.check` about the batch.
         """
         node = context.door.node
-        partition = node.partition(topic_of(node, self.topic, self._topic_id), self.response.index)
+        partition = node.partition(topic_of(node, self.topic, self.topic_id), self.response.index)
         if self.topic == OFFSETS_TOPIC:
             raise InvalidTopicError(f"{self.topic!r} is written by the nodes alone")
         header = self._header
@@ -166,28 +165,21 @@ class _Batch:
         return partition, header
 
 
-class _ProduceAnswer:
+class _ProduceAnswer(msgspec.Struct, eq=False):
     """Gathers the outcomes of one request; invariant: answered when `unfinished_count` falls to 0, or at expiry.
 
     The handler itself counts as unfinished until `end`.
     """
 
-    __slots__ = (
-        "acks", "begun_ns", "context", "has_refusal", "leaders", "membership", "timeout_ms", "topics",
-        "unfinished_count",
-    )  # fmt: skip
-
-    def __init__(self, context: RequestContext, request: ProduceRequest) -> None:
-        self.context = context
-        self.begun_ns = perf_counter_ns()
-        self.acks = request.acks
-        name = request.transactional_id
-        self.membership = None if name is None else Membership(name, may_add=context.version >= ADDED_BY_PRODUCE_FROM)
-        self.timeout_ms = request.timeout_ms
-        self.topics: list[TopicProduceResponse] = []
-        self.unfinished_count = 1
-        self.has_refusal = False
-        self.leaders: set[int] = set()
+    context: RequestContext
+    acks: int
+    timeout_ms: int
+    begun_ns: int
+    membership: Membership | None = None
+    topics: list[TopicProduceResponse] = []
+    unfinished_count: int = 1
+    has_refusal: bool = False
+    leaders: frozenset[int] = frozenset()
 
     def append_if_brief(self, batch: _Batch, now_ms: int) -> bool:
         """Hand a batch over or refuse it. False: that would hold up the event loop, and nothing was done."""
@@ -228,8 +220,8 @@ class _ProduceAnswer:
         if not self.unfinished_count:
             return self._response()
         context = self.context
-        wait_ms = min(max(self.timeout_ms, 0), context.settings.produce_wait_ms_max)
-        context.expires_ms = context.door.now_ms() + wait_ms
+        door = context.door
+        context.expires_ms = door.now_ms() + min(self.timeout_ms, door.settings.produce_wait_ms_max)
         context.expire = self._expire
         return PENDING
 
@@ -266,7 +258,7 @@ class _ProduceAnswer:
             return
         if (leader := leader_or_none(node, error, topic, response.index)) is not None:
             response.current_leader = LeaderIdAndEpoch(leader.node_id, leader.epoch)
-            self.leaders.add(leader.node_id)
+            self.leaders |= {leader.node_id}
 
     def _expire(self) -> None:
         """The client's patience is over; what is not committed now may still be."""
@@ -285,7 +277,10 @@ class _ProduceAnswer:
 
     def _response(self) -> ProduceResponse:
         self.context.door.metrics.produces.add(perf_counter_ns() - self.begun_ns)
-        return ProduceResponse(self.topics, node_endpoints=endpoints(self.context, self.leaders, NodeEndpoint))
+        response = ProduceResponse(self.topics)
+        if self.leaders:
+            response.node_endpoints = endpoints(self.context, self.leaders, NodeEndpoint)
+        return response
 
 
 UNFINISHED = -2

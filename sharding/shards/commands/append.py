@@ -11,7 +11,9 @@ Big-endian. Both timestamps are exact, but in old logs of topics without schema:
 import struct
 from typing import TYPE_CHECKING, ClassVar, Self
 
-from store.batches import BatchHeader, read_header
+import msgspec
+
+from store.batches import LOG_APPEND_TIME, BatchHeader, read_header
 
 from ...interfaces import Appended
 from ..producers import Sequenced
@@ -25,7 +27,7 @@ _WHOLE_HEAD = struct.Struct(">BBI16siqqiqq")
 assert _WHOLE_HEAD.size == COMMAND_HEAD.size + APPEND_HEAD.size, "no padding between the two heads"
 
 
-class Append:
+class Append(msgspec.Struct, eq=False):
     """A batch whose base offset and leader epoch are stamped; its buffer never changes again.
 
     `header` is the batch's header as admitted: of its fields, base offset and leader epoch may still be the client's;
@@ -35,31 +37,15 @@ class Append:
     TYPE: ClassVar[int] = 1
     VERSION: ClassVar[int] = 1
 
-    __slots__ = (
-        "base_offset", "batch", "greatest_ms", "header", "leader_epoch", "least_ms", "partition", "split", "topic_id",
-    )  # fmt: skip
-
-    def __init__(  # noqa: PLR0913, PLR0917  (one per produced batch: positional is twice as fast as keywords)
-        self,
-        topic_id: bytes,
-        partition: int,
-        split: int,
-        base_offset: int,
-        leader_epoch: int,
-        least_ms: int,
-        greatest_ms: int,
-        batch: Buffer,
-        header: BatchHeader,
-    ) -> None:
-        self.topic_id = topic_id
-        self.partition = partition
-        self.split = split
-        self.base_offset = base_offset
-        self.leader_epoch = leader_epoch
-        self.least_ms = least_ms
-        self.greatest_ms = greatest_ms
-        self.batch = batch
-        self.header = header
+    topic_id: bytes
+    partition: int
+    split: int
+    base_offset: int
+    leader_epoch: int
+    least_ms: int
+    greatest_ms: int
+    batch: Buffer
+    header: BatchHeader
 
     def __repr__(self) -> str:
         return f"Append({self.topic_id.hex()}-{self.partition}/{self.split} [{self.base_offset}, {self.end_offset}))"
@@ -69,16 +55,15 @@ class Append:
         return self.base_offset + self.header.last_offset_delta + 1
 
     @property
-    def sequenced_or_none(self) -> Sequenced | None:
+    def sequenced(self) -> Sequenced:
+        """Only of a batch with a producer id."""
         header = self.header
-        if header.producer_id < 0:
-            return None
         return Sequenced(header.producer_id, header.producer_epoch, header.base_sequence, header.record_count)
 
     @property
     def log_append_time_ms(self) -> int:
         """As a produce response carries it: -1 unless the topic stamps its records."""
-        return self.header.max_timestamp_ms if self.header.is_log_append_time else -1
+        return self.header.max_timestamp_ms if self.header.attributes & LOG_APPEND_TIME else -1
 
     def whole_head(self) -> bytes:
         """The command's head and fields in one piece; the batch follows it."""
@@ -106,4 +91,4 @@ class Append:
         chain = state.chains[self.topic_id, self.partition]
         chain.commit(self, at.segment, at.position + APPEND_HEAD.size)
         state.changed.add(chain)
-        return Appended(self.base_offset, self.log_append_time_ms, chain.newest.log_start)
+        return Appended(self.base_offset, self.log_append_time_ms, chain.splits[-1].log_start)
