@@ -93,7 +93,7 @@ class Cluster:
             peers = self.catalog_shard.group.configuration.peers
             left = {*self.catalog.left}
             members |= {
-                int(peer.node_id): Member(peer, "")
+                int(peer.node_id): Member(peer, self.me.host if peer.node_id == self.node_id else "")
                 for peer in peers
                 if (int(peer.node_id), peer.disk_id.encode()) not in left
             }

@@ -62,8 +62,8 @@ def partings(catalog: Catalog, members: Members, steady: Collection[int], full: 
         takers = {one: member for one, member in usable.items() if one in record.replicas or one not in full}
         for leaving in _crowding(record.replicas, record.origin, members):
             chosen = replacement_or_none(record.replicas, leaving, takers, replica_loads(catalog), {})
-            hosts = Counter(members[one].host for one in record.replicas if one != leaving)
-            if chosen is not None and hosts[members[chosen].host] < hosts[members[leaving].host]:
+            hosts = Counter(members[one].machine for one in record.replicas if one != leaving)
+            if chosen is not None and hosts[members[chosen].machine] < hosts[members[leaving].machine]:
                 return [_parted(one, leaving, chosen, members) for one in companions]
     return []
 
@@ -76,8 +76,8 @@ def origin_after(record: ShardRecord, replicas: Sequence[int], members: Members)
 
 def _crowding(replicas: Sequence[int], origin: Collection[int], members: Members) -> list[int]:
     """The stand-ins that share a host with another replica, the latest first."""
-    hosts = Counter(members[one].host for one in replicas if one in members)
-    return [one for one in reversed(replicas) if one not in origin and one in members and hosts[members[one].host] > 1]
+    hosts = Counter(members[one].machine for one in replicas if one in members)
+    return [one for one in reversed(replicas) if one not in origin and one in members and hosts[members[one].machine] > 1]
 
 
 def _parted(record: ShardRecord, leaving: int, chosen: int, members: Members) -> ShardRecord:

@@ -19,10 +19,15 @@ from .catalog import SLOTS, Catalog, TopicRecord
 
 
 class Member(NamedTuple):
-    """A node that may hold replicas; `host` is the label that replicas avoid to share."""
+    """A node that may hold replicas; `host` is the label that replicas avoid to share, empty until it registers."""
 
     peer: Peer
     host: str
+
+    @property
+    def machine(self) -> str | int:
+        """Its host. Only a founder has not told one, and no two founders are taken to share a machine."""
+        return self.host or self.peer.node_id
 
 
 Members = Mapping[int, Member]
@@ -60,9 +65,9 @@ def replica_lists(members: Members, replication_factor: int, per_node: int) -> l
 
 def _hosts_apart(members: Members) -> list[int]:
     """The nodes in a ring in which neighbours are on different hosts as far as that can be."""
-    by_host: dict[str, list[int]] = {}
+    by_host: dict[str | int, list[int]] = {}
     for node_id, member in sorted(members.items()):
-        by_host.setdefault(member.host, []).append(node_id)
+        by_host.setdefault(member.machine, []).append(node_id)
     rows = zip_longest(*sorted(by_host.values(), key=lambda one: (-len(one), one)))
     return [node_id for row in rows for node_id in row if node_id is not None]
 
@@ -72,8 +77,8 @@ def _set_from(nodes: Sequence[int], start: int, members: Members, count: int) ->
     ring = [nodes[(start + step) % len(nodes)] for step in range(len(nodes))]
     chosen: list[int] = []
     while len(chosen) < count:
-        hosts = Counter(members[one].host for one in chosen)
-        chosen.append(min((one for one in ring if one not in chosen), key=lambda one: hosts[members[one].host]))
+        hosts = Counter(members[one].machine for one in chosen)
+        chosen.append(min((one for one in ring if one not in chosen), key=lambda one: hosts[members[one].machine]))
     return chosen
 
 
@@ -90,11 +95,11 @@ def replacement_or_none(
     Its shards have the same replicas, so hosts rank alike for all of them.
     """
     left = [one for one in replicas if one != dead]
-    hosts = Counter(members[one].host for one in left if one in members)
+    hosts = Counter(members[one].machine for one in left if one in members)
     candidates = [one for one in members if one not in replicas]
 
     def rank(one: int) -> tuple[int, int, int, int]:
-        return hosts[members[one].host], -neighbours.get(one, 0), loads.get(one, 0), one
+        return hosts[members[one].machine], -neighbours.get(one, 0), loads.get(one, 0), one
 
     return min(candidates, key=rank, default=None)
 

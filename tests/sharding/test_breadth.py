@@ -4,7 +4,11 @@ from types import SimpleNamespace
 
 import pytest
 
+from raft.configuration import Peer
+from raft.interfaces import NodeId
+from sharding.cluster.catalog import Catalog
 from sharding.cluster.cluster import Cluster
+from sharding.cluster.placement import Member
 from sharding.interfaces import NewTopic
 from tests.support.node_cluster import node_cluster
 
@@ -24,6 +28,14 @@ def test_a_founder_that_is_slow_to_register_is_a_machine(hosts: dict[int, str], 
         node_id=1, me=SimpleNamespace(host="a"), router=SimpleNamespace(workers={1}), members=lambda: members
     )
     assert Cluster.breadth(cluster) == wanted
+
+
+def test_a_founder_knows_its_own_host_before_it_has_registered() -> None:
+    """Else its workers would pass for another machine."""
+    peers = [Peer(NodeId(1), "d1"), Peer(NodeId(11), "d11")]
+    shard = SimpleNamespace(group=SimpleNamespace(configuration=SimpleNamespace(peers=peers)))
+    cluster = SimpleNamespace(node_id=1, me=Member(peers[0], "a"), peers=(), catalog=Catalog(), catalog_shard=shard)
+    assert {node_id: one.host for node_id, one in Cluster.members(cluster).items()} == {1: "a", 11: ""}
 
 
 @pytest.mark.virtual_time

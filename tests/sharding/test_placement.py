@@ -50,6 +50,13 @@ def test_a_host_holds_two_replicas_only_when_there_are_too_few_hosts(sizes: list
         assert len({nodes[node].host for node in one}) == min(factor, len(sizes))
 
 
+@pytest.mark.parametrize("hosts", [("a", "a", "", ""), ("a", "a", "a", "", ""), ("a", "", "a", "", "")])
+def test_founders_that_have_not_registered_are_machines_of_their_own(hosts: tuple[str, ...]) -> None:
+    nodes = members(*hosts)
+    assert all([nodes[node].host for node in one].count("a") <= 1 for one in replica_lists(nodes, 3, 2))
+    assert nodes[replacement_or_none([1, 4, 9], 9, nodes, {}, {})].host == ""
+
+
 @given(first=st.integers(1, 6), more=st.integers(0, 4), factor=st.integers(1, 3), per_node=st.integers(1, 3))
 def test_a_class_is_completed_once_and_grows_with_the_nodes(first: int, more: int, factor: int, per_node: int) -> None:
     factor = min(factor, first)
