@@ -77,7 +77,9 @@ def origin_after(record: ShardRecord, replicas: Sequence[int], members: Members)
 def _crowding(replicas: Sequence[int], origin: Collection[int], members: Members) -> list[int]:
     """The stand-ins that share a host with another replica, the latest first."""
     hosts = Counter(members[one].machine for one in replicas if one in members)
-    return [one for one in reversed(replicas) if one not in origin and one in members and hosts[members[one].machine] > 1]
+    return [
+        one for one in reversed(replicas) if one not in origin and one in members and hosts[members[one].machine] > 1
+    ]
 
 
 def _parted(record: ShardRecord, leaving: int, chosen: int, members: Members) -> ShardRecord:

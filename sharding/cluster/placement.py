@@ -106,11 +106,7 @@ def replacement_or_none(
 
 def stream_neighbours(catalog: Catalog, shard_id: int) -> Counter[int]:
     """The nodes wanted by the other shards of the streams on this shard, by how many of these want them."""
-    neighbours: set[int] = set()
-    for topic in catalog.topics.values():
-        if shard_id in topic.shards and _is_stream(topic):
-            neighbours.update(topic.shards)
-    neighbours.discard(shard_id)
+    neighbours = {one for shards in catalog.stream_counts if shard_id in shards for one in shards} - {shard_id}
     return Counter(one for shard in neighbours if shard in catalog.shards for one in catalog.shards[shard].replicas)
 
 

@@ -19,6 +19,7 @@ from sharding.cluster.placement import (
     replicas_towards,
     shards_for,
     stream_companions,
+    stream_neighbours,
 )
 
 
@@ -206,3 +207,14 @@ def test_most_shards_draw_the_others_and_of_as_many_the_newest() -> None:
     assert apart(catalog, {1, 2, 3, 4}) == {3: (4, 1, 2)}
     catalog.remove_topic(b"t" * 16)
     assert apart(catalog, {1, 2, 3, 4}) == {}, "no stream holds them together"
+
+
+def test_the_neighbours_of_a_shard_cost_no_walk_through_the_topics() -> None:
+    catalog = Catalog()
+    for shard_id, replicas in enumerate([(1, 2), (2, 3), (3, 4), (5, 6)], 1):
+        catalog.add_shard(ShardRecord(shard_id, 2, replicas))
+    stream = {"view.enabled": "true"}
+    for number, (configs, shards) in enumerate([(stream, (1, 2)), (stream, (3, 1, 2)), ({}, (1, 4)), (stream, (3, 4))]):
+        catalog.add_topic(TopicRecord(bytes([number]) * 16, f"t{number}", 2, configs, 5, shards))
+    del catalog.topics
+    assert stream_neighbours(catalog, 1) == {2: 1, 3: 2, 4: 1}
