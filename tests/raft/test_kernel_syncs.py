@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from raft.files import kernel_syncs
+from raft.files import disk, kernel_syncs
 from raft.files.disk import LocalDisk, LocalFile, sync_all
 from raft.files.kernel_syncs import FILES_MAX, KernelSyncs
 
@@ -24,6 +24,15 @@ def files(tmp_path: Path) -> Iterator[list[LocalFile]]:
         file.close()
 
 
+@pytest.fixture
+def kernel(files: list[LocalFile]) -> KernelSyncs:
+    found = KernelSyncs.open_or_none()
+    if found is None or not found.sync([files[0].descriptor]):
+        pytest.skip("this kernel takes no syncs: the tests of refusals say what happens here")
+    return found
+
+
+@pytest.mark.usefixtures("kernel")
 def test_any_number_of_files_needs_no_sync_of_ours(files: list[LocalFile], monkeypatch: pytest.MonkeyPatch) -> None:
     counts, sync = list[int](), KernelSyncs.sync
     monkeypatch.setattr(KernelSyncs, "sync", lambda *given: counts.append(sync(*given)) or counts[-1])
@@ -32,10 +41,42 @@ def test_any_number_of_files_needs_no_sync_of_ours(files: list[LocalFile], monke
     assert counts == [FILES_MAX, 3]
 
 
+@pytest.mark.parametrize(
+    ("refused", "code"),
+    [
+        ("setup", errno.EPERM),  # seccomp
+        ("setup", errno.ENOSYS),  # built without it
+        ("setup", errno.EAGAIN),  # fs.aio-max-nr
+        ("submit", errno.EINVAL),  # before 4.18
+        ("submit", errno.EAGAIN),
+    ],
+)
+def test_where_the_kernel_refuses_each_file_is_synced_by_us(
+    files: list[LocalFile], monkeypatch: pytest.MonkeyPatch, refused: str, code: int
+) -> None:
+    def refusing(*numbers: int) -> int:
+        assert len(numbers) in {3, 4}, "nothing was taken, so nothing is waited for"
+        ctypes.set_errno(code)
+        return 0 if len(numbers) == 3 and refused == "submit" else -1
+
+    synced = list[int]()
+    monkeypatch.setattr(kernel_syncs, "_call", refusing)
+    monkeypatch.setattr(disk._syncers, "_unused", [])
+    monkeypatch.setattr(os, "fdatasync", synced.append)
+    sync_all(files)
+    assert sorted(synced) == sorted(file.descriptor for file in files)
+
+
+def test_the_kernel_takes_no_more_from_the_first_that_it_refuses(files: list[LocalFile], kernel: KernelSyncs) -> None:
+    reading, writing = os.pipe()
+    assert kernel.sync([files[0].descriptor, reading, files[1].descriptor]) == 1
+    os.close(reading)
+    os.close(writing)
+
+
 def test_what_the_kernel_does_not_take_is_synced_all_the_same(files: list[LocalFile]) -> None:
     """A pipe cannot be synced, whoever tries."""
     reading, writing = os.pipe()
-    assert KernelSyncs.open_or_none().sync([files[0].descriptor, reading, files[1].descriptor]) == 1
     with pytest.raises(OSError, match=os.strerror(errno.EINVAL)):
         sync_all([files[0], LocalFile(reading), files[1]])
     os.close(reading)
@@ -44,9 +85,9 @@ def test_what_the_kernel_does_not_take_is_synced_all_the_same(files: list[LocalF
 
 @pytest.mark.parametrize("failing", range(3))
 def test_a_failure_is_raised_when_all_have_ended_whatever_signals_come(
-    files: list[LocalFile], monkeypatch: pytest.MonkeyPatch, failing: int
+    files: list[LocalFile], kernel: KernelSyncs, monkeypatch: pytest.MonkeyPatch, failing: int
 ) -> None:
-    kernel, call, waits = KernelSyncs.open_or_none(), kernel_syncs._call, list[int]()
+    call, waits = kernel_syncs._call, list[int]()
 
     def one_at_a_time(*numbers: int) -> int:
         if len(numbers) == 4:  # io_submit
