@@ -10,6 +10,7 @@ sealed is left out, so that runs and live index never share an event.
 """
 
 import asyncio
+import itertools
 import logging
 from collections import OrderedDict, deque
 from collections.abc import Callable, Sequence
@@ -145,6 +146,7 @@ class LivePartition:
         # The decoder may be at work in a thread.
         self._must_forget_words = False
         self._waiters: list[tuple[int, int, asyncio.Future[None]]] = []
+        self._waiter_numbers = itertools.count()
         self._snapshot: IndexSnapshot | None = None
         self._failure: Exception | None = None
 
@@ -302,7 +304,7 @@ class LivePartition:
         if self._failure is not None:
             raise self._failure
         future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        heappush(self._waiters, (offset, id(future), future))
+        heappush(self._waiters, (offset, next(self._waiter_numbers), future))
         await future
 
     def fail(self, error: Exception) -> None:

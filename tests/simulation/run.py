@@ -9,7 +9,7 @@ import time
 import traceback
 import warnings
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -17,8 +17,13 @@ from unittest.mock import patch
 
 import anyio
 import anyio.to_thread
+import pyarrow as pa  # noqa: F401 - until it is loaded answers go by a thread: a first history would be another one
+from anyio._backends._asyncio import CancelScope
 
 from raft.formats import OWN
+from sharding.shards.shard import Shard
+from sharding.shards.shard_state import Chain
+from sharding.streams.historic import HistoricSplit
 from tests.support.next_commands import NEXT
 
 from .changing import Mover, Recreator
@@ -40,6 +45,8 @@ SETTLE_S = 30.0
 FAULTS = (AssertionError, LookupError, TypeError, ValueError, AttributeError, RuntimeError)
 _FROZEN: list[bool] = []
 PROBLEMS_MAX = 20
+# Sets of these are gone through.
+NUMBERED = (Chain, Shard, HistoricSplit, CancelScope)
 STREAM_CONFIGS = {
     "schema": SCHEMA.schema_text(),
     "aggregates": SCHEMA.aggregates_text(),
@@ -383,6 +390,7 @@ def surroundings(world: World) -> Iterator[None]:
     with (
         patch("anyio.to_thread.run_sync", run_sync),
         patch("time.monotonic", monotonic),
+        numbered(NUMBERED),
     ):
         root.setLevel(logging.ERROR)
         root.handlers = [heard]
@@ -391,6 +399,21 @@ def surroundings(world: World) -> Iterator[None]:
         finally:
             root.setLevel(level)
             root.handlers = handlers
+
+
+@contextmanager
+def numbered(kinds: Iterable[type]) -> Iterator[None]:
+    """Their objects are hashed by when that first happens, not by addresses, which tell of all histories before."""
+    # Each is kept, so that its address is not given to another.
+    known: dict[int, tuple[int, object]] = {}
+
+    def number_of(one: object) -> int:
+        return known.setdefault(id(one), (len(known), one))[0]
+
+    with ExitStack() as stack:
+        for kind in kinds:
+            stack.enter_context(patch.object(kind, "__hash__", number_of))
+        yield
 
 
 class _Faults(logging.Handler):

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.simulation.engines import ENGINES
-from tests.simulation.run import simulate
+from tests.simulation.run import NUMBERED, numbered, simulate
 
 ROOT = Path(__file__).parent.parent.parent
 SEEDS = range(20)
@@ -17,6 +17,10 @@ STREAM_SEED = 5  # one with streams, which cost most
 ONE = (
     "import sys; from tests.simulation.run import simulate; "
     "print(simulate(int(sys.argv[1]), sys.argv[2], seconds=1.0).digest)"
+)
+TWICE = (
+    "from tests.simulation.run import simulate; "
+    "print(*(simulate(3, seconds=1.5, has_streams=True).digest for _ in range(2)))"
 )
 
 
@@ -39,6 +43,21 @@ def test_a_seed_gives_one_trace_in_every_process(engine: str) -> None:
     assert len(digests) == 1
 
 
+@pytest.mark.timeout(240)
+def test_the_first_history_of_a_process_is_as_any_later_one() -> None:
+    """This one asks a stream, for which modules are loaded."""
+    first, second = _printed(TWICE).split()
+    assert first == second
+
+
+@pytest.mark.parametrize("kind", NUMBERED)
+def test_the_order_of_a_set_does_not_come_from_addresses(kind: type) -> None:
+    made = [object.__new__(kind) for _ in range(50)]
+    for order in (made, made[::-1]):
+        with numbered(NUMBERED):
+            assert [*{*order}] == order
+
+
 def test_engines_and_seeds_give_different_histories() -> None:
     digests = {
         simulate(seed, engine, seconds=0.3, nodes=1, has_streams=False).digest for seed in (1, 2) for engine in ENGINES
@@ -47,8 +66,12 @@ def test_engines_and_seeds_give_different_histories() -> None:
 
 
 def _digest(seed: int, engine: str, hash_seed: str) -> str:
+    return _printed(ONE, str(seed), engine, hash_seed=hash_seed)
+
+
+def _printed(program: str, *given: str, hash_seed: str = "1") -> str:
     done = subprocess.run(
-        [sys.executable, "-c", ONE, str(seed), engine],
+        [sys.executable, "-c", program, *given],
         cwd=ROOT,
         env={**os.environ, "PYTHONHASHSEED": hash_seed, "PYTHONPATH": str(ROOT)},
         capture_output=True,
