@@ -27,6 +27,7 @@ import numpy as np
 
 from . import aggregates
 from .aggregates import NOTHING, AttributeSummary, Edge, Summary, merge_attribute
+from .allowance import before_records
 from .blocks import Block, Column, Int32Array, Int64Array
 from .emission import Ledger
 from .errors import DamagedIndexError, DamagedRunError
@@ -323,7 +324,7 @@ class RunFile:
         return records_in(self.table(partitions, offsets))
 
     def table(self, partitions: Int32Array, offsets: Int64Array) -> RecordTable[Headers]:
-        """The same by column."""
+        """The same by column. Raises: BeyondAllowanceError."""
         return table_of(self.rows(self.rows_at(partitions, offsets), [*KEY_COLUMNS, *RECORD_COLUMNS]))
 
     def rows_at(self, partitions: Int32Array, offsets: Int64Array) -> Int64Array:
@@ -343,7 +344,7 @@ class RunFile:
         return rows
 
     def rows(self, rows: Int64Array, names: Sequence[str]) -> pa.Table:
-        """These rows in the given order, with the stored columns of these names."""
+        """These rows in the given order, with the stored columns of these names. Raises: BeyondAllowanceError."""
         import pyarrow as pa
 
         order = np.argsort(rows, kind="stable")
@@ -360,6 +361,7 @@ class RunFile:
                 taken = [column.slice(int(inside[0]), end - start) for column in columns]
             else:
                 taken = [column.take(pa.array(inside, pa.int64())) for column in columns]
+            before_records(sum(one.nbytes for name, one in zip(names, taken, strict=True) if name in RECORD_COLUMNS))
             parts.append(pa.table(taken, names=list(names)))
             start = end
         table = pa.concat_tables(parts) if parts else self._columns.file.schema_arrow.empty_table().select(list(names))

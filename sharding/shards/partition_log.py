@@ -6,6 +6,7 @@ from functools import partial
 import numpy as np
 
 from raft.errors import SegmentReleasedError
+from store.allowance import before_records
 from store.batches import BatchHeader, Positions, positions, read_header, split_batches
 from store.blocks import Int32Array, Int64Array
 from store.cache import BytesCache
@@ -150,7 +151,8 @@ class PartitionLog:
     def table(self, partitions: Int32Array, offsets: Int64Array) -> RecordTable[Headers]:
         """The records at these offsets, in the order given.
 
-        Raises: DamagedIndexError where there is none, NotLeaderError where compaction has taken one away.
+        Raises: DamagedIndexError where there is none, NotLeaderError where compaction has taken one away,
+        BeyondAllowanceError.
         """
         del partitions  # all of this partition
         order = np.argsort(offsets, kind="stable")
@@ -211,7 +213,11 @@ def _records_at(decoded: Positions, rows: Int64Array) -> RecordTable[Headers]:
         return RecordTable()
     first = int(decoded.record_ends[rows[0] - 1]) if rows[0] else 0
     ends = decoded.record_ends[rows]
-    data = bytes(decoded.payload[first : ends[-1]])
+    end = int(ends[-1])
+    is_gapless = int(rows[-1]) - int(rows[0]) == len(rows) - 1
+    between = 0 if is_gapless else int((decoded.record_ends[rows[1:] - 1] - ends[:-1]).sum())
+    before_records(end - first - between)
+    data = bytes(decoded.payload[first:end])
 
     def pieces(starts: Int64Array, ends: Int64Array) -> list[bytes | None]:
         places = zip(starts[rows].tolist(), ends[rows].tolist(), strict=True)

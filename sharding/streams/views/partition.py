@@ -18,6 +18,7 @@ import anyio.to_thread
 import msgspec
 import numpy as np
 
+from store.allowance import BeyondAllowanceError, reading_at_most
 from store.batches import BatchHeader, build, build_table, empty_batch
 from store.blocks import Int64Array
 from store.emission import Ledger, ViewKind
@@ -50,6 +51,8 @@ from .stretches import Emitted, Key, Stretch, emitted, first_at_or_after, greate
 BATCH_RECORDS_MAX = 1000
 FIRST_RECORDS = 64
 READ_RECORDS_MAX = 4096
+# Records that turn out too large are asked for again, so many times fewer.
+FEWER = 8
 # What a record takes in a batch beside its key, value and headers, about.
 RECORD_BYTES = 12
 PLACES_MAX = 1024
@@ -352,11 +355,12 @@ class ViewPartition:
     ) -> tuple[RecordTable[bytes], tuple[int, Key] | None]:
         """Records of the half-open ranks, about `bytes_max` bytes, at least one; and (rank reached, event before it).
 
-        Without any: all ranks up to the one reached are empty.
+        Without any: all ranks up to the one reached are empty. How many are read at once is a guess from those before;
+        a read is given up where all would be more than twice `bytes_max`, unless it is of one record.
         """
         rows = RecordTable[bytes]()
         at, end_rank = ranks
-        size = 0
+        size, count_max = 0, READ_RECORDS_MAX
         last: Emitted | None = None
         for make in makers:
             stretch = make()
@@ -364,13 +368,19 @@ class ViewPartition:
                 done = 0
                 while done < len(part.block):
                     mean = size / len(rows) if rows else bytes_max / FIRST_RECORDS
-                    count = min(READ_RECORDS_MAX, max(1, int((bytes_max - size) / max(1.0, mean))))
-                    last = Emitted(sliced(part.block, done, done + count), part.first_rank + done, part.is_late)
-                    done += len(last.block)
-                    at = last.end_rank
-                    read = records_of(stretch, last, *hidden)
-                    # Empty ranks count, too: a fetch passes so many, and the next one goes on.
-                    size += _size_of(read) + RECORD_BYTES * len(last.block)
+                    count = min(count_max, len(part.block) - done, max(1, int((bytes_max - size) / max(1.0, mean))))
+                    asked = Emitted(sliced(part.block, done, done + count), part.first_rank + done, part.is_late)
+                    try:
+                        with reading_at_most(2 * bytes_max - size if count > 1 else None) as allowance:
+                            read = records_of(stretch, asked, *hidden)
+                    except BeyondAllowanceError:
+                        # The fetch ends among these, so it need never take more at once again.
+                        count_max = max(1, count // FEWER)
+                        continue
+                    last, at = asked, asked.end_rank
+                    done += count
+                    # Empty ranks count, and what was read of erased records: the next fetch goes on behind them.
+                    size += max(_size_of(read), allowance.read_bytes) + RECORD_BYTES * count
                     if size >= bytes_max:
                         read, last = _shortened(read, last, size - bytes_max)
                         rows.extend(read)
