@@ -13,6 +13,7 @@ from typing import Final
 from .apis import SpokenApi
 from .errors import GenerateError
 from .functions import (
+    ENCODED_AHEAD,
     LOCAL_NAMES,
     FunctionEmitter,
     ModuleParts,
@@ -21,7 +22,7 @@ from .functions import (
     needs_fresh_default,
     struct_name,
 )
-from .schemas import FieldSchema, MessageSchema, StructSchema, Versions, has_records, structs_of
+from .schemas import FieldSchema, MessageSchema, StructSchema, Versions, has_records, snake, structs_of
 
 PYTHON_TYPES: Final = {
     "bool": "bool",
@@ -70,10 +71,20 @@ class ModuleEmitter:
                 ")",
                 "",
             ]
+        for structure in structs_of(self.response.top, self.parts.versions):
+            if structure.name in ENCODED_AHEAD:
+                tables += self._encoders_of(structure)
         body = "\n\n\n".join(
             [*self.classes, *(text.replace("@name", name) for text, name in self.parts.functions.items())]
         )
         return "\n".join([*self._head(body + "\n".join(tables)), "\n" + body + "\n\n", *tables])
+
+    def _encoders_of(self, structure: StructSchema) -> list[str]:
+        """Return the table of the encoders of a part of the response."""
+        name = structure.name
+        encode = {v: self._emitter(self.response, v, is_fast=True).encoder(structure) for v in self.parts.versions}
+        head = f"{snake(name).upper()}_ENCODERS: Final[dict[int, Callable[[{name}], list[Buffer]]]] = encoders("
+        return [head, *ranges_of(encode), ")", ""]
 
     def _emitter(self, schema: MessageSchema, version: int, is_fast: bool) -> FunctionEmitter:
         return FunctionEmitter(self.parts, schema, version, is_fast)
@@ -162,6 +173,7 @@ PRIMITIVE_NAMES: Final = (
     "BYTE",
     "Buffer",
     "COMPACT_NULL",
+    "Encoded",
     "LEGACY_NULL",
     "Message",
     "Records",

@@ -18,6 +18,9 @@ LOCAL_NAMES: Final = frozenset(
 )
 """What generated functions call their own variables: no field may be called so."""
 
+ENCODED_AHEAD: Final = ("MetadataResponseTopic", "MetadataResponsePartition")
+"""Structures of responses of which there may be too many for one step: an array of them may be an `Encoded`."""
+
 
 @dataclass(slots=True)
 class ModuleParts:
@@ -322,6 +325,9 @@ class FunctionEmitter:
         inner = self._encode_size("i")
         if found.kind in FIXED_CODES and found.kind != "uuid":
             inner.append(f'    w(pack(f">{{len(x)}}{FIXED_CODES[found.kind]}", *x))')
+        elif found.structure is not None and found.structure.name in ENCODED_AHEAD:
+            inner += ["    if type(x) is Encoded:", "        w(x.content)", "    else:", "        for item in x:"]
+            inner.append(f"            {self._call(found.structure, 'item')}")
         else:
             inner.append("    for item in x:")
             if found.structure is not None:

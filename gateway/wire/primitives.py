@@ -9,7 +9,7 @@ Source: Kafka protocol guide, KIP-482.
 import struct
 from collections.abc import Callable, Iterable, Sequence
 from struct import Struct
-from typing import Final, TypeVar, cast, final
+from typing import Final, NoReturn, TypeVar, cast, final
 
 from .errors import MalformedError, UnencodableError
 
@@ -68,6 +68,30 @@ class Message:
             f"{name}={'…' if name in SECRET_FIELDS else repr(getattr(self, name))}" for name in self.__slots__
         )
         return f"{type(self).__name__}({fields})"
+
+
+class Encoded(Sequence[NoReturn]):
+    """In place of a long array: its elements, encoded one by one in the message's version. They cannot be read again.
+
+    Only for arrays of `functions.ENCODED_AHEAD`.
+    """
+
+    __slots__ = ("_count", "content")
+
+    def __init__(self) -> None:
+        self._count = 0
+        self.content = bytearray()
+
+    def add(self, element: Iterable[Buffer]) -> None:
+        self._count += 1
+        for part in element:
+            self.content += part
+
+    def __len__(self) -> int:
+        return self._count
+
+    def __getitem__(self, index: int | slice) -> NoReturn:
+        raise TypeError("the elements are encoded already")
 
 
 def _is_same(first: object, second: object) -> bool:

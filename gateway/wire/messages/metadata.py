@@ -11,6 +11,7 @@ from ..primitives import (
     BYTE,
     Buffer,
     COMPACT_NULL,
+    Encoded,
     LEGACY_NULL,
     Message,
     ZERO_UUID,
@@ -962,8 +963,11 @@ def _encode_metadata_response_topic_0(o, w):
     w(x)
     x = o.partitions
     w(_i.pack(len(x)))
-    for item in x:
-        _encode_metadata_response_partition_0(item, w)
+    if type(x) is Encoded:
+        w(x.content)
+    else:
+        for item in x:
+            _encode_metadata_response_partition_0(item, w)
 
 
 def _encode_metadata_response_0(o, w):
@@ -975,8 +979,11 @@ def _encode_metadata_response_0(o, w):
         _encode_metadata_response_broker_0(item, w)
     x = o.topics
     w(_i.pack(len(x)))
-    for item in x:
-        _encode_metadata_response_topic_0(item, w)
+    if type(x) is Encoded:
+        w(x.content)
+    else:
+        for item in x:
+            _encode_metadata_response_topic_0(item, w)
 
 
 def _encode_metadata_response_broker_1(o, w):
@@ -998,8 +1005,11 @@ def _encode_metadata_response_topic_1(o, w):
     w(_t.pack(o.is_internal))
     x = o.partitions
     w(_i.pack(len(x)))
-    for item in x:
-        _encode_metadata_response_partition_0(item, w)
+    if type(x) is Encoded:
+        w(x.content)
+    else:
+        for item in x:
+            _encode_metadata_response_partition_0(item, w)
 
 
 def _encode_metadata_response_1(o, w):
@@ -1012,8 +1022,11 @@ def _encode_metadata_response_1(o, w):
     w(_i.pack(o.controller_id))
     x = o.topics
     w(_i.pack(len(x)))
-    for item in x:
-        _encode_metadata_response_topic_1(item, w)
+    if type(x) is Encoded:
+        w(x.content)
+    else:
+        for item in x:
+            _encode_metadata_response_topic_1(item, w)
 
 
 def _encode_metadata_response_2(o, w):
@@ -1027,8 +1040,11 @@ def _encode_metadata_response_2(o, w):
     w(_i.pack(o.controller_id))
     x = o.topics
     w(_i.pack(len(x)))
-    for item in x:
-        _encode_metadata_response_topic_1(item, w)
+    if type(x) is Encoded:
+        w(x.content)
+    else:
+        for item in x:
+            _encode_metadata_response_topic_1(item, w)
 
 
 def _encode_metadata_response_3(o, w):
@@ -1043,8 +1059,11 @@ def _encode_metadata_response_3(o, w):
     w(_i.pack(o.controller_id))
     x = o.topics
     w(_i.pack(len(x)))
-    for item in x:
-        _encode_metadata_response_topic_1(item, w)
+    if type(x) is Encoded:
+        w(x.content)
+    else:
+        for item in x:
+            _encode_metadata_response_topic_1(item, w)
 
 
 def _encode_metadata_response_partition_5(o, w):
@@ -1070,8 +1089,11 @@ def _encode_metadata_response_topic_5(o, w):
     w(_t.pack(o.is_internal))
     x = o.partitions
     w(_i.pack(len(x)))
-    for item in x:
-        _encode_metadata_response_partition_5(item, w)
+    if type(x) is Encoded:
+        w(x.content)
+    else:
+        for item in x:
+            _encode_metadata_response_partition_5(item, w)
 
 
 def _encode_metadata_response_5(o, w):
@@ -1086,8 +1108,11 @@ def _encode_metadata_response_5(o, w):
     w(_i.pack(o.controller_id))
     x = o.topics
     w(_i.pack(len(x)))
-    for item in x:
-        _encode_metadata_response_topic_5(item, w)
+    if type(x) is Encoded:
+        w(x.content)
+    else:
+        for item in x:
+            _encode_metadata_response_topic_5(item, w)
 
 
 def _encode_metadata_response_partition_7(o, w):
@@ -1113,8 +1138,11 @@ def _encode_metadata_response_topic_7(o, w):
     w(_t.pack(o.is_internal))
     x = o.partitions
     w(_i.pack(len(x)))
-    for item in x:
-        _encode_metadata_response_partition_7(item, w)
+    if type(x) is Encoded:
+        w(x.content)
+    else:
+        for item in x:
+            _encode_metadata_response_partition_7(item, w)
 
 
 def _encode_metadata_response_7(o, w):
@@ -1129,8 +1157,11 @@ def _encode_metadata_response_7(o, w):
     w(_i.pack(o.controller_id))
     x = o.topics
     w(_i.pack(len(x)))
-    for item in x:
-        _encode_metadata_response_topic_7(item, w)
+    if type(x) is Encoded:
+        w(x.content)
+    else:
+        for item in x:
+            _encode_metadata_response_topic_7(item, w)
 
 
 def _encode_metadata_response_topic_8(o, w):
@@ -1141,8 +1172,11 @@ def _encode_metadata_response_topic_8(o, w):
     w(_t.pack(o.is_internal))
     x = o.partitions
     w(_i.pack(len(x)))
-    for item in x:
-        _encode_metadata_response_partition_7(item, w)
+    if type(x) is Encoded:
+        w(x.content)
+    else:
+        for item in x:
+            _encode_metadata_response_partition_7(item, w)
     w(_i.pack(o.topic_authorized_operations))
 
 
@@ -1156,8 +1190,11 @@ def _encode_metadata_response_8(o, w):
     w(_i.pack(o.controller_id))
     x = o.topics
     w(_i.pack(len(x)))
-    for item in x:
-        _encode_metadata_response_topic_8(item, w)
+    if type(x) is Encoded:
+        w(x.content)
+    else:
+        for item in x:
+            _encode_metadata_response_topic_8(item, w)
     w(_i.pack(o.cluster_authorized_operations))
 
 
@@ -1199,8 +1236,11 @@ def _encode_metadata_response_topic_9(o, w):
     x = o.partitions
     n = len(x) + 1
     w(BYTE[n] if n < 128 else unsigned(n))
-    for item in x:
-        _encode_metadata_response_partition_9(item, w)
+    if type(x) is Encoded:
+        w(x.content)
+    else:
+        for item in x:
+            _encode_metadata_response_partition_9(item, w)
     w(_iB.pack(o.topic_authorized_operations, 0))
 
 
@@ -1216,8 +1256,11 @@ def _encode_metadata_response_9(o, w):
     x = o.topics
     n = len(x) + 1
     w(BYTE[n] if n < 128 else unsigned(n))
-    for item in x:
-        _encode_metadata_response_topic_9(item, w)
+    if type(x) is Encoded:
+        w(x.content)
+    else:
+        for item in x:
+            _encode_metadata_response_topic_9(item, w)
     w(_iB.pack(o.cluster_authorized_operations, 0))
 
 
@@ -1231,8 +1274,11 @@ def _encode_metadata_response_topic_10(o, w):
     x = o.partitions
     n = len(x) + 1
     w(BYTE[n] if n < 128 else unsigned(n))
-    for item in x:
-        _encode_metadata_response_partition_9(item, w)
+    if type(x) is Encoded:
+        w(x.content)
+    else:
+        for item in x:
+            _encode_metadata_response_partition_9(item, w)
     w(_iB.pack(o.topic_authorized_operations, 0))
 
 
@@ -1248,8 +1294,11 @@ def _encode_metadata_response_10(o, w):
     x = o.topics
     n = len(x) + 1
     w(BYTE[n] if n < 128 else unsigned(n))
-    for item in x:
-        _encode_metadata_response_topic_10(item, w)
+    if type(x) is Encoded:
+        w(x.content)
+    else:
+        for item in x:
+            _encode_metadata_response_topic_10(item, w)
     w(_iB.pack(o.cluster_authorized_operations, 0))
 
 
@@ -1267,8 +1316,11 @@ def _encode_metadata_response_11(o, w):
     x = o.topics
     n = len(x) + 1
     w(BYTE[n] if n < 128 else unsigned(n))
-    for item in x:
-        _encode_metadata_response_topic_10(item, w)
+    if type(x) is Encoded:
+        w(x.content)
+    else:
+        for item in x:
+            _encode_metadata_response_topic_10(item, w)
     w(COMPACT_NULL)
 
 
@@ -1279,8 +1331,11 @@ def _encode_metadata_response_topic_12(o, w):
     x = o.partitions
     n = len(x) + 1
     w(BYTE[n] if n < 128 else unsigned(n))
-    for item in x:
-        _encode_metadata_response_partition_9(item, w)
+    if type(x) is Encoded:
+        w(x.content)
+    else:
+        for item in x:
+            _encode_metadata_response_partition_9(item, w)
     w(_iB.pack(o.topic_authorized_operations, 0))
 
 
@@ -1298,8 +1353,11 @@ def _encode_metadata_response_12(o, w):
     x = o.topics
     n = len(x) + 1
     w(BYTE[n] if n < 128 else unsigned(n))
-    for item in x:
-        _encode_metadata_response_topic_12(item, w)
+    if type(x) is Encoded:
+        w(x.content)
+    else:
+        for item in x:
+            _encode_metadata_response_topic_12(item, w)
     w(COMPACT_NULL)
 
 
@@ -1317,8 +1375,11 @@ def _encode_metadata_response_13(o, w):
     x = o.topics
     n = len(x) + 1
     w(BYTE[n] if n < 128 else unsigned(n))
-    for item in x:
-        _encode_metadata_response_topic_12(item, w)
+    if type(x) is Encoded:
+        w(x.content)
+    else:
+        for item in x:
+            _encode_metadata_response_topic_12(item, w)
     w(_hB.pack(o.error_code, 0))
 
 
@@ -1368,4 +1429,22 @@ RESPONSE_ENCODERS: Final[dict[int, Callable[[MetadataResponse], list[Buffer]]]] 
     (11, 11, _encode_metadata_response_11),
     (12, 12, _encode_metadata_response_12),
     (13, 13, _encode_metadata_response_13),
+)
+
+METADATA_RESPONSE_TOPIC_ENCODERS: Final[dict[int, Callable[[MetadataResponseTopic], list[Buffer]]]] = encoders(
+    (0, 0, _encode_metadata_response_topic_0),
+    (1, 4, _encode_metadata_response_topic_1),
+    (5, 6, _encode_metadata_response_topic_5),
+    (7, 7, _encode_metadata_response_topic_7),
+    (8, 8, _encode_metadata_response_topic_8),
+    (9, 9, _encode_metadata_response_topic_9),
+    (10, 11, _encode_metadata_response_topic_10),
+    (12, 13, _encode_metadata_response_topic_12),
+)
+
+METADATA_RESPONSE_PARTITION_ENCODERS: Final[dict[int, Callable[[MetadataResponsePartition], list[Buffer]]]] = encoders(
+    (0, 4, _encode_metadata_response_partition_0),
+    (5, 6, _encode_metadata_response_partition_5),
+    (7, 8, _encode_metadata_response_partition_7),
+    (9, 13, _encode_metadata_response_partition_9),
 )
