@@ -1,6 +1,9 @@
 """Metadata: brokers, topics, leaders. Source: KIP-4, KIP-516 (topic ids), KIP-430 (authorized operations).
 
 Views are listed only when named: a client that subscribes by pattern must not find itself reading them.
+
+A large answer is described and encoded in turns. Each partition is then as it was in its turn, and a topic is there
+with all its partitions or not at all.
 """
 
 from collections.abc import Iterator, Sequence
@@ -8,11 +11,21 @@ from contextlib import suppress
 from uuid import UUID
 
 from sharding.access.interfaces import Operation, ResourceType
-from sharding.errors import ClosingError, InvalidRequestError, NotLeaderError, TimedOutError, UnknownTopicError
+from sharding.errors import (
+    ClosingError,
+    InvalidRequestError,
+    NotLeaderError,
+    TimedOutError,
+    UnknownPartitionError,
+    UnknownTopicError,
+    UnknownTopicIdError,
+)
 from sharding.interfaces import OFFSETS_TOPIC, NodeApi, Topic
 
 from ...wire.error_codes import ErrorCode
 from ...wire.messages.metadata import (
+    METADATA_RESPONSE_PARTITION_ENCODERS,
+    METADATA_RESPONSE_TOPIC_ENCODERS,
     MetadataRequest,
     MetadataRequestTopic,
     MetadataResponse,
@@ -20,7 +33,7 @@ from ...wire.messages.metadata import (
     MetadataResponsePartition,
     MetadataResponseTopic,
 )
-from ...wire.primitives import ZERO_UUID
+from ...wire.primitives import ZERO_UUID, Encoded
 from .. import operations
 from ..context import RequestContext
 from ..error_map import REFUSALS
@@ -31,12 +44,18 @@ from ..rights import check_topic, check_topic_or_cluster, may
 NULL_NAMES_FROM = 12
 AT_ONCE_MAX = 100
 """So many topics are described in one step."""
+PARTITIONS_AT_ONCE_MAX = 500
+"""And so many partitions: about 5 ms."""
+PARTITIONS_TOGETHER = 50
+"""Described between two looks at the clock."""
 SAYS_AUTO_FROM = 4
 """A request says whether it may create topics."""
+GONE = (UnknownTopicError, UnknownTopicIdError, UnknownPartitionError)
+"""What is said of the partitions of a topic that was deleted meanwhile."""
 
 
 def handle(request: MetadataRequest, context: RequestContext) -> object:
-    """At once, but for very many topics, those that are to be created, and where others lead, or nobody."""
+    """At once, but for very many topics or partitions, for new topics, and where others lead, or nobody."""
     node, wanted = context.node, request.topics and _once(request.topics)
     # Version 0 knows no null: there an empty list means all topics, from 1 on it means none.
     if wanted is None or (context.version == 0 and not wanted):
@@ -46,7 +65,7 @@ def handle(request: MetadataRequest, context: RequestContext) -> object:
     if wanted is not None and any(_is_to_be_made(topic, request, node) for topic in wanted):
         return _create_and_answer(wanted, request, context)
     known = [*_known(wanted, node)]
-    if node.leaders.are_here(known):
+    if sum(topic.partition_count for topic in known) <= PARTITIONS_AT_ONCE_MAX and node.leaders.are_here(known):
         return _response([*_topics(wanted, request, context)], request, context)
     return _answer_when_led(known, wanted, request, context)
 
@@ -68,7 +87,15 @@ async def _answer_when_led(
     context: RequestContext,
 ) -> MetadataResponse:
     await context.node.leaders.until_known(known)
-    topics = [topic async for topic in context.in_turns(_topics(wanted, request, context))]
+    topics, encode = Encoded(), METADATA_RESPONSE_TOPIC_ENCODERS[context.version]
+    if wanted is not None:
+        async for one in context.in_turns(wanted):
+            topics.add(encode(await _named_in_turns(one, request, context)))
+        return _response(topics, request, context)
+    async for topic in context.in_turns(context.node.topics()):
+        if may(context, Operation.DESCRIBE, ResourceType.TOPIC, topic.name):
+            with suppress(*GONE):
+                topics.add(encode(await _described_in_turns(topic, request, context)))
     return _response(topics, request, context)
 
 
@@ -80,7 +107,7 @@ def _topics(
         return
     for topic in context.node.topics():
         if may(context, Operation.DESCRIBE, ResourceType.TOPIC, topic.name):
-            yield _described(topic, request, context)
+            yield _described(topic, _partitions(topic, context.node), request, context)
 
 
 def _once(wanted: Sequence[MetadataRequestTopic]) -> Sequence[MetadataRequestTopic]:
@@ -100,15 +127,15 @@ def _known(wanted: Sequence[MetadataRequestTopic] | None, node: NodeApi) -> Iter
 async def _create_and_answer(
     wanted: Sequence[MetadataRequestTopic], request: MetadataRequest, context: RequestContext
 ) -> MetadataResponse:
-    topics: list[MetadataResponseTopic] = []
+    topics, encode = Encoded(), METADATA_RESPONSE_TOPIC_ENCODERS[context.version]
     async for topic in context.in_turns(wanted):
         try:
             if topic.name is not None and _is_to_be_made(topic, request, context.node):
                 await _ensure(topic.name, context)
         except REFUSALS as error:
-            topics.append(MetadataResponseTopic(context.refuse(error), topic.name))
+            topics.add(encode(MetadataResponseTopic(context.refuse(error), topic.name)))
         else:
-            topics.append(_named(topic, request, context))
+            topics.add(encode(await _named_in_turns(topic, request, context)))
     return _response(topics, request, context)
 
 
@@ -145,17 +172,41 @@ def _is_to_be_made(wanted: MetadataRequestTopic, request: MetadataRequest, node:
 
 def _named(wanted: MetadataRequestTopic, request: MetadataRequest, context: RequestContext) -> MetadataResponseTopic:
     try:
-        if wanted.topic_id == ZERO_UUID and wanted.name is not None:
-            check_topic(context, Operation.DESCRIBE, wanted.name)
-        topic = _found(wanted, context.node)
-        if wanted.topic_id != ZERO_UUID:
-            check_topic(context, Operation.DESCRIBE, topic.name)
+        topic = _allowed(wanted, context)
     except REFUSALS as error:
-        name = wanted.name
-        if name is None and context.version < NULL_NAMES_FROM:
-            name = ""
-        return MetadataResponseTopic(context.refuse(error), name, wanted.topic_id)
-    return _described(topic, request, context)
+        return _refused(wanted, error, context)
+    return _described(topic, _partitions(topic, context.node), request, context)
+
+
+async def _named_in_turns(
+    wanted: MetadataRequestTopic, request: MetadataRequest, context: RequestContext
+) -> MetadataResponseTopic:
+    try:
+        topic = _allowed(wanted, context)
+    except REFUSALS as error:
+        return _refused(wanted, error, context)
+    try:
+        return await _described_in_turns(topic, request, context)
+    except GONE:
+        unknown = UnknownTopicError if wanted.topic_id == ZERO_UUID else UnknownTopicIdError
+        return _refused(wanted, unknown(topic.name), context)
+
+
+def _allowed(wanted: MetadataRequestTopic, context: RequestContext) -> Topic:
+    """Raises: as `_found`, and what refuses who may not see it."""
+    if wanted.topic_id == ZERO_UUID and wanted.name is not None:
+        check_topic(context, Operation.DESCRIBE, wanted.name)
+    topic = _found(wanted, context.node)
+    if wanted.topic_id != ZERO_UUID:
+        check_topic(context, Operation.DESCRIBE, topic.name)
+    return topic
+
+
+def _refused(wanted: MetadataRequestTopic, error: Exception, context: RequestContext) -> MetadataResponseTopic:
+    name = wanted.name
+    if name is None and context.version < NULL_NAMES_FROM:
+        name = ""
+    return MetadataResponseTopic(context.refuse(error), name, wanted.topic_id)
 
 
 def _found(wanted: MetadataRequestTopic, node: NodeApi) -> Topic:
@@ -167,17 +218,35 @@ def _found(wanted: MetadataRequestTopic, node: NodeApi) -> Topic:
     return described_topic(node, wanted.name)
 
 
-def _described(topic: Topic, request: MetadataRequest, context: RequestContext) -> MetadataResponseTopic:
+def _described(
+    topic: Topic, partitions: Sequence[MetadataResponsePartition], request: MetadataRequest, context: RequestContext
+) -> MetadataResponseTopic:
     asked = request.include_topic_authorized_operations
     return MetadataResponseTopic(
         name=topic.name,
         topic_id=topic.topic_id.bytes,
         is_internal=topic.is_internal,
-        partitions=[_partition(topic, index, context.node) for index in range(topic.partition_count)],
+        partitions=partitions,
         topic_authorized_operations=operations.allowed(context, ResourceType.TOPIC, topic.name)
         if asked
         else operations.NOT_ASKED,
     )
+
+
+async def _described_in_turns(topic: Topic, request: MetadataRequest, context: RequestContext) -> MetadataResponseTopic:
+    """Raises: what is in `GONE`."""
+    node, count = context.node, topic.partition_count
+    if count <= PARTITIONS_TOGETHER:
+        return _described(topic, _partitions(topic, node), request, context)
+    partitions, encode = Encoded(), METADATA_RESPONSE_PARTITION_ENCODERS[context.version]
+    async for first in context.in_turns(range(0, count, PARTITIONS_TOGETHER)):
+        for index in range(first, min(count, first + PARTITIONS_TOGETHER)):
+            partitions.add(encode(_partition(topic, index, node)))
+    return _described(topic, partitions, request, context)
+
+
+def _partitions(topic: Topic, node: NodeApi) -> list[MetadataResponsePartition]:
+    return [_partition(topic, index, node) for index in range(topic.partition_count)]
 
 
 def _partition(topic: Topic, index: int, node: NodeApi) -> MetadataResponsePartition:

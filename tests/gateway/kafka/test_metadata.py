@@ -1,9 +1,12 @@
 """Metadata, DescribeTopicPartitions and DescribeCluster: what clients learn of topics and nodes."""
 
+import asyncio
 import uuid
+from collections import Counter
 
 import pytest
 
+from gateway.kafka.apis import metadata
 from gateway.kafka.settings import KafkaSettings
 from gateway.wire.messages.describe_cluster import DescribeClusterRequest, DescribeClusterResponse
 from gateway.wire.messages.describe_topic_partitions import (
@@ -13,8 +16,8 @@ from gateway.wire.messages.describe_topic_partitions import (
     TopicRequest,
 )
 from gateway.wire.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
-from sharding.errors import ClosingError, NotLeaderError, TimedOutError
-from sharding.interfaces import NodeAddress
+from sharding.errors import ClosingError, NotLeaderError, TimedOutError, UnknownTopicIdError
+from sharding.interfaces import NodeAddress, Topic
 from tests.support.kafka_door import Served, served
 
 ALL_VERSIONS = range(14)
@@ -261,3 +264,64 @@ async def test_controllers_have_another_endpoint(endpoint_type: int, code: int) 
         answer = await client.call("describe_cluster", 1, DescribeClusterRequest(endpoint_type=endpoint_type))
         assert isinstance(answer, DescribeClusterResponse)
         assert answer.error_code == code
+
+
+@pytest.mark.parametrize("version", ALL_VERSIONS)
+async def test_an_answer_in_turns_is_the_same_as_one_at_once(version: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with served(KafkaSettings(turn_us=0)) as door:
+        door.node.auto_creates_topics = False
+        door.node.add_topic("wide", 3 * metadata.PARTITIONS_AT_ONCE_MAX + 1)
+        requests = [MetadataRequest(None if version else []), named("wide", "t", "none", creates=version < 4)]
+        in_turns = [await ask(door, request, version) for request in requests]
+        assert [len(topic.partitions) for topic in in_turns[1].topics] == [1_501, 2, 0]
+        monkeypatch.setattr(metadata, "PARTITIONS_AT_ONCE_MAX", 10_000)
+        monkeypatch.setattr(metadata, "PARTITIONS_TOGETHER", 10_000)
+        assert [await ask(door, request, version) for request in requests] == in_turns
+
+
+@pytest.mark.parametrize("request_", [MetadataRequest(None), named("wide"), named("new", "wide")])
+async def test_many_partitions_are_described_and_encoded_some_in_each_step(
+    request_: MetadataRequest, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    steps, step = Counter[int](), 0
+
+    class Noted(metadata.MetadataResponsePartition):
+        """Counts itself in the step in which it is encoded."""
+
+        def __getattribute__(self, name: str) -> object:
+            steps[step] += name == "partition_index"
+            return super().__getattribute__(name)
+
+    monkeypatch.setattr(metadata, "MetadataResponsePartition", Noted)
+    async with served(KafkaSettings(turn_us=0)) as door:
+        door.node.add_topic("wide", 2_000)
+        asking = asyncio.create_task(ask(door, request_))
+        while not asking.done():
+            await asyncio.sleep(0)
+            step += 1
+        assert [one.partition_index for one in asking.result().topics[-1].partitions] == [*range(2_000)]
+        assert max(steps.values()) == metadata.PARTITIONS_TOGETHER
+
+
+@pytest.mark.parametrize(
+    ("request_", "told"),
+    [
+        (MetadataRequest(None), [(0, 2)]),
+        (named("wide", "t"), [(3, 0), (0, 2)]),
+        (by_id(uuid.uuid5(uuid.NAMESPACE_URL, "wide")), [(100, 0)]),
+    ],
+)
+async def test_a_topic_that_is_deleted_between_two_turns_is_not_there(
+    request_: MetadataRequest, told: list[tuple[int, int]], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with served(KafkaSettings(turn_us=0)) as door:
+        door.node.add_topic("wide", 1_000)
+        placement_of = door.node.placement_of
+
+        def until_deleted(topic: Topic, index: int) -> object:
+            if index >= 700:
+                raise UnknownTopicIdError(topic.name)
+            return placement_of(topic, index)
+
+        monkeypatch.setattr(door.node, "placement_of", until_deleted)
+        assert [(one.error_code, len(one.partitions)) for one in (await ask(door, request_)).topics] == told
