@@ -9,7 +9,7 @@ Source: Kafka protocol guide, KIP-482.
 import struct
 from collections.abc import Callable, Iterable, Sequence
 from struct import Struct
-from typing import Final, TypeVar, cast, final
+from typing import Final, NoReturn, TypeVar, cast, final
 
 import msgspec
 
@@ -79,6 +79,30 @@ class Message(msgspec.Struct, eq=False):
 def fresh(kind: Callable[[], T]) -> T:
     """As the default of a field: each message has one of its own."""
     return msgspec.field(default_factory=kind)
+
+
+class Encoded(Sequence[NoReturn]):
+    """In place of a long array: its elements, encoded one by one in the message's version. They cannot be read again.
+
+    Only for arrays of `functions.ENCODED_AHEAD`.
+    """
+
+    __slots__ = ("_count", "content")
+
+    def __init__(self) -> None:
+        self._count = 0
+        self.content = bytearray()
+
+    def add(self, element: Iterable[Buffer]) -> None:
+        self._count += 1
+        for part in element:
+            self.content += part
+
+    def __len__(self) -> int:
+        return self._count
+
+    def __getitem__(self, index: int | slice) -> NoReturn:
+        raise TypeError("the elements are encoded already")
 
 
 def _is_same(first: object, second: object) -> bool:
