@@ -10,7 +10,7 @@ import mmap
 import os
 import threading
 from collections.abc import Sequence
-from concurrent.futures import ThreadPoolExecutor, wait
+from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import suppress
 from pathlib import Path
 from typing import Protocol
@@ -117,6 +117,10 @@ class _Syncers:
     """Syncs files side by side: by the kernel, or by threads where it does not. Both are made when first needed."""
 
     def __init__(self) -> None:
+        self.begin()
+
+    def begin(self) -> None:
+        """Also in the child of a fork, which has neither its parent's threads nor its contexts of the kernel."""
         self._lock = threading.Lock()
         self._threads: ThreadPoolExecutor | None = None
         # One for each caller that was here at the same time as others.
@@ -142,9 +146,13 @@ class _Syncers:
         with self._lock:
             if self._threads is None:
                 self._threads = ThreadPoolExecutor(SYNCS_MAX, "raft-sync")
-        others = [self._threads.submit(file.sync) for file in files[1:]]
+        others: list[Future[None]] = []
+        with suppress(RuntimeError):  # no threads while the interpreter ends: an embedded database is closed then
+            for file in files[1:]:
+                others.append(self._threads.submit(file.sync))  # noqa: PERF401 - those before an error count
         try:
-            files[0].sync()
+            for file in (files[0], *files[1 + len(others) :]):
+                file.sync()
         finally:
             wait(others)  # before anything else is done with the files
         for other in others:
@@ -152,6 +160,7 @@ class _Syncers:
 
 
 _syncers = _Syncers()
+os.register_at_fork(after_in_child=_syncers.begin)
 
 
 def sync_all(files: Sequence[DiskFile]) -> None:

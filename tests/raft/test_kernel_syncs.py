@@ -4,6 +4,8 @@ import ctypes
 import errno
 import os
 import struct
+import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -65,6 +67,23 @@ def test_where_the_kernel_refuses_each_file_is_synced_by_us(
     monkeypatch.setattr(os, "fdatasync", synced.append)
     sync_all(files)
     assert sorted(synced) == sorted(file.descriptor for file in files)
+
+
+BY_THREADS = """
+import atexit, os, signal, sys
+from raft.files import disk
+disk.KernelSyncs.open_or_none = lambda: None
+os.fdatasync = lambda descriptor: os.write(descriptor, b".")
+def sync():
+    disk.sync_all([disk.LocalFile(1)] * 5)
+sync()
+"""
+
+
+@pytest.mark.parametrize("when", ["atexit.register(sync)", "os.wait() if os.fork() else (signal.alarm(20), sync())"])
+def test_files_are_synced_when_the_threads_are_gone(when: str) -> None:
+    ended = subprocess.run([sys.executable, "-c", BY_THREADS + when], capture_output=True, check=True, timeout=60)
+    assert ended.stdout == b"." * 10
 
 
 def test_the_kernel_takes_no_more_from_the_first_that_it_refuses(files: list[LocalFile], kernel: KernelSyncs) -> None:
