@@ -485,14 +485,14 @@ def empty_batch(base_offset: int, last_offset: int, leader_epoch: int = -1) -> b
 
 def _check_rules(header: BatchHeader) -> None:
     attributes = header.attributes
-    codec = header.codec if attributes & CODEC_MASK else Compression.NONE
+    is_compressed = attributes & CODEC_MASK and header.codec  # which raises for one that is not known
     if attributes & CONTROL:
         raise InvalidRecordError("a client may not send a control batch")
     if header.record_count < 1:
         raise InvalidRecordError(f"{header.record_count} records, at least 1")
     if header.last_offset_delta != header.record_count - 1:
         raise InvalidRecordError(f"last offset delta {header.last_offset_delta} with {header.record_count} records")
-    payload_bytes_max = header.length_bytes - HEADER_BYTES if codec is Compression.NONE else INFLATED_BYTES_MAX
+    payload_bytes_max = INFLATED_BYTES_MAX if is_compressed else header.length_bytes - HEADER_BYTES
     if header.record_count * RECORD_BYTES_MIN > payload_bytes_max:
         raise InvalidRecordError(f"{header.record_count} records in {payload_bytes_max} bytes")
     if header.producer_id >= 0 and (header.producer_epoch < 0 or header.base_sequence < 0):

@@ -192,7 +192,7 @@ class Route:
     def framed(self, correlation_id: int, response: object) -> list[Buffer]:
         """The response's bytes behind its length and header; large records stay buffers of their own."""
         parts = self.encode(response)
-        size = 4 + sum(map(len, parts))
+        size = 4 + (len(parts[0]) if len(parts) == 1 else sum(map(len, parts)))
         if self.answer_has_tags:
             head = _FLEXIBLE_HEAD.pack(size + 1, correlation_id, 0)
         else:

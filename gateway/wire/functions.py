@@ -314,7 +314,10 @@ class FunctionEmitter:
         nullable = "nullable_" if is_nullable else ""
         if kind == "string" and self.is_fast and not is_nullable:
             return [f"    x = {value}.encode()", *self._encode_size("h"), "    w(x)"]
-        return [f"    write_{self.style}_{nullable}{kind}(w, {value})"]
+        call = f"write_{self.style}_{nullable}{kind}(w, {value})"
+        if kind == "string" and self.is_fast and self.is_flexible:
+            return [f"    if {value} is None:", "        w(COMPACT_NULL)", "    else:", f"        {call}"]
+        return [f"    {call}"]
 
     def _encode_size(self, legacy_code: str) -> list[str]:
         if self.is_flexible:

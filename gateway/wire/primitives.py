@@ -448,8 +448,9 @@ def _uncounted(response: memoryview) -> Counted:
 
 def _decoder(decode: Decode[T], counter: Callable[[memoryview], Counted]) -> Callable[[memoryview, int], tuple[T, int]]:
     def decode_message(buffer: memoryview, position: int) -> tuple[T, int]:
+        size = len(buffer)
         try:
-            return decode(buffer, position, len(buffer), counter(buffer))
+            return decode(buffer, position, size, range if size <= ELEMENTS_MAX else counter(buffer))
         except _DECODE_FAULTS as fault:
             raise MalformedError(f"message of {len(buffer)} bytes: {fault}") from fault
 

@@ -11,7 +11,7 @@ from collections import OrderedDict, deque
 from collections.abc import Iterator, Sequence
 from itertools import accumulate
 from operator import attrgetter
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
 from crc32c import crc32c
 
@@ -54,13 +54,9 @@ class PlacedRun(NamedTuple):
     position: int
     end_position: int
 
-    @property
-    def first_index(self) -> Index:
-        return self.entries.first_index
-
-    @property
-    def last_index(self) -> Index:
-        return self.entries.last_index
+    # Asked for a dozen times in each round: without a frame of Python.
+    first_index = cast("Index", property(attrgetter("entries.first_index")))
+    last_index = cast("Index", property(attrgetter("entries.last_index")))
 
     @property
     def run_bytes(self) -> int:

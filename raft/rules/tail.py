@@ -140,7 +140,8 @@ class Tail:
 
     def take(self) -> tuple[Index | None, Sequence[Entry]]:
         """What the shell is to cut, then to append."""
-        self._make_entries()
+        if self._proposed:
+            self._make_entries()
         taken = self._cut_to, self._append
         self._cut_to, self._append, self.has_work = None, (), False
         return taken

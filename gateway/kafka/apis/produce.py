@@ -48,6 +48,7 @@ from ..errors import InvalidAcksError, RefusedSilentlyError
 from ..leaders import endpoints, leader_or_none, topic_of
 from ..rights import refusal_or_none
 
+ACKS = frozenset({-1, 0, 1})
 ZSTD_FROM = 7
 LEADER_HINT_FROM = 10
 ADDED_BY_PRODUCE_FROM = 12
@@ -63,7 +64,7 @@ def handle(request: ProduceRequest, context: RequestContext) -> object:
     answer = _ProduceAnswer(context, request.acks, request.timeout_ms, perf_counter_ns())
     if request.transactional_id is not None:
         answer.membership = Membership(request.transactional_id, may_add=context.version >= ADDED_BY_PRODUCE_FROM)
-    fault = _fault_of(request, context)
+    fault = None if request.transactional_id is None and request.acks in ACKS else _fault_of(request, context)
     node = context.door.node
     is_guarded = node.access.is_guarded
     now_ms = context.door.wall_ms()
@@ -133,7 +134,7 @@ def _fault_of(request: ProduceRequest, context: RequestContext) -> Exception | N
         refusal = refusal_or_none(context, Operation.WRITE, ResourceType.TRANSACTIONAL_ID, name)
         if refusal is not None:
             return refusal
-    if request.acks not in {-1, 0, 1}:
+    if request.acks not in ACKS:
         return InvalidAcksError(f"acks {request.acks}, one of -1, 0, 1")
     return None
 

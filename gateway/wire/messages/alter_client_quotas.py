@@ -376,13 +376,19 @@ def _encode_entity_data_1(o, w):
     n = len(x) + 1
     w(BYTE[n] if n < 128 else unsigned(n))
     w(x)
-    write_compact_nullable_string(w, o.entity_name)
+    if o.entity_name is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.entity_name)
     w(COMPACT_NULL)
 
 
 def _encode_entry_data_response_1(o, w):
     w(_h.pack(o.error_code))
-    write_compact_nullable_string(w, o.error_message)
+    if o.error_message is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.error_message)
     x = o.entity
     n = len(x) + 1
     w(BYTE[n] if n < 128 else unsigned(n))

@@ -260,7 +260,10 @@ def _decode_alter_partition_reassignments_response_1(b, p, end, counted):
 
 def _encode_reassignable_partition_response_0(o, w):
     w(_ih.pack(o.partition_index, o.error_code))
-    write_compact_nullable_string(w, o.error_message)
+    if o.error_message is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.error_message)
     w(COMPACT_NULL)
 
 
@@ -279,7 +282,10 @@ def _encode_reassignable_topic_response_0(o, w):
 
 def _encode_alter_partition_reassignments_response_0(o, w):
     w(_ih.pack(o.throttle_time_ms, o.error_code))
-    write_compact_nullable_string(w, o.error_message)
+    if o.error_message is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.error_message)
     x = o.responses
     n = len(x) + 1
     w(BYTE[n] if n < 128 else unsigned(n))
@@ -290,7 +296,10 @@ def _encode_alter_partition_reassignments_response_0(o, w):
 
 def _encode_alter_partition_reassignments_response_1(o, w):
     w(_ith.pack(o.throttle_time_ms, o.allow_replication_factor_change, o.error_code))
-    write_compact_nullable_string(w, o.error_message)
+    if o.error_message is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.error_message)
     x = o.responses
     n = len(x) + 1
     w(BYTE[n] if n < 128 else unsigned(n))

@@ -184,7 +184,10 @@ def _encode_alter_user_scram_credentials_result_0(o, w):
     w(BYTE[n] if n < 128 else unsigned(n))
     w(x)
     w(_h.pack(o.error_code))
-    write_compact_nullable_string(w, o.error_message)
+    if o.error_message is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.error_message)
     w(COMPACT_NULL)
 
 

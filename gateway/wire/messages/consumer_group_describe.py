@@ -289,8 +289,14 @@ def _encode_member_0(o, w):
     n = len(x) + 1
     w(BYTE[n] if n < 128 else unsigned(n))
     w(x)
-    write_compact_nullable_string(w, o.instance_id)
-    write_compact_nullable_string(w, o.rack_id)
+    if o.instance_id is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.instance_id)
+    if o.rack_id is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.rack_id)
     w(_i.pack(o.member_epoch))
     x = o.client_id.encode()
     n = len(x) + 1
@@ -305,7 +311,10 @@ def _encode_member_0(o, w):
     w(BYTE[n] if n < 128 else unsigned(n))
     for item in x:
         write_compact_string(w, item)
-    write_compact_nullable_string(w, o.subscribed_topic_regex)
+    if o.subscribed_topic_regex is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.subscribed_topic_regex)
     _encode_assignment_0(o.assignment, w)
     _encode_assignment_0(o.target_assignment, w)
     w(COMPACT_NULL)
@@ -313,7 +322,10 @@ def _encode_member_0(o, w):
 
 def _encode_described_group_0(o, w):
     w(_h.pack(o.error_code))
-    write_compact_nullable_string(w, o.error_message)
+    if o.error_message is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.error_message)
     x = o.group_id.encode()
     n = len(x) + 1
     w(BYTE[n] if n < 128 else unsigned(n))
@@ -350,8 +362,14 @@ def _encode_member_1(o, w):
     n = len(x) + 1
     w(BYTE[n] if n < 128 else unsigned(n))
     w(x)
-    write_compact_nullable_string(w, o.instance_id)
-    write_compact_nullable_string(w, o.rack_id)
+    if o.instance_id is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.instance_id)
+    if o.rack_id is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.rack_id)
     w(_i.pack(o.member_epoch))
     x = o.client_id.encode()
     n = len(x) + 1
@@ -366,7 +384,10 @@ def _encode_member_1(o, w):
     w(BYTE[n] if n < 128 else unsigned(n))
     for item in x:
         write_compact_string(w, item)
-    write_compact_nullable_string(w, o.subscribed_topic_regex)
+    if o.subscribed_topic_regex is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.subscribed_topic_regex)
     _encode_assignment_0(o.assignment, w)
     _encode_assignment_0(o.target_assignment, w)
     w(_bB.pack(o.member_type, 0))
@@ -374,7 +395,10 @@ def _encode_member_1(o, w):
 
 def _encode_described_group_1(o, w):
     w(_h.pack(o.error_code))
-    write_compact_nullable_string(w, o.error_message)
+    if o.error_message is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.error_message)
     x = o.group_id.encode()
     n = len(x) + 1
     w(BYTE[n] if n < 128 else unsigned(n))

@@ -352,8 +352,14 @@ def _encode_assignment_0(o, w):
 
 def _encode_consumer_group_heartbeat_response_0(o, w):
     w(_ih.pack(o.throttle_time_ms, o.error_code))
-    write_compact_nullable_string(w, o.error_message)
-    write_compact_nullable_string(w, o.member_id)
+    if o.error_message is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.error_message)
+    if o.member_id is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.member_id)
     w(_ii.pack(o.member_epoch, o.heartbeat_interval_ms))
     if o.assignment is None:
         w(b"\xff")

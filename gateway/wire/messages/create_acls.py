@@ -246,7 +246,10 @@ def _encode_create_acls_response_1(o, w):
 
 def _encode_acl_creation_result_2(o, w):
     w(_h.pack(o.error_code))
-    write_compact_nullable_string(w, o.error_message)
+    if o.error_message is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.error_message)
     w(COMPACT_NULL)
 
 

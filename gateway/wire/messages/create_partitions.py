@@ -299,7 +299,10 @@ def _encode_create_partitions_topic_result_2(o, w):
     w(BYTE[n] if n < 128 else unsigned(n))
     w(x)
     w(_h.pack(o.error_code))
-    write_compact_nullable_string(w, o.error_message)
+    if o.error_message is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.error_message)
     w(COMPACT_NULL)
 
 

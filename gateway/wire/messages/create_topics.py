@@ -469,7 +469,10 @@ def _encode_creatable_topic_configs_5(o, w):
     n = len(x) + 1
     w(BYTE[n] if n < 128 else unsigned(n))
     w(x)
-    write_compact_nullable_string(w, o.value)
+    if o.value is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.value)
     w(_tbtB.pack(o.read_only, o.config_source, o.is_sensitive, 0))
 
 
@@ -479,7 +482,10 @@ def _encode_creatable_topic_result_5(o, w):
     w(BYTE[n] if n < 128 else unsigned(n))
     w(x)
     w(_h.pack(o.error_code))
-    write_compact_nullable_string(w, o.error_message)
+    if o.error_message is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.error_message)
     w(_ih.pack(o.num_partitions, o.replication_factor))
     x = o.configs
     if x is None:
@@ -518,7 +524,10 @@ def _encode_creatable_topic_result_7(o, w):
     w(BYTE[n] if n < 128 else unsigned(n))
     w(x)
     w(_16sh.pack(o.topic_id, o.error_code))
-    write_compact_nullable_string(w, o.error_message)
+    if o.error_message is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.error_message)
     w(_ih.pack(o.num_partitions, o.replication_factor))
     x = o.configs
     if x is None:

@@ -324,7 +324,10 @@ def _encode_delete_acls_response_1(o, w):
 
 def _encode_delete_acls_matching_acl_2(o, w):
     w(_h.pack(o.error_code))
-    write_compact_nullable_string(w, o.error_message)
+    if o.error_message is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.error_message)
     w(_b.pack(o.resource_type))
     x = o.resource_name.encode()
     n = len(x) + 1
@@ -344,7 +347,10 @@ def _encode_delete_acls_matching_acl_2(o, w):
 
 def _encode_delete_acls_filter_result_2(o, w):
     w(_h.pack(o.error_code))
-    write_compact_nullable_string(w, o.error_message)
+    if o.error_message is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.error_message)
     x = o.matching_acls
     n = len(x) + 1
     w(BYTE[n] if n < 128 else unsigned(n))

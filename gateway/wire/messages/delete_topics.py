@@ -298,7 +298,10 @@ def _encode_deletable_topic_result_5(o, w):
     w(BYTE[n] if n < 128 else unsigned(n))
     w(x)
     w(_h.pack(o.error_code))
-    write_compact_nullable_string(w, o.error_message)
+    if o.error_message is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.error_message)
     w(COMPACT_NULL)
 
 
@@ -313,9 +316,15 @@ def _encode_delete_topics_response_5(o, w):
 
 
 def _encode_deletable_topic_result_6(o, w):
-    write_compact_nullable_string(w, o.name)
+    if o.name is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.name)
     w(_16sh.pack(o.topic_id, o.error_code))
-    write_compact_nullable_string(w, o.error_message)
+    if o.error_message is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.error_message)
     w(COMPACT_NULL)
 
 

@@ -289,7 +289,10 @@ def _encode_describe_acls_resource_2(o, w):
 
 def _encode_describe_acls_response_2(o, w):
     w(_ih.pack(o.throttle_time_ms, o.error_code))
-    write_compact_nullable_string(w, o.error_message)
+    if o.error_message is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.error_message)
     x = o.resources
     n = len(x) + 1
     w(BYTE[n] if n < 128 else unsigned(n))

@@ -325,7 +325,10 @@ def _encode_entity_data_1(o, w):
     n = len(x) + 1
     w(BYTE[n] if n < 128 else unsigned(n))
     w(x)
-    write_compact_nullable_string(w, o.entity_name)
+    if o.entity_name is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.entity_name)
     w(COMPACT_NULL)
 
 
@@ -353,7 +356,10 @@ def _encode_entry_data_1(o, w):
 
 def _encode_describe_client_quotas_response_1(o, w):
     w(_ih.pack(o.throttle_time_ms, o.error_code))
-    write_compact_nullable_string(w, o.error_message)
+    if o.error_message is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.error_message)
     x = o.entries
     if x is None:
         w(COMPACT_NULL)

@@ -203,7 +203,10 @@ def _encode_describe_cluster_broker_0(o, w):
     w(BYTE[n] if n < 128 else unsigned(n))
     w(x)
     w(_i.pack(o.port))
-    write_compact_nullable_string(w, o.rack)
+    if o.rack is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.rack)
     w(COMPACT_NULL)
 
 
@@ -211,7 +214,10 @@ def _encode_describe_cluster_response_0(o, w):
     if o.endpoint_type != 1:
         raise absent("DescribeClusterResponse.endpoint_type")
     w(_ih.pack(o.throttle_time_ms, o.error_code))
-    write_compact_nullable_string(w, o.error_message)
+    if o.error_message is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.error_message)
     x = o.cluster_id.encode()
     n = len(x) + 1
     w(BYTE[n] if n < 128 else unsigned(n))
@@ -227,7 +233,10 @@ def _encode_describe_cluster_response_0(o, w):
 
 def _encode_describe_cluster_response_1(o, w):
     w(_ih.pack(o.throttle_time_ms, o.error_code))
-    write_compact_nullable_string(w, o.error_message)
+    if o.error_message is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.error_message)
     w(_b.pack(o.endpoint_type))
     x = o.cluster_id.encode()
     n = len(x) + 1
@@ -249,13 +258,19 @@ def _encode_describe_cluster_broker_2(o, w):
     w(BYTE[n] if n < 128 else unsigned(n))
     w(x)
     w(_i.pack(o.port))
-    write_compact_nullable_string(w, o.rack)
+    if o.rack is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.rack)
     w(_tB.pack(o.is_fenced, 0))
 
 
 def _encode_describe_cluster_response_2(o, w):
     w(_ih.pack(o.throttle_time_ms, o.error_code))
-    write_compact_nullable_string(w, o.error_message)
+    if o.error_message is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.error_message)
     w(_b.pack(o.endpoint_type))
     x = o.cluster_id.encode()
     n = len(x) + 1

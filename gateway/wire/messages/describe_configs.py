@@ -476,7 +476,10 @@ def _encode_describe_configs_synonym_4(o, w):
     n = len(x) + 1
     w(BYTE[n] if n < 128 else unsigned(n))
     w(x)
-    write_compact_nullable_string(w, o.value)
+    if o.value is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.value)
     w(_bB.pack(o.source, 0))
 
 
@@ -485,7 +488,10 @@ def _encode_describe_configs_resource_result_4(o, w):
     n = len(x) + 1
     w(BYTE[n] if n < 128 else unsigned(n))
     w(x)
-    write_compact_nullable_string(w, o.value)
+    if o.value is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.value)
     w(_tbt.pack(o.read_only, o.config_source, o.is_sensitive))
     x = o.synonyms
     n = len(x) + 1
@@ -493,13 +499,19 @@ def _encode_describe_configs_resource_result_4(o, w):
     for item in x:
         _encode_describe_configs_synonym_4(item, w)
     w(_b.pack(o.config_type))
-    write_compact_nullable_string(w, o.documentation)
+    if o.documentation is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.documentation)
     w(COMPACT_NULL)
 
 
 def _encode_describe_configs_result_4(o, w):
     w(_h.pack(o.error_code))
-    write_compact_nullable_string(w, o.error_message)
+    if o.error_message is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.error_message)
     w(_b.pack(o.resource_type))
     x = o.resource_name.encode()
     n = len(x) + 1

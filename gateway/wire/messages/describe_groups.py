@@ -478,7 +478,10 @@ def _encode_described_group_member_5(o, w):
     n = len(x) + 1
     w(BYTE[n] if n < 128 else unsigned(n))
     w(x)
-    write_compact_nullable_string(w, o.group_instance_id)
+    if o.group_instance_id is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.group_instance_id)
     x = o.client_id.encode()
     n = len(x) + 1
     w(BYTE[n] if n < 128 else unsigned(n))
@@ -532,7 +535,10 @@ def _encode_describe_groups_response_5(o, w):
 
 def _encode_described_group_6(o, w):
     w(_h.pack(o.error_code))
-    write_compact_nullable_string(w, o.error_message)
+    if o.error_message is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.error_message)
     x = o.group_id.encode()
     n = len(x) + 1
     w(BYTE[n] if n < 128 else unsigned(n))

@@ -186,7 +186,10 @@ def _encode_producer_state_0(o, w):
 
 def _encode_partition_response_0(o, w):
     w(_ih.pack(o.partition_index, o.error_code))
-    write_compact_nullable_string(w, o.error_message)
+    if o.error_message is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.error_message)
     x = o.active_producers
     n = len(x) + 1
     w(BYTE[n] if n < 128 else unsigned(n))

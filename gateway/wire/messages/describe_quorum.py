@@ -485,7 +485,10 @@ def _encode_replica_state_2(o, w):
 
 def _encode_partition_data_response_2(o, w):
     w(_ih.pack(o.partition_index, o.error_code))
-    write_compact_nullable_string(w, o.error_message)
+    if o.error_message is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.error_message)
     w(_iiq.pack(o.leader_id, o.leader_epoch, o.high_watermark))
     x = o.current_voters
     n = len(x) + 1
@@ -537,7 +540,10 @@ def _encode_node_2(o, w):
 
 def _encode_describe_quorum_response_2(o, w):
     w(_h.pack(o.error_code))
-    write_compact_nullable_string(w, o.error_message)
+    if o.error_message is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.error_message)
     x = o.topics
     n = len(x) + 1
     w(BYTE[n] if n < 128 else unsigned(n))

@@ -275,7 +275,10 @@ def _encode_describe_topic_partitions_response_partition_0(o, w):
 
 def _encode_describe_topic_partitions_response_topic_0(o, w):
     w(_h.pack(o.error_code))
-    write_compact_nullable_string(w, o.name)
+    if o.name is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.name)
     w(_16st.pack(o.topic_id, o.is_internal))
     x = o.partitions
     n = len(x) + 1

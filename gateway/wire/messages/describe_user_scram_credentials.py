@@ -164,7 +164,10 @@ def _encode_describe_user_scram_credentials_result_0(o, w):
     w(BYTE[n] if n < 128 else unsigned(n))
     w(x)
     w(_h.pack(o.error_code))
-    write_compact_nullable_string(w, o.error_message)
+    if o.error_message is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.error_message)
     x = o.credential_infos
     n = len(x) + 1
     w(BYTE[n] if n < 128 else unsigned(n))
@@ -175,7 +178,10 @@ def _encode_describe_user_scram_credentials_result_0(o, w):
 
 def _encode_describe_user_scram_credentials_response_0(o, w):
     w(_ih.pack(o.throttle_time_ms, o.error_code))
-    write_compact_nullable_string(w, o.error_message)
+    if o.error_message is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.error_message)
     x = o.results
     n = len(x) + 1
     w(BYTE[n] if n < 128 else unsigned(n))

@@ -335,7 +335,10 @@ def _encode_elect_leaders_response_1(o, w):
 
 def _encode_partition_result_2(o, w):
     w(_ih.pack(o.partition_id, o.error_code))
-    write_compact_nullable_string(w, o.error_message)
+    if o.error_message is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.error_message)
     w(COMPACT_NULL)
 
 

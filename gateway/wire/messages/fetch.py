@@ -1691,7 +1691,10 @@ def _encode_node_endpoint_16(o, w):
     w(BYTE[n] if n < 128 else unsigned(n))
     w(x)
     w(_i.pack(o.port))
-    write_compact_nullable_string(w, o.rack)
+    if o.rack is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.rack)
     w(COMPACT_NULL)
 
 

@@ -249,7 +249,10 @@ def _encode_find_coordinator_response_3(o, w):
     if o.coordinators:
         raise absent("FindCoordinatorResponse.coordinators")
     w(_ih.pack(o.throttle_time_ms, o.error_code))
-    write_compact_nullable_string(w, o.error_message)
+    if o.error_message is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.error_message)
     w(_i.pack(o.node_id))
     x = o.host.encode()
     n = len(x) + 1
@@ -269,7 +272,10 @@ def _encode_coordinator_4(o, w):
     w(BYTE[n] if n < 128 else unsigned(n))
     w(x)
     w(_ih.pack(o.port, o.error_code))
-    write_compact_nullable_string(w, o.error_message)
+    if o.error_message is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.error_message)
     w(COMPACT_NULL)
 
 

@@ -305,7 +305,10 @@ def _encode_incremental_alter_configs_response_0(o, w):
 
 def _encode_alter_configs_resource_response_1(o, w):
     w(_h.pack(o.error_code))
-    write_compact_nullable_string(w, o.error_message)
+    if o.error_message is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.error_message)
     w(_b.pack(o.resource_type))
     x = o.resource_name.encode()
     n = len(x) + 1

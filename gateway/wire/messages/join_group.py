@@ -590,7 +590,10 @@ def _encode_join_group_response_member_6(o, w):
     n = len(x) + 1
     w(BYTE[n] if n < 128 else unsigned(n))
     w(x)
-    write_compact_nullable_string(w, o.group_instance_id)
+    if o.group_instance_id is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.group_instance_id)
     write_compact_bytes(w, o.metadata)
     w(COMPACT_NULL)
 
@@ -623,8 +626,14 @@ def _encode_join_group_response_7(o, w):
     if o.skip_assignment:
         raise absent("JoinGroupResponse.skip_assignment")
     w(_ihi.pack(o.throttle_time_ms, o.error_code, o.generation_id))
-    write_compact_nullable_string(w, o.protocol_type)
-    write_compact_nullable_string(w, o.protocol_name)
+    if o.protocol_type is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.protocol_type)
+    if o.protocol_name is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.protocol_name)
     x = o.leader.encode()
     n = len(x) + 1
     w(BYTE[n] if n < 128 else unsigned(n))
@@ -643,8 +652,14 @@ def _encode_join_group_response_7(o, w):
 
 def _encode_join_group_response_9(o, w):
     w(_ihi.pack(o.throttle_time_ms, o.error_code, o.generation_id))
-    write_compact_nullable_string(w, o.protocol_type)
-    write_compact_nullable_string(w, o.protocol_name)
+    if o.protocol_type is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.protocol_type)
+    if o.protocol_name is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.protocol_name)
     x = o.leader.encode()
     n = len(x) + 1
     w(BYTE[n] if n < 128 else unsigned(n))

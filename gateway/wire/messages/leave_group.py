@@ -359,7 +359,10 @@ def _encode_member_response_4(o, w):
     n = len(x) + 1
     w(BYTE[n] if n < 128 else unsigned(n))
     w(x)
-    write_compact_nullable_string(w, o.group_instance_id)
+    if o.group_instance_id is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.group_instance_id)
     w(_hB.pack(o.error_code, 0))
 
 

@@ -213,7 +213,10 @@ def _encode_ongoing_topic_reassignment_0(o, w):
 
 def _encode_list_partition_reassignments_response_0(o, w):
     w(_ih.pack(o.throttle_time_ms, o.error_code))
-    write_compact_nullable_string(w, o.error_message)
+    if o.error_message is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.error_message)
     x = o.topics
     n = len(x) + 1
     w(BYTE[n] if n < 128 else unsigned(n))

@@ -1134,7 +1134,10 @@ def _encode_metadata_response_broker_9(o, w):
     w(BYTE[n] if n < 128 else unsigned(n))
     w(x)
     w(_i.pack(o.port))
-    write_compact_nullable_string(w, o.rack)
+    if o.rack is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.rack)
     w(COMPACT_NULL)
 
 
@@ -1180,7 +1183,10 @@ def _encode_metadata_response_9(o, w):
     w(BYTE[n] if n < 128 else unsigned(n))
     for item in x:
         _encode_metadata_response_broker_9(item, w)
-    write_compact_nullable_string(w, o.cluster_id)
+    if o.cluster_id is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.cluster_id)
     w(_i.pack(o.controller_id))
     x = o.topics
     n = len(x) + 1
@@ -1218,7 +1224,10 @@ def _encode_metadata_response_10(o, w):
     w(BYTE[n] if n < 128 else unsigned(n))
     for item in x:
         _encode_metadata_response_broker_9(item, w)
-    write_compact_nullable_string(w, o.cluster_id)
+    if o.cluster_id is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.cluster_id)
     w(_i.pack(o.controller_id))
     x = o.topics
     n = len(x) + 1
@@ -1240,7 +1249,10 @@ def _encode_metadata_response_11(o, w):
     w(BYTE[n] if n < 128 else unsigned(n))
     for item in x:
         _encode_metadata_response_broker_9(item, w)
-    write_compact_nullable_string(w, o.cluster_id)
+    if o.cluster_id is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.cluster_id)
     w(_i.pack(o.controller_id))
     x = o.topics
     n = len(x) + 1
@@ -1255,7 +1267,10 @@ def _encode_metadata_response_11(o, w):
 
 def _encode_metadata_response_topic_12(o, w):
     w(_h.pack(o.error_code))
-    write_compact_nullable_string(w, o.name)
+    if o.name is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.name)
     w(_16st.pack(o.topic_id, o.is_internal))
     x = o.partitions
     n = len(x) + 1
@@ -1277,7 +1292,10 @@ def _encode_metadata_response_12(o, w):
     w(BYTE[n] if n < 128 else unsigned(n))
     for item in x:
         _encode_metadata_response_broker_9(item, w)
-    write_compact_nullable_string(w, o.cluster_id)
+    if o.cluster_id is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.cluster_id)
     w(_i.pack(o.controller_id))
     x = o.topics
     n = len(x) + 1
@@ -1299,7 +1317,10 @@ def _encode_metadata_response_13(o, w):
     w(BYTE[n] if n < 128 else unsigned(n))
     for item in x:
         _encode_metadata_response_broker_9(item, w)
-    write_compact_nullable_string(w, o.cluster_id)
+    if o.cluster_id is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.cluster_id)
     w(_i.pack(o.controller_id))
     x = o.topics
     n = len(x) + 1

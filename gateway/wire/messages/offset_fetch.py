@@ -906,7 +906,10 @@ def _encode_offset_fetch_response_5(o, w):
 
 def _encode_offset_fetch_response_partition_6(o, w):
     w(_iqi.pack(o.partition_index, o.committed_offset, o.committed_leader_epoch))
-    write_compact_nullable_string(w, o.metadata)
+    if o.metadata is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.metadata)
     w(_hB.pack(o.error_code, 0))
 
 

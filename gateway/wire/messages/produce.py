@@ -705,7 +705,10 @@ def _encode_produce_response_8(o, w):
 
 def _encode_batch_index_and_error_message_9(o, w):
     w(_i.pack(o.batch_index))
-    write_compact_nullable_string(w, o.batch_index_error_message)
+    if o.batch_index_error_message is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.batch_index_error_message)
     w(COMPACT_NULL)
 
 
@@ -718,7 +721,10 @@ def _encode_partition_produce_response_9(o, w):
     w(BYTE[n] if n < 128 else unsigned(n))
     for item in x:
         _encode_batch_index_and_error_message_9(item, w)
-    write_compact_nullable_string(w, o.error_message)
+    if o.error_message is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.error_message)
     w(COMPACT_NULL)
 
 
@@ -757,7 +763,10 @@ def _encode_partition_produce_response_10(o, w):
     w(BYTE[n] if n < 128 else unsigned(n))
     for item in x:
         _encode_batch_index_and_error_message_9(item, w)
-    write_compact_nullable_string(w, o.error_message)
+    if o.error_message is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.error_message)
     tags = []
     if o.current_leader is not None and o.current_leader != LeaderIdAndEpoch():
         inner = []
@@ -791,7 +800,10 @@ def _encode_node_endpoint_10(o, w):
     w(BYTE[n] if n < 128 else unsigned(n))
     w(x)
     w(_i.pack(o.port))
-    write_compact_nullable_string(w, o.rack)
+    if o.rack is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.rack)
     w(COMPACT_NULL)
 
 

@@ -111,7 +111,10 @@ def _encode_sasl_authenticate_response_1(o, w):
 
 def _encode_sasl_authenticate_response_2(o, w):
     w(_h.pack(o.error_code))
-    write_compact_nullable_string(w, o.error_message)
+    if o.error_message is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.error_message)
     write_compact_bytes(w, o.auth_bytes)
     w(_qB.pack(o.session_lifetime_ms, 0))
 

@@ -356,8 +356,14 @@ def _encode_sync_group_response_4(o, w):
 
 def _encode_sync_group_response_5(o, w):
     w(_ih.pack(o.throttle_time_ms, o.error_code))
-    write_compact_nullable_string(w, o.protocol_type)
-    write_compact_nullable_string(w, o.protocol_name)
+    if o.protocol_type is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.protocol_type)
+    if o.protocol_name is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.protocol_name)
     write_compact_bytes(w, o.assignment)
     w(COMPACT_NULL)
 

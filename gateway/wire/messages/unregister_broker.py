@@ -60,7 +60,10 @@ def _decode_unregister_broker_response_0(b, p, end, counted):
 
 def _encode_unregister_broker_response_0(o, w):
     w(_ih.pack(o.throttle_time_ms, o.error_code))
-    write_compact_nullable_string(w, o.error_message)
+    if o.error_message is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.error_message)
     w(COMPACT_NULL)
 
 
