@@ -3,10 +3,12 @@
 --rf 1 compares one node with one broker, --rf 3 three nodes with three brokers (min.insync.replicas 2). With --tls
 clients come with TLS on both sides.
 
-Rows: record size x acks with librdkafka. Produce and consume ratios = ours / Kafka's in MB/s, flush ratios = Kafka's /
-ours (one record in flight), so that more is better everywhere. Then small produce requests from raw frames: requests/s
-and the server's CPU a request. Ours is durable before it answers, Kafka has its stock settings. Ends with 1 when a row
-produces or consumes below --floor: what is told of flushes compares a disk with a memory.
+Rows: record size x acks with librdkafka. Produce and consume ratios = ours / Kafka's in MB/s; the ratios of flushes
+(one record in flight) and of the servers' CPU while records are produced = Kafka's / ours, so that more is better
+everywhere. `client`: the share of that time in which the producing thread was at work; near 100 % no server could be
+faster. Then small produce requests from raw frames: requests/s and the server's CPU a request. Ours is durable before
+it answers, Kafka has its stock settings. Ends with 1 when a row produces or consumes below --floor: what is told of
+flushes compares a disk with a memory.
 """
 
 import argparse
@@ -18,7 +20,7 @@ import sys
 import tempfile
 import time
 import uuid
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -26,6 +28,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from benchmarks.apache_kafka import ApacheKafka, client_of, memory_mib
+from benchmarks.costs.meters import cpu_s_by_pid
 from benchmarks.produce_rate import Rate, push
 from store import batches
 from store.events import Record
@@ -43,11 +46,18 @@ class Speed(NamedTuple):
     consume_mb_s: float
     flush_p50_ms: float
     flush_p99_ms: float
+    servers_cpu_s: float
+    client_share: float
 
 
-def measure(client: Mapping[str, object], size: int, acks: str, *, copies: int, megabytes: int) -> Speed:
+class Side(NamedTuple):
+    client: Mapping[str, object]
+    pids: Sequence[int]
+
+
+def measure(side: Side, size: int, acks: str, *, copies: int, megabytes: int) -> Speed:
     """Produce and consume `megabytes` (a quarter for small records), then single records one at a time."""
-    topic = f"bench-{uuid.uuid4().hex[:8]}"
+    client, topic = side.client, f"bench-{uuid.uuid4().hex[:8]}"
     admin = AdminClient({**client})
     admin.create_topics([NewTopic(topic, 1, copies)])[topic].result(30)
     count = megabytes * 1_000_000 // size // (1 if size > 500 else 4)
@@ -63,7 +73,7 @@ def measure(client: Mapping[str, object], size: int, acks: str, *, copies: int, 
         }
     )
     producer.list_topics(topic, 10)
-    begun = time.perf_counter()
+    servers_before_s, client_before_s, begun = cpu_s_by_pid(side.pids), time.thread_time(), time.perf_counter()
     for _ in range(count):
         while True:
             try:
@@ -74,6 +84,7 @@ def measure(client: Mapping[str, object], size: int, acks: str, *, copies: int, 
         producer.poll(0)
     left = producer.flush(DEADLINE_S)
     produce_s = time.perf_counter() - begun
+    client_cpu_s, servers_cpu_s = time.thread_time() - client_before_s, cpu_s_by_pid(side.pids) - servers_before_s
     if failed or left:
         raise SystemExit(f"{client}: {len(failed)} failed, {left} left: {failed[:1]}")
     consumer = Consumer({**client, "group.id": topic, "auto.offset.reset": "earliest"})
@@ -100,6 +111,8 @@ def measure(client: Mapping[str, object], size: int, acks: str, *, copies: int, 
         megabytes_moved / consume_s,
         statistics.median(waits),
         statistics.quantiles(waits, n=100)[98],
+        servers_cpu_s,
+        client_cpu_s / produce_s,
     )
 
 
@@ -154,8 +167,12 @@ def main() -> None:
                 ready_s = max(node.ready_s for node in ours.running)
                 print(f"ready: ours {ready_s:.2f} s, Kafka {kafka.ready_s:.2f} s")
                 print(f"idle memory: ours {idle_mib:.0f} MiB, Kafka {sum(map(memory_mib, kafka.pids)):.0f} MiB")
+                sides = {
+                    "ours": Side(client_of(ours.kafka, authority), [node.pid for node in ours.running]),
+                    "Kafka": Side(kafka.client, kafka.pids),
+                }
                 for size, acks in ROWS:
-                    is_below |= _row(client_of(ours.kafka, authority), kafka.client, size, acks, chosen) < chosen.floor
+                    is_below |= _row(sides, size, acks, chosen) < chosen.floor
                 if count == 1 and authority is None:
                     pids = {"Kafka": (kafka.address, kafka.pid), "ours": (ours.kafka, ours.running[0].pid)}
                     for name, (address, pid) in pids.items():
@@ -166,25 +183,23 @@ def main() -> None:
     sys.exit(is_below)
 
 
-def _row(
-    ours: Mapping[str, object], kafka: Mapping[str, object], size: int, acks: str, chosen: argparse.Namespace
-) -> float:
+def _row(sides: Mapping[str, Side], size: int, acks: str, chosen: argparse.Namespace) -> float:
     """Print one row; the lesser one of its produce and consume ratios."""
-    clients = {"ours": ours, "Kafka": kafka}
-    runs: dict[str, list[Speed]] = {name: [] for name in clients}
+    runs: dict[str, list[Speed]] = {name: [] for name in sides}
     for turn in range(chosen.runs + 1):
-        for name in sorted(clients, reverse=turn % 2 == 1):
-            speed = measure(clients[name], size, acks, copies=chosen.rf, megabytes=chosen.mb)
+        for name in sorted(sides, reverse=turn % 2 == 1):
+            speed = measure(sides[name], size, acks, copies=chosen.rf, megabytes=chosen.mb)
             if turn:  # the first round warms up
                 runs[name].append(speed)
-    mine, theirs = (Speed(*map(statistics.median, zip(*runs[name], strict=True))) for name in clients)
+    mine, theirs = (Speed(*map(statistics.median, zip(*runs[name], strict=True))) for name in sides)
     ratios = (
         mine.produce_mb_s / theirs.produce_mb_s,
         mine.consume_mb_s / theirs.consume_mb_s,
         theirs.flush_p50_ms / mine.flush_p50_ms,
         theirs.flush_p99_ms / mine.flush_p99_ms,
+        theirs.servers_cpu_s / mine.servers_cpu_s,
     )
-    names = ("produce", "consume", "flush p50", "flush p99")
+    names = ("produce", "consume", "flush p50", "flush p99", "CPU")
     compared = " ".join(f"{name} {ratio:.2f}" for name, ratio in zip(names, ratios, strict=True))
     print(f"{size} B acks={acks}: {compared} | ours {_shown(mine)}; Kafka {_shown(theirs)}", flush=True)
     return min(ratios[:2])
@@ -192,7 +207,7 @@ def _row(
 
 def _shown(speed: Speed) -> str:
     rates = f"{speed.produce_mb_s:.0f} {speed.consume_mb_s:.0f} MB/s"
-    return f"{rates} {speed.flush_p50_ms:.2f} {speed.flush_p99_ms:.2f} ms"
+    return f"{rates} {speed.flush_p50_ms:.2f} {speed.flush_p99_ms:.2f} ms, client {100 * speed.client_share:.0f} %"
 
 
 if __name__ == "__main__":

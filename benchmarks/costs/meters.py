@@ -24,9 +24,13 @@ def served(count: int = 1, **settings: object) -> Iterator[list[ServedNode]]:
 
 
 def cpu_s(nodes: Sequence[ServedNode]) -> float:
+    return cpu_s_by_pid([node.pid for node in nodes])
+
+
+def cpu_s_by_pid(pids: Sequence[int]) -> float:
     """So far, with the processes that they have started."""
     total_s = 0.0
-    for process in _processes(nodes):
+    for process in _processes(pids):
         with suppress(psutil.Error, OSError):  # it has just ended
             times = process.cpu_times()
             # Linux's clock of a process, as clock_getcpuclockid(3) names it, counts nanoseconds; /proc counts 10 ms.
@@ -49,13 +53,13 @@ def idle_percent(nodes: Sequence[ServedNode], seconds: float, *, after_s: float)
 def memory_mib(nodes: Sequence[ServedNode]) -> float:
     """Resident, without mapped files: the kernel takes those back when it needs to."""
     total = 0
-    for process in _processes(nodes):
+    for process in _processes([node.pid for node in nodes]):
         with suppress(psutil.Error):
             memory = process.memory_info()
             total += memory.rss - memory.shared
     return total / 2**20
 
 
-def _processes(nodes: Sequence[ServedNode]) -> list[psutil.Process]:
-    own = [psutil.Process(node.pid) for node in nodes]
+def _processes(pids: Sequence[int]) -> list[psutil.Process]:
+    own = [psutil.Process(pid) for pid in pids]
     return own + [child for one in own for child in one.children(recursive=True)]
