@@ -147,10 +147,15 @@ class _Syncers:
             if self._threads is None:
                 self._threads = ThreadPoolExecutor(SYNCS_MAX, "raft-sync")
         others: list[Future[None]] = []
-        with suppress(RuntimeError):  # no threads while the interpreter ends: an embedded database is closed then
-            for file in files[1:]:
-                others.append(self._threads.submit(file.sync))  # noqa: PERF401 - those before an error count
         try:
+            try:
+                for file in files[1:]:
+                    others.append(self._threads.submit(file.sync))  # noqa: PERF401 - those before an error count
+            except RuntimeError as error:
+                # The pool ends with the interpreter, and an embedded database may be closed after that. Of any other
+                # refusal the sync is queued all the same: a second one might not hear of its failure.
+                if "shutdown" not in str(error):
+                    raise
             for file in (files[0], *files[1 + len(others) :]):
                 file.sync()
         finally:
