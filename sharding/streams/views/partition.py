@@ -380,9 +380,11 @@ class ViewPartition:
                     last, at = asked, asked.end_rank
                     done += count
                     # Empty ranks count, and what was read of erased records: the next fetch goes on behind them.
-                    size += max(_size_of(read), allowance.read_bytes) + RECORD_BYTES * count
+                    kept_bytes = _size_of(read)
+                    erased_bytes = max(0, allowance.read_bytes - kept_bytes)
+                    size += kept_bytes + erased_bytes + RECORD_BYTES * count
                     if size >= bytes_max:
-                        read, last = _shortened(read, last, size - bytes_max)
+                        read, last = _shortened(read, last, size - erased_bytes - bytes_max)
                         rows.extend(read)
                         return rows, _place_after(last)
                     rows.extend(read)

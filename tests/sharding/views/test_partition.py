@@ -7,11 +7,12 @@ import pytest
 from sharding.shards import partition_log
 from sharding.streams.views import partition
 from store import runs
+from store.batches import read_header
 from store.emission import ViewKind
 from store.events import Record
 from tests.support.fake_clock import FakeClock
 from tests.support.partitions import append_when_led
-from tests.support.time_node import time_node
+from tests.support.time_node import PackingSettings, time_node
 
 T0 = 1_700_000_000_000
 BOUND = 20_000
@@ -81,3 +82,19 @@ async def test_small_records_are_read_many_at_once_and_none_twice(
         monkeypatch.setattr(partition, "records_of", counted)
         await node.view(topic, ViewKind.TIME).read(0, 1 << 20)
         assert counts == [partition.FIRST_RECORDS, 3_000 - partition.FIRST_RECORDS]
+
+
+async def test_large_erased_records_do_not_crowd_out_the_small_ones_between_them(tmp_path: Path) -> None:
+    async with time_node(tmp_path, FakeClock(T0), packing=PackingSettings(folder=tmp_path / "packs")) as node:
+        topic = await node.create(partitions=1, lateness_ms="10000", idle_ms="100", tick_ms="20")
+        rows = [Record(n, T0 - 400 + n, b"%d" % (n % 2), b"x" * (800 if n % 2 else SMALL)) for n in range(400)]
+        await append_when_led(lambda: node.node.partition(topic, 0), rows, node.clock.now_ms)
+        await node.settle(topic)
+        await node.node.erase("t", b"1")
+        view, at, counts = node.view(topic, ViewKind.TIME), 0, list[int]()
+        while at < len(rows):
+            headers = [read_header(batch) for batch in (await view.read(at, BOUND)).records]
+            counts.append(sum(header.record_count for header in headers))
+            at = headers[-1].last_offset + 1
+    assert sum(counts) == 200
+    assert len(counts) <= 2 * 200 * 800 // BOUND
