@@ -360,17 +360,18 @@ class TcpLinks:
         now_ms = self._clock.now_ms()
         settings = self._settings
         # When this very loop was late, what came meanwhile is still in the sockets: no evidence of silence.
-        was_late = now_ms - self._ticked_ms > settings.heartbeat_ms * 3 // 2
+        # Nor is it at the next tick: the other may have been held up with us, and be speaking only now.
+        late_ms = max(0, now_ms - self._ticked_ms - settings.heartbeat_ms * 3 // 2)
         self._ticked_ms = now_ms
         # First of all: whatever an observer of an ended link fails at, the next tick comes.
         self._ticker = self._clock.call_later(settings.heartbeat_ms, self._tick)
         if self._vitals is not None:
             self._vitals.beat(now_ms)
         for link in tuple(self._links.values()):
-            is_silent = link.is_silent(now_ms, settings.silence_ms)
+            is_silent = link.is_silent(now_ms, settings.silence_ms, late_ms)
             if self._vitals is not None:
                 self._vitals.on_bytes(link.peer.node_id, link.heard_ms)
-            if is_silent and not was_late and not self._lives(link):
+            if is_silent and not late_ms and not self._lives(link):
                 link.connection.abort(f"nothing came for {settings.silence_ms} ms")
             elif link.is_idle(now_ms, settings.heartbeat_ms // 2):
                 link.connection.send(())
@@ -505,7 +506,7 @@ class _Link:
         self.nonce = nonce
         self.connection = connection
         self.ended = asyncio.Event()
-        self.heard_ms = self.sent_ms = 0
+        self.heard_ms = self.sent_ms = self._excused_ms = 0
         self._links = links
         self._bytes_in: int = 0
         self._bytes_out: int = 0
@@ -524,10 +525,12 @@ class _Link:
         del connection
         self._links.bring_down(self, reason)
 
-    def is_silent(self, now_ms: int, silence_ms: int) -> bool:
+    def is_silent(self, now_ms: int, silence_ms: int, late_ms: int) -> bool:
+        """`late_ms`: so much of the time since the last call does not count."""
+        self._excused_ms += late_ms
         if self.connection.bytes_in != self._bytes_in:
-            self._bytes_in, self.heard_ms = self.connection.bytes_in, now_ms
-        return now_ms - self.heard_ms >= silence_ms
+            self._bytes_in, self.heard_ms, self._excused_ms = self.connection.bytes_in, now_ms, 0
+        return now_ms - self.heard_ms - self._excused_ms >= silence_ms
 
     def is_idle(self, now_ms: int, heartbeat_ms: int) -> bool:
         if self.connection.bytes_out != self._bytes_out:

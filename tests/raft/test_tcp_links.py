@@ -127,6 +127,17 @@ async def test_a_loop_that_was_busy_does_not_take_its_own_pause_for_silence(keys
         assert (one.heard, two.heard) == (["up 2 disk 2"], ["up 1 disk 1"])
 
 
+async def test_a_pause_of_both_is_no_silence_at_the_next_tick_either() -> None:
+    one, two = Node(1), Node(2)
+    async with linked(one, two):
+        await until(lambda: all_up(one, two))
+        for pause_ms in (0, 1.5 * SETTINGS.silence_ms, 0):  # no turn of the loop between: nothing can come
+            time.sleep(pause_ms / 1000)  # noqa: ASYNC251 - the fault that is tested
+            one.links._ticker.cancel()
+            one.links._tick()
+        assert one.heard == ["up 2 disk 2"]
+
+
 @over_tcp_and_tls
 async def test_a_broken_connection_is_told_and_dialed_again(keys: Path | None) -> None:
     one, two = Node(1, keys=keys), Node(2, keys=keys)
