@@ -55,7 +55,7 @@ async def test_a_producer_is_answered_at_once_and_waits_before_its_next_request(
         assert answer.responses[0].partition_responses[0].error_code == 0
         assert answer.throttle_time_ms == size - 10_000
         answer = await client.call("metadata", 12, MetadataRequest([]))
-        assert loop.time() - begun_s >= (size - 10_000) / 1_000
+        assert round(1_000 * (loop.time() - begun_s)) >= size - 10_000 - 1  # timers count whole ms
         assert answer.throttle_time_ms == 0
         assert door.metrics.throttled[QuotaKey.PRODUCER_BYTE_RATE] == 1
 
@@ -68,7 +68,7 @@ async def test_a_producer_without_acks_waits_too() -> None:
         client.send("metadata", 12, MetadataRequest([]))
         client.sent[0], client.sent[1] = client.sent[1], client.sent[1]
         await client.answer()
-        assert loop.time() - begun_s >= 0.1
+        assert round(1_000 * (loop.time() - begun_s)) >= 100
         assert door.node.appended == 1
 
 
