@@ -2,8 +2,10 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"os"
+	"time"
 
 	"github.com/IBM/sarama"
 )
@@ -40,6 +42,11 @@ func writer(address, topic string) sarama.SyncProducer {
 	config.Producer.Partitioner = sarama.NewManualPartitioner
 	config.Producer.Transaction.ID = topic + "-writer"
 	producer, err := sarama.NewSyncProducer([]string{address}, config)
+	// Apache Kafka may still be writing the markers of the last commit, and sarama does not ask again by itself.
+	for tries := 0; errors.Is(err, sarama.ErrConcurrentTransactions) && tries < 200; tries++ {
+		time.Sleep(50 * time.Millisecond)
+		producer, err = sarama.NewSyncProducer([]string{address}, config)
+	}
 	must(err)
 	return producer
 }
