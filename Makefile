@@ -7,7 +7,7 @@
 # make hostile FRAMES=1000000   hostile requests beside a good client, and what that one feels; goes on where it stopped
 # make kills FAULTS=200   workers of a cep app are killed, stopped and frozen, on a node and on Apache Kafka; goes on where it stopped
 # make evidence   longer runs: seeds, clients at full size, speed against Apache Kafka
-# make study   cost curves and the study of inserts, into docs/performance.md (25 minutes); goes on where it stopped
+# make study   cost curves and the study of inserts, into docs/performance.md (20 minutes); goes on where it stopped
 SHELL := /bin/bash
 PYTHON ?= python3
 VENV := .venv
