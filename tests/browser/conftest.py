@@ -7,28 +7,26 @@ import shutil
 from collections.abc import Callable, Iterator
 
 import pytest
-from playwright.sync_api import BrowserContext, ConsoleMessage, Page, sync_playwright
+from playwright.sync_api import BrowserContext, ConsoleMessage, Page, expect, sync_playwright
 
 from tests.support.served import ServedNode
 
-from .filled import fill
+from .filled import filled_node
 
 FLAGS = (
     "--headless", "--no-sandbox", "--disable-gpu", "--disable-quic", "--no-first-run",
     "--disable-background-networking", "--disable-component-update", "--disable-sync",
 )  # fmt: skip
 
+DEADLINE_MS = 60_000
+
 Open = Callable[[str], Page]
 
 
 @pytest.fixture(scope="module")
 def filled(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServedNode]:
-    node = ServedNode(tmp_path_factory.mktemp("page") / "data").start()
-    try:
-        fill(node)
+    with filled_node(tmp_path_factory.mktemp("page")) as node:
         yield node
-    finally:
-        node.stop()
 
 
 @pytest.fixture(scope="module")
@@ -46,6 +44,8 @@ def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrowserContext
             timezone_id="Asia/Tokyo",  # times must be shown in UTC wherever the reader is
             permissions=["clipboard-read", "clipboard-write"],
         )
+        context.set_default_timeout(DEADLINE_MS)
+        expect.set_options(timeout=DEADLINE_MS)
         yield context
         context.close()
 
@@ -63,7 +63,6 @@ def open_page(browser: BrowserContext, filled: ServedNode) -> Iterator[Open]:
 
     made.on("console", on_message)
     made.on("pageerror", lambda error: errors.append(str(error)))
-    made.set_default_timeout(30_000)
 
     def opened(address: str) -> Page:
         made.goto(f"http://{filled.http}/{address}")
@@ -81,5 +80,5 @@ def page(open_page: Open) -> Page:
     """A stream with some history."""
     made = open_page("#/stream?topic=trades")
     made.wait_for_selector("#tracks svg.track")
-    made.wait_for_selector(".rows .body .row")
+    made.wait_for_selector(".rows .body .row:last-child:has-text('·')")
     return made

@@ -2,6 +2,9 @@
 
 import math
 import random
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
 
 from tests.support.served import ServedNode
 from tests.support.waiting import wait_until
@@ -11,6 +14,16 @@ SYMBOLS = ("ACME", "INIT", "UMBR")
 SPLITS = 3
 EVENTS_PER_SPLIT = 1_500
 SPLIT_MS = 90 * 60 * 1000
+
+
+@contextmanager
+def filled_node(folder: Path) -> Iterator[ServedNode]:
+    node = ServedNode(folder / "data").start()
+    try:
+        fill(node)
+        yield node
+    finally:
+        node.stop()
 
 
 def fill(node: ServedNode) -> None:

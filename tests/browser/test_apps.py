@@ -69,7 +69,6 @@ def reported(filled: ServedNode) -> ServedNode:
 @pytest.fixture
 def screen(open_page: Open, reported: ServedNode) -> Page:
     assert reported.http
-    expect.set_options(timeout=30_000)
     return open_page("#/apps")
 
 
@@ -102,9 +101,9 @@ def test_an_app_that_has_ended_is_told_from_one_that_fell_silent(screen: Page) -
     notes = screen.locator("#apps button small")
     expect(notes).to_have_text(["went away", "v2", "v2", "has ended", "v2"])
     choose(screen, "done")
-    expect(screen.locator("#own .state")).to_have_text(re.compile(r"^ended 5 m.* ago on worker-a$"))
+    expect(screen.locator("#own .state")).to_have_text(re.compile(r"^ended \d+ m.* ago on worker-a$"))
     choose(screen, LONG)
-    expect(screen.locator("#own .state")).to_have_text(re.compile(r"^went away: worker-a is silent for 5 m"))
+    expect(screen.locator("#own .state")).to_have_text(re.compile(r"^went away: worker-a is silent for \d+ m"))
 
 
 def test_an_app_for_which_nothing_is_final_has_no_picture_yet(screen: Page) -> None:

@@ -45,12 +45,11 @@ def test_a_node_that_goes_is_shown_as_away(browser: BrowserContext, tmp_path: Pa
     with ServedCluster(tmp_path) as cluster:
         cluster.start()
         made = browser.new_page()
-        made.set_default_timeout(60_000)
         made.goto(f"http://{cluster.nodes[1].http}/#/cluster")
-        expect(made.locator(".nodes tbody tr")).to_have_count(3, timeout=60_000)
+        expect(made.locator(".nodes tbody tr")).to_have_count(3)
         cluster.nodes[3].kill()
         row = made.locator(".nodes tbody tr").nth(2)
-        expect(row).to_contain_text("away for", timeout=60_000)
+        expect(row).to_contain_text("away for")
         expect(made.locator("#tracks line.gone")).to_have_count(1)
         made.close()
 

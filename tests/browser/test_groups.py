@@ -9,6 +9,7 @@ from playwright.sync_api import BrowserContext, Page, expect
 from tests.support.served import ServedNode
 
 from .filled import BEGIN_MS, SPLIT_MS
+from .pointer import box_of, press
 
 pytestmark = [pytest.mark.browser, pytest.mark.timeout(240)]
 
@@ -37,8 +38,6 @@ def screen(browser: BrowserContext, grouped: ServedNode) -> Iterator[Page]:
     errors: list[str] = []
     made.on("console", lambda message: errors.append(message.text) if message.type in {"error", "warning"} else None)
     made.on("pageerror", lambda error: errors.append(str(error)))
-    made.set_default_timeout(30_000)
-    expect.set_options(timeout=30_000)
     made.goto(f"http://{grouped.http}/#/groups?topic=trades&group=early")
     made.wait_for_selector("#places")
     yield made
@@ -75,13 +74,8 @@ def test_a_group_is_typed_elsewhere_previewed_moved_and_brought_back(screen: Pag
 
 
 def test_a_group_is_dragged_on_the_axis(screen: Page) -> None:
-    knob = screen.locator("#places .knob")
-    box, wide = knob.bounding_box(), screen.locator("#places svg").bounding_box()
-    assert box is not None
-    assert wide is not None
-    y = box["y"] + box["height"] / 2
-    screen.mouse.move(box["x"] + box["width"] / 2, y)
-    screen.mouse.down()
+    wide = box_of(screen, "#places svg")
+    _, y = press(screen, "#places .knob")
     screen.mouse.move(wide["x"] + wide["width"] * 0.8, y, steps=4)
     screen.mouse.up()
     expect(screen.locator("#moves button.main")).to_have_text(re.compile(r"Skip [\d,]+ records"))
@@ -120,3 +114,4 @@ def test_a_group_that_nobody_reads_for_has_records_to_read(screen: Page, grouped
     move(grouped, "left", to="latest", topics={"log-lines": None})
     grouped.post_json("/api/v1/topics/log-lines/records", {"records": [{"value": "x", "timestamp": last_ms}] * 3})
     expect(screen.locator("#groups button", has_text="left")).to_contain_text("3 to read")
+    grouped.delete("/api/v1/groups/left")

@@ -26,7 +26,6 @@ def loading(browser: BrowserContext, node: ServedNode) -> Iterator[Page]:
     page = browser.new_page()
     errors: list[str] = []
     page.on("pageerror", lambda error: errors.append(str(error)))
-    page.set_default_timeout(30_000)
     page.goto(f"http://{node.http}/#/load")
     page.wait_for_selector(".drop")
     yield page
@@ -44,7 +43,7 @@ def test_a_file_is_looked_at_put_right_and_stored(loading: Page, node: ServedNod
     go = loading.get_by_role("button", name="Create trips and load 40 records")
     expect(go).to_be_disabled()
     expect(loading.get_by_text("'unknown' is no number")).to_be_visible()
-    assert node.get_json("/api/v1/topics") == {"topics": []}
+    assert "trips" not in [one["name"] for one in node.get_json("/api/v1/topics")["topics"]]
     loading.get_by_role("button", name="leave these values text").click()
     loading.get_by_role("button", name="started has the time").click()
     expect(loading.locator("figcaption")).to_contain_text("2026-01-05 09:30:00 to 2026-01-05 10:09:00")

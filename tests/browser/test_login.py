@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 import pytest
-from playwright.sync_api import BrowserContext, Page
+from playwright.sync_api import BrowserContext, Page, expect
 
 from tests.support.secure_node import add_user
 from tests.support.served import ServedNode
@@ -32,7 +32,6 @@ def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServedNode]:
 @pytest.fixture
 def page(browser: BrowserContext, guarded: ServedNode) -> Iterator[Page]:
     made = browser.new_page()
-    made.set_default_timeout(15_000)
     made.goto(f"http://{guarded.http}/")
     made.wait_for_selector("#login:not([hidden])")
     yield made
@@ -52,15 +51,15 @@ def topics(page: Page) -> list[str]:
 
 def test_a_reader_logs_in_sees_what_it_may_and_logs_out(page: Page) -> None:
     assert topics(page) == []
-    assert "without encryption" in page.locator("#warnings").inner_text()
+    expect(page.locator("#warnings")).to_contain_text("without encryption")
     log_in(page, "bob", "of root")
     page.wait_for_function("() => document.querySelector('#refusal').textContent === 'wrong name or password'")
     assert page.input_value("#password") == ""
     log_in(page, "bob", "of bob")
     page.wait_for_selector("#topics button")
     assert topics(page) == ["orders"]
-    assert page.locator("#who").inner_text() == "bob"
-    assert not page.locator("#login").is_visible()
+    expect(page.locator("#who")).to_have_text("bob")
+    expect(page.locator("#login")).to_be_hidden()
     assert "of bob" not in page.evaluate("() => document.cookie + JSON.stringify(localStorage) + location.href")
     page.reload()
     page.wait_for_selector("#topics button")

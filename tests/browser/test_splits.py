@@ -1,6 +1,8 @@
 """The screen Splits: time splits, who led, where partitions lie; the open split is sealed after a question."""
 
 import re
+from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 from playwright.sync_api import Page, expect
@@ -8,8 +10,16 @@ from playwright.sync_api import Page, expect
 from tests.support.served import ServedNode
 
 from .conftest import Open
+from .filled import filled_node
 
 pytestmark = pytest.mark.clients
+
+
+@pytest.fixture
+def filled(tmp_path: Path) -> Iterator[ServedNode]:
+    """A node for each test, since one of them seals."""
+    with filled_node(tmp_path) as node:
+        yield node
 
 
 @pytest.fixture
@@ -44,6 +54,6 @@ def test_the_open_split_is_sealed_only_after_a_question(page: Page, filled: Serv
     assert states() == before
     page.get_by_role("button", name="Seal split 2 now").click()
     page.get_by_role("button", name="Seal it").click()
-    expect(page.locator("#tracks rect.historic")).to_have_count(3, timeout=60_000)
+    expect(page.locator("#tracks rect.historic")).to_have_count(3)
     assert states() == ["historic"] * 3 + ["open"]
     expect(page.get_by_role("button", name=re.compile("Seal split"))).to_have_count(0)

@@ -1,17 +1,19 @@
 """The screen Stream in a real Chromium: it shows what the API says, and asks what the reader chooses."""
 
 import json
+from collections.abc import Callable, Iterator
 from itertools import pairwise
 from urllib.parse import parse_qs, urlsplit
 
 import pytest
-from playwright.sync_api import Page, Route
+from playwright.sync_api import Page, expect
 
 from tests.support.served import ServedNode
 from tests.support.waiting import wait_until
 
 from .conftest import Open
 from .filled import BEGIN_MS
+from .pointer import box_of, press
 
 pytestmark = [pytest.mark.browser, pytest.mark.timeout(240)]
 
@@ -28,17 +30,19 @@ def rows(page: Page) -> list[list[str]]:
     )
 
 
+def places_in_sight(page: Page) -> tuple[int, list[str]]:
+    """The number of the first row, and partition and offset of each; all of one moment."""
+    return page.locator(".rows .body .row").evaluate_all(
+        "all => [all[0].ariaRowIndex - 2, all.map(row => row.lastChild.textContent)]"
+    )
+
+
 def facts(page: Page) -> str:
     return page.locator("#title").inner_text().replace("\n", " ")
 
 
-def said_count(page: Page) -> str:
-    return page.locator("#below .line .quiet").first.inner_text()
-
-
 def drag(page: Page, start: float, end: float) -> None:
-    box = page.locator("#tracks svg.track").first.bounding_box()
-    assert box is not None
+    box = box_of(page, "#tracks svg.track")
     left, width, y = box["x"] + 62, box["width"] - 76, box["y"] + box["height"] / 2
     page.mouse.move(left + width * start, y)
     page.mouse.down()
@@ -49,6 +53,26 @@ def drag(page: Page, start: float, end: float) -> None:
 def refresh(page: Page) -> None:
     """What the page does by itself every two seconds, now."""
     page.evaluate("() => window.dispatchEvent(new Event('resize'))")
+
+
+def refreshed(page: Page) -> None:
+    """Until a whole refresh is over: it draws the title when it begins and when it ends."""
+    page.evaluate(
+        """() => new Promise((resolve) => {
+          let count = 0;
+          const seen = new MutationObserver(() => ++count === 3 && resolve());
+          seen.observe(document.querySelector("#title"), { childList: true });
+          dispatchEvent(new Event("resize"));
+        })"""
+    )
+
+
+@pytest.fixture
+def live(filled: ServedNode) -> Iterator[Callable[[int], object]]:
+    """Sends a number to the topic `live`, which is there for one test."""
+    filled.post_json("/api/v1/topics", {"name": "live", "schema": {"n": "long"}})
+    yield lambda n: filled.post_json("/api/v1/topics/live/records", {"records": [{"value": {"n": n}}]})
+    filled.delete("/api/v1/topics/live")
 
 
 def test_topics_and_facts_are_those_of_the_node(page: Page) -> None:
@@ -109,17 +133,67 @@ def test_a_range_is_typed_and_mistakes_are_explained(page: Page) -> None:
 def test_the_table_has_the_records_newest_first_down_to_the_last(page: Page, filled: ServedNode) -> None:
     wanted = filled.get_json("/api/v1/topics/trades/events?order=-time&format=json&columns=_partition,_offset")["rows"]
     places = [f"{row['_partition']} · {row['_offset']}" for row in wanted]
-    wait_until(lambda: "…" not in [row[0] for row in rows(page)], what="the first ones are there")
-    seen = rows(page)
-    assert [row[-1] for row in seen] == places[: len(seen)]
+
+    def shows(firsts: range) -> bool:
+        first, seen = places_in_sight(page)
+        return first in firsts and seen == places[first : first + len(seen)]
+
+    wait_until(lambda: shows(range(1)), what="the first ones are there")
     page.locator(".rows").focus()
     page.keyboard.press("End")
     page.wait_for_selector(f'.rows .body .row[aria-rowindex="{len(places) + 1}"] >> text="{places[-1]}"')
     page.evaluate("() => { const rows = document.querySelector('.rows'); rows.scrollTop = rows.scrollHeight / 2; }")
-    wait_until(lambda: "…" not in [row[0] for row in rows(page)], what="the middle is there")
-    first = int(page.locator(".rows .body .row").first.get_attribute("aria-rowindex") or 0) - 2
-    assert 2_000 < first < 2_500
-    assert [row[-1] for row in rows(page)] == places[first : first + len(rows(page))]
+    wait_until(lambda: shows(range(2_000, 2_500)), what="the middle is there")
+
+
+def test_the_reader_scrolls_in_the_frame_in_which_the_table_did(page: Page) -> None:
+    page.locator(".rows").evaluate(
+        """rows => {
+          rows.dispatchEvent(new KeyboardEvent("keydown", { key: "End" }));
+          rows.scrollTop = rows.scrollHeight / 2;
+        }"""
+    )
+    wait_until(lambda: 2_000 < places_in_sight(page)[0] < 2_500, what="the middle is in sight")
+
+
+def test_a_press_outlasts_a_refresh(page: Page) -> None:
+    press(page, "#topics li:last-child button")
+    refreshed(page)
+    page.mouse.up()
+    expect(page.locator("#title h2")).to_have_text("weather")
+
+
+def test_the_menu_of_ranges_stays_when_a_refresh_falls_into_the_press(page: Page) -> None:
+    press(page, "#range .range")
+    refreshed(page)
+    page.mouse.up()
+    refreshed(page)
+    assert page.locator("#ranges").is_visible()
+
+
+def test_a_drag_outlasts_a_refresh(open_page: Open) -> None:
+    page = open_page("#/stream?topic=trades&from=1767605500000&to=1767605600000")
+    x, y = press(page, "#strip svg")
+    refreshed(page)
+    page.mouse.move(x + 100, y)
+    page.mouse.up()
+    page.wait_for_function("() => !location.hash.includes('from=1767605500000')")
+
+
+def test_what_is_folded_out_outlasts_a_refresh(page: Page) -> None:
+    page.get_by_text("Download").click()
+    refreshed(page)
+    expect(page.locator(".download a", has_text="parquet")).to_be_visible()
+
+
+def test_a_press_in_the_tail_opens_the_record_that_it_began_on(live: Callable[[int], object], open_page: Open) -> None:
+    live(11)
+    page = open_page("#/stream?topic=live&tail=1")
+    press(page, ".rows .body .row[aria-rowindex='2']")
+    live(22)
+    expect(page.locator(".rows")).to_have_attribute("aria-rowcount", "3")
+    page.mouse.up()
+    expect(page.locator(".rows [aria-selected=true] [role=gridcell]").nth(1)).to_have_text("11")
 
 
 def test_a_record_is_opened_copied_and_remembered_by_a_link(page: Page) -> None:
@@ -192,8 +266,7 @@ def test_groups_have_a_line_each_and_one_is_chosen(page: Page) -> None:
 
 def test_the_window_under_the_pointer_is_read_out_and_by_keys_too(open_page: Open) -> None:
     page = open_page("#/stream?topic=trades&by=-")
-    box = page.locator("#tracks svg.track").first.bounding_box()
-    assert box is not None
+    box = box_of(page, "#tracks svg.track")
     page.mouse.move(box["x"] + box["width"] / 2, box["y"] + 30)
     page.wait_for_function(
         "() => /min [\\d.]+ +mean [\\d.]+ +max [\\d.]+.*events/.test(document.querySelector('.readout').textContent)"
@@ -229,33 +302,23 @@ def test_from_a_range_without_events_a_press_leads_to_the_newest(open_page: Open
     page.wait_for_selector("#tracks svg.track")
 
 
-def test_what_comes_is_shown_by_itself_and_in_the_live_tail(open_page: Open, filled: ServedNode) -> None:
-    filled.post_json("/api/v1/topics", {"name": "live", "schema": {"n": "long"}})
+def test_what_comes_is_shown_by_itself_and_in_the_live_tail(live: Callable[[int], object], open_page: Open) -> None:
     page = open_page("#/stream?topic=live")
     page.keyboard.press("l")
     page.wait_for_function("() => location.hash.includes('tail=1')")
     large = 2**62 + 1
-    filled.post_json("/api/v1/topics/live/records", {"records": [{"value": {"n": large}}]})
+    live(large)
     page.wait_for_selector(f".rows .body .row:has-text('{large}')")
     page.wait_for_selector("#topics button:has-text('live') small:text-is('1')")
 
 
-def test_the_tail_goes_on_behind_a_refusal(open_page: Open, filled: ServedNode) -> None:
-    filled.post_json("/api/v1/topics", {"name": "back", "schema": {"n": "long"}})
-    page = open_page("#/stream?topic=back")
-    refused: list[str] = []
-
-    def refuse_once(route: Route) -> None:
-        if refused:
-            route.continue_()
-        else:
-            refused.append(route.request.url)
-            route.fulfill(status=204)
-
-    page.route("**/events?follow=true*", refuse_once)
+def test_the_tail_goes_on_behind_a_refusal(live: Callable[[int], object], open_page: Open) -> None:
+    page = open_page("#/stream?topic=live")
+    page.route("**/events?follow=true*", lambda route: route.fulfill(status=204))
     page.keyboard.press("l")
     page.wait_for_selector(".tag:text-is('waiting for the node')")
-    filled.post_json("/api/v1/topics/back/records", {"records": [{"value": {"n": 77}}]})
+    page.unroute("**/events?follow=true*")
+    live(77)
     page.wait_for_selector(".rows .body .row:has-text('77')")
     page.wait_for_selector(".tag:text-is('waiting for the node')", state="detached")
 
@@ -298,11 +361,12 @@ def test_on_a_phone_topics_are_chosen_from_a_list(page: Page) -> None:
 def test_nothing_reaches_over_the_edge(page: Page, width: int, scheme: str) -> None:
     page.emulate_media(color_scheme="dark" if scheme == "dark" else "light")
     page.set_viewport_size({"width": width, "height": 900})
-    page.wait_for_function("width => document.querySelector('#strip svg').clientWidth < width", arg=width)
+    page.wait_for_function("width => document.querySelector('#strip svg').getAttribute('width') < width", arg=width)
     assert page.evaluate("() => document.documentElement.scrollWidth") <= width
     # All of one moment: the page draws anew now and then.
-    boxes = page.locator("#strip text.mark").evaluate_all(
-        "all => all.map(one => one.getBoundingClientRect()).map(box => [box.left, box.right])"
+    boxes = page.evaluate(
+        """() => [...document.querySelectorAll("#strip text.mark")]
+          .map(one => one.getBoundingClientRect()).map(box => [box.left, box.right])"""
     )
     assert len(boxes) > 1
     for (_, right), (left, _) in pairwise(boxes):

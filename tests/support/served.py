@@ -136,6 +136,10 @@ class ServedNode:
         except urllib.error.HTTPError as error:
             raise RuntimeError(f"{error.code} {error.read()!r}") from error
 
+    def delete(self, path: str) -> None:
+        request = urllib.request.Request(f"http://{self.http}{path}", method="DELETE")
+        urllib.request.urlopen(request, timeout=120).close()
+
     def metric(self, name: str, **labels: str) -> float:
         """The sum of a metric over its series with these labels."""
         total, found = 0.0, False

@@ -131,7 +131,7 @@ function drawTitle({ topic, frame, count, splits, watermark }) {
     fact(number(count), count === 1 ? "record" : "records"), count > countOf(topic) && fact(number(countOf(topic)), "of them in the log"), fact(topic.partitions, topic.partitions === 1 ? "partition" : "partitions"),
     size > 0 && fact(bytes(size), "in files"), watermark.late_count > 0 && fact(number(watermark.late_count), "late")]);
   put(at("title"), make("h2", {}, frame?.title ?? heading ?? topic.name), facts,
-    make("details.calls.right", { open: at("title").querySelector("details")?.open }, make("summary", {}, "API calls"), make("div.box", {}, list)));
+    make("details.calls.right", {}, make("summary", {}, "API calls"), make("div.box", {}, list)));
 }
 
 function drawWelcome({ cluster }) {

@@ -61,14 +61,52 @@ function focusedIn(place) {
   return () => (key ? place.querySelector(`[data-key="${CSS.escape(key)}"]`) : alike()[order]);
 }
 
-/** Replaces what a place shows. The focus stays, and so does what is in sight. */
+/** Replaces what a place shows. The focus stays, and so does what is in sight or folded out. */
 export function replace(place, ...children) {
-  const focused = focusedIn(place);
+  const focused = focusedIn(place), folds = () => [...place.querySelectorAll("details")];
+  const open = folds().filter((one) => one.open).map((one) => one.className);
   place.replaceChildren(...children.flat(Infinity).filter(Boolean));
+  for (const one of folds()) one.open ||= open.includes(one.className);
   focused()?.focus({ preventScroll: true });
 }
 
 /** The same, unless somebody is using it. */
 export function put(place, ...children) {
-  if (!place.contains(document.activeElement) || !document.activeElement.matches("select, input, textarea")) replace(place, ...children);
+  whenFree(place, () => {
+    if (!place.querySelector(":popover-open") && !(place.contains(document.activeElement) && document.activeElement.matches("select, input, textarea"))) replace(place, ...children);
+  });
 }
+
+/** For a click on a menu: it folds in, as it has done its job. */
+export const foldIn = (event) => { event.currentTarget.closest("details").open = false; };
+
+let pressed = null;
+const postponed = new Map();
+
+/**
+ * `redraw` runs now, or once the pointer lets go of what it holds in `place`: a click or a drag ends with the element
+ * that it began on. It is dropped if a newer one comes first.
+ */
+export function whenFree(place, redraw) {
+  postponed.delete(place);
+  if (pressed && pressed !== place && place.contains(pressed)) postponed.set(place, { held: pressed, redraw });
+  else redraw();
+}
+
+function release() {
+  if (!pressed) return;
+  pressed = null;
+  // Behind the click, which may have filled the place with something else.
+  setTimeout(() => {
+    for (const [place, { held, redraw }] of [...postponed]) {
+      postponed.delete(place);
+      if (place.contains(held)) whenFree(place, redraw);
+    }
+  });
+}
+
+addEventListener("pointerdown", (event) => { if (!event.button) pressed = event.target; }, true);
+for (const kind of ["pointerup", "pointercancel"]) addEventListener(kind, release, true);
+// A menu of the browser takes the end of a press for itself.
+addEventListener("pointermove", (event) => event.buttons || release(), true);
+addEventListener("change", release, true);

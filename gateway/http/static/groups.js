@@ -51,8 +51,7 @@ export function open({ own, tracks, below }, onFail) {
   }
 
   function drawPlaces() {
-    // What somebody holds with the pointer stays until it is let go.
-    if (!context || elsewhere.isHeld || tracks.matches(":active")) return;
+    if (!context || elsewhere.isHeld) return;
     const { topic, axis, watermark } = context, aim = elsewhere.at;
     const reading = groups.filter((one) => standingOf(one, topic)).sort((a, b) => (standingOf(a, topic).behind_ms ?? Infinity) - (standingOf(b, topic).behind_ms ?? Infinity) || a.group.localeCompare(b.group));
     // Of very many, those around the chosen one.

@@ -22,7 +22,6 @@ function drawRange({ span, range, now, watermark }) {
   const shift = (by) => pick(ends().map((ms, _, [first, end]) => ms + by * (end - first)));
   const scale = (by) => pick(ends().map((ms, place, [first, end]) => ms + (place ? 1 : -1) * (by - 1) * (end - first) / 2));
   const mark = watermark?.watermark ?? null, ago = mark === null ? 0 : now - mark;
-  if (at("range").querySelector(":popover-open")) return;
   put(at("range"), picker(range, span, (found) => change(found)),
     make("span.joined", {}, button("‹", "earlier", "[", () => shift(-0.5)), button("›", "later", "]", () => shift(0.5), isLive(range)),
       button("−", "zoom out", "-", () => scale(2)), button("+", "zoom in", "+", () => scale(0.5))),
@@ -38,7 +37,7 @@ export async function drawHead(context) {
   drawRange(context);
   const whole = around(span, bounds), words = densityOf(whole);
   const shown = { span, whole, splits, watermark: watermark?.watermark ?? null, pick: (found) => change(chosen(found)) };
-  const draw = (rows) => { if (!at("strip").matches(":active")) drawStrip(at("strip"), { ...shown, rows }); };
+  const draw = (rows) => drawStrip(at("strip"), { ...shown, rows });
   if (!topic || !bounds) return draw([]);
   const isOpen = view.to === "" || now - whole[1] < DENSITY_MS;
   const query = new URLSearchParams({ ...words, from: parameter(words.from), to: parameter(words.to) });

@@ -3,7 +3,7 @@
 import { addressOf, change, view } from "./address.js";
 import { ask, Asking, topicPath } from "./api.js";
 import { columnsOf, factsOf, questionsOf, rolesOf, timesOf, wordsOf } from "./columns.js";
-import { make, replace as redraw, say as tell, select } from "./dom.js";
+import { make, replace as redraw, say as tell, select, whenFree } from "./dom.js";
 import { CODE_PAGES, firstLook, lookedThrough, opened, send } from "./parts.js";
 import { TopicForm } from "./topicform.js";
 import { number, several } from "./words.js";
@@ -115,15 +115,22 @@ function made() {
   }
 
   function draw() {
+    whenFree(places.told, drawTold);
+    drawEnd();
+  }
+
+  function drawTold() {
+    if (!seen) return;
     const isText = opening.codePage && (opening.codePage !== "utf-8" || seen.questions.some((one) => one.answers.some(({ option }) => option === "encoding")));
     redraw(places.told, make("div.line", {}, make("h3", {}, file.name), make("span.quiet", {}, factsOf(seen, isPart())),
       isText && select("code page", [...new Set([opening.codePage, ...CODE_PAGES])].map((one) => [one, one]), opening.codePage, useFile)),
     questionsOf(seen.questions.filter((one) => !seen.columns.some((column) => column.name === one.column)), answer),
     rolesOf(seen, said, putRight), columnsOf(seen, said, topicOf(), putRight), timesOf(seen, drop.clientWidth - 2));
-    drawEnd();
   }
 
-  function drawEnd() {
+  function drawEnd() { whenFree(places.end, drawGo); }
+
+  function drawGo() {
     if (running) return;
     const topic = into || form.name.value.trim() || "it", count = !file ? "" : isPart() ? "the file" : several(seen.records, "record");
     const open = seen?.questions.length ?? 0, text = !file ? `Create ${topic}` : into ? `Load ${count} into ${topic}` : `Create ${topic} and load ${count}`;

@@ -3,7 +3,7 @@
 import { addressOf, change, view } from "./address.js";
 import { ask, Asking, askRows } from "./api.js";
 import { onPoint, pointAt, reach } from "./axis.js";
-import { choice, make, put, say } from "./dom.js";
+import { choice, foldIn, make, put, say } from "./dom.js";
 import { Editor } from "./editor.js";
 import { keyOf } from "./guesses.js";
 import { colorOf, finalLine, valueTrack } from "./plot.js";
@@ -103,8 +103,8 @@ export function open({ own, tracks, below }, onFail) {
 
   function drawButtons() {
     const past = history.all, open = (text) => { editor.text = text; run(); };
-    put(buttons, running ? make("button.main", { type: "button", onclick: () => { running.abort(); running = null; drawButtons(); } }, "Stop") : make("button.main", { type: "button", title: "Ctrl Enter", "data-key": "run", onclick: run }, "Run"),
-      past.length > 0 && make("details.history", {}, make("summary", {}, "History"), make("div.box", {}, past.map((text) => make("button", { type: "button", onclick: () => open(text) }, text)))),
+    put(buttons, running ? make("button.main", { type: "button", onclick: () => { running?.abort(); running = null; drawButtons(); } }, "Stop") : make("button.main", { type: "button", title: "Ctrl Enter", "data-key": "run", onclick: run }, "Run"),
+      past.length > 0 && make("details.history", {}, make("summary", {}, "History"), make("div.box", {}, past.map((text) => make("button", { type: "button", onclick: (event) => { foldIn(event); open(text); } }, text)))),
       make("button", { type: "button", "data-key": "link", onclick: (event) => { navigator.clipboard.writeText(new URL(addressOf({ sql: editor.text }), location.href)); event.target.textContent = "copied"; } }, "Copy link"),
       make("span.quiet", {}, "$from and $to are the range above"), running && make("span.tag", {}, "asking…"));
   }
@@ -141,7 +141,7 @@ export function open({ own, tracks, below }, onFail) {
     const form = (name) => make("a", { href: `/api/v1/sql?${new URLSearchParams({ q: writtenOut(answer.text, bounds()), format: name })}`, download: `answer.${name}` }, name);
     put(told, make("h3", {}, answer.isCut ? `The first ${number(answer.rows.length)} rows` : several(answer.rows.length, "row")),
       make("span.quiet", {}, `in ${lasting(answer.ms)}`), answer.plan && make("details.plan", {}, make("summary", {}, "Plan"), make("div.box", {}, make("pre", {}, answer.plan))),
-      make("details.download.right", {}, make("summary", {}, "Download"), make("div.box", {}, FORMS.map(form))));
+      make("details.download.right", {}, make("summary", {}, "Download"), make("div.box", { onclick: foldIn }, FORMS.map(form))));
     const cell = ({ name, kind }) => {
       const written = kind === "number" ? inColumn(answer.rows.map((row) => row[name]).filter((value) => typeof value === "number")) : null;
       return {

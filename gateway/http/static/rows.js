@@ -1,14 +1,14 @@
 // A table of any length, of which only the rows in sight exist. Beyond what a browser can scroll, the bar stands for the
 // whole, and the wheel still moves row by row.
 
-import { make } from "./dom.js";
+import { make, whenFree } from "./dom.js";
 
 const ROW = 29, HEAD = 31, TALLEST = 4e6;
 let tables = 0;
 
 export class Rows {
   #id = `rows-${++tables}`; #place; #scroller; #body; #space; #head;
-  #count = 0; #first = 0; #isOwn = false;
+  #count = 0; #first = 0; #top = 0; #pushed = 0;
   #rowAt; #onOpen; #onMove; #columns = [];
   chosen = -1;
 
@@ -38,6 +38,7 @@ export class Rows {
 
   /** `columns`: [{name, text(row), width, isRight, isQuiet, node(row)}]. `empty`: what is said without rows. */
   show({ columns, count, empty = "No rows." }) {
+    this.#follow();
     this.#columns = columns;
     this.#count = count;
     const widths = columns.map((column) => column.width ?? "minmax(6rem, 1fr)").join(" ");
@@ -59,12 +60,16 @@ export class Rows {
     const last = Math.max(0, this.#count - this.seen);
     this.#first = Math.min(last, Math.max(0, first));
     const top = last ? this.#first / last * this.#room : 0;
-    if (Math.abs(top - this.#scroller.scrollTop) > 1) {
-      this.#isOwn = true;
-      this.#scroller.scrollTop = top;
-    }
+    if (Math.abs(top - this.#scroller.scrollTop) > 1) this.#scroller.scrollTop = top;
+    this.#top = this.#scroller.scrollTop;
     this.draw();
     this.#onMove(this.first);
+  }
+
+  /** So many rows have come in front of all others. */
+  pushed(count) {
+    this.#pushed += count;
+    if (this.chosen >= 0) this.chosen += count;
   }
 
   choose(n) {
@@ -77,7 +82,9 @@ export class Rows {
     if (row) this.#onOpen(row, n);
   }
 
-  draw() {
+  draw() { whenFree(this.#body, () => this.#draw()); }
+
+  #draw() {
     if (!this.#count) return;
     const from = this.first, end = Math.min(this.#count, from + this.seen + 2), found = [];
     for (let n = from; n < end; n++) found.push(this.#drawn(n));
@@ -93,23 +100,27 @@ export class Rows {
   get #room() { return Math.max(0, this.#space.offsetHeight - this.#scroller.clientHeight + HEAD); }
 
   #drawn(n) {
-    const row = this.#rowAt(n), isChosen = n === this.chosen;
+    const row = this.#rowAt(n), isChosen = n === this.chosen, pushed = this.#pushed;
     return make(`div.row${row?.mark ? `.${row.mark}` : ""}`, {
       id: `${this.#id}-${n}`, role: "row", "aria-rowindex": n + 2, "aria-selected": String(isChosen),
-      "aria-label": isChosen && row && this.#columns.map((column) => `${column.name} ${column.text(row)}`).join(", "), onclick: () => this.choose(n),
+      "aria-label": isChosen && row && this.#columns.map((column) => `${column.name} ${column.text(row)}`).join(", "), onclick: () => this.choose(n + this.#pushed - pushed),
     }, this.#columns.map((column) => make(`span${column.isRight ? ".right" : ""}${column.isQuiet ? ".quiet" : ""}`, { role: "gridcell" },
       row ? (column.node?.(row) ?? column.text(row)) : "…")));
   }
 
   #scrolled() {
-    if (this.#isOwn) {
-      this.#isOwn = false;
-      return;
-    }
-    const last = Math.max(0, this.#count - this.seen), room = this.#room;
-    this.#first = room ? Math.min(1, this.#scroller.scrollTop / room) * last : 0;
+    if (!this.#follow()) return;
     this.draw();
     this.#onMove(this.first);
+  }
+
+  /** Whether the reader has scrolled. One event tells of all scrolling of a frame, that of `go` too: the position says whose it was. */
+  #follow() {
+    if (this.#scroller.scrollTop === this.#top) return false;
+    this.#top = this.#scroller.scrollTop;
+    const last = Math.max(0, this.#count - this.seen), room = this.#room;
+    this.#first = room ? Math.min(1, this.#top / room) * last : 0;
+    return true;
   }
 
   #wheel(event) {

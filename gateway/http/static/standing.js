@@ -114,4 +114,4 @@ export function behindTrack(shared, points, measured, now) {
     !isShared && axis.marks().map((mark) => draw("text", { x: axis.x(mark.at), y: HIGH + 13, "text-anchor": "middle" }, mark.text)));
 }
 
-export const nothingMeasured = () => make("p.quiet.note", {}, "Measured every 10 s: the first points come soon.");
+export const nothingMeasured = () => make("p.quiet.note", { style: { height: `${HIGH + RULER}px` } }, "Measured every 10 s: the first points come soon.");

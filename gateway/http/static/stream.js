@@ -4,7 +4,7 @@ import { addressOf, change, view } from "./address.js";
 import { ask, Asking, quoted } from "./api.js";
 import { Attributes } from "./attributes.js";
 import { onPoint, pointAt, reach } from "./axis.js";
-import { choice, make, put, say, select } from "./dom.js";
+import { choice, make, put, say, select, whenFree } from "./dom.js";
 import { isCondition, onlyLate } from "./filter.js";
 import { colorOf, countTrack, finalLine, lateTrack, unsettled, valueTrack } from "./plot.js";
 import { chosen, isLive } from "./range.js";
@@ -164,7 +164,7 @@ export function open({ own, tracks, below }, onFail) {
       const lines = view.by ? view.by.replace(/^-$/, "") : await keyOf(guessing, context);
       if (lines === undefined) return;
       by = lines;
-      drawControls(context);
+      whenFree(own, () => drawControls(context));
       const { name, words } = questionOf(context), key = `${path} ${new URLSearchParams(words)} ${state}`;
       let answer, behind;
       try {

@@ -3,7 +3,7 @@
 import { change, view } from "./address.js";
 import { quoted } from "./api.js";
 import { pointAt } from "./axis.js";
-import { choice, make, put } from "./dom.js";
+import { choice, foldIn, make, put } from "./dom.js";
 import { drawRecord, fetchRecord, textOf } from "./record.js";
 import { Records } from "./records.js";
 import { Rows } from "./rows.js";
@@ -99,10 +99,10 @@ export class Table {
 
   #came(count) {
     this.#learn(this.#source.rows.slice(0, count));
+    this.#rows.pushed(count);
+    this.#fill();
     // Who reads further down is not disturbed.
     const first = this.#rows.first, isHeld = first > 0 || view.rec;
-    if (this.#rows.chosen >= 0) this.#rows.chosen += count;
-    this.#fill();
     this.#newer = isHeld ? this.#newer + count : 0;
     this.#rows.go(isHeld ? first + count : 0);
     this.#say();
@@ -121,7 +121,7 @@ export class Table {
       this.#newer > 0 && make("button", { type: "button", "data-key": "newer", onclick: () => { this.#newer = 0; this.#rows.go(0); this.#say(); } }, `${several(this.#newer, "newer one")}`),
       make("span.right", {}, tail),
       make("details.download", {}, make("summary", {}, "Download"),
-        make("div.box", {}, FORMS.map((form) => make("a", { href: `/api/v1${path}/events?${words}&format=${form}`, download: `${topic.name}.${form}` }, form)))));
+        make("div.box", { onclick: foldIn }, FORMS.map((form) => make("a", { href: `/api/v1${path}/events?${words}&format=${form}`, download: `${topic.name}.${form}` }, form)))));
   }
 
   async #open() {
