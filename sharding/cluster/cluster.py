@@ -117,6 +117,9 @@ class Cluster:
 
     def shard_and_chain(self, record: TopicRecord, index: int) -> tuple[Shard, Chain]:
         """Where a partition is on this node. Raises: NotLeaderError if it is not, or not yet."""
+        if index >= len(record.shards):
+            # Another node asks, whose catalog has seen the topic grow.
+            raise NotLeaderError(is_refusal=True, message=f"partition {index} of {record.name} is not known here yet")
         shard_id = record.shards[index]
         shard = self.shards.get(shard_id)
         chain = None if shard is None else shard.state.chains.get((record.topic_id, index))

@@ -24,7 +24,15 @@ from store.errors import BatchError
 
 from ..calls import CallKind, NodePeers
 from ..checking import checked
-from ..errors import ClosingError, InvalidRecordError, NotLeaderError, ShardingError, TimedOutError
+from ..errors import (
+    ClosingError,
+    InvalidRecordError,
+    NotLeaderError,
+    ShardingError,
+    TimedOutError,
+    UnknownPartitionError,
+    UnknownTopicIdError,
+)
 from ..interfaces import Appended, PartitionApi, Topic
 from .outcomes import decode_outcome, encode_outcome
 
@@ -132,6 +140,9 @@ class Forwarding:
             topic = self._node.topic_by_id(UUID(bytes=topic_id))
             # The frame's memory is not to be written to; the batch gets its offset stamped.
             appended = await self._append_here(topic, index, memoryview(bytearray(body[_HEAD.size :])))
+        except (UnknownTopicIdError, UnknownPartitionError):
+            # One of the two catalogs is behind; the caller looks into its own again.
+            return bytes([REFUSED]), encode_outcome(NotLeaderError(is_refusal=True))
         except ShardingError as error:
             return bytes([REFUSED]), encode_outcome(error)
         return bytes([APPENDED]), _encoder.encode(appended)

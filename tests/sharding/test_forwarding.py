@@ -10,7 +10,14 @@ import pytest
 
 from raft.errors import PeerUnreachableError
 from sharding.cluster.forwarding import Forwarding
-from sharding.errors import InvalidTimestampError, MessageTooLargeError, NotLeaderError, TimedOutError
+from sharding.errors import (
+    InvalidTimestampError,
+    MessageTooLargeError,
+    NotLeaderError,
+    TimedOutError,
+    UnknownPartitionError,
+    UnknownTopicIdError,
+)
 from sharding.inserts import Inserts, Stored
 from sharding.interfaces import Appended, PartitionApi, Topic
 from sharding.record_batches import NewRecord
@@ -118,6 +125,25 @@ async def test_a_call_that_certainly_did_not_arrive_is_made_again(tmp_path: Path
         memory.nodes[1].peers.before_call = drop
         assert await nodes[1].inserts.insert(topic, [NewRecord(b"x", partition=1)]) == [Stored(1, 0)]
         assert len(attempts) == 3
+
+
+@pytest.mark.parametrize(
+    ("question", "error"), [("topic_by_id", UnknownTopicIdError), ("partition", UnknownPartitionError)]
+)
+async def test_a_leader_that_has_not_heard_of_the_partition_yet_is_asked_again(
+    tmp_path: Path, question: str, error: type[Exception]
+) -> None:
+    async with inserting(tmp_path) as (memory, nodes):
+        topic = await memory.create("t", (1, 2))
+
+        def once_behind(*_: object) -> None:
+            delattr(nodes[2], question)
+            raise error("not in this catalog")
+
+        setattr(nodes[2], question, once_behind)
+        assert await nodes[1].inserts.insert(topic, [NewRecord(b"x", partition=1)]) == [Stored(1, 0)]
+        assert question not in vars(nodes[2])
+        assert stored(memory, topic, 1) == [b"x"]
 
 
 @pytest.mark.parametrize(

@@ -104,6 +104,14 @@ async def test_an_end_is_told_although_the_catalog_could_not_be_asked_for_a_topi
         await made.cluster.until(lambda: made.phase is Phase.COMMITTED, limit_s=10)
 
 
+async def test_a_marker_for_a_partition_that_the_leader_has_not_heard_of_yet_is_to_be_told_again() -> None:
+    async with scene() as made:
+        leader = await made.cluster.until_led(made.topic)
+        markers = [Marker(made.topic.topic_id.bytes, index, 77, 0, 1, True, 0) for index in (1, 0)]
+        other = next(one for one in made.cluster.running if one is not leader)
+        assert await other.node.transactions._tell_node(leader.node_id, markers) == [False, True]
+
+
 async def test_a_transaction_that_takes_too_long_is_aborted_although_the_log_was_full_just_then() -> None:
     async with scene() as made:
         shard = made.coordinator.node.shards[made.coordinator.node.slot_shard_id("transaction", "w")]
