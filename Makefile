@@ -3,6 +3,7 @@
 # make test   install what is needed and run everything (about 20 minutes)
 # make simulate SEEDS=100   whole nodes in one process under faults, on two engines (SEED=17 ENGINE=trio: replay one)
 # make simulate NEW=1   seeds that nobody has run yet, those of this commit; make test runs some of them, and fails on a finding
+# make shake ONLY=tests/browser   the tests of make test, backwards and with their processes paused at random: races show
 # make fuzz FUZZ_MINUTES=60   both twins of the store's kernel on damaged input, under sanitizers; each run takes new seeds
 # make hostile FRAMES=1000000   hostile requests beside a good client, and what that one feels; goes on where it stopped
 # make kills FAULTS=200   workers of a cep app are killed, stopped and frozen, on a node and on Apache Kafka; goes on where it stopped
@@ -18,7 +19,7 @@ TESTERS ?= $(shell expr $$(nproc) + 1)
 # Some machines forbid it; each process of the tests would then compile all modules anew, a second and more.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: demo test simulate fuzz hostile kills study evidence lint types install tools messages clean
+.PHONY: demo test shake simulate fuzz hostile kills study evidence lint types install tools messages clean
 
 $(BIN)/python:
 	$(PYTHON) -m venv $(VENV)
@@ -60,6 +61,9 @@ lint: $(STAMPS)/dev
 test: lint $(STAMPS)/tools
 	$(BIN)/python -m tests.simulation --new
 	$(BIN)/pytest -m "not evidence" -p no:cacheprovider --numprocesses $(TESTERS) --dist worksteal
+
+shake: $(STAMPS)/dev $(STAMPS)/tools
+	$(BIN)/python -m pytest -p tests.shaken -m "not evidence" -p no:cacheprovider --numprocesses $$(($(TESTERS) + 2)) --dist worksteal $(ONLY)
 
 # Two at a time, as most of them wait for faults to heal and for programs to start; speed is measured alone, at the end.
 evidence: $(STAMPS)/dev $(STAMPS)/tools $(STAMPS)/programs

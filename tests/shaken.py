@@ -1,0 +1,77 @@
+"""A plugin of pytest that makes races in tests show (`make shake`): processes of the run are paused at random.
+
+A busy machine takes the core from one process for a moment while the others go on, once in thousands of tests. Here
+it happens several times a second, to a worker of pytest or to what it started: a node, a client, a part of Chromium.
+A test that waits for its conditions passes all the same. Each failure is printed when it happens.
+
+The tests run from the last to the first: a worker that takes tests from another gets them in any order, too.
+"""
+
+import random
+import signal
+import threading
+from contextlib import suppress
+from pathlib import Path
+
+import psutil
+import pytest
+
+PAUSES_S = (0.005, 0.02, 0.05, 0.1, 0.2, 0.4, 0.6)
+AT_ONCE = 3  # each of them has its own processes, by their numbers
+# Races are where work is done. What a test has stopped is left alone.
+WEIGHTS = {psutil.STATUS_RUNNING: 5, psutil.STATUS_DISK_SLEEP: 5, psutil.STATUS_SLEEPING: 1}
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    if not hasattr(config, "workerinput"):
+        config.pluginmanager.register(Shaker(config))
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    items.reverse()
+
+
+class Shaker:
+    """Lives in the process that hands out the tests, and touches none but its descendants."""
+
+    def __init__(self, config: pytest.Config) -> None:
+        self._config = config
+        self._ended = threading.Event()
+        self._threads = [threading.Thread(target=self._shake, args=(n,), daemon=True) for n in range(AT_ONCE)]
+
+    def pytest_sessionstart(self) -> None:
+        for thread in self._threads:
+            thread.start()
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        if report.failed:
+            self._config.get_terminal_writer().line(f"\nFAILED {report.nodeid}\n{report.longreprtext}")
+
+    def pytest_sessionfinish(self) -> None:
+        self._ended.set()
+        for thread in self._threads:
+            thread.join()
+
+    def _shake(self, share: int) -> None:
+        while not self._ended.wait(0.1):
+            with suppress(psutil.Error, FileNotFoundError, ProcessLookupError):
+                own = [one for one in psutil.Process().children(recursive=True) if one.pid % AT_ONCE == share]
+                weights = [WEIGHTS.get(one.status(), 0) for one in own]
+                if any(weights):
+                    self._pause(*random.choices(own, weights))
+
+    def _pause(self, process: psutil.Process) -> None:
+        process.suspend()
+        while _has_stop_waiting(process) and process.status() in WEIGHTS and not self._ended.wait(0.001):
+            pass
+        self._ended.wait(random.choice(PAUSES_S))
+        # Another one is that of its test, which a signal to go on would take back.
+        if self._ended.is_set() or not _has_stop_waiting(process):
+            process.resume()
+
+
+def _has_stop_waiting(process: psutil.Process) -> bool:
+    status = Path(f"/proc/{process.pid}/status").read_text()
+    pending = int(status.partition("ShdPnd:")[2].split()[0], 16)
+    return bool(pending >> (signal.SIGSTOP - 1) & 1)
