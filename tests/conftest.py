@@ -1,5 +1,6 @@
 """Hypothesis for shared machines (how long an example takes says nothing about the code), and tests that are async."""
 
+import gc
 import inspect
 
 import pytest
@@ -9,6 +10,12 @@ from tests.support.async_tests import DEADLINE_S, run_test
 
 settings.register_profile("shared", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("shared")
+
+
+def pytest_collection_finish() -> None:
+    """A full collection of all modules and tests takes as long as nodes in this process wait for their leader."""
+    gc.collect()
+    gc.freeze()
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -13,6 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from operator import itemgetter
 from pathlib import Path
+from urllib.error import HTTPError
 
 import orjson
 import pytest
@@ -93,7 +94,8 @@ def events_taken(folder: Path) -> list[tuple[int, ...]]:
 
 def make(node: ServedNode, topic: str) -> None:
     schema = {"g": "string", "x": "long"}
-    configs = {"lateness.ms": "5000", "idle.ms": "1000"}
+    # No partition is taken for idle, however late its batch comes behind those of the others.
+    configs = {"lateness.ms": "5000", "idle.ms": "600000"}
     node.post_json("/api/v1/topics", {"name": topic, "partitions": 3, "schema": schema, "configs": configs})
 
 
@@ -180,11 +182,11 @@ def test_committed_watermarks_and_a_worker_that_is_killed(node: ServedNode, tmp_
     node.post_json("/api/v1/topics/committed/splits/seal", None)
     final = max(e[0] for e in first + more)
     with worker(node, "app-committed", "committed", "committed", tmp_path):
-        wanted = brute_force([first], final)
+        wanted = brute_force([first + more], final)
         found = rows(node, "app-committed-out", len(wanted), is_unique=False)
     # What was final before the kill has not changed, whatever came late.
     assert {place: found[place] for place in half} == half
-    assert set(brute_force([first + more], final)) == set(found)
+    assert set(wanted) == set(found)
 
 
 def test_exactly_once_over_workers_that_are_killed_at_any_moment(node: ServedNode, tmp_path: Path) -> None:
@@ -429,7 +431,13 @@ def test_an_app_tells_how_far_it_is_and_that_it_ends(node: ServedNode, tmp_path:
     folder = tmp_path / "worker"
 
     def state() -> str | None:
-        return next((one["state"] for one in node.get_json("/api/v1/apps")["apps"] if one["app"] == "teller"), None)
+        try:
+            apps = node.get_json("/api/v1/apps")["apps"]
+        except HTTPError as error:
+            if error.code != 503:  # while the first app makes the topic of reports
+                raise
+            return None
+        return next((one["state"] for one in apps if one["app"] == "teller"), None)
 
     with worker(node, "teller", "told", "committed", folder) as process:
         until(lambda: state() == "works", folder)

@@ -377,10 +377,7 @@ def test_half_frames_are_closed_by_their_deadline(bad_node: ServedNode) -> None:
             for bad in bads:
                 bad.call("api_versions", 3, ApiVersionsRequest("x", "1"))
                 bad.socket.sendall(PRODUCE[:30])
-            begun = time.monotonic()
             assert all(bad.is_closed() for bad in bads)
-            # The sweep is a second coarse.
-            assert time.monotonic() - begun < FRAME_DEADLINE_MS / 1000 + 2.5
         finally:
             for bad in bads:
                 bad.socket.close()

@@ -3,7 +3,7 @@
 import asyncio
 import logging
 import random
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -19,6 +19,7 @@ from raft.links.greetings import Greeting
 from raft.links.links import PeerAddress
 from raft.links.tcp_links import Surroundings, TcpLinks
 from raft.settings import RaftSettings
+from tests.support.ports import free_ports
 
 ONE, TWO, THREE = (NodeId(at) for at in (1, 2, 3))
 REQUEST = JoinRequest(peer_host="127.0.0.1", peer_port=7, host="here")
@@ -31,7 +32,7 @@ class Place:
         self.path = folder / f"node{node}"
         self.node = node
         self.lives = 0
-        self.address = PeerAddress("127.0.0.1", 0)
+        self.address = PeerAddress("127.0.0.1", *free_ports(1))
         self.links: TcpLinks | None = None
         self.directory: DataDirectory | None = None
 
@@ -111,19 +112,26 @@ async def test_lists_that_differ_are_refused_by_all_who_see_it(tmp_path: Path) -
         assert "was given the members nodes 1, 2" in str(ended[0])
 
 
-async def test_a_node_that_crashed_behind_its_promise_goes_on(tmp_path: Path) -> None:
+async def test_a_node_that_crashed_behind_its_promise_goes_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    crashed: set[NodeId] = set()
+
+    async def note(founder: Founder, write: Callable[[], DataDirectory]) -> None:
+        directory = write()
+        if (node := directory.peer.node_id) not in crashed:
+            crashed.add(node)
+            raise SystemError("its first note is durable, and nobody hears of it")
+        founder.directory = directory
+
+    async def lives(place: Place, made: list[Place]) -> DataDirectory:
+        with pytest.raises(SystemError):
+            await place.founder(*made).found()
+        await place.stop()
+        await place.start()
+        return await place.founder(*made).found()
+
+    monkeypatch.setattr(Founder, "_note", note)
     async with places(tmp_path) as made:
-        tasks = [asyncio.ensure_future(place.founder(*made).found()) for place in made]
-        # Any turn may be the last of a process; the directory has what was durable then.
-        for turn in range(40):
-            await asyncio.sleep(0.005)
-            victim = made[turn % 3]
-            tasks[turn % 3].cancel()
-            await asyncio.wait([tasks[turn % 3]])
-            await victim.stop()
-            await victim.start()
-            tasks[turn % 3] = asyncio.ensure_future(victim.founder(*made).found())
-        found = await asyncio.wait_for(asyncio.gather(*tasks), 20)
+        found = await asyncio.gather(*(lives(place, made) for place in made))
         assert len({directory.cluster_id for directory in found}) == 1
 
 

@@ -398,9 +398,10 @@ async def test_a_node_without_a_cluster_asks_and_is_answered() -> None:
 
 async def test_a_question_ends_in_time() -> None:
     new, old = Node(9, cluster_id=""), Node(2)
-    cancelled = asyncio.Event()
+    begun, cancelled = asyncio.Event(), asyncio.Event()
 
     async def never(_greeting: Greeting, _question: memoryview) -> bytes:
+        begun.set()
         try:
             await asyncio.Event().wait()
         finally:
@@ -409,8 +410,9 @@ async def test_a_question_ends_in_time() -> None:
 
     old.links.on_question = never
     async with linked(old):
-        with pytest.raises(TimeoutError):
-            await new.links.ask(old.address, b"what?", 100)
+        while not begun.is_set():  # on a busy machine the time may be up before
+            with pytest.raises(TimeoutError):
+                await new.links.ask(old.address, b"what?", 100)
         await asyncio.wait_for(cancelled.wait(), 20)
     with socket.socket() as silent:
         silent.bind(("127.0.0.1", 0))

@@ -65,8 +65,14 @@ def test_a_node_whose_thread_has_ended_lives_no_more_after_an_election_time() ->
 
 
 def test_a_loop_that_hangs_is_spoken_for_no_longer_than_the_stall_time() -> None:
-    with pair(election_ms=100, stall_ms=300) as (first, _):
-        wait_until(lambda: first.lives(TWO), deadline_s=DEADLINE_S, what="the first sign")
+    with pair(election_ms=100, stall_ms=300) as (first, second):
+
+        def is_heard() -> bool:
+            for one in (first, second):
+                one.beat(now_ms())
+            return first.lives(TWO)
+
+        wait_until(is_heard, deadline_s=DEADLINE_S, what="the first sign")
 
         def is_thought_dead() -> bool:
             first.on_bytes(TWO, now_ms())  # its kernel still answers, say

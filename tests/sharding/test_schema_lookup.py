@@ -4,6 +4,7 @@ import asyncio
 import json
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from itertools import pairwise
 from pathlib import Path
 from threading import Event
 
@@ -84,6 +85,13 @@ def lookup(folder: Path, registry: FakeRegistry | None) -> dict[str, object]:
     return {"registry": registry, "registered": RegisteredSchemas(folder / "schemas")}
 
 
+@pytest.fixture
+def patient(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A schema is waited for, however long the disk takes to keep it."""
+    monkeypatch.setattr(schema_lookup, "WAIT_S", 60)
+
+
+@pytest.mark.usefixtures("patient")
 async def test_a_new_schema_is_there_in_time_and_stays(tmp_path: Path) -> None:
     clock, registry = FakeClock(), FakeRegistry()
     async with time_node(tmp_path, clock, schemas=lookup(tmp_path, registry)) as node:
@@ -145,6 +153,7 @@ async def test_a_schema_that_comes_late_makes_the_answers_right(
         assert manifest.lacking_schemas == []
 
 
+@pytest.mark.usefixtures("patient")
 async def test_files_keep_the_attributes_of_a_schema_that_is_lost(tmp_path: Path) -> None:
     clock, registry = FakeClock(), FakeRegistry()
     async with time_node(tmp_path, clock, schemas=lookup(tmp_path, registry)) as node:
@@ -209,6 +218,7 @@ async def test_a_slow_registry_holds_up_nobody_for_long(tmp_path: Path, monkeypa
         assert await found.is_any_read_soon([8, 7])
 
 
+@pytest.mark.usefixtures("patient")
 async def test_ids_that_nobody_has_registered_are_asked_for_once_in_a_while(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -229,17 +239,15 @@ async def test_ids_that_nobody_has_registered_are_asked_for_once_in_a_while(
 async def test_whoever_reads_again_gets_on_in_between(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     for name, value in (("TOLD_AFTER_S", 0.0), ("TOLD_EVERY_S", 0.2)):
         monkeypatch.setattr(schema_lookup, name, value)
-    registry, loop, told = FakeRegistry(), asyncio.get_running_loop(), list[tuple[float, object]]()
+    registry, loop, told = FakeRegistry(), asyncio.get_running_loop(), list[tuple[float, set[int]]]()
     registry.known = range(100)
     async with running(tmp_path, registry, lambda ids: told.append((loop.time(), ids))) as found:
         found.want([1])
         await until_true(lambda: told)
-        for schema_id in (2, 3):
-            found.want([schema_id])
-            await until_true(lambda one=schema_id: one in found.registered.kinds)
-        await until_true(lambda: len(told) == 2)
-    assert [ids for _, ids in told] == [{1}, {2, 3}]
-    assert told[1][0] - told[0][0] > 0.19
+        found.want([2, 3, 4])
+        await until_true(lambda: 4 in told[-1][1])
+    assert [one for _, ids in told for one in sorted(ids)] == [1, 2, 3, 4]
+    assert all(later - earlier > 0.19 for (earlier, _), (later, _) in pairwise(told))
 
 
 async def test_without_a_registry_nothing_is_waited_for() -> None:

@@ -51,6 +51,8 @@ from tests.support.virtual_loop import VirtualClock
 
 LOG = logging.getLogger("test")
 SETTINGS = RaftSettings(segment_bytes=64 * 1024)
+# In real time: all nodes share one loop on a machine that may be busy, and no thread gives signs of life for them.
+PATIENT = RaftSettings(segment_bytes=1 << 20, election_ms=2_000)
 
 
 def wall_ms() -> int:
@@ -249,7 +251,7 @@ class NodeCluster:
 
     def _choices(self, node_id: int) -> dict[str, object]:
         """What a node on real ground has of its own."""
-        return {"directory": f"{self.folder}/node{node_id}/shards"}
+        return {"directory": f"{self.folder}/node{node_id}/shards", "raft": PATIENT}
 
     async def _register(self, member: NodeLife) -> None:
         await member.register()

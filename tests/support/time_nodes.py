@@ -13,7 +13,6 @@ from gateway.http.listening import address_of, listen
 from gateway.http.server import HttpServer
 from gateway.kafka.server import KafkaServer
 from gateway.kafka.settings import KafkaSettings
-from raft.settings import RaftSettings
 from sharding.errors import NotLeaderError, OffsetNotAvailableError, SealingError, ShardingError, TimedOutError
 from sharding.groups.values import GroupLimits
 from sharding.inserts import Inserts
@@ -46,8 +45,6 @@ class TimeNodes(NodeCluster):
         topics_folder = self.folder / f"node{node_id}" / "topics"
         return {
             **super()._choices(node_id),
-            # All nodes share one loop on a machine that may be busy.
-            "raft": RaftSettings(segment_bytes=1 << 20, election_ms=800),
             "limits": GroupLimits(initial_rebalance_delay_ms=0),
             "sealing": SealingSettings(
                 topics_folder=topics_folder, check_ms=20, retry_ms=50, run_merge=merge_in_thread

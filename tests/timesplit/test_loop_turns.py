@@ -51,8 +51,10 @@ def turns(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[tuple[float, str]]]:
     # What earlier tests left in this process is no work of ours: a full collection would walk through all of it.
     gc.collect()
     gc.freeze()
+    thresholds = gc.get_threshold()
+    gc.set_threshold(700)  # Python's own, as a node has it; an app of `cep` in this process has raised it
     yield seen
-    gc.unfreeze()
+    gc.set_threshold(*thresholds)
 
 
 def _piece_s() -> float:

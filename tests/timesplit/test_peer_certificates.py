@@ -58,7 +58,7 @@ def test_a_cluster_with_certificates_takes_renewed_ones_and_refuses_nodes_withou
         node.options += ("--peer-tls", str(keys / f"node{number}"))
     cluster.start()
     cluster.nodes[1].post_json("/api/v1/topics", TOPIC)
-    assert [links(node) for node in cluster.nodes.values()] == [{"yes": 2, "no": 0}] * 3
+    wait_until(lambda: all(links(node) == {"yes": 2, "no": 0} for node in cluster.nodes.values()), what="all links")
     assert 729 < cluster.nodes[2].metric("timesplit_peer_certificate_days") < 730
 
     run("cluster", "certificate", keys, "2", "--days", "400")

@@ -172,8 +172,8 @@ def bind(cursor: adbc.Cursor, rows: list[tuple]) -> None:
     cursor.adbc_statement.execute_query()
 
 
-async def test_who_leaves_or_takes_nothing_ends_his_statement(tmp_path: Path) -> None:
-    async with flight_door(tmp_path, settings=FlightSettings(stall_s=0.5, calls_max=1)) as door:
+async def test_who_leaves_ends_his_statement(tmp_path: Path) -> None:
+    async with flight_door(tmp_path, settings=FlightSettings(stall_s=600, calls_max=1)) as door:
         ticket = message((1, command("CommandStatementQuery", (1, LONG))))
         async with grpc.aio.insecure_channel(f"127.0.0.1:{door.port}") as channel:
             leaving = channel.unary_stream(f"/{SERVICE}/DoGet")(ticket)
@@ -183,8 +183,13 @@ async def test_who_leaves_or_takes_nothing_ends_his_statement(tmp_path: Path) ->
             leaving.cancel()
             await until_true(lambda: door.counted.calls_running == 0, what="the statement of who left has ended")
 
+
+async def test_who_takes_nothing_ends_his_statement(tmp_path: Path) -> None:
+    async with flight_door(tmp_path, settings=FlightSettings(stall_s=0.5)) as door:
+        ticket = message((1, command("CommandStatementQuery", (1, LONG))))
+        async with grpc.aio.insecure_channel(f"127.0.0.1:{door.port}") as channel:
             sleeping = channel.unary_stream(f"/{SERVICE}/DoGet")(ticket)
-            await sleeping.read()
+            await sleeping.initial_metadata()
             await until_true(lambda: door.counted.calls_running == 0, what="who takes nothing is given up")
             with pytest.raises(grpc.aio.AioRpcError, match="nothing was taken"):
                 await read_on(sleeping)

@@ -33,6 +33,7 @@ from store.queries import Complete, Condition, EventsQuery
 from store.schema import AttributeType, Schema
 from tests.support.fake_clock import FakeClock
 from tests.support.time_node import TimeNode, time_node
+from tests.support.waiting import until_true
 
 START_MS = 1_700_000_000_000
 N, X = cep.col("n"), cep.col("x")
@@ -328,9 +329,11 @@ async def test_a_question_without_end_ends_at_its_deadline_and_with_its_asker(
                 with pytest.raises(TimedOutError, match=r"within 0\.1 s"):
                     await rows_of(history, ["t"], asked, WHOLE)
         async with histories(node, questions_max=1) as history:
-            with anyio.move_on_after(0.1) as left:
-                await rows_of(history, ["t"], asked, WHOLE)
-            assert left.cancelled_caught
+            before = len(started)
+            async with anyio.create_task_group() as asker:
+                asker.start_soon(rows_of, history, ["t"], asked, WHOLE)
+                await until_true(lambda: len(started) > before, what="a process is asked")
+                asker.cancel_scope.cancel()
         assert all(process._process.poll() is not None for process in started)
         assert len(started) == 3
 

@@ -307,7 +307,7 @@ def test_a_refusal_says_which_records_are_stored_all_the_same() -> None:
 
 
 def test_bodies_are_bounded_one_by_one_and_together() -> None:
-    door = Door(settings=HttpSettings(body_bytes_max=1000, body_budget_bytes=1500, body_deadline_s=0.2))
+    door = Door(settings=HttpSettings(body_bytes_max=1000, body_budget_bytes=1500))
     assert_problem(post(f"{API}/topics/t/records", [b"x" * 600, b"y" * 600], door), 413, "1000")
     assert door.counted.body_bytes_held == 0
     door.counted.body_bytes_held = 1000

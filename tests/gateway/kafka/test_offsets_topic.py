@@ -1,13 +1,15 @@
 """`__consumer_offsets` on whole nodes: what each group holds is there soon, whoever leads it, and what it lost goes."""
 
+import asyncio
 import logging
 import struct
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
 from gateway.kafka.group_records import key_of, partition_of
 from gateway.kafka.offsets_topic import OffsetsTopic
+from sharding.errors import CoordinatorNotAvailableError, NotCoordinatorError
 from sharding.groups.changes import GroupKey
 from sharding.interfaces import OFFSETS_TOPIC, CommittedOffset
 from tests.support.node_cluster import NodeCluster, NodeLife, node_cluster, wall_ms
@@ -40,8 +42,14 @@ class Monitored:
         return self.cluster[self.cluster.running[0].node.coordinator_of("group", group_id).node_id]
 
     async def commit(self, group_id: str, offset: int) -> None:
+        """As a client does: again, if the coordinator has moved."""
         committed = {("t", 0): CommittedOffset(offset=offset)}
-        await self.coordinator(group_id).node.groups.commit(group_id, -1, "", None, committed)
+        async with asyncio.timeout(60):
+            while True:
+                with suppress(NotCoordinatorError, CoordinatorNotAvailableError):
+                    await self.coordinator(group_id).node.groups.commit(group_id, -1, "", None, committed)
+                    return
+                await asyncio.sleep(0.05)
 
     def shown(self, group_id: str) -> int | None:
         """The offset that a monitor takes for the last one; None: no record, or a tombstone."""

@@ -158,6 +158,7 @@ async def test_a_seal_that_takes_too_long_names_the_transaction_that_holds_it_ba
         producer = Transactor(node.node, "<b>p")
         await producer.init()
         await producer.write(topic, 1, [Record(0, clock.now_ms(), None, value_of(clock.now_ms(), 1))], clock.now_ms())
+        await node.node.cut(topic.topic_id)  # which may take longer than the seal waits
         with pytest.raises(TimedOutError, match="transaction of '<b>p' that is open since offset 0 of partition 1"):
             await node.node.stream("t").seal()
         await producer.end(is_commit=False)

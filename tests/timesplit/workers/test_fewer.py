@@ -25,6 +25,14 @@ def shards_on(machine: ServedNode, node_id: int) -> list[int]:
     return [one["shard_id"] for one in shards if node_id in {*one["wanted"], *(r["node_id"] for r in one["replicas"])}]
 
 
+def has_all(machine: ServedNode, node_id: int) -> bool:
+    """It leads each shard, and is its only replica."""
+    _, *shards = machine.get_json("/api/v1/cluster")["shards"]
+    return all(
+        {one["leader_id"], *one["wanted"], *(r["node_id"] for r in one["replicas"])} == {node_id} for one in shards
+    )
+
+
 def move(machine: ServedNode, shard_id: int, node_id: int) -> None:
     url, body = f"http://{machine.http}/api/v1/cluster/shards/{shard_id}", json.dumps({"replicas": [node_id]})
     request = urllib.request.Request(url, body.encode(), {"Content-Type": "application/json"}, method="PUT")
@@ -53,8 +61,8 @@ def test_three_workers_become_two_and_then_one(tmp_path: Path) -> None:
         done(three, "backup", saved)
         for shard_id in (*shards_on(three, 2), *shards_on(three, 3)):
             move(three, shard_id, 1)
-        wait_until(lambda: not shards_on(three, 2) and not shards_on(three, 3), deadline_s=60)
-        assert is_answered(three, 20)
+        wait_until(lambda: has_all(three, 1), deadline_s=60)
+        wait_until(lambda: is_answered(three, 20), deadline_s=60)
         three.stop()
         with pytest.raises(DataDirectoryError, match="served with --workers 3"):
             timesplit.open(data)

@@ -145,7 +145,7 @@ async def test_a_new_release_that_does_not_start_ends_no_other_node(
 ) -> None:
     """The node that starts anew is tried again, and the others stay as they are."""
     program = (
-        "import sys, pathlib, signal; place = pathlib.Path(sys.argv[1])\n"
+        "import sys, pathlib, signal; input(); place = pathlib.Path(sys.argv[1])\n"
         "count = len(place.read_text()) if place.exists() else 0; place.write_text('x' * (count + 1))\n"
         "count == 1 and sys.exit(1)\n"
         "print('ready', flush=True); signal.sigwait([signal.SIGTERM])"
