@@ -3,7 +3,7 @@
 # make test   install what is needed and run everything (about 20 minutes)
 # make simulate SEEDS=100   whole nodes in one process under faults, on two engines (SEED=17 ENGINE=trio: replay one)
 # make simulate NEW=1   seeds that nobody has run yet, those of this commit; make test runs some of them, and fails on a finding
-# make shake ONLY=tests/browser   the tests of make test, backwards and with their processes paused at random: races show
+# make shake ONLY=tests/browser   the tests of make test, with their processes paused at random: races show
 # make fuzz FUZZ_MINUTES=60   both twins of the store's kernel on damaged input, under sanitizers; each run takes new seeds
 # make hostile FRAMES=1000000   hostile requests beside a good client, and what that one feels; goes on where it stopped
 # make kills FAULTS=200   workers of a cep app are killed, stopped and frozen, on a node and on Apache Kafka; goes on where it stopped

@@ -1,4 +1,4 @@
-"""Hypothesis for shared machines (how long an example takes says nothing about the code), and tests that are async."""
+"""Tests on shared machines (how long an example takes says nothing about the code), by several workers, and async."""
 
 import gc
 import inspect
@@ -12,10 +12,22 @@ settings.register_profile("shared", deadline=None, suppress_health_check=[Health
 settings.load_profile("shared")
 
 
-def pytest_collection_finish() -> None:
-    """A full collection of all modules and tests takes as long as nodes in this process wait for their leader."""
+PLACE = pytest.StashKey[int]()
+
+
+def pytest_collection_finish(session: pytest.Session) -> None:
+    for place, item in enumerate(session.items):
+        item.stash[PLACE] = place
+    # A full collection of all modules and tests takes as long as nodes in this process wait for their leader.
     gc.collect()
     gc.freeze()
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> None:
+    """A worker that takes tests from another may go back in a module: no test is to find what a later one has left."""
+    if nextitem is not None and nextitem.path == item.path and nextitem.stash[PLACE] < item.stash[PLACE]:
+        item.session._setupstate.teardown_exact(None)
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -3,8 +3,6 @@
 A busy machine takes the core from one process for a moment while the others go on, once in thousands of tests. Here
 it happens several times a second, to a worker of pytest or to what it started: a node, a client, a part of Chromium.
 A test that waits for its conditions passes all the same. Each failure is printed when it happens.
-
-The tests run from the last to the first: a worker that takes tests from another gets them in any order, too.
 """
 
 import random
@@ -25,11 +23,6 @@ WEIGHTS = {psutil.STATUS_RUNNING: 5, psutil.STATUS_DISK_SLEEP: 5, psutil.STATUS_
 def pytest_configure(config: pytest.Config) -> None:
     if not hasattr(config, "workerinput"):
         config.pluginmanager.register(Shaker(config))
-
-
-@pytest.hookimpl(trylast=True)
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    items.reverse()
 
 
 class Shaker:
@@ -57,7 +50,7 @@ class Shaker:
         while not self._ended.wait(0.1):
             with suppress(psutil.Error, FileNotFoundError, ProcessLookupError):
                 own = [one for one in psutil.Process().children(recursive=True) if one.pid % AT_ONCE == share]
-                weights = [WEIGHTS.get(one.status(), 0) for one in own]
+                weights = [_weight(one) for one in own]
                 if any(weights):
                     self._pause(*random.choices(own, weights))
 
@@ -69,6 +62,11 @@ class Shaker:
         # Another one is that of its test, which a signal to go on would take back.
         if self._ended.is_set() or not _has_stop_waiting(process):
             process.resume()
+
+
+def _weight(process: psutil.Process) -> int:
+    # nsenter stops with its child, and does not go on with it.
+    return 0 if psutil.Process(process.ppid()).name() == "nsenter" else WEIGHTS.get(process.status(), 0)
 
 
 def _has_stop_waiting(process: psutil.Process) -> bool:

@@ -68,7 +68,7 @@ def test_partitions_are_placed_moved_and_led_as_wanted(cluster: ServedCluster, t
     assert [replicas for _, replicas in partitions_of(kafka, "placed")] == ["3,2", "2,1", "3,1"]
 
     run_tool(ELECT, *at, "--election-type", "preferred", "--all-topic-partitions")
-    assert [leader for leader, _ in partitions_of(kafka, "placed")] == ["3", "2", "3"]
+    wait_until(lambda: [leader for leader, _ in partitions_of(kafka, "placed")] == ["3", "2", "3"], what="the leaders")
     one = written(tmp_path / "one", {"partitions": [{"topic": "placed", "partition": 0}]})
     for kind in ("preferred", "unclean"):
         said = run_tool(ELECT, *at, "--election-type", kind, "--path-to-json-file", one)

@@ -16,5 +16,6 @@
 The gateway alone stands on `fake_node` and `fake_stream`, behind `kafka_door` or `asgi`. `async def test_…` just runs
 (`async_tests`); time is `fake_clock` where a clock is handed in, and `virtual_loop` where it is the event loop's.
 
-A test in real time holds whenever any process pauses, and in any order among those of its module: `make shake` tries.
+A test in real time holds whenever any process pauses: `make shake` tries. It may find what earlier tests of its module
+have left in their fixtures, but does not need it.
 """
