@@ -3,6 +3,7 @@
 import json
 import re
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -67,12 +68,19 @@ def test_partitions_are_placed_moved_and_led_as_wanted(cluster: ServedCluster, t
     assert "No partition reassignments found" in run_tool(REASSIGN, *at, "--list")
     assert [replicas for _, replicas in partitions_of(kafka, "placed")] == ["3,2", "2,1", "3,1"]
 
-    run_tool(ELECT, *at, "--election-type", "preferred", "--all-topic-partitions")
-    wait_until(lambda: [leader for leader, _ in partitions_of(kafka, "placed")] == ["3", "2", "3"], what="the leaders")
-    one = written(tmp_path / "one", {"partitions": [{"topic": "placed", "partition": 0}]})
-    for kind in ("preferred", "unclean"):
-        said = run_tool(ELECT, *at, "--election-type", kind, "--path-to-json-file", one)
-        assert "already elected" in said
+    one = ("--path-to-json-file", written(tmp_path / "one", {"partitions": [{"topic": "placed", "partition": 0}]}))
+
+    def are_elected() -> bool:
+        """Asked anew if a node that was held up has lost what it led."""
+        with suppress(AssertionError):
+            run_tool(ELECT, *at, "--election-type", "preferred", "--all-topic-partitions")
+            return [leader for leader, _ in partitions_of(kafka, "placed")] == ["3", "2", "3"] and all(
+                "already elected" in run_tool(ELECT, *at, "--election-type", kind, *one)
+                for kind in ("preferred", "unclean")
+            )
+        return False
+
+    wait_until(are_elected, what="that the preferred ones lead")
 
 
 def test_a_reassignment_that_cannot_be_is_refused(cluster: ServedCluster, tmp_path: Path) -> None:

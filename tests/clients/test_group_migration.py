@@ -43,7 +43,10 @@ class Rolling:
         self.consumers.append(consumer)
 
     def stop_oldest(self) -> None:
-        self.consumers.pop(0).close()
+        oldest = self.consumers.pop(0)
+        oldest.close()
+        # librdkafka tells of an assignment that was on its way even while it closes, and never takes that one back.
+        self.owners = {partition: owner for partition, owner in self.owners.items() if owner is not oldest}
 
     def take(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
         for one in partitions:
