@@ -32,7 +32,19 @@ from .errors import (
     SingleMemberOnlyError,
     TransferFailedError,
 )
-from .interfaces import Buffer, GroupId, Index, MemberProgress, NodeId, Proposal, Role, RoleChange, StateMachine, Term
+from .interfaces import (
+    Buffer,
+    GroupId,
+    Index,
+    LogEnd,
+    MemberProgress,
+    NodeId,
+    Proposal,
+    Role,
+    RoleChange,
+    StateMachine,
+    Term,
+)
 from .lifecycle import GroupLifecycle, Stage
 from .outbox import EMPTY_CONFIGURATION, KnownPeers, Outbox, Send
 from .settings import RaftSettings
@@ -167,7 +179,7 @@ class Group:
         return self._core.is_damaged
 
     @property
-    def log_end(self) -> tuple[Term, Index]:
+    def log_end(self) -> LogEnd:
         return self._core.last_term, self._core.last_index
 
     @property
@@ -643,6 +655,7 @@ class Group:
 
         Any log is as up to date as an empty one, so its vote could elect a former voter that missed its own removal.
         No current member needs that vote, because a returning node catches up before it becomes a voter again.
+        This covers a tombstone that has no vote floor yet.
         """
         return self.last_index == 0 and self.is_intact
 

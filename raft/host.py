@@ -28,7 +28,7 @@ from .core.codec import (
 )
 from .core.messages import RESPONSE_TYPES, RaftMessage, Removed
 from .core.quiescence import make_idle_responses
-from .core.state import CoreConfig, Timings
+from .core.state import NO_VOTE_FLOOR, CoreConfig, Timings
 from .engines import Core, Engine, new_core, select_native
 from .errors import (
     BadMessageError,
@@ -38,14 +38,14 @@ from .errors import (
     SingleMemberOnlyError,
 )
 from .group import Group, GroupServices
-from .interfaces import Buffer, GroupId, Index, NodeId, StateMachine, Term
+from .interfaces import Buffer, GroupId, Index, LogEnd, NodeId, StateMachine, Term
 from .lifecycle import GroupLifecycle
 from .settings import RaftSettings
 from .storage.checkpoint import CheckpointJob, CheckpointMetadata, CheckpointWriter, FlushMarker
 from .storage.disk import NEW_SUFFIX, Disk
 from .storage.job_thread import JobThread, RunnerFactory
 from .storage.recovery import RecoveredLog, recover
-from .storage.removed_member import RETAINED_NAMES, TOMBSTONE_NAME, finish_removal, remove_log
+from .storage.removed_member import RETAINED_NAMES, Tombstone, finish_removal, remove_log
 from .storage.repair import BackgroundJob, RepairJob, write_repair
 from .storage.segments import segment_name
 from .storage.snapshot_transfer import BlockingRunner, CheckSnapshot, SnapshotService
@@ -218,13 +218,13 @@ class RaftHost:
         self._opening.add(group_id)
         try:
             await self._wait_for_previous_instance(group_id)
-            recovered, files, has_left = await self._open_files(group_id, initial_members)
+            recovered, files, tombstone = await self._open_files(group_id, initial_members)
             try:
-                core = self._make_core(group_id, recovered, files, None if has_left else initial_members)
+                core = self._make_core(group_id, recovered, files, initial_members, tombstone)
                 if recovered.checkpoint is not None:
                     state_machine.restore(recovered.checkpoint.state)
                 group = Group(self._services, files, recovered, core, state_machine)
-                group.has_left = has_left
+                group.has_left = tombstone is not None
                 self._check_open(None)
             except BaseException:
                 files.close()
@@ -269,13 +269,13 @@ class RaftHost:
 
     async def _open_files(
         self, group_id: GroupId, initial_members: Configuration | None
-    ) -> tuple[RecoveredLog, GroupFiles, bool]:
-        """Recover and open a group's files. The third result is whether this node has ever left the group."""
-        opened: list[tuple[RecoveredLog, GroupFiles, bool]] = []
+    ) -> tuple[RecoveredLog, GroupFiles, Tombstone | None]:
+        """Recover and open a group's files. There is a tombstone if this node has ever left the group."""
+        opened: list[tuple[RecoveredLog, GroupFiles, Tombstone | None]] = []
 
         def work() -> None:
-            has_left = self._peers is not None and self._has_left(group_id)
-            opened.append((*self._recover(group_id, None if has_left else initial_members), has_left))
+            tombstone = None if self._peers is None else self._read_tombstone(group_id)
+            opened.append((*self._recover(group_id, initial_members if tombstone is None else None), tombstone))
 
         try:
             await self._blocking(work)
@@ -293,7 +293,7 @@ class RaftHost:
                 names = self._disk.names(f"{self._directory}/{group_id}")
             except FileNotFoundError:
                 return False
-            if TOMBSTONE_NAME in names and finish_removal(self._disk, f"{self._directory}/{group_id}"):
+            if finish_removal(self._disk, f"{self._directory}/{group_id}") is not None:
                 names = self._disk.names(f"{self._directory}/{group_id}")
             return any(name not in RETAINED_NAMES and not name.endswith(NEW_SUFFIX) for name in names)
 
@@ -310,21 +310,30 @@ class RaftHost:
 
         return any(not name.endswith(NEW_SUFFIX) for name in await self._blocking(list_files) - RETAINED_NAMES)
 
-    async def remove_log(self, group_id: GroupId) -> None:
+    async def lacks_vote_floor(self, group_id: GroupId) -> bool:
+        """Return whether this node has left the group without recording a vote floor. Raises: OSError."""
+        try:
+            tombstone = await self._blocking(lambda: finish_removal(self._disk, f"{self._directory}/{group_id}"))
+        except FileNotFoundError:
+            return False
+        return tombstone is not None and tombstone.vote_floor is None
+
+    async def remove_log(self, group_id: GroupId, vote_floor: LogEnd) -> None:
         """Delete the files of a closed group, except its term and vote.
 
-        The caller must be certain that the group continues without this node. Raises: OSError, GroupStoppedError.
+        The caller must be certain that the group continues without this node. `vote_floor` is the end of the log of a
+        leader that has committed the removal. Raises: OSError, GroupStoppedError.
         """
         self._check_open(group_id)
         self._opening.add(group_id)
         try:
             await self._wait_for_previous_instance(group_id)
             directory = f"{self._directory}/{group_id}"
-            await self._blocking(lambda: remove_log(self._disk, directory))
+            await self._blocking(lambda: remove_log(self._disk, directory, vote_floor))
         finally:
             self._opening.discard(group_id)
 
-    def _has_left(self, group_id: GroupId) -> bool:
+    def _read_tombstone(self, group_id: GroupId) -> Tombstone | None:
         directory = f"{self._directory}/{group_id}"
         self._disk.make_directory(directory)
         return finish_removal(self._disk, directory)
@@ -432,7 +441,11 @@ class RaftHost:
         recovered: RecoveredLog,
         files: GroupFiles,
         initial_members: Configuration | None,
+        tombstone: Tombstone | None,
     ) -> Core:
+        vote_floor = NO_VOTE_FLOOR
+        if tombstone is not None:
+            initial_members, vote_floor = None, tombstone.vote_floor or NO_VOTE_FLOOR
         logged = self._decode_configuration(recovered.configuration, files.directory)
         configuration = logged or initial_members
         if self._peers is None and (configuration is None or configuration.peers != (self._self,)):
@@ -453,6 +466,7 @@ class RaftHost:
             and initial_members.voters[0] == self._self,
             is_damaged=recovered.is_damaged,
             is_doubtful=recovered.is_doubtful,
+            vote_floor=vote_floor,
             timings=self._timings,
         )
         now_ms = self._clock.now_ms()

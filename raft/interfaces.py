@@ -28,6 +28,10 @@ class Proposal(NamedTuple):
     index: Index  # pyright: ignore[reportIncompatibleMethodOverride] - the Raft term; tuple.index is unused
 
 
+# The term and index of a log's last entry. Of two logs, the one with the greater end is more up to date.
+LogEnd = tuple[Term, Index]
+
+
 class LogPosition(NamedTuple):
     """A location in this node's log: the first index of the segment, and the byte position in its file."""
 
@@ -229,7 +233,7 @@ class RaftGroup(Protocol):
         ...
 
     @property
-    def log_end(self) -> tuple[Term, Index]:
+    def log_end(self) -> LogEnd:
         """The term and index of the last entry, by which elections compare logs."""
         ...
 

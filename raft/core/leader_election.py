@@ -2,7 +2,7 @@
 
 from collections.abc import Collection
 
-from ..interfaces import NodeId, Term
+from ..interfaces import LogEnd, NodeId, Term
 from .follower import FollowerRole
 from .messages import PreVoteRequest, PreVoteResponse, VoteRequest, VoteResponse
 from .state import CoreState, Randomness, Timings
@@ -114,10 +114,16 @@ class Campaign:
 class VoteGranter:
     """Grants at most one vote per term, and sends it only once it is durable (Raft paper, sections 5.2 and 5.4.1)."""
 
-    def __init__(self, state: CoreState, follower: FollowerRole) -> None:
+    def __init__(self, state: CoreState, follower: FollowerRole, floor: LogEnd) -> None:
         self._state = state
         self._follower = follower
+        self._floor = floor
         self._pending_vote: NodeId | None = None
+
+    @property
+    def may_vote_for_self(self) -> bool:
+        unstable = self._state.unstable
+        return (unstable.last_term, unstable.last) >= self._floor and not self._follower.is_damaged
 
     def begin_term(self) -> None:
         """Discard the unsent vote of the previous term."""
@@ -158,12 +164,12 @@ class VoteGranter:
             self._pending_vote = None
 
     def _may_vote_for(self, request: PreVoteRequest | VoteRequest) -> bool:
-        """Return whether the candidate's log is at least as up to date as this member's.
+        """Return whether the candidate's log is at least as up to date as this member's, and as its vote floor.
 
         A damaged member never votes: it has lost acknowledged entries, so it cannot tell whether a log is complete.
         """
         unstable = self._state.unstable
-        is_up_to_date = (request.last_term, request.last_index) >= (unstable.last_term, unstable.last)
+        is_up_to_date = (request.last_term, request.last_index) >= max((unstable.last_term, unstable.last), self._floor)
         return is_up_to_date and not self._follower.is_damaged
 
 

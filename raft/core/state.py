@@ -6,7 +6,7 @@ from typing import Protocol
 
 from ..configuration import Configuration, decode_configuration
 from ..errors import InstallFailedError
-from ..interfaces import Index, NodeId, Term
+from ..interfaces import Index, LogEnd, NodeId, Term
 from ..settings import BATCH_BYTES_MAX
 from ..storage.entries import Entry, EntryBatch, EntryKind, make_tuple
 from ..storage.hard_state import HardState
@@ -61,6 +61,7 @@ class Timings:
 
 
 DEFAULT_TIMINGS = Timings()
+NO_VOTE_FLOOR: LogEnd = (Term(0), NO_INDEX)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -77,6 +78,11 @@ class CoreConfig:
     - `is_damaged`: acknowledged entries were lost. The member neither votes nor campaigns until its durable log reaches
       a leader's commit index whose entry is from that leader's own term.
     - `is_doubtful`: acknowledged entries may have been lost. Until the same point, its votes say so (`VoteTally`).
+    - `vote_floor`: for a member that deleted its log after it was removed, the end of a leader's log at that time. The
+      member votes only for a log that reaches it, its own included. Otherwise, when it is added again and has received
+      only the start of the log, it would help to elect a voter of an old configuration that lacks committed entries.
+      No current member needs such a vote, because the entry that adds this member again is past the floor.
+      Only the native engine applies it, because the catalog's log is never deleted.
     """
 
     node_id: NodeId
@@ -89,6 +95,7 @@ class CoreConfig:
     campaigns_at_once: bool = False
     is_damaged: bool = False
     is_doubtful: bool = False
+    vote_floor: LogEnd = NO_VOTE_FLOOR
     timings: Timings = DEFAULT_TIMINGS
 
 

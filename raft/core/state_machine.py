@@ -204,7 +204,7 @@ class RaftCore(MemberCore):
         self._current_campaign: Campaign | None = None
         self._follower = FollowerRole(self._state, is_damaged=config.is_damaged, is_doubtful=config.is_doubtful)
         self._forwarded = ForwardedReads(random)
-        self._votes = VoteGranter(self._state, self._follower)
+        self._votes = VoteGranter(self._state, self._follower, config.vote_floor)
         self._timer = ElectionTimer(config.timings, random, now_ms)
         self._reported_role = RoleChange(self.role, self.term, None)
         self._retry_due_ms: int | None = None
@@ -591,7 +591,9 @@ class RaftCore(MemberCore):
 
     @property
     def _is_electable(self) -> bool:
-        return self._state.configurations.can_campaign and not self.is_damaged and self._state.installing is None
+        return (
+            self._state.configurations.can_campaign and self._votes.may_vote_for_self and self._state.installing is None
+        )
 
     def _report_role_change(self) -> None:
         role, term, leader, reported = self.role, self.term, self.leader_id, self._reported_role

@@ -2,8 +2,8 @@
 
 The local files may be one of only two copies of acknowledged records. They are deleted only if the up-to-date catalog
 assigns the shard elsewhere, and its leader reports that the configuration without this node is committed and that all
-members are live and caught up. The Raft vote is kept, with a marker that prevents bootstrapping the group here again
-(`raft.storage.removed_member`).
+members are live and caught up. The Raft vote is kept, with a marker that prevents bootstrapping the group here again,
+or voting for an outdated log (`raft.storage.removed_member`).
 
 A replica normally learns of its removal from the voters in its own log. If it missed the change and all of them have
 left too, none can report it. An open replica is therefore also closed once the shard's leader reports the assigned
@@ -20,7 +20,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Final, Protocol
 
 from raft.errors import RaftError
-from raft.interfaces import GroupId
+from raft.interfaces import GroupId, Index, LogEnd, Term
 from raft.tasks import start_service
 
 from ...errors import ShardingError
@@ -39,7 +39,8 @@ class LogRemover(Protocol):
     """Deletes Raft logs. `raft.host.RaftHost` implements it."""
 
     async def has_log(self, group_id: GroupId) -> bool: ...
-    async def remove_log(self, group_id: GroupId) -> None: ...
+    async def lacks_vote_floor(self, group_id: GroupId) -> bool: ...
+    async def remove_log(self, group_id: GroupId, vote_floor: LogEnd) -> None: ...
 
 
 class ReplicaCleanup:
@@ -99,11 +100,15 @@ class ReplicaCleanup:
 
             async def delete_files(record: ShardRecord = record) -> None:
                 group_id = GroupId(record.shard_id)
-                if await self._host.has_log(group_id):
-                    is_retired = self._cluster.catalog.is_retired(record.shard_id)
-                    if not is_retired and not _is_fully_replicated(record, statuses):
+                has_log = await self._host.has_log(group_id)
+                if has_log or await self._host.lacks_vote_floor(group_id):
+                    if self._cluster.catalog.is_retired(record.shard_id):
+                        await self._host.remove_log(group_id, (Term(0), Index(0)))  # It is never opened again.
+                    elif _is_fully_replicated(record, statuses):
+                        await self._host.remove_log(group_id, _get_leader_log_end(statuses[record.shard_id]))
+                    else:
                         return
-                    await self._host.remove_log(group_id)
+                if has_log:
                     self._cluster.logger.info(
                         "Deleted this node's log of shard %d, because the node no longer holds a replica.",
                         record.shard_id,
@@ -144,6 +149,11 @@ def _is_fully_replicated(record: ShardRecord, statuses: Mapping[int, ShardStatus
     return all(
         one.is_voter and one.is_live and status.applied - one.match <= LAG_ENTRIES_MAX for one in status.replicas
     )
+
+
+def _get_leader_log_end(status: ShardStatus) -> LogEnd:
+    """Return the last entry that any replica has stored. No committed entry is past it."""
+    return Term(status.term), Index(max(one.match for one in status.replicas))
 
 
 async def _remove_no_packs(_shard_id: int) -> None:

@@ -92,6 +92,7 @@ def make_member(
     before: Configuration | None = None,
     index: int = 0,
     is_preferred: bool = False,
+    vote_floor: tuple[int, int] = (0, 0),
 ) -> CoreDriver:
     view = SimLog(first_index, 1 if first_index > 1 else 0, log)
     config = CoreConfig(
@@ -104,6 +105,7 @@ def make_member(
         is_damaged=is_damaged,
         is_doubtful=is_doubtful,
         campaigns_at_once=is_preferred,
+        vote_floor=vote_floor,
         timings=timings or Timings(),
     )
     core = RaftCore(config, view, HardState(Term(term), None), Random(number), 0)

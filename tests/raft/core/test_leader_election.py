@@ -2,6 +2,7 @@
 
 from random import Random
 
+import pytest
 from hypothesis import given
 from hypothesis.strategies import integers
 
@@ -272,6 +273,27 @@ def test_a_removed_member_does_not_disturb_a_leader() -> None:
     leader.core.step(NodeId(4), VoteResponse(Term(9), False), cores.now_ms)
     assert leader.core.role is Role.LEADER
     assert leader.core.term == removed.core.term == 1
+
+
+@pytest.mark.parametrize(
+    ("last_term", "last_index", "is_granted"),
+    [(1, 2, False), (1, 99, False), (2, 8, False), (2, 9, True), (3, 3, True)],
+)
+def test_a_returning_member_votes_only_for_a_log_that_reaches_its_floor(last_term, last_index, is_granted) -> None:
+    member = make_member(2, configuration(1, 2, 3), log=entries(1, 1), term=3, vote_floor=(2, 9))
+    member.core.step(N1, PreVoteRequest(Term(4), Term(last_term), Index(last_index)), 5_000)
+    assert [one.is_granted for one in take_sent(member, PreVoteResponse)] == [is_granted]
+    member.core.step(N1, VoteRequest(Term(4), Term(last_term), Index(last_index)), 5_000)
+    member.drive()
+    assert any(one.vote == N1 for one in member.hard_states) == is_granted
+
+
+@pytest.mark.parametrize("voters", [(2,), (1, 2, 3)])
+@pytest.mark.parametrize(("log", "campaigns"), [((1, 1), False), ((1, 1, 2), True)])
+def test_a_returning_member_campaigns_only_once_its_log_reaches_its_floor(voters, log, campaigns) -> None:
+    member = make_member(2, configuration(*voters), log=entries(*log), term=2, vote_floor=(2, 3))
+    expire_election_timer(member)
+    assert (member.core.role is Role.CANDIDATE) == campaigns
 
 
 def test_a_learner_votes_but_never_campaigns() -> None:

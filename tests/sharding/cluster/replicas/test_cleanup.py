@@ -3,10 +3,13 @@
 import asyncio
 
 import pytest
+from msgspec.structs import replace
 
 from raft.core.conf_change import next_configuration
+from raft.core.follower import FollowerRole
 from raft.interfaces import Role
-from raft.storage.removed_member import RETAINED_NAMES
+from raft.storage.disk import create_durably
+from raft.storage.removed_member import RETAINED_NAMES, TOMBSTONE_NAME, finish_removal
 from sharding.api.topics import NewTopic
 from sharding.cluster.replicas.cleanup import CHECK_INTERVAL_S
 from tests.support.node_cluster import DIRECTORY, node_cluster
@@ -82,6 +85,48 @@ async def test_a_voter_that_missed_its_removal_is_not_elected_by_nodes_that_have
         assert Role.LEADER not in roles
         assert (await cluster.append("t", b"2")).base_offset == 2
         await cluster.until(lambda: len(cluster.replicas(shard_id)) == 3, what="only the new replicas are open")
+        assert not any(member.failures for member in cluster.running)
+
+
+@pytest.mark.parametrize("is_released_tombstone", [False, True])
+async def test_returning_nodes_with_part_of_the_log_elect_no_leader_of_an_old_configuration(
+    monkeypatch, is_released_tombstone
+):
+    async with node_cluster(4, balance_ms=0) as cluster:
+        shard_id, (first,), (second, *_) = await create_shard(cluster, 1)
+        directory = f"{DIRECTORY}/{shard_id}"
+        old_end = cluster.node(first).shards[shard_id].group.log_end
+        await move(cluster, shard_id, second)
+        await cluster.append("t", b"1")
+        await cluster.until(lambda: not has_log(cluster, first, shard_id), what="the first node has deleted its log")
+        if is_released_tombstone:
+            await cluster.stop(first)
+            create_durably(cluster.disks[first], f"{directory}/{TOMBSTONE_NAME}", 2, [b"[]"]).close()
+            await cluster.start(first)
+            await cluster.until(lambda: finish_removal(cluster.disks[first], directory).vote_floor)
+
+        # The node returns, but receives only the entries from the time when it was the sole voter.
+        on_append_request = FollowerRole.on_append_request
+        shards = cluster.node(first).shards
+
+        def drop_newer_entries(self, request):
+            if shard_id in shards and self is shards[shard_id].group._core._follower:
+                if request.prev_index == old_end[1]:
+                    return
+                request = replace(request, entries=[one for one in request.entries if one.index <= old_end[1]])
+            on_append_request(self, request)
+
+        with monkeypatch.context() as patch:
+            patch.setattr(FollowerRole, "on_append_request", drop_newer_entries)
+            await cluster.node(second).cluster_admin.move_shard(shard_id, (first,))
+            await cluster.until(lambda: shard_id in shards and shards[shard_id].group.log_end == old_end)
+            await cluster.stop(second)
+            await asyncio.sleep(10)
+            assert shards[shard_id].group.log_end == old_end, "it has not elected itself"
+
+        await cluster.start(second)
+        await cluster.until(lambda: get_voters(cluster, shard_id) == make_peers(first), what="the shard has moved back")
+        assert (await cluster.append("t", b"2")).base_offset == 2
         assert not any(member.failures for member in cluster.running)
 
 
