@@ -9,10 +9,11 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 
 import pytest
-from playwright.sync_api import BrowserContext, ConsoleMessage, Error, Page, ViewportSize, expect, sync_playwright
+from playwright.sync_api import BrowserContext, Page, ViewportSize, expect, sync_playwright
 
 from tests.support.server_process import NodeProcess
 
+from .guard import PageGuard
 from .sample_node import filled_node
 
 FLAGS = (
@@ -66,11 +67,21 @@ def create_topic(filled: NodeProcess) -> Iterator[CreateTopic]:
         yield create
 
 
+@pytest.fixture(scope="package")
+def guard(browser: BrowserContext) -> PageGuard:
+    return PageGuard(browser)
+
+
 @pytest.fixture
-def tab(browser: BrowserContext) -> Iterator[Page]:
-    """Yield the browser's only tab, and reset it afterwards. Opening a new tab costs more than most tests."""
+def tab(browser: BrowserContext, guard: PageGuard) -> Iterator[Page]:
+    """Yield the browser's only tab. Afterwards, reset it and check that the guard found nothing.
+
+    Opening a new tab costs more than most tests.
+    """
     (only,) = browser.pages
+    guard.reset()
     yield only
+    errors = guard.list_errors(only)
     only.unroute_all()
     only.evaluate("() => { if (origin !== 'null') { localStorage.clear(); sessionStorage.clear(); } }")
     only.goto("about:blank")
@@ -78,23 +89,13 @@ def tab(browser: BrowserContext) -> Iterator[Page]:
     only.emulate_media(color_scheme="light", reduced_motion="no-preference")
     only.set_viewport_size(VIEWPORT)
     browser.clear_cookies()
+    assert errors == []
 
 
 @pytest.fixture
-def open_page(tab: Page, filled: NodeProcess) -> Iterator[Open]:
-    """Yield a function that opens the console at an address. Afterwards, check that no error was logged."""
-    errors: list[str] = []
-
-    def on_message(message: ConsoleMessage) -> None:
-        # The browser logs every rejected request, but a 400 is a user error and not a bug in the console.
-        if message.type in {"error", "warning"} and "status of 400" not in message.text:
-            errors.append(message.text)
-
-    def on_error(error: Error) -> None:
-        errors.append(str(error))
-
-    tab.on("console", on_message)
-    tab.on("pageerror", on_error)
+def open_page(tab: Page, guard: PageGuard, filled: NodeProcess) -> Iterator[Open]:
+    """Yield a function that opens the console at an address. Afterwards, check that no request failed."""
+    guard.allow("status of 400")  # a user error, not a bug in the console
 
     def opened(address: str) -> Page:
         tab.goto(f"http://{filled.http}/{address}")
@@ -102,9 +103,7 @@ def open_page(tab: Page, filled: NodeProcess) -> Iterator[Open]:
         return tab
 
     yield opened
-    tab.remove_listener("console", on_message)
-    tab.remove_listener("pageerror", on_error)
-    assert errors == []
+    assert guard.list_failed_requests(tab) == []
 
 
 @pytest.fixture

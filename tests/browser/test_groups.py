@@ -4,11 +4,11 @@ import re
 from collections.abc import Iterator
 
 import pytest
-from playwright.sync_api import ConsoleMessage, Error, Page, expect
+from playwright.sync_api import Page, expect
 
 from tests.support.server_process import NodeProcess
 
-from .conftest import CreateTopic
+from .conftest import CreateTopic, Open
 from .pointer import get_box, press
 from .sample_node import BEGIN_MS, SPLIT_MS
 
@@ -35,25 +35,12 @@ def grouped(filled: NodeProcess) -> Iterator[NodeProcess]:
 
 
 @pytest.fixture
-def screen(tab: Page, grouped: NodeProcess) -> Iterator[Page]:
-    """Open the screen with the group `early` selected. Afterwards, check that no error was logged."""
-    errors: list[str] = []
-
-    def on_message(message: ConsoleMessage) -> None:
-        if message.type in {"error", "warning"}:
-            errors.append(message.text)
-
-    def on_error(error: Error) -> None:
-        errors.append(str(error))
-
-    tab.on("console", on_message)
-    tab.on("pageerror", on_error)
-    tab.goto(f"http://{grouped.http}/#/groups?topic=trades&group=early")
-    tab.wait_for_selector("#places")
-    yield tab
-    tab.remove_listener("console", on_message)
-    tab.remove_listener("pageerror", on_error)
-    assert errors == []
+def screen(grouped: NodeProcess, open_page: Open) -> Page:
+    """Open the screen with the group `early` selected."""
+    assert grouped.http
+    page = open_page("#/groups?topic=trades&group=early")
+    page.wait_for_selector("#places")
+    return page
 
 
 def test_groups_are_shown_in_the_sidebar_and_on_the_time_axis(screen: Page) -> None:

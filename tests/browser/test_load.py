@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 import pytest
-from playwright.sync_api import Error, Page, expect
+from playwright.sync_api import Page, expect
 
 from tests.support.server_process import NodeProcess
 
@@ -22,18 +22,10 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
 
 
 @pytest.fixture
-def loading(tab: Page, node: NodeProcess) -> Iterator[Page]:
-    errors: list[str] = []
-
-    def on_error(error: Error) -> None:
-        errors.append(str(error))
-
-    tab.on("pageerror", on_error)
+def loading(tab: Page, node: NodeProcess) -> Page:
     tab.goto(f"http://{node.http}/#/load")
     tab.wait_for_selector(".drop")
-    yield tab
-    tab.remove_listener("pageerror", on_error)
-    assert errors == []
+    return tab
 
 
 def choose(page: Page, name: str, content: str | bytes) -> None:

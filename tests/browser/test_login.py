@@ -8,6 +8,8 @@ from playwright.sync_api import Page, expect
 from tests.support.secure_node import add_user
 from tests.support.server_process import NodeProcess
 
+from .guard import PageGuard
+
 pytestmark = pytest.mark.clients
 
 
@@ -68,7 +70,8 @@ def test_a_user_logs_in_sees_only_permitted_topics_and_logs_out(page: Page) -> N
     assert topics(page) == ["orders", "secret"]
 
 
-def test_the_console_cannot_be_framed(page: Page, secured: NodeProcess) -> None:
+def test_the_console_cannot_be_framed(page: Page, guard: PageGuard, secured: NodeProcess) -> None:
+    guard.allow("frame-ancestors|X-Frame-Options")
     page.goto(f"http://{secured.http}/health")
     page.evaluate("() => { document.body.innerHTML = '<iframe src=\"/\"></iframe>'; }")
     page.wait_for_function("() => document.querySelector('iframe').contentDocument === null")

@@ -16,6 +16,15 @@ export class ApiError extends Error {
   }
 }
 
+function throwNetworkError(error) {
+  throw error.name === "AbortError" ? error : new NetworkError("The node is not responding.");
+}
+
+/** Log an error that is a bug in the console, and not an error of the user or the node, as if it had not been caught. */
+export function logIfBug(error) {
+  if ([TypeError, ReferenceError, RangeError].some((kind) => error instanceof kind)) reportError(error);
+}
+
 /** Keep integers beyond JavaScript's safe range as strings, so that ids are displayed exactly. */
 const keepLargeIntegers = (_, value, context) => (typeof value === "number" && Number.isInteger(value) && !Number.isSafeInteger(value) ? context?.source ?? value : value);
 export const parseJson = (text) => (/\d{16}/.test(text) ? JSON.parse(text, keepLargeIntegers) : JSON.parse(text));
@@ -43,8 +52,7 @@ export async function callApi(path, { method = "GET", body, signal, isRecorded =
     response = await fetch(API + path, { method, headers, signal, body: body === undefined || isFile ? body : JSON.stringify(body) });
     result = response.status === 204 ? null : parseJson(await response.text());
   } catch (error) {
-    if (error.name === "AbortError") throw error;
-    throw new NetworkError("The node is not responding.");
+    throwNetworkError(error);
   }
   if (response.status === 401) throw new LoginRequiredError(result?.detail);
   if (!response.ok) throw new ApiError(result ?? { title: response.statusText }, response.status);
@@ -63,15 +71,14 @@ export async function fetchRows(path, { body, maxRows, signal }) {
       method: "POST", headers: { ...REQUEST_HEADERS, Accept: "application/x-ndjson", "Content-Type": "application/json" }, signal, body: JSON.stringify(body),
     });
   } catch (error) {
-    if (error.name === "AbortError") throw error;
-    throw new NetworkError("The node is not responding.");
+    throwNetworkError(error);
   }
   if (response.status === 401) throw new LoginRequiredError();
   if (!response.ok) throw new ApiError(await response.json(), response.status);
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader(), rows = [];
   let rest = "";
   for (;;) {
-    const { value = "", done } = await reader.read(), lines = (rest + value).split("\n");
+    const { value = "", done } = await reader.read().catch(throwNetworkError), lines = (rest + value).split("\n");
     rest = lines.pop();
     for (const line of lines) if (line) rows.push(parseJson(line));
     if (done) return { rows, isTruncated: false, headers: response.headers };

@@ -2,25 +2,17 @@
 // the URL.
 
 import { onChange, readUrl, updateView, view, viewUrl } from "./url_state.js";
-import { LoginRequiredError, NetworkError, callApi, recentCalls, topicPath } from "./api.js";
+import { LoginRequiredError, NetworkError, callApi, logIfBug, recentCalls, topicPath } from "./api.js";
 import { Axis, setSharedAxis } from "./axis.js";
 import { byId, make, render, select } from "./dom.js";
 import { drawHeader } from "./header.js";
 import { listenToKeys, showHelp } from "./shortcuts.js";
 import { showUser, showWarnings } from "./login.js";
 import { defaultRange, resolveRange } from "./range.js";
+import { SCREENS, TABS } from "./screens.js";
 import { formatBytes, formatCompact, formatNumber, pluralize } from "./format.js";
 
 const REFRESH_MS = 2_000, METADATA_TTL_MS = 3_000, PRELOAD_DELAY_MS = 1_000, COMPACT_COUNT_MIN = 1e7;
-/**
- * The screens by their name in the URL. A screen's module is loaded on first use, or shortly after the first screen is
- * shown.
- */
-const SCREENS = {
-  stream: ["Stream", () => import("./stream.js")], query: ["Query", () => import("./query.js")], splits: ["Splits", () => import("./splits.js")],
-  groups: ["Groups", () => import("./groups.js")], cluster: ["Cluster", () => import("./cluster.js")], apps: ["Apps", () => import("./apps.js")],
-  load: ["Load", () => import("./load.js")],
-};
 
 let cached = {}, active = null, refreshId = 0, isBusy = false, isLocked = false, unreachableSince = null;
 
@@ -104,7 +96,7 @@ function topicList({ topics, topic }) {
   const item = (one) => {
     const count = countRecords(one);
     return {
-      name: one.name, note: count < COMPACT_COUNT_MIN ? formatNumber(count) : formatCompact(count), title: pluralize(count, "record"), isChosen: one === topic && !SCREENS[view.screen]?.[1].isStandalone,
+      name: one.name, note: count < COMPACT_COUNT_MIN ? formatNumber(count) : formatCompact(count), title: pluralize(count, "record"), isChosen: one === topic,
       pick: () => updateView({ topic: one.name, ...EMPTY_SELECTION }),
     };
   };
@@ -167,12 +159,12 @@ function openScreen(name, screenModule) {
 }
 
 async function show(thisRefreshId, isUserChange) {
-  const name = SCREENS[view.screen] ? view.screen : "stream", screenModule = await SCREENS[name][1](), context = await buildContext(screenModule, isUserChange);
+  const name = SCREENS[view.screen] ? view.screen : "stream", screenModule = await SCREENS[name].load(), context = await buildContext(screenModule, isUserChange);
   if (thisRefreshId !== refreshId) return;
   unreachableSince = null;
   const { topic, frame } = context, { isStandalone } = screenModule;
-  document.title = [...new Set([frame?.title ?? (isStandalone ? null : topic?.name), SCREENS[name][0], "Timesplit"])].filter(Boolean).join(" · ");
-  render(byId("screens"), Object.entries(SCREENS).filter(([one]) => one !== "load").map(([one, [text]]) => make("a", { href: viewUrl({ screen: one, rec: "" }), "aria-current": one === name ? "page" : null }, text)));
+  document.title = [...new Set([frame?.title ?? (isStandalone ? null : topic?.name), SCREENS[name].title, "Timesplit"])].filter(Boolean).join(" · ");
+  render(byId("screens"), TABS.map((one) => make("a", { href: viewUrl({ screen: one, rec: "" }), "aria-current": one === (SCREENS[name].tab ?? name) ? "page" : null }, SCREENS[one].title)));
   ["axis", "range"].forEach((key) => { byId(key).hidden = isStandalone || (!topic && !frame); });
   if (isStandalone) {
     const screen = openScreen(name, screenModule), drawFrame = () => {
@@ -207,6 +199,7 @@ async function show(thisRefreshId, isUserChange) {
 }
 
 async function handleError(error) {
+  logIfBug(error);
   isLocked = error instanceof LoginRequiredError;
   if (isLocked) {
     // Remove the data that was shown to the previous user.
@@ -224,7 +217,7 @@ async function handleError(error) {
 
 /** Preload the other screens after the first one is visible. */
 function preloadScreens() {
-  preloadScreens.wait ??= setTimeout(() => Object.values(SCREENS).forEach(([, load]) => load().catch(() => {})), PRELOAD_DELAY_MS);
+  preloadScreens.wait ??= setTimeout(() => Object.values(SCREENS).forEach(({ load }) => load().catch(() => {})), PRELOAD_DELAY_MS);
 }
 
 /** Redraw the console. `isUserChange` means that the user changed the selection and nothing else has changed. */
@@ -272,7 +265,7 @@ function start() {
   };
   byId("tools").append(make("button.bare", { type: "button", "aria-label": "Toggle dark mode", title: "Toggle dark mode", onclick: toggleTheme }, "◐"),
     make("button.bare", { type: "button", "aria-label": "Keyboard shortcuts", title: "Keyboard shortcuts (?)", onclick: showHelp }, "?"));
-  listenToKeys(Object.keys(SCREENS));
+  listenToKeys(TABS);
   onChange(refresh);
   let wait;
   addEventListener("resize", () => { clearTimeout(wait); wait = setTimeout(() => refresh(), 100); });

@@ -24,8 +24,9 @@ export class RecordPager {
     this.count = this.#ends.at(-1) ?? 0;
   }
 
-  /** Return the n-th record, or null while it is being fetched. */
+  /** Return the n-th record, or null if there is none or it is being fetched. */
   at(n) {
+    if (n >= this.count) return null;
     const number = Math.floor(n / PAGE), page = this.#pages.get(number);
     if (page) return page.rows?.[n - number * PAGE] ?? null;
     if (!this.#pendingPages.includes(number)) this.#pendingPages.push(number);

@@ -3,6 +3,7 @@
 import { updateView } from "./url_state.js";
 import { LatestRequest, callApi } from "./api.js";
 import { makeInteractive, onPoint, pointAt, track } from "./axis.js";
+import { confirmAction } from "./confirm.js";
 import { announce, make, makeSvg, render } from "./dom.js";
 import { leadersPanel } from "./leaders.js";
 import { watermarkLine } from "./plot.js";
@@ -60,32 +61,21 @@ function partBars(axis, rows, parts, begin) {
 
 export function open({ own, tracks, below }) {
   const partitionsRequest = new LatestRequest(), countsRequest = new LatestRequest();
-  const bar = make("div.controls"), dialog = make("dialog", { "aria-labelledby": "seal-name" }), problem = make("p.refusal", { role: "alert" });
-  own.append(bar, problem, dialog);
+  const bar = make("div.controls");
+  own.append(bar);
   let rows = [], drawn = "", unsubscribe = null;
   const position = make("div.table.panel");
   below.append(position);
   const table = new VirtualTable(position, { label: "partitions", rowAt: (n) => rows[n] });
 
-  async function seal(path, split) {
-    dialog.close();
-    problem.textContent = "";
-    announce(`sealing split ${split.number}`);
-    try {
-      await callApi(`${path}/splits/seal`, { method: "POST" });
-      announce(`split ${split.number} is sealed`);
-      updateView({});
-    } catch (error) {
-      problem.textContent = `Split ${split.number} could not be sealed: ${error.message}`;
-    }
-  }
-
-  function confirmSeal({ path, topic }, split) {
-    dialog.replaceChildren(make("h2", { id: "seal-name" }, `Seal split ${split.number} now?`),
-      make("p", {}, `Its ${pluralize(split.count, "event")} will become final and be written to a Parquet file. Events that arrive for that period afterwards are late. This cannot be undone.`),
-      make("form.line", { method: "dialog" }, make("button.main", { type: "button", onclick: () => seal(path, split) }, "Seal"), make("button", { autofocus: true }, "Cancel")));
-    dialog.setAttribute("data-topic", topic.name);
-    dialog.showModal();
+  async function confirmSeal({ path }, split) {
+    const isSealed = await confirmAction({
+      title: `Seal split ${split.number} now?`, action: "Seal", run: () => callApi(`${path}/splits/seal`, { method: "POST" }),
+      text: `Its ${pluralize(split.count, "event")} will become final and be written to a Parquet file. Events that arrive for that period afterwards are late. This cannot be undone.`,
+    });
+    if (!isSealed) return;
+    announce(`split ${split.number} is sealed`);
+    updateView({});
   }
 
   function drawBar(context, { partitions, may_alter: mayAlter }) {
@@ -173,7 +163,6 @@ export function open({ own, tracks, below }) {
       countsRequest.close();
       unsubscribe?.();
       pointAt(null);
-      dialog.close();
     },
   };
 }

@@ -1,0 +1,23 @@
+// The screens of the console, by their name in the URL.
+//
+// A screen's module is loaded on first use, or shortly after the first screen is shown. It exports:
+//
+// - `open({own, tracks, below}, onFail)`, which fills those regions and returns the screen. `refresh(context)` is called
+//   every 2 s and after every change of the view, and `close()` at the end. The optional `list()` returns
+//   {title, items, empty}, which replaces the topics in the sidebar, and the optional `heading` replaces the title.
+// - `isStandalone = true` and `name`, if the screen needs no topic and no time axis. Only `own` and `below` are visible.
+//
+// `tab` names the entry of the navigation bar that is marked for a screen without an entry of its own.
+
+export const SCREENS = {
+  stream: { title: "Stream", load: () => import("./stream.js") },
+  query: { title: "Query", load: () => import("./query.js") },
+  splits: { title: "Splits", load: () => import("./splits.js") },
+  groups: { title: "Groups", load: () => import("./groups.js") },
+  cluster: { title: "Cluster", load: () => import("./cluster.js") },
+  apps: { title: "Apps", load: () => import("./apps.js") },
+  load: { title: "New topic", tab: "", load: () => import("./load.js") },
+};
+
+/** The screens in the navigation bar. The keys 1 to 9 open them. */
+export const TABS = Object.keys(SCREENS).filter((name) => !("tab" in SCREENS[name]));
