@@ -11,6 +11,7 @@ from contextlib import ExitStack
 import pytest
 from playwright.sync_api import BrowserContext, Page, ViewportSize, expect, sync_playwright
 
+from tests.support.secure_node import add_user
 from tests.support.server_process import NodeProcess
 
 from .guard import PageGuard
@@ -32,6 +33,30 @@ CreateTopic = Callable[..., None]
 def filled(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
     with filled_node(tmp_path_factory.mktemp("page")) as node:
         yield node
+
+
+@pytest.fixture(scope="package")
+def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
+    """Start a node with ACLs. It listens on all interfaces, so that the console shows a security warning."""
+    environment = {"TIMESPLIT_SUPER_USERS": "User:root"}
+    node = NodeProcess(tmp_path_factory.mktemp("login") / "data", environment=environment)
+    node.http = node.http.replace("127.0.0.1", "0.0.0.0")
+    node.start()
+    node.http = node.http.replace("0.0.0.0", "127.0.0.1")
+    for name in ("orders", "secret"):
+        node.post_json("/api/v1/topics", {"name": name})
+    for name in ("root", "bob"):
+        add_user(node, name, f"of {name}")
+    acl = {"principal": "bob", "operation": "read", "resource_type": "topic", "name": "orders"}
+    node.post_json("/api/v1/acls", {"acls": [acl]})
+    yield node
+    node.stop()
+
+
+def log_in(page: Page, user: str, password: str) -> None:
+    page.fill("#user", user)
+    page.fill("#password", password)
+    page.click("#login button")
 
 
 @pytest.fixture(scope="package")

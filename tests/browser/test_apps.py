@@ -10,12 +10,10 @@ from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import Page, expect
 
 from cep.runtime.status_reports import AppReport, InputReport, ResultReport
-from tests.support.secure_node import add_user
 from tests.support.server_process import NodeProcess
 
-from .conftest import Open
+from .conftest import Open, log_in
 from .sample_node import BEGIN_MS
-from .test_login import log_in
 
 pytestmark = [pytest.mark.browser, pytest.mark.timeout(240)]
 
@@ -140,18 +138,6 @@ def test_it_fits_a_phone_and_axe_finds_nothing_serious(screen: Page, width: int,
     assert screen.evaluate("() => document.documentElement.scrollWidth") <= width
     found = Axe().run(screen).response["violations"]
     assert [one["id"] for one in found if one["impact"] in {"serious", "critical"}] == []
-
-
-@pytest.fixture
-def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
-    node = NodeProcess(tmp_path_factory.mktemp("guarded") / "data", environment={"TIMESPLIT_SUPER_USERS": "User:root"})
-    node.start()
-    for name in ("root", "bob"):
-        add_user(node, name, f"of {name}")
-    acl = {"principal": "bob", "operation": "read", "resource_type": "topic", "name": "orders"}
-    node.post_json("/api/v1/acls", {"acls": [acl]})
-    yield node
-    node.stop()
 
 
 def test_an_unauthorized_user_gets_an_error_and_an_authorized_one_an_empty_list(

@@ -1,34 +1,14 @@
 """Login and logout in the console of a node with ACLs."""
 
-from collections.abc import Iterator
-
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.support.secure_node import add_user
 from tests.support.server_process import NodeProcess
 
+from .conftest import log_in
 from .guard import PageGuard
 
 pytestmark = pytest.mark.clients
-
-
-@pytest.fixture(scope="module")
-def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
-    """Start a node that listens on all interfaces, so that the console shows a security warning."""
-    environment = {"TIMESPLIT_SUPER_USERS": "User:root"}
-    node = NodeProcess(tmp_path_factory.mktemp("login") / "data", environment=environment)
-    node.http = node.http.replace("127.0.0.1", "0.0.0.0")
-    node.start()
-    node.http = node.http.replace("0.0.0.0", "127.0.0.1")
-    for name in ("orders", "secret"):
-        node.post_json("/api/v1/topics", {"name": name})
-    for name in ("root", "bob"):
-        add_user(node, name, f"of {name}")
-    acl = {"principal": "bob", "operation": "read", "resource_type": "topic", "name": "orders"}
-    node.post_json("/api/v1/acls", {"acls": [acl]})
-    yield node
-    node.stop()
 
 
 @pytest.fixture
@@ -36,12 +16,6 @@ def page(tab: Page, secured: NodeProcess) -> Page:
     tab.goto(f"http://{secured.http}/")
     tab.wait_for_selector("#login:not([hidden])")
     return tab
-
-
-def log_in(page: Page, user: str, password: str) -> None:
-    page.fill("#user", user)
-    page.fill("#password", password)
-    page.click("#login button")
 
 
 def topics(page: Page) -> list[str]:
