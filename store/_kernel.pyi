@@ -70,6 +70,35 @@ def row_crcs(
 # Concatenate the byte ranges data[start:end], skipping nulls (start -1).
 def join(data: Buffer, starts: Int64Array, ends: Int64Array, /) -> bytes: ...
 
+# Copy each byte range data[start:end] into a list, with None for a null (start -1).
+def split(data: Buffer, starts: Int64Array, ends: Int64Array, /) -> list[bytes | None]: ...
+
+# Find up to `count_max` entries of line protocol. Return the columns of `store.decoding.line_protocol.Entries` as rows
+# of int64, the position after them, and the number of line breaks up to there.
+def find_points(
+    content: Buffer, start: int, count_max: int, is_file: bool, is_complete: bool, /
+) -> tuple[bytes, int, int]: ...
+
+# Convert the first point of each value to JSON, and copy other values. Return the buffer to which `json_starts` and
+# `json_ends` refer, and the (row, code, text end) triples of int64 and the texts of a `MemberTable`. Both are empty
+# without `codes`, which assigns a code to each column.
+def convert_points(
+    data: Buffer,
+    starts: Int64Array,
+    ends: Int64Array,
+    is_file: bool,
+    codes: Mapping[bytes, int] | None,
+    json_starts: Int64Array,
+    json_ends: Int64Array,
+    statuses: NDArray[np.uint8],
+    /,
+) -> tuple[bytes, bytes, bytes]: ...
+
+# Concatenate the byte ranges, each followed by a space and its time, and write where each ends to `new_ends`.
+def append_times(
+    data: Buffer, starts: Int64Array, ends: Int64Array, times: Int64Array, new_ends: Int64Array, /
+) -> bytes: ...
+
 # List the pages of a column chunk at file position `start`, each with the fields of
 # `store.runs.parquet_pages.DataPage`. Return None if a page is invalid or unsupported.
 def pages(chunk: Buffer, start: int, /) -> list[tuple[int, int, bool, int, int, int, int | None]] | None: ...

@@ -343,6 +343,11 @@ _TIMESPLIT_SETTINGS = (
         "schema", "string", None, _check_schema, True,
         'Attributes of the JSON values, as {"name": "long|double|string|boolean|timestamp"}.',
     ),
+    TopicSetting(
+        "value.format", "string", "json", _one_of("json", "line"), True,
+        "How values without a registry schema are decoded: json, or line for one point of InfluxDB line protocol per"
+        " record. With line, JSON values are decoded too.",
+    ),
     _flag(
         "schema.inferred", "false",
         "Whether a cep app inferred the schema. The first change of attributes then also resets view.enabled and the"
@@ -402,6 +407,8 @@ RECOVERY_MS_MIN_FORMAT: Final = 7
 """The data format of `recovery.ms`, which a leader of an older release would ignore."""
 HEADER_IDS_MIN_FORMAT: Final = 7
 """The data format of schema ids in headers. Older nodes do not decode them, and cannot read a GUID in a manifest."""
+VALUE_FORMAT_MIN_FORMAT: Final = 7
+"""The data format of `value.format`. Older nodes would decode no attributes from line protocol."""
 SETTING_FORMATS: Final[Mapping[str, int]] = {
     "recovery.ms": RECOVERY_MS_MIN_FORMAT,
     "event.time.path": 7,
@@ -412,6 +419,7 @@ SETTING_FORMATS: Final[Mapping[str, int]] = {
     "schema.ids.headers": HEADER_IDS_MIN_FORMAT,
     "schema.ids.skipped": 7,
     "schema.inferred": 7,
+    "value.format": VALUE_FORMAT_MIN_FORMAT,
     "restoring": 7,
     "restore.id": 7,
 }
@@ -601,6 +609,10 @@ def needs_colocation(configs: Mapping[str, str]) -> bool:
 
 def reads_header_ids(configs: Mapping[str, str], *, default: bool) -> bool:
     return configs.get("schema.ids.headers", str(default)).lower() == "true"
+
+
+def reads_lines(configs: Mapping[str, str]) -> bool:
+    return get_config(configs, "value.format") == "line"
 
 
 def skipped_schemas(configs: Mapping[str, str]) -> frozenset[str]:

@@ -18,6 +18,9 @@ class Spans(NamedTuple):
     ends: Int64Array
 
     def to_list(self) -> list[bytes | None]:
+        if kernel.compiled is not None:
+            starts, ends = np.ascontiguousarray(self.starts, np.int64), np.ascontiguousarray(self.ends, np.int64)
+            return kernel.compiled.split(self.data, starts, ends)
         underlying = self.data.obj if isinstance(self.data, memoryview) else self.data
         data = underlying if isinstance(underlying, bytes) and len(underlying) == len(self.data) else bytes(self.data)
         ranges = zip(self.starts.tolist(), self.ends.tolist(), strict=True)

@@ -22,14 +22,6 @@ typedef struct {
     Text text;
 } Value;
 
-static inline bool take_if(Cursor *from, int wanted) {
-    bool is_there = from->at < from->end && *from->at == wanted;
-    from->at += is_there;
-    return is_there;
-}
-
-static inline bool is_digit(int byte) { return byte >= '0' && byte <= '9'; }
-
 static inline bool is_blank(int byte) { return byte == ' ' || byte == '\n' || byte == '\r' || byte == '\t'; }
 
 /* Consume and return the next byte that is not whitespace. */
@@ -38,19 +30,6 @@ static inline int take_token(Cursor *from) {
     do byte = take(from);
     while (is_blank(byte));
     return byte;
-}
-
-/* Skip the rest of a UTF-8 character, rejecting overlong forms, surrogates and U+110000 and above (RFC 3629). */
-static bool skip_character(Cursor *from, int first) {
-    int count = first < 0xE0 ? 1 : first < 0xF0 ? 2 : 3;
-    int low = first == 0xE0 ? 0xA0 : first == 0xF0 ? 0x90 : 0x80;
-    int high = first == 0xED ? 0x9F : first == 0xF4 ? 0x8F : 0xBF;
-    if (first < 0xC2 || first > 0xF4) return false;
-    for (; count; count--, low = 0x80, high = 0xBF) {
-        int byte = take(from);
-        if (byte < low || byte > high) return false;
-    }
-    return true;
 }
 
 /* Read four hexadecimal digits, or return END. */

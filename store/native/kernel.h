@@ -17,6 +17,10 @@ PyObject *kernel_plan_fields(PyObject *module, PyObject *args);
 PyObject *kernel_extract(PyObject *module, PyObject *args);
 PyObject *kernel_row_crcs(PyObject *module, PyObject *args);
 PyObject *kernel_join(PyObject *module, PyObject *args);
+PyObject *kernel_split(PyObject *module, PyObject *args);
+PyObject *kernel_find_points(PyObject *module, PyObject *args);
+PyObject *kernel_convert_points(PyObject *module, PyObject *args);
+PyObject *kernel_append_times(PyObject *module, PyObject *args);
 PyObject *kernel_pages(PyObject *module, PyObject *args);
 PyObject *kernel_deltas(PyObject *module, PyObject *args);
 PyObject *kernel_sum_up(PyObject *module, PyObject *args);
@@ -30,6 +34,27 @@ typedef struct {
 enum { END = -1 };
 
 static inline int take(Cursor *from) { return from->at < from->end ? *from->at++ : END; }
+
+static inline bool take_if(Cursor *from, int wanted) {
+    bool is_there = from->at < from->end && *from->at == wanted;
+    from->at += is_there;
+    return is_there;
+}
+
+static inline bool is_digit(int byte) { return byte >= '0' && byte <= '9'; }
+
+/* Skip the rest of a UTF-8 character, rejecting overlong forms, surrogates and U+110000 and above (RFC 3629). */
+static inline bool skip_character(Cursor *from, int first) {
+    int count = first < 0xE0 ? 1 : first < 0xF0 ? 2 : 3;
+    int low = first == 0xE0 ? 0xA0 : first == 0xF0 ? 0x90 : 0x80;
+    int high = first == 0xED ? 0x9F : first == 0xF4 ? 0x8F : 0xBF;
+    if (first < 0xC2 || first > 0xF4) return false;
+    for (; count; count--, low = 0x80, high = 0xBF) {
+        int byte = take(from);
+        if (byte < low || byte > high) return false;
+    }
+    return true;
+}
 
 /* Read a zigzag varint of 32 or 64 `bits`. Excess bits in the last byte are ignored. */
 static inline bool read_varint(Cursor *from, unsigned bits, int64_t *value) {

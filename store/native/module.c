@@ -6,9 +6,12 @@
  *     extract    decode fields of JSON values, following `plan_fields`          store/decoding/json_fields.py
  *     row_crcs   compute the CRC-32 of each row's key and value                 store/runs/format.py
  *     join       concatenate byte ranges of a buffer                            store/model/byte_spans.py
+ *     split      copy byte ranges of a buffer into a list                       store/model/byte_spans.py
  *     pages      locate the pages of a column in a Parquet file                 store/runs/parquet_pages.py
  *     deltas     decode Parquet's delta-encoded integers                        store/runs/parquet_pages.py
  *     sum_up     compute sums, minimum and maximum of column segments           store/model/segment_sums.py
+ *
+ * `find_points`, `convert_points` and `append_times` read InfluxDB line protocol (store/decoding/line_protocol.py).
  *
  * These functions only report that input is invalid. The Python twin then reads the same bytes and raises the specific
  * error. `store/kernel.py` chooses between the two, and uses only Python if the extension was not built.
@@ -29,6 +32,10 @@ static PyMethodDef FUNCTIONS[] = {
     {"extract", kernel_extract, METH_VARARGS, NULL},
     {"row_crcs", kernel_row_crcs, METH_VARARGS, NULL},
     {"join", kernel_join, METH_VARARGS, NULL},
+    {"split", kernel_split, METH_VARARGS, NULL},
+    {"find_points", kernel_find_points, METH_VARARGS, NULL},
+    {"convert_points", kernel_convert_points, METH_VARARGS, NULL},
+    {"append_times", kernel_append_times, METH_VARARGS, NULL},
     {"pages", kernel_pages, METH_VARARGS, NULL},
     {"deltas", kernel_deltas, METH_VARARGS, NULL},
     {"sum_up", kernel_sum_up, METH_VARARGS, NULL},

@@ -1,4 +1,4 @@
-"""Seeded fuzz cases: corrupt record batches and JSON values, decoded by the C kernel and by its Python version."""
+"""Seeded fuzz cases: corrupt record batches, JSON and line protocol, decoded by the C kernel and its Python twin."""
 
 import random
 from collections.abc import Iterator, Sequence
@@ -22,6 +22,7 @@ from store.records import batches
 from store.records.retiming import PRODUCED_HEADER, retime_batch
 from store.runs.parquet_pages import list_pages
 from tests.fuzz.json_paths import random_document, random_fields
+from tests.fuzz.line_protocol import line_differences
 from tests.support.damage import INTERESTING, damaged
 from tests.support.kernel import plan_member
 from tests.support.packed_deltas import packed, page_header
@@ -92,6 +93,7 @@ def differences(seed: int, compiled: ModuleType) -> Iterator[str]:
         intact = [document.encode() for document in rng.choices(documents, k=40)]
         broken = [_damaged_value(rng, document) for document in rng.choices(documents, k=20)]
         yield from Decoders(compiled, random_fields(rng)).differences([*intact, *broken])
+    yield from line_differences(rng, compiled, _copy_exact)
 
 
 def _batch(rng: random.Random) -> bytes:
@@ -250,6 +252,8 @@ def _piece_differences(rng: random.Random, data: bytes, compiled: ModuleType) ->
         yield f"rows at {edges.tolist()} of {data.hex()}: the CRCs differ"
     if compiled.join(*values) != b"".join(filter(None, values.to_list())):
         yield f"rows at {edges[2:].tolist()} of {data.hex()}: the joined bytes differ"
+    if compiled.split(*values) != [None if start < 0 else data[start:end] for start, end in edges[2:].T]:
+        yield f"rows at {edges[2:].tolist()} of {data.hex()}: the listed bytes differ"
 
 
 def _retiming_differences(rng: random.Random, batch: bytes, compiled: ModuleType) -> Iterator[str]:
@@ -283,6 +287,8 @@ def _pass_invalid_rows(rng: random.Random, data: bytes, compiled: ModuleType) ->
             compiled.row_crcs(*rows, *rows, np.empty(rng.choice((3, 3, 2)), np.uint32))
         with suppress(ValueError):
             compiled.join(*rows)
+        with suppress(ValueError):
+            compiled.split(*rows)
 
 
 def _value(rng: random.Random) -> str:
