@@ -1,0 +1,232 @@
+"""The node's client for the process that parses and compares schemas.
+
+Schemas come from users, and both parsing and comparing can take exponential time. So they run in a worker process with
+limits on CPU time and memory. It starts on first use, handles one request at a time, and stops when it is idle.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import socket
+import subprocess
+from collections import OrderedDict
+from collections.abc import Sequence
+from contextlib import suppress
+from hashlib import sha256
+from typing import Final
+
+import anyio
+import anyio.to_thread
+import msgspec
+
+from sharding.runtime.subprocess_jobs import make_module_command
+
+from ...worker_processes.frames import FrameChannel
+from .messages import (
+    CheckerOutcome,
+    CheckerRequest,
+    CheckerResponse,
+    CompareSchemas,
+    ParseSchema,
+    RenderSchema,
+    SchemaTable,
+)
+from .model import (
+    SCHEMA_BYTES_MAX,
+    CheckerUnavailableError,
+    CompatibilityLevel,
+    InvalidSchemaError,
+    MissingLibraryError,
+    ParsedSchema,
+    SchemaSource,
+)
+
+MIB: Final = 1 << 20
+WORKER: Final = f"{__name__.rpartition('.')[0]}.worker"
+CPU_S_MAX: Final = 10.0
+MEMORY_BYTES_MAX: Final = 512 * MIB
+RESPONSE_TIMEOUT_S: Final = 60.0
+"""Catches a worker that hangs without using CPU time."""
+EXIT_WAIT_S: Final = 2.0
+IDLE_S: Final = 300.0
+WAITING_MAX: Final = 256
+REQUEST_BYTES_MAX: Final = 64 * MIB
+CACHE_BYTES_MAX: Final = 8 * MIB
+CACHE_ENTRY_BYTES: Final = 256
+ERRORS: Final = {
+    CheckerOutcome.INVALID: InvalidSchemaError,
+    CheckerOutcome.MISSING_LIBRARY: MissingLibraryError,
+    CheckerOutcome.UNAVAILABLE: CheckerUnavailableError,
+}
+
+
+class _CheckerProcess:
+    def __init__(self, cpu_s: float, memory_bytes: int) -> None:
+        """Start the worker without waiting until it is ready. Raises: OSError."""
+        self._cpu_s, self._memory_bytes = cpu_s, memory_bytes
+        node_end, worker_end = socket.socketpair()
+        command = make_module_command(WORKER, [str(cpu_s), str(memory_bytes), str(worker_end.fileno())])
+        with worker_end:
+            try:
+                self.process = subprocess.Popen(  # noqa: S603 - our own program
+                    command.argv,
+                    cwd=command.folder,
+                    env=command.environment,
+                    stdin=subprocess.DEVNULL,
+                    pass_fds=[worker_end.fileno()],
+                    start_new_session=True,  # Ctrl-C in a terminal must reach only the node.
+                )
+            except OSError:
+                node_end.close()
+                raise
+        node_end.settimeout(RESPONSE_TIMEOUT_S)
+        self._frames = FrameChannel(node_end, CheckerResponse)
+
+    def exchange(self, request: CheckerRequest) -> CheckerResponse:
+        """Send a request and block until the response arrives. If the worker exits, the response gives the cause."""
+        with suppress(EOFError, OSError):
+            self._frames.send(request)
+            return self._frames.receive()[0]
+        with suppress(subprocess.TimeoutExpired):
+            self.process.wait(EXIT_WAIT_S)
+        status = self.process.returncode
+        self.close()
+        if status == -signal.SIGPROF:
+            cause = f"Processing the schema takes more than {self._cpu_s:g} seconds of CPU time. Simplify the schema."
+        elif status in {-signal.SIGABRT, -signal.SIGSEGV, -signal.SIGBUS}:
+            cause = (
+                f"The schema parser crashed, probably at its memory limit of {self._memory_bytes // MIB} MiB."
+                " Simplify the schema."
+            )
+        else:
+            ending = "did not respond" if status is None else f"exited with status {status}"
+            return CheckerResponse(CheckerOutcome.UNAVAILABLE, [f"The schema checker {ending}. Retry the request."])
+        return CheckerResponse(CheckerOutcome.INVALID, [cause])
+
+    def close(self) -> None:
+        self.process.kill()
+        self.process.wait()
+        self._frames.close()
+
+
+class SchemaChecker:
+    """Parses, compares and converts schemas. Recent results are cached. Every method raises CheckerUnavailableError."""
+
+    def __init__(self, *, cpu_s: float = CPU_S_MAX, memory_bytes: int = MEMORY_BYTES_MAX) -> None:
+        self._limits = cpu_s, memory_bytes
+        self._worker: _CheckerProcess | None = None
+        self._lock = asyncio.Lock()
+        self._waiting_count = 0
+        self._idle_timer: asyncio.TimerHandle | None = None
+        self._is_closed = False
+        self._cache: OrderedDict[bytes, list[str]] = OrderedDict()
+        self._cache_bytes = 0
+
+    async def parse(self, source: SchemaSource) -> ParsedSchema:
+        """Validate a schema, and return its canonical and normalized forms. Raises: InvalidSchemaError."""
+        if (size := len(source.text.encode(errors="replace"))) > SCHEMA_BYTES_MAX:
+            raise InvalidSchemaError(
+                f"The schema has {size} bytes, but the limit is {SCHEMA_BYTES_MAX}. Split it up with references."
+            )
+        return ParsedSchema(*await self._request(ParseSchema(SchemaTable.pack([source]))))
+
+    async def check(
+        self,
+        level: CompatibilityLevel,
+        new: SchemaSource,
+        previous_newest_first: Sequence[SchemaSource],
+        *,
+        is_lenient: bool = False,
+    ) -> list[str]:
+        """Return the reasons why `new` may not follow the previous versions, or nothing if it is compatible.
+
+        A level that is not transitive uses only the first previous version. If the check cannot be decided, its cause
+        is the only reason. `is_lenient` selects Confluent's LENIENT compatibility policy for JSON Schema.
+        """
+        previous = previous_newest_first if level.is_transitive else previous_newest_first[:1]
+        if level is CompatibilityLevel.NONE or not previous:
+            return []
+        try:
+            return await self._request(CompareSchemas(SchemaTable.pack([new, *previous]), level, is_lenient))
+        except InvalidSchemaError as error:
+            return [f"Compatibility cannot be decided. {error}"]
+
+    async def render(self, source: SchemaSource, output_format: str | None) -> str:
+        """Return a schema in the format of a `?format=` parameter. Raises: InvalidSchemaError.
+
+        `serialized` gives a Protobuf schema as a FileDescriptorProto in base64, and `resolved` gives an Avro schema
+        with its references inlined. As in Confluent's registry, any other combination returns the text unchanged.
+        """
+        if (source.kind, output_format) not in {("PROTOBUF", "serialized"), ("AVRO", "resolved")}:
+            return source.text
+        return (await self._request(RenderSchema(SchemaTable.pack([source]))))[0]
+
+    def close(self) -> None:
+        """Stop the worker. A running request fails."""
+        self._is_closed = True
+        self._stop_worker()
+
+    async def _request(self, request: CheckerRequest) -> list[str]:
+        try:
+            encoded = msgspec.msgpack.encode(request)
+        except UnicodeEncodeError:
+            raise InvalidSchemaError("The schema is not valid Unicode: it contains an unpaired surrogate.") from None
+        if len(encoded) > REQUEST_BYTES_MAX:
+            raise InvalidSchemaError(
+                f"The schemas and their references have {len(encoded)} bytes, but the limit is {REQUEST_BYTES_MAX}."
+                " Delete old versions, or use a compatibility level that is not transitive."
+            )
+        key = sha256(encoded).digest()
+        if key in self._cache:
+            self._cache.move_to_end(key)
+            return list(self._cache[key])
+        if self._waiting_count >= WAITING_MAX:
+            raise CheckerUnavailableError(f"{WAITING_MAX} schemas are waiting to be checked. Retry the request later.")
+        self._waiting_count += 1
+        try:
+            async with self._lock:
+                if key in self._cache:
+                    return list(self._cache[key])
+                response = await self._exchange(request)
+        finally:
+            self._waiting_count -= 1
+        if response.outcome is not CheckerOutcome.DONE:
+            raise ERRORS[response.outcome](response.texts[0])
+        self._cache[key] = list(response.texts)
+        self._cache_bytes += _measure_entry(response.texts)
+        while self._cache_bytes > CACHE_BYTES_MAX:
+            self._cache_bytes -= _measure_entry(self._cache.popitem(last=False)[1])
+        return response.texts
+
+    async def _exchange(self, request: CheckerRequest) -> CheckerResponse:
+        if self._is_closed:
+            raise CheckerUnavailableError("The node is shutting down. Retry the request on another node.")
+        if self._idle_timer is not None:
+            self._idle_timer.cancel()
+        if self._worker is None or self._worker.process.poll() is not None:
+            self._stop_worker()
+            try:
+                self._worker = _CheckerProcess(*self._limits)
+            except OSError as error:
+                raise CheckerUnavailableError(f"Cannot start the schema checker: {error}.") from error
+        try:
+            response = await anyio.to_thread.run_sync(self._worker.exchange, request, abandon_on_cancel=True)
+        except BaseException:
+            # Otherwise the next request would receive the response to this one.
+            self._stop_worker()
+            raise
+        if not self._is_closed:
+            self._idle_timer = asyncio.get_running_loop().call_later(IDLE_S, self._stop_worker)
+        return response
+
+    def _stop_worker(self) -> None:
+        if self._idle_timer is not None:
+            self._idle_timer.cancel()
+        worker, self._worker = self._worker, None
+        if worker is not None:
+            worker.close()
+
+
+def _measure_entry(texts: Sequence[str]) -> int:
+    return CACHE_ENTRY_BYTES + sum(map(len, texts))
