@@ -45,7 +45,7 @@ class InputSample:
         self.attributes += decoded.attributes[:count]
 
     def as_stored(self) -> Sample:
-        return Sample(self.records, self.decoder.registered)
+        return Sample(self.records, self.decoder.registered, reads_lines=self.decoder.reads_lines)
 
     def has_value(self, name: str) -> bool:
         return any(one.get(name) is not None for one in self.attributes)

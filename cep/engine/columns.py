@@ -7,6 +7,7 @@ import numpy as np
 import orjson
 
 from store.decoding.lenient_json import drop_if_unencodable, is_too_deep, strip_prefix, try_parse_object
+from store.decoding.line_protocol import convert_points
 from store.model.byte_spans import Spans
 from store.model.events import Record
 from store.records.batches import (
@@ -98,11 +99,15 @@ class Columns:
     def header_spans(self) -> list[Spans]:
         return [batch.header_spans() for batch in self._batches]
 
-    def parse_values(self) -> list[Attributes]:
-        """Return the top-level members of each record's JSON value. Any other value has none."""
+    def parse_values(self, *, reads_lines: bool = False) -> list[Attributes]:
+        """Return the top-level members of each record's JSON value or point. Any other value has none."""
         members: list[Attributes] = []
         for batch in self._batches:
-            members += _decode_batch(batch)
+            members += (
+                _decode_values(convert_points(batch.value_spans()).values.to_list())
+                if reads_lines
+                else _decode_batch(batch)
+            )
         return members
 
     def iter_records(self, indexes: Iterable[int]) -> Iterator[tuple[int, Record]]:
@@ -137,7 +142,10 @@ def _decode_batch(records: RecordPositions) -> list[Attributes]:
     """Decode the attributes of every record in a batch."""
     if (decoded := _try_decode_as_array(records)) is not None:
         return decoded
-    values = records.values()
+    return _decode_values(records.values())
+
+
+def _decode_values(values: Sequence[bytes | None]) -> list[Attributes]:
     try:
         attributes = cast("list[Attributes]", list(map(orjson.loads, cast("Sequence[bytes]", values))))
     except orjson.JSONDecodeError:

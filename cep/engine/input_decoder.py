@@ -6,6 +6,8 @@
 | JSON, strict | as written | replace the members |
 | Avro or Protobuf | the top-level fields | replace the members |
 
+A point of line protocol counts as the JSON object to which it is converted.
+
 A record without a value has no members, even if its key or headers have attributes, so that it deletes a table's row.
 """
 
@@ -46,6 +48,7 @@ class InputDecoder:
         self.is_strict = pin is not None and pin.is_strict
         self._has_registry = pin is not None and pin.has_registry
         self._reads_header_ids = pin is None or pin.reads_header_ids
+        self.reads_lines = pin is not None and pin.reads_lines
         self.registered = SchemaCache()
         self.mistyped_counts = dict[str, int]()
         names, is_whole = usage.get_names(stream), stream in usage.whole_streams
@@ -71,7 +74,7 @@ class InputDecoder:
         if not self.is_used:
             records.attributes = list[Attributes](repeat({}, len(records)))
             return set()
-        members = records.parse_values() if self._needs_members else None
+        members = records.parse_values(reads_lines=self.reads_lines) if self._needs_members else None
         missing = set[SchemaId]()
         binary_rows = [] if members is None or all(members) else self._read_binary_values(records, members, missing)
         is_typed = self.is_strict or bool(binary_rows)

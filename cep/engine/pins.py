@@ -25,6 +25,7 @@ class TopicSource(NamedTuple):
     declarations: Mapping[str, str]
     registry_url: str = ""
     reads_header_ids: bool = True
+    reads_lines: bool = False
 
     @staticmethod
     def from_configs(configs: Mapping[str, str]) -> "TopicSource":
@@ -35,13 +36,12 @@ class TopicSource(NamedTuple):
             declarations,
             configs[source_configs.REGISTRY_URL],
             configs.get(source_configs.HEADER_IDS) != "false",
+            configs.get(source_configs.VALUE_FORMAT) == "line",
         )
 
     @property
     def schema(self) -> Schema | None:
-        return (
-            Schema.of(self.declarations).with_header_ids(is_read=self.reads_header_ids) if self.declarations else None
-        )
+        return _build_schema(self) if self.declarations else None
 
 
 class Pin(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -51,6 +51,7 @@ class Pin(msgspec.Struct, frozen=True, omit_defaults=True):
     - `packed_schema`: the declarations of the attributes that the app uses, from `pack_declarations`.
     - `denied_ids`: the writer schemas that the registry did not have. The task never decodes their records.
     - `reads_header_ids`: the topic setting `schema.ids.headers`.
+    - `reads_lines`: whether the topic had `value.format=line`.
     """
 
     topic_id: str = ""
@@ -59,6 +60,7 @@ class Pin(msgspec.Struct, frozen=True, omit_defaults=True):
     has_registry: bool = False
     denied_ids: tuple[SchemaId, ...] = ()
     reads_header_ids: bool = True
+    reads_lines: bool = False
 
     @property
     def declarations(self) -> dict[str, str]:
@@ -68,15 +70,20 @@ class Pin(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def schema(self) -> Schema | None:
-        return (
-            Schema.of(self.declarations).with_header_ids(is_read=self.reads_header_ids) if self.packed_schema else None
-        )
+        return _build_schema(self) if self.packed_schema else None
+
+
+def _build_schema(source: TopicSource | Pin) -> Schema:
+    schema = Schema.of(source.declarations)
+    return schema.with_header_ids(is_read=source.reads_header_ids).with_lines(is_read=source.reads_lines)
 
 
 @lru_cache(maxsize=256)  # Every commit needs this for each partition.
 def changes_attributes(pin: Pin) -> bool:
     """Return whether events can have other attributes with this pin than without one."""
-    return pin.is_strict or pin.has_registry or ((schema := pin.schema) is not None and bool(list_fillable(schema)))
+    if pin.is_strict or pin.has_registry or pin.reads_lines:
+        return True
+    return (schema := pin.schema) is not None and bool(list_fillable(schema))
 
 
 def list_fillable(schema: Schema) -> list[str]:

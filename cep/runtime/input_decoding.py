@@ -95,6 +95,7 @@ class InputDecoding:
                     self._plan.is_strict,
                     has_registry=bool(self._get_registry_url(stream)),
                     reads_header_ids=source is None or source.reads_header_ids,
+                    reads_lines=source is not None and source.reads_lines,
                 )
             )
         return pins
@@ -117,6 +118,11 @@ class InputDecoding:
                 continue
             if pin.topic_id not in {"", source.topic_id}:
                 raise make_replaced_error(topic)
+            if pin.reads_lines != source.reads_lines:
+                warnings[f"{topic} format"] = (
+                    f"The setting value.format of {topic!r} has changed. The app continues with the format that it"
+                    f" pinned at its first start. To adopt the change, {NEW_VERSION}."
+                )
             pinned, current = pin.declarations, self._select_declarations(stream, is_strict=pin.is_strict)
             if omitted := sorted(self._select_declarations(stream, is_strict=True).keys() - current.keys()):
                 warnings[f"{topic} size"] = (

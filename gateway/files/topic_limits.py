@@ -15,7 +15,6 @@ from sharding.errors import InvalidRecordError, InvalidTimestampError, MessageTo
 from sharding.shards.admission import TopicPolicy
 from sharding.shards.event_time_rules import EventTimeRule
 from sharding.shards.watermark_rules import TickRule
-from store.decoding.event_times import EventTimeReader
 from store.encoding.compression import Compression
 from store.model.byte_spans import make_spans
 from store.model.events import Record
@@ -40,7 +39,8 @@ class TopicLimits(msgspec.Struct, frozen=True, kw_only=True):
     """The records that a topic accepts at the node's time `now_ms`.
 
     `watermark_ms` is null unless the topic rejects late records and has a watermark. `event_time_configs` has the
-    topic's `event.time.*` settings, and is empty unless its records get their timestamps from a field.
+    topic's `event.time.*` settings and `value.format`, and is empty unless its records get their timestamps from a
+    field.
     """
 
     now_ms: int
@@ -74,7 +74,9 @@ def make_topic_limits(configs: Mapping[str, str], now_ms: int) -> TopicLimits:
         lateness_ms=rule.lateness_ms,
         clock_ahead_ms=rule.ahead_ms,
         event_time_configs={
-            name: text for name, text in configs.items() if policy.is_retimed and name.startswith("event.time.")
+            name: text
+            for name, text in configs.items()
+            if policy.is_retimed and name.startswith(("event.time.", "value.format"))
         },
     )
 
@@ -104,9 +106,7 @@ def apply_event_times(limits: TopicLimits, records: FileRecordBatch) -> tuple[Fi
     if not rule.is_rejecting_missing and not limits.is_rejecting_late:
         return records._replace(times_ms=[None] * len(records.values)), iter(())
     headers = make_spans([encode_headers(one) for one in records.headers])
-    found = EventTimeReader(rule.path, rule.time_format).read(
-        make_spans(records.values), make_spans(records.keys), headers
-    )
+    found = rule.make_reader().read(make_spans(records.values), make_spans(records.keys), headers)
     bounds = replace(rule, before_max_ms=limits.before_max_ms, after_max_ms=limits.after_max_ms).compute_bounds(
         limits.now_ms
     )

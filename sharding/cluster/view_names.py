@@ -5,7 +5,7 @@ from uuid import UUID, uuid5
 from store.index.tick_emission import ViewKind
 
 from ..api.topics import Topic
-from ..topics.configs import reads_header_ids
+from ..topics.configs import reads_header_ids, reads_lines
 
 KINDS_BY_LENGTH = sorted(ViewKind, key=lambda kind: -len(kind.value))
 
@@ -34,7 +34,7 @@ def view_topic(topic: Topic, kind: ViewKind) -> Topic:
         name=view_name(topic.name, kind),
         partition_count=topic.partition_count if kind is ViewKind.KEYED else 1,
         replication_factor=topic.replication_factor,
-        configs={},
+        configs={"value.format": "line"} if reads_lines(topic.configs) and kind is not ViewKind.TICKS else {},
         reads_header_ids=reads_header_ids(topic.configs, default=topic.reads_header_ids),
         schema=topic.schema if kind is not ViewKind.TICKS else None,
         is_view=True,

@@ -17,13 +17,15 @@ from dataclasses import dataclass
 
 import numpy as np
 
+from store.decoding.event_times import EventTimeReader
+from store.decoding.schema_cache import NO_SCHEMAS, SchemaCache
 from store.model.blocks import BoolArray, Int64Array
 from store.model.events import TIMESTAMP_MS_MAX
 from store.model.field_paths import FieldPath
 from store.model.time_formats import TimeFormat
 from store.records.batches import TimeBounds
 
-from ..topics.configs import AUTO_TIME_FORMAT, get_config, get_int_config
+from ..topics.configs import AUTO_TIME_FORMAT, get_config, get_int_config, reads_lines
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -37,6 +39,7 @@ class EventTimeRule:
     idle_ms: int
     before_max_ms: int
     after_max_ms: int
+    reads_lines: bool = False
 
     @staticmethod
     def from_configs(configs: Mapping[str, str]) -> "EventTimeRule | None":
@@ -52,7 +55,11 @@ class EventTimeRule:
             idle_ms=get_int_config(configs, "idle.ms"),
             before_max_ms=get_int_config(configs, "message.timestamp.before.max.ms"),
             after_max_ms=get_int_config(configs, "message.timestamp.after.max.ms"),
+            reads_lines=reads_lines(configs),
         )
+
+    def make_reader(self, registered: SchemaCache = NO_SCHEMAS) -> EventTimeReader:
+        return EventTimeReader(self.path, self.time_format, registered, reads_lines=self.reads_lines)
 
     def compute_bounds(self, now_ms: int) -> TimeBounds:
         """Return the lowest and the highest usable time."""

@@ -12,7 +12,7 @@ import numpy as np
 
 from store import errors as store_errors
 from store import kernel
-from store.decoding.event_times import EventTimeReader, EventTimes
+from store.decoding.event_times import EventTimes
 from store.decoding.schema_cache import SchemaCache, SchemaId, sort_schema_ids
 from store.encoding.compression import Compression
 from store.model.blocks import BoolArray, Int64Array
@@ -116,7 +116,7 @@ class Retimer:
         self.last_usable: dict[int, tuple[int, int]] = {}
         self.admitted_epochs: dict[int, int] = {}
         self._skipped_schemas = skipped_schemas
-        self._reader = EventTimeReader(rule.path, rule.time_format, schemas.registered)
+        self._reader = rule.make_reader(schemas.registered)
         self._may_shift = self._reader.is_in_value and not rule.keeps_produced
         # The first sequence and the time of a rejected first batch, by partition, producer id and epoch.
         self.held_batches: dict[tuple[int, int, int], tuple[int, int]] = {}

@@ -226,18 +226,28 @@ class LivePartition:
         decoder.missing_schemas = set()
         values = [one.value_spans() for one in located]
         keys, headers = [one.key_spans() for one in located], [one.header_spans() for one in located]
-        columns, is_mistyped, not_json_count = decoder.decode_records(values, keys, headers, is_brief=is_brief)
+        columns, is_mistyped, not_json_count, multiline_rows = decoder.decode_records(
+            values, keys, headers, is_brief=is_brief
+        )
         unread: Sequence[DecodeFailure] = ()
         if not_json_count:
             own = {name: columns[name] for name in decoder.value_columns}
             used = headers if decoder.schema.reads_header_ids else None
-            unread = find_decode_failures(values, events.timestamps, events.offsets, own, self._registered, used)
+            unread = find_decode_failures(
+                values,
+                events.timestamps,
+                events.offsets,
+                own,
+                self._registered,
+                used,
+                reads_lines=decoder.schema.reads_lines,
+            )
         return replace(
             events,
             columns=columns,
             not_json_count=not_json_count,
             unread=unread,
-            faults=count_faults(decoder.schema, columns, is_mistyped),
+            faults=count_faults(decoder.schema, columns, is_mistyped, len(multiline_rows)),
             lacking_schemas=frozenset(decoder.missing_schemas),
         )
 

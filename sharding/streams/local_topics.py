@@ -42,6 +42,7 @@ from ..topics.configs import (
     needs_colocation,
     parse_topic_schema,
     reads_header_ids,
+    reads_lines,
     skipped_schemas,
 )
 from .live_index import LiveTopic
@@ -130,6 +131,7 @@ class StreamTopic:
     is_restoring: bool = False
     origin: Origin | None = None
     event_time: EventTimeRule | None = None
+    reads_lines: bool = False
 
     @property
     def is_live(self) -> bool:
@@ -140,6 +142,7 @@ class StreamTopic:
         configs = record.configs
         if (schema := parse_topic_schema(configs)) is not None:
             schema = schema.with_header_ids(is_read=reads_header_ids(configs, default=record.reads_header_ids))
+            schema = schema.with_lines(is_read=reads_lines(configs))
         return StreamTopic(
             topic_id=record.topic_id,
             name=record.name,
@@ -159,6 +162,7 @@ class StreamTopic:
             is_restoring=is_restoring(configs),
             origin=record.origin,
             event_time=EventTimeRule.from_configs(configs),
+            reads_lines=reads_lines(configs),
         )
 
 

@@ -55,7 +55,13 @@ class RecordSampler:
         Raises: the errors of an events query.
         """
         lookup = self.snapshots.topics.schemas
-        make_sample = partial(Sample, await self._read(local, count), lookup.registered, lookup.explain_missing)
+        make_sample = partial(
+            Sample,
+            await self._read(local, count),
+            lookup.registered,
+            lookup.explain_missing,
+            reads_lines=local.topic.reads_lines,
+        )
         sample = make_sample()
         result = await self.snapshots.run_in_thread(local, partial(work, sample))
         if sample.missing_schemas and await lookup.wait_for_any(sample.missing_schemas):

@@ -370,7 +370,9 @@ def _describe_historic(manifest: SplitManifest, opened_ms: int, schema: Schema |
     """Describe a sealed split. `schema` is the topic's current schema."""
     declared = {} if schema is None else schema.declared()
     has_indexes = schema is None or manifest.has_indexes(schema.indexes)
-    is_decoded_alike = schema is None or manifest.reads_header_ids == schema.reads_header_ids
+    is_decoded_alike = schema is None or (
+        manifest.reads_header_ids == schema.reads_header_ids and manifest.reads_lines == schema.reads_lines
+    )
     has_rows = manifest.row_count > 0
     return SplitDescription(
         number=manifest.number,

@@ -1,7 +1,8 @@
 """Decodes the attributes that a schema declares from records, for live indexes, runs, queries and `cep` alike.
 
 `store.decoding.json_fields` states the rules. Avro and Protobuf fields, keys and headers are converted to JSON first
-(`store.decoding.part_readers`). A part of the records that no attribute uses is not read.
+(`store.decoding.part_readers`), and so is line protocol (`store.decoding.line_protocol`). A part of the records that no
+attribute uses is not read.
 """
 
 from collections.abc import Sequence
@@ -13,8 +14,9 @@ from ..model.byte_spans import Spans, make_spans
 from ..model.field_paths import RecordPart
 from ..model.fields import Field
 from ..model.schema import Schema
+from .line_protocol import convert_points
 from .part_readers import DocumentReader, HeaderReader, PartReader, WholeKeyReader
-from .record_parts import EncodedRecords, HeaderlessRecords, RecordParts
+from .record_parts import ConvertedRecords, EncodedRecords, HeaderlessRecords, RecordParts
 from .registry_framing import MISSING_SCHEMAS_MAX
 from .schema_cache import NO_SCHEMAS, SchemaCache, SchemaId
 
@@ -25,13 +27,14 @@ DECODER_VERSION: Final = 2
 class DecodedAttributes(NamedTuple):
     """A column per attribute, and masks for the columns that have mistyped cells.
 
-    `not_json_count` is the number of values that are not JSON objects, Avro records or Protobuf messages. It is 0 if no
-    attribute reads the value.
+    `not_json_count` is the number of values that are not JSON objects, Avro records, Protobuf messages or points. It is
+    0 if no attribute reads the value. `multiline_rows` are the points of line protocol that further lines follow.
     """
 
     columns: dict[str, Column]
     is_mistyped: dict[str, BoolArray]
     not_json_count: int
+    multiline_rows: Sequence[int] = ()
 
 
 class AttributeDecoder:
@@ -43,7 +46,7 @@ class AttributeDecoder:
     `missing_schemas` collects the ids of registry schemas that values or keys needed but that were unavailable.
     """
 
-    __slots__ = ("_columns", "_is_in_order", "_readers", "_registered", "_schema", "missing_schemas")
+    __slots__ = ("_columns", "_is_in_order", "_readers", "_reads_lines", "_registered", "_schema", "missing_schemas")
 
     def __init__(self, schema: Schema, registered: SchemaCache = NO_SCHEMAS) -> None:
         self._schema = schema
@@ -59,6 +62,7 @@ class AttributeDecoder:
             (part, tuple(fields), _make_reader([*fields.values()], registered)) for (part, _), fields in groups.items()
         ]
         self._is_in_order = len(groups) == 1 and not schema.computed
+        self._reads_lines = schema.reads_lines and any(part is RecordPart.VALUE for part, _ in groups)
 
     @property
     def schema(self) -> Schema:
@@ -99,6 +103,10 @@ class AttributeDecoder:
         is_mistyped: dict[str, BoolArray] = {}
         missing: set[SchemaId] = set()
         not_json_count = 0
+        multiline_rows: Sequence[int] = ()
+        if self._reads_lines:
+            points = convert_points(records.read_values())
+            records, multiline_rows = ConvertedRecords(records, points.values), points.list_multiline_rows()
         for part, names, reader in self._readers:
             needs_headers = self._schema.reads_header_ids or part is RecordPart.HEADERS
             found = reader.read(records if needs_headers else HeaderlessRecords(records), missing, is_brief=is_brief)
@@ -110,7 +118,8 @@ class AttributeDecoder:
                 not_json_count = found.not_json_count
         if missing:
             self._report_missing(set(islice(missing, MISSING_SCHEMAS_MAX)))
-        return DecodedAttributes(columns if self._is_in_order else self._complete(columns), is_mistyped, not_json_count)
+        columns = columns if self._is_in_order else self._complete(columns)
+        return DecodedAttributes(columns, is_mistyped, not_json_count, multiline_rows)
 
     def release_dictionaries(self) -> None:
         """Replace large string dictionaries, so that each is freed with the last column that uses it."""

@@ -14,12 +14,14 @@ from ..records.headers import read_headers
 from ..records.tables import Headers
 from .documents import find_record_frame
 from .lenient_json import JSON_DEPTH_MAX, is_too_deep, strip_prefix, try_parse_object
+from .line_protocol import explain_value, try_convert_point
 from .registry_framing import Frame, all_null_mask, take_spans
 from .schema_cache import NO_SCHEMAS, SchemaCache, SchemaId
 
 FAILURES_MAX: Final = 100
 # The number of all-null rows to examine. A valid object without any declared key is all null too.
 EXAMINED_MAX: Final = 200
+NEEDS_LINE_FORMAT: Final = "not JSON, but InfluxDB line protocol, which needs the topic setting value.format=line"
 _KINDS: Final[Mapping[type, str]] = {list: "a list", str: "a string", bool: "true or false", type(None): "null"}
 
 
@@ -36,13 +38,15 @@ class DecodeFailure(NamedTuple):
     cause: FailureCause
 
 
-def find_decode_failures(
+def find_decode_failures(  # noqa: PLR0913 - the records and how they were decoded
     values: Sequence[Spans],
     timestamps: Int64Array,
     offsets: Int64Array,
     columns: Mapping[str, Column],
     registered: SchemaCache = NO_SCHEMAS,
     headers: Sequence[Spans] | None = None,
+    *,
+    reads_lines: bool = False,
 ) -> list[DecodeFailure]:
     """Return the last 100 events whose values could not be decoded, in order, each with its cause.
 
@@ -56,17 +60,19 @@ def find_decode_failures(
     found = [
         DecodeFailure(int(offsets[row]), int(timestamps[row]), cause)
         for row, value, own_headers in zip(rows, pieces, parsed, strict=True)
-        if (cause := diagnose_value(value, registered, own_headers)) is not None
+        if (cause := diagnose_value(value, registered, own_headers, reads_lines=reads_lines)) is not None
     ]
     return found[-FAILURES_MAX:]
 
 
 def diagnose_value(
-    value: bytes | None, registered: SchemaCache = NO_SCHEMAS, headers: Headers = ()
+    value: bytes | None, registered: SchemaCache = NO_SCHEMAS, headers: Headers = (), *, reads_lines: bool = False
 ) -> FailureCause | None:
-    """Explain why a value cannot be decoded as a JSON object, Avro or Protobuf. Return None if it can."""
+    """Explain why a value cannot be decoded as a JSON object, Avro, Protobuf or a point. Return None if it can."""
     if value is None:
         return FailureCause("no value")
+    if try_convert_point(value) is not None:
+        return None if reads_lines else FailureCause(NEEDS_LINE_FORMAT)
     rest = strip_prefix(value)
     frame = find_record_frame(value, headers)
     if frame is not None and frame.is_binary(registered):
@@ -80,6 +86,8 @@ def diagnose_value(
     if frame is not None:
         missing_id = None if frame.schema_id in registered.kinds else frame.schema_id
         return FailureCause(f"not JSON, and written with schema {frame.schema_id} of a schema registry", missing_id)
+    if reads_lines and rest.strip() and not rest.lstrip().startswith((b"{", b"[")):
+        return FailureCause(f"not line protocol: {explain_value(value)}")
     return _diagnose_text(value, rest)
 
 

@@ -1,4 +1,4 @@
-"""Reads one record's value or key as plain Python objects, whether it is JSON, Avro or Protobuf.
+"""Reads one record's value or key as plain Python objects, whether it is JSON, Avro, Protobuf or a point.
 
 This is for diagnoses, for proposing attributes and for `cep`. Columns come from `store.decoding.attributes`.
 """
@@ -17,6 +17,7 @@ from ..model.fields import TimeUnit
 from ..records.tables import Headers
 from .content_columns import SUBTREE_DEPTH_MAX
 from .lenient_json import JSON_DEPTH_MAX, is_too_deep, parse_json, strip_prefix
+from .line_protocol import try_convert_point
 from .record_parts import last_header
 from .registry_framing import SCHEMA_ID_HEADERS, Frame, find_frame
 from .schema_cache import SchemaCache, SchemaKind
@@ -26,7 +27,12 @@ _SCALARS: Final = frozenset({type(None), bool, int, str})
 
 
 def read_document(
-    data: bytes | None, headers: Headers, registered: SchemaCache, part: RecordPart = RecordPart.VALUE
+    data: bytes | None,
+    headers: Headers,
+    registered: SchemaCache,
+    part: RecordPart = RecordPart.VALUE,
+    *,
+    reads_lines: bool = False,
 ) -> object:
     """Decode a value or key into dicts, lists, strings, numbers, booleans and None. A null value or key is None.
 
@@ -37,6 +43,8 @@ def read_document(
     """
     if data is None:
         return None
+    if reads_lines and part is RecordPart.VALUE and (point := try_convert_point(data)) is not None:
+        return _read_json(point)
     frame = find_record_frame(data, headers, part)
     if frame is None or (kind := registered.kinds.get(frame.schema_id)) is SchemaKind.JSON:
         return _read_json(data)

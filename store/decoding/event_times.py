@@ -21,6 +21,7 @@ from ..model.schema import Schema
 from ..model.time_formats import INFERRED_SECONDS_END, INFERRED_SECONDS_MIN, UNITS_PER_SECOND, TimeFormat
 from .attributes import AttributeDecoder
 from .json_fields import JsonFieldReader
+from .line_protocol import convert_points, try_convert_point
 from .schema_cache import NO_SCHEMAS, SchemaCache, SchemaId
 
 NO_TIME: Final = -1
@@ -50,11 +51,19 @@ class EventTimes(NamedTuple):
 class EventTimeReader:
     """Reads the event times at one path. If `time_format` is None, it is detected per value. Thread-safe."""
 
-    def __init__(self, path: FieldPath, time_format: TimeFormat | None, registered: SchemaCache = NO_SCHEMAS) -> None:
+    def __init__(
+        self,
+        path: FieldPath,
+        time_format: TimeFormat | None,
+        registered: SchemaCache = NO_SCHEMAS,
+        *,
+        reads_lines: bool = False,
+    ) -> None:
         self._format = time_format
         self._registered = registered
         units = [time_format] if time_format in UNITS_PER_SECOND else [TimeFormat.MILLISECONDS, TimeFormat.SECONDS]
         self._schema = Schema.of({f"in_{unit}": f"timestamp({unit}) from {path.text} lenient" for unit in units})
+        self._schema = self._schema.with_lines(is_read=reads_lines)
         self._json_reader = None
         if path.part is RecordPart.VALUE:
             self._json_reader = JsonFieldReader([self._schema.field(column) for column in self._schema.attributes])
@@ -64,7 +73,7 @@ class EventTimeReader:
     def read(self, values: Spans, keys: Spans, headers: Spans, *, is_brief: bool = False) -> EventTimes:
         """Read the records' times. With `is_brief`, raise LongCheckError if there are Avro or Protobuf records."""
         if self._json_reader is not None and len(values.starts) <= FEW_RECORDS:
-            found = self._json_reader.read(values)
+            found = self._json_reader.read(convert_points(values).values if self._schema.reads_lines else values)
             if not found.not_json_count:
                 return EventTimes(self._convert(found.columns), frozenset())
         try:
@@ -83,7 +92,9 @@ class EventTimeReader:
         return self._json_reader is not None
 
     def read_one(self, value: memoryview) -> int:
-        """Read the time from one JSON value without numpy. If the result is negative, `read` may still find a time."""
+        """Read the time from one JSON value or point. If the result is negative, `read` may still find a time."""
+        if self._schema.reads_lines:
+            value = memoryview(try_convert_point(bytes(value)) or value)
         if self._json_reader is None or (cells := self._json_reader.read_integers(value, NO_TIME)) is None:
             return NO_TIME
         if self._format is not None and self._format in UNITS_PER_SECOND:

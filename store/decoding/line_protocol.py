@@ -30,7 +30,7 @@ from .. import kernel
 from ..model.blocks import Int64Array
 from ..model.byte_spans import Spans, concat_spans, make_spans
 from . import python_line_protocol as twin
-from .python_line_protocol import NO_POINT, TIME_NS_MAX, InvalidPointError, make_excerpt, parse_point
+from .python_line_protocol import NO_POINT, TIME_NS_MAX, InvalidPointError, ValueStatus, make_excerpt, parse_point
 
 BAD_LINES_MAX: Final = 10
 # Python finds the causes, so no further line is explained once this many bytes have been.
@@ -78,6 +78,9 @@ class JsonPoints(NamedTuple):
     values: Spans
     statuses: NDArray[np.uint8]
     members: MemberTable
+
+    def list_multiline_rows(self) -> list[int]:
+        return np.flatnonzero(self.statuses == ValueStatus.FURTHER_LINES).tolist()
 
 
 class BadLine(NamedTuple):
@@ -148,6 +151,21 @@ def convert_points(values: Spans, *, is_file: bool = False, with_members: bool =
     return JsonPoints(converted, statuses, MemberTable([*codes], table[:, 0], table[:, 1], table[:, 2], texts))
 
 
+def try_convert_point(value: bytes) -> bytes | None:
+    """Return the first point of a value as JSON, or None if the value does not start with a point."""
+    found = convert_points(Spans(value, np.zeros(1, np.int64), np.array([len(value)], np.int64)))
+    return None if found.statuses[0] == ValueStatus.NO_POINT else bytes(found.values.data)
+
+
+def explain_value(value: bytes) -> str:
+    """Say why a value does not start with a point."""
+    found = find_entries(value, 0, 1)
+    if not len(found.starts):
+        return "it has only comments"
+    text = value[found.starts[0] : found.ends[0]]
+    return _explain(text) if len(text) <= _EXPLAINED_BYTES_MAX else f"it starts with {make_excerpt(text)!r}"
+
+
 def split_points(body: bytes, *, default_time_ns: int, unit_ns: int = 1) -> Points:
     """Split a request body into points whose timestamps count `unit_ns`. A point without one gets the default."""
     parts: list[Spans] = []
@@ -176,15 +194,11 @@ def split_points(body: bytes, *, default_time_ns: int, unit_ns: int = 1) -> Poin
     return Points(values, series, timestamps_ms, lines, bad_count, bad_lines)
 
 
-def describe_error(error: InvalidPointError) -> str:
-    return error.cause if error.name is None else f"at {error.name!r}, {error.cause}"
-
-
 def _explain(text: bytes) -> str:
     try:
         point = parse_point(text, is_file=False)
     except InvalidPointError as error:
-        return describe_error(error)
+        return error.cause if error.name is None else f"at {error.name!r}, {error.cause}"
     return f"the timestamp {point.time} is outside the years 1677 to 2262: check the precision"
 
 

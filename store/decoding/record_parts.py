@@ -101,6 +101,29 @@ class HeaderlessRecords:
         del name
 
 
+class ConvertedRecords:
+    """Other records with their values replaced."""
+
+    __slots__ = ("_records", "_values")
+
+    def __init__(self, records: RecordParts, values: Spans) -> None:
+        self._records = records
+        self._values = values
+
+    @property
+    def count(self) -> int:
+        return self._records.count
+
+    def read_values(self) -> Spans:
+        return self._values
+
+    def read_keys(self) -> Spans:
+        return self._records.read_keys()
+
+    def find_header(self, name: str) -> Spans | None:
+        return self._records.find_header(name)
+
+
 def last_header(headers: Headers, name: str) -> bytes | None:
     return next((value for key, value in reversed(headers) if key == name), None)
 

@@ -1,6 +1,7 @@
 """Turns a sample of records into warnings about attributes that are null or in the wrong unit.
 
 - A value of the wrong type always gives a warning, and so does a record whose value cannot be decoded at all.
+- So does a record of line protocol with further lines, because only its first point is an event.
 - A missing value gives one if the record has the field under another spelling, or if over half of the values are
   missing. Explicit nulls and tombstones are the producer's intent, so they count only if no record has a value.
 - Timestamps give one if over 5% look like another unit. A few can be real, such as dates of birth in early 1970.
@@ -12,6 +13,7 @@ from typing import Final
 
 import numpy as np
 
+from ..decoding.decode_failures import NEEDS_LINE_FORMAT
 from ..decoding.documents import find_record_frame
 from ..decoding.lenient_json import strip_prefix, try_parse_object
 from ..model.blocks import BoolArray
@@ -19,11 +21,11 @@ from ..model.field_paths import FieldPath, RecordPart
 from ..model.schema import Schema
 from .causes import Cause, CauseKind, Unreadable, diagnose
 from .documents import to_printable
-from .fix_commands import fix_command, topics_command
+from .fix_commands import LINE_FORMAT_OPTIONS, fix_command, topics_command
 from .samples import Sample
 from .time_units import find_other_units
 from .topic_warnings import Problem, TopicWarning, format_share
-from .value_counts import Faults, ValueCounts, count_faults, list_decoded
+from .value_counts import Faults, ValueCounts, count_faults, list_decoded, list_value_columns
 
 MISSING_SHARE_MAX: Final = 0.5
 # A field that fewer records than this all lack may still be optional.
@@ -40,6 +42,8 @@ _STATES: Final[dict[Problem, str]] = {
     "missing": "is missing",
     "sparse": "is missing",
     "wrong_unit": "seems to have the wrong unit",
+    "unreadable": "is unreadable",
+    "multiline": "has more than one line",
 }
 
 
@@ -79,20 +83,26 @@ class _Inspector:
         self._schema = schema
         self._sample = sample
         self._decoded = sample.decode(schema)
-        self.faults: Final = count_faults(schema, self._decoded.columns, self._decoded.is_mistyped)
+        columns, is_mistyped, _, multiline_rows = self._decoded
+        self.faults: Final = count_faults(schema, columns, is_mistyped, len(multiline_rows))
         self._taken = {schema.field(name).path for name in list_decoded(schema)}
         self._example_count = max(2, min(EXAMPLES_MAX, ALL_EXAMPLES_MAX // max(1, len(self.faults))))
 
     def find_warnings(self) -> Iterator[TopicWarning]:
         if (unreadable := self._check_readable()) is not None:
             yield unreadable
+        if rows := self._decoded.multiline_rows:
+            cause = Cause(CauseKind.UNREADABLE, "further lines follow the first point")
+            advice = "Only the first point of a record is an event, so make the producer send one point per record."
+            names = list_value_columns(self._schema)
+            yield self._make_warning("multiline", None, names, len(rows), rows[-1], cause, advice)
         for name, faults in self.faults.items():
             checks = (self._check_types, self._check_units, self._check_presence)
             yield from (warning for check in checks if (warning := check(name, faults)) is not None)
 
     def _check_readable(self) -> TopicWarning | None:
         """Report values that cannot be decoded once, rather than for each attribute."""
-        names = [name for name in list_decoded(self._schema) if self._schema.field(name).path.part is RecordPart.VALUE]
+        names = list_value_columns(self._schema)
         if not names or not self._decoded.not_json_count:
             return None
         has_value = np.array([one.record.value is not None for one in self._sample.records])
@@ -175,7 +185,10 @@ class _Inspector:
         command = None
         if name is not None:
             command, advice = self._find_fix(problem, name, cause) or (None, advice)
-        subject = "The value is unreadable" if name is None else f"Attribute {name!r} {_STATES[problem]}"
+        elif cause.text == NEEDS_LINE_FORMAT:
+            command = topics_command("alter", self._topic, LINE_FORMAT_OPTIONS)
+            advice = f"To fix this, run: {command}"
+        subject = ("The value " if name is None else f"Attribute {name!r} ") + _STATES[problem]
         text = to_printable(cause.text)
         keys = {self._schema.key_of(one) for one in names}
         computed = [column for column, one in self._schema.computed.items() if not keys.isdisjoint(one.parts)]

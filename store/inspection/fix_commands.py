@@ -2,6 +2,7 @@
 
 import shlex
 from collections.abc import Sequence
+from typing import Final
 
 from ..errors import InvalidSchemaError
 from ..model.declarations import Declaration, implied_path
@@ -9,15 +10,17 @@ from ..model.field_paths import FieldPath
 from ..model.fields import Field
 from ..model.schema import Schema, alter_schema
 
+LINE_FORMAT_OPTIONS: Final = ("--config", "value.format=line")
+
 
 def topics_command(action: str, topic: str, options: Sequence[str] = ()) -> str:
     words = [*options, "--", topic] if topic.startswith("-") else [topic, *options]
     return shlex.join(["timesplit", "topics", action, *words])
 
 
-def copy_command(topic: str, path: str, time_format: str | None) -> str:
+def copy_command(topic: str, path: str, time_format: str | None, other_options: Sequence[str] = ()) -> str:
     """Return the command that copies a topic's records to a new topic that takes its event time from `path`."""
-    options = ["--time", path, *([] if time_format is None else ["--time-format", time_format])]
+    options = [*other_options, "--time", path, *([] if time_format is None else ["--time-format", time_format])]
     topics = [topic, f"{topic}-timed"]
     words = [*options, "--", *topics] if topic.startswith("-") else [*topics, *options]
     return shlex.join(["timesplit", "topics", "copy", *words])

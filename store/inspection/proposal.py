@@ -1,6 +1,7 @@
 """Proposes attributes and a time field from the values of sampled records.
 
-Objects become dotted names. Lists become `json`, and so do objects whose member names vary like those of a map.
+Objects become dotted names. Lists become `json`, and so do objects whose member names vary like those of a map. Line
+protocol states its types, so its strings stay strings, and only `time` is a timestamp.
 """
 
 import re
@@ -12,6 +13,7 @@ from typing import Final
 
 import msgspec
 
+from ..decoding.decode_failures import NEEDS_LINE_FORMAT
 from ..errors import InvalidSchemaError
 from ..model.declarations import implied_path
 from ..model.field_paths import FieldPath, RecordPart, Step
@@ -21,7 +23,7 @@ from ..model.time_formats import TimeFormat, infer_time_format
 from ..model.timestamps import parse_timestamp_ms
 from .causes import Unreadable, infer_field
 from .documents import DEPTH_MAX, MEMBERS_MAX, as_list, as_number, as_object, is_declarable, parse_number, to_printable
-from .fix_commands import copy_command, declare, is_assignable, topics_command
+from .fix_commands import LINE_FORMAT_OPTIONS, copy_command, declare, is_assignable, topics_command
 from .samples import Sample
 from .value_counts import list_decoded
 
@@ -70,9 +72,10 @@ class ProposedTime(msgspec.Struct, frozen=True):
 class Proposal(msgspec.Struct, frozen=True, kw_only=True):
     """Attributes that a topic does not have yet, and a time field, from `sampled` records.
 
-    `command` applies both, and is null if there is nothing to apply. `omitted` counts the fields that exceed the limit
-    on attributes or whose names cannot be declared. `unreadable` counts the values that could not be decoded, and
-    `unreadable_cause` explains the last one.
+    `value_format` is `line` if most values are line protocol and the topic lacks that setting, and otherwise null.
+    `command` applies all of this, and is null if there is nothing to apply. `omitted` counts the fields that exceed
+    the limit on attributes or whose names cannot be declared. `unreadable` counts the values that could not be decoded,
+    and `unreadable_cause` explains the last one.
     """
 
     sampled: int
@@ -82,6 +85,7 @@ class Proposal(msgspec.Struct, frozen=True, kw_only=True):
     omitted: int
     unreadable: int
     unreadable_cause: str | None
+    value_format: str | None = None
 
 
 @dataclass(slots=True)
@@ -94,19 +98,23 @@ class _Node:
 
 def propose(topic: str, schema: Schema | None, sample: Sample, *, needs_time: bool = True) -> Proposal:
     """Propose the attributes that `schema` lacks and, with `needs_time`, a time field."""
-    documents = [sample.read(row) for row in range(len(sample))]
-    unreadable = [one for one in documents if isinstance(one, Unreadable)]
     rows = range(len(sample))
+    documents = [document for row in rows if (document := sample.read(row)) is not None]
+    format_options = LINE_FORMAT_OPTIONS if 2 * documents.count(Unreadable(NEEDS_LINE_FORMAT)) > len(documents) else ()
+    if format_options:
+        sample = sample.as_lines()
+    unreadable = [one for one in map(sample.read, rows) if isinstance(one, Unreadable)]
     found, document_count = _find_fields(sample, rows)
     headers = [_read_header(sample, rows, name) for name in _CLOUD_EVENT_ATTRIBUTES]
     header_fields = [(Field(AttributeType.STRING, path), values) for path, values in headers if values]
     attributes, omitted = _name_attributes(schema, [*found, *header_fields])
-    options = [word for one in attributes for word in ("--attribute", f"{one.name}={one.declaration}")]
+    options = [*format_options]
+    options += [word for one in attributes for word in ("--attribute", f"{one.name}={one.declaration}")]
     time = None
     if needs_time and (chosen := _find_header_time(sample, rows) or _choose_time(found, document_count)) is not None:
         time_options = ["--time", chosen[0].text, "--time-format", chosen[1].value]
         is_mistimed = sample.find_mistimed(sample.read_event_times(*chosen)).sum() > MISTIMED_SHARE_MAX * len(sample)
-        copy = copy_command(topic, chosen[0].text, chosen[1].value) if is_mistimed else None
+        copy = copy_command(topic, chosen[0].text, chosen[1].value, format_options) if is_mistimed else None
         time = ProposedTime(chosen[0].text, chosen[1], topics_command("alter", topic, time_options), copy)
         options += time_options
     return Proposal(
@@ -117,6 +125,7 @@ def propose(topic: str, schema: Schema | None, sample: Sample, *, needs_time: bo
         omitted=omitted,
         unreadable=len(unreadable),
         unreadable_cause=to_printable(unreadable[-1].reason) if unreadable else None,
+        value_format="line" if format_options else None,
     )
 
 
@@ -130,6 +139,8 @@ def _find_fields(sample: Sample, rows: Sequence[int]) -> tuple[list[tuple[Field,
     rows = [row for row in rows if as_object(one := sample.read(row)) is not None or as_list(one)]
     marked = {path: unit for row in rows for path, unit in sample.find_time_fields(row).items()}
     leaves = _iter_leaves((), _merge([sample.read(row) for row in rows]))
+    if sample.reads_lines and any(map(sample.is_point, rows)):
+        return [(_choose_point_field(path, values), values) for path, values in leaves], len(rows)
     return [(_choose_field(path, values, marked.get(path)), values) for path, values in leaves], len(rows)
 
 
@@ -174,6 +185,16 @@ def _iter_leaves(steps: tuple[Step, ...], node: _Node) -> Iterator[tuple[FieldPa
             yield from _iter_leaves((*steps, step), child)
         else:
             yield FieldPath((*steps, step)), child.values
+
+
+def _choose_point_field(path: FieldPath, values: Sequence[object]) -> Field:
+    """Choose a field without guessing: a tag such as `cpu=0` is not a number, and a byte count is not a time."""
+    kinds = {AttributeType.STRING if isinstance(one, str) else infer_field(path, one).kind for one in values}
+    if path.steps == ("time",) or AttributeType.JSON in kinds:
+        return _choose_field(path, values, None)
+    if kinds == {AttributeType.LONG, AttributeType.DOUBLE}:
+        return Field(AttributeType.DOUBLE, path)
+    return Field(kinds.pop(), path) if len(kinds) == 1 else Field(AttributeType.STRING, path, is_lenient=True)
 
 
 def _choose_field(path: FieldPath, values: Sequence[object], marked_unit: TimeUnit | None) -> Field:

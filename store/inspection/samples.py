@@ -9,6 +9,7 @@ from ..decoding.attributes import AttributeDecoder, DecodedAttributes
 from ..decoding.decode_failures import diagnose_value
 from ..decoding.documents import find_time_fields, read_document
 from ..decoding.event_times import EventTimeReader
+from ..decoding.line_protocol import try_convert_point
 from ..decoding.record_parts import ParsedRecords
 from ..decoding.schema_cache import NO_SCHEMAS, SchemaCache, SchemaId
 from ..errors import DamagedValueError, MissingSchemaError, UnreadableSchemaError
@@ -41,7 +42,8 @@ class SampledRecord(NamedTuple):
 class Sample:
     """Records to inspect, oldest first. `missing_schemas` collects the writer schemas that decoding has lacked.
 
-    `explain_missing` says why a writer schema is not available.
+    `explain_missing` says why a writer schema is not available. `reads_lines` is true if the topic has
+    `value.format=line`.
     """
 
     def __init__(
@@ -49,7 +51,10 @@ class Sample:
         records: Sequence[SampledRecord],
         registered: SchemaCache = NO_SCHEMAS,
         explain_missing: Callable[[SchemaId], str] = lambda _: "it is not available",
+        *,
+        reads_lines: bool = False,
     ) -> None:
+        self.reads_lines: Final = reads_lines
         self.records: Final = records
         self.missing_schemas: Final = set[SchemaId]()
         self._registered = registered
@@ -64,6 +69,10 @@ class Sample:
         """The total size of the keys, values and header values."""
         return sum(one.size_bytes for one in self.records)
 
+    def as_lines(self) -> "Sample":
+        """Return the same records as a topic with `value.format=line` reads them."""
+        return Sample(self.records, self._registered, self._explain_missing, reads_lines=True)
+
     def decode(self, schema: Schema) -> DecodedAttributes:
         decoder = AttributeDecoder(schema, self._registered)
         decoded = decoder.decode_parts(ParsedRecords([one.record for one in self.records]))
@@ -73,7 +82,7 @@ class Sample:
     def read_event_times(self, path: FieldPath, time_format: TimeFormat | None) -> Int64Array:
         """Return the time at a path in each record, which is negative if the record has none."""
         records = [one.record for one in self.records]
-        found = EventTimeReader(path, time_format, self._registered).read(
+        found = EventTimeReader(path, time_format, self._registered, reads_lines=self.reads_lines).read(
             make_spans([one.value for one in records]),
             make_spans([one.key for one in records]),
             make_spans([encode_headers(one.headers) for one in records]),
@@ -99,6 +108,9 @@ class Sample:
             self._documents[row, part] = self._read(self.records[row].record, part)
         return self._documents[row, part]
 
+    def is_point(self, row: int) -> bool:
+        return try_convert_point(self.records[row].record.value or b"") is not None
+
     def find_time_fields(self, row: int) -> Mapping[FieldPath, TimeUnit]:
         """Return the fields of a readable value that its writer schema marks as times."""
         record = self.records[row].record
@@ -108,7 +120,7 @@ class Sample:
         if (data := record.key if part is RecordPart.KEY else record.value) is None:
             return None
         try:
-            document = read_document(data, record.headers, self._registered, part)
+            document = read_document(data, record.headers, self._registered, part, reads_lines=self.reads_lines)
         except MissingSchemaError as error:
             self.missing_schemas.add(error.schema_id)
             return Unreadable(f"written with schema {error.schema_id}: {self._explain_missing(error.schema_id)}")
@@ -118,7 +130,9 @@ class Sample:
         return self._explain(record, part, "not an object or a list") if is_scalar else document
 
     def _explain(self, record: Record, part: RecordPart, default: str) -> Unreadable:
-        cause = diagnose_value(record.value, self._registered, record.headers) if part is RecordPart.VALUE else None
+        if part is not RecordPart.VALUE:
+            return Unreadable(default)
+        cause = diagnose_value(record.value, self._registered, record.headers, reads_lines=self.reads_lines)
         return Unreadable(default if cause is None else cause.text)
 
 

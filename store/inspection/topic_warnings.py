@@ -7,7 +7,7 @@ import msgspec
 
 METADATA_KEY: Final = "warnings"
 
-Problem = Literal["mistyped", "missing", "sparse", "wrong_unit", "unreadable", "event_time"]
+Problem = Literal["mistyped", "missing", "sparse", "wrong_unit", "unreadable", "multiline", "event_time"]
 
 
 class TopicWarning(msgspec.Struct, frozen=True, kw_only=True):

@@ -1,22 +1,28 @@
 """Counts the set, missing and mistyped values of each attribute."""
 
 from collections.abc import Mapping
+from operator import add
 from typing import Final, NamedTuple
 
 import numpy as np
 
 from ..model.blocks import BoolArray, Column
+from ..model.field_paths import RecordPart
 from ..model.fields import TIMESTAMPS
 from ..model.schema import Schema
 from .time_units import find_other_units
 
 
 class Faults(NamedTuple):
-    """The records in which an attribute is null, by reason, and those whose timestamp looks like another unit."""
+    """The records in which an attribute is null, by reason, and those whose timestamp looks like another unit.
+
+    `multiline` counts the records of line protocol whose further lines the attribute does not read.
+    """
 
     missing: int = 0
     mistyped: int = 0
     wrong_unit: int = 0
+    multiline: int = 0
 
 
 NO_FAULTS: Final = Faults()
@@ -39,9 +45,7 @@ class ValueCounts:
         self.record_count += record_count
         for name, new in faults.items():
             old = self.faults.get(name, NO_FAULTS)
-            self.faults[name] = Faults(
-                old.missing + new.missing, old.mistyped + new.mistyped, old.wrong_unit + new.wrong_unit
-            )
+            self.faults[name] = Faults(*map(add, old, new))
 
     def get(self, column: str) -> ColumnCounts:
         faults = self.faults.get(column, NO_FAULTS)
@@ -53,8 +57,12 @@ def list_decoded(schema: Schema) -> list[str]:
     return [name for name in schema.attributes if name not in schema.computed]
 
 
+def list_value_columns(schema: Schema) -> list[str]:
+    return [name for name in list_decoded(schema) if schema.field(name).path.part is RecordPart.VALUE]
+
+
 def count_faults(
-    schema: Schema, columns: Mapping[str, Column], is_mistyped: Mapping[str, BoolArray]
+    schema: Schema, columns: Mapping[str, Column], is_mistyped: Mapping[str, BoolArray], multiline_count: int = 0
 ) -> dict[str, Faults]:
     """Count the faults in decoded columns. Computed columns and those without faults are left out."""
     found: dict[str, Faults] = {}
@@ -66,6 +74,8 @@ def count_faults(
         wrong_unit = _count(find_other_units(schema.field(name), column)) if is_timestamp else 0
         if any(faults := Faults(_count(column.is_null) - mistyped, mistyped, wrong_unit)):
             found[name] = faults
+    for name in list_value_columns(schema) if multiline_count else ():
+        found[name] = found.get(name, NO_FAULTS)._replace(multiline=multiline_count)
     return found
 
 

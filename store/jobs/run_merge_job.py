@@ -64,6 +64,7 @@ class RunMergeJob(WorkerJob, frozen=True, kw_only=True):
     erased: dict[int, list[Erasure]] = msgspec.field(default_factory=dict[int, list[Erasure]])
     schema_text: str | None = None
     reads_header_ids: bool = True
+    reads_lines: bool = False
     indexes: list[str] = msgspec.field(default_factory=list[str])
     schemas_folder: str | None = None
     use_microseconds: bool = True
@@ -135,6 +136,7 @@ def _merge_splits(job: RunMergeJob, scratch: Path) -> SplitManifest:
     schema = last.schema
     if job.schema_text is not None:
         schema = Schema.parse(job.schema_text).with_header_ids(is_read=job.reads_header_ids)
+        schema = schema.with_lines(is_read=job.reads_lines)
     schema = None if schema is None else schema.indexed_by(job.indexes)
     mains = [one.main for one in opened]
     lates = [run for one in opened for run in one.runs if run.is_late]
@@ -171,6 +173,7 @@ def _merge_splits(job: RunMergeJob, scratch: Path) -> SplitManifest:
         missing_schemas=sort_schema_ids(rewriter.missing_schemas)[:MISSING_SCHEMAS_MAX],
         indexes=[] if schema is None else list(schema.indexes),
         reads_header_ids=schema is not None and schema.reads_header_ids,
+        reads_lines=schema is not None and schema.reads_lines,
     )
 
 

@@ -112,6 +112,7 @@ class MergeJob(WorkerJob, frozen=True, kw_only=True):
     aggregates_text: str = "[]"
     indexes_text: str = "[]"
     reads_header_ids: bool = True
+    reads_lines: bool = False
     folder: str
     main_name: str = "main.parquet"
     late_name: str = "late-1.parquet"
@@ -123,7 +124,7 @@ class MergeJob(WorkerJob, frozen=True, kw_only=True):
         if self.schema_text is None:
             return None
         schema = Schema.parse(self.schema_text, self.aggregates_text, self.indexes_text)
-        return schema.with_header_ids(is_read=self.reads_header_ids)
+        return schema.with_header_ids(is_read=self.reads_header_ids).with_lines(is_read=self.reads_lines)
 
 
 def run(job: MergeJob) -> SplitManifest:
@@ -210,6 +211,7 @@ class _Sealer:
             missing_schemas=sort_schema_ids(self._missing_schemas),
             indexes=[] if job.schema is None else list(job.schema.indexes),
             reads_header_ids=job.schema is not None and job.reads_header_ids,
+            reads_lines=job.schema is not None and job.reads_lines,
         )
 
     def _read_log(self) -> None:

@@ -79,7 +79,7 @@ class Schema:
     one top-level member, as in `a.b = string from "a.b"`, which prevents the expansion of the name.
 
     `reads_header_ids` is false if the topic setting `schema.ids.headers` makes the decoder ignore schema ids in record
-    headers. It is not part of the declarations.
+    headers. `reads_lines` is true if the topic has `value.format=line`. Neither is part of the declarations.
     """
 
     attributes: Mapping[str, AttributeType]
@@ -90,6 +90,7 @@ class Schema:
     fields: Mapping[str, Field] = dataclasses.field(default_factory=dict[str, Field])
     literals: frozenset[str] = frozenset()
     reads_header_ids: bool = True
+    reads_lines: bool = False
 
     @staticmethod
     def of(attributes: Mapping[str, str], aggregates: Sequence[str] = (), indexes: Sequence[str] = ()) -> "Schema":
@@ -173,7 +174,7 @@ class Schema:
         keys = {column: key for column, key in self.keys.items() if column in types}
         computed = {column: one for column, one in self.computed.items() if column in types}
         fields = {column: one for column, one in self.fields.items() if column in types}
-        return Schema(types, (), keys, (), computed, fields, reads_header_ids=self.reads_header_ids) if types else None
+        return self._with_settings(Schema(types, (), keys, (), computed, fields)) if types else None
 
     def indexed_by(self, columns: Iterable[str]) -> "Schema":
         """Return a copy whose indexes are those of `columns` that exist and can be indexed."""
@@ -181,6 +182,18 @@ class Schema:
 
     def with_header_ids(self, *, is_read: bool) -> "Schema":
         return replace(self, reads_header_ids=is_read)
+
+    def with_lines(self, *, is_read: bool) -> "Schema":
+        return replace(self, reads_lines=is_read)
+
+    def _with_settings(self, other: "Schema") -> "Schema":
+        """Return `other` with this schema's topic settings."""
+        return replace(other, reads_header_ids=self.reads_header_ids, reads_lines=self.reads_lines)
+
+    @property
+    def column_definitions(self) -> tuple[dict[str, str], bool, bool]:
+        """Everything that determines the values of the columns."""
+        return self.declared(), self.reads_header_ids, self.reads_lines
 
     def declaration(self, column: str) -> Declaration:
         one, key = self.field(column), self.key_of(column)
@@ -220,7 +233,7 @@ class Schema:
                 # The NUL prefix cannot collide with a real attribute name.
                 types[column := f"\0{key}"] = operand.column_type
                 keys[column], fields[column] = key, operand
-        return Schema(types, (), keys, fields=fields, reads_header_ids=self.reads_header_ids)
+        return self._with_settings(Schema(types, (), keys, fields=fields))
 
     @staticmethod
     def parse(schema_text: str, aggregates_text: str = "[]", indexes_text: str = "[]") -> "Schema":
@@ -379,7 +392,8 @@ def _column_definition(schema: Schema, column: str) -> tuple[object, ...] | None
     """Return everything that determines a column's values, or None if there is no such column."""
     if column not in schema.attributes:
         return None
-    return schema.key_of(column), schema.field(column), schema.computed.get(column), schema.reads_header_ids
+    settings = schema.reads_header_ids, schema.reads_lines
+    return schema.key_of(column), schema.field(column), schema.computed.get(column), settings
 
 
 def _make_computed(key: str, formula: Formula, declarations: Mapping[str, Declaration]) -> ComputedAttribute:

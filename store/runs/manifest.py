@@ -141,18 +141,21 @@ class SplitManifest(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
     """The columns that have Bloom filters in all of the split's runs (see `Schema.indexes`)."""
     reads_header_ids: bool = False
     """Whether decoding used schema ids in headers. That needs data format 7, so older manifests list no GUIDs."""
+    reads_lines: bool = False
+    """Whether values were decoded as line protocol, which needs data format 7."""
 
     @property
     def schema(self) -> Schema | None:
         """The schema with which the runs were written, without aggregates; None if there was none."""
         if not self.attributes:
             return None
-        return Schema.of(dict(self.attributes)).with_header_ids(is_read=self.reads_header_ids)
+        schema = Schema.of(dict(self.attributes))
+        return schema.with_header_ids(is_read=self.reads_header_ids).with_lines(is_read=self.reads_lines)
 
     @property
-    def column_definitions(self) -> tuple[dict[str, str], bool]:
-        """The declarations and `reads_header_ids`. Attribute columns can be merged only if these are equal."""
-        return dict(self.attributes), self.reads_header_ids
+    def column_definitions(self) -> tuple[dict[str, str], bool, bool]:
+        """`Schema.column_definitions` of the runs. Attribute columns can be merged only if these are equal."""
+        return dict(self.attributes), self.reads_header_ids, self.reads_lines
 
     @property
     def key(self) -> ManifestKey:

@@ -13,17 +13,25 @@ from .tables import show_json, show_table
 
 @click.command(name="propose")
 @topic_argument
-@click.option("--apply", "should_apply", is_flag=True, help="Add the attributes. The event time is left unchanged.")
+@click.option(
+    "--apply",
+    "should_apply",
+    is_flag=True,
+    help="Add the attributes, and set value.format if needed. The event time is left unchanged.",
+)
 @node_options
 def command(topic: str, address: NodeTarget, *, should_apply: bool, is_json: bool) -> None:
     """Suggest attributes and a time field from a topic's newest records."""
     client = NodeClient(address)
     found = client.request_object("GET", make_path("topics", topic, "proposal"))
     attributes = get_rows(found, "attributes")
-    is_applied = should_apply and bool(attributes)
-    if is_applied:
-        schema = {one["name"]: one["declaration"] for one in attributes}
-        client.request_object("PATCH", make_path("topics", topic), body={"schema": schema})
+    changes: dict[str, object] = {}
+    if attributes:
+        changes["schema"] = {one["name"]: one["declaration"] for one in attributes}
+    if value_format := found.get("value_format"):
+        changes["configs"] = {"value.format": value_format}
+    if is_applied := should_apply and bool(changes):
+        client.request_object("PATCH", make_path("topics", topic), body=changes)
     if is_json:
         show_json({**found, "applied": is_applied})
     else:
@@ -52,10 +60,15 @@ def _show_proposal(topic: str, found: Row, *, is_applied: bool) -> None:
         show_table([{"attribute": one["name"], "type": one["declaration"], share: one["count"]} for one in attributes])
     else:
         click.echo(f"The newest records of topic {topic} have no further fields that could be attributes.")
+    if value_format := found.get("value_format"):
+        click.echo(f"The values are InfluxDB line protocol, which needs the setting value.format={value_format}.")
     if time is not None:
         click.echo(f"The field {time['path']} looks like the event time (format {time['format']}).")
     if is_applied:
-        click.echo(f"Added the attributes to topic {topic}.")
+        if value_format:
+            click.echo(f"Set value.format={value_format} on topic {topic}.")
+        if attributes:
+            click.echo(f"Added the attributes to topic {topic}.")
         if time is not None:
             click.echo(f"To take the event time of new records from that field, run:\n{time['command']}")
     elif found["command"] is not None:

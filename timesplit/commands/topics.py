@@ -199,7 +199,7 @@ def alter(  # noqa: PLR0913 - one parameter per option
             " --aggregates, --indexes, --time or --no-time."
         )
     found = client.request_object("PATCH", make_path("topics", topic), body=body)
-    if schema or any(name == "schema" or name.startswith("event.time.") for name in changes):
+    if schema or any(name in {"schema", "value.format"} or name.startswith("event.time.") for name in changes):
         # This runs when the command ends, so that the warnings are its last output.
         click.get_current_context().call_on_close(lambda: check_topic(client, topic))
     if is_json:

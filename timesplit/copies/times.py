@@ -11,7 +11,6 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from sharding.shards.event_time_rules import EventTimeRule, find_usable
-from store.decoding.event_times import EventTimeReader
 from store.decoding.registry_client import HttpSchemaRegistry
 from store.decoding.schema_cache import SchemaCache, SchemaId
 from store.errors import RegistryAwayError, UnreadableSchemaError
@@ -51,7 +50,7 @@ class TimePredictor:
         self._registry = registry
         self._schemas = SchemaCache()
         self._requested: set[SchemaId] = set()
-        self._reader = None if rule is None else EventTimeReader(rule.path, rule.time_format, self._schemas)
+        self._reader = None if rule is None else rule.make_reader(self._schemas)
 
     def predict(self, chunk: Chunk, previous_ms: int | None = None) -> ChunkTimes:
         """`previous_ms` is the last usable time before the chunk in its partition. Raises: CopyError."""

@@ -40,7 +40,7 @@ export class AttributePicker {
       const applySchema = async () => {
         const requested = Object.fromEntries([...schema].filter(([, type]) => type));
         try {
-          await callApi(path, { method: "PATCH", body: { schema: requested } });
+          await callApi(path, { method: "PATCH", body: { schema: requested, configs: proposal.value_format ? { "value.format": proposal.value_format } : {} } });
           updateView({});
         } catch (error) {
           errorText.textContent = error.message;

@@ -6,7 +6,7 @@ As an extension, a topic's consumers can request how it is decoded (`store.model
 from sharding.access.interfaces import Operation
 from sharding.api.configs import ConfigEntry
 from sharding.errors import InvalidRequestError
-from sharding.topics.configs import reads_header_ids
+from sharding.topics.configs import reads_header_ids, reads_lines
 from store.model import source_configs
 
 from ...wire.messages.describe_configs import (
@@ -60,6 +60,7 @@ def _describe_source(
         source_configs.TOPIC_ID: str(topic.topic_id),
         source_configs.REGISTRY_URL: context.node.streams.schema_registry_url,
         source_configs.HEADER_IDS: str(has_header_ids).lower(),
+        **({source_configs.VALUE_FORMAT: "line"} if reads_lines(topic.configs) else {}),
         **{source_configs.ATTRIBUTE_PREFIX + key: text for key, text in declared.items()},
     }
     entries = (

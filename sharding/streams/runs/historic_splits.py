@@ -95,10 +95,7 @@ class HistoricSplit:
 
         This reads file footers and writer schemas. Raises: DamagedRunError.
         """
-        if (
-            self.manifest.column_definitions != (schema.declared(), schema.reads_header_ids)
-            or self._is_reader_outdated()
-        ):
+        if self.manifest.column_definitions != schema.column_definitions or self._is_reader_outdated():
             return True
         return any(map(self._registered.can_read, self.manifest.missing_schemas))
 

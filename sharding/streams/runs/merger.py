@@ -196,6 +196,7 @@ class RunMerger:
             schema_text=schema_text,
             indexes=indexes,
             reads_header_ids=schema is not None and schema.reads_header_ids,
+            reads_lines=schema is not None and schema.reads_lines,
         )
         names = [job.main_name, job.late_name]
         self._copies.expect(topic.topic_id, inputs[-1].number, [*names, job.scratch_name])

@@ -73,6 +73,7 @@ class SplitToSeal:
             aggregates_text="[]" if schema is None else schema.aggregates_text(),
             indexes_text="[]" if schema is None else schema.indexes_text(),
             reads_header_ids=schema is not None and schema.reads_header_ids,
+            reads_lines=schema is not None and schema.reads_lines,
             folder=str(folder),
             main_name=self._run_name("main"),
             late_name=self._run_name("late-1"),
