@@ -27,6 +27,7 @@ class ReadOptions:
     - `decimal`: the decimal mark, `.` or `,`.
     - `dates`: `DAY_FIRST` or `MONTH_FIRST`.
     - `types`: the types that the topic's attributes require of columns (`required_types`).
+    - `keeps_lines`: points of line protocol are stored as they are written instead of as JSON (`value.format=line`).
     - `bytes_max`, `rows_max`: limits on the decompressed size and on the number of records.
     - `on_position`, `on_count`: progress callbacks, which receive the bytes read and the records scanned. An exception
       from them aborts the read.
@@ -43,6 +44,7 @@ class ReadOptions:
     text: frozenset[str] = frozenset()
     mixed: frozenset[str] = frozenset()
     types: Mapping[str, AttributeType] = field(default_factory=dict[str, AttributeType])
+    keeps_lines: bool = False
     bytes_max: int | None = None
     decoded_bytes_max: int | None = None
     """The limit on the decoded size of a table's values, which `sizes` enforces."""

@@ -7,10 +7,11 @@ bracket, is repeated in each part. All content is UTF-8 without a byte order mar
 from itertools import islice
 from typing import Final, NamedTuple
 
+from store.decoding.line_protocol import find_entries
+
 from .dialect import detect_dialect
 from .errors import FileError
 from .json_values import JsonLayout, JsonScanner, detect_layout
-from .line_protocol import find_entry_ends
 from .reader import FileFormat
 from .tables import LINE, SAMPLE_BYTES, QuoteTracker
 
@@ -74,8 +75,8 @@ def _split_lines(content: bytes, records_max: int, *, has_more: bool) -> FilePar
 
 
 def _split_points(content: bytes, records_max: int, *, has_more: bool) -> FilePart:
-    ends = list(islice(find_entry_ends(content, is_complete=not has_more), records_max))
-    return _make_text_part(content, 0, ends[-1] if ends else 0, has_more=has_more)
+    end = find_entries(content, 0, records_max, is_file=True, is_complete=not has_more).position
+    return _make_text_part(content, 0, end, has_more=has_more)
 
 
 def _make_text_part(content: bytes, first: int, end: int | None, *, has_more: bool) -> FilePart:

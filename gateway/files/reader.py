@@ -9,13 +9,10 @@ The result can be inspected before the records are used: it has the columns, the
 
 import re
 import time
-from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from collections.abc import Set as AbstractSet
 from dataclasses import replace
 from enum import StrEnum
 from functools import partial
-from itertools import chain
 from operator import methodcaller
 from pathlib import PurePath
 from typing import Final, NamedTuple, Protocol, TypeVar, cast
@@ -37,8 +34,9 @@ from .envelopes import FIELDS, parse_envelope, try_make_strict
 from .errors import FileError, FileTooLargeError
 from .exports import SYSTEM_COLUMNS, is_export
 from .json_values import RawValues, read_json_values
-from .line_protocol import is_line_protocol, read_points
+from .line_protocol import PointBatch, PointReader, is_line_protocol
 from .local_times import ClockChanges, append_offsets
+from .members import Members, RowMembers
 from .nested_fields import EXAMPLE_ROWS, check_requested, has_column, parse_nested_path
 from .options import NOW, ReadOptions, fold_name
 from .prefetch import prefetch
@@ -168,7 +166,7 @@ def read_file(
         case FileFormat.JSON:
             return JsonFile(lambda: read_json_values(source, options), options)
         case FileFormat.POINTS:
-            return JsonFile(lambda: read_points(source, options), options)
+            return JsonFile(PointReader(source, options).read, options)
         case FileFormat.TABLE:
             table: TableReader = CsvTable(source, options)
         case FileFormat.WORKBOOK:
@@ -404,7 +402,7 @@ class ExportedTable:
 class JsonFile:
     """Reads JSON values as records. They may be plain events, envelopes with a `value`, or a Timesplit export."""
 
-    def __init__(self, values: Callable[[], Iterator[RawValues]], options: ReadOptions) -> None:
+    def __init__(self, values: Callable[[], Iterator[RawValues | PointBatch]], options: ReadOptions) -> None:
         """Scan the values to detect their form, column types and event time member. Raises: FileError."""
         self._values = values
         self._is_local = options.is_local
@@ -474,13 +472,13 @@ class JsonFile:
 
     def _event_times(self, rows: Sequence[Mapping[str, object]]) -> _WrittenTimes:
         column = self._by_name[cast("str", self.time)]
-        cells = self._nested.select(rows, column.name)
-        times_ms = read_by_type(cells, column.written_times_ms)
+        arrays = self._nested.select(rows, column.name).split_by_type(column.name)
+        times_ms = _read_by_type(arrays, len(rows), column.written_times_ms)
         if self.hours is not None:
-            column, cells = self._by_name[self.hours], self._nested.select(rows, self.hours)
-            times_ms = combine_date_and_time(times_ms, read_by_type(cells, column.hours_ms))
+            column, arrays = self._by_name[self.hours], self._nested.select(rows, self.hours).split_by_type(self.hours)
+            times_ms = combine_date_and_time(times_ms, _read_by_type(arrays, len(rows), column.hours_ms))
         is_naive = pa.repeat(False, len(rows))
-        for array in split_by_type(cells) if self._is_local else ():
+        for array in arrays if self._is_local else ():
             naive = column.lacks_zone(array)
             is_naive = pc.if_else(array.is_valid(), True if naive is None else naive, is_naive)
         return _WrittenTimes(times_ms, is_naive)
@@ -525,9 +523,12 @@ class JsonFile:
         if self.time is not None:
             times = self._event_times(rows).utc_ms(is_local=self._is_local)
             check_times(times, lambda row: f"line {piece.lines[row]}", self.time)
-        keys = None if self.key is None else [_normalize_key(key) for key in self._nested.select(rows, self.key)]
+        keys = None if self.key is None else self._nested.select(rows, self.key).list_keys(self.key)
+        if isinstance(rows, PointBatch) and rows.written is not None:
+            return make_records(rows.written, keys, times)
         contents = self._with_local_offsets(rows, piece.contents) if self._is_local else piece.contents
-        return make_records([normalize_nfc(content) for content in contents], keys, times)
+        is_ascii = all(map(bytes.isascii, contents))
+        return make_records(contents if is_ascii else [normalize_nfc(content) for content in contents], keys, times)
 
 
 class JsonColumns:
@@ -541,8 +542,8 @@ class JsonColumns:
         self._columns: dict[str, TypedColumn] = {}
 
     def observe(self, rows: Sequence[Mapping[str, object] | None], first_row: int) -> None:
-        present = [row or {} for row in rows]
-        counts = Counter(chain.from_iterable(present))
+        members = _as_members(rows)
+        counts = members.count_names()
         names = counts.keys() | self._columns.keys()
         for name in counts:
             if name not in self._columns and len(self._columns) < NAMES_MAX:
@@ -550,26 +551,16 @@ class JsonColumns:
                 hints = _make_hints(name, names, self._options.types.get(name), self._options, is_clock=is_clock)
                 self._columns[name] = TypedColumn(name, self._locate, hints, is_verbatim=True)
         known = [name for name in counts if name in self._columns]
-        rare = {
-            name for name in known if counts[name] * RARE < len(present) and not _is_named(name, names, self._clocks)
-        }
+        rare = {name for name in known if counts[name] * RARE < len(rows) and not _is_named(name, names, self._clocks)}
         for name in known:
             if name not in rare:
-                for cells in split_by_type([row.get(name) for row in present]):
+                for cells in members.split_by_type(name):
                     self._columns[name].observe(cells, first_row)
-        if rare:
-            self._observe_rare(rare, present, first_row)
-
-    def _observe_rare(self, names: AbstractSet[str], rows: Sequence[Mapping[str, object]], first_row: int) -> None:
-        """Analyze rare members by visiting only their occurrences, so that the cost does not grow with the names."""
-        found: dict[str, tuple[int, list[object]]] = {}
-        for at, row in enumerate(rows, first_row):
-            for name in names & row.keys():
-                found.setdefault(name, (at, []))[1].append(row[name])
-        for name, (first, cells) in found.items():
+        # Only the occurrences of rare members are visited, so that the cost does not grow with the number of names.
+        for name, (first, arrays) in members.gather(rare).items() if rare else ():
             self._columns[name].observe(pa.nulls(1), first_row)
-            for one in split_by_type(cells):
-                self._columns[name].observe(one, first)
+            for cells in arrays:
+                self._columns[name].observe(cells, first_row + first)
 
     def finalize(self, options: ReadOptions) -> Sequence[FileColumn]:
         columns = list(self._columns.values())
@@ -599,34 +590,21 @@ class _NestedColumns:
         check_requested(list_requested(self._options, members), names, lambda: self._examples)
         return columns
 
-    def select(self, rows: Sequence[Mapping[str, object]], name: str) -> Sequence[object]:
-        """Return the values of a path or of a top-level member."""
+    def select(self, rows: Sequence[Mapping[str, object]], name: str) -> Members:
+        """Return members among which `name` has the values of a path or of a top-level member."""
         path = self._paths.get(name)
-        return [row.get(name) for row in rows] if path is None else [path.find(row) for row in rows]
+        return _as_members(rows if path is None else [{name: path.find(row)} for row in rows])
 
 
-def split_by_type(cells: Sequence[object]) -> list[pa.Array]:
-    """Return one Arrow array for each Python type in the cells, with nulls in place of the other types."""
-    types = set(map(type, cells)) - {type(None)}
-    # Objects are emptied, because a struct with a field for each distinct member name takes quadratic time and memory.
-    return [_array([({} if one is dict else cell) if type(cell) is one else None for cell in cells]) for one in types]
+def _as_members(rows: Sequence[Mapping[str, object] | None]) -> Members:
+    return rows if isinstance(rows, PointBatch) else RowMembers(rows)
 
 
-def _array(cells: Sequence[object]) -> pa.Array:
-    try:
-        return pa.array(cells)
-    except (OverflowError, pa.ArrowException):
-        if any(isinstance(cell, int) for cell in cells):
-            return pa.array([None if cell is None else float(cast("int", cell)) for cell in cells])
-        # Heterogeneous lists cannot be attributes, so their content does not matter.
-        return pa.array([None if cell is None else [] for cell in cells], pa.list_(pa.null()))
-
-
-def read_by_type(
-    cells: Sequence[object], read_column: Callable[[pa.Array], Sequence[int | None]]
+def _read_by_type(
+    arrays: Sequence[pa.Array], count: int, read_column: Callable[[pa.Array], Sequence[int | None]]
 ) -> Sequence[int | None]:
-    found: list[int | None] = [None] * len(cells)
-    for one in split_by_type(cells):
+    found: Sequence[int | None] = read_column(arrays[0]) if arrays else [None] * count
+    for one in arrays[1:]:
         found = [old if new is None else new for old, new in zip(found, read_column(one), strict=True)]
     return found
 
@@ -646,15 +624,13 @@ def normalize_nfc(content: bytes) -> bytes:
     return content if is_normalized("NFC", text) else normalize("NFC", text).encode()
 
 
-def _normalize_key(key: object) -> object:
-    return normalize("NFC", key) if isinstance(key, str) else key
-
-
-def _parse_objects(piece: RawValues) -> tuple[list[dict[str, object]], RawValues]:
+def _parse_objects(piece: RawValues | PointBatch) -> tuple[Sequence[dict[str, object]], RawValues]:
     """Parse a batch of JSON objects. Return them and their bytes, with NaN and Infinity replaced by null.
 
     Raises: FileError.
     """
+    if isinstance(piece, PointBatch):
+        return piece, RawValues(piece.lines, piece.contents)
     try:
         rows = cast("list[object]", orjson.loads(b"[" + b",".join(piece.contents) + b"]"))
     except orjson.JSONDecodeError:

@@ -114,6 +114,8 @@ def parse_body_spec(
     schema: Schema | None,
     bytes_max: int,
     decoded_bytes_max: int | None = None,
+    *,
+    keeps_lines: bool = False,
 ) -> BodySpec:
     """Determine how to read a request body. `bytes_max` limits its size after decompression.
 
@@ -138,6 +140,7 @@ def parse_body_spec(
         file_options(given),
         encoding=None if charset in _UTF8 else charset,
         types=required_types(schema),
+        keeps_lines=keeps_lines,
         bytes_max=bytes_max,
         decoded_bytes_max=decoded_bytes_max,
         rows_max=RECORDS_MAX if rows is None else None,

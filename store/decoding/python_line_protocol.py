@@ -50,6 +50,14 @@ class InvalidPointError(ValueError):
         self.name = None if name is None else make_excerpt(name)
 
 
+class PointSyntaxError(InvalidPointError):
+    """A line does not have the form of a point, whatever its values are."""
+
+    def __init__(self, line: bytes, reason: str) -> None:
+        example = "`weather,city=Bonn temperature=21.5`"
+        super().__init__(f"expected a point such as {example}, but found {make_excerpt(line)!r} ({reason})")
+
+
 class _Grammar(NamedTuple):
     entry: re.Pattern[bytes]
     measurement: re.Pattern[bytes]
@@ -100,39 +108,35 @@ def parse_point(line: bytes, *, is_file: bool) -> Point:
     except UnicodeDecodeError as error:
         raise InvalidPointError(f"byte 0x{line[error.start]:02X} is not valid UTF-8") from None
     if (measurement := grammar.measurement.match(line)) is None or (not is_file and line.startswith(b"\0")):
-        raise _make_syntax_error(line, "the measurement is missing")
+        raise PointSyntaxError(line, "the measurement is missing")
     tags: list[Member] = []
     at = measurement.end()
     while line.startswith(b",", at):
         name, at = _read_name(line, at + 1, grammar, len(tags), "tag")
         if (value := grammar.name.match(line, at)) is None:
-            raise _make_syntax_error(line, "a tag has no value")
+            raise PointSyntaxError(line, "a tag has no value")
         tags.append(Member(name, STRING, _ESCAPED.sub(rb"\1", value[0])))
         at = value.end()
     series_end = at
     if not line.startswith(b" ", at) or (spaces := _SPACES.match(line, at)) is None:
-        raise _make_syntax_error(line, "a tag has an unescaped =" if line.startswith(b"=", at) else "it has no fields")
-    fields: list[Member] = []
+        raise PointSyntaxError(line, "a tag has an unescaped =" if line.startswith(b"=", at) else "it has no fields")
+    written: list[tuple[bytes, bytes]] = []
     at = spaces.end() - 1
-    while not fields or line.startswith(b",", at):
-        name, value_start = _read_name(line, at + 1, grammar, len(tags) + len(fields), "field")
+    while not written or line.startswith(b",", at):
+        name, value_start = _read_name(line, at + 1, grammar, len(tags) + len(written), "field")
         if not is_file and series_end + value_start - at - 2 > KEY_BYTES_MAX:
             raise InvalidPointError(f"the measurement, tags and field name exceed {KEY_BYTES_MAX} bytes", name)
         if (value := _FIELD_VALUE.match(line, value_start)) is None:
             is_open = line.startswith(b'"', value_start)
-            raise _make_syntax_error(line, "a string is not closed" if is_open else "a field has no value")
-        fields.append(Member(name, *_parse_field_value(value[0], name, is_file=is_file)))
+            raise PointSyntaxError(line, "a string is not closed" if is_open else "a field has no value")
+        written.append((name, value[0]))
         at = value.end()
     time = None if at == len(line) else _parse_time(line, at, is_file=is_file)
+    fields = [Member(name, *_parse_field_value(text, name, is_file=is_file)) for name, text in written]
     first = Member(b"measurement", STRING, _ESCAPED.sub(rb"\1", measurement[0]))
     last = [] if time is None else [Member(b"time", INTEGER, b"%d" % time)]
     named = _resolve_names({one.name for one in (first, *last)}, tags, fields, is_file=is_file)
     return Point([first, *named, *last], series_end, at, time)
-
-
-def _make_syntax_error(line: bytes, reason: str) -> InvalidPointError:
-    example = "`weather,city=Bonn temperature=21.5`"
-    return InvalidPointError(f"expected a point such as {example}, but found {make_excerpt(line)!r} ({reason})")
 
 
 def _read_name(line: bytes, at: int, grammar: _Grammar, count: int, role: str) -> tuple[bytes, int]:
@@ -140,15 +144,15 @@ def _read_name(line: bytes, at: int, grammar: _Grammar, count: int, role: str) -
     if count == MEMBERS_MAX:
         raise InvalidPointError(f"the point has more than {MEMBERS_MAX} tags and fields")
     if (name := grammar.name.match(line, at)) is None:
-        raise _make_syntax_error(line, f"a {role} has no name")
+        raise PointSyntaxError(line, f"a {role} has no name")
     if not line.startswith(b"=", name.end()):
-        raise _make_syntax_error(line, f"a {role} has no value")
+        raise PointSyntaxError(line, f"a {role} has no value")
     return _ESCAPED.sub(rb"\1", name[0]), name.end() + 1
 
 
 def _parse_time(line: bytes, at: int, *, is_file: bool) -> int:
     if (found := _TIME.fullmatch(line, at)) is None:
-        raise _make_syntax_error(line, "only an integer timestamp may follow the fields")
+        raise PointSyntaxError(line, "only an integer timestamp may follow the fields")
     time = int(found[1])
     if time < -(1 << 63) or (not is_file and abs(time) > TIME_NS_MAX):
         raise InvalidPointError(f"the timestamp {time} does not fit into 64 bits")

@@ -34,6 +34,12 @@ class Spans(NamedTuple):
         ranges = zip(self.starts.tolist(), self.ends.tolist(), strict=True)
         return b"".join([data[start:end] for start, end in ranges if start >= 0])
 
+    def compact(self) -> "Spans":
+        """Copy the rows, none of which may be null, into a buffer that has nothing else."""
+        sizes = self.ends - self.starts
+        ends = sizes.cumsum()
+        return Spans(self.to_bytes(), ends - sizes, ends)
+
 
 def make_spans(pieces: Sequence[bytes | None]) -> Spans:
     lengths = [0 if piece is None else len(piece) for piece in pieces]

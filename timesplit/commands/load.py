@@ -110,6 +110,7 @@ def command(  # noqa: PLR0913 - one parameter per option
         text=frozenset(text),
         mixed=frozenset(mixed),
         types=required_types(schema),
+        keeps_lines=_has_line_format(description),
         is_local=is_local(),
     )
     found = [InputFile(path.name, _scan_file(path, options)) for path in files]
@@ -144,6 +145,12 @@ def _get_schema(topic: Row | None) -> Schema | None:
         "Mapping[str, str] | None", None if topic is None else topic.get("declarations") or topic.get("schema")
     )
     return Schema.of(schema) if schema else None
+
+
+def _has_line_format(topic: Row | None) -> bool:
+    """Return whether a topic has `value.format=line`. Without DescribeConfigs, points are sent as JSON."""
+    configs = cast("Mapping[str, str] | None", None if topic is None else topic.get("configs"))
+    return configs is not None and configs.get("value.format") == "line"
 
 
 def _scan_file(path: Path, options: "ReadOptions") -> "FileRecords":

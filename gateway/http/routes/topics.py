@@ -15,6 +15,7 @@ from sharding.api.backups import Origin
 from sharding.api.node import NodeApi
 from sharding.api.topics import NewTopic, Topic
 from sharding.services.inserts import Buffered, Inserts, Outcome, Stored, list_failures, make_session_token
+from sharding.topics.configs import reads_lines
 from store.limits.traceback_cleanup import release_locals_on_error
 from store.model.schema import Schema
 
@@ -144,7 +145,13 @@ class TopicEndpoints:
         The records are durable when the response is sent, unless `ack=buffer` is set.
         """
         topic = self._topic(request)
-        spec = parse_body_spec(request.headers, request.query_params, topic.schema, *self._size_limits)
+        spec = parse_body_spec(
+            request.headers,
+            request.query_params,
+            topic.schema,
+            *self._size_limits,
+            keeps_lines=reads_lines(topic.configs),
+        )
         async with self._admission.read_body(request) as body:
             limits = known_limits(self._node.streams, topic, self._now_ms())
             try:
