@@ -130,13 +130,13 @@ def _bad_times(limits: TopicLimits, records: FileRecordBatch) -> Iterator[Violat
     times_ms = [time_ms for time_ms in records.times_ms if time_ms is not None]
     if limits.is_log_append_time or not times_ms:
         return
-    if _time_problem(limits, min(times_ms)) or _time_problem(limits, max(times_ms)):
+    if find_time_problem(limits, min(times_ms)) or find_time_problem(limits, max(times_ms)):
         for row, time_ms in enumerate(records.times_ms):
-            if time_ms is not None and (problem := _time_problem(limits, time_ms)):
+            if time_ms is not None and (problem := find_time_problem(limits, time_ms)):
                 yield Violation(row, f"the timestamp {format_time(time_ms)} {problem}", InvalidTimestampError)
 
 
-def _time_problem(limits: TopicLimits, time_ms: int) -> str | None:
+def find_time_problem(limits: TopicLimits, time_ms: int) -> str | None:
     if time_ms > limits.now_ms + limits.after_max_ms:
         return (
             f"is more than {limits.after_max_ms} ms ahead of the clock: correct it, or raise the topic's "

@@ -29,6 +29,8 @@ from .authorization import RouteGuard
 from .console_files import ConsoleFiles
 from .console_login import ConsoleLogin
 from .health_reason import Reason
+from .influx.endpoints import InfluxEndpoints
+from .influx.protocol import adapt_route
 from .metrics import HttpMetrics
 from .metrics_filter import filter_metrics
 from .middleware import RequestMiddleware
@@ -122,6 +124,9 @@ def build_app(  # noqa: PLR0913 - all but one are keyword-only
     redirects, console_files = NodeRedirect(node), ConsoleFiles(STATIC)
     logins = logins or AuthServices()
     login = HttpAuthenticator(node.access, node.cluster_id, logins, now_ms)
+    influx = InfluxEndpoints(
+        node, admission, settings, http_metrics, audit=logins.audit, now_ms=now_ms, is_ready=is_ready
+    )
     console_login = ConsoleLogin(login, node.access, admission)
     route = RouteGuard(login, Throttle(node.access, logins.now_ms)).route
 
@@ -224,6 +229,11 @@ def build_app(  # noqa: PLR0913 - all but one are keyword-only
     app = Starlette(
         routes=[
             TopicRouter(API, api),
+            adapt_route(route("POST", "/write", influx.write_v1)),
+            adapt_route(route("POST", "/api/v2/write", influx.write_v2)),
+            adapt_route(route("GET", "/ping", influx.ping)),
+            adapt_route(route("GET", "/query", influx.reject_query)),
+            adapt_route(route("POST", "/query", influx.create_database)),
             route("GET", "/", console_files.index),
             route("GET", "/openapi.json", openapi),
             route("GET", "/health", ready),

@@ -14,6 +14,7 @@ class HttpSettings:
     - A request is aborted if its body is incomplete after `body_deadline_s`, or if the client reads nothing for
       `stall_deadline_s`.
     - `followers_max` limits `follow=true` streams, which wait for slow clients indefinitely.
+    - The InfluxDB API creates no topic while the cluster has `influx_topics_max` topics with line protocol.
     - `proxies` lists the addresses whose X-Forwarded-For header is trusted.
     - `is_local_only` means that the listener is reachable only from this machine, and not through a proxy.
     """
@@ -24,6 +25,7 @@ class HttpSettings:
     decoded_bytes_max: int = 256 * MIB
     queries_max: int = 66
     followers_max: int = 256
+    influx_topics_max: int = 100
     query_threads: int = 2
     body_deadline_s: float = 30.0
     stall_deadline_s: float = 60.0

@@ -82,6 +82,13 @@ class TopicsApi(Protocol):
 class TopicAdminApi(Protocol):
     """Creation, deletion and configuration of topics."""
 
+    async def find_topic(self, name: str) -> Topic | None:
+        """Return a topic or view, or None if it is missing even after this node has caught up with the catalog.
+
+        Raises: NotLeaderError.
+        """
+        ...
+
     async def ensure_topic(self, name: str) -> Topic:
         """Return a topic, first creating it with defaults if it is missing and auto-creation is enabled.
 

@@ -1,6 +1,7 @@
 """Topic administration: validates and applies topic creation, deletion, added partitions and config changes."""
 
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from random import Random
 from uuid import UUID
 
@@ -76,6 +77,14 @@ class TopicAdmin:
     @property
     def auto_creates_topics(self) -> bool:
         return self._configs.auto_create_topics
+
+    async def find_topic(self, name: str) -> Topic | None:
+        with suppress(UnknownTopicError):
+            return self._topics.get(name)
+        await self._cluster.barrier()
+        with suppress(UnknownTopicError):
+            return self._topics.get(name)
+        return None
 
     async def ensure_topic(self, name: str) -> Topic:
         try:

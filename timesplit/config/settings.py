@@ -275,6 +275,13 @@ class Settings:
         100_000,
         "Maximum number of open streaming responses (follow=true). Further ones get status 429.",
     )
+    influx_topics_max: int = _count(
+        100,
+        "topics",
+        0,
+        100_000,
+        "The InfluxDB API creates no further topics once this many topics have value.format=line.",
+    )
     query_threads: int = _count(
         2, "threads", 1, 64, "Number of time-range queries that run concurrently. Further queries wait."
     )

@@ -120,6 +120,7 @@ def wire_http(  # noqa: PLR0913 - all but two are keyword-only
         proxies=settings.http_proxies,
         is_local_only=is_loopback(parse_address(settings.http, "http")[0]) and not settings.http_proxies,
         followers_max=settings.http_followers_max,
+        influx_topics_max=settings.influx_topics_max,
         query_threads=settings.query_threads,
         queries_max=settings.query_threads + settings.query_waiting_max,
     )

@@ -1,7 +1,7 @@
 """Tracing of HTTP API requests, as children of the span in their `traceparent` header (`OTEL_PROPAGATORS`).
 
-The query string is omitted, because it may contain personal data. Source: OpenTelemetry's semantic conventions for HTTP
-servers.
+The query string is omitted, because it may contain personal data or a password. Source: OpenTelemetry's semantic
+conventions for HTTP servers.
 """
 
 from http import HTTPStatus
@@ -16,8 +16,8 @@ from starlette.datastructures import Headers
 from starlette.routing import Route
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-TRACED_PREFIX: Final = "/api/"
-"""Only paths with this prefix are traced. The console, metrics and health checks are requested constantly."""
+TRACED_PREFIXES: Final = ("/api/", "/write", "/query")
+"""Only paths with these prefixes are traced. The console, metrics and health checks are requested constantly."""
 METHODS: Final = frozenset(("CONNECT", "DELETE", "GET", "HEAD", "OPTIONS", "PATCH", "POST", "PUT", "TRACE"))
 
 
@@ -29,7 +29,7 @@ class TracedHttp:
         self._tracer = tracer
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        if scope["type"] != "http" or not scope["path"].startswith(TRACED_PREFIX):
+        if scope["type"] != "http" or not scope["path"].startswith(TRACED_PREFIXES):
             await self._app(scope, receive, send)
             return
         headers = Headers(scope=scope)

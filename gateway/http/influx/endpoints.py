@@ -1,0 +1,165 @@
+"""The handlers of /write, /api/v2/write, /query and /ping.
+
+Status 204 means that all points are committed. With 400, every point that can ever be stored has been, so the agent may
+drop its batch. With 503, it must send the batch again. No request is redirected, because agents do not repeat a body.
+"""
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Final
+
+import anyio
+import anyio.to_thread
+from starlette.datastructures import QueryParams
+from starlette.requests import Request
+from starlette.responses import JSONResponse, Response
+
+from sharding.access.interfaces import Operation, ResourceType
+from sharding.api.node import NodeApi
+from sharding.api.topics import Topic
+from sharding.errors import NotLeaderError, UnknownPartitionError, UnknownTopicError, UnknownTopicIdError
+from sharding.services.inserts import Inserts, list_failures
+from store import kernel
+
+from ...audit import AuditLog
+from ..admission import Admission
+from ..authorization import check_topic_or_cluster
+from ..metrics import HttpMetrics
+from ..problems import HttpError, classify_error, problem_response
+from ..record_bodies import is_compressed
+from ..request_access import get_request_access
+from ..routes.topic_limits import known_limits
+from ..settings import HttpSettings
+from .databases import Databases, TopicNotCreatedError
+from .parameters import (
+    STATEMENT_BYTES_MAX,
+    UNSUPPORTED_STATEMENT,
+    parse_bucket,
+    parse_create_database,
+    parse_database,
+    parse_precision,
+)
+from .points import ParsedWrite, parse_write
+from .protocol import DATABASE_NOT_FOUND, VERSION
+
+# Bodies up to these sizes are parsed on the event loop, in about a millisecond.
+INLINE_BYTES_MAX: Final = 128 * 1024
+INLINE_BYTES_MAX_PURE: Final = 4 * 1024  # without the compiled kernel
+CONTENT_ENCODINGS: Final = frozenset(("", "identity", "gzip", "x-gzip", "zstd"))
+PERMANENT_STATUSES: Final = frozenset((400, 413))
+"""The statuses of the errors with which a leader would reject the same points again."""
+
+
+class InfluxEndpoints:
+    """The routes of the InfluxDB API. `protocol.adapt_route` converts their errors."""
+
+    def __init__(  # noqa: PLR0913 - one parameter per dependency
+        self,
+        node: NodeApi,
+        admission: Admission,
+        settings: HttpSettings,
+        metrics: HttpMetrics,
+        *,
+        audit: AuditLog,
+        now_ms: Callable[[], int],
+        is_ready: Callable[[], bool],
+    ) -> None:
+        self._node = node
+        self._admission = admission
+        self._body_bytes_max = settings.body_bytes_max
+        self._metrics = metrics
+        self._now_ms = now_ms
+        self._is_ready = is_ready
+        self._databases = Databases(node, audit, settings.influx_topics_max)
+        self._limiter = anyio.CapacityLimiter(1)
+        self._inserts = Inserts(node, now_ms=now_ms, limiter=self._limiter)
+
+    async def ping(self, request: Request) -> Response:
+        if not self._is_ready():
+            raise HttpError(503, "The node is not ready. See /health for the cause.")
+        if request.query_params.get("verbose", "") in {"", "0", "false"}:
+            return Response(status_code=204)
+        return JSONResponse({"version": VERSION})
+
+    async def reject_query(self, request: Request) -> Response:
+        """Reject GET /query. It never creates a database, because any web page can make a browser send a GET."""
+        del request
+        raise HttpError(400, UNSUPPORTED_STATEMENT)
+
+    async def create_database(self, request: Request) -> Response:
+        async with self._admission.read_body(request, STATEMENT_BYTES_MAX) as body:
+            name = parse_create_database(QueryParams(body).get("q") or request.query_params.get("q", ""))
+        access = get_request_access(request)
+        # An agent that may only write gets no error if its topic exists.
+        if not access.may_describe(name):
+            check_topic_or_cluster(self._node.access, access.requester, Operation.CREATE, name)
+        try:
+            await self._databases.ensure_topic(name, access.requester)
+        except TopicNotCreatedError as error:
+            # After 403, Telegraf stops sending the statement before each write.
+            raise HttpError(403, str(error)) from error
+        return JSONResponse({"results": [{"statement_id": 0}]})
+
+    async def write_v1(self, request: Request) -> Response:
+        return await self._write(request, parse_database(request.query_params))
+
+    async def write_v2(self, request: Request) -> Response:
+        return await self._write(request, parse_bucket(request.query_params))
+
+    async def _write(self, request: Request, name: str) -> Response:
+        access = get_request_access(request)
+        access.require(Operation.WRITE, ResourceType.TOPIC, name)
+        unit_ns = parse_precision(request.query_params)
+        if (encoding := request.headers.get("content-encoding", "").strip().lower()) not in CONTENT_ENCODINGS:
+            raise HttpError(415, f"Content-Encoding {encoding!r} is not supported. Use gzip or zstd.")
+        try:
+            topic = await self._databases.ensure_topic(name, access.requester)
+            async with self._admission.read_body(request) as body:
+                await self._require_leaders(topic)
+                parsed = await self._parse(topic, body, unit_ns)
+                with self._admission.reserve_decoded(parsed.size_bytes - len(body)):
+                    failures = list_failures(await self._inserts.insert(topic, parsed.records))
+        except TopicNotCreatedError as error:
+            raise HttpError(404, f'{DATABASE_NOT_FOUND}: "{name}". {error}') from error
+        except (UnknownTopicError, UnknownTopicIdError, UnknownPartitionError) as error:
+            raise HttpError(503, f"Topic {name!r} was deleted during the request. Send the points again.") from error
+        self._metrics.rows_inserted += len(parsed.records) - len(failures)
+        # A failure is returned and not raised, so that the body counts against the client's quota.
+        return _make_response(parsed, failures)
+
+    async def _require_leaders(self, topic: Topic) -> None:
+        """Raise NotLeaderError unless all of several partitions have leaders.
+
+        Otherwise each retry would store its points once more in the partitions that do have one.
+        """
+
+        def find_leaderless() -> int | None:
+            indexes = range(topic.partition_count)
+            return next((one for one in indexes if self._node.partitions.get_leader(topic, one)[0] < 0), None)
+
+        if topic.partition_count == 1 or find_leaderless() is None:
+            return
+        await self._node.leaders.wait_for_leaders([topic])
+        if (index := find_leaderless()) is not None:
+            raise self._node.leaders.explain_error(topic, index, NotLeaderError(is_rejected=True))
+
+    async def _parse(self, topic: Topic, body: bytes, unit_ns: int) -> ParsedWrite:
+        limits = known_limits(self._node.streams, topic, self._now_ms())
+        parse = partial(parse_write, body, unit_ns, limits, self._body_bytes_max)
+        inline_bytes_max = INLINE_BYTES_MAX_PURE if kernel.compiled is None else INLINE_BYTES_MAX
+        if len(body) <= inline_bytes_max and not is_compressed(body):
+            return parse()
+        return await anyio.to_thread.run_sync(parse, limiter=self._limiter)
+
+
+def _make_response(parsed: ParsedWrite, failures: Sequence[Exception]) -> Response:
+    # The records of a batch share one error object.
+    errors = list(dict.fromkeys(failures))
+    for error in errors:
+        if classify_error(error).status not in PERMANENT_STATUSES:
+            stored = f"{len(parsed.records) - len(failures)} of {len(parsed.records)} points are known to be stored."
+            return problem_response(503, "SERVICE_UNAVAILABLE", f"{error} {stored}")
+    if not (dropped_count := parsed.dropped_count + len(failures)):
+        return Response(status_code=204)
+    causes = " ".join([*parsed.causes, *map(str, errors[:1])])
+    return problem_response(400, "INVALID_RECORD", f"partial write: {causes} dropped={dropped_count}")

@@ -1,0 +1,104 @@
+"""Parses the parameters of InfluxDB requests: the topic, the precision, credentials and `CREATE DATABASE`.
+
+Unknown parameters are ignored, as in InfluxDB, because an agent drops its data on status 400.
+"""
+
+import re
+from base64 import b64encode
+from collections.abc import Mapping
+from typing import Final
+
+from sharding.errors import InvalidTopicError
+from sharding.topics.names import check_topic_name
+
+from ..problems import HttpError
+
+WRITE_V1_NAMES: Final = frozenset(("db", "rp", "precision", "u", "p"))
+WRITE_V2_NAMES: Final = frozenset(("bucket", "precision"))
+UNITS_NS: Final = {
+    **dict.fromkeys(("ns", "n"), 1),
+    **dict.fromkeys(("us", "u", "µ"), 10**3),
+    "ms": 10**6,
+    "s": 10**9,
+    "m": 60 * 10**9,
+    "h": 3_600 * 10**9,
+}
+"""The nanoseconds in one unit of each precision. InfluxDB 1 and 2 spell some of them differently."""
+DEFAULT_POLICIES: Final = frozenset(("", "autogen", "default"))
+"""Names of the retention policy that every InfluxDB database starts with."""
+STATEMENT_BYTES_MAX: Final = 8 * 1024
+UNSUPPORTED_STATEMENT: Final = (
+    "The only supported InfluxQL statement is CREATE DATABASE, sent with POST. To query points, use SQL at /api/v1/sql."
+)
+
+_CREATE_DATABASE: Final = re.compile(
+    r'CREATE\s+DATABASE\s+(?:IF\s+NOT\s+EXISTS\s+)?(?:"(?P<quoted>(?:[^"\\]|\\.)*)"|(?P<plain>\w+))(?P<rest>.*)',
+    re.IGNORECASE | re.DOTALL,
+)
+
+
+def parse_database(parameters: Mapping[str, str]) -> str:
+    """Return the topic that the `db` and `rp` of /write name. Raises: HttpError 400."""
+    if not (database := parameters.get("db")):
+        raise HttpError(400, "The db parameter is required. It names the topic to write to.")
+    return _make_topic_name(database, parameters.get("rp", ""))
+
+
+def parse_bucket(parameters: Mapping[str, str]) -> str:
+    """Return the topic that the `bucket` of /api/v2/write names, which may be `db/rp`. Raises: HttpError 400."""
+    database, _, policy = parameters.get("bucket", "").partition("/")
+    if not database:
+        raise HttpError(400, "The bucket parameter is required. It names the topic to write to.")
+    return _make_topic_name(database, policy)
+
+
+def parse_precision(parameters: Mapping[str, str]) -> int:
+    """Return the nanoseconds in one unit of the request's timestamps. Raises: HttpError 400."""
+    precision = parameters.get("precision") or "ns"
+    if precision not in UNITS_NS:
+        raise HttpError(400, f"The precision {precision[:20]!r} is invalid. Use ns, us, ms, s, m or h.")
+    return UNITS_NS[precision]
+
+
+def parse_create_database(statement: str) -> str:
+    """Return the topic that a CREATE DATABASE statement names.
+
+    Raises HttpError 400 for any other statement, without quoting it, because it may contain a password.
+    """
+    if (found := _CREATE_DATABASE.fullmatch(statement.strip().removesuffix(";"))) is None:
+        raise HttpError(400, UNSUPPORTED_STATEMENT)
+    if found["rest"].strip():
+        raise HttpError(
+            400,
+            "CREATE DATABASE takes only a name, and no WITH clause or further statement. To limit how long points are"
+            " kept, set the topic's retention.ms.",
+        )
+    return _make_topic_name(found["plain"] or found["quoted"], "")
+
+
+def translate_credentials(authorization: str, parameters: Mapping[str, str]) -> str | None:
+    """Return the standard `Authorization` header for InfluxDB's forms of credentials, or None if there are none.
+
+    As in InfluxDB 1.8, `u` and `p` take precedence, and a token may be `USER:PASSWORD`. Any other token is passed on as
+    an OAuth token, which never contains a colon.
+    """
+    scheme, _, token = authorization.partition(" ")
+    if parameters.get("u") and parameters.get("p"):
+        credentials = f"{parameters['u']}:{parameters['p']}".encode()
+    elif scheme.lower() != "token" or not token:
+        return None
+    elif ":" in token:
+        # Header values arrive as Latin-1, so this restores the bytes that were sent.
+        credentials = token.encode("latin-1")
+    else:
+        return f"Bearer {token}"
+    return f"Basic {b64encode(credentials).decode()}"
+
+
+def _make_topic_name(database: str, policy: str) -> str:
+    name = database if policy in DEFAULT_POLICIES else f"{database}.{policy}"
+    try:
+        check_topic_name(name)
+    except InvalidTopicError as error:
+        raise HttpError(400, f"A database or bucket is a topic, and needs a valid topic name. {error}") from error
+    return name

@@ -1,0 +1,92 @@
+"""Converts the body of a write into records, and leaves out the points that the topic would reject.
+
+A record's value is a point with its time in nanoseconds, and its key is the point's series. The partition's leader
+rejects whole batches, so its limits are applied here first, to keep one bad point from failing its neighbours.
+"""
+
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from sharding.topics.batch_builder import RecordColumns
+from store.decoding.line_protocol import Points, split_points
+from store.model.blocks import BoolArray
+from store.model.byte_spans import Spans
+
+from ...files.errors import FileError, FileTooLargeError
+from ...files.options import ReadOptions
+from ...files.topic_limits import FRAMING_BYTES, TopicLimits, find_time_problem, format_time
+from ..problems import HttpError
+from ..record_bodies import OBJECT_BYTES, RECORDS_MAX, is_compressed
+
+TIME_PATH: Final = "time"
+CAUSES_MAX: Final = 10
+
+
+class ParsedWrite(NamedTuple):
+    """The records to store, an estimate of their memory, and the number of dropped lines with the first causes."""
+
+    records: RecordColumns
+    size_bytes: int
+    dropped_count: int
+    causes: list[str]
+
+
+def parse_write(body: bytes, unit_ns: int, limits: TopicLimits, bytes_max: int) -> ParsedWrite:
+    """Parse a body that may decompress to `bytes_max`. Raises: HttpError 400, 413."""
+    text = _decompress(body, bytes_max) if is_compressed(body) else body
+    if text.count(b"\n", 0, -1) >= RECORDS_MAX:
+        raise HttpError(413, f"The request has more than {RECORDS_MAX} lines. Send them in several requests.")
+    points = split_points(text, default_time_ns=limits.now_ms * 10**6 // unit_ns * unit_ns, unit_ns=unit_ns)
+    sizes = points.values.ends - points.values.starts + points.series.ends - points.series.starts
+    is_too_large = sizes > limits.batch_bytes_max - FRAMING_BYTES
+    is_dropped = is_too_large | _find_bad_times(points, limits)
+    dropped = np.flatnonzero(is_dropped)
+    causes = [f"unable to parse: {one.message}" for one in points.bad_lines]
+    for row in dropped[:CAUSES_MAX].tolist():
+        if is_too_large[row]:
+            cause = (
+                f"the point and its series key take {sizes[row]} bytes, and the topic accepts"
+                f" {limits.batch_bytes_max - FRAMING_BYTES}: shorten it, or raise the topic's max.message.bytes"
+            )
+        else:
+            time_ms = int(points.timestamps_ms[row])
+            problem = find_time_problem(limits, time_ms) if time_ms >= 0 else "is before 1970: correct it"
+            cause = f"the timestamp {format_time(time_ms)} {problem}"
+        causes.append(f"Line {points.lines[row]}: {cause}.")
+    is_kept = ~is_dropped
+    records = RecordColumns(
+        _select(points.values, is_kept).to_list(),
+        _select(points.series, is_kept).to_list(),
+        # A negative time remains only if the leader replaces it.
+        np.maximum(points.timestamps_ms[is_kept], 0).tolist(),
+    )
+    size_bytes = int(sizes[is_kept].sum()) + OBJECT_BYTES * len(records)
+    return ParsedWrite(records, size_bytes, points.bad_count + len(dropped), causes[:CAUSES_MAX])
+
+
+def _decompress(body: bytes, bytes_max: int) -> bytes:
+    from ...files.decompression import DecompressingReader  # imported lazily, because it loads pyarrow
+
+    try:
+        with DecompressingReader(body, ReadOptions(bytes_max=bytes_max)) as reader:
+            return reader.read()
+    except FileTooLargeError as error:
+        raise HttpError(413, f"The body decompresses to more than {bytes_max} bytes. Send smaller batches.") from error
+    except FileError as error:
+        raise HttpError(400, f"Cannot read the body: {error}") from error
+
+
+def _find_bad_times(points: Points, limits: TopicLimits) -> BoolArray:
+    """Return which points have a time that the topic does not accept. None has if event time has another source."""
+    times_ms = points.timestamps_ms
+    if limits.is_log_append_time or limits.event_time_configs.get("event.time.path", TIME_PATH) != TIME_PATH:
+        return np.zeros(len(times_ms), np.bool_)
+    least_ms = max(0, limits.now_ms - limits.before_max_ms)
+    if limits.watermark_ms is not None:
+        least_ms = max(least_ms, limits.watermark_ms + 1)
+    return (times_ms < least_ms) | (times_ms - limits.now_ms > limits.after_max_ms)
+
+
+def _select(spans: Spans, is_kept: BoolArray) -> Spans:
+    return Spans(spans.data, spans.starts[is_kept], spans.ends[is_kept])
