@@ -60,7 +60,8 @@ def build_document() -> Json:
     paths: dict[str, Json] = {}
     for name, operation in OPERATIONS.items():
         method, path = name.split(" ")
-        found = paths.setdefault(path if path in UNPREFIXED_PATHS else API + path, {})
+        is_prefixed = path not in UNPREFIXED_PATHS and operation.error_type is None
+        found = paths.setdefault(API + path if is_prefixed else path, {})
         found[method.lower()] = _operation(name, operation)
     return {
         "openapi": "3.1.0",
@@ -93,6 +94,8 @@ def list_statuses(name: str) -> set[int]:
     """Return all HTTP statuses that an operation can respond with."""
     operation, path = OPERATIONS[name], name.split(" ")[1]
     found = {operation.status, *operation.other_statuses, 421, 500, 503}
+    if operation.error_type is not None:
+        return found
     if ROUTE_PERMISSIONS[name] != OPEN:
         found |= {401, 403, 429}
     if not name.startswith("GET "):
@@ -112,7 +115,7 @@ def list_statuses(name: str) -> set[int]:
 
 def _body_types() -> Iterator[type[msgspec.Struct]]:
     for one in OPERATIONS.values():
-        yield from (kind for kind in (one.response, one.body) if kind is not None)
+        yield from (kind for kind in (one.response, one.body, one.error_type) if kind is not None)
 
 
 def _any_schema(kind: type[object]) -> Json:
@@ -161,7 +164,7 @@ def _parameter(operation_name: str, name: str, operation: ApiOperation) -> Json:
     if name in CHOICES:
         schema["enum"] = list(CHOICES[name])
     schema |= INTEGER_PARAMETERS.get((operation_name, name), {})
-    description = DESCRIPTION_OVERRIDES.get(operation_name, {}).get(name, PARAMETERS[name])
+    description = DESCRIPTION_OVERRIDES.get(operation_name, {}).get(name) or PARAMETERS[name]
     found: Json = {"name": name, "in": "query", "description": description, "schema": schema}
     return found | ({"required": True} if name in operation.required else {})
 
@@ -185,9 +188,12 @@ def _response(status: int, operation: ApiOperation) -> Json:
     found: Json = {"description": HTTPStatus(status).phrase}
     has_result_body = status in {operation.status, 201, 202} or (status == 503 and status in operation.other_statuses)
     content: dict[str, Json] = {}
-    if not has_result_body:
-        content = {} if status == 204 else {PROBLEM: {"schema": _schema(Problem)}}
-    else:
+    if operation.error_type is not None and status >= 400:
+        # The listener itself rejects some requests before they reach a route.
+        content = {JSON: {"schema": _schema(operation.error_type)}, PROBLEM: {"schema": _schema(Problem)}}
+    elif not has_result_body and status >= 300:
+        content = {PROBLEM: {"schema": _schema(Problem)}}
+    elif status != 204:
         if operation.response is not None:
             content[JSON] = {"schema": _schema(operation.response)}
         content |= {media: {} for media in operation.media}

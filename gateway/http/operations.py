@@ -18,6 +18,8 @@ from ..files.envelopes import RecordEnvelope
 from ..files.topic_limits import TopicLimits
 from . import response_models as models
 from .console_login import LoginWanted
+from .influx.parameters import CREATE_NAMES, WRITE_V1_NAMES, WRITE_V2_NAMES
+from .influx.protocol import InfluxV1Problem, InfluxV2Problem
 from .parameters import (
     AGGREGATE_NAMES,
     EVENTS_NAMES,
@@ -72,6 +74,9 @@ class ApiOperation(NamedTuple):
     `response` is the JSON response type, if any, and `media` lists the other response media types. `other_statuses`
     adds to the common statuses. `parameters` are the query parameters, of which `required` must be given. `body` is the
     JSON request type, and `files` lists the other request media types.
+
+    An operation of another product's API has that product's `error_type`. Its path has no prefix, and `other_statuses`
+    lists all statuses of its own errors.
     """
 
     summary: str
@@ -83,6 +88,7 @@ class ApiOperation(NamedTuple):
     other_statuses: tuple[int, ...] = ()
     required: frozenset[str] = frozenset()
     files: tuple[str, ...] = ()
+    error_type: type[msgspec.Struct] | None = None
 
 
 ROW_MEDIA_TYPES: Final = (
@@ -93,6 +99,7 @@ ROW_MEDIA_TYPES: Final = (
 )
 FOLLOW_MEDIA_TYPES: Final = (*ROW_MEDIA_TYPES, "text/event-stream")
 WRITE_STATUSES: Final = (409, 504)
+INFLUX_WRITE_STATUSES: Final = (400, 401, 403, 404, 413, 415, 500, 503)
 
 OPERATIONS: Final[Mapping[str, ApiOperation]] = {
     "GET /": ApiOperation("Open the web console", media=("text/html",)),
@@ -105,6 +112,43 @@ OPERATIONS: Final[Mapping[str, ApiOperation]] = {
         other_statuses=(503,),
     ),
     "GET /metrics": ApiOperation("Get Prometheus metrics", media=("text/plain", "application/openmetrics-text")),
+    "POST /write": ApiOperation(
+        "Write points in line protocol, as in InfluxDB 1",
+        status=204,
+        parameters=WRITE_V1_NAMES,
+        other_statuses=INFLUX_WRITE_STATUSES,
+        required=frozenset(("db",)),
+        files=("text/plain",),
+        error_type=InfluxV1Problem,
+    ),
+    "POST /api/v2/write": ApiOperation(
+        "Write points in line protocol, as in InfluxDB 2",
+        status=204,
+        parameters=WRITE_V2_NAMES,
+        other_statuses=INFLUX_WRITE_STATUSES,
+        required=frozenset(("bucket",)),
+        files=("text/plain",),
+        error_type=InfluxV2Problem,
+    ),
+    "GET /ping": ApiOperation(
+        "Check readiness, as in InfluxDB",
+        status=204,
+        parameters=frozenset(("verbose",)),
+        media=("application/json",),
+        other_statuses=(200, 503),
+        error_type=InfluxV1Problem,
+    ),
+    "GET /query": ApiOperation(
+        "Report that InfluxQL queries are not supported", status=400, error_type=InfluxV1Problem
+    ),
+    "POST /query": ApiOperation(
+        "Create a topic for line protocol with InfluxQL's CREATE DATABASE",
+        parameters=CREATE_NAMES,
+        media=("application/json",),
+        other_statuses=(400, 401, 403, 413, 500, 503),
+        files=("application/x-www-form-urlencoded",),
+        error_type=InfluxV1Problem,
+    ),
     "GET /login": ApiOperation("Get the current user", models.LoginAnswer, other_statuses=(401, 429)),
     "POST /login": ApiOperation(
         "Log in and receive a session cookie", models.LoginAnswer, body=LoginWanted, other_statuses=(401,)

@@ -15,6 +15,7 @@ from ..problems import HttpError
 
 WRITE_V1_NAMES: Final = frozenset(("db", "rp", "precision", "u", "p"))
 WRITE_V2_NAMES: Final = frozenset(("bucket", "precision"))
+CREATE_NAMES: Final = frozenset(("q", "u", "p"))
 UNITS_NS: Final = {
     **dict.fromkeys(("ns", "n"), 1),
     **dict.fromkeys(("us", "u", "µ"), 10**3),

@@ -14,6 +14,7 @@ from gateway.authentication.request_auth import AuthServices
 from gateway.http.app import NOT_IMPLEMENTED_PATHS
 from gateway.http.authorization import OPEN, ROUTE_PERMISSIONS
 from gateway.http.middleware import RequestMiddleware
+from gateway.http.operations import OPERATIONS
 from sharding.access.interfaces import (
     ANONYMOUS,
     CLUSTER_NAME,
@@ -162,6 +163,9 @@ NAMED = {"{topic}": "t", "{group}": "g", "{user}": "u", "{shard}": "1"}
 BODIES = {"POST /topics": {"name": "new"}, "PATCH /topics/{topic}": {"partitions": 9}}
 OPEN_TO_ALL = {name for name, need in ROUTE_PERMISSIONS.items() if need == OPEN} | {"GET /cluster"}
 
+# These have other error bodies, and their own tests of authorization.
+OTHER_APIS = {name for name, operation in OPERATIONS.items() if operation.error_type is not None}
+
 
 def list_routes(app: Starlette) -> list[Route]:
     mounted = [one for mount in app.routes if isinstance(mount, Mount) for one in mount.routes or []]
@@ -183,7 +187,7 @@ def test_every_route_has_an_entry_in_the_permission_table() -> None:
     assert served == ROUTE_PERMISSIONS.keys()
 
 
-@pytest.mark.parametrize("name", sorted(ROUTE_PERMISSIONS.keys() - OPEN_TO_ALL))
+@pytest.mark.parametrize("name", sorted(ROUTE_PERMISSIONS.keys() - OPEN_TO_ALL - OTHER_APIS))
 async def test_a_request_without_a_matching_acl_is_denied(name: str) -> None:
     """Check for 401 without a login and 403 with the missing permission. Neither reveals whether a topic exists."""
     api = await make_secured_api()

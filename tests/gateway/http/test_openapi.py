@@ -55,6 +55,8 @@ def test_documented_requests_are_accepted() -> None:
             "lines",
         }
     for name, operation in found.items():
+        if API not in name:
+            continue
         method, path = name.replace("{topic}", "t").split()
         needed = [one["name"] for one in operation["parameters"] if one["in"] == "query" and one.get("required")]
         # The fake node does not support SQL.
