@@ -12,7 +12,7 @@ from sharding.access.interfaces import Operation, Requester
 from sharding.api.node import NodeApi
 from sharding.api.topics import NewTopic, Topic
 from sharding.errors import InvalidConfigError, TopicExistsError
-from sharding.topics.configs import get_config
+from sharding.topics.configs import reads_lines
 from store.inspection.fix_commands import topics_command
 
 from ...audit import AuditLog, AuditOutcome
@@ -61,11 +61,9 @@ class Databases:
         topic = await self._node.topic_admin.find_topic(name) or await self._create(name, requester)
         if topic.is_internal:
             raise HttpError(400, f"{name!r} is a view or an internal topic, which is read-only. Choose another name.")
-        if not _has_line_format(topic):
+        if not reads_lines(topic.configs):
             command = topics_command("alter", name, LINE_FORMAT_OPTIONS)
-            raise HttpError(
-                400, f"Topic {name!r} does not store line protocol. Choose another name, or run: {command}"
-            )
+            raise HttpError(400, f"Topic {name!r} does not store line protocol. Choose another name, or run: {command}")
         return topic
 
     async def _create(self, name: str, requester: Requester) -> Topic:
@@ -79,7 +77,7 @@ class Databases:
         raise HttpError(503, f"Topic {name!r} was not created within {CREATION_DEADLINE_S:g} s. Retry later.")
 
     async def _create_within_limit(self, name: str, requester: Requester) -> Topic:
-        if (count := sum(map(_has_line_format, self._node.topics.all()))) >= self._topics_max:
+        if (count := sum(reads_lines(one.configs) for one in self._node.topics.all())) >= self._topics_max:
             raise TopicNotCreatedError(
                 name, f"the cluster has {count} topics with line protocol and influx_topics_max is {self._topics_max}"
             )
@@ -99,7 +97,3 @@ class Databases:
             raise
         self._audit.record(principal, requester.host, action, AuditOutcome.DONE)
         return topic
-
-
-def _has_line_format(topic: Topic) -> bool:
-    return get_config(topic.configs, "value.format") == "line"

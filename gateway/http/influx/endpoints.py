@@ -161,5 +161,5 @@ def _make_response(parsed: ParsedWrite, failures: Sequence[Exception]) -> Respon
             return problem_response(503, "SERVICE_UNAVAILABLE", f"{error} {stored}")
     if not (dropped_count := parsed.dropped_count + len(failures)):
         return Response(status_code=204)
-    causes = " ".join([*parsed.causes, *map(str, errors[:1])])
+    causes = "; ".join([*parsed.causes, *map(str, errors[:1])])
     return problem_response(400, "INVALID_RECORD", f"partial write: {causes} dropped={dropped_count}")

@@ -42,7 +42,7 @@ def parse_write(body: bytes, unit_ns: int, limits: TopicLimits, bytes_max: int) 
     is_too_large = sizes > limits.batch_bytes_max - FRAMING_BYTES
     is_dropped = is_too_large | _find_bad_times(points, limits)
     dropped = np.flatnonzero(is_dropped)
-    causes = [f"unable to parse: {one.message}" for one in points.bad_lines]
+    causes = [f"unable to parse {one.text!r} in {one.message}" for one in points.bad_lines]
     for row in dropped[:CAUSES_MAX].tolist():
         if is_too_large[row]:
             cause = (
@@ -53,7 +53,7 @@ def parse_write(body: bytes, unit_ns: int, limits: TopicLimits, bytes_max: int) 
             time_ms = int(points.timestamps_ms[row])
             problem = find_time_problem(limits, time_ms) if time_ms >= 0 else "is before 1970: correct it"
             cause = f"the timestamp {format_time(time_ms)} {problem}"
-        causes.append(f"Line {points.lines[row]}: {cause}.")
+        causes.append(f"line {points.lines[row]}: {cause}")
     is_kept = ~is_dropped
     records = RecordColumns(
         _select(points.values, is_kept).to_list(),
