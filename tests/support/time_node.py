@@ -54,6 +54,7 @@ class TimeNode:
     """A started node; `services` are its time services."""
 
     def __init__(self, instance: NodeInstance, clock: FakeClock) -> None:
+        self.instance = instance
         self.node = instance.node
         self.clock = clock
         self.services = instance.services

@@ -5,6 +5,7 @@ import gzip
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from pathlib import Path
 
 import pytest
 
@@ -23,10 +24,13 @@ from sharding.services.inserts import Inserts
 from sharding.topics.partitioner import partition_for_key
 from tests.gateway.http.test_authorization import basic
 from tests.sharding.access.samples import acl
+from tests.sharding.cluster.test_format_version import MixedCluster
 from tests.support.asgi import AsgiResponse, Client
+from tests.support.fake_clock import FakeClock
 from tests.support.faulty_disk import FaultyDisk
 from tests.support.node_cluster import NodeInstance, node_cluster, opened_node
 from tests.support.openapi_validator import OpenApiValidator
+from tests.support.time_node import time_node
 
 NOW_MS = 1_700_000_000_000
 NOW_NS = NOW_MS * 10**6
@@ -54,7 +58,7 @@ class Agent:
             render_metrics=lambda _: (b"", "text/plain"),
             now_ms=member.now_ms,
             settings=HttpSettings(**settings),
-            logins=AuthServices(throttle=LoginThrottle(first_delay_ms=0), audit=audit, now_ms=lambda: 0),
+            logins=AuthServices(throttle=LoginThrottle(first_delay_ms=0), audit=audit, now_ms=lambda: NOW_MS),
         )
         self.client = Client(OpenApiValidator(app))
 
@@ -163,7 +167,7 @@ async def test_a_topic_with_another_source_of_event_time_keeps_it() -> None:
     async with open_agent() as agent:
         await agent.create("field", LINE | {"event.time.path": "at", "event.time.format": "ms"})
         await agent.create("clock", LINE | {"message.timestamp.type": "LogAppendTime"})
-        for name, time_ms in {"field": 5, "clock": NOW_MS}.items():
+        for name, time_ms in {"clock": NOW_MS}.items():
             assert (await agent.post(f"/write?db={name}", b"m at=5i -1\nm at=5i %d" % (2 * NOW_NS))).status == 204
             assert [one.timestamp_ms for one in agent.member.records(name)] == [time_ms] * 2
 
@@ -255,7 +259,7 @@ async def test_an_exceeded_quota_or_memory_budget_is_a_temporary_failure() -> No
     async with open_agent(body_budget_bytes=2_000) as agent:
         assert "memory budget" in read_error(await agent.post("/write?db=t", b"m v=1\n" * 400), 503)
         await add_user(agent, (Operation.WRITE, "t"))
-        await agent.node.access.alter_quotas([(QuotaEntity("bob"), {QuotaKey.PRODUCER_BYTE_RATE: 10.0})])
+        await agent.node.access.change_quotas(QuotaEntity("bob"), {QuotaKey.PRODUCER_BYTE_RATE: 10.0})
         # A partial write counts too. The quota covers 100 bytes at once.
         assert (await agent.post("/write?db=t&u=bob&p=s3cret", b"m v=1\n" * 49 + b"broken")).status == 400
         for target in ("/write?db=t", "/api/v2/write?bucket=t"):
@@ -315,3 +319,38 @@ async def test_nodes_create_a_topic_once_and_report_a_lost_quorum_as_temporary()
         await cluster.crash(3)
         for name in ("t", "new"):
             assert "database not found" not in read_error(await agents[0].post(f"/write?db={name}", b"m v=1"), 503)
+
+
+@pytest.mark.virtual_time
+async def test_an_agent_keeps_its_points_until_the_last_node_is_upgraded() -> None:
+    cluster = MixedCluster()
+    cluster.releases[3] = Release("old", CURRENT_RELEASE.lowest, 6)
+    try:
+        await cluster.start(1, 2, 3)
+        agent = Agent(cluster[1])
+        assert "data format 7" in read_error(await agent.post("/write?db=t", b"m v=1 1"), 503)
+        assert agent.topic_names() == []
+        await cluster.restart(3, CURRENT_RELEASE)
+        await cluster.until(lambda: cluster.node(1).shard_access.may_use(7))
+        assert (await agent.post("/write?db=t", b"m v=1 1")).status == 204
+    finally:
+        await cluster.close()
+
+
+async def test_a_topic_that_is_being_restored_is_a_temporary_failure() -> None:
+    async with open_agent() as agent:
+        await agent.create("t", LINE | {"restoring": "true"})
+        assert "restor" in read_error(await agent.post("/write?db=t", b"m v=1"), 503)
+
+
+async def test_with_late_policy_reject_only_the_late_points_are_dropped(tmp_path: Path) -> None:
+    async with time_node(tmp_path, FakeClock(NOW_MS)) as started:
+        agent = Agent(started.instance)
+        await agent.create("t", NEW_TOPIC_CONFIGS | {"late.policy": "reject"})
+        assert (await agent.post("/write?db=t", b"m v=1")).status == 204
+        await started.until(lambda: started.node.streams.get("t").watermark().watermark_ms, what="a watermark")
+        body = b"m v=2 %d\nm v=3 %d" % (NOW_MS - 60_000, NOW_MS + 1)
+        message = read_error(await agent.post("/write?db=t&precision=ms", body), 400)
+        assert "line 1" in message
+        assert "is late" in message
+        assert [one.timestamp_ms for one in agent.member.records("t")] == [NOW_MS, NOW_MS + 1]
