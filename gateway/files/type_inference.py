@@ -29,7 +29,15 @@ from .errors import FileError
 from .local_times import append_offsets, lacks_zone, local_to_utc, localize_times
 from .options import UNITS
 from .time_json import format_timestamps
-from .value_formats import NULL_STRINGS, TIME_FORMATS, VALUE_FORMATS, ValueFormat, ValueKind, parse_times_of_day
+from .value_formats import (
+    NULL_STRINGS,
+    TIME_FORMATS,
+    VALUE_FORMATS,
+    ValueFormat,
+    ValueKind,
+    count_non_times,
+    parse_times_of_day,
+)
 
 RowLocator = Callable[[int], str]
 """Returns the location of a zero-based row for messages, such as "line 7"."""
@@ -278,6 +286,8 @@ class TextColumn:
         self._has_gap |= cells.null_count > 0
         if self.sample is None and cells.null_count < len(cells):
             self.sample = cells.drop_null()[0].as_py()
+        if self._rules_out_times(cells):
+            self._candidates, self._has_hours = [], False
         self._has_hours = self._has_hours and parse_times_of_day(cells).null_count == cells.null_count
         parsed: dict[str, pa.Array] = {}
         for candidate in self._candidates:
@@ -300,6 +310,15 @@ class TextColumn:
         likely = [candidate for candidate in self._candidates if candidate.miss_count <= candidate.hit_count]
         if likely or self._declared is None:
             self._candidates = likely
+
+    def _rules_out_times(self, cells: pa.Array) -> bool:
+        """Return whether only time formats are left, and the cells drop them all. That saves trying each format."""
+        kinds = {candidate.form.kind for candidate in self._candidates}
+        if self._declared is not None or kinds != {ValueKind.TIME}:
+            return False
+        lead = max(candidate.hit_count - candidate.miss_count for candidate in self._candidates)
+        miss_count = count_non_times(cells)
+        return miss_count > lead + len(cells) - cells.null_count - miss_count
 
     def _parse(self, form: ValueFormat, cells: pa.Array) -> pa.Array:
         """Parse cells in a format. If the column has a declared type, numbers out of a double's range do not fit."""

@@ -154,6 +154,15 @@ def _parse_iso(texts: pa.Array) -> pa.Array:
     return _make_time_parser("iso")(texts)
 
 
+def count_non_times(texts: pa.Array) -> int:
+    """Count the texts that start unlike any time or time of day, and that do not stand for a missing value."""
+    counted = texts.drop_null().value_counts()
+    distinct = counted.field("values")
+    may_be_time = pc.match_substring_regex(distinct, r"^(?: *\d|[A-Za-z]{3,}[.,]? )")
+    is_null = pc.is_in(pc.utf8_lower(distinct), value_set=NULL_STRINGS)
+    return pc.sum(counted.field("counts").filter(pc.invert(pc.or_(may_be_time, is_null)))).as_py() or 0
+
+
 def parse_times_of_day(texts: pa.Array) -> pa.Array:
     """Parse times of day such as 9:30, 09:30:00.5, 9:30 PM and 093000 to microseconds since midnight."""
     with_colons = pc.replace_substring_regex(texts, r"^(\d{1,2})(\d\d)(\d\d)$", r"\1:\2:\3")

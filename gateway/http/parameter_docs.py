@@ -55,6 +55,7 @@ PARAMETERS: Final[Mapping[str, str]] = {
     "part": "If true, the body is only a part of the file, and more follows.",
     "partition": "The partition number.",
     "permission": "The permission type: allow or deny.",
+    "positions": "If false, the response has only the count of records instead of the position of each.",
     "principal": "The principal, such as User:alice.",
     "q": "The SQL statement.",
     "resource_type": "The resource type, such as topic, group or cluster.",
@@ -97,7 +98,7 @@ INTEGER_PARAMETERS: Final[Mapping[tuple[str, str], Mapping[str, object]]] = {
     ("GET /topics/{topic}/ticks", "after"): {"type": "integer", "minimum": 0},
 }
 """The schemas of integer parameters, by operation and parameter name."""
-BOOLEAN_PARAMETERS: Final = frozenset(("follow", "part"))
+BOOLEAN_PARAMETERS: Final = frozenset(("follow", "part", "positions"))
 CHOICES: Final[Mapping[str, tuple[str, ...]]] = {
     **FILE_CHOICES,
     "ack": ACKS,

@@ -81,7 +81,7 @@ FILE_MEDIA_TYPES: Final = (
 """The best-known media type of each supported format, as listed in the OpenAPI document."""
 FILE_CHOICES: Final = {"decimal": (".", ","), "dates": (DAY_FIRST, MONTH_FIRST), "unit": tuple(UNITS)}
 FILE_PARAMETERS: Final = frozenset(("time", "key", "text", "mixed", "unit", "decimal", "dates", "sheet"))
-RECORDS_NAMES: Final = FILE_PARAMETERS | {"rows", "ack"}
+RECORDS_NAMES: Final = FILE_PARAMETERS | {"rows", "ack", "positions"}
 _ROWS = re.compile(r"(\d{1,9})-(\d{1,9})", re.ASCII)
 
 
@@ -99,6 +99,7 @@ class BodySpec:
     """How to read a request body, according to its headers and query parameters.
 
     `is_plain` means that the body is cheap to parse. `rows` selects a range of rows, or all if it is None.
+    `has_positions` means that the response lists the position of each record.
     """
 
     form: str
@@ -106,6 +107,7 @@ class BodySpec:
     is_plain: bool
     rows: slice | None = None
     ack: Ack = "quorum"
+    has_positions: bool = True
 
 
 def parse_body_spec(
@@ -148,7 +150,9 @@ def parse_body_spec(
     is_plain = form in {"json", "lines"} and not content_encoding and options.encoding is None and rows is None
     if (ack := given.get("ack", "quorum")) not in ACKS:
         raise HttpError(400, f"ack: {ack!r} must be one of {', '.join(ACKS)}.")
-    return BodySpec(form, options, is_plain, rows, ack)
+    if (positions := given.get("positions", "true")) not in {"true", "false"}:
+        raise HttpError(400, f"positions: {positions!r} must be true or false.")
+    return BodySpec(form, options, is_plain, rows, ack, has_positions=positions == "true")
 
 
 def file_options(given: Mapping[str, str]) -> ReadOptions:
@@ -211,7 +215,9 @@ def records_bytes(records: Sequence[NewRecord]) -> int:
 def _columns_bytes(
     values: Sequence[bytes | None], keys: Sequence[bytes | None], headers: Iterable[RecordHeaders]
 ) -> int:
-    header_bytes = sum(OBJECT_BYTES + len(name) + len(value or b"") for name, value in chain.from_iterable(headers))
+    header_bytes = sum(
+        OBJECT_BYTES + len(name) + len(value or b"") for name, value in chain.from_iterable(filter(None, headers))
+    )
     return OBJECT_BYTES * len(values) + sum(map(len, filter(None, chain(values, keys)))) + header_bytes
 
 

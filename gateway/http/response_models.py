@@ -54,11 +54,12 @@ class RecordPlace(msgspec.Struct):
 class RecordsAnswer(msgspec.Struct):
     """The partition and offset of each record, in request order.
 
-    A buffered record has offset -1 and is flushed within `rpo_ms`.
+    A buffered record has offset -1 and is flushed within `rpo_ms`. With `positions=false`, `count` replaces `records`.
     """
 
     ack: Literal["quorum", "buffer"]
-    records: list[RecordPlace]
+    records: list[RecordPlace] = []
+    count: int = 0
     rpo_ms: int = 0
 
 

@@ -9,10 +9,13 @@ With `ack="buffer"`, the batches go to the leaders' write buffers instead (see `
 from memory.
 """
 
+from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from itertools import count, repeat
+from operator import setitem
+from typing import NamedTuple
 
 import anyio
 import anyio.lowlevel
@@ -70,6 +73,58 @@ for _result_type in (Stored, Buffered):
     dataclass(_result_type, init=False, repr=False, eq=False, match_args=False)
 
 Outcome = Stored | Exception
+# The outcome of each batch's first record, by its row.
+_BatchOutcomes = dict[int, Outcome]
+
+
+class BatchOutcome(NamedTuple):
+    """The rows of one batch, and the outcome of the first. The others have the next offsets, or the same outcome."""
+
+    rows: Rows
+    first: Outcome
+
+
+@dataclass(frozen=True, slots=True)
+class InsertResult:
+    """The outcomes of an insert by batch, in the order of their first rows. Only `to_list` does work per record."""
+
+    batches: Sequence[BatchOutcome]
+
+    @property
+    def accepted_count(self) -> int:
+        return sum(len(rows) for rows, first in self.batches if isinstance(first, Stored))
+
+    @property
+    def rpo_ms(self) -> int | None:
+        """The time within which buffered records are flushed, or None if no record was buffered."""
+        return next((first.rpo_ms for _, first in self.batches if isinstance(first, Buffered)), None)
+
+    def failures(self) -> list[tuple[Exception, int]]:
+        """Return the error and the number of records of each batch that failed."""
+        return [(first, len(rows)) for rows, first in self.batches if isinstance(first, Exception)]
+
+    def make_token(self, topic: Topic) -> str:
+        """Return a session token (see `Consistency.tokens`) that covers the records known to be stored."""
+        # Records keep their order within a partition, so the last one has the highest offset.
+        last = {
+            first.partition: first.offset + len(rows) - 1
+            for rows, first in self.batches
+            if isinstance(first, Stored) and first.offset != NO_OFFSET
+        }
+        return make_write_token(topic.topic_id.bytes, last.items())
+
+    def to_list(self) -> list[Outcome]:
+        """Return each record's position or error in the order given."""
+        outcomes = [self.batches[0].first] * sum(len(rows) for rows, _ in self.batches) if self.batches else []
+        for rows, first in self.batches:
+            found: Sequence[Outcome] = [first] * len(rows)
+            if isinstance(first, Stored) and first.offset != NO_OFFSET:
+                found = list(map(Stored, repeat(first.partition), range(first.offset, first.offset + len(rows))))
+            if isinstance(rows, range):
+                outcomes[rows.start : rows.stop : rows.step] = found
+            else:
+                deque(map(setitem, repeat(outcomes), rows, found), 0)
+        return outcomes
 
 
 class Inserts:
@@ -88,7 +143,11 @@ class Inserts:
         self._round_robin = count()
 
     async def insert(self, topic: Topic, records: Sequence[NewRecord], ack: Ack = "quorum") -> list[Outcome]:
-        """Insert records, and return each record's position or error in the order given.
+        """Insert records as `insert_batches` does, and return each record's position or error in the order given."""
+        return (await self.insert_batches(topic, records, ack)).to_list()
+
+    async def insert_batches(self, topic: Topic, records: Sequence[NewRecord], ack: Ack = "quorum") -> InsertResult:
+        """Insert records, and return the outcome of each batch that was built from them.
 
         After TimedOutError or NotLeaderError, the record may still have been stored; any other error is a rejection.
         Raises UnknownPartitionError or InvalidTopicError, in which case nothing was stored.
@@ -108,22 +167,21 @@ class Inserts:
         is_small = len(records) <= INLINE_RECORDS_MAX and sum(compute_size_bounds(records)) <= INLINE_BYTES_MAX
         built = build() if is_small else await anyio.to_thread.run_sync(build, limiter=self._limiter)
         partitions = {index: self._find_partition(topic, index) for index in built.partitions}
-        outcomes: list[Outcome] = [TimedOutError("The insert timed out. The record may be stored.")] * len(records)
-        for row, error in built.rejected:
-            outcomes[row] = error
+        timed_out = TimedOutError("The insert timed out. The record may be stored.")
+        outcomes: _BatchOutcomes = {batch.rows[0]: timed_out for batch in built.batches}
         if ack == "buffer":
             await self._buffer(topic, built.batches, outcomes)
         else:
             forward = partial(self._node.forwarding.append, topic)
             await _Appends(outcomes, forward, self._limiter, self._now_ms).run(built.batches, partitions)
+        parts = [BatchOutcome((row,), error) for row, error in built.rejected]
         for batch in built.batches:
-            if isinstance(failure := outcomes[batch.rows[0]], NotLeaderError):
-                explained = self._node.leaders.explain_error(topic, batch.partition, failure)
-                for row in batch.rows:
-                    outcomes[row] = explained
-        return outcomes
+            if isinstance(outcome := outcomes[batch.rows[0]], NotLeaderError):
+                outcome = self._node.leaders.explain_error(topic, batch.partition, outcome)
+            parts.append(BatchOutcome(batch.rows, outcome))
+        return InsertResult(sorted(parts, key=lambda part: part.rows[0]))
 
-    async def _buffer(self, topic: Topic, built: Sequence[BuiltBatch], outcomes: list[Outcome]) -> None:
+    async def _buffer(self, topic: Topic, built: Sequence[BuiltBatch], outcomes: _BatchOutcomes) -> None:
         """Buffer the partitions' batches concurrently, so that a remote leader or a full buffer delays no other."""
         by_partition: dict[int, list[BuiltBatch]] = {}
         for batch in built:
@@ -136,7 +194,7 @@ class Inserts:
                 for batches in by_partition.values():
                     tasks.start_soon(self._buffer_in_order, topic, batches, outcomes)
 
-    async def _buffer_in_order(self, topic: Topic, built: Sequence[BuiltBatch], outcomes: list[Outcome]) -> None:
+    async def _buffer_in_order(self, topic: Topic, built: Sequence[BuiltBatch], outcomes: _BatchOutcomes) -> None:
         """Buffer one partition's batches in order. After a rejection the rest fail too, which preserves the order."""
         index, buffer_batch = built[0].partition, self._node.buffers.buffer_batch
         outcome: Outcome = Buffered(index, NO_OFFSET, get_int_config(topic.configs, "buffer.ms"))
@@ -145,12 +203,12 @@ class Inserts:
                 await anyio.lowlevel.checkpoint()
             try:
                 if isinstance(outcome, Buffered) and not await buffer_batch(topic.topic_id, index, batch.content):
-                    _record_stored(outcomes, batch, await self._node.forwarding.append(topic, index, batch.content))
+                    appended = await self._node.forwarding.append(topic, index, batch.content)
+                    outcomes[batch.rows[0]] = Stored(index, appended.base_offset)
                     continue
             except ShardingError as error:
                 outcome = error
-            for row in batch.rows:
-                outcomes[row] = outcome
+            outcomes[batch.rows[0]] = outcome
 
     def _find_partition(self, topic: Topic, index: int) -> PartitionApi | None:
         """Return the local partition, or None if another node leads it. Raises UnknownPartitionError."""
@@ -190,25 +248,8 @@ class Inserts:
         return {int(index): part.tolist() for index, part in zip(indexes, np.split(rows, starts[1:]), strict=False)}
 
 
-def make_session_token(topic: Topic, outcomes: Sequence[Outcome]) -> str:
-    """Return a session token (see `Consistency.tokens`) that covers the records known to be stored."""
-    # Records keep their order within a partition, so the last one has the highest offset.
-    last = {one.partition: one.offset for one in outcomes if isinstance(one, Stored) and one.offset != NO_OFFSET}
-    return make_write_token(topic.topic_id.bytes, last.items())
-
-
 def list_failures(outcomes: Sequence[Outcome]) -> list[Exception]:
     return [outcome for outcome in outcomes if isinstance(outcome, Exception)]
-
-
-def _record_stored(outcomes: list[Outcome], batch: BuiltBatch, appended: AppendResult) -> None:
-    first, rows = appended.base_offset, batch.rows
-    positions = list(map(Stored, repeat(batch.partition), range(first, first + len(rows))))
-    if isinstance(rows, range):
-        outcomes[rows.start : rows.stop : rows.step] = positions
-        return
-    for row, position in zip(rows, positions, strict=True):
-        outcomes[row] = position
 
 
 Forward = Callable[[int, memoryview], Awaitable[AppendResult]]
@@ -218,7 +259,7 @@ class _Appends:
     """The appends in flight for one insert call. `forward` appends a batch on the partition's leader."""
 
     def __init__(
-        self, outcomes: list[Outcome], forward: Forward, limiter: anyio.CapacityLimiter, now_ms: Callable[[], int]
+        self, outcomes: _BatchOutcomes, forward: Forward, limiter: anyio.CapacityLimiter, now_ms: Callable[[], int]
     ) -> None:
         self._outcomes = outcomes
         self._forward = forward
@@ -244,7 +285,7 @@ class _Appends:
                 self._remote[batch.partition] = [batch]
             elif error is not None:
                 rejected[batch.partition] = error
-                self._fail_rows(batch.rows, error)
+                self._outcomes[batch.rows[0]] = error
             # Validating a batch scans all of its timestamps, so yield to other tasks between batches.
             await anyio.lowlevel.checkpoint()
         self._pending -= 1
@@ -265,17 +306,17 @@ class _Appends:
                 except (ShardingError, BatchError) as error:
                     rejected = error
                 else:
-                    _record_stored(self._outcomes, batch, appended)
+                    self._outcomes[batch.rows[0]] = Stored(batch.partition, appended.base_offset)
                     continue
-            self._fail_rows(batch.rows, rejected)
+            self._outcomes[batch.rows[0]] = rejected
 
     async def _append(self, batch: BuiltBatch, partition: PartitionApi) -> Exception | None:
         def on_done(result: AppendResult | Exception) -> None:
             if isinstance(result, Exception):
                 self._rejected.setdefault(batch.partition, result)
-                self._fail_rows(batch.rows, result)
+                self._outcomes[batch.rows[0]] = result
             else:
-                _record_stored(self._outcomes, batch, result)
+                self._outcomes[batch.rows[0]] = Stored(batch.partition, result.base_offset)
             self._pending -= 1
             if not self._pending:
                 self._done.set()
@@ -290,7 +331,3 @@ class _Appends:
         self._admitted.add(batch.partition)
         self._pending += 1
         return None
-
-    def _fail_rows(self, rows: Sequence[int], error: Exception) -> None:
-        for row in rows:
-            self._outcomes[row] = error

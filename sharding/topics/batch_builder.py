@@ -5,9 +5,13 @@ from bisect import bisect_right
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import accumulate
+from operator import itemgetter, length_hint
 from typing import Final, TypeVar, overload
 
+import numpy as np
+
 from store.encoding.compression import Compression
+from store.model.blocks import Int64Array
 from store.model.events import Record
 from store.records import batches
 
@@ -147,14 +151,19 @@ def _make_column_builder(records: RecordColumns, now_ms: int) -> BuildBatch:
 
 
 def _select_rows(column: list[T], rows: Rows) -> list[T]:
-    return column[rows.start : rows.stop : rows.step] if isinstance(rows, range) else [column[row] for row in rows]
+    if isinstance(rows, range):
+        return column[rows.start : rows.stop : rows.step]
+    return list(itemgetter(*rows)(column)) if len(rows) > 1 else [column[row] for row in rows]
 
 
 def _compute_column_bounds(records: RecordColumns) -> list[int]:
-    values = [RECORD_OVERHEAD_BYTES + (0 if value is None else len(value)) for value in records.values]
-    if records.keys is None:
-        return values
-    return [size + (0 if key is None else len(key)) for size, key in zip(values, records.keys, strict=True)]
+    sizes = _measure_lengths(records.values) + RECORD_OVERHEAD_BYTES
+    return (sizes if records.keys is None else sizes + _measure_lengths(records.keys)).tolist()
+
+
+def _measure_lengths(column: Sequence[bytes | None]) -> Int64Array:
+    """Return the length of each cell, which is 0 for None."""
+    return np.fromiter(map(length_hint, column), np.int64, len(column))
 
 
 def _size_bound(record: NewRecord) -> int:

@@ -14,7 +14,7 @@ from sharding.access.interfaces import Operation, Requester, ResourceType
 from sharding.api.backups import Origin
 from sharding.api.node import NodeApi
 from sharding.api.topics import NewTopic, Topic
-from sharding.services.inserts import Buffered, Inserts, Outcome, Stored, list_failures, make_session_token
+from sharding.services.inserts import BatchOutcome, InsertResult, Inserts, Outcome, Stored
 from sharding.topics.configs import reads_lines
 from store.limits.traceback_cleanup import release_locals_on_error
 from store.model.schema import Schema
@@ -140,7 +140,7 @@ class TopicEndpoints:
         return Response(status_code=204)
 
     async def append_records(self, request: Request) -> Response:
-        """Append records, and respond with the partition and offset of each in request order.
+        """Append records, and respond with the partition and offset of each in request order, or their count.
 
         The records are durable when the response is sent, unless `ack=buffer` is set.
         """
@@ -156,20 +156,20 @@ class TopicEndpoints:
             limits = known_limits(self._node.streams, topic, self._now_ms())
             try:
                 with release_locals_on_error():
-                    outcomes = await self._store(topic, body, spec, limits)
+                    result = await self._store(topic, body, spec, limits)
             except FileRejectedError as error:
-                outcomes = [error.reason] * error.record_count
-        response, count = await self._compute(
-            len(outcomes) <= INLINE_RECORDS_MAX, lambda: _summarize_append(topic, outcomes)
-        )
-        self._metrics.rows_inserted += count
+                result = InsertResult([BatchOutcome(range(error.record_count), error.reason)])
+        is_small = not spec.has_positions or sum(len(rows) for rows, _ in result.batches) <= INLINE_RECORDS_MAX
+        response = await self._compute(is_small, lambda: _append_response(result, has_positions=spec.has_positions))
+        response.headers["X-As-Of"] = result.make_token(topic)
+        self._metrics.rows_inserted += result.accepted_count
         return response
 
-    async def _store(self, topic: Topic, body: bytes, spec: BodySpec, limits: TopicLimits | None) -> Sequence[Outcome]:
+    async def _store(self, topic: Topic, body: bytes, spec: BodySpec, limits: TopicLimits | None) -> InsertResult:
         is_small = spec.is_plain and len(body) <= INLINE_BYTES_MAX and not is_compressed(body)
         records = await self._compute(is_small, lambda: parse_records(body, spec, limits))
         with self._admission.reserve_decoded(0 if is_small else records_bytes(records) - len(body)):
-            return await self._inserts.insert(topic, records, spec.ack)
+            return await self._inserts.insert_batches(topic, records, spec.ack)
 
     async def flush(self, request: Request) -> Response:
         """Respond once all records that were previously acknowledged with `ack=buffer` are committed.
@@ -190,23 +190,17 @@ class TopicEndpoints:
         return await anyio.to_thread.run_sync(work, limiter=self._limiter)
 
 
-def _summarize_append(topic: Topic, outcomes: Sequence[Outcome]) -> tuple[Response, int]:
-    """Return the response to an append and the number of records that were accepted."""
-    errors = list_failures(outcomes)
-    response = _append_response(outcomes, errors)
-    response.headers["X-As-Of"] = make_session_token(topic, outcomes)
-    return response, len(outcomes) - len(errors)
-
-
-def _append_response(outcomes: Sequence[Outcome], errors: Sequence[Exception]) -> Response:
-    buffered = next((outcome for outcome in outcomes if isinstance(outcome, Buffered)), None)
-    found: Sequence[Outcome | None] = outcomes
-    if errors or buffered is not None:
-        found = [Stored(one.partition, one.offset) if isinstance(one, Stored) else None for one in outcomes]
-    positions = orjson.Fragment(msgspec.json.encode(found))
-    rpo_field = {} if buffered is None else {"rpo_ms": buffered.rpo_ms}
-    if errors:
+def _append_response(result: InsertResult, *, has_positions: bool) -> Response:
+    failures, rpo_ms = result.failures(), result.rpo_ms
+    stored: dict[str, object] = {"count": result.accepted_count}
+    if has_positions:
+        found: Sequence[Outcome | None] = result.to_list()
+        if failures or rpo_ms is not None:
+            found = [Stored(one.partition, one.offset) if isinstance(one, Stored) else None for one in found]
+        stored = {"records": orjson.Fragment(msgspec.json.encode(found))}
+    rpo_field = {} if rpo_ms is None else {"rpo_ms": rpo_ms}
+    if failures:
         # The first error determines the response, and `records` shows which records were stored nevertheless.
-        return error_response(errors[0], refused=len(errors), records=positions, **rpo_field)
-    body = {"ack": "quorum" if buffered is None else "buffer", **rpo_field, "records": positions}
+        return error_response(failures[0][0], refused=sum(count for _, count in failures), **stored, **rpo_field)
+    body = {"ack": "quorum" if rpo_ms is None else "buffer", **rpo_field, **stored}
     return Response(orjson.dumps(body), media_type="application/json")
