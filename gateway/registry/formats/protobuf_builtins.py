@@ -1,0 +1,55 @@
+"""The .proto files that clients import without registering them: Google's standard types and Confluent's."""
+
+from functools import cache
+from importlib import import_module
+from typing import Final
+
+from google.protobuf.descriptor_pb2 import FileDescriptorProto
+
+from .protoc import compile_text, list_imports
+
+DESCRIPTOR_FILE: Final = "google/protobuf/descriptor.proto"
+_GOOGLE_FILES: Final = {
+    "protobuf": "any api descriptor duration empty field_mask source_context struct timestamp type wrappers",
+    "type": "calendar_period color date datetime dayofweek decimal expr fraction interval latlng localized_text money"
+    " month phone_number postal_address quaternion timeofday",
+}
+_GOOGLE_MODULES: Final = {
+    f"google/{package}/{name}.proto": f"google.{package}.{name}_pb2"
+    for package, names in _GOOGLE_FILES.items()
+    for name in names.split()
+}
+_CONFLUENT_FILES: Final = {
+    "confluent/meta.proto": f"""
+        package confluent;
+        import "{DESCRIPTOR_FILE}";
+        message Meta {{
+          string doc = 1; map<string, string> params = 2; repeated string tags = 3; repeated Rule rules = 4;
+        }}
+        message Rule {{ string name = 1; string doc = 2; string expr = 3; string sql = 4; }}
+        extend google.protobuf.FileOptions {{ Meta file_meta = 1088; }}
+        extend google.protobuf.MessageOptions {{ Meta message_meta = 1088; }}
+        extend google.protobuf.FieldOptions {{ Meta field_meta = 1088; }}
+        extend google.protobuf.EnumOptions {{ Meta enum_meta = 1088; }}
+        extend google.protobuf.EnumValueOptions {{ Meta enum_value_meta = 1088; }}
+    """,
+    "confluent/type/decimal.proto": """
+        package confluent.type;
+        message Decimal { bytes value = 1; uint32 precision = 2; int32 scale = 3; }
+    """,
+    "confluent/type/variant.proto": "package confluent.type; message Variant { bytes metadata = 1; bytes value = 2; }",
+    # Older Python clients know the decimal type under this path.
+    "confluent/types/decimal.proto": 'import public "confluent/type/decimal.proto";',
+}
+BUILTIN_FILES: Final = frozenset(_GOOGLE_MODULES) | frozenset(_CONFLUENT_FILES)
+
+
+@cache
+def load_builtin_file(name: str) -> FileDescriptorProto:
+    """Return one of `BUILTIN_FILES`. The result is shared, and must not be changed."""
+    if name in _GOOGLE_MODULES:
+        return FileDescriptorProto.FromString(import_module(_GOOGLE_MODULES[name]).DESCRIPTOR.serialized_pb)
+    text = _CONFLUENT_FILES[name]
+    file = compile_text(f'syntax = "proto3"; {text}', map(load_builtin_file, list_imports(text)))
+    file.name = name
+    return file

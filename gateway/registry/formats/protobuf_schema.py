@@ -1,0 +1,114 @@
+"""Protobuf schemas, which arrive as .proto text or as a FileDescriptorProto in base64.
+
+The canonical form is the text that is printed from the compiled descriptor, so it is the same for both.
+"""
+
+# protobuf's descriptor pool has no type stubs:
+# pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
+
+from __future__ import annotations
+
+from base64 import b64decode, b64encode
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from google.protobuf.descriptor_pb2 import FileDescriptorProto
+from google.protobuf.descriptor_pool import DescriptorPool
+from google.protobuf.message import DecodeError
+
+from .differences import Comparison
+from .documents import collect_references
+from .model import InvalidSchemaError, ParsedSchema, SchemaSource
+from .protobuf_builtins import BUILTIN_FILES, load_builtin_file
+from .protobuf_compatibility import ProtobufTypes, list_incompatibilities
+from .protobuf_printer import print_file
+from .protoc import SOURCE_NAME, compile_text, list_imports, walk_messages
+
+RENDERED_NAME: Final = "default"
+"""The file name that Confluent's registry gives a serialized schema."""
+
+
+class ProtobufSchema:
+    def __init__(self, source: SchemaSource) -> None:
+        self._references = collect_references(source)
+        self._imports: dict[str, FileDescriptorProto] = {}
+        """All imported files, each after the files that it imports."""
+        self._file = self._compile(source.text, ())
+
+    def validate(self) -> ParsedSchema:
+        pool = self._build_pool(self._file)
+        return ParsedSchema(print_file(self._file, pool), print_file(self._file, pool, is_sorted=True))
+
+    def render(self) -> str:
+        file = FileDescriptorProto()
+        file.CopyFrom(self._file)
+        file.name = RENDERED_NAME
+        return b64encode(file.SerializeToString()).decode()
+
+    def compare(self, writer: ProtobufSchema, comparison: Comparison) -> Iterator[str]:
+        return list_incompatibilities(self._index_types(), writer._index_types(), comparison)
+
+    def _index_types(self) -> ProtobufTypes:
+        return ProtobufTypes(self._file, self._imports.values())
+
+    def _compile(self, text: str, importers: Sequence[str]) -> FileDescriptorProto:
+        given = _decode_descriptor(text)
+        for name in list_imports(text) if given is None else [*given.dependency, *given.option_dependency]:
+            self._import_file(name, importers)
+        if given is None:
+            return compile_text(text, self._imports.values())
+        # Going through text applies all of protoc's checks, and resolves relative type names.
+        given.name = SOURCE_NAME
+        file = compile_text(print_file(given, self._build_pool(given)), self._imports.values())
+        if _list_message_names(file) != _list_message_names(given):
+            raise InvalidSchemaError("The descriptor's messages are in an order that .proto text cannot express.")
+        return file
+
+    def _import_file(self, name: str, importers: Sequence[str]) -> None:
+        if name in self._imports:
+            return
+        if name in importers:
+            raise InvalidSchemaError(f"The imports form a cycle: {' -> '.join([*importers, name])}.")
+        if name in self._references:
+            try:
+                file = self._compile(self._references[name].text, [*importers, name])
+            except InvalidSchemaError as error:
+                raise InvalidSchemaError(f"The reference {name!r} is invalid. {error}") from None
+            file.name = name
+        elif name in BUILTIN_FILES:
+            file = load_builtin_file(name)
+            for inner in file.dependency:
+                self._import_file(inner, [*importers, name])
+        else:
+            raise InvalidSchemaError(
+                f"The schema imports {name!r}, which is neither a reference nor a well-known type."
+                " Register that file under a subject, and add a reference with this name."
+            )
+        self._imports[name] = file
+
+    def _build_pool(self, file: FileDescriptorProto) -> DescriptorPool:
+        pool = DescriptorPool()
+        try:
+            for one in (*self._imports.values(), file):
+                pool.Add(one)
+        except TypeError as error:
+            raise InvalidSchemaError(f"The Protobuf schema is invalid. {error}") from None
+        return pool
+
+
+def _decode_descriptor(text: str) -> FileDescriptorProto | None:
+    """Return the descriptor in base64 text, or None for other text. Any .proto statement has a character like `;`."""
+    if not text.strip():
+        raise InvalidSchemaError("The Protobuf schema is empty.")
+    try:
+        data = b64decode(text.strip(), validate=True)
+    except ValueError:
+        return None
+    try:
+        return FileDescriptorProto.FromString(data)
+    except DecodeError:
+        raise InvalidSchemaError("The schema is neither .proto text nor a FileDescriptorProto in base64.") from None
+
+
+def _list_message_names(file: FileDescriptorProto) -> list[str]:
+    return [name for name, _ in walk_messages("", file.message_type)]
