@@ -15,8 +15,8 @@ command -v mmdebstrap >/dev/null || missing+=(mmdebstrap)
 command -v systemd-analyze >/dev/null || missing+=(systemd)
 ./install_packages.sh "${missing[@]}"
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/timesplit
-# tests/clients/kafka_tools.py looks for the jars here.
-jars=${TIMESPLIT_KAFKA_JARS:-$cache/kafka-tools}
+# tests/clients/kafka_tools.py looks for the jars here. Each release has its own folder, so that their jars never mix.
+jars=${TIMESPLIT_KAFKA_JARS:-$cache/kafka-tools-4.4.0}
 mkdir -p "$jars" "$cache"
 mvn -B -q -f clients/java/pom.xml dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$jars"
 

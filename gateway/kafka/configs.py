@@ -17,6 +17,8 @@ from .validation import find_duplicates, get_valid_topic
 TOPIC: Final = 2
 BROKER: Final = 4
 BROKER_LOGGER: Final = 8
+CLIENT_METRICS: Final = 16
+GROUP: Final = 32
 
 TOPIC_SOURCE: Final = 1
 BROKER_SOURCE: Final = 4
@@ -57,9 +59,11 @@ def resolve_topic(
     """
     kind, name = resource
     check_no_duplicates(resource, changed, duplicates)
+    if kind == GROUP:
+        raise InvalidRequestError(f"The configs of group {name!r} cannot be changed. They are the same for all groups.")
     if kind != TOPIC:
         raise InvalidRequestError(
-            f"Unsupported resource type {kind}. Only topics (2), brokers (4) and broker loggers (8) have configs."
+            f"Unsupported resource type {kind}. Only topics (2), brokers (4) and broker loggers (8) can be changed."
         )
     return get_valid_topic(topics, name)
 

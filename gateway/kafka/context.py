@@ -58,6 +58,8 @@ class ServerContext:
 class SaslLogin(Protocol):
     """The SASL state of a connection, as the SASL handlers use it. `ConnectionLogin` implements it."""
 
+    is_done: bool
+
     def begin(self, mechanism: str, version: int) -> None: ...
     async def authenticate(self, message: bytes) -> tuple[bytes, int]: ...
 

@@ -6,7 +6,13 @@ from enum import StrEnum
 from sharding.access.interfaces import QuotaKey
 from sharding.runtime.histogram import LatencyHistogram
 
+from ..wire.error_codes import ErrorCode
+
 API_KEYS_MAX = 128
+ROUTINE_CODES = frozenset(
+    {ErrorCode.MEMBER_ID_REQUIRED, ErrorCode.REBALANCE_IN_PROGRESS, ErrorCode.ELECTION_NOT_NEEDED}
+)
+"""Codes that are steps of a protocol or say that there was nothing to do. They are not counted as errors."""
 
 
 class CloseReason(StrEnum):
@@ -55,4 +61,5 @@ class KafkaMetrics:
     """The number of times a large frame had to wait for the memory budget."""
 
     def count_error(self, code: int) -> None:
-        self.errors[code] = self.errors.get(code, 0) + 1
+        if code not in ROUTINE_CODES:
+            self.errors[code] = self.errors.get(code, 0) + 1

@@ -50,9 +50,12 @@ async def resolve_topic_names(topics: Iterable[TopicWithId], context: RequestCon
 
 
 async def validate_offsets(
-    topics: Sequence[CommittedTopic], context: RequestContext
+    topics: Sequence[CommittedTopic], context: RequestContext, *, has_ids: bool
 ) -> tuple[dict[PartitionKey, CommittedOffset], dict[PartitionKey, int]]:
-    """Validate the offsets of a commit request. Return the valid offsets and the error codes of the others."""
+    """Validate the offsets of a commit request. Return the valid offsets and the error codes of the others.
+
+    With `has_ids`, the names come from `resolve_topic_names`.
+    """
     codes: dict[PartitionKey, int] = {}
     offsets: dict[PartitionKey, CommittedOffset] = {}
     for topic in topics:
@@ -61,6 +64,8 @@ async def validate_offsets(
             try:
                 if topic.name:
                     check_topic(context, Operation.READ, topic.name)
+                elif has_ids:
+                    raise UnknownTopicIdError("No topic has the id in the request.")
                 check_partition(context.node.topics, *key)
                 if len(partition.committed_metadata or "") > METADATA_CHARS_MAX:
                     raise OffsetMetadataTooLargeError(

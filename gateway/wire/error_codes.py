@@ -1,4 +1,4 @@
-"""All error codes of the Kafka protocol as of Kafka 4.3.1, each with a description and whether it is retriable."""
+"""All error codes of the Kafka protocol as of Kafka 4.4.0, each with a description and whether it is retriable."""
 
 from enum import IntEnum
 from typing import Final, Self
@@ -203,3 +203,6 @@ class ErrorCode(IntEnum):
     STREAMS_INVALID_TOPOLOGY_EPOCH = 131, _NOT_RETRIABLE, "the epoch of the topology is not valid"
     STREAMS_TOPOLOGY_FENCED = 132, _NOT_RETRIABLE, "the topology epoch is outdated"
     SHARE_SESSION_LIMIT_REACHED = 133, _RETRIABLE, "the limit on share sessions has been reached"
+    GROUP_DELETION_FAILED = 134, _NOT_RETRIABLE, "the group could not be deleted"
+    STREAMS_TOPOLOGY_DESCRIPTION_UPDATE_FAILED = 135, _NOT_RETRIABLE, "the topology description could not be updated"
+    CONTROLLER_ID_NOT_REGISTERED = 136, _NOT_RETRIABLE, "the controller is not registered"

@@ -104,7 +104,8 @@ class TransactionsApi(Protocol):
         """Add a group's offsets to a transaction, so that they are committed with it (TxnOffsetCommit).
 
         This node must coordinate the group, but not necessarily the transactional id. With `may_add`, the call also
-        adds the group to the transaction. Also raises the errors of `GroupsApi.commit`.
+        adds the group to the transaction. Also raises the errors of `GroupsApi.commit`, and GroupNotFoundError if the
+        request gives a generation of a group that does not exist.
         """
         ...
 

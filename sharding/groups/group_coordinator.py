@@ -31,7 +31,6 @@ from ..errors import (
     OverloadedError,
     RebalanceInProgressError,
     ShardingError,
-    StaleMemberEpochError,
     StorageFullError,
     UnknownMemberError,
 )
@@ -275,9 +274,7 @@ class SlotCoordinator:
         if self.consumers.is_migrating(group_id):
             return False
         if generation >= 0 and not self._has_group(group_id):
-            raise IllegalGenerationError(
-                f"Generation {generation} is invalid because group {group_id!r} does not exist."
-            )
+            raise GroupNotFoundError(f"Generation {generation} is invalid because group {group_id!r} does not exist.")
         ids = self._get_topic_ids(() if self._deps.topics.is_cut_off() else offsets)
         live = self._get_or_make_live(group_id)
         try:
@@ -288,9 +285,6 @@ class SlotCoordinator:
                     self._check_commit(live, generation, member_id, instance_id, offsets)
             rows = make_offset_rows(offsets, self.saved.offsets(group_id), self._deps.wall_ms(), ids)
             written = self.submit(AddTxnOffsets(PendingTxnOffsets(group_id, *transaction, rows), is_first))
-        except StaleMemberEpochError as error:
-            # Producers know only generations, and would treat STALE_MEMBER_EPOCH as fatal.
-            raise IllegalGenerationError(str(error)) from error
         finally:
             self._evict_if_idle(live)
         return bool(await self._wait_for_write(written))

@@ -18,7 +18,7 @@ TOOL_RUNNER = Path(__file__).parent / "java" / "ToolRunner.java"
 
 def jars() -> Path:
     cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
-    return Path(os.environ.get("TIMESPLIT_KAFKA_JARS") or cache / "timesplit" / "kafka-tools")
+    return Path(os.environ.get("TIMESPLIT_KAFKA_JARS") or cache / "timesplit" / "kafka-tools-4.4.0")
 
 
 def _command(main_class: str) -> list[str]:
@@ -37,6 +37,14 @@ def run_tool(main_class: str, *arguments: str, stdin: bytes = b"", timeout_s: fl
     code, stdout, stderr = _run(main_class, arguments, stdin, timeout_s)
     assert code == 0, f"{main_class} {arguments} ended with {code}:\n{(stdout + stderr)[-3000:]}"
     return stdout
+
+
+def run_program(file_name: str, *arguments: str, timeout_s: float = 200) -> str:
+    """Run a source file of java/ in its own JVM, and return its stdout."""
+    command = [*_command(str(TOOL_RUNNER.with_name(file_name))), *arguments]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=timeout_s, check=False)
+    assert done.returncode == 0, f"{file_name} ended with {done.returncode}:\n{(done.stdout + done.stderr)[-3000:]}"
+    return done.stdout
 
 
 def run_failing_tool(main_class: str, *arguments: str, timeout_s: float = 60) -> str:

@@ -30,7 +30,7 @@ from .kafka_tools import run_tool
 pytestmark = [pytest.mark.clients, pytest.mark.timeout(180)]
 
 ACLS = "org.apache.kafka.tools.AclCommand"
-CONFIGS = "kafka.admin.ConfigCommand"
+CONFIGS = "org.apache.kafka.tools.ConfigCommand"
 
 
 @pytest.fixture(scope="module")

@@ -18,7 +18,7 @@ from .kafka_tools import run_failing_tool, run_tool
 pytestmark = [pytest.mark.clients, pytest.mark.timeout(240)]
 
 TOPICS = "org.apache.kafka.tools.TopicCommand"
-CONFIGS = "kafka.admin.ConfigCommand"
+CONFIGS = "org.apache.kafka.tools.ConfigCommand"
 REASSIGN = "org.apache.kafka.tools.reassign.ReassignPartitionsCommand"
 ELECT = "org.apache.kafka.tools.LeaderElectionCommand"
 QUORUM = "org.apache.kafka.tools.MetadataQuorumCommand"
@@ -126,6 +126,13 @@ def test_settings_of_nodes_change_while_they_run(node: NodeProcess) -> None:
     loggers = ("broker-loggers", "--entity-name", "1")
     run_tool(CONFIGS, *at, *loggers, "--alter", "--add-config", "timesplit.groups=DEBUG")
     assert "timesplit.groups=DEBUG" in run_tool(CONFIGS, *at, *loggers, "--describe")
+
+
+def test_the_settings_of_a_group_are_described_and_cannot_be_changed(node: NodeProcess) -> None:
+    at = ("--bootstrap-server", node.kafka, "--entity-type", "groups", "--entity-name", "tool-settings")
+    assert "consumer.session.timeout.ms=45000" in run_tool(CONFIGS, *at, "--describe", "--all")
+    change = ("--alter", "--add-config", "consumer.session.timeout.ms=50000")
+    assert "cannot be changed" in run_failing_tool(CONFIGS, *at, *change)
 
 
 def test_features_are_described_and_cannot_be_downgraded(node: NodeProcess) -> None:

@@ -248,7 +248,7 @@ class TransactionalProducer(Workload):
         name = self._id
         if "add_offsets_to_txn" in self._versions:
             await self._call_coordinator("add_offsets_to_txn", AddOffsetsToTxnRequest(name, *self._stamp, name), _code)
-        topics = [TxnOffsetCommitRequestTopic("t", [TxnOffsetCommitRequestPartition(0, offset)])]
+        topics = [TxnOffsetCommitRequestTopic("t", partitions=[TxnOffsetCommitRequestPartition(0, offset)])]
         request = TxnOffsetCommitRequest(name, name, *self._stamp, topics=topics)
         while True:
             try:
@@ -323,7 +323,7 @@ class CommittedConsumer(Consumer):
 
 async def try_fetch_offset(client: Client, group: str) -> int | None:
     """Return a group's committed offset, or None if the request fails or a transaction has one pending."""
-    request = OffsetFetchRequest(group, [OffsetFetchRequestTopic("t", [0])], require_stable=True)
+    request = OffsetFetchRequest(group, [OffsetFetchRequestTopic("t", partitions=[0])], require_stable=True)
     try:
         response = await client.call(await client.coordinator(group), "offset_fetch", request)
     except TransientError:

@@ -14,7 +14,7 @@ from random import Random
 from typing import Any, NamedTuple
 
 from gateway.wire.primitives import Message
-from tests.gateway.wire.oracles import Layout
+from tests.gateway.wire.oracles import Layout, find_our_name
 
 BITS = {
     "int8": 8, "int16": 16, "int32": 32, "int64": 64, "uint16": 17,
@@ -62,7 +62,7 @@ def _structure(ours: type, theirs: type, names: dict[str, Any]) -> Structure:
     our_hints, their_hints = typing.get_type_hints(ours, names), typing.get_type_hints(theirs)
     fields: list[Field] = []
     for found in dataclasses.fields(theirs):
-        name = found.name if found.name in our_hints else f"{found.name}_ms"
+        name = find_our_name(ours, found.name)
         hint, is_nullable = _without_none(their_hints[found.name])
         is_array = typing.get_origin(hint) is tuple
         if is_array:

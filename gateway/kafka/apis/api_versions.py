@@ -1,5 +1,9 @@
-"""ApiVersions: lists the supported APIs. Source: KIP-35, KIP-511, KIP-584 (features), KIP-890 (transactions v2)."""
+"""ApiVersions: lists the supported APIs, and checks that the client has reached the node that it meant to.
 
+Source: KIP-35, KIP-511, KIP-584 (features), KIP-890 (transactions v2), KIP-1242 (cluster id and node id).
+"""
+
+import logging
 import re
 from collections.abc import Mapping, Sequence
 
@@ -18,11 +22,14 @@ from ..context import RequestContext
 TOO_NEW = ApiVersionsRequest(client_software_name="of a version that we do not know")
 PRODUCE = 0
 SOFTWARE_FROM = 3
+NO_NODE = -1
 # Older Java clients fail silently on a feature whose minimum version is 0 (KAFKA-17492).
 FEATURES_FROM_0 = 4
 FEATURES = {"group.version": 1, "transaction.version": 2}
 
 _SOFTWARE = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9.-]*[a-zA-Z0-9])?")
+
+log = logging.getLogger(__name__)
 
 
 def handle(request: ApiVersionsRequest, context: RequestContext) -> ApiVersionsResponse:
@@ -34,7 +41,27 @@ def handle(request: ApiVersionsRequest, context: RequestContext) -> ApiVersionsR
         return ApiVersionsResponse(
             error_code=context.reject(InvalidRequestError(f"Invalid client software {software}."))
         )
+    if (request.cluster_id is None) != (request.node_id == NO_NODE):
+        return ApiVersionsResponse(
+            error_code=context.reject(InvalidRequestError("Give both the cluster id and the node id, or neither."))
+        )
+    if _is_misrouted(request, context):
+        log.info(
+            "A client at %s expected node %d of cluster %.64r, but this is node %d of cluster %r. It will bootstrap"
+            " again. If this repeats, check the addresses that the nodes advertise.",
+            context.connection.host, request.node_id, request.cluster_id, context.node.node_id, context.node.cluster_id,
+        )  # fmt: skip
+        context.server.metrics.count_error(ErrorCode.REBOOTSTRAP_REQUIRED)
+        return ApiVersionsResponse(error_code=ErrorCode.REBOOTSTRAP_REQUIRED)
     return _add_features(ApiVersionsResponse(api_keys=_list_api_versions(context)), context)
+
+
+def _is_misrouted(request: ApiVersionsRequest, context: RequestContext) -> bool:
+    """Return whether the client expects another node. As in Kafka, the ids are not compared before a SASL login."""
+    login = context.connection.login
+    if request.cluster_id is None or (login is not None and not login.is_done):
+        return False
+    return (request.cluster_id, request.node_id) != (context.node.cluster_id, context.node.node_id)
 
 
 def get_finalized_features(context: RequestContext) -> Mapping[str, int]:

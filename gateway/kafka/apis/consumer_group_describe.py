@@ -8,6 +8,7 @@ from sharding.api.groups import AssignedMember
 from sharding.api.topics import TopicsApi
 from sharding.errors import GroupNotFoundError
 
+from ...wire.error_codes import ErrorCode
 from ...wire.messages.consumer_group_describe import (
     Assignment,
     ConsumerGroupDescribeRequest,
@@ -21,7 +22,7 @@ from ..authorization import check_group, find_denial, hide_topic_name
 from ..context import RequestContext
 from ..error_map import EXPECTED_ERRORS, format_error
 
-CONSUMER = "consumer"
+CONSUMER, DEAD = "consumer", "Dead"
 CLASSIC_MEMBER, CONSUMER_MEMBER = 0, 1
 
 
@@ -40,10 +41,12 @@ def _describe_group(group_id: str, context: RequestContext, *, with_operations: 
     try:
         check_group(context, Operation.DESCRIBE, group_id)
         group = context.node.groups.describe(group_id)
+        if group.state == DEAD:
+            raise GroupNotFoundError(f"Consumer group {group_id!r} does not exist.")
         if group.kind != CONSUMER:
-            raise GroupNotFoundError(
-                f"Consumer group {group_id!r} does not exist or does not use the consumer protocol (KIP-848)."
-            )
+            # Admin clients try this API first for every group, so this is not counted as an error.
+            message = f"Group {group_id!r} does not use the consumer protocol (KIP-848)."
+            return DescribedGroup(ErrorCode.GROUP_ID_NOT_FOUND, message, group_id)
         for name in _list_topic_names(group.assigned, context.node.topics):
             if (denial := find_denial(context, Operation.DESCRIBE, ResourceType.TOPIC, name)) is not None:
                 raise hide_topic_name(context, denial, name)

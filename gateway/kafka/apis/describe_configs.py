@@ -1,4 +1,4 @@
-"""DescribeConfigs: returns topic configs, broker configs and log levels. Source: KIP-133, KIP-226, KIP-569.
+"""DescribeConfigs: returns topic, broker and group configs, and log levels. Source: KIP-133, KIP-226, KIP-569, KIP-848.
 
 As an extension, a topic's consumers can request how it is decoded (`store.model.source_configs`).
 """
@@ -6,6 +6,7 @@ As an extension, a topic's consumers can request how it is decoded (`store.model
 from sharding.access.interfaces import Operation
 from sharding.api.configs import ConfigEntry
 from sharding.errors import InvalidRequestError
+from sharding.groups.consumer_group_coordinator import HEARTBEAT_MS, SESSION_MS
 from sharding.topics.configs import reads_header_ids, reads_lines
 from store.model import source_configs
 
@@ -18,11 +19,16 @@ from ...wire.messages.describe_configs import (
     DescribeConfigsSynonym,
 )
 from .. import configs
-from ..authorization import check_cluster, check_topic
+from ..authorization import check_cluster, check_group, check_topic
 from ..context import RequestContext
 from ..error_map import EXPECTED_ERRORS, format_error
 from ..log_levels import list_log_levels
 from ..validation import get_valid_topic
+
+GROUP_CONFIGS = {
+    "consumer.heartbeat.interval.ms": (HEARTBEAT_MS, "How often a member sends a heartbeat"),
+    "consumer.session.timeout.ms": (SESSION_MS, "How long a member stays in the group without a heartbeat"),
+}
 
 
 async def handle(request: DescribeConfigsRequest, context: RequestContext) -> DescribeConfigsResponse:
@@ -78,6 +84,9 @@ def _list_entries(resource: DescribeConfigsResource, context: RequestContext) ->
     if resource.resource_type == configs.TOPIC:
         check_topic(context, Operation.DESCRIBE_CONFIGS, resource.resource_name)
         return node.topic_admin.topic_configs(get_valid_topic(node.topics, resource.resource_name))
+    if resource.resource_type == configs.GROUP:
+        check_group(context, Operation.DESCRIBE_CONFIGS, resource.resource_name)
+        return _list_group_entries(resource.resource_name)
     check_cluster(context, Operation.DESCRIBE_CONFIGS)
     if resource.resource_type == configs.BROKER:
         if resource.resource_name == "":
@@ -88,9 +97,22 @@ def _list_entries(resource: DescribeConfigsResource, context: RequestContext) ->
         configs.check_is_this_node(node, resource.resource_name)
         return list_log_levels()
     raise InvalidRequestError(
-        f"Unsupported resource type {resource.resource_type}. Only topics (2), brokers (4) and broker loggers (8)"
-        " have configs."
+        f"Unsupported resource type {resource.resource_type}. Only topics (2), brokers (4), broker loggers (8) and"
+        " groups (32) have configs."
     )
+
+
+def _list_group_entries(group_id: str) -> list[ConfigEntry]:
+    """Return the configs that all groups share. As in Kafka, the group need not exist."""
+    if not group_id:
+        raise InvalidRequestError("The group id must not be empty.")
+    return [
+        ConfigEntry(
+            name=name, value=str(value), is_default=True, is_read_only=True, is_sensitive=False, kind="int",
+            documentation=f"{meaning}, with group.protocol=consumer.", origin="default",
+        )
+        for name, (value, meaning) in GROUP_CONFIGS.items()
+    ]  # fmt: skip
 
 
 def _list_synonyms(entry: ConfigEntry, source: int) -> list[DescribeConfigsSynonym]:

@@ -1,4 +1,7 @@
-"""DescribeLogDirs: reports partition sizes in this node's single data directory. Source: KIP-113, KIP-827."""
+"""DescribeLogDirs: reports partition sizes in this node's single data directory. Source: KIP-113, KIP-827.
+
+The directory is never reported as cordoned (KIP-1066), because there is no `cordoned.log.dirs` setting.
+"""
 
 from collections.abc import Iterable, Iterator
 

@@ -15,13 +15,12 @@ from ..context import RequestContext
 from ..error_map import EXPECTED_ERRORS
 from ..errors import UnsupportedHereError
 
-CLIENT_METRICS, GROUP = 16, 32
-RESOURCE_TYPES = (configs.TOPIC, configs.BROKER, configs.BROKER_LOGGER, CLIENT_METRICS, GROUP)
+RESOURCE_TYPES = (configs.TOPIC, configs.BROKER, configs.BROKER_LOGGER, configs.CLIENT_METRICS, configs.GROUP)
 
 
 def handle(request: ListConfigResourcesRequest, context: RequestContext) -> ListConfigResourcesResponse:
-    """List the resources of the requested types, or of all types. Groups and client metrics have no configs here."""
-    types = [CLIENT_METRICS] if context.version == 0 else request.resource_types or RESOURCE_TYPES
+    """List the resources of the requested types, or of all types. No group has configs of its own."""
+    types = [configs.CLIENT_METRICS] if context.version == 0 else request.resource_types or RESOURCE_TYPES
     try:
         check_cluster(context, Operation.DESCRIBE_CONFIGS)
         if unknown := {*types} - {*RESOURCE_TYPES}:

@@ -2,7 +2,6 @@
 
 from sharding.access.interfaces import Operation
 
-from ...wire.error_codes import ErrorCode
 from ...wire.messages.offset_commit import (
     OffsetCommitRequest,
     OffsetCommitResponse,
@@ -23,9 +22,7 @@ async def handle(request: OffsetCommitRequest, context: RequestContext) -> Offse
     commit_code, codes = 0, dict[PartitionKey, int]()
     try:
         check_group(context, Operation.READ, request.group_id)
-        offsets, codes = await validate_offsets(request.topics, context)
-        if has_ids:
-            codes |= {key: ErrorCode.UNKNOWN_TOPIC_ID for key in codes if not key[0]}
+        offsets, codes = await validate_offsets(request.topics, context, has_ids=has_ids)
         if offsets or not codes:
             await context.node.groups.commit(
                 request.group_id,

@@ -1,6 +1,7 @@
 """WriteTxnMarkers: lets an operator abort a hanging transaction that blocks a partition. Source: KIP-98, KIP-664.
 
-Clients cannot write commit markers. Transaction coordinators write those without using this API.
+Clients cannot write commit markers. Transaction coordinators write those without using this API. Version 2 adds the
+marker's transaction version (KIP-1228).
 """
 
 from sharding.access.interfaces import CLUSTER_NAME, Operation, ResourceType
@@ -20,6 +21,9 @@ from ..authorization import check_cluster, is_authorized
 from ..context import RequestContext
 from ..error_map import EXPECTED_ERRORS
 from ..validation import get_stored_topic
+
+BUMPS_EPOCH_FROM = 2
+"""The first transaction version in which a marker has a higher epoch than the transaction that it ends."""
 
 
 async def handle(request: WriteTxnMarkersRequest, context: RequestContext) -> WriteTxnMarkersResponse:
@@ -52,7 +56,8 @@ async def _abort_transaction(marker: WritableTxnMarker, name: str, index: int, c
                 "Only abort markers are accepted. A transaction can be committed only by its producer."
             )
         topic_id = get_stored_topic(node.topics, name, index).topic_id.bytes
-        spec = AbortSpec(topic_id, index, marker.producer_id, marker.producer_epoch, marker.coordinator_epoch)
+        epoch = marker.producer_epoch - 1 if marker.transaction_version >= BUMPS_EPOCH_FROM else marker.producer_epoch
+        spec = AbortSpec(topic_id, index, marker.producer_id, epoch, marker.coordinator_epoch)
         with audited(context, f"abort the transaction of producer {marker.producer_id} in {name!r}, partition {index}"):
             await node.transaction_admin.abort(spec)
     except EXPECTED_ERRORS as error:

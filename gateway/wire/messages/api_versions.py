@@ -1,5 +1,5 @@
-# Generated from Kafka 4.3.1's schemas by `python -m gateway.wire.generate`. Do not edit.
-"""ApiVersions, versions 0 to 4."""
+# Generated from Kafka 4.4.0's schemas by `python -m gateway.wire.generate`. Do not edit.
+"""ApiVersions, versions 0 to 5."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ from ..primitives import (
     decoders,
     encoders,
     read_compact_count,
+    read_compact_nullable_string,
     read_compact_string,
     read_legacy_count,
     read_tag,
@@ -23,6 +24,7 @@ from ..primitives import (
     request_decoders,
     skip_tags,
     unsigned,
+    write_compact_nullable_string,
     write_compact_string,
     write_tags,
 )
@@ -42,6 +44,8 @@ _q = Struct(">q")
 class ApiVersionsRequest(Message):
     client_software_name: str = ""
     client_software_version: str = ""
+    cluster_id: str | None = None
+    node_id: int = -1
 
 
 class FinalizedFeatureKey(Message):
@@ -96,6 +100,32 @@ def _decode_api_versions_request_3(b, p, end, counted):
     return ApiVersionsRequest(client_software_name, client_software_version), p
 
 
+def _decode_api_versions_request_5(b, p, end, counted):
+    n = b[p]
+    if 0 < n < 128 and (q := p + n) <= end:
+        client_software_name = str(b[p + 1:q], "utf-8")
+        p = q
+    else:
+        client_software_name, p = read_compact_string(b, p, end)
+    n = b[p]
+    if 0 < n < 128 and (q := p + n) <= end:
+        client_software_version = str(b[p + 1:q], "utf-8")
+        p = q
+    else:
+        client_software_version, p = read_compact_string(b, p, end)
+    n = b[p]
+    if 0 < n < 128 and (q := p + n) <= end:
+        cluster_id = str(b[p + 1:q], "utf-8")
+        p = q
+    else:
+        cluster_id, p = read_compact_nullable_string(b, p, end)
+    node_id, tags = _iB.unpack_from(b, p)
+    p += 5
+    if tags:
+        p = skip_tags(b, p - 1, end, counted)
+    return ApiVersionsRequest(client_software_name, client_software_version, cluster_id, node_id), p
+
+
 def _encode_api_versions_request_0(o, w):
     pass
 
@@ -104,6 +134,13 @@ def _encode_api_versions_request_3(o, w):
     write_compact_string(w, o.client_software_name)
     write_compact_string(w, o.client_software_version)
     w(COMPACT_NULL)
+
+
+def _encode_api_versions_request_5(o, w):
+    write_compact_string(w, o.client_software_name)
+    write_compact_string(w, o.client_software_version)
+    write_compact_nullable_string(w, o.cluster_id)
+    w(_iB.pack(o.node_id, 0))
 
 
 def _decode_api_version_0(b, p, end, counted):
@@ -302,19 +339,21 @@ def _encode_api_versions_response_3(o, w):
 REQUEST_DECODERS: Final[dict[int, Callable[[memoryview, int], tuple[ApiVersionsRequest, int]]]] = request_decoders(
     (0, 2, _decode_api_versions_request_0),
     (3, 4, _decode_api_versions_request_3),
+    (5, 5, _decode_api_versions_request_5),
 )
 REQUEST_ENCODERS: Final[dict[int, Callable[[ApiVersionsRequest], list[Buffer]]]] = encoders(
     (0, 2, _encode_api_versions_request_0),
     (3, 4, _encode_api_versions_request_3),
+    (5, 5, _encode_api_versions_request_5),
 )
 
 RESPONSE_DECODERS: Final[dict[int, Callable[[memoryview, int], tuple[ApiVersionsResponse, int]]]] = decoders(
     (0, 0, _decode_api_versions_response_0),
     (1, 2, _decode_api_versions_response_1),
-    (3, 4, _decode_api_versions_response_3),
+    (3, 5, _decode_api_versions_response_3),
 )
 RESPONSE_ENCODERS: Final[dict[int, Callable[[ApiVersionsResponse], list[Buffer]]]] = encoders(
     (0, 0, _encode_api_versions_response_0),
     (1, 2, _encode_api_versions_response_1),
-    (3, 4, _encode_api_versions_response_3),
+    (3, 5, _encode_api_versions_response_3),
 )

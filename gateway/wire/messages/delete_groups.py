@@ -1,5 +1,5 @@
-# Generated from Kafka 4.3.1's schemas by `python -m gateway.wire.generate`. Do not edit.
-"""DeleteGroups, versions 0 to 2."""
+# Generated from Kafka 4.4.0's schemas by `python -m gateway.wire.generate`. Do not edit.
+"""DeleteGroups, versions 0 to 3."""
 
 from __future__ import annotations
 
@@ -15,12 +15,14 @@ from ..primitives import (
     decoders,
     encoders,
     read_compact_count,
+    read_compact_nullable_string,
     read_compact_string,
     read_legacy_count,
     read_legacy_string,
     request_decoders,
     skip_tags,
     unsigned,
+    write_compact_nullable_string,
     write_compact_string,
     write_legacy_string,
 )
@@ -39,6 +41,7 @@ class DeleteGroupsRequest(Message):
 class DeletableGroupResult(Message):
     group_id: str = ""
     error_code: int = 0
+    error_message: str | None = None
 
 
 class DeleteGroupsResponse(Message):
@@ -134,6 +137,34 @@ def _decode_delete_groups_response_2(b, p, end, counted):
     return DeleteGroupsResponse(throttle_time_ms, results), p
 
 
+def _decode_deletable_group_result_3(b, p, end, counted):
+    group_id, p = read_compact_string(b, p, end)
+    (error_code,) = _h.unpack_from(b, p)
+    p += 2
+    error_message, p = read_compact_nullable_string(b, p, end)
+    tags = b[p]
+    p += 1
+    if tags:
+        p = skip_tags(b, p - 1, end, counted)
+    return DeletableGroupResult(group_id, error_code, error_message), p
+
+
+def _decode_delete_groups_response_3(b, p, end, counted):
+    (throttle_time_ms,) = _i.unpack_from(b, p)
+    p += 4
+    n, p = read_compact_count(b, p, end, 5)
+    results = []
+    append = results.append
+    for _ in counted(n):
+        item, p = _decode_deletable_group_result_3(b, p, end, counted)
+        append(item)
+    tags = b[p]
+    p += 1
+    if tags:
+        p = skip_tags(b, p - 1, end, counted)
+    return DeleteGroupsResponse(throttle_time_ms, results), p
+
+
 def _encode_deletable_group_result_0(o, w):
     x = o.group_id.encode()
     w(_h.pack(len(x)))
@@ -167,20 +198,45 @@ def _encode_delete_groups_response_2(o, w):
     w(COMPACT_NULL)
 
 
+def _encode_deletable_group_result_3(o, w):
+    x = o.group_id.encode()
+    n = len(x) + 1
+    w(BYTE[n] if n < 128 else unsigned(n))
+    w(x)
+    w(_h.pack(o.error_code))
+    if o.error_message is None:
+        w(COMPACT_NULL)
+    else:
+        write_compact_nullable_string(w, o.error_message)
+    w(COMPACT_NULL)
+
+
+def _encode_delete_groups_response_3(o, w):
+    w(_i.pack(o.throttle_time_ms))
+    x = o.results
+    n = len(x) + 1
+    w(BYTE[n] if n < 128 else unsigned(n))
+    for item in x:
+        _encode_deletable_group_result_3(item, w)
+    w(COMPACT_NULL)
+
+
 REQUEST_DECODERS: Final[dict[int, Callable[[memoryview, int], tuple[DeleteGroupsRequest, int]]]] = request_decoders(
     (0, 1, _decode_delete_groups_request_0),
-    (2, 2, _decode_delete_groups_request_2),
+    (2, 3, _decode_delete_groups_request_2),
 )
 REQUEST_ENCODERS: Final[dict[int, Callable[[DeleteGroupsRequest], list[Buffer]]]] = encoders(
     (0, 1, _encode_delete_groups_request_0),
-    (2, 2, _encode_delete_groups_request_2),
+    (2, 3, _encode_delete_groups_request_2),
 )
 
 RESPONSE_DECODERS: Final[dict[int, Callable[[memoryview, int], tuple[DeleteGroupsResponse, int]]]] = decoders(
     (0, 1, _decode_delete_groups_response_0),
     (2, 2, _decode_delete_groups_response_2),
+    (3, 3, _decode_delete_groups_response_3),
 )
 RESPONSE_ENCODERS: Final[dict[int, Callable[[DeleteGroupsResponse], list[Buffer]]]] = encoders(
     (0, 1, _encode_delete_groups_response_0),
     (2, 2, _encode_delete_groups_response_2),
+    (3, 3, _encode_delete_groups_response_3),
 )

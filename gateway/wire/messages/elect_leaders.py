@@ -1,4 +1,4 @@
-# Generated from Kafka 4.3.1's schemas by `python -m gateway.wire.generate`. Do not edit.
+# Generated from Kafka 4.4.0's schemas by `python -m gateway.wire.generate`. Do not edit.
 """ElectLeaders, versions 0 to 2."""
 
 from __future__ import annotations

@@ -1,5 +1,5 @@
-# Generated from Kafka 4.3.1's schemas by `python -m gateway.wire.generate`. Do not edit.
-"""TxnOffsetCommit, versions 0 to 5."""
+# Generated from Kafka 4.4.0's schemas by `python -m gateway.wire.generate`. Do not edit.
+"""TxnOffsetCommit, versions 0 to 6."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from ..primitives import (
     Buffer,
     COMPACT_NULL,
     Message,
+    ZERO_UUID,
     absent,
     decoders,
     encoders,
@@ -33,6 +34,7 @@ from ..primitives import (
 API_KEY: Final = 28
 FLEXIBLE_FROM: Final[int | None] = 3
 
+_16s = Struct(">16s")
 _h = Struct(">h")
 _i = Struct(">i")
 _ih = Struct(">ih")
@@ -51,6 +53,7 @@ class TxnOffsetCommitRequestPartition(Message):
 
 class TxnOffsetCommitRequestTopic(Message):
     name: str = ""
+    topic_id: bytes = ZERO_UUID
     partitions: Sequence[TxnOffsetCommitRequestPartition] = ()
 
 
@@ -59,7 +62,7 @@ class TxnOffsetCommitRequest(Message):
     group_id: str = ""
     producer_id: int = 0
     producer_epoch: int = 0
-    generation_id: int = -1
+    generation_id_or_member_epoch: int = -1
     member_id: str = ""
     group_instance_id: str | None = None
     topics: Sequence[TxnOffsetCommitRequestTopic] = ()
@@ -72,6 +75,7 @@ class TxnOffsetCommitResponsePartition(Message):
 
 class TxnOffsetCommitResponseTopic(Message):
     name: str = ""
+    topic_id: bytes = ZERO_UUID
     partitions: Sequence[TxnOffsetCommitResponsePartition] = ()
 
 
@@ -107,7 +111,7 @@ def _decode_txn_offset_commit_request_topic_0(b, p, end, counted):
     for _ in counted(n):
         item, p = _decode_txn_offset_commit_request_partition_0(b, p, end, counted)
         append(item)
-    return TxnOffsetCommitRequestTopic(name, partitions), p
+    return TxnOffsetCommitRequestTopic(name, partitions=partitions), p
 
 
 def _decode_txn_offset_commit_request_0(b, p, end, counted):
@@ -163,7 +167,7 @@ def _decode_txn_offset_commit_request_topic_2(b, p, end, counted):
     for _ in counted(n):
         item, p = _decode_txn_offset_commit_request_partition_2(b, p, end, counted)
         append(item)
-    return TxnOffsetCommitRequestTopic(name, partitions), p
+    return TxnOffsetCommitRequestTopic(name, partitions=partitions), p
 
 
 def _decode_txn_offset_commit_request_2(b, p, end, counted):
@@ -229,7 +233,7 @@ def _decode_txn_offset_commit_request_topic_3(b, p, end, counted):
     p += 1
     if tags:
         p = skip_tags(b, p - 1, end, counted)
-    return TxnOffsetCommitRequestTopic(name, partitions), p
+    return TxnOffsetCommitRequestTopic(name, partitions=partitions), p
 
 
 def _decode_txn_offset_commit_request_3(b, p, end, counted):
@@ -245,7 +249,7 @@ def _decode_txn_offset_commit_request_3(b, p, end, counted):
         p = q
     else:
         group_id, p = read_compact_string(b, p, end)
-    producer_id, producer_epoch, generation_id = _qhi.unpack_from(b, p)
+    producer_id, producer_epoch, generation_id_or_member_epoch = _qhi.unpack_from(b, p)
     p += 14
     n = b[p]
     if 0 < n < 128 and (q := p + n) <= end:
@@ -273,7 +277,71 @@ def _decode_txn_offset_commit_request_3(b, p, end, counted):
     p += 1
     if tags:
         p = skip_tags(b, p - 1, end, counted)
-    return TxnOffsetCommitRequest(transactional_id, group_id, producer_id, producer_epoch, generation_id, member_id, group_instance_id, topics), p
+    return TxnOffsetCommitRequest(transactional_id, group_id, producer_id, producer_epoch, generation_id_or_member_epoch, member_id, group_instance_id, topics), p
+
+
+def _decode_txn_offset_commit_request_topic_6(b, p, end, counted):
+    (topic_id,) = _16s.unpack_from(b, p)
+    p += 16
+    n = b[p] - 1
+    if 0 <= n < 127 and n * 18 < end - p:
+        p += 1
+    else:
+        n, p = read_compact_count(b, p, end, 18)
+    partitions = []
+    append = partitions.append
+    for _ in counted(n):
+        item, p = _decode_txn_offset_commit_request_partition_3(b, p, end, counted)
+        append(item)
+    tags = b[p]
+    p += 1
+    if tags:
+        p = skip_tags(b, p - 1, end, counted)
+    return TxnOffsetCommitRequestTopic(topic_id=topic_id, partitions=partitions), p
+
+
+def _decode_txn_offset_commit_request_6(b, p, end, counted):
+    n = b[p]
+    if 0 < n < 128 and (q := p + n) <= end:
+        transactional_id = str(b[p + 1:q], "utf-8")
+        p = q
+    else:
+        transactional_id, p = read_compact_string(b, p, end)
+    n = b[p]
+    if 0 < n < 128 and (q := p + n) <= end:
+        group_id = str(b[p + 1:q], "utf-8")
+        p = q
+    else:
+        group_id, p = read_compact_string(b, p, end)
+    producer_id, producer_epoch, generation_id_or_member_epoch = _qhi.unpack_from(b, p)
+    p += 14
+    n = b[p]
+    if 0 < n < 128 and (q := p + n) <= end:
+        member_id = str(b[p + 1:q], "utf-8")
+        p = q
+    else:
+        member_id, p = read_compact_string(b, p, end)
+    n = b[p]
+    if 0 < n < 128 and (q := p + n) <= end:
+        group_instance_id = str(b[p + 1:q], "utf-8")
+        p = q
+    else:
+        group_instance_id, p = read_compact_nullable_string(b, p, end)
+    n = b[p] - 1
+    if 0 <= n < 127 and n * 18 < end - p:
+        p += 1
+    else:
+        n, p = read_compact_count(b, p, end, 18)
+    topics = []
+    append = topics.append
+    for _ in counted(n):
+        item, p = _decode_txn_offset_commit_request_topic_6(b, p, end, counted)
+        append(item)
+    tags = b[p]
+    p += 1
+    if tags:
+        p = skip_tags(b, p - 1, end, counted)
+    return TxnOffsetCommitRequest(transactional_id, group_id, producer_id, producer_epoch, generation_id_or_member_epoch, member_id, group_instance_id, topics), p
 
 
 def _encode_txn_offset_commit_request_partition_0(o, w):
@@ -290,8 +358,8 @@ def _encode_txn_offset_commit_request_topic_0(o, w):
 
 
 def _encode_txn_offset_commit_request_0(o, w):
-    if o.generation_id != -1:
-        raise absent("TxnOffsetCommitRequest.generation_id")
+    if o.generation_id_or_member_epoch != -1:
+        raise absent("TxnOffsetCommitRequest.generation_id_or_member_epoch")
     if o.member_id:
         raise absent("TxnOffsetCommitRequest.member_id")
     if o.group_instance_id is not None:
@@ -319,8 +387,8 @@ def _encode_txn_offset_commit_request_topic_2(o, w):
 
 
 def _encode_txn_offset_commit_request_2(o, w):
-    if o.generation_id != -1:
-        raise absent("TxnOffsetCommitRequest.generation_id")
+    if o.generation_id_or_member_epoch != -1:
+        raise absent("TxnOffsetCommitRequest.generation_id_or_member_epoch")
     if o.member_id:
         raise absent("TxnOffsetCommitRequest.member_id")
     if o.group_instance_id is not None:
@@ -353,7 +421,7 @@ def _encode_txn_offset_commit_request_topic_3(o, w):
 def _encode_txn_offset_commit_request_3(o, w):
     write_compact_string(w, o.transactional_id)
     write_compact_string(w, o.group_id)
-    w(_qhi.pack(o.producer_id, o.producer_epoch, o.generation_id))
+    w(_qhi.pack(o.producer_id, o.producer_epoch, o.generation_id_or_member_epoch))
     write_compact_string(w, o.member_id)
     write_compact_nullable_string(w, o.group_instance_id)
     x = o.topics
@@ -361,6 +429,30 @@ def _encode_txn_offset_commit_request_3(o, w):
     w(BYTE[n] if n < 128 else unsigned(n))
     for item in x:
         _encode_txn_offset_commit_request_topic_3(item, w)
+    w(COMPACT_NULL)
+
+
+def _encode_txn_offset_commit_request_topic_6(o, w):
+    w(_16s.pack(o.topic_id))
+    x = o.partitions
+    n = len(x) + 1
+    w(BYTE[n] if n < 128 else unsigned(n))
+    for item in x:
+        _encode_txn_offset_commit_request_partition_3(item, w)
+    w(COMPACT_NULL)
+
+
+def _encode_txn_offset_commit_request_6(o, w):
+    write_compact_string(w, o.transactional_id)
+    write_compact_string(w, o.group_id)
+    w(_qhi.pack(o.producer_id, o.producer_epoch, o.generation_id_or_member_epoch))
+    write_compact_string(w, o.member_id)
+    write_compact_nullable_string(w, o.group_instance_id)
+    x = o.topics
+    n = len(x) + 1
+    w(BYTE[n] if n < 128 else unsigned(n))
+    for item in x:
+        _encode_txn_offset_commit_request_topic_6(item, w)
     w(COMPACT_NULL)
 
 
@@ -378,7 +470,7 @@ def _decode_txn_offset_commit_response_topic_0(b, p, end, counted):
     for _ in counted(n):
         item, p = _decode_txn_offset_commit_response_partition_0(b, p, end, counted)
         append(item)
-    return TxnOffsetCommitResponseTopic(name, partitions), p
+    return TxnOffsetCommitResponseTopic(name, partitions=partitions), p
 
 
 def _decode_txn_offset_commit_response_0(b, p, end, counted):
@@ -413,7 +505,7 @@ def _decode_txn_offset_commit_response_topic_3(b, p, end, counted):
     p += 1
     if tags:
         p = skip_tags(b, p - 1, end, counted)
-    return TxnOffsetCommitResponseTopic(name, partitions), p
+    return TxnOffsetCommitResponseTopic(name, partitions=partitions), p
 
 
 def _decode_txn_offset_commit_response_3(b, p, end, counted):
@@ -424,6 +516,38 @@ def _decode_txn_offset_commit_response_3(b, p, end, counted):
     append = topics.append
     for _ in counted(n):
         item, p = _decode_txn_offset_commit_response_topic_3(b, p, end, counted)
+        append(item)
+    tags = b[p]
+    p += 1
+    if tags:
+        p = skip_tags(b, p - 1, end, counted)
+    return TxnOffsetCommitResponse(throttle_time_ms, topics), p
+
+
+def _decode_txn_offset_commit_response_topic_6(b, p, end, counted):
+    (topic_id,) = _16s.unpack_from(b, p)
+    p += 16
+    n, p = read_compact_count(b, p, end, 7)
+    partitions = []
+    append = partitions.append
+    for _ in counted(n):
+        item, p = _decode_txn_offset_commit_response_partition_3(b, p, end, counted)
+        append(item)
+    tags = b[p]
+    p += 1
+    if tags:
+        p = skip_tags(b, p - 1, end, counted)
+    return TxnOffsetCommitResponseTopic(topic_id=topic_id, partitions=partitions), p
+
+
+def _decode_txn_offset_commit_response_6(b, p, end, counted):
+    (throttle_time_ms,) = _i.unpack_from(b, p)
+    p += 4
+    n, p = read_compact_count(b, p, end, 18)
+    topics = []
+    append = topics.append
+    for _ in counted(n):
+        item, p = _decode_txn_offset_commit_response_topic_6(b, p, end, counted)
         append(item)
     tags = b[p]
     p += 1
@@ -481,22 +605,46 @@ def _encode_txn_offset_commit_response_3(o, w):
     w(COMPACT_NULL)
 
 
+def _encode_txn_offset_commit_response_topic_6(o, w):
+    w(_16s.pack(o.topic_id))
+    x = o.partitions
+    n = len(x) + 1
+    w(BYTE[n] if n < 128 else unsigned(n))
+    for item in x:
+        _encode_txn_offset_commit_response_partition_3(item, w)
+    w(COMPACT_NULL)
+
+
+def _encode_txn_offset_commit_response_6(o, w):
+    w(_i.pack(o.throttle_time_ms))
+    x = o.topics
+    n = len(x) + 1
+    w(BYTE[n] if n < 128 else unsigned(n))
+    for item in x:
+        _encode_txn_offset_commit_response_topic_6(item, w)
+    w(COMPACT_NULL)
+
+
 REQUEST_DECODERS: Final[dict[int, Callable[[memoryview, int], tuple[TxnOffsetCommitRequest, int]]]] = request_decoders(
     (0, 1, _decode_txn_offset_commit_request_0),
     (2, 2, _decode_txn_offset_commit_request_2),
     (3, 5, _decode_txn_offset_commit_request_3),
+    (6, 6, _decode_txn_offset_commit_request_6),
 )
 REQUEST_ENCODERS: Final[dict[int, Callable[[TxnOffsetCommitRequest], list[Buffer]]]] = encoders(
     (0, 1, _encode_txn_offset_commit_request_0),
     (2, 2, _encode_txn_offset_commit_request_2),
     (3, 5, _encode_txn_offset_commit_request_3),
+    (6, 6, _encode_txn_offset_commit_request_6),
 )
 
 RESPONSE_DECODERS: Final[dict[int, Callable[[memoryview, int], tuple[TxnOffsetCommitResponse, int]]]] = decoders(
     (0, 2, _decode_txn_offset_commit_response_0),
     (3, 5, _decode_txn_offset_commit_response_3),
+    (6, 6, _decode_txn_offset_commit_response_6),
 )
 RESPONSE_ENCODERS: Final[dict[int, Callable[[TxnOffsetCommitResponse], list[Buffer]]]] = encoders(
     (0, 2, _encode_txn_offset_commit_response_0),
     (3, 5, _encode_txn_offset_commit_response_3),
+    (6, 6, _encode_txn_offset_commit_response_6),
 )

@@ -1,5 +1,5 @@
-# Generated from Kafka 4.3.1's schemas by `python -m gateway.wire.generate`. Do not edit.
-"""WriteTxnMarkers, versions 1 to 1."""
+# Generated from Kafka 4.4.0's schemas by `python -m gateway.wire.generate`. Do not edit.
+"""WriteTxnMarkers, versions 1 to 2."""
 
 from __future__ import annotations
 
@@ -26,6 +26,7 @@ API_KEY: Final = 27
 FLEXIBLE_FROM: Final[int | None] = 1
 
 _iB = Struct(">iB")
+_ibB = Struct(">ibB")
 _ihB = Struct(">ihB")
 _q = Struct(">q")
 _qht = Struct(">qh?")
@@ -41,6 +42,7 @@ class WritableTxnMarker(Message):
     transaction_result: bool = False
     topics: Sequence[WritableTxnMarkerTopic] = ()
     coordinator_epoch: int = 0
+    transaction_version: int = 0
 
 
 class WriteTxnMarkersRequest(Message):
@@ -126,6 +128,44 @@ def _decode_write_txn_markers_request_1(b, p, end, counted):
     return WriteTxnMarkersRequest(markers), p
 
 
+def _decode_writable_txn_marker_2(b, p, end, counted):
+    producer_id, producer_epoch, transaction_result = _qht.unpack_from(b, p)
+    p += 11
+    n = b[p] - 1
+    if 0 <= n < 127 and n * 3 < end - p:
+        p += 1
+    else:
+        n, p = read_compact_count(b, p, end, 3)
+    topics = []
+    append = topics.append
+    for _ in counted(n):
+        item, p = _decode_writable_txn_marker_topic_1(b, p, end, counted)
+        append(item)
+    coordinator_epoch, transaction_version, tags = _ibB.unpack_from(b, p)
+    p += 6
+    if tags:
+        p = skip_tags(b, p - 1, end, counted)
+    return WritableTxnMarker(producer_id, producer_epoch, transaction_result, topics, coordinator_epoch, transaction_version), p
+
+
+def _decode_write_txn_markers_request_2(b, p, end, counted):
+    n = b[p] - 1
+    if 0 <= n < 127 and n * 18 < end - p:
+        p += 1
+    else:
+        n, p = read_compact_count(b, p, end, 18)
+    markers = []
+    append = markers.append
+    for _ in counted(n):
+        item, p = _decode_writable_txn_marker_2(b, p, end, counted)
+        append(item)
+    tags = b[p]
+    p += 1
+    if tags:
+        p = skip_tags(b, p - 1, end, counted)
+    return WriteTxnMarkersRequest(markers), p
+
+
 def _encode_writable_txn_marker_topic_1(o, w):
     write_compact_string(w, o.name)
     x = o.partition_indexes
@@ -151,6 +191,25 @@ def _encode_write_txn_markers_request_1(o, w):
     w(BYTE[n] if n < 128 else unsigned(n))
     for item in x:
         _encode_writable_txn_marker_1(item, w)
+    w(COMPACT_NULL)
+
+
+def _encode_writable_txn_marker_2(o, w):
+    w(_qht.pack(o.producer_id, o.producer_epoch, o.transaction_result))
+    x = o.topics
+    n = len(x) + 1
+    w(BYTE[n] if n < 128 else unsigned(n))
+    for item in x:
+        _encode_writable_txn_marker_topic_1(item, w)
+    w(_ibB.pack(o.coordinator_epoch, o.transaction_version, 0))
+
+
+def _encode_write_txn_markers_request_2(o, w):
+    x = o.markers
+    n = len(x) + 1
+    w(BYTE[n] if n < 128 else unsigned(n))
+    for item in x:
+        _encode_writable_txn_marker_2(item, w)
     w(COMPACT_NULL)
 
 
@@ -245,14 +304,16 @@ def _encode_write_txn_markers_response_1(o, w):
 
 REQUEST_DECODERS: Final[dict[int, Callable[[memoryview, int], tuple[WriteTxnMarkersRequest, int]]]] = request_decoders(
     (1, 1, _decode_write_txn_markers_request_1),
+    (2, 2, _decode_write_txn_markers_request_2),
 )
 REQUEST_ENCODERS: Final[dict[int, Callable[[WriteTxnMarkersRequest], list[Buffer]]]] = encoders(
     (1, 1, _encode_write_txn_markers_request_1),
+    (2, 2, _encode_write_txn_markers_request_2),
 )
 
 RESPONSE_DECODERS: Final[dict[int, Callable[[memoryview, int], tuple[WriteTxnMarkersResponse, int]]]] = decoders(
-    (1, 1, _decode_write_txn_markers_response_1),
+    (1, 2, _decode_write_txn_markers_response_1),
 )
 RESPONSE_ENCODERS: Final[dict[int, Callable[[WriteTxnMarkersResponse], list[Buffer]]]] = encoders(
-    (1, 1, _encode_write_txn_markers_response_1),
+    (1, 2, _encode_write_txn_markers_response_1),
 )

@@ -90,6 +90,14 @@ async def test_requests_are_served_after_authentication() -> None:
         assert (line["who"], line["what"], line["outcome"]) == ("User:alice", "login by SCRAM-SHA-512", "done")
 
 
+async def test_the_cluster_id_is_compared_only_after_authentication() -> None:
+    async with make_sasl_listener() as listener:
+        client, request = await listener.connect(), ApiVersionsRequest("raw", "1", "other", 7)
+        assert (await client.call("api_versions", 5, request)).error_code == 0
+        await log_in(client)
+        assert (await client.call("api_versions", 5, request)).error_code == 129
+
+
 async def test_sasl_handshake_v0_uses_unframed_tokens() -> None:
     async with make_sasl_listener() as listener:
         for user, password in (("alice", "secret"), ("a", "b")):

@@ -51,7 +51,7 @@ async def test_api_versions_lists_the_table_with_produce_from_0() -> None:
     listed = [(key, first if key else 0, last) for key, first, last in SUPPORTED_VERSIONS]
     async with served() as listener:
         client = await listener.connect()
-        for version in range(5):
+        for version in range(6):
             response = await client.call("api_versions", version, ApiVersionsRequest("raw", "1"))
             assert isinstance(response, ApiVersionsResponse)
             assert response.error_code == 0
@@ -83,6 +83,20 @@ async def test_clients_report_their_software_name_and_version(software: tuple[st
         assert (response.error_code, list(response.api_keys)) == (42, [])
         response = await client.call("api_versions", 3, ApiVersionsRequest("a-client.of-mine", "1.2-rc3"))
         assert response.error_code == 0
+
+
+@pytest.mark.parametrize(
+    ("cluster_id", "node_id", "code"),
+    [("fake-cluster", 7, 0), ("fake-cluster", 8, 129), ("other", 7, 129), ("fake-cluster", -1, 42), (None, 7, 42)],
+)
+async def test_a_client_that_expects_another_node_must_bootstrap_again(
+    cluster_id: str | None, node_id: int, code: int
+) -> None:
+    async with served() as listener:
+        client = await listener.connect()
+        response = await client.call("api_versions", 5, ApiVersionsRequest("raw", "1", cluster_id, node_id))
+        assert (response.error_code, bool(response.api_keys)) == (code, not code)
+        assert listener.metrics.errors == ({code: 1} if code else {})
 
 
 async def test_a_sasl_client_learns_that_sasl_is_not_enabled() -> None:

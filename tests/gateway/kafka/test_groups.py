@@ -3,8 +3,10 @@
 import pytest
 
 from gateway.wire.messages import (
+    alter_configs,
     consumer_group_describe,
     delete_groups,
+    describe_configs,
     describe_groups,
     find_coordinator,
     heartbeat,
@@ -328,7 +330,7 @@ async def test_a_group_is_described_with_its_members(version: int) -> None:
             assert group.authorized_operations == 0b1101_0100_1000
 
 
-@pytest.mark.parametrize("version", range(3))
+@pytest.mark.parametrize("version", range(4))
 async def test_only_an_empty_group_is_deleted(version: int) -> None:
     async with served() as listener:
         await join(listener)
@@ -336,6 +338,33 @@ async def test_only_an_empty_group_is_deleted(version: int) -> None:
         request = delete_groups.DeleteGroupsRequest(["g", "empty", "nobody", "empty"])
         response = await call(listener, "delete_groups", version, request)
         assert [(r.group_id, r.error_code) for r in response.results] == [("g", 68), ("empty", 0), ("nobody", 69)]
+        assert [r.error_message is not None for r in response.results] == [version >= 3, False, version >= 3]
+
+
+async def test_the_steps_of_joining_and_describing_a_classic_group_are_not_counted_as_errors() -> None:
+    async with served() as listener:
+        first = await call(listener, "join_group", 9, make_join_request())
+        joined = await call(listener, "join_group", 9, make_join_request(first.member_id))
+        request = consumer_group_describe.ConsumerGroupDescribeRequest(["g"])
+        (classic,) = (await call(listener, "consumer_group_describe", 1, request)).groups
+        assert (first.error_code, joined.error_code, classic.error_code, listener.metrics.errors) == (79, 0, 69, {})
+        await call(listener, "consumer_group_describe", 1, consumer_group_describe.ConsumerGroupDescribeRequest(["no"]))
+        assert listener.metrics.errors == {69: 1}
+
+
+async def test_the_configs_of_a_group_are_described_but_cannot_be_changed() -> None:
+    async with served() as listener:
+        resources = [describe_configs.DescribeConfigsResource(32, name, None) for name in ("g", "")]
+        response = await call(listener, "describe_configs", 4, describe_configs.DescribeConfigsRequest(resources))
+        assert [one.error_code for one in response.results] == [0, 42]
+        assert [(one.name, one.value, one.read_only, one.config_source) for one in response.results[0].configs] == [
+            ("consumer.heartbeat.interval.ms", "5000", True, 5),
+            ("consumer.session.timeout.ms", "45000", True, 5),
+        ]
+        request = alter_configs.AlterConfigsRequest([alter_configs.AlterConfigsResource(32, "g")])
+        (rejected,) = (await call(listener, "alter_configs", 2, request)).responses
+        assert rejected.error_code == 42
+        assert "group 'g'" in rejected.error_message
 
 
 async def test_offsets_are_deleted_one_by_one() -> None:

@@ -247,7 +247,7 @@ async def test_denials_do_not_name_a_hidden_topic_that_the_request_did_not_name(
             "delete_topics", 6, DeleteTopicsRequest([DeleteTopicState(None, one) for one in ids])
         )
         member = SimpleNamespace(partitions=[(ids[1], 0)], target=[])
-        listener.node.groups.describe = lambda _: SimpleNamespace(kind=CONSUMER, assigned=[member])
+        listener.node.groups.describe = lambda _: SimpleNamespace(state="Stable", kind=CONSUMER, assigned=[member])
         described = await client.call("consumer_group_describe", 1, ConsumerGroupDescribeRequest(["g"]))
 
         denials = [*(one.partition_responses[0] for one in produced.responses), *deleted.responses, *described.groups]

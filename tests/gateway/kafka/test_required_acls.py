@@ -89,7 +89,7 @@ REQUESTS: Mapping[str, tuple[Request, ...]] = {
     ),
     "txn_offset_commit": (
         lambda m: m.TxnOffsetCommitRequest(
-            "tx", "g", topics=[m.TxnOffsetCommitRequestTopic("t", [m.TxnOffsetCommitRequestPartition(0, 1)])]
+            "tx", "g", topics=[m.TxnOffsetCommitRequestTopic("t", partitions=[m.TxnOffsetCommitRequestPartition(0, 1)])]
         ),
     ),
     "create_acls": (lambda m: m.CreateAclsRequest([m.AclCreation(TOPIC, "t", 3, "User:a", "*", 3, 3)]),),
@@ -100,6 +100,7 @@ REQUESTS: Mapping[str, tuple[Request, ...]] = {
             [m.DescribeConfigsResource(TOPIC, "t", None), m.DescribeConfigsResource(BROKER, "7", None)]
         ),
         lambda m: m.DescribeConfigsRequest([m.DescribeConfigsResource(TOPIC, "t", ["timesplit.source"])]),
+        lambda m: m.DescribeConfigsRequest([m.DescribeConfigsResource(32, "g", None)]),
     ),
     "alter_configs": (
         lambda m: m.AlterConfigsRequest([m.AlterConfigsResource(TOPIC, "t"), m.AlterConfigsResource(BROKER, "7")]),
@@ -201,7 +202,9 @@ async def call_api(api: str, listener: KafkaFixture) -> list[object]:
     client = await listener.connect()
     version = next(one.max_version for one in API_TABLE.values() if one.messages == api)
     # These are the last versions that use names.
-    version = {"produce": 12, "fetch": 12, "offset_commit": 9, "offset_fetch": 9}.get(api, version)
+    version = {"produce": 12, "fetch": 12, "offset_commit": 9, "offset_fetch": 9, "txn_offset_commit": 5}.get(
+        api, version
+    )
     return [await client.call(api, version, request) for request in make_requests(api)]
 
 

@@ -130,3 +130,14 @@ async def test_an_operator_can_abort_but_not_commit() -> None:
         for error, code in ((NotLeaderError(2), 6), (InvalidProducerEpochError("x"), 47)):
             listener.node.transaction_admin.rejection = error
             assert await write_marker(listener) == code
+
+
+@pytest.mark.parametrize(("transaction_version", "marker_epoch"), [(0, 3), (1, 3), (2, 4)])
+async def test_a_marker_of_transaction_version_2_ends_a_transaction_of_the_previous_epoch(
+    transaction_version: int, marker_epoch: int
+) -> None:
+    async with served() as listener:
+        topics = [WritableTxnMarkerTopic("t", [1])]
+        marker = WritableTxnMarker(4_000, marker_epoch, topics=topics, transaction_version=transaction_version)
+        await (await listener.connect()).call("write_txn_markers", 2, WriteTxnMarkersRequest([marker]))
+        assert [spec.epoch for spec in listener.node.transaction_admin.aborted] == [3]

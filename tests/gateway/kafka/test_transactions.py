@@ -17,12 +17,14 @@ from sharding.errors import (
     ConcurrentTransactionsError,
     CoordinatorLoadingError,
     CoordinatorNotAvailableError,
+    GroupNotFoundError,
     InvalidProducerEpochError,
     InvalidTransactionStateError,
     InvalidTransactionTimeoutError,
     NotCoordinatorError,
     ProducerFencedError,
     ShardingError,
+    StaleMemberEpochError,
     UnknownProducerIdMappingError,
 )
 from tests.support.kafka_listener import KafkaFixture, served
@@ -55,7 +57,8 @@ async def add_offsets(listener: KafkaFixture, version: int) -> int:
 
 
 async def commit_offsets(listener: KafkaFixture, version: int) -> int:
-    topic = TxnOffsetCommitRequestTopic("t", [TxnOffsetCommitRequestPartition(1, 77, 2, "m")])
+    topic_id = listener.node.topics.get("t").topic_id.bytes
+    topic = TxnOffsetCommitRequestTopic("t", topic_id, [TxnOffsetCommitRequestPartition(1, 77, 2, "m")])
     request = TxnOffsetCommitRequest("tx", "g", *OLD, topics=[topic])
     response = await (await listener.connect()).call("txn_offset_commit", version, request)
     return response.topics[0].partitions[0].error_code
@@ -76,7 +79,7 @@ ALL = {
     init: range(6),
     add_partitions: range(4),
     add_offsets: range(5),
-    commit_offsets: range(6),
+    commit_offsets: range(7),
     end: range(6),
 }
 
@@ -110,6 +113,8 @@ async def test_every_version_reaches_the_coordinator(call: "type[object]", versi
         (UnknownProducerIdMappingError("x"), {add_partitions: (49, 49), commit_offsets: (49, 49), end: (49, 49)}),
         (ConcurrentTransactionsError("x"), {init: (51, 51), add_offsets: (51, 51), commit_offsets: (14, 14)}),
         (InvalidTransactionStateError("x"), {end: (48, 48), commit_offsets: (48, 120)}),
+        (StaleMemberEpochError("x"), {commit_offsets: (22, 113)}),
+        (GroupNotFoundError("x"), {commit_offsets: (22, 69)}),
         (CoordinatorLoadingError("x"), dict.fromkeys(ALL, (14, 14))),
         (CoordinatorNotAvailableError("x"), dict.fromkeys(ALL, (15, 15))),
         (NotCoordinatorError("x"), dict.fromkeys(ALL, (16, 16))),
@@ -129,6 +134,25 @@ async def test_abortable_errors_are_used_from_the_version_that_supports_them() -
     async with served() as listener:
         listener.node.transactions.rejection = InvalidTransactionStateError("x")
         assert [await commit_offsets(listener, version) for version in (3, 4, 5)] == [48, 120, 120]
+
+
+async def test_a_producer_that_knows_only_generations_gets_illegal_generation() -> None:
+    async with served() as listener:
+        listener.node.transactions.rejection = StaleMemberEpochError("x")
+        assert [await commit_offsets(listener, version) for version in (5, 6)] == [22, 113]
+
+
+async def test_offsets_of_an_unknown_topic_id_are_rejected_and_the_others_are_added() -> None:
+    async with served() as listener:
+        ids = [b"?" * 16, listener.node.topics.get("t").topic_id.bytes, bytes(16)]
+        topics = [TxnOffsetCommitRequestTopic("", one, [TxnOffsetCommitRequestPartition(1, 77)]) for one in ids]
+        request = TxnOffsetCommitRequest("tx", "g", *OLD, 5, "me", topics=topics)
+        response = await (await listener.connect()).call("txn_offset_commit", 6, request)
+        codes = [(one.topic_id, one.partitions[0].error_code) for one in response.topics]
+        assert codes == [*zip(ids, (100, 0, 100), strict=True)]
+        assert listener.metrics.errors == {100: 2}
+        spec = OffsetCommitSpec("g", 5, "me", None, {("t", 1): CommittedOffset(offset=77)})
+        assert listener.node.transactions.calls == [("offsets", "tx", OLD, spec, True)]
 
 
 async def test_an_excessive_transaction_timeout_gets_its_own_error_code() -> None:

@@ -9,11 +9,13 @@ import datetime as dt
 import functools
 import importlib
 import io
+import json
 import pkgutil
 import types
 import typing
 import uuid
 import warnings
+from pathlib import Path
 from typing import Any, NamedTuple
 
 from hypothesis import strategies as st
@@ -22,6 +24,7 @@ from kio.serial import entity_writer
 
 from gateway.wire.apis import SUPPORTED_APIS
 from gateway.wire.schemas import to_snake_case
+from tests.gateway.wire.newer_entities import NEWER_ENTITIES
 
 EPOCH = dt.datetime(1970, 1, 1, tzinfo=dt.UTC)
 MS = dt.timedelta(milliseconds=1)
@@ -58,6 +61,8 @@ class Layout(NamedTuple):
 
     @property
     def kio(self) -> type:
+        if self in NEWER_ENTITIES:
+            return NEWER_ENTITIES[self]
         module = importlib.import_module(f"kio.schema.{to_snake_case(self.api)}.v{self.version}.{self.direction}")
         return getattr(module, self.api + self.direction.capitalize())
 
@@ -73,6 +78,19 @@ LAYOUTS = [
     for direction in ("request", "response")
     for version in range(api.first, api.last + 1)
 ]
+
+JAVA_MESSAGES = [
+    (Layout(api, direction, version), fields, bytes.fromhex(written))
+    for api, direction, version, fields, written in json.loads(
+        Path(__file__).with_name("java_messages.json").read_text(encoding="utf-8")
+    )
+]
+"""Messages of the newest versions, with their fields in Kafka's JSON form and the bytes that Kafka's classes write."""
+
+
+def find_our_name(ours: type, name: str) -> str:
+    """Return our name for a field of an oracle. kio drops units, and Kafka 4.4 renamed a field of TxnOffsetCommit."""
+    return next(one for one in (name, f"{name}_ms", f"{name}_or_member_epoch") if hasattr(ours, one))
 
 
 # kio
@@ -129,7 +147,7 @@ def assert_same(ours: Any, theirs: Any) -> None:
             assert theirs == type(theirs)()  # an absent tag
             return
         for field in dataclasses.fields(theirs):
-            name = field.name if hasattr(ours, field.name) else f"{field.name}_ms"
+            name = find_our_name(type(ours), field.name)
             assert_same(getattr(ours, name), getattr(theirs, field.name))
     elif isinstance(theirs, tuple):
         assert len(ours) == len(theirs)
@@ -191,6 +209,8 @@ def assert_same_as_kafka_python(ours: Any, theirs: Any, version: int) -> None:
         fields = [name for name, field in type(theirs)._struct.fields.items() if field.for_version_q(version)]
         for name in fields:
             if ours is not None and "authorized_operations" not in name:  # kafka-python makes a set of this number
-                assert_same_as_kafka_python(getattr(ours, name), getattr(theirs, name), version)
+                assert_same_as_kafka_python(
+                    getattr(ours, find_our_name(type(ours), name)), getattr(theirs, name), version
+                )
     else:
         assert ours == _plain(theirs, ours)

@@ -1,10 +1,13 @@
+from base64 import urlsafe_b64decode
 from typing import Any
 
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from gateway.wire.schemas import to_snake_case
 from tests.gateway.wire.oracles import (
+    JAVA_MESSAGES,
     LAYOUTS,
     Layout,
     assert_same,
@@ -41,3 +44,21 @@ def test_bytes_and_values_equal_those_of_kio_and_kafka_python(layout: Layout, da
 def test_kafka_python_knows_all_but_the_newest_layouts() -> None:
     unknown = [layout for layout in LAYOUTS if layout.kafka_python is None]
     assert len(unknown) < len(LAYOUTS) / 4, unknown
+
+
+def assert_same_as_json(ours: Any, theirs: Any) -> None:
+    if isinstance(theirs, dict):
+        for name, value in theirs.items():
+            assert_same_as_json(getattr(ours, to_snake_case(name)), value)
+    elif isinstance(theirs, list):
+        for our_item, their_item in zip(ours, theirs, strict=True):
+            assert_same_as_json(our_item, their_item)
+    else:
+        assert ours == (urlsafe_b64decode(theirs + "==") if isinstance(ours, bytes) else theirs)
+
+
+def test_bytes_and_values_of_the_newest_versions_equal_those_of_java() -> None:
+    for layout, fields, written in JAVA_MESSAGES:
+        ours, position = layout.decode(written)
+        assert_same_as_json(ours, fields)
+        assert (layout.encode(ours), position) == (written, len(written)), layout

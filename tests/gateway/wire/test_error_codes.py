@@ -4,7 +4,13 @@ from gateway.wire.error_codes import ErrorCode
 
 
 def test_codes_and_names_are_those_of_kafka() -> None:
-    assert {code.value: code.name.lower() for code in ErrorCode} == {code.value: code.name for code in Oracle}
+    newer_than_kio = {
+        134: "group_deletion_failed",
+        135: "streams_topology_description_update_failed",
+        136: "controller_id_not_registered",
+    }
+    expected = {code.value: code.name for code in Oracle} | newer_than_kio
+    assert {code.value: code.name.lower() for code in ErrorCode} == expected
 
 
 def test_retriable_codes_are_those_of_kafka() -> None:

@@ -11,7 +11,7 @@ from sharding.api.groups import CommittedOffset, ConsumerHeartbeat
 from sharding.api.transactions import OffsetCommitSpec
 from sharding.errors import (
     GroupMaxSizeReachedError,
-    IllegalGenerationError,
+    GroupNotFoundError,
     MemberIdRequiredError,
     RebalanceInProgressError,
     StaleMemberEpochError,
@@ -43,8 +43,7 @@ async def join_group(node: CoordinatorNode, member_id: str, **fields: object) ->
     return response.epoch
 
 
-async def test_a_transactional_commit_with_a_stale_epoch_fails_with_illegal_generation() -> None:
-    """Java producers treat STALE_MEMBER_EPOCH as fatal."""
+async def test_a_transactional_commit_with_a_stale_epoch_or_an_unknown_group_is_rejected() -> None:
     node = with_topics(CoordinatorNode())
     first = await join_group(node, "a")
     await join_group(node, "b")
@@ -55,10 +54,14 @@ async def test_a_transactional_commit_with_a_stale_epoch_fails_with_illegal_gene
     for epoch in (first, 9):
         with pytest.raises(StaleMemberEpochError):
             await node.groups.commit("g", epoch, "a", None, offsets)
-        with pytest.raises(IllegalGenerationError):
+        with pytest.raises(StaleMemberEpochError):
             await node.groups.add_txn_offsets(
                 OffsetCommitSpec("g", epoch, "a", None, offsets), TransactionRef(1, 0, 1), is_first=True
             )
+    with pytest.raises(GroupNotFoundError):
+        await node.groups.add_txn_offsets(
+            OffsetCommitSpec("nobody", 1, "a", None, offsets), TransactionRef(1, 0, 1), is_first=True
+        )
 
 
 @pytest.mark.parametrize("is_full", [True, False])
