@@ -12,17 +12,18 @@ from sharding.access.interfaces import Operation, Requester
 from sharding.api.node import NodeApi
 from sharding.api.topics import NewTopic, Topic
 from sharding.errors import InvalidConfigError, TopicExistsError
-from sharding.topics.configs import reads_lines
+from sharding.topics.configs import AUTO_TIME_FORMAT, get_config, reads_lines
 from store.inspection.fix_commands import topics_command
 
 from ...audit import AuditLog, AuditOutcome
 from ..authorization import check_topic_or_cluster
 from ..problems import HttpError
+from .points import TIME_PATH
 
 NEW_TOPIC_CONFIGS: Final = {
     "value.format": "line",
     # Kafka producers of the topic then get the same event time as HTTP writes.
-    "event.time.path": "time",
+    "event.time.path": TIME_PATH,
     "event.time.format": "ns",
     "view.enabled": "true",
     # Telegraf sends its points up to 10 s after it has collected them, so this allows for two failed attempts.
@@ -64,6 +65,14 @@ class Databases:
         if not reads_lines(topic.configs):
             command = topics_command("alter", name, LINE_FORMAT_OPTIONS)
             raise HttpError(400, f"Topic {name!r} does not store line protocol. Choose another name, or run: {command}")
+        time_format = get_config(topic.configs, "event.time.format")
+        if get_config(topic.configs, "event.time.path") == TIME_PATH and time_format not in {AUTO_TIME_FORMAT, "ns"}:
+            command = topics_command("alter", name, ["--config", "event.time.format=ns"])
+            raise HttpError(
+                400,
+                f"Topic {name!r} reads the time of a point as {time_format}, but this endpoint stores it in"
+                f" nanoseconds. Choose another name, or run: {command}",
+            )
         return topic
 
     async def _create(self, name: str, requester: Requester) -> Topic:

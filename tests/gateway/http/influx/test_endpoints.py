@@ -161,13 +161,15 @@ async def test_only_a_topic_with_line_protocol_accepts_points() -> None:
         assert "read-only" in read_error(await agent.post("/write?db=orders.__time", b"m v=1"), 400)
         assert "reserved" in read_error(await agent.post("/write?db=__consumer_offsets", b"m v=1"), 400)
         assert (agent.topic_names(), agent.values("orders")) == (["orders"], [])
+        await agent.create("seconds", NEW_TOPIC_CONFIGS | {"event.time.format": "s"})
+        assert "event.time.format=ns" in read_error(await agent.post("/write?db=seconds&precision=s", b"m v=1 1"), 400)
 
 
 async def test_a_topic_with_another_source_of_event_time_keeps_it() -> None:
     async with open_agent() as agent:
         await agent.create("field", LINE | {"event.time.path": "at", "event.time.format": "ms"})
         await agent.create("clock", LINE | {"message.timestamp.type": "LogAppendTime"})
-        for name, time_ms in {"clock": NOW_MS}.items():
+        for name, time_ms in {"field": 5, "clock": NOW_MS}.items():
             assert (await agent.post(f"/write?db={name}", b"m at=5i -1\nm at=5i %d" % (2 * NOW_NS))).status == 204
             assert [one.timestamp_ms for one in agent.member.records(name)] == [time_ms] * 2
 
