@@ -48,7 +48,7 @@ def main() -> None:
     parser.add_argument("--topics", type=int, default=0, help="measure this many idle topics instead")
     args = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder:
-        node = NodeProcess(Path(folder) / "data", "--influx-topics-max", "100000").start()
+        node = NodeProcess(Path(folder) / "data", environment={"TIMESPLIT_INFLUX_TOPICS_MAX": "100000"}).start()
         try:
             with closing(http.client.HTTPConnection(node.http, timeout=120)) as connection:
                 if args.topics:
@@ -83,7 +83,7 @@ def _measure_writes(node: NodeProcess, connection: http.client.HTTPConnection, c
             before_s = _read_cpu_s(node)
             for body in bodies:
                 _send(connection, "POST", f"/write?db={topic}", body)
-            found = _send(connection, "GET", f"/api/v1/topics/{topic}/aggregate?format=ndjson")
+            found = _send(connection, "GET", f"/api/v1/topics/{topic}/aggregate?format=jsonl")
             costs_s.append(_read_cpu_s(node) - before_s)
             assert json.loads(found)["count"] == (done + 1) * count, found
         node.delete(f"/api/v1/topics/{topic}")

@@ -4,7 +4,7 @@ Status 204 means that all points are committed. With 400, every point that can e
 drop its batch. With 503, it must send the batch again. No request is redirected, because agents do not repeat a body.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from functools import partial
 from typing import Final
 
@@ -18,7 +18,7 @@ from sharding.access.interfaces import Operation, ResourceType
 from sharding.api.node import NodeApi
 from sharding.api.topics import Topic
 from sharding.errors import NotLeaderError, UnknownPartitionError, UnknownTopicError, UnknownTopicIdError
-from sharding.services.inserts import Inserts, list_failures
+from sharding.services.inserts import InsertResult, Inserts
 from store import kernel
 
 from ...audit import AuditLog
@@ -118,14 +118,14 @@ class InfluxEndpoints:
                 await self._require_leaders(topic)
                 parsed = await self._parse(topic, body, unit_ns)
                 with self._admission.reserve_decoded(parsed.size_bytes - len(body)):
-                    failures = list_failures(await self._inserts.insert(topic, parsed.records))
+                    result = await self._inserts.insert_batches(topic, parsed.records)
         except TopicNotCreatedError as error:
             raise HttpError(404, f'{DATABASE_NOT_FOUND}: "{name}". {error}') from error
         except (UnknownTopicError, UnknownTopicIdError, UnknownPartitionError) as error:
             raise HttpError(503, f"Topic {name!r} was deleted during the request. Send the points again.") from error
-        self._metrics.rows_inserted += len(parsed.records) - len(failures)
+        self._metrics.rows_inserted += result.accepted_count
         # A failure is returned and not raised, so that the body counts against the client's quota.
-        return _make_response(parsed, failures)
+        return _make_response(parsed, result)
 
     async def _require_leaders(self, topic: Topic) -> None:
         """Raise NotLeaderError unless all of several partitions have leaders.
@@ -152,14 +152,13 @@ class InfluxEndpoints:
         return await anyio.to_thread.run_sync(parse, limiter=self._limiter)
 
 
-def _make_response(parsed: ParsedWrite, failures: Sequence[Exception]) -> Response:
-    # The records of a batch share one error object.
-    errors = list(dict.fromkeys(failures))
-    for error in errors:
+def _make_response(parsed: ParsedWrite, result: InsertResult) -> Response:
+    failures = result.failures()
+    for error, _ in failures:
         if classify_error(error).status not in PERMANENT_STATUSES:
-            stored = f"{len(parsed.records) - len(failures)} of {len(parsed.records)} points are known to be stored."
-            return problem_response(503, "SERVICE_UNAVAILABLE", f"{error} {stored}")
-    if not (dropped_count := parsed.dropped_count + len(failures)):
+            stored = f"{result.accepted_count} of {len(parsed.records)} points are known to be stored."
+            return problem_response(503, "SERVICE_UNAVAILABLE", f"{str(error).removesuffix('.')}. {stored}")
+    if not (dropped_count := parsed.dropped_count + sum(count for _, count in failures)):
         return Response(status_code=204)
-    causes = "; ".join([*parsed.causes, *map(str, errors[:1])])
+    causes = "; ".join([*parsed.causes, *(str(error) for error, _ in failures[:1])])
     return problem_response(400, "INVALID_RECORD", f"partial write: {causes} dropped={dropped_count}")

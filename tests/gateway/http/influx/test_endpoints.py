@@ -20,7 +20,7 @@ from sharding import errors
 from sharding.access.interfaces import CLUSTER_NAME, Mechanism, Operation, QuotaEntity, QuotaKey, ResourceType
 from sharding.access.users import ITERATIONS_MIN, derive_credential
 from sharding.api.topics import NewTopic
-from sharding.services.inserts import Inserts
+from sharding.services.inserts import BatchOutcome, InsertResult, Inserts
 from sharding.topics.partitioner import partition_for_key
 from tests.gateway.http.test_authorization import basic
 from tests.sharding.access.samples import acl
@@ -275,10 +275,12 @@ async def test_a_temporary_failure_takes_precedence_over_a_malformed_line(monkey
     async with open_agent() as agent:
         for kind in (errors.StorageFullError, errors.TimedOutError, errors.OverloadedError, errors.UnknownTopicIdError):
 
-            async def fail(*_: object, kind: type[Exception] = kind) -> list[Exception]:
-                return [errors.InvalidRecordError("permanent"), kind("temporary")]
+            async def fail(*_: object, kind: type[Exception] = kind) -> InsertResult:
+                return InsertResult(
+                    [BatchOutcome([0], errors.InvalidRecordError("x")), BatchOutcome([1], kind("temporary"))]
+                )
 
-            monkeypatch.setattr(Inserts, "insert", fail)
+            monkeypatch.setattr(Inserts, "insert_batches", fail)
             message = read_error(await agent.post("/write?db=t", b"m v=1\nbad\nm v=2"), 503)
             assert "temporary" in message
             assert "partial write" not in message, "Telegraf would drop the batch"
