@@ -116,11 +116,12 @@ def prepare(name: str) -> Callable[[], object]:
     case, source = CASES[name], random.Random(42)
     values = [make_value(number, source, is_nested=case.is_nested) for number in range(case.batch_records)]
     decoder = AttributeDecoder(Schema.of(case.declarations))
-    columns, _ = decoder.decode(values)
-    assert all(column.is_null is None for column in columns.values())
     if hasattr(decoder, "decode_records"):
-        return partial(decoder.decode_records, [make_spans(values)], None, None)
-    return partial(decoder.decode_spans, [make_spans(values)])  # an older checkout
+        decode = partial(decoder.decode_records, [make_spans(values)], None, None)
+    else:
+        decode = partial(decoder.decode_spans, [make_spans(values)])  # an older checkout
+    assert all(column.is_null is None for column in decode()[0].values())
+    return decode
 
 
 def make_value(number: int, source: random.Random, *, is_nested: bool) -> bytes:

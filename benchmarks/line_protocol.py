@@ -18,6 +18,7 @@ from statistics import median
 from store.decoding.attributes import AttributeDecoder
 from store.model.byte_spans import make_spans
 from store.model.schema import Schema
+from tests.support.decoding import decode_spans
 from tests.support.server_process import NodeProcess
 
 SCHEMA = {"symbol": "string", "price": "double", "qty": "long"}
@@ -49,7 +50,7 @@ def measure_decoding() -> float:
     values, taken_s = make_spans(make_lines(0, DECODED_POINTS)), list[float]()
     for _ in range(25):
         before_s = time.process_time()
-        columns, unread_count = decoder.decode_spans([values])
+        columns, unread_count = decode_spans(decoder, [values])
         taken_s.append(time.process_time() - before_s)
         assert not unread_count
         assert all(column.is_null is None for column in columns.values())

@@ -14,6 +14,7 @@ from store.decoding.attributes import AttributeDecoder
 from store.decoding.schema_cache import SchemaKind
 from store.model.byte_spans import make_spans
 from store.model.schema import Schema
+from tests.support.decoding import decode_spans
 from tests.support.registry_fixtures import TRADE, avro, prefix, protobuf, registered, serialized, trade_file
 
 SCHEMA = Schema.of({"symbol": "string", "price": "double", "quantity": "long", "at": "timestamp"})
@@ -37,7 +38,7 @@ def main() -> None:
             spent = []
             for _ in range(args.turns):
                 start = resource.getrusage(resource.RUSAGE_SELF).ru_utime
-                _, unread_count = AttributeDecoder(SCHEMA, known).decode_spans(values)
+                _, unread_count = decode_spans(AttributeDecoder(SCHEMA, known), values)
                 spent.append(resource.getrusage(resource.RUSAGE_SELF).ru_utime - start)
                 assert unread_count == 0, "Some values could not be decoded."
             print(f"{form.__name__:12}{min(spent) / len(values[0].starts) * 1e6:6.1f} us per value")

@@ -25,6 +25,7 @@ from store.model.blocks import Column
 from store.model.events import Record, TimeRange
 from store.model.schema import Schema
 from store.records import batches
+from tests.support.decoding import decode_values
 
 SCHEMA = Schema.of(
     {"symbol": "string", "price": "double", "qty": "long", "side": "string", "sent": "timestamp"}, ["price", "qty"]
@@ -80,7 +81,9 @@ def measure_decoding() -> None:
     # First decode only the two numbers that the index aggregates, and then all five attributes.
     for attributes in (NAMES, tuple(SCHEMA.attributes)):
         decoder = AttributeDecoder(Schema.of({name: SCHEMA.attributes[name] for name in attributes}))
-        ours = best(lambda decoder=decoder: [decoder.decode(batches.locate_records(batch).values()) for batch in built])
+        ours = best(
+            lambda decoder=decoder: [decode_values(decoder, batches.locate_records(batch).values()) for batch in built]
+        )
         types = {"symbol": "VARCHAR", "price": "DOUBLE", "qty": "BIGINT", "side": "VARCHAR", "sent": "BIGINT"}
         structure = json.dumps({name: types[name] for name in attributes})
         connection = database()

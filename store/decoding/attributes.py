@@ -10,7 +10,7 @@ from itertools import islice
 from typing import Final, NamedTuple
 
 from ..model.blocks import BoolArray, Column
-from ..model.byte_spans import Spans, make_spans
+from ..model.byte_spans import Spans
 from ..model.field_paths import RecordPart
 from ..model.fields import Field
 from ..model.schema import Schema
@@ -73,15 +73,6 @@ class AttributeDecoder:
         """The declared columns that are decoded from the value, rather than from the key, a header or a formula."""
         names = (name for part, names, _ in self._readers if part is RecordPart.VALUE for name in names)
         return [name for name in names if name in self._schema.attributes]
-
-    def decode(self, values: Sequence[bytes | None]) -> tuple[dict[str, Column], int]:
-        """Decode records that have only values, and return (the columns, `not_json_count`)."""
-        return self.decode_spans([make_spans(values)])
-
-    def decode_spans(self, parts: Sequence[Spans], *, is_brief: bool = False) -> tuple[dict[str, Column], int]:
-        """Decode records that have only values, in pieces. Raises LongCheckError, as `decode_parts` does."""
-        found = self.decode_records(parts, None, None, is_brief=is_brief)
-        return found.columns, found.not_json_count
 
     def decode_records(
         self,

@@ -4,6 +4,7 @@ from gateway.files.options import ReadOptions, required_types
 from gateway.files.reader import read_file
 from store.decoding.attributes import AttributeDecoder
 from store.model.schema import Schema
+from tests.support.decoding import decode_values
 
 
 def test_only_strict_attributes_of_the_value_require_a_type():
@@ -17,6 +18,6 @@ def test_times_of_a_csv_file_are_not_converted_to_milliseconds_for_attributes_wi
     schema = Schema.of({"ts": "timestamp(ns)", "sent": "timestamp(us)", "due": "timestamp(s)"})
     content = b"ts,sent,due\n1767605400000100007,2026-01-05 09:30:00.000250,2026-01-05 09:30:01\n"
     (piece,) = read_file(content, ReadOptions(time="ts", types=required_types(schema)), name="a.csv").records()
-    columns, _ = AttributeDecoder(schema).decode(piece.values)
+    columns, _ = decode_values(AttributeDecoder(schema), piece.values)
     assert [column.values[0] for column in columns.values()] == [1767605400000100007, 1767605400000250, 1767605401000]
     assert list(piece.times_ms) == [1767605400000]

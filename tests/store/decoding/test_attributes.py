@@ -12,6 +12,7 @@ from store.decoding.lenient_json import is_too_deep
 from store.model.blocks import Column
 from store.model.schema import AttributeType, Schema
 from store.model.timestamps import parse_timestamp_ms
+from tests.support.decoding import decode_values
 
 pytestmark = pytest.mark.usefixtures("twin")
 
@@ -62,7 +63,7 @@ def reference_value(kind: AttributeType, value: object) -> object:
 @given(st.lists(rows, max_size=30), st.booleans())
 def test_decoding_equals_reading_value_by_value(objects: list[dict[str, object]], is_ascii: bool) -> None:
     values = [json.dumps(row, ensure_ascii=is_ascii).encode("utf-8", "replace") for row in objects]
-    columns, not_json_count = AttributeDecoder(ALL_TYPES).decode(values)
+    columns, not_json_count = decode_values(AttributeDecoder(ALL_TYPES), values)
     assert not_json_count == 0
     for name, kind in ALL_TYPES.attributes.items():
         assert to_list(columns[name]) == [reference_value(kind, row.get(name)) for row in objects]
@@ -73,16 +74,16 @@ def test_strings_keep_their_dictionary_codes_across_calls(
     first: list[dict[str, object]], second: list[dict[str, object]]
 ) -> None:
     decoder = AttributeDecoder(ALL_TYPES)
-    before, _ = decoder.decode([json.dumps(row).encode() for row in first])
+    before, _ = decode_values(decoder, [json.dumps(row).encode() for row in first])
     seen = to_list(before["s"])
-    after, _ = decoder.decode([json.dumps(row).encode() for row in second])
+    after, _ = decode_values(decoder, [json.dumps(row).encode() for row in second])
     assert after["s"].dictionary is before["s"].dictionary
     assert to_list(before["s"]) == seen
 
 
 def test_strings_with_a_common_prefix_stay_distinct() -> None:
     words = [letter * count for letter in "abcdefghijklmnopqrstuvwxyz" for count in range(40, 0, -1)]
-    columns, _ = AttributeDecoder(ALL_TYPES).decode([f'{{"s":"{word}"}}'.encode() for word in words])
+    columns, _ = decode_values(AttributeDecoder(ALL_TYPES), [f'{{"s":"{word}"}}'.encode() for word in words])
     assert to_list(columns["s"]) == words
 
 
@@ -92,46 +93,48 @@ def test_a_special_character_is_decoded_at_any_position_in_a_long_string(odd: st
     values = [
         json.dumps({"s": text, "l": position}, ensure_ascii=False).encode() for position, text in enumerate(texts)
     ]
-    columns, not_json_count = AttributeDecoder(ALL_TYPES).decode(values)
+    columns, not_json_count = decode_values(AttributeDecoder(ALL_TYPES), values)
     assert (to_list(columns["s"]), to_list(columns["l"]), not_json_count) == (texts, list(range(31)), 0)
 
 
 @pytest.mark.parametrize("wrong", [b"\x80", b"\xff", b"\xc3", b"\xed\xa0\x80", b"\\ud800", b"\\udfff"])
 def test_an_invalid_string_makes_only_its_own_attribute_null(wrong: bytes) -> None:
     values = [b'{"s":"%b%b%b","l":7}' % (b"a" * position, wrong, b"z" * (30 - position)) for position in range(31)]
-    columns, not_json_count = AttributeDecoder(ALL_TYPES).decode([*values, b'{"%b":1,"l":8}' % wrong])
+    columns, not_json_count = decode_values(AttributeDecoder(ALL_TYPES), [*values, b'{"%b":1,"l":8}' % wrong])
     assert (to_list(columns["s"]), to_list(columns["l"]), not_json_count) == ([None] * 32, [7] * 31 + [8], 0)
 
 
 def test_an_invalid_escape_makes_the_value_invalid_json() -> None:
     values = [b'{"s":"%b%b"}' % (b"a" * position, wrong) for position in range(31) for wrong in (b"\\x", b"\\ud80g")]
-    assert AttributeDecoder(ALL_TYPES).decode(values)[1] == 62
+    assert decode_values(AttributeDecoder(ALL_TYPES), values)[1] == 62
 
 
 @pytest.mark.parametrize("name", ["d", "l", "x"])
 @pytest.mark.parametrize("number", ["NaN", "Infinity", "-Infinity"])
 def test_a_non_json_number_makes_only_its_own_attribute_null(number: str, name: str) -> None:
-    columns, not_json_count = AttributeDecoder(ALL_TYPES).decode([f'{{"{name}":{number},"s":"a"}}'.encode()])
+    columns, not_json_count = decode_values(AttributeDecoder(ALL_TYPES), [f'{{"{name}":{number},"s":"a"}}'.encode()])
     assert (to_list(columns["s"]), to_list(columns["d"]), not_json_count) == (["a"], [None], 0)
 
 
 @pytest.mark.parametrize("prefix", [b"\xef\xbb\xbf", b"\x00\x00\x00\x01\x02", b"\x00{{{{"])
 def test_a_prefix_before_the_json_is_skipped(prefix: bytes) -> None:
-    columns, not_json_count = AttributeDecoder(ALL_TYPES).decode([prefix + b'{"l":7}', prefix, prefix * 2 + b'{"l":7}'])
+    columns, not_json_count = decode_values(
+        AttributeDecoder(ALL_TYPES), [prefix + b'{"l":7}', prefix, prefix * 2 + b'{"l":7}']
+    )
     assert (to_list(columns["l"]), not_json_count) == ([7, None, None], 2)
 
 
 def test_integers_may_have_a_decimal_point() -> None:
     numbers = ["4.0", "-4.0", "4e0", "35.0e-1", "2.50e2", "4.5", "9007199254740991.0", "9007199254740992.0", "1e400"]
-    columns, _ = AttributeDecoder(ALL_TYPES).decode([f'{{"l":{one},"t":{one}}}'.encode() for one in numbers])
+    columns, _ = decode_values(AttributeDecoder(ALL_TYPES), [f'{{"l":{one},"t":{one}}}'.encode() for one in numbers])
     assert to_list(columns["l"]) == to_list(columns["t"]) == [4, -4, 4, None, 250, None, 2**53 - 1, None, None]
 
 
 def test_a_full_dictionary_is_replaced_and_old_columns_stay_valid(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(json_fields, "DICTIONARY_SIZE_MAX", 2)
     decoder = AttributeDecoder(ALL_TYPES)
-    old, _ = decoder.decode([b'{"s":"a"}', b'{"s":"b"}', b'{"s":"c"}'])
-    new, _ = decoder.decode([b'{"s":"c"}', b'{"s":"a"}'])
+    old, _ = decode_values(decoder, [b'{"s":"a"}', b'{"s":"b"}', b'{"s":"c"}'])
+    new, _ = decode_values(decoder, [b'{"s":"c"}', b'{"s":"a"}'])
     assert (to_list(old["s"]), to_list(new["s"])) == (["a", "b", "c"], ["c", "a"])
     assert new["s"].dictionary == ["c", "a"]
 
@@ -139,12 +142,12 @@ def test_a_full_dictionary_is_replaced_and_old_columns_stay_valid(monkeypatch: p
 def test_only_large_dictionaries_are_released(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(json_fields, "RETAINED_STRINGS_MAX", 2)
     decoder = AttributeDecoder(ALL_TYPES)
-    short, _ = decoder.decode([b'{"s":"a"}', b'{"s":"b"}'])
+    short, _ = decode_values(decoder, [b'{"s":"a"}', b'{"s":"b"}'])
     decoder.release_dictionaries()
-    long, _ = decoder.decode([b'{"s":"c"}'])
+    long, _ = decode_values(decoder, [b'{"s":"c"}'])
     assert long["s"].dictionary is short["s"].dictionary
     decoder.release_dictionaries()
-    new, _ = decoder.decode([b'{"s":"c"}'])
+    new, _ = decode_values(decoder, [b'{"s":"c"}'])
     assert (to_list(short["s"]), to_list(long["s"]), new["s"].dictionary) == (["a", "b"], ["c"], ["c"])
 
 
@@ -152,7 +155,7 @@ def test_only_large_dictionaries_are_released(monkeypatch: pytest.MonkeyPatch) -
     "value", [None, b"", b"[1]", b"1", b'"x"', b"null", b'{"l":1', b"\xff", b'{"l":nan}', b"[" * 9999]
 )
 def test_a_value_that_is_not_an_object_is_all_null_and_counted(value: bytes | None) -> None:
-    columns, not_json_count = AttributeDecoder(ALL_TYPES).decode([b'{"l":1,"s":"a"}', value])
+    columns, not_json_count = decode_values(AttributeDecoder(ALL_TYPES), [b'{"l":1,"s":"a"}', value])
     assert not_json_count == 1
     assert [to_list(columns[name])[1] for name in ALL_TYPES.attributes] == [None] * 5
     assert to_list(columns["l"])[0] == 1
@@ -167,7 +170,7 @@ def test_damaged_value_is_read_as_json_or_not_at_all(at: int, byte: int, text: s
     whole = json.dumps({"l": 12, "s": text, "z": [1, {"q": None}], "d": -1.5, "b": True}, ensure_ascii=False).encode()
     value = bytearray(whole)
     value[at % len(value)] = byte
-    columns, not_json_count = AttributeDecoder(ALL_TYPES).decode([bytes(value)])
+    columns, not_json_count = decode_values(AttributeDecoder(ALL_TYPES), [bytes(value)])
     try:
         text = value.removeprefix(b"\xef\xbb\xbf").decode("utf-8", "surrogateescape")
         row = json.loads(text, strict=False, parse_constant=lambda _: None)
@@ -183,7 +186,9 @@ def test_damaged_value_is_read_as_json_or_not_at_all(at: int, byte: int, text: s
 def test_a_number_that_overflows_a_double_makes_only_its_own_attribute_null(huge: str, text: str) -> None:
     around = f'"s":"{text} 1e999","l":7'
     values = [f'{{"{name}":{huge},{around}}}'.encode() for name in ("d", "x", "t", "b")]
-    columns, not_json_count = AttributeDecoder(ALL_TYPES).decode([*values, f'{{"d":0{huge},{around}}}'.encode()])
+    columns, not_json_count = decode_values(
+        AttributeDecoder(ALL_TYPES), [*values, f'{{"d":0{huge},{around}}}'.encode()]
+    )
     assert not_json_count == 1
     assert [to_list(columns[name]) for name in "dtb"] == [[None] * 5] * 3
     assert (to_list(columns["l"]), to_list(columns["s"])) == ([7] * 4 + [None], [f"{text} 1e999"] * 4 + [None])
@@ -191,7 +196,7 @@ def test_a_number_that_overflows_a_double_makes_only_its_own_attribute_null(huge
 
 def test_a_long_exponent_makes_up_for_a_long_fraction() -> None:
     numbers = ["0." + "0" * 12_000 + "25e12001", "25" + "0" * 12_000 + "e-12001", "1e00000000000000000000000000000002"]
-    columns, _ = AttributeDecoder(ALL_TYPES).decode([f'{{"d":{number}}}'.encode() for number in numbers])
+    columns, _ = decode_values(AttributeDecoder(ALL_TYPES), [f'{{"d":{number}}}'.encode() for number in numbers])
     assert to_list(columns["d"]) == [2.5, 2.5, 100.0]
 
 
@@ -199,7 +204,7 @@ def test_a_long_exponent_makes_up_for_a_long_fraction() -> None:
 def test_nesting_is_limited_to_512_levels(opening: str) -> None:
     closing = {"[": "]"}.get(opening, "}")
     values = [f'{{"l":1,"x":{opening * depth}1{closing * depth}}}'.encode() for depth in (10, 511, 512, 5000)]
-    columns, not_json_count = AttributeDecoder(ALL_TYPES).decode(values)
+    columns, not_json_count = decode_values(AttributeDecoder(ALL_TYPES), values)
     assert (to_list(columns["l"]), not_json_count) == ([1, 1, None, None], 2)
 
 
@@ -222,13 +227,13 @@ def test_depth_counts_only_brackets_outside_strings(value: bytes, is_deep: bool)
 
 def test_a_dense_list_between_line_breaks_is_json() -> None:
     value = '{\n\t"l":1,"é":[' + ",".join("1" * 2000) + "]}"
-    columns, not_json_count = AttributeDecoder(ALL_TYPES).decode([value.encode()])
+    columns, not_json_count = decode_values(AttributeDecoder(ALL_TYPES), [value.encode()])
     assert (to_list(columns["l"]), not_json_count) == ([1], 0)
 
 
 def test_attribute_names_need_not_be_python_identifiers() -> None:
     schema = Schema.of({"a.b": "long", "a-b": "long", "class": "long"})
-    columns, _ = AttributeDecoder(schema).decode([b'{"a.b":1,"a-b":2,"class":3}', b'{"a-b":[4],"class":5}'])
+    columns, _ = decode_values(AttributeDecoder(schema), [b'{"a.b":1,"a-b":2,"class":3}', b'{"a-b":[4],"class":5}'])
     assert [to_list(columns[name]) for name in schema.attributes] == [[1, None], [2, None], [3, 5]]
 
 
@@ -236,19 +241,19 @@ def test_attribute_names_need_not_be_python_identifiers() -> None:
 def test_any_key_is_read_into_its_column(odd: str) -> None:
     schema = Schema.of({"_ts": "long", odd: "string", "A": "long", "a": "long"})
     value = json.dumps({"_ts": 1, odd: "x", "A": 2, "a": 3, "attr_ts": 4}).encode()
-    columns, _ = AttributeDecoder(schema).decode([value, b'{"a":[]}'])
+    columns, _ = decode_values(AttributeDecoder(schema), [value, b'{"a":[]}'])
     found = [to_list(columns[name]) for name in ("attr_ts", odd, "A", "a_2")]
     assert found == [[1, None], ["x", None], [2, None], [3, None]]
 
 
 def test_a_column_without_nulls_has_no_null_mask() -> None:
-    columns, _ = AttributeDecoder(ALL_TYPES).decode([b'{"l":1,"d":2,"s":"a","b":true,"t":5}'] * 3)
+    columns, _ = decode_values(AttributeDecoder(ALL_TYPES), [b'{"l":1,"d":2,"s":"a","b":true,"t":5}'] * 3)
     assert [column.is_null for column in columns.values()] == [None] * 5
     assert [column.values.dtype for column in columns.values()] == [np.int64, np.float64, np.int32, np.bool_, np.int64]
 
 
 def test_a_null_is_stored_as_zero() -> None:
-    columns, _ = AttributeDecoder(ALL_TYPES).decode([b"{}", b'{"l":7,"d":7,"s":"a","b":true,"t":7}'])
+    columns, _ = decode_values(AttributeDecoder(ALL_TYPES), [b"{}", b'{"l":7,"d":7,"s":"a","b":true,"t":7}'])
     for column in columns.values():
         assert column.is_null is not None
         assert column.is_null.tolist() == [True, False]
@@ -256,7 +261,9 @@ def test_a_null_is_stored_as_zero() -> None:
 
 
 def test_unsigned_integer_beyond_int64_is_null() -> None:
-    columns, _ = AttributeDecoder(ALL_TYPES).decode([b'{"l":9223372036854775807,"t":1}', b'{"l":9223372036854775808}'])
+    columns, _ = decode_values(
+        AttributeDecoder(ALL_TYPES), [b'{"l":9223372036854775807,"t":1}', b'{"l":9223372036854775808}']
+    )
     assert to_list(columns["l"]) == [2**63 - 1, None]
 
 
@@ -309,7 +316,7 @@ def test_other_strings_are_not_timestamps(text: str) -> None:
 
 def read(text: str) -> object:
     """Parse a timestamp string, also with the compiled kernel if it is in use."""
-    columns, _ = AttributeDecoder(ALL_TYPES).decode([json.dumps({"t": text}).encode()])
+    columns, _ = decode_values(AttributeDecoder(ALL_TYPES), [json.dumps({"t": text}).encode()])
     (found,) = to_list(columns["t"])
     assert found == parse_timestamp_ms(text)
     return found

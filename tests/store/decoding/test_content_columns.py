@@ -14,6 +14,7 @@ from store.decoding.schema_cache import SchemaKind
 from store.encoding.varints import encode_varint
 from store.model.field_paths import FieldPath
 from store.model.schema import Schema
+from tests.support.decoding import decode_values
 from tests.support.registry_fixtures import (
     MISTYPED,
     avro,
@@ -149,7 +150,7 @@ def test_a_path_reads_the_same_in_every_format_whatever_else_is_declared(schemas
 def test_all_formats_share_one_string_dictionary(schemas):
     decoder = AttributeDecoder(Schema.of({"sku": "string from first.sku"}), schemas)
     values = [avro(ORDER, CONTENT), json.dumps(CONTENT).encode()]
-    columns = [decoder.decode(some)[0]["sku"] for some in (values[:1], values[1:], values)]
+    columns = [decode_values(decoder, some)[0]["sku"] for some in (values[:1], values[1:], values)]
     assert all(column.dictionary is columns[0].dictionary for column in columns)
     assert columns[0].dictionary == ["a"]
 

@@ -12,6 +12,7 @@ from store.decoding.decode_failures import (
 )
 from store.model.byte_spans import make_spans
 from store.model.schema import Schema
+from tests.support.decoding import decode_spans, decode_values
 
 pytestmark = pytest.mark.usefixtures("twin")
 
@@ -39,14 +40,14 @@ pytestmark = pytest.mark.usefixtures("twin")
 def test_the_cause_of_a_decode_failure_is_described(value: bytes | None, cause: str | None) -> None:
     found = diagnose_value(value)
     assert (None if found is None else found.text) == cause
-    _, not_json_count = AttributeDecoder(Schema.of({"a": "long"})).decode([value])
+    _, not_json_count = decode_values(AttributeDecoder(Schema.of({"a": "long"})), [value])
     assert not_json_count == (cause is not None)
 
 
 def test_the_latest_undecodable_records_are_found_among_valid_ones() -> None:
     values = [b'{"a": 1}', b"x", b"{}", None] * 300
     parts = [make_spans(values[:7]), make_spans(values[7:])]
-    columns, _ = AttributeDecoder(Schema.of({"a": "long"})).decode_spans(parts)
+    columns, _ = decode_spans(AttributeDecoder(Schema.of({"a": "long"})), parts)
     offsets = np.arange(50, 50 + len(values))
     found = find_decode_failures(parts, offsets * 10, offsets, columns)
     assert found[-1] == DecodeFailure(1249, 12490, FailureCause("no value"))

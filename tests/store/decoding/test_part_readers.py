@@ -19,6 +19,7 @@ from store.model.schema import Schema
 from store.records.batches import encode_batch, locate_records, read_header
 from store.runs.format import record_schema
 from store.runs.run_records import RunRecords
+from tests.support.decoding import decode_values
 from tests.support.registry_fixtures import (
     MISTYPED,
     TRADE,
@@ -192,7 +193,7 @@ def test_missing_schemas_of_keys_and_values_are_reported_although_other_attribut
 
 def test_a_value_that_is_an_avro_scalar_is_counted_and_explained(schemas):
     value = avro("long", 42, 6)
-    assert AttributeDecoder(Schema.of({"n": "long"}), schemas).decode([value])[1] == 1
+    assert decode_values(AttributeDecoder(Schema.of({"n": "long"}), schemas), [value])[1] == 1
     cause = diagnose_value(value, schemas)
     assert cause is not None
     assert "not a record" in cause.text

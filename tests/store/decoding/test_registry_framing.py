@@ -15,6 +15,7 @@ from store.extras import describe_extra
 from store.model.blocks import Column
 from store.model.byte_spans import make_spans
 from store.model.schema import Schema
+from tests.support.decoding import decode_spans, decode_values
 from tests.support.registry_fixtures import TRADE, avro, prefix, protobuf, registered, serialized, trade_file
 
 pytestmark = pytest.mark.usefixtures("twin")
@@ -73,13 +74,13 @@ def to_list(column: Column) -> list[object]:
 
 
 def test_all_formats_give_the_same_columns(schemas: SchemaCache) -> None:
-    plain = cells(AttributeDecoder(SCHEMA).decode([as_json(number) for number in range(40)]))
+    plain = cells(decode_values(AttributeDecoder(SCHEMA), [as_json(number) for number in range(40)]))
     forms = [as_json, as_avro, as_protobuf, lambda number: as_json(number, prefix(9))]
     for form in forms:
-        assert cells(AttributeDecoder(SCHEMA, schemas).decode([form(number) for number in range(40)])) == plain
+        assert cells(decode_values(AttributeDecoder(SCHEMA, schemas), [form(number) for number in range(40)])) == plain
     mixed = [forms[number % 4](number) for number in range(40)]
     parts = [make_spans(mixed[:13]), make_spans([]), make_spans(mixed[13:])]
-    assert cells(AttributeDecoder(SCHEMA, schemas).decode_spans(parts)) == plain
+    assert cells(decode_spans(AttributeDecoder(SCHEMA, schemas), parts)) == plain
 
 
 def test_a_missing_schema_is_reported_and_does_not_affect_other_values(schemas: SchemaCache) -> None:
@@ -88,7 +89,7 @@ def test_a_missing_schema_is_reported_and_does_not_affect_other_values(schemas: 
     decoder = AttributeDecoder(SCHEMA, schemas)
     unknown = prefix(10) + as_avro(1)[5:]
     values = [as_avro(1), unknown, None, b"", b"\0", as_json(3, prefix(11)), as_avro(1)[:-1], prefix(9) + b"{}"]
-    columns, not_json_count = decoder.decode(values)
+    columns, not_json_count = decode_values(decoder, values)
     assert to_list(columns["quantity"]) == [1, None, None, None, None, 3, None, None]
     assert not_json_count == 5
     assert reported == [{10}] == [decoder.missing_schemas]
@@ -97,8 +98,8 @@ def test_a_missing_schema_is_reported_and_does_not_affect_other_values(schemas: 
 def test_a_brief_decode_raises_for_avro_but_not_for_json(schemas: SchemaCache) -> None:
     decoder = AttributeDecoder(SCHEMA, schemas)
     with pytest.raises(LongCheckError):
-        decoder.decode_spans([make_spans([as_json(1), as_avro(1)])], is_brief=True)
-    columns, _ = decoder.decode_spans([make_spans([as_json(1), as_json(2, prefix(9))])], is_brief=True)
+        decode_spans(decoder, [make_spans([as_json(1), as_avro(1)])], is_brief=True)
+    columns, _ = decode_spans(decoder, [make_spans([as_json(1), as_json(2, prefix(9))])], is_brief=True)
     assert to_list(columns["quantity"]) == [1, 2]
 
 

@@ -19,6 +19,7 @@ from store.runs.reader import RunFile
 from store.runs.schema_evolution import EvolvedRun, adapt_run
 from store.runs.writer import write_run
 from tests.store.history import SCHEMA, in_order, make_trades, raw_batch
+from tests.support.decoding import decode_values
 
 pytestmark = pytest.mark.usefixtures("twin")
 
@@ -90,7 +91,7 @@ def test_a_computed_attribute_can_be_decoded_without_selecting_its_inputs() -> N
     values = [b'{"price": 2.5, "qty": 4, "total": 7}', b'{"price": 2.5, "qty": 4.5}', b"no"]
     alone = COMPUTED.only(["notional"])
     assert alone is not None
-    columns, not_json_count = AttributeDecoder(alone).decode(values)
+    columns, not_json_count = decode_values(AttributeDecoder(alone), values)
     assert ({name: to_list(one) for name, one in columns.items()}, not_json_count) == (
         {"notional": [10, None, None]},
         1,

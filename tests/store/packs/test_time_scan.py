@@ -22,6 +22,7 @@ from store.packs.time_scan import PackSource, Pieces, concat_pieces, find_log_pi
 from store.packs.writer import ArrivedBatch, PackWriter, build_frames
 from store.records.batches import BatchHeader, encode_batch, locate_records, read_header, split_batches
 from store.records.offset_index import OffsetIndex
+from tests.support.decoding import decode_spans, decode_values
 
 TOPIC, PARTITION, T0 = b"t" * 16, 2, 1_700_000_000_000
 SCHEMA = Schema.of({"n": "long", "w": "string"}, ["n"])
@@ -93,7 +94,7 @@ def build_index(batches: Sequence[ArrivedBatch], first: int, end: int, sealed: T
     index, decoder = TimeIndex(PARTITION, SCHEMA), AttributeDecoder(SCHEMA)
     for one in batches:
         found = locate_records(one.batch, read_header(one.batch))
-        columns, _ = decoder.decode_spans([found.value_spans()])
+        columns, _ = decode_spans(decoder, [found.value_spans()])
         index.insert(found.timestamps, found.offsets, columns)
     index.discard(first, 1 << 62)
     index.discard(sealed.cut_offset(PARTITION), sealed.watermark_ms)
@@ -104,7 +105,7 @@ def build_index(batches: Sequence[ArrivedBatch], first: int, end: int, sealed: T
     rows = [(o, ts) for o, ts in rows if o < end]
     if rows:
         texts = [b'{"n":%d,"w":"%s"}' % (values[o][1], values[o][2].encode()) for o, _ in rows]
-        columns, _ = decoder.decode(texts)
+        columns, _ = decode_values(decoder, texts)
         kept.insert(np.array([ts for _, ts in rows]), np.array([o for o, _ in rows]), columns)
     return kept.snapshot()
 

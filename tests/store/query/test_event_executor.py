@@ -40,6 +40,7 @@ from store.runs.predicate_pushdown import TEXT, column_type
 from store.runs.reader import RunFile, open_split
 from tests.store.history import SCHEMA, Trade, in_order, make_trades
 from tests.store.jobs.test_seal_job import Log, make_job, make_ticks
+from tests.support.decoding import decode_values
 from tests.support.tiers import example_count, sampled
 
 SORT_COLUMNS = ("_ts", "_partition", "_offset")
@@ -80,7 +81,7 @@ def live_sources(made: list[Trade], unsealed: list[Trade], partition_count: int 
         mine = sorted((event for event in unsealed if event.partition == partition), key=lambda event: event.offset)
         for start in range(0, len(mine), 37):
             some = mine[start : start + 37]
-            columns, _ = decoder.decode([event.value for event in some])
+            columns, _ = decode_values(decoder, [event.value for event in some])
             ts, offsets = (np.array([getattr(e, name) for e in some], np.int64) for name in ("timestamp_ms", "offset"))
             index.insert(ts, offsets, columns)
         snapshots.append(index.snapshot(read))
