@@ -88,7 +88,7 @@ def replay(
         raise PlanError(f"The app does not read {', '.join(sorted(unread))}.")
     results: defaultdict[str, list[Row]] = defaultdict(list)
     for merge in merges:
-        decoding = InputDecoding(replace(merge.plan, registry_url=schema_registry), merge.usage, log.warning)
+        decoding = InputDecoding(merge._replace(plan=replace(merge.plan, registry_url=schema_registry)), log.warning)
         decoding.update_sources([_make_source(topic, (schemas or {}).get(topic, {})) for topic in merge.plan.topics])
         source_events = _decode_events(merge, decoding, events)
         for index, rows in _run_pipeline(merge, source_events, shuffle, until):

@@ -134,7 +134,8 @@ class MergeOutputs(NamedTuple):
 
     `has_batches` is true if an agent consumes the merged events themselves. `warnings` describe usage that is valid but
     probably unintended. `exactly_once` is the value passed to `to` for topics on the app's own broker, or None to use
-    the app's setting. `usage` and `fingerprint` describe the whole plan, even in a copy with fewer outputs.
+    the app's setting. `usage`, `fingerprint` and `operator_count` describe the whole plan, even in a copy with fewer
+    outputs.
     """
 
     plan: MergePlan
@@ -144,6 +145,7 @@ class MergeOutputs(NamedTuple):
     exactly_once: bool | None = None
     usage: AttributeUsage = AttributeUsage()
     fingerprint: str = ""
+    operator_count: int = 0
 
 
 class ResultPublisher(Protocol):

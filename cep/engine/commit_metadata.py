@@ -10,11 +10,15 @@ import msgspec
 
 from ..errors import PlanError
 from ..model.events import NEVER_MS
-from .pins import Pin, changes_attributes
+from .pins import DENIED_CHARS_MAX, SCHEMA_CHARS_MAX, SCHEMA_CHARS_MIN, Pin, changes_attributes
 
 CHARS_MAX: Final = 4_096
 """The default of Kafka's `offset.metadata.max.bytes`."""
 UNCOMPRESSED_CHARS_MAX: Final = 1_024
+FIXED_CHARS_MAX: Final = 500
+"""The room for everything but the operators' begins and the pin's schema and denied ids."""
+OPERATOR_CHARS_MAX: Final = 9
+"""The room for one packed begin, which is enough even if the begins are spread at random over three centuries."""
 PINNED_SUFFIX: Final = "+pin"
 """Appended to the stored fingerprint, so that a release that would ignore the pin sees another plan and stops."""
 
@@ -41,6 +45,12 @@ class CommitMetadata(msgspec.Struct, omit_defaults=True):
     since: int = NEVER_MS
     states: int = 0
     pin: Pin | None = None
+
+
+def compute_schema_chars_max(operator_count: int, *, has_registry: bool) -> int:
+    """Return how long a new pin's schema may be, so that later commits still fit when the progress has grown."""
+    reserved = FIXED_CHARS_MAX + OPERATOR_CHARS_MAX * operator_count + (DENIED_CHARS_MAX if has_registry else 0)
+    return max(SCHEMA_CHARS_MIN, min(SCHEMA_CHARS_MAX, CHARS_MAX - reserved))
 
 
 def encode_metadata(state: CommitMetadata) -> str:

@@ -170,6 +170,16 @@ class _StatefulRuntime(_OperatorRuntime):
         return changes
 
 
+def count_operators(outputs: Iterable[StreamNode]) -> int:
+    """Return the number of operators that a `Graph` of these outputs has, without creating them."""
+    seen, waiting = set[StreamNode](), list(outputs)
+    while waiting:
+        if (node := waiting.pop()).make is not None and node not in seen:
+            seen.add(node)
+            waiting += node.inputs
+    return len(seen)
+
+
 class Graph:
     """Runs the operators of the output streams and of all streams that they are derived from."""
 

@@ -15,6 +15,8 @@ from store.model.schema import Schema
 
 # Commit metadata has room for 4,096 characters, which a pin shares with the task's progress.
 SCHEMA_CHARS_MAX: Final = 2_800
+SCHEMA_CHARS_MIN: Final = 500
+"""The room that a schema keeps however many operators an app has. Their progress rarely needs all of its own room."""
 DENIED_CHARS_MAX: Final = 600
 
 
@@ -93,10 +95,6 @@ def list_fillable(schema: Schema) -> list[str]:
 
 def pack_declarations(declarations: Mapping[str, str]) -> str:
     return b85encode(zlib.compress(msgspec.json.encode(declarations), 9)).decode() if declarations else ""
-
-
-def fits_in_pin(declarations: Mapping[str, str]) -> bool:
-    return len(pack_declarations(declarations)) <= SCHEMA_CHARS_MAX
 
 
 def select_declarations(schema: Schema, columns: Collection[str] | None) -> dict[str, str]:

@@ -13,18 +13,17 @@ import msgspec
 from store.decoding.schema_cache import SchemaId, sort_schema_ids
 from store.inspection.fix_commands import topics_command
 
-from ..dsl.streams import MergePlan
+from ..dsl.streams import MergeOutputs
 from ..engine.app_warnings import AppWarnings
 from ..engine.attribute_checks import NEW_VERSION, SAMPLE_RECORDS, InputSample, find_null_attributes, find_warnings
-from ..engine.attribute_usage import AttributeUsage
 from ..engine.columns import Columns
+from ..engine.commit_metadata import compute_schema_chars_max
 from ..engine.diagnostics import FIRST_MS
 from ..engine.input_decoder import InputDecoder
 from ..engine.pins import (
     SCHEMA_CHARS_MAX,
     Pin,
     TopicSource,
-    fits_in_pin,
     list_fillable,
     pack_declarations,
     select_declarations,
@@ -46,11 +45,12 @@ Pins = Sequence[Pin | None]
 class InputDecoding:
     """The decoding of one merged stream's inputs, shared by its tasks. `sources` describes the topics now."""
 
-    def __init__(self, plan: MergePlan, usage: AttributeUsage, on_warning: Callable[[str], None]) -> None:
+    def __init__(self, merge: MergeOutputs, on_warning: Callable[[str], None]) -> None:
         self.warnings = AppWarnings(on_warning)
-        self.sources: list[TopicSource | None] = [None] * len(plan.topics)
-        self._plan = plan
-        self._usage = usage
+        self.sources: list[TopicSource | None] = [None] * len(merge.plan.topics)
+        self._plan = merge.plan
+        self._usage = merge.usage
+        self._operator_count = merge.operator_count
         self._writer_schemas = WriterSchemas()
         self._mistyped_counts = Counter[tuple[str, str]]()
         self._samples: dict[int, InputSample] = {}
@@ -80,12 +80,15 @@ class InputDecoding:
                     f"merge(strict=True) needs the schema of {topic!r}, which the cluster does not provide. Grant the"
                     " app Read on the topic, and upgrade nodes of an earlier release."
                 )
-            declarations = self._select_declarations(stream, is_strict=self._plan.is_strict)
-            if len(packed := pack_declarations(declarations)) > SCHEMA_CHARS_MAX:
+            chars_max = self._compute_schema_chars_max(stream)
+            declarations = self._select_declarations(stream, None if self._plan.is_strict else chars_max)
+            if len(packed := pack_declarations(declarations)) > chars_max:
+                is_reduced = chars_max < SCHEMA_CHARS_MAX
                 raise PlanError(
                     f"The app uses {len(declarations)} attributes of {topic!r}, whose declarations take {len(packed)}"
-                    f" characters in its committed offsets, but the limit is {SCHEMA_CHARS_MAX}. Write select(…) with"
+                    f" characters in its committed offsets, but the limit is {chars_max}. Write select(…) with"
                     " the attributes that it needs before any function, join, match() or output."
+                    + (f" Or divide its {self._operator_count} operators among several apps." if is_reduced else "")
                 )
             topic_id = "" if source is None else source.topic_id
             pins.append(
@@ -123,8 +126,11 @@ class InputDecoding:
                     f"The setting value.format of {topic!r} has changed. The app continues with the format that it"
                     f" pinned at its first start. To adopt the change, {NEW_VERSION}."
                 )
-            pinned, current = pin.declarations, self._select_declarations(stream, is_strict=pin.is_strict)
-            if omitted := sorted(self._select_declarations(stream, is_strict=True).keys() - current.keys()):
+            chars_max = self._compute_schema_chars_max(stream)
+            if len(pin.packed_schema) > chars_max:  # An earlier release reserved no room for the operators.
+                chars_max = SCHEMA_CHARS_MAX
+            pinned, current = pin.declarations, self._select_declarations(stream, None if pin.is_strict else chars_max)
+            if omitted := sorted(self._select_declarations(stream, None).keys() - current.keys()):
                 warnings[f"{topic} size"] = (
                     f"The schema of {topic!r} is too large for the app's committed offsets, so the app ignores the"
                     f" declarations of {_format_names(omitted)}. It still reads the top-level members of the values."
@@ -161,17 +167,20 @@ class InputDecoding:
             )
         return empty_topics
 
-    def _select_declarations(self, stream: int, *, is_strict: bool) -> dict[str, str]:
-        """Return the current declarations of the attributes that the app may use. Unless strict, they fit in a pin."""
+    def _compute_schema_chars_max(self, stream: int) -> int:
+        return compute_schema_chars_max(self._operator_count, has_registry=bool(self._get_registry_url(stream)))
+
+    def _select_declarations(self, stream: int, chars_max: int | None) -> dict[str, str]:
+        """Return the current declarations of the attributes that the app may use, or some that fit in `chars_max`."""
         source, names = self.sources[stream], self._usage.get_names(stream)
         if source is None or (schema := source.schema) is None:
             return {}
         used = select_declarations(schema, None if stream in self._usage.whole_streams else names)
-        if is_strict or fits_in_pin(used):
+        if chars_max is None or len(pack_declarations(used)) <= chars_max:
             return used
         # An app that is not strict must start whatever the schema's size, and can do without declarations of members.
         choices = (select_declarations(schema, one) for one in (names, names.intersection(list_fillable(schema))))
-        return next(filter(fits_in_pin, choices), dict[str, str]())
+        return next((one for one in choices if len(pack_declarations(one)) <= chars_max), dict[str, str]())
 
     def _get_registry_url(self, stream: int) -> str:
         if self._plan.registry_url is not None:

@@ -22,10 +22,10 @@ from mode import Service, Worker
 from ..dsl.start_position import Backfill, get_since_ms
 from ..dsl.streams import Address, EventStream, MergeContext, MergeOutputs, MergePlan, check_topics, find_agent_advice
 from ..dsl.windows import Duration
-from ..engine.attribute_usage import AttributeUsage, find_usage
+from ..engine.attribute_usage import find_usage
 from ..engine.column_types import ColumnTypes, get_source_types
 from ..engine.diagnostics import StreamDiagnostics
-from ..engine.graph import EVENTS, Graph, StreamNode
+from ..engine.graph import EVENTS, Graph, StreamNode, count_operators
 from ..engine.pins import TopicSource
 from ..engine.records import (
     TICKS_VIEW,
@@ -219,7 +219,7 @@ class Runner(Service):
         self._is_rebalancing = False
         self._has_states = False
         self._diagnostics = StreamDiagnostics((), plan.topics)
-        self._decoding = InputDecoding(plan, AttributeUsage(), self._log_warning)
+        self._decoding = InputDecoding(MergeOutputs(plan, ()), self._log_warning)
         self._changed_sources: Sequence[TopicSource | None] | None = None
         self._start_after_s = 0.0
         self._reporter: StatusReporter | None = None
@@ -288,7 +288,16 @@ class Runner(Service):
         plan, has_batches = self._plan, bool(self._batches)
         nodes = [node for node, _ in outputs]
         usage = find_usage(nodes, len(plan.topics), has_batches=has_batches, optional=plan.optional)
-        return MergeOutputs(plan, outputs, has_batches, warnings, self._is_exactly_once, usage, self._fingerprint)
+        return MergeOutputs(
+            plan,
+            outputs,
+            has_batches,
+            warnings,
+            self._is_exactly_once,
+            usage,
+            self._fingerprint,
+            count_operators(nodes),
+        )
 
     @property
     def _fingerprint(self) -> str:
@@ -304,7 +313,7 @@ class Runner(Service):
         nodes = [node for node, _ in self._outputs]
         self._has_states = Graph(nodes).has_states
         self._diagnostics = StreamDiagnostics(nodes, self._plan.topics, self._plan.key, self._plan.optional)
-        self._decoding = InputDecoding(self._plan, self.merge_outputs.usage, self._log_warning)
+        self._decoding = InputDecoding(self.merge_outputs, self._log_warning)
         self._group = get_group_id(self._app, self._plan.topics)
         if self._app.should_stop:
             # Faust starts its services even if it was asked to stop in the meantime, and then never stops them.

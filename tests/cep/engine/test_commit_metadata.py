@@ -2,12 +2,13 @@
 
 import json
 import random
+import uuid
 
 import pytest
 
 import cep
-from cep.engine.commit_metadata import CommitMetadata, decode_metadata, encode_metadata
-from cep.engine.pins import Pin, pack_declarations
+from cep.engine.commit_metadata import CommitMetadata, compute_schema_chars_max, decode_metadata, encode_metadata
+from cep.engine.pins import DENIED_CHARS_MAX, Pin, pack_declarations
 from cep.model.events import NEVER_MS
 
 NOW_MS = 1_700_000_000_000
@@ -21,6 +22,20 @@ def test_the_resume_points_of_many_operators_fit_in_the_metadata(count: int) -> 
     text = encode_metadata(state)
     assert len(text) <= 4_096
     assert decode_metadata(text) == state
+
+
+@pytest.mark.parametrize("has_registry", [False, True])
+@pytest.mark.parametrize("count", [1, 21, 22, 88, 89, 200, 270])
+def test_the_longest_pin_of_a_new_app_fits_with_any_later_progress(count: int, has_registry: bool) -> None:
+    rng = random.Random(count)
+    # Without a registry, no id is ever denied. Each id takes 11 characters.
+    denied_ids = tuple(range(2**30, 2**30 + DENIED_CHARS_MAX // 11)) if has_registry else ()
+    schema = "x" * compute_schema_chars_max(count, has_registry=has_registry)
+    pin = Pin(str(uuid.UUID(int=1)), schema, True, has_registry, denied_ids, reads_header_ids=False, reads_lines=True)
+    begins = [NEVER_MS, *(rng.randrange(10**13) for _ in range(count - 1))]
+    low = NEVER_MS + 1
+    state = CommitMetadata(2**63, low, low, 10**13, "a433939301806467", begins, since=low, states=2**63, pin=pin)
+    assert decode_metadata(encode_metadata(state)) == state
 
 
 def test_too_many_operators_are_rejected_with_the_reason() -> None:

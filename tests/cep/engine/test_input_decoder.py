@@ -1,5 +1,6 @@
 """The attributes that events get from their topic's schema, in strict apps and in others."""
 
+import random
 import shlex
 from collections.abc import Callable
 from typing import Any
@@ -10,7 +11,7 @@ import pytest
 import cep
 from cep.engine.attribute_usage import InputAttribute
 from cep.engine.columns import Columns
-from cep.engine.pins import TopicSource
+from cep.engine.pins import SCHEMA_CHARS_MAX, Pin, TopicSource, pack_declarations
 from cep.engine.records import encode_row
 from cep.model.events import Batch, Event
 from cep.model.filled_attributes import with_fills
@@ -202,7 +203,7 @@ def test_only_the_log_quotes_input_values(declaration: str) -> None:
     app = faust.App("quoted", broker="kafka://127.0.0.1:1")
     cep.merge(app, "t").select("x").to("out")
     (merge,) = get_merge_outputs(app)
-    decoding = InputDecoding(merge.plan, merge.usage, (logged := []).append)
+    decoding = InputDecoding(merge, (logged := []).append)
     decoding.update_sources([TopicSource("", {"x": declaration})])
     (decoder,) = decoding.make_decoders(decoding.make_pins())
     decoding.decode_blocking(0, decoder, Columns.of(0, [Record(0, 0, None, b'{"x": "4711"}', ())]))
@@ -257,3 +258,39 @@ def test_invalid_options_are_rejected_without_showing_a_password(options: dict) 
     with pytest.raises(cep.PlanError) as rejected:
         run(lambda t: t, **options)
     assert "secret" not in str(rejected.value)
+
+
+def make_wide_decoding(operator_count: int, *, strict: bool) -> tuple[InputDecoding, dict[str, str]]:
+    """Return the decoding of an app that passes whole events on, and its schema, which nearly fills a pin."""
+    rng = random.Random(1)
+    schema = {f"a{rng.getrandbits(64):016x}": "long" for _ in range(200)}
+    assert SCHEMA_CHARS_MAX - 400 < len(pack_declarations(schema)) <= SCHEMA_CHARS_MAX
+    app = faust.App("wide", broker="kafka://127.0.0.1:1")
+    events = cep.merge(app, "t", strict=strict)
+    events.to("all", schema=False)
+    for number in range(operator_count):
+        events.tumbling(number + 1).agg(cep.count()).final().to(f"out{number}", schema=False)
+    decoding = InputDecoding(*get_merge_outputs(app), lambda _: None)
+    decoding.update_sources([TopicSource("", schema)])
+    return decoding, schema
+
+
+def test_a_strict_app_whose_operators_leave_no_room_for_its_schema_fails_at_start() -> None:
+    decoding, schema = make_wide_decoding(10, strict=True)
+    assert decoding.make_pins()[0].declarations == schema
+    with pytest.raises(cep.PlanError, match=r"200 attributes of 't'.* 150 operators"):
+        make_wide_decoding(150, strict=True)[0].make_pins()
+
+
+def test_another_app_whose_operators_leave_no_room_for_its_schema_pins_less_and_warns() -> None:
+    decoding, _ = make_wide_decoding(150, strict=False)
+    decoding.check_pins(pins := decoding.make_pins())
+    assert pins[0].declarations == {}
+    assert ["too large" in text for text in decoding.warnings.texts] == [True]
+
+
+@pytest.mark.parametrize("strict", [False, True])
+def test_a_pin_that_left_no_room_for_the_operators_is_kept_without_a_warning(strict: bool) -> None:
+    decoding, schema = make_wide_decoding(150, strict=strict)
+    decoding.check_pins([Pin("", pack_declarations(schema), strict)])
+    assert not decoding.warnings.texts
