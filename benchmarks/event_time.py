@@ -2,17 +2,20 @@
 
 Reports the minimum CPU time per record over all turns, on one thread, for validating a produced batch without and with
 `event.time.path`, and how much the stored batch grows. Values are nested JSON of about 150 bytes. It also reports
-what the header of `event.time.keep.produced` adds to sealing.
+the cost for Avro and Protobuf values, and what the header of `event.time.keep.produced` adds to sealing.
 """
 
 import argparse
 import json
 import random
+import tempfile
 import time
 from datetime import UTC, datetime
 from functools import partial
+from pathlib import Path
+from types import SimpleNamespace
 
-from benchmarks import kernel
+from benchmarks import kernel, registry_values
 from sharding.services.retimers import RegistrySchemas
 from sharding.shards.admission import TopicPolicy, check_records
 from sharding.shards.event_time_rules import EventTimeRule
@@ -21,6 +24,7 @@ from sharding.shards.write_split import SplitState, WriteSplit
 from store.encoding.compression import Compression
 from store.records.batches import build_plain, locate_records, read_header, validate_batch
 from store.records.retiming import retime_batch
+from tests.support.registry_fixtures import registered
 
 NOW_MS = 1_767_605_400_000
 RECORDS_PER_TURN = {1_000: 10_000, 1: 200}
@@ -52,6 +56,18 @@ def main() -> None:
                 f" {kept_us:11.2f} us {kept:+6.0%}"
             )
 
+    with tempfile.TemporaryDirectory() as folder:
+        lookup = SimpleNamespace(registered=registered(Path(folder), registry_values.WRITER_SCHEMAS))
+        check = make_check({"event.time.path": "at"}, lookup)
+        for form in (registry_values.as_avro, registry_values.as_protobuf):
+            for count, per_turn in RECORDS_PER_TURN.items():
+                values = [form(number) for number in range(count)]
+                batch = memoryview(build_plain([NOW_MS] * count, [None] * count, values, Compression.NONE))
+                retimed = check(batch, validate_batch(batch)).content
+                assert set(locate_records(retimed).timestamps) == {registry_values.T0_S * 1_000}, "No time was read."
+                with_us = measure(check, batch, per_turn // count, args.turns) / count
+                print(f"{count:7} {form.__name__.removeprefix('as_'):>8} {with_us:17.2f} us")
+
     if args.sealed:
         for name, with_header in (("without", False), ("with", True)):
             print(f"Sealing {name} timesplit.produced: {measure_sealing(args.sealed, with_header):.2f} us per record")
@@ -66,8 +82,8 @@ def measure_sealing(count, with_header):
     return min(kernel.user_s(kernel.seal, written) for _ in range(3)) / count * 1e6
 
 
-def make_check(configs):
-    retimer = Retimer(EventTimeRule.from_configs(configs), RegistrySchemas(lambda: None), lambda: NOW_MS)
+def make_check(configs, lookup=None):
+    retimer = Retimer(EventTimeRule.from_configs(configs), RegistrySchemas(lambda: lookup), lambda: NOW_MS)
     split = WriteSplit(bytes(16), 0, 0, SplitState())
     return partial(retimer.check_records, TopicPolicy.from_configs(configs), split=split, leader_epoch=0)
 

@@ -19,6 +19,10 @@ from tests.support.registry_fixtures import TRADE, avro, prefix, protobuf, regis
 
 SCHEMA = Schema.of({"symbol": "string", "price": "double", "quantity": "long", "at": "timestamp"})
 T0_S = 1_700_000_000
+WRITER_SCHEMAS = {
+    7: (SchemaKind.AVRO, json.dumps(TRADE), ()),
+    8: (SchemaKind.PROTOBUF, serialized(trade_file()), ()),
+}
 
 
 def main() -> None:
@@ -26,12 +30,8 @@ def main() -> None:
     options.add_argument("--values", type=int, default=20_000, help="rounded down to thousands")
     options.add_argument("--turns", type=int, default=5)
     args = options.parse_args()
-    schemas = {
-        7: (SchemaKind.AVRO, json.dumps(TRADE), ()),
-        8: (SchemaKind.PROTOBUF, serialized(trade_file()), ()),
-    }
     with tempfile.TemporaryDirectory() as folder:
-        known = registered(Path(folder), schemas)
+        known = registered(Path(folder), WRITER_SCHEMAS)
         for form in (as_json, as_avro, as_protobuf):
             written = [form(number) for number in range(1_000)]
             values = [make_spans(written * (args.values // 1_000))]
