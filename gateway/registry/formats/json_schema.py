@@ -66,14 +66,15 @@ class JsonSchema:
         draft = _find_draft(self._document)
         _check_metaschema(self._document, draft, "#")
         root = draft.specification.create_resource(self._document)
+        root_uri = urljoin(BASE_URI, root.id() or "").partition("#")[0]
         registry = jsonschema_specifications.REGISTRY
         self._reference_uris: dict[str, str] = {}
         for name, reference in collect_references(source).items():
             document = read_json(reference.text)
             resource = _find_draft(document).specification.create_resource(document)
-            uri = self._reference_uris[name] = urljoin(urljoin(BASE_URI, root.id() or ""), name).partition("#")[0]
+            # A URN is no base for a relative name, so the first join may leave the name relative.
+            uri = self._reference_uris[name] = urljoin(BASE_URI, urljoin(root_uri, name)).partition("#")[0]
             registry = registry.with_resource(uri, resource)
-        root_uri = urljoin(BASE_URI, root.id() or "").partition("#")[0]
         resolver = registry.with_resource(root_uri, root).crawl().resolver(root_uri)
         self._shapes: dict[int, Shape] = {}
         self._shape = self._read_shape(self._document, _Scope(resolver, draft), is_entered=True)
