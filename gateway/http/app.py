@@ -20,6 +20,7 @@ from store.errors import StoreError
 from ..authentication.request_auth import AuthServices
 from ..history.errors import HistoryEndedError
 from ..history.service import CepQueryService
+from ..registry.service import RegistryService
 from ..sql.errors import SqlEndedError
 from ..sql.service import SqlService
 from ..throttle import Throttle
@@ -44,6 +45,7 @@ from .problems import (
     problem_response,
 )
 from .redirects import NodeRedirect
+from .registry_routes import make_registry_routes
 from .request_access import get_request_access
 from .routes.acls import AclEndpoints
 from .routes.alter_topic import AlterTopicEndpoint
@@ -59,6 +61,7 @@ from .routes.partitions import PartitionEndpoints
 from .routes.previews import preview_handler
 from .routes.proposal import proposal_handler
 from .routes.quotas import QuotaEndpoints
+from .routes.registry import RegistryEndpoints
 from .routes.reset_offsets import ResetOffsetsEndpoint
 from .routes.sql import SqlEndpoint
 from .routes.streams import StreamEndpoints
@@ -90,6 +93,7 @@ def build_app(  # noqa: PLR0913 - all but one are keyword-only
     history: CepQueryService | None = None,
     lag_tracker: ConsumerLagTracker | None = None,
     group_calls: GroupRpcs | None = None,
+    registry: RegistryService | None = None,
 ) -> ASGIApp:
     """Build the ASGI application that serves the REST API and the console.
 
@@ -98,6 +102,7 @@ def build_app(  # noqa: PLR0913 - all but one are keyword-only
     - `http_metrics` receives the listener's own counters.
     - `sql_service` runs SQL, `history` runs pattern and window queries, and `lag_tracker` tracks consumer lag.
     - `group_calls` reaches the group coordinators. Without it, the node reports only the groups that it coordinates.
+    - `registry` is the built-in schema registry.
     """
     settings = settings or HttpSettings()
     http_metrics = http_metrics or HttpMetrics()
@@ -121,6 +126,7 @@ def build_app(  # noqa: PLR0913 - all but one are keyword-only
         AclEndpoints(node.access, admission),
         QuotaEndpoints(node.access, admission),
     )
+    schemas = RegistryEndpoints(registry, node.access, admission)
     redirects, console_files = NodeRedirect(node), ConsoleFiles(STATIC)
     logins = logins or AuthServices()
     login = HttpAuthenticator(node.access, node.cluster_id, logins, now_ms)
@@ -209,6 +215,8 @@ def build_app(  # noqa: PLR0913 - all but one are keyword-only
         route("GET", "/groups/{group:group}", redirects.at_coordinator(groups.describe)),
         route("DELETE", "/groups/{group:group}", redirects.at_coordinator(groups.delete)),
         route("POST", "/groups/{group:group}/offsets", redirects.at_coordinator(offset_reset.reset_offsets)),
+        route("GET", "/schema-registry", schemas.get_status),
+        route("POST", "/schema-registry/adopt", schemas.adopt),
         route("GET", "/users", users.list_users),
         route("PUT", "/users/{user:group}", users.put),
         route("DELETE", "/users/{user:group}", users.delete),
@@ -242,6 +250,7 @@ def build_app(  # noqa: PLR0913 - all but one are keyword-only
             route("GET", "/metrics", metrics),
             MultilineMount(API, api),
             Mount("/static", console_files),
+            *make_registry_routes(schemas, route),
         ],
         exception_handlers={
             HttpError: on_http_error,

@@ -30,6 +30,7 @@ from ..throttle import Throttle
 from .authentication import HttpAuthenticator
 from .problems import error_response
 from .problems import problem_response as make_problem
+from .registry_operations import REGISTRY_OPERATIONS
 from .request_access import get_request_access
 from .streaming_response import MeteredResponse
 
@@ -125,6 +126,9 @@ ROUTE_PERMISSIONS: Final[Mapping[str, RequiredPermission | str]] = {
     "GET /groups/{group}": group(Operation.DESCRIBE),
     "DELETE /groups/{group}": group(Operation.DELETE),
     "POST /groups/{group}/offsets": "`Read` group, `Read` topic",
+    "GET /schema-registry": "`Describe` on at least one topic",
+    "POST /schema-registry/adopt": "`Alter` and `AlterConfigs` topic `_schemas`",
+    **{name: operation.permission for name, operation in REGISTRY_OPERATIONS.items()},
     "GET /users": cluster(Operation.DESCRIBE),
     "PUT /users/{user}": cluster(Operation.ALTER),
     "DELETE /users/{user}": cluster(Operation.ALTER),
@@ -168,6 +172,9 @@ UNAUDITED_ROUTES: Final = frozenset(
         "POST /sql",
         "POST /queries",
         "POST /preview",
+        "POST /subjects/{subject}",
+        "POST /compatibility/subjects/{subject}/versions",
+        "POST /compatibility/subjects/{subject}/versions/{version}",
     }
 )
 """Non-GET routes whose success is not written to the audit log here. Logins have their own audit entries."""

@@ -15,6 +15,7 @@ from .authorization import OPEN, ROUTE_PERMISSIONS
 from .operations import FOLLOW_MEDIA_TYPES, OPERATIONS, ROW_MEDIA_TYPES, ApiOperation
 from .parameter_docs import BOOLEAN_PARAMETERS, CHOICES, DESCRIPTION_OVERRIDES, INTEGER_PARAMETERS, PARAMETERS
 from .record_bodies import FILE_MEDIA_TYPES
+from .registry_operations import MEDIA_TYPE, REGISTRY_OPERATIONS, REGISTRY_PARAMETERS, RegistryProblem
 from .response_models import Problem
 
 API: Final = "/api/v1"
@@ -24,6 +25,7 @@ UNPREFIXED_PATHS: Final = frozenset(("/", "/openapi.json", "/health", "/health/l
 """Paths that are not under the API prefix."""
 REDIRECTED_PATHS: Final = frozenset(("/topics/{topic}/splits/seal", "/topics/{topic}/ticks", "/groups/{group}"))
 """Paths that may redirect to a leader or coordinator with 307."""
+REGISTRY_STATUSES: Final = (400, 401, 403, 404, 408, 409, 413, 421, 422, 429, 500, 503)
 
 RESULT_HEADERS: Final = ("X-As-Of", "X-Watermark", "X-Splits", "X-Served-By", "X-Consistency", "X-Cursor", "X-Warnings")
 HEADERS: Final = {
@@ -53,7 +55,7 @@ def _encode_document() -> bytes:
 
 
 def build_document() -> Json:
-    body_types = sorted({Problem, *_body_types()}, key=lambda kind: kind.__name__)
+    body_types = sorted({Problem, RegistryProblem, *_body_types()}, key=lambda kind: kind.__name__)
     _, components = msgspec.json.schema_components(
         body_types, schema_hook=_any_schema, ref_template="#/components/schemas/{name}"
     )
@@ -63,6 +65,9 @@ def build_document() -> Json:
         is_prefixed = path not in UNPREFIXED_PATHS and operation.error_type is None
         found = paths.setdefault(API + path if is_prefixed else path, {})
         found[method.lower()] = _operation(name, operation)
+    for name in REGISTRY_OPERATIONS:
+        method, path = name.split(" ")
+        paths.setdefault(path, {})[method.lower()] = _registry_operation(name)
     return {
         "openapi": "3.1.0",
         "info": {
@@ -116,6 +121,7 @@ def list_statuses(name: str) -> set[int]:
 def _body_types() -> Iterator[type[msgspec.Struct]]:
     for one in OPERATIONS.values():
         yield from (kind for kind in (one.response, one.body, one.error_type) if kind is not None)
+    yield from (one.body for one in REGISTRY_OPERATIONS.values() if one.body is not None)
 
 
 def _any_schema(kind: type[object]) -> Json:
@@ -147,6 +153,33 @@ def _operation(name: str, operation: ApiOperation) -> Json:
     content: Json = {} if operation.body is None else {JSON: {"schema": _schema(operation.body)}}
     content |= {media: {} for media in operation.files}
     if content:
+        found["requestBody"] = {"required": True, "content": content}
+    return found
+
+
+def _registry_operation(name: str) -> Json:
+    """Describe a route of Confluent's Schema Registry API, whose own documentation defines the responses."""
+    operation, (method, path) = REGISTRY_OPERATIONS[name], name.split(" ")
+    parameters: list[Json] = [
+        {"name": one, "in": "path", "required": True, "schema": {"type": "string"}} for one in _path_parameters(path)
+    ]
+    for one in operation.parameters:
+        kind, description = REGISTRY_PARAMETERS[one]
+        parameters.append({"name": one, "in": "query", "description": description, "schema": {"type": kind}})
+    errors: Json = {MEDIA_TYPE: {"schema": _schema(RegistryProblem)}, PROBLEM: {"schema": _schema(Problem)}}
+    responses: Json = {"200": {"description": "OK", "content": {MEDIA_TYPE: {}}}}
+    for status in REGISTRY_STATUSES:
+        responses[str(status)] = {"description": HTTPStatus(status).phrase, "content": errors}
+    found: Json = {
+        "operationId": "_".join([method.lower(), *re.findall(r"\w+", path)]),
+        "summary": operation.summary,
+        "tags": ["schema-registry"],
+        "parameters": parameters,
+        "responses": responses,
+        "x-right": operation.permission,
+    }
+    if operation.body is not None:
+        content = {media: {"schema": _schema(operation.body)} for media in (MEDIA_TYPE, JSON)}
         found["requestBody"] = {"required": True, "content": content}
     return found
 

@@ -31,6 +31,7 @@ from .parameters import (
     WINDOWS_NAMES,
 )
 from .record_bodies import FILE_MEDIA_TYPES, RECORDS_NAMES
+from .registry_operations import RegistryStatus
 from .routes.acls import FILTER_NAMES, AclsWanted
 from .routes.alter_topic import TopicChanges
 from .routes.backups import (
@@ -307,6 +308,10 @@ OPERATIONS: Final[Mapping[str, ApiOperation]] = {
         models.MovedGroup,
         body=Move,
         other_statuses=(501, *WRITE_STATUSES),
+    ),
+    "GET /schema-registry": ApiOperation("Get the state of the built-in schema registry", RegistryStatus),
+    "POST /schema-registry/adopt": ApiOperation(
+        "Manage a _schemas topic that another registry wrote", RegistryStatus, other_statuses=(400, *WRITE_STATUSES)
     ),
     "GET /users": ApiOperation("List the users that have a password", models.UsersAnswer),
     "PUT /users/{user}": ApiOperation(

@@ -13,6 +13,7 @@ from ..cluster.catalog import TopicRecord
 from ..cluster.cluster import Cluster
 from ..errors import InvalidRequestError, NotLeaderError, OverloadedError, UnknownTopicError
 from ..shards.commands.erase import ERASURES_MAX, TOO_MANY, Erase
+from ..topics.schemas_topic import check_unmanaged
 from .eraser import ErasureStatus, ResidueLocation
 from .erasure_progress import ErasureProgress
 
@@ -47,6 +48,7 @@ class ErasureRequests:
                 f"Cannot erase keys in {record.name}, which contains only the offsets that consumer groups commit."
                 " Delete the group instead."
             )
+        check_unmanaged(record.name, record.configs, "erase keys in")
         if not 0 < len(key) <= KEY_BYTES_MAX:
             raise InvalidRequestError(f"The key has {len(key)} bytes, but must have between 1 and {KEY_BYTES_MAX}.")
         erasure = self._find_or_create(record.topic_id, key)

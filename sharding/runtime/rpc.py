@@ -43,6 +43,8 @@ class CallKind(IntEnum):
     BUFFER_BATCH = 104
     RESEND_FLUSH = 105
     FLUSH_BUFFERS = 106
+    READ_SCHEMAS = 112
+    CHANGE_SCHEMAS = 113
 
 
 CallHandler = Callable[[Peer, memoryview], Awaitable[Sequence[Buffer]]]

@@ -43,6 +43,7 @@ from ..topics.batch_builder import (
 from ..topics.batch_validation import validate_produced_batch
 from ..topics.configs import get_int_config
 from ..topics.partitioner import partition_for_key, partition_keys
+from ..topics.schemas_topic import check_client_write
 
 BATCH_BYTES_MAX = 512 * 1024
 # A write buffer parses each batch on the event loop, which takes about a millisecond at this size.
@@ -156,6 +157,7 @@ class Inserts:
             raise InvalidTopicError(
                 f"Cannot insert into {topic.name!r}: it is an internal topic that only the nodes write to."
             )
+        check_client_write(topic.name, topic.configs)
         now_ms = self._now_ms()
         bytes_max = BATCH_BYTES_MAX if ack == "quorum" else BUFFERED_BATCH_BYTES_MAX
         bytes_max = min(bytes_max, get_int_config(topic.configs, "max.message.bytes"))

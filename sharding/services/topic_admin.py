@@ -42,6 +42,7 @@ from ..topics.configs import (
     reads_header_ids,
     schema_configs,
 )
+from ..topics.schemas_topic import check_managed_settings, check_unmanaged
 
 # The partition count is Apache Kafka's default. The size limit is high because one record holds all members of a group.
 NEW_OFFSETS_TOPIC = NewTopic(
@@ -127,6 +128,7 @@ class TopicAdmin:
                     f"Cannot add partitions to {name!r}, because each consumer group is mapped to a fixed partition"
                     " of it."
                 )
+            check_unmanaged(name, topic.configs, "add partitions to")
             current_count = topic.partition_count
             # These messages copy Kafka's wording, which tools display.
             if partition_count == current_count:
@@ -169,6 +171,7 @@ class TopicAdmin:
                 f"Cannot delete {name!r} because it is a view. Delete its topic, or set view.enabled=false on the"
                 " topic."
             )
+        check_unmanaged(name, topic.configs, "delete")
         try:
             await self._changes.delete(topic.topic_id.bytes)
         except UnknownTopicIdError:
@@ -207,6 +210,7 @@ class TopicAdmin:
         await self._check_schema(after)
         await self._formats.check_settings(after)
         self._check_policy(topic, after)
+        check_managed_settings(name, after, topic.partition_count)
         check_restoring_change(topic, after)
         if needs_colocation(after) and not needs_colocation(topic.configs):
             shards = self._cluster.get_topic(topic.topic_id.bytes).shards
@@ -252,6 +256,7 @@ class TopicAdmin:
         await self._check_schema(checked)
         await self._formats.check_settings(checked)
         check_origin(request.origin, checked, partition_count)
+        check_managed_settings(request.name, checked, partition_count)
         if (error := self._catalog.find_name_conflict(request.name)) is not None:
             raise error
         if replicas:

@@ -5,6 +5,9 @@ must not change, so a final query that would read such a record waits while the 
 fails with SchemaUnavailableError. That includes ids that the registry denies, because it may serve them later. The
 topic setting `schema.ids.skipped` accepts the nulls instead. Other queries succeed and list the ids.
 
+The built-in registry knows which ids it can still assign. Any other id that it lacks is *foreign*: its nulls are final,
+as they are without a registry (docs/decisions/0041).
+
 When a schema arrives, the live index is rebuilt. Runs are decoded from their values until `runs.merger` rewrites them.
 """
 
@@ -15,7 +18,8 @@ from functools import partial
 from itertools import chain
 from typing import Final
 
-from store.decoding.schema_cache import SchemaId, SchemaKind, sort_schema_ids
+from store.decoding.schema_cache import BUILT_IN_IDS, SchemaId, SchemaKind, sort_schema_ids
+from store.errors import RegistryAwayError
 from store.model.events import TimeRange
 from store.model.queries import Complete
 from store.packs.time_scan import PackSource
@@ -37,6 +41,8 @@ ASSIGNED_IDS: Final = range(1, 1 << 31)
 # Decoding an event takes about 20 µs, so rebuilds take at most a tenth of the time, however many schemas arrive.
 COOLDOWN_PER_EVENT_S: Final = 0.000_2
 COOLDOWN_MAX_S: Final = 60.0
+
+IdTest = Callable[[SchemaId], bool]
 
 
 class MissingSchemas:
@@ -81,8 +87,12 @@ class MissingSchemas:
 
         Raises: SchemaUnavailableError, and the errors of `take`.
         """
-        if not self._lookup.has_registry or finality is Finality.NO_ATTRIBUTES:
+        if finality is Finality.NO_ATTRIBUTES:
             return await take()
+        if not self._lookup.has_registry:
+            found = await take()
+            if finality is Finality.NEVER or not await self._has_registry_started(local, span):
+                return found
         deadline_s = asyncio.get_running_loop().time() + WAIT_S
         while True:
             # The snapshot is taken afterwards, so it decodes values with at least these schemas.
@@ -92,19 +102,56 @@ class MissingSchemas:
             final = found.view.reading.effective_span(span, Complete.WATERMARK)
             if finality is Finality.NEVER or (finality is Finality.IF_PASSED and final.end_ms < span.end_ms):
                 return replace(found, list_missing_schemas=list_ids)
-            if (missing_id := await self._find_missing_id(local, found.view, final, known)) is None:
-                return replace(
-                    found, list_missing_schemas=[one for one in list_ids() if self._is_skipped(local, one)].copy
-                )
+            is_skipped: IdTest = partial(self._is_skipped, local)
+            missing_id = await self._find_missing_id(local, found.view, final, known, is_skipped)
+            if missing_id is not None and (is_settled := await self._make_settled_test(local, known)) is not None:
+                is_skipped = is_settled
+                if is_skipped(missing_id):
+                    missing_id = await self._find_missing_id(local, found.view, final, known, is_skipped)
+            if missing_id is None:
+                return replace(found, list_missing_schemas=[one for one in list_ids() if is_skipped(one)].copy)
             await self._wait_for(local, missing_id, deadline_s)
 
+    async def _has_registry_started(self, local: LocalTopic, span: TimeRange) -> bool:
+        """Return whether the built-in registry is in use, which a new record may show before this node's catalog does.
+
+        Raises: SchemaUnavailableError.
+        """
+        if (built_in := self._lookup.built_in) is None:
+            return False
+        if any(isinstance(one, str) or one in BUILT_IN_IDS for one in _find_live_gaps(local, span)):
+            try:
+                await built_in.make_foreign_test()
+            except RegistryAwayError as error:
+                raise SchemaUnavailableError(f"A final result of {local.topic.name!r} must wait: {error}.") from error
+        return self._lookup.has_registry
+
+    async def _make_settled_test(self, local: LocalTopic, known: Mapping[SchemaId, SchemaKind]) -> IdTest | None:
+        """Return a test for ids that are skipped or foreign, or None unless the built-in registry responds.
+
+        Call this after the snapshot is taken, so that the registry has the schemas of all its records.
+        """
+        if self._lookup.built_in is None:
+            return None
+        try:
+            is_foreign = await self._lookup.built_in.make_foreign_test()
+        except RegistryAwayError:
+            return None  # `_wait_for` reports the outage.
+        return lambda schema_id: (
+            self._is_skipped(local, schema_id) or (is_foreign(schema_id) and schema_id not in known)
+        )
+
     async def _find_missing_id(
-        self, local: LocalTopic, view: QuerySnapshot, span: TimeRange, known: Mapping[SchemaId, SchemaKind]
+        self,
+        local: LocalTopic,
+        view: QuerySnapshot,
+        span: TimeRange,
+        known: Mapping[SchemaId, SchemaKind],
+        is_skipped: IdTest,
     ) -> SchemaId | None:
         """Return the id of a missing schema that leaves an event of the snapshot with null attributes, if any."""
         if (schema := view.reading.schema) is None:
             return None
-        is_skipped = partial(self._is_skipped, local)
         scans: list[Iterator[SchemaId]] = []
         if local.topic.is_compacted and not span.is_empty:
             # A former stream keeps its last tick, and has neither runs nor an index: every query decodes its values.

@@ -18,7 +18,10 @@ import anyio.to_thread
 from store.decoding.schema_cache import SchemaCache, SchemaId, SchemaKind, SchemaText
 from store.errors import RegistryAwayError, SchemaFetchError, UnreadableSchemaError
 
-NO_REGISTRY_HINT: Final = "set schema_registry_url to decode Avro and Protobuf values"
+NO_REGISTRY_HINT: Final = (
+    "the built-in schema registry is not in use; point the producer's serializer at this node, or set"
+    " schema_registry_url"
+)
 WAIT_S: Final = 1.0
 # After a wait, no reader waits again for this multiple of its duration.
 COOLDOWN_FACTOR: Final = 9
@@ -49,6 +52,34 @@ class SchemaRegistry(Protocol):
         ...
 
 
+class BuiltInRegistry(Protocol):
+    """The cluster's own schema registry. Implemented in `gateway.registry.writer_schemas`."""
+
+    @property
+    def identity(self) -> str:
+        """The topic id of the managed `_schemas` in this node's catalog, or empty while the registry is not in use."""
+        ...
+
+    def observe(self, on_change: Callable[[], None]) -> None:
+        """Call `on_change` whenever `has_schema` may have changed."""
+        ...
+
+    def has_schema(self, schema_id: SchemaId) -> bool:
+        """Return whether this node knows that the schema is registered."""
+        ...
+
+    async def make_foreign_test(self) -> Callable[[SchemaId], bool]:
+        """Catch up, and return a thread-safe test for the ids that the registry does not have and will never assign.
+
+        Raises: RegistryAwayError.
+        """
+        ...
+
+    async def fetch(self, schema_id: SchemaId) -> tuple[SchemaKind, SchemaText]:
+        """Raises: RegistryAwayError or UnreadableSchemaError, with the cause in the message."""
+        ...
+
+
 @dataclass(slots=True)
 class _FetchState:
     """The retry state of a fetch. `cause` explains the last failure, and is empty before the first response."""
@@ -60,18 +91,26 @@ class _FetchState:
 
 
 class SchemaLookup:
-    """Fetches requested schemas into `registered`. If `registry` is None, nothing is ever fetched."""
+    """Fetches requested schemas into `registered`.
+
+    They come from the external `registry` or, without one, from `built_in` once that is in use.
+    """
 
     def __init__(
         self,
         registered: SchemaCache | None = None,
         registry: SchemaRegistry | None = None,
         *,
+        built_in: BuiltInRegistry | None = None,
         on_found: Callable[[Collection[SchemaId]], None] = _do_nothing,
         logger: logging.Logger | None = None,
     ) -> None:
         self.registered: Final = SchemaCache() if registered is None else registered
         self._registry = registry
+        self.built_in: Final = built_in if registry is None else None
+        self._can_fetch = registry is not None or built_in is not None
+        # The identity of the built-in registry whose schemas `registered` has.
+        self._claimed = ""
         self._on_found = on_found
         self._logger = logger or logging.getLogger(__name__)
         self._pending: dict[SchemaId, _FetchState] = {}
@@ -82,10 +121,12 @@ class SchemaLookup:
         # While the registry is unreachable: the time of the next attempt, and the cause.
         self._outage = _FetchState()
         self._waits_from_s = 0.0
+        if self.built_in is not None:
+            self.built_in.observe(self._on_registered)
 
     def request(self, ids: Collection[SchemaId]) -> None:
         """Request these schemas, except those that are known or pending. At most `NEW_MAX` are added per call."""
-        if self._registry is None:
+        if not self._can_fetch:
             return
         known = self.registered.kinds
         for schema_id in islice((one for one in ids if one not in known and one not in self._pending), NEW_MAX):
@@ -103,7 +144,7 @@ class SchemaLookup:
         self.request(ids)
         loop = asyncio.get_running_loop()
         started_s = loop.time()
-        if started_s >= self._waits_from_s:
+        if started_s >= self._waits_from_s and self.has_registry:
             with suppress(TimeoutError):
                 async with asyncio.timeout(WAIT_S):
                     while not self._outage.cause and any(self._is_awaiting_response(one) for one in ids):
@@ -113,7 +154,19 @@ class SchemaLookup:
 
     @property
     def has_registry(self) -> bool:
-        return self._registry is not None
+        return self._registry is not None or (self.built_in is not None and bool(self.built_in.identity))
+
+    def on_catalog_changed(self) -> None:
+        """Start fetching if the built-in registry has come into use."""
+        if self.built_in is not None and self.built_in.identity:
+            self._wake.set()
+
+    def _on_registered(self) -> None:
+        """End the backoff of the schemas that the built-in registry has now."""
+        assert self.built_in is not None, "Only the built-in registry reports changes."
+        for schema_id in [one for one, state in self._pending.items() if state.cause and self.built_in.has_schema(one)]:
+            self._pending[schema_id], self._outage = _FetchState(), _FetchState()
+            self._wake.set()
 
     @property
     def registry_url(self) -> str:
@@ -139,7 +192,7 @@ class SchemaLookup:
 
     def explain_missing(self, schema_id: SchemaId) -> str:
         """Return a phrase that explains why a schema is not available."""
-        if self._registry is None:
+        if not self.has_registry:
             return NO_REGISTRY_HINT
         state = self._pending.get(schema_id)
         return self._outage.cause or (state.cause if state is not None else "") or "the schema is being fetched"
@@ -147,12 +200,18 @@ class SchemaLookup:
     async def run(self) -> None:
         """Fetch requested schemas until cancelled."""
         loop = asyncio.get_running_loop()
-        if self._registry is not None:
+        if self._can_fetch:
             self.registered.on_missing = lambda ids: _request_threadsafe(loop, self.request, ids)
         try:
             while True:
                 self._wake.clear()
-                schema_id = min(self._pending, key=lambda one: self._pending[one].due_s, default=None)
+                if self.built_in is not None and (identity := self.built_in.identity) not in {"", self._claimed}:
+                    # An imported id may have another schema in a `_schemas` that was created again.
+                    await anyio.to_thread.run_sync(self.registered.claim, identity)
+                    self._claimed = identity
+                schema_id = min(
+                    self._pending if self.has_registry else (), key=lambda one: self._pending[one].due_s, default=None
+                )
                 due_s = None if schema_id is None else max(self._pending[schema_id].due_s, self._outage.due_s)
                 if schema_id is not None and due_s is not None and due_s <= loop.time():
                     await self._fetch(schema_id)
@@ -161,7 +220,7 @@ class SchemaLookup:
                     async with asyncio.timeout_at(due_s):
                         await self._wake.wait()
         finally:
-            if self._registry is not None:
+            if self._can_fetch:
                 self.registered.on_missing = _do_nothing
             if self._notify_timer is not None:
                 self._notify_timer.cancel()
@@ -170,8 +229,11 @@ class SchemaLookup:
     async def _fetch(self, schema_id: SchemaId) -> None:
         loop, state = asyncio.get_running_loop(), self._pending[schema_id]
         try:
-            # Shutdown must not wait for the registry.
-            kind = await anyio.to_thread.run_sync(self._fetch_blocking, schema_id, abandon_on_cancel=True)
+            if self.built_in is None:
+                # Shutdown must not wait for the registry.
+                kind = await anyio.to_thread.run_sync(self._fetch_blocking, schema_id, abandon_on_cancel=True)
+            else:
+                kind = await anyio.to_thread.run_sync(self._add, schema_id, *await self.built_in.fetch(schema_id))
         except RegistryAwayError as error:
             if not self._outage.cause:
                 self._logger.warning("Cannot fetch schema %s: %s", schema_id, error)
@@ -203,7 +265,9 @@ class SchemaLookup:
         Raises: RegistryAwayError, UnreadableSchemaError, OSError.
         """
         assert self._registry is not None, "A schema was requested without a registry."
-        kind, schema = self._registry.fetch(schema_id)
+        return self._add(schema_id, *self._registry.fetch(schema_id))
+
+    def _add(self, schema_id: SchemaId, kind: SchemaKind, schema: SchemaText) -> SchemaKind:
         self.registered.add(schema_id, kind, schema)
         # Build the schema's reader in this thread, so that the event loop does not have to.
         self.registered.can_read(schema_id)

@@ -61,7 +61,7 @@ from .runs.referenced_files import make_reference_filter
 from .runs.sealer import Sealer, SealingSettings
 from .runs.transfer import RunReplicator
 from .runs.unpublished_runs import UnpublishedRuns
-from .schema_lookup import SchemaLookup, SchemaRegistry
+from .schema_lookup import BuiltInRegistry, SchemaLookup, SchemaRegistry
 from .silences import SilenceMonitor
 from .stream import StreamFactory
 from .views.partition import ViewRegistry
@@ -77,8 +77,8 @@ class TimeSettings:
 
     `threads` is the number of worker threads that queries and views share. `cache_bytes` limits the cache of decoded
     run columns, and `decoded_bytes` that of decoded log batches. `registered` caches the schemas fetched from
-    `registry`. `has_remote_producers` enables `recovery.ms`, which an embedded database does not need because no client
-    buffers records while it is closed.
+    `registry`, or else from `built_in`. `has_remote_producers` enables `recovery.ms`, which an embedded database does
+    not need because no client buffers records while it is closed.
     """
 
     sealing: SealingSettings
@@ -86,6 +86,7 @@ class TimeSettings:
     cache_bytes: int = CACHE_BYTES_MAX
     decoded_bytes: int = DECODED_BYTES_MAX
     registry: SchemaRegistry | None = None
+    built_in: BuiltInRegistry | None = None
     registered: SchemaCache = NO_SCHEMAS
     has_remote_producers: bool = False
 
@@ -103,7 +104,9 @@ class TimeServices:
         queries = anyio.CapacityLimiter(settings.threads)
         # Separate threads keep background work and queries from delaying each other.
         background = anyio.CapacityLimiter(2)
-        self.schemas = SchemaLookup(settings.registered, settings.registry, on_found=self._on_schemas, logger=logger)
+        self.schemas = SchemaLookup(
+            settings.registered, settings.registry, built_in=settings.built_in, on_found=self._on_schemas, logger=logger
+        )
         self.topics = topics = LocalTopics(node, self._follow, self.schemas)
         monotonic_ms = settings.sealing.monotonic_ms
         outages = OutageMonitor(node, monotonic_ms)
@@ -316,6 +319,7 @@ class TimeServices:
             self._followed_as_of = catalog.change_count
             self._follow_topic(only)
         self.sealer.on_catalog_changed()
+        self.schemas.on_catalog_changed()
 
     def _follow(self) -> None:
         """Bring the local topics in line with the catalog. Called whenever the catalog or the local shards change."""

@@ -365,6 +365,12 @@ _TIMESPLIT_SETTINGS = (
         "Schema registry ids that final queries do not wait for; their records get null attributes. The value"
         " denied stands for all ids that the registry does not have.",
     ),
+    _flag(
+        "schema.registry.managed", "false",
+        "On the topic _schemas, whether the built-in schema registry manages it. Clients then cannot write to it or"
+        " delete it.",
+        has_effect=True,
+    ),
     TopicSetting(
         "aggregates", "string", None, _check_text, True,
         'The attributes whose aggregates are stored in the index, as ["name", ...].',
@@ -420,6 +426,7 @@ SETTING_FORMATS: Final[Mapping[str, int]] = {
     "schema.ids.skipped": 7,
     "schema.inferred": 7,
     "value.format": VALUE_FORMAT_MIN_FORMAT,
+    "schema.registry.managed": 7,
     "restoring": 7,
     "restore.id": 7,
 }
@@ -652,7 +659,7 @@ def config_entries(
                 name=name,
                 value=text,
                 is_default=name not in configs,
-                is_read_only=name in SCHEMA_NAMES,
+                is_read_only=name in SCHEMA_NAMES or name == "schema.registry.managed",
                 is_sensitive=False,
                 kind=setting.kind,
                 documentation=setting.documentation,

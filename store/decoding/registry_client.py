@@ -20,11 +20,10 @@ from urllib.parse import SplitResult, quote, unquote, urlsplit
 import msgspec
 
 from ..errors import InvalidRegistryUrlError, RegistryAwayError, SchemaFetchError, UnreadableSchemaError
-from .schema_cache import SchemaId, SchemaKind, SchemaText
+from .schema_cache import REFERENCES_MAX, SchemaId, SchemaKind, SchemaText
 
 TIMEOUT_S: Final = 3.0
 RESPONSE_BYTES_MAX: Final = 1 << 20
-REFERENCES_MAX: Final = 64
 
 _MEDIA_TYPES: Final = "application/vnd.schemaregistry.v1+json, application/json"
 # Confluent's SchemasResource.getSchema returns these for a single schema that it cannot parse or format.

@@ -29,6 +29,9 @@ SchemaId = int | str
 SCHEMA_GUID: Final = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 # Producers can send any id, but only schemas that exist in the registry are cached.
 SCHEMAS_MAX: Final = 10_000
+REFERENCES_MAX: Final = 64
+BUILT_IN_IDS: Final = range(100_000_001, 2_147_480_001)
+"""The ids from which a built-in registry takes its block. Other registries assign much lower ones."""
 # The number of compiled readers that are kept in memory. Others are rebuilt on demand.
 READERS_MAX: Final = 256
 
@@ -96,6 +99,20 @@ class SchemaCache:
         with self._lock:
             self._readers = {key: one for key, one in self._readers.items() if key[0] != schema_id}
             self._kinds = {**self._kinds, schema_id: kind}
+
+    def claim(self, owner: str) -> None:
+        """Forget all schemas if they came from another registry than `owner`. This blocks. Raises OSError."""
+        if self.folder is None:
+            return
+        marker = self.folder / f"{owner}.owner"
+        if marker.exists():
+            return
+        with self._lock:
+            self._kinds, self._readers, self._editions = {}, {}, {}
+        self.folder.mkdir(parents=True, exist_ok=True)
+        for path in self.folder.iterdir():
+            path.unlink()
+        marker.touch()
 
     def reader(self, schema_id: SchemaId, targets: tuple[Target, ...] = ()) -> ValueReader:
         """Return a reader of the `targets` for a cached Avro or Protobuf schema. Raises UnreadableSchemaError."""

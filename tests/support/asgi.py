@@ -56,7 +56,14 @@ class Client:
         return await self.request("POST", path, content, **headers)
 
     async def request(
-        self, method: str, path: str, body: list[bytes] | None = None, *, query: str = "", **headers: str
+        self,
+        method: str,
+        path: str,
+        body: list[bytes] | None = None,
+        *,
+        query: str = "",
+        raw_path: str = "",
+        **headers: str,
     ) -> AsgiResponse:
         response = self.last = AsgiResponse()
         chunks = list(body or [b""])
@@ -91,7 +98,7 @@ class Client:
                 "method": method,
                 "scheme": "http",
                 "path": path,
-                "raw_path": quote(path).encode(),
+                "raw_path": (raw_path or quote(path)).encode(),
                 "root_path": "",
                 "query_string": query.encode(),
                 "headers": [(name.encode(), value.encode()) for name, value in request_headers.items()],

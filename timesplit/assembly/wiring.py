@@ -16,6 +16,9 @@ from pathlib import Path
 
 import anyio.to_thread
 
+from gateway.registry.formats.checker import SchemaChecker
+from gateway.registry.service import RegistryService
+from gateway.registry.writer_schemas import BuiltInSchemas
 from oscompat.memory import can_measure_memory
 from raft.clock import LoopClock
 from raft.configuration import Peer
@@ -73,6 +76,7 @@ class NodeAssembly:
     directory: DataDirectory
     host: RaftHost
     node: Node
+    registry: RegistryService
     peering: Peering | None = None
 
     async def start(self) -> None:
@@ -91,6 +95,7 @@ class NodeAssembly:
         try:
             await self.node.close()
         finally:
+            self.registry.close()
             await self.host.close()
             if self.peering is not None:
                 await self.peering.close()
@@ -212,11 +217,15 @@ def wire_node(
             disk=_disk_settings(settings, directory, is_embedded=is_embedded),
             memory=_memory_settings(settings, is_embedded=is_embedded),
             scrub=_scrub_settings(settings, directory),
-            time=lambda node: _wire_time(settings, directory, node, is_embedded=is_embedded),
+            # The node calls this when it starts, after `registry` is assigned below.
+            time=lambda node: _wire_time(settings, directory, node, registry, is_embedded=is_embedded),
         ),
         peers=None if peering is None else peering.peers,
     )
-    return NodeAssembly(directory, host, node, peering)
+    registry = RegistryService(
+        node, SchemaChecker(), logging.getLogger("timesplit.registry"), is_enabled=not settings.schema_registry_url
+    )
+    return NodeAssembly(directory, host, node, registry, peering)
 
 
 def _packing_settings(settings: Settings, directory: DataDirectory) -> PackingSettings:
@@ -253,19 +262,22 @@ def _scrub_settings(settings: Settings, directory: DataDirectory) -> ScrubSettin
     return ScrubSettings(packs=folder / "packs", progress=folder / "scrub.json", days=settings.scrub_days)
 
 
-def _wire_time(settings: Settings, directory: DataDirectory, node: ShardAccess, *, is_embedded: bool) -> TimeServices:
+def _wire_time(
+    settings: Settings, directory: DataDirectory, node: ShardAccess, built_in: RegistryService, *, is_embedded: bool
+) -> TimeServices:
     sealing = SealingSettings(topics_folder=Path(directory.path) / "topics")
-    registry, registered = None, SchemaCache()
+    registry, folder = None, Path(directory.path) / "schemas" / "built-in"
     if settings.schema_registry_url:
         from store.decoding.registry_client import HttpSchemaRegistry  # most nodes need no HTTP client
 
         registry = HttpSchemaRegistry(settings.schema_registry_url)
-        registered = SchemaCache(registry.folder(Path(directory.path) / "schemas"))
+        folder = registry.folder(folder.parent)
     time_settings = TimeSettings(
         sealing=sealing,
         threads=settings.query_threads,
         registry=registry,
-        registered=registered,
+        built_in=BuiltInSchemas(built_in),
+        registered=SchemaCache(folder),
         has_remote_producers=not is_embedded,
     )
     return TimeServices(node, time_settings, logger=logging.getLogger("timesplit.time"))

@@ -143,6 +143,7 @@ def wire_http(  # noqa: PLR0913 - all but two are keyword-only
         history=history,
         lag_tracker=lag_tracker,
         group_calls=GroupRpcs(node, node.peers),
+        registry=assembly.registry,
     )
     if siblings and node.peers is not None:
         app = WorkerMetricsMiddleware(

@@ -30,6 +30,7 @@ from sharding.errors import (
     TimedOutError,
 )
 from sharding.topics.batch_validation import check_in_thread
+from sharding.topics.schemas_topic import check_client_write
 from store.encoding.compression import Compression
 from store.errors import InflatedTooLargeError, UnsupportedCompressionError
 from store.records.batches import BatchHeader, read_header, timestamps_and_offsets, validate_batch
@@ -170,6 +171,7 @@ class _Batch(msgspec.Struct, eq=False):
         partition = node.partitions.get(lookup_topic(node.topics, self.topic, self.topic_id), self.response.index)
         if self.topic == OFFSETS_TOPIC:
             raise InvalidTopicError(f"Cannot produce to the internal topic {self.topic!r}.")
+        check_client_write(partition.topic.name, partition.topic.configs)
         header = self._header
         if header is None:
             header = validate_batch(self.content)

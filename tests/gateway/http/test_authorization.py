@@ -15,6 +15,7 @@ from gateway.http.app import NOT_IMPLEMENTED_PATHS
 from gateway.http.authorization import OPEN, ROUTE_PERMISSIONS
 from gateway.http.middleware import RequestMiddleware
 from gateway.http.operations import OPERATIONS
+from gateway.http.registry_operations import REGISTRY_OPERATIONS
 from sharding.access.interfaces import (
     ANONYMOUS,
     CLUSTER_NAME,
@@ -194,13 +195,17 @@ async def test_a_request_without_a_matching_acl_is_denied(name: str) -> None:
     client, (method, path) = api.client(), name.split()
     for template, text in NAMED.items():
         path = path.replace(template, text)
-    path = path if name == "GET /metrics" else API + path
+    is_registry = name in REGISTRY_OPERATIONS
+    path = path if name == "GET /metrics" or is_registry else API + path
     body = [json.dumps(BODIES.get(name, {})).encode()]
     for who, status in [({}, 401), ({"authorization": BOB}, 403)]:
         for target in (path, path.replace("/t/", "/none/")):
             response = await client.request(method, target, body, **who)
             assert response.status == status, response
-            assert response.json()["title"].endswith("_AUTHORIZATION_FAILED")
+            if is_registry:
+                assert response.json()["error_code"] == status * 100 + 1
+            else:
+                assert response.json()["title"].endswith("_AUTHORIZATION_FAILED")
             assert ("www-authenticate" in response.headers) == (status == 401)
     assert not api.stream.requests
 

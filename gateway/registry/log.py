@@ -1,0 +1,300 @@
+"""A node's copy of the registry's state, and its access to the partition of `_schemas`.
+
+A node catches up on demand: the leader confirms its leadership with a quorum and returns the records that the node
+lacks, so a node needs no replica. The request and the response are msgpack.
+
+Only the leader appends, and only if the partition still ends where the change was planned. So a change never rests on
+an outdated state, even if an earlier append has an unknown outcome or another leader has come and gone.
+"""
+
+import asyncio
+import logging
+from collections.abc import Callable, Iterator, Sequence
+from typing import Final, Protocol
+from uuid import UUID
+
+import anyio
+import anyio.to_thread
+import msgspec
+
+from raft.configuration import Peer
+from raft.errors import CallRefusedError, PeerUnreachableError
+from raft.interfaces import Buffer, NodeId
+from sharding.api.partitions import AppendResult, FetchResult, PartitionsApi
+from sharding.api.topics import Topic, TopicAdminApi, TopicsApi
+from sharding.cluster.insert_forwarding import NOT_STARTED_CODES
+from sharding.cluster.shard_access import ShardAccess
+from sharding.errors import NotLeaderError, ShardingError, TimedOutError, UnknownTopicError
+from sharding.runtime.rpc import CallKind, NodePeers
+from sharding.topics.batch_validation import validate_produced_batch
+from sharding.topics.schemas_topic import REGISTRY_MIN_FORMAT, SCHEMAS_TOPIC, is_managed
+from store.records.batches import Record, decode_records, encode_batch, split_batches
+
+from .changes import RECORD_BYTES_MAX, STATE_BYTES_MAX
+from .errors import RegistryCode, RegistryError
+from .records import RegistryRecord
+from .state import RegistryState
+
+PAGE_BYTES: Final = 256 << 10
+READ_TIMEOUT_S: Final = 5.0
+RETRY_PAUSE_S: Final = 0.05
+# Compaction may have removed tombstones that an older copy has not seen, so such a copy is built again.
+COPY_AGE_MAX_S: Final = 3_600.0
+# Permanent deletion may exceed the limit for new schemas, and so may a topic that another registry wrote.
+LOADED_BYTES_MAX: Final = 2 * STATE_BYTES_MAX
+
+
+class RegistryNode(Protocol):
+    """The part of `sharding.node.Node` that the registry needs."""
+
+    @property
+    def node_id(self) -> int: ...
+    @property
+    def now_ms(self) -> Callable[[], int]: ...
+    @property
+    def peers(self) -> NodePeers | None: ...
+    @property
+    def topics(self) -> TopicsApi: ...
+    @property
+    def topic_admin(self) -> TopicAdminApi: ...
+    @property
+    def partitions(self) -> PartitionsApi: ...
+    @property
+    def shard_access(self) -> ShardAccess: ...
+
+
+class _Page(msgspec.Struct, array_like=True):
+    """Committed records. The next page starts at `next_offset`, and the committed records end at `end_offset`."""
+
+    records: list[RegistryRecord]
+    next_offset: int
+    end_offset: int
+
+
+class SchemasLog:
+    """Follows and appends to `_schemas`. `state` reflects the records of `topic_id` below `offset`.
+
+    `on_applied` is called after the state has changed.
+    """
+
+    def __init__(self, node: RegistryNode, logger: logging.Logger) -> None:
+        self.state = RegistryState()
+        self.topic_id: UUID | None = None
+        self.offset = 0
+        self.on_applied: Callable[[], None] = lambda: None
+        self._node = node
+        self._logger = logger
+        self._lock = asyncio.Lock()
+        self._limiter = anyio.CapacityLimiter(1)
+        self._caught_up_s: float | None = None
+        self._started_count = 0
+        self._finished_count = 0
+        self._append: asyncio.Future[AppendResult | Exception] | None = None
+        if node.peers is not None:
+            node.peers.serve(CallKind.READ_SCHEMAS, self._on_read)
+
+    @property
+    def topic(self) -> Topic | None:
+        """`_schemas` in this node's catalog, or None if it does not exist."""
+        try:
+            return self._node.topics.get(SCHEMAS_TOPIC)
+        except UnknownTopicError:
+            return None
+
+    @property
+    def managed_topic(self) -> Topic | None:
+        topic = self.topic
+        return topic if topic is not None and is_managed(topic.name, topic.configs) else None
+
+    @property
+    def is_loaded(self) -> bool:
+        """Whether the state belongs to the present topic, and was complete at some time."""
+        topic = self.topic
+        return self._caught_up_s is not None and topic is not None and self.topic_id == topic.topic_id
+
+    async def catch_up_if_managed(self) -> None:
+        """Catch up, but do not read a topic that another registry writes. Raises: RegistryError."""
+        if self.managed_topic is None:
+            try:
+                await self._node.shard_access.catalog_barrier()
+            except ShardingError as error:
+                raise RegistryError(RegistryCode.UNKNOWN_LEADER, f"The catalog has no leader. {error}") from error
+        if self.managed_topic is not None:
+            await self.catch_up()
+
+    async def catch_up(self) -> None:
+        """Apply every change that was acknowledged before this call. Raises: RegistryError.
+
+        Concurrent callers share one round of reads.
+        """
+        needed_count = self._started_count + 1
+        cause = "the request timed out"
+
+        def on_progress() -> None:
+            if not timeout.expired():
+                timeout.reschedule(asyncio.get_running_loop().time() + READ_TIMEOUT_S)
+
+        try:
+            async with asyncio.timeout(READ_TIMEOUT_S) as timeout, self._lock:
+                while self._finished_count < needed_count:
+                    self._started_count += 1
+                    try:
+                        await self._read_to_end(on_progress)
+                        self._finished_count = self._started_count
+                    except ShardingError as error:
+                        cause = str(error)
+                        await asyncio.sleep(RETRY_PAUSE_S)
+        except TimeoutError:
+            raise RegistryError(
+                RegistryCode.UNKNOWN_LEADER,
+                f"The schema registry cannot read the topic {SCHEMAS_TOPIC!r} ({cause}). Retry, and check /health if"
+                " this persists.",
+            ) from None
+
+    async def _read_to_end(self, on_progress: Callable[[], None]) -> None:
+        started_s = asyncio.get_running_loop().time()
+        if self.managed_topic is None:
+            await self._node.shard_access.catalog_barrier()
+        topic = self.topic
+        topic_id = None if topic is None else topic.topic_id
+        if topic_id != self.topic_id:
+            self.state, self.topic_id, self.offset, self._caught_up_s = RegistryState(), topic_id, 0, None
+        if topic is None:
+            return
+        state, offset = self.state, self.offset
+        page = await self._fetch_page(topic, offset)
+        end_offset = page.end_offset
+        if offset < end_offset and offset and started_s - (self._caught_up_s or started_s) > COPY_AGE_MAX_S:
+            state, page = RegistryState(), await self._fetch_page(topic, 0)
+        skipped_count = state.unreadable_count
+        while True:
+            if state.size_bytes > LOADED_BYTES_MAX:
+                raise RegistryError(
+                    RegistryCode.STORE_ERROR,
+                    f"The topic {SCHEMAS_TOPIC!r} has more than {LOADED_BYTES_MAX >> 20} MiB of schemas, which is too"
+                    " much for the built-in registry. Use an external one.",
+                )
+            for record in page.records:
+                state.apply(record)
+            if state is self.state:
+                self.offset = page.next_offset
+            if page.next_offset >= end_offset:
+                break
+            on_progress()
+            page = await self._fetch_page(topic, page.next_offset)
+        if state.unreadable_count > skipped_count:
+            self._logger.warning("Skipped %d invalid records of %s.", state.unreadable_count, SCHEMAS_TOPIC)
+        self.state, self.offset, self._caught_up_s = state, page.next_offset, started_s
+        if self.offset != offset:
+            self.on_applied()
+
+    # Reading
+
+    def find_leader(self, topic: Topic) -> int:
+        """Return the node that leads the partition. Raises: NotLeaderError."""
+        if (leader_id := self._node.partitions.get_leader(topic, 0)[0]) < 0:
+            raise NotLeaderError(is_rejected=True, message="its partition has no leader")
+        return leader_id
+
+    async def call(self, node_id: int, kind: CallKind, body: object, timeout_s: float) -> memoryview:
+        """Send an RPC. Raises NotLeaderError, with `is_rejected` if it had no effect, or TimedOutError."""
+        if self._node.peers is None or not self._node.shard_access.may_use(REGISTRY_MIN_FORMAT):
+            raise NotLeaderError(is_rejected=True, message=f"node {node_id} leads it, and not all nodes are upgraded")
+        try:
+            encoded = (msgspec.msgpack.encode(body),)
+            return await self._node.peers.call(NodeId(node_id), kind, encoded, int(timeout_s * 1000))
+        except PeerUnreachableError as error:
+            raise NotLeaderError(is_rejected=not error.was_sent, message=f"node {node_id} is unreachable") from error
+        except CallRefusedError as error:
+            raise NotLeaderError(is_rejected=error.code in NOT_STARTED_CODES, message=str(error)) from error
+        except TimeoutError as error:
+            raise TimedOutError(f"node {node_id} did not respond in time") from error
+
+    async def _fetch_page(self, topic: Topic, offset: int) -> _Page:
+        if (leader_id := self.find_leader(topic)) == self._node.node_id:
+            return await self._read_page(topic, offset)
+        response = await self.call(leader_id, CallKind.READ_SCHEMAS, (topic.topic_id, offset), READ_TIMEOUT_S / 2)
+        if isinstance(page := msgspec.msgpack.decode(response, type=_Page | str), str):
+            raise NotLeaderError(message=page)
+        return page
+
+    async def _on_read(self, caller: Peer, body: memoryview) -> Sequence[Buffer]:
+        del caller
+        topic_id, offset = msgspec.msgpack.decode(body, type=tuple[UUID, int])
+        try:
+            return (msgspec.msgpack.encode(await self._read_page(self._node.topics.get_by_id(topic_id), offset)),)
+        except ShardingError as error:
+            return (msgspec.msgpack.encode(str(error)),)
+
+    async def _read_page(self, topic: Topic, offset: int) -> _Page:
+        partition = self._node.partitions.get(topic, 0)
+        await partition.confirm_leadership()
+        offset = max(offset, partition.log_start)
+        reading = partition.read(offset, PAGE_BYTES)
+        fetched = reading if isinstance(reading, FetchResult) else await reading
+        if not fetched.records:
+            return _Page([], fetched.last_stable_offset, fetched.last_stable_offset)
+        if fetched.size_bytes < PAGE_BYTES // 16:
+            return _decode_page(fetched, offset)
+        return await anyio.to_thread.run_sync(_decode_page, fetched, offset, limiter=self._limiter)
+
+    # Writing
+
+    async def prepare_write(self) -> None:
+        """Wait for the outcome of this node's last append, and then catch up. Raises: RegistryError."""
+        if self._append is not None:
+            await asyncio.shield(self._append)
+            self._append = None
+        await self.catch_up()
+
+    async def append(self, topic: Topic, offset: int, records: Sequence[RegistryRecord]) -> None:
+        """Commit records that were planned when the partition ended at `offset`. Call `prepare_write` first.
+
+        Raises ShardingError. After a NotLeaderError with `is_rejected`, the change can be planned again.
+        """
+        for chunk in _split_records(records):
+            now_ms = self._node.now_ms()
+            rows = [Record(index, now_ms, key, value, ()) for index, (key, value) in enumerate(chunk)]
+            partition = self._node.partitions.get(topic, 0)
+            content = memoryview(bytearray(encode_batch(rows, base_offset=0)))
+            batch = await validate_produced_batch(partition, content, self._limiter)
+            if partition.last_stable_offset != partition.high_watermark:
+                raise NotLeaderError(is_rejected=True, message="a producer has an open transaction in it")
+            if partition.high_watermark != offset:
+                raise NotLeaderError(is_rejected=True, message="it changed while the request was checked")
+            done: asyncio.Future[AppendResult | Exception] = asyncio.get_running_loop().create_future()
+            partition.append(batch, acks=-1, now_ms=now_ms, on_done=done.set_result)
+            self._append = done
+            if isinstance(result := await asyncio.shield(done), Exception):
+                raise result
+            offset += len(chunk)
+
+
+def _split_records(records: Sequence[RegistryRecord]) -> Iterator[list[RegistryRecord]]:
+    chunk: list[RegistryRecord] = []
+    chunk_bytes = 0
+    for record in records:
+        size_bytes = len(record.key) + len(record.value or b"") + 32
+        if chunk and chunk_bytes + size_bytes > RECORD_BYTES_MAX:
+            yield chunk
+            chunk, chunk_bytes = [], 0
+        chunk.append(record)
+        chunk_bytes += size_bytes
+    if chunk:
+        yield chunk
+
+
+def _decode_page(fetched: FetchResult, offset: int) -> _Page:
+    """Decode the records from `offset` on, except those of aborted transactions, which a mirror may have left."""
+    page = _Page([], offset, fetched.last_stable_offset)
+    for view in fetched.records:
+        for position, header in split_batches(view):
+            page.next_offset = header.last_offset + 1
+            is_aborted = header.is_transactional and any(
+                one.producer_id == header.producer_id and one.first_offset <= header.base_offset <= one.last_offset
+                for one in fetched.aborted
+            )
+            if header.record_count and not header.is_control and not is_aborted:
+                rows = decode_records(view[position : position + header.length_bytes])
+                page.records += [RegistryRecord(one.key or b"", one.value) for one in rows if one.offset >= offset]
+    return page

@@ -1,0 +1,267 @@
+"""The built-in schema registry of one node.
+
+The leader of the partition of `_schemas` executes all commands, one at a time: it reads to the end, checks the command,
+assigns an id if it needs one, and responds after the commit. Other nodes forward commands to it, because registry
+clients do not follow redirects.
+"""
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Sequence
+from enum import StrEnum
+from typing import Final, TypeVar
+from uuid import UUID
+
+import msgspec
+from msgspec.structs import replace
+
+from raft.configuration import Peer
+from raft.interfaces import Buffer
+from sharding.api.topics import NewTopic, Topic
+from sharding.errors import (
+    InvalidConfigError,
+    InvalidRequestError,
+    NotLeaderError,
+    ShardingError,
+    TimedOutError,
+    TopicExistsError,
+)
+from sharding.runtime.rpc import CallKind
+from sharding.topics.schemas_topic import MANAGED_CONFIGS, SCHEMAS_TOPIC
+
+from . import changes
+from .changes import Change
+from .checks import SchemaChecks, prepare_schema
+from .commands import Command, Delete, Register, SetConfig, SetMode
+from .errors import RegistryCode, RegistryError
+from .formats.checker import SchemaChecker
+from .log import RETRY_PAUSE_S, RegistryNode, SchemasLog
+from .state import RegistryState
+
+COMMAND_TIMEOUT_S: Final = 25.0
+LEADER_WAIT_S: Final = 10.0
+WAITING_MAX: Final = 256
+
+T = TypeVar("T")
+
+
+class Ownership(StrEnum):
+    """Whose schemas a node uses."""
+
+    EMPTY = "empty"
+    MANAGED = "managed"
+    FOREIGN = "foreign"
+    EXTERNAL = "external"
+
+
+class _Outcome(msgspec.Struct, array_like=True):
+    """The response to a forwarded command. `should_retry` means that it had no effect and another node may lead."""
+
+    result: bytes = b""
+    code: RegistryCode | None = None
+    message: str = ""
+    should_retry: bool = False
+
+
+class RegistryService:
+    """Serves reads and commands. A node with the setting `schema_registry_url` passes `is_enabled=False`."""
+
+    def __init__(
+        self, node: RegistryNode, checker: SchemaChecker, logger: logging.Logger, *, is_enabled: bool = True
+    ) -> None:
+        self.log: Final = SchemasLog(node, logger)
+        self.checks: Final = SchemaChecks(checker)
+        self._node = node
+        self._is_enabled = is_enabled
+        self._lock = asyncio.Lock()
+        self._waiting_count = 0
+        if node.peers is not None:
+            node.peers.serve(CallKind.CHANGE_SCHEMAS, self._on_command)
+
+    def close(self) -> None:
+        self.checks.close()
+
+    @property
+    def ownership(self) -> Ownership:
+        if not self._is_enabled:
+            return Ownership.EXTERNAL
+        if self.log.topic is None:
+            return Ownership.EMPTY
+        return Ownership.FOREIGN if self.log.managed_topic is None else Ownership.MANAGED
+
+    def check_enabled(self) -> None:
+        if not self._is_enabled:
+            raise RegistryError(
+                RegistryCode.DISABLED,
+                "The built-in schema registry is off, because this node has the setting schema_registry_url. Use that"
+                " registry, or remove the setting.",
+            )
+
+    async def read(self, query: Callable[[RegistryState], Awaitable[T]]) -> T:
+        """Run a query on the current state. Raises: RegistryError.
+
+        While `_schemas` has no leader, the query runs on this node's last state, but never reports something missing.
+        """
+        try:
+            await self.log.catch_up()
+        except RegistryError as outage:
+            if not self.log.is_loaded:
+                raise
+            try:
+                return await query(self.log.state)
+            except RegistryError as error:
+                raise outage from error
+        return await query(self.log.state)
+
+    async def adopt(self) -> None:
+        """Manage a `_schemas` that another registry or a mirror has written. Raises: ShardingError, RegistryError."""
+        await self.log.catch_up()
+        if self.log.managed_topic is not None:
+            return
+        if self.log.topic is None:
+            raise InvalidRequestError(f"There is no topic {SCHEMAS_TOPIC!r} to adopt. Mirror or restore it first.")
+        if (state := self.log.state).context_count or state.unreadable_count:
+            raise InvalidRequestError(
+                f"Cannot adopt {SCHEMAS_TOPIC!r}: {state.context_count} of its records belong to contexts, which are"
+                f" not supported, and {state.unreadable_count} are invalid or repeat an id. To do without them, run"
+                f" `timesplit topics alter {SCHEMAS_TOPIC} --config schema.registry.managed=true`."
+            )
+        await self._node.topic_admin.set_topic_configs(SCHEMAS_TOPIC, MANAGED_CONFIGS)
+
+    # Commands
+
+    async def execute(self, command: Command) -> bytes:
+        """Execute a command on the leader, and return its result as JSON. Raises: RegistryError."""
+        loop = asyncio.get_running_loop()
+        retry_until_s = loop.time() + LEADER_WAIT_S
+        while True:
+            try:
+                topic = self.log.managed_topic
+                if topic is None or (leader_id := self.log.find_leader(topic)) == self._node.node_id:
+                    return await self._execute_here(command)
+                return await self._forward(leader_id, command)
+            except ShardingError as error:
+                is_rejected = isinstance(error, NotLeaderError) and error.is_rejected
+                # Repeating a deletion that took effect would fail, or delete another version.
+                may_repeat = isinstance(command, Register) and isinstance(error, NotLeaderError)
+                if not (is_rejected or may_repeat) or loop.time() >= retry_until_s:
+                    raise _translate_error(error) from error
+            await asyncio.sleep(RETRY_PAUSE_S)
+
+    async def _forward(self, leader_id: int, command: Command) -> bytes:
+        response = await self.log.call(leader_id, CallKind.CHANGE_SCHEMAS, command, COMMAND_TIMEOUT_S + 1)
+        outcome = msgspec.msgpack.decode(response, type=_Outcome)
+        if outcome.should_retry:
+            raise NotLeaderError(is_rejected=True, message=outcome.message)
+        if outcome.code is not None:
+            raise RegistryError(outcome.code, outcome.message)
+        return outcome.result
+
+    async def _on_command(self, caller: Peer, body: memoryview) -> Sequence[Buffer]:
+        del caller
+        try:
+            self.check_enabled()
+            outcome = _Outcome(await self._execute_here(_decode_command(body)))
+        except RegistryError as error:
+            outcome = _Outcome(code=error.code, message=str(error))
+        except ShardingError as error:
+            if isinstance(error, NotLeaderError) and error.is_rejected:
+                outcome = _Outcome(message=str(error), should_retry=True)
+            else:
+                failure = _translate_error(error)
+                outcome = _Outcome(code=failure.code, message=str(failure))
+        return (msgspec.msgpack.encode(outcome),)
+
+    async def _execute_here(self, command: Command) -> bytes:
+        if self._waiting_count >= WAITING_MAX:
+            raise RegistryError(RegistryCode.TIMED_OUT, f"{WAITING_MAX} changes of schemas are waiting. Retry later.")
+        self._waiting_count += 1
+        try:
+            async with asyncio.timeout(COMMAND_TIMEOUT_S), self._lock:
+                await self.log.prepare_write()
+                topic, offset = self.log.topic, self.log.offset
+                if self.log.topic_id != (None if topic is None else topic.topic_id):
+                    raise NotLeaderError(is_rejected=True, message="it was replaced")
+                change = await self._plan(self.log.state, command, UUID(int=0) if topic is None else topic.topic_id)
+                if change.records:
+                    await self._commit(topic, offset, change)
+                return msgspec.json.encode(change.result)
+        except TimeoutError:
+            raise TimedOutError(f"no result within {COMMAND_TIMEOUT_S:g} s") from None
+        finally:
+            self._waiting_count -= 1
+
+    async def _commit(self, topic: Topic | None, offset: int, change: Change) -> None:
+        if topic is None:
+            await self._create_topic()
+            raise NotLeaderError(is_rejected=True, message="it is being created")
+        self._check_managed()
+        await self.log.append(topic, offset, change.records)
+
+    def _check_managed(self) -> None:
+        if self.ownership is Ownership.FOREIGN:
+            raise RegistryError(
+                RegistryCode.NOT_PERMITTED,
+                f"The schema registry is read-only, because it did not create the topic {SCHEMAS_TOPIC!r}. Stop the"
+                " registry or mirror that writes to the topic, and run `timesplit schemas adopt`.",
+            )
+
+    async def _create_topic(self) -> None:
+        try:
+            await self._node.topic_admin.create_topic(
+                NewTopic(name=SCHEMAS_TOPIC, partitions=1, configs=MANAGED_CONFIGS)
+            )
+        except TopicExistsError:
+            pass  # Another node was first.
+        except InvalidConfigError as error:
+            message = f"The schema registry cannot create the topic {SCHEMAS_TOPIC!r}. {error}"
+            raise RegistryError(RegistryCode.NOT_PERMITTED, message) from error
+
+    async def _plan(self, state: RegistryState, command: Command, topic_id: UUID) -> Change:
+        if isinstance(command, Register):
+            return await self._plan_registration(state, command, topic_id)
+        self._check_managed()
+        match command:
+            case Delete():
+                return changes.delete(state, command)
+            case SetConfig():
+                return changes.set_config(state, command)
+            case SetMode():
+                return changes.set_mode(state, command)
+
+    async def _plan_registration(self, state: RegistryState, command: Register, topic_id: UUID) -> Change:
+        command = replace(command, schema=prepare_schema(state, command.schema))
+        subject, schema = command.subject, command.schema
+        should_normalize = command.should_normalize or bool(state.get_config(subject).normalize)
+        versions = state.list_versions(subject)
+        if (schema.id or 0) <= 0:
+            # Serializers register their schema at every start, which must also work in a read-only registry.
+            found = await self.checks.find_version(state, versions, schema, should_normalize=should_normalize)
+            if found is not None and max(schema.version or 0, 0) in {0, found.version}:
+                return Change((), found)
+        self._check_managed()
+        changes.check_writable(state, subject)
+        is_import = changes.is_import(state, command)
+        parsed = await self.checks.parse(state, schema)
+        if is_import:
+            return changes.import_version(state, command)
+        if reasons := await self.checks.find_incompatibilities(state, subject, schema, versions):
+            raise RegistryError(
+                RegistryCode.INCOMPATIBLE_SCHEMA,
+                f'Schema being registered is incompatible with an earlier schema for subject "{subject}" at level'
+                f" {state.get_config(subject).compatibility_level}, details: [{'; '.join(reasons)}]",
+            )
+        return changes.register(state, command, parsed.normalized if should_normalize else parsed.canonical, topic_id)
+
+
+def _decode_command(body: memoryview) -> Command:
+    return msgspec.msgpack.Decoder[Command](Command).decode(body)
+
+
+def _translate_error(error: ShardingError) -> RegistryError:
+    if isinstance(error, NotLeaderError) and error.is_rejected:
+        message = f"Cannot write to the topic {SCHEMAS_TOPIC!r} ({error}). Nothing was changed. Retry later."
+        return RegistryError(RegistryCode.UNKNOWN_LEADER, message)
+    code = RegistryCode.TIMED_OUT if isinstance(error, TimedOutError) else RegistryCode.STORE_ERROR
+    message = f"Writing to the topic {SCHEMAS_TOPIC!r} failed ({error}). The change may still take effect. Retry it."
+    return RegistryError(code, message)

@@ -1,0 +1,68 @@
+"""The built-in registry as the source of the writer schemas with which nodes and `cep` apps decode records."""
+
+from collections.abc import Callable
+
+from store.decoding.schema_cache import SchemaId, SchemaKind, SchemaText
+from store.errors import RegistryAwayError, SchemaFetchError, UnreadableSchemaError
+
+from .checks import ReferenceResolver
+from .errors import RegistryCode, RegistryError
+from .ids import compute_id_block
+from .service import RegistryService
+
+
+class BuiltInSchemas:
+    """Implements `sharding.streams.schema_lookup.BuiltInRegistry`. Only a managed `_schemas` provides schemas."""
+
+    def __init__(self, service: RegistryService) -> None:
+        self._log = service.log
+        self._checks = service.checks
+
+    @property
+    def identity(self) -> str:
+        return "" if (topic := self._log.managed_topic) is None else str(topic.topic_id)
+
+    def observe(self, on_change: Callable[[], None]) -> None:
+        self._log.on_applied = on_change
+
+    async def _catch_up(self) -> None:
+        try:
+            await self._log.catch_up_if_managed()
+        except RegistryError as error:
+            raise RegistryAwayError(f"the built-in schema registry is unavailable: {error}".rstrip(".")) from error
+
+    def has_schema(self, schema_id: SchemaId) -> bool:
+        is_usable = self._log.managed_topic is not None and self._log.is_loaded
+        return is_usable and self._log.state.find_by_id(schema_id) is not None
+
+    async def make_foreign_test(self) -> Callable[[SchemaId], bool]:
+        await self._catch_up()
+        if (topic := self._log.managed_topic) is None:
+            return lambda _: True
+        known, block = self._log.state.copy_ids(), compute_id_block(topic.topic_id)
+        return lambda schema_id: schema_id not in known and not (isinstance(schema_id, int) and schema_id in block)
+
+    async def fetch(self, schema_id: SchemaId) -> tuple[SchemaKind, SchemaText]:
+        if not self.has_schema(schema_id):
+            await self._catch_up()
+        version = self._log.state.find_by_id(schema_id)
+        if version is None or not self.has_schema(schema_id):
+            raise UnreadableSchemaError(
+                "the built-in schema registry does not have the schema; if the producer uses another registry, set"
+                " schema_registry_url"
+            )
+        try:
+            kind = SchemaKind(version.schema_type.lower())
+        except ValueError:
+            raise UnreadableSchemaError(f"the schema type {version.schema_type[:40]!r} is not supported") from None
+        if kind is SchemaKind.JSON:
+            # JSON values can be decoded without their schema.
+            return kind, SchemaText("")
+        resolver = ReferenceResolver(self._log.state)
+        try:
+            source = resolver.resolve(version.schema_type, version.schema, version.references)
+            texts = [await self._checks.render(one, "serialized") for one in (source, *resolver.resolved.values())]
+        except RegistryError as error:
+            failure = UnreadableSchemaError if error.code is RegistryCode.INVALID_SCHEMA else SchemaFetchError
+            raise failure(f"the schema cannot be prepared for decoding: {error}".rstrip(".")) from error
+        return kind, SchemaText(texts[0], texts[1:])
