@@ -48,8 +48,7 @@ def test_the_java_client_causes_no_error_on_a_healthy_node(own_node: NodeProcess
     assert list_counted_errors(own_node) == []
 
     shared = run_program("Workload.java", own_node.kafka, "share")
-    print(shared)
-    assert "UnsupportedVersionException" in shared
+    assert "UnsupportedVersionException: The cluster does not support the share group protocol" in shared
     assert list_counted_errors(own_node) == ["UNSUPPORTED_VERSION"]
 
 
