@@ -23,6 +23,7 @@ import anyio.to_thread
 import msgspec
 import numpy as np
 
+from store import kernel
 from store.errors import BatchError
 
 from ..api.buffers import Ack
@@ -51,6 +52,9 @@ BUFFERED_BATCH_BYTES_MAX = 128 * 1024
 # Inserts up to these sizes are built inline, which is faster than waking a thread.
 INLINE_RECORDS_MAX = 100
 INLINE_BYTES_MAX = 8 * 1024
+# The compiled kernel builds one partition's batch from columns in less than a millisecond at these sizes.
+INLINE_COLUMN_RECORDS_MAX = 1_500
+INLINE_COLUMN_BYTES_MAX = 512 * 1024
 APPEND_DEADLINE_S = 30.0
 NO_OFFSET = -1
 
@@ -166,7 +170,7 @@ class Inserts:
             return build_batches(records, self._rows_by_partition(topic, records), now_ms, bytes_max)
 
         # Hashing and building up to 100,000 records is CPU-bound, and must not block the event loop.
-        is_small = len(records) <= INLINE_RECORDS_MAX and sum(compute_size_bounds(records)) <= INLINE_BYTES_MAX
+        is_small = _is_quick_to_build(records, topic.partition_count)
         built = build() if is_small else await anyio.to_thread.run_sync(build, limiter=self._limiter)
         partitions = {index: self._find_partition(topic, index) for index in built.partitions}
         timed_out = TimedOutError("The insert timed out. The record may be stored.")
@@ -237,7 +241,7 @@ class Inserts:
 
     def _partition_columns(self, records: RecordColumns, partition_count: int) -> dict[int, Rows]:
         first, count = next(self._round_robin), len(records)
-        if records.keys is None:
+        if records.keys is None or partition_count == 1:
             firsts = range(min(count, partition_count))
             return {(first + row) % partition_count: range(row, count, partition_count) for row in firsts}
         by_key: dict[bytes | None, int] = {None: -1}
@@ -248,6 +252,13 @@ class Inserts:
         rows = np.argsort(chosen, kind="stable")
         indexes, starts = np.unique(chosen[rows], return_index=True)
         return {int(index): part.tolist() for index, part in zip(indexes, np.split(rows, starts[1:]), strict=False)}
+
+
+def _is_quick_to_build(records: Sequence[NewRecord], partition_count: int) -> bool:
+    records_max, bytes_max = INLINE_RECORDS_MAX, INLINE_BYTES_MAX
+    if isinstance(records, RecordColumns) and partition_count == 1 and kernel.compiled is not None:
+        records_max, bytes_max = INLINE_COLUMN_RECORDS_MAX, INLINE_COLUMN_BYTES_MAX
+    return len(records) <= records_max and sum(compute_size_bounds(records)) <= bytes_max
 
 
 def list_failures(outcomes: Sequence[Outcome]) -> list[Exception]:

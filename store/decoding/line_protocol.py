@@ -21,7 +21,7 @@ their shortest form. It accepts a leading `+`, any integer from -2^63 to 2^64 - 
 `store/native/lines.c` implements all of this, and `store.decoding.python_line_protocol` is its Python twin.
 """
 
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, cast
 
 import numpy as np
 from numpy.typing import NDArray
@@ -149,6 +149,19 @@ def convert_points(values: Spans, *, is_file: bool = False, with_members: bool =
         converted, table = Spans(data, starts, ends), np.frombuffer(packed, np.int64)
     table = table.reshape(-1, 3)
     return JsonPoints(converted, statuses, MemberTable([*codes], table[:, 0], table[:, 1], table[:, 2], texts))
+
+
+def try_read_times(values: Spans) -> Int64Array | None:
+    """Return the timestamps as they are written, or None unless each value is one valid point that has a timestamp."""
+    if kernel.compiled is None or (values.starts < 0).any():
+        return None
+    sizes = values.ends - values.starts
+    ends = np.cumsum(sizes + 1) - 1
+    found = find_entries(b"\n".join(cast("list[bytes]", values.to_list())), 0, len(sizes) + 1)
+    if not np.array_equal(found.starts, ends - sizes):
+        return None
+    is_timed = (found.series_ends != NO_POINT) & (found.fields_ends < found.ends) & (found.ends <= ends)
+    return found.times if is_timed.all() else None
 
 
 def try_convert_point(value: bytes) -> bytes | None:

@@ -5,7 +5,6 @@ drop its batch. With 503, it must send the batch again. No request is redirected
 """
 
 from collections.abc import Callable
-from functools import partial
 from typing import Final
 
 import anyio
@@ -19,14 +18,12 @@ from sharding.api.node import NodeApi
 from sharding.api.topics import Topic
 from sharding.errors import NotLeaderError, UnknownPartitionError, UnknownTopicError, UnknownTopicIdError
 from sharding.services.inserts import InsertResult, Inserts
-from store import kernel
 
 from ...audit import AuditLog
 from ..admission import Admission
 from ..authorization import check_topic_or_cluster
 from ..metrics import HttpMetrics
 from ..problems import HttpError, classify_error, problem_response
-from ..record_bodies import is_compressed
 from ..request_access import get_request_access
 from ..routes.topic_limits import known_limits
 from ..settings import HttpSettings
@@ -39,12 +36,9 @@ from .parameters import (
     parse_database,
     parse_precision,
 )
-from .points import ParsedWrite, parse_write
+from .points import ParsedWrite, parse_write, try_parse_briefly
 from .protocol import DATABASE_NOT_FOUND, VERSION
 
-# Bodies up to these sizes are parsed on the event loop, in about a millisecond.
-INLINE_BYTES_MAX: Final = 128 * 1024
-INLINE_BYTES_MAX_PURE: Final = 4 * 1024  # without the compiled kernel
 CONTENT_ENCODINGS: Final = frozenset(("", "identity", "gzip", "x-gzip", "zstd"))
 PERMANENT_STATUSES: Final = frozenset((400, 413))
 """The statuses of the errors with which a leader would reject the same points again."""
@@ -144,12 +138,10 @@ class InfluxEndpoints:
             raise self._node.leaders.explain_error(topic, index, NotLeaderError(is_rejected=True))
 
     async def _parse(self, topic: Topic, body: bytes, unit_ns: int) -> ParsedWrite:
-        limits = known_limits(self._node.streams, topic, self._now_ms())
-        parse = partial(parse_write, body, unit_ns, limits, self._body_bytes_max)
-        inline_bytes_max = INLINE_BYTES_MAX_PURE if kernel.compiled is None else INLINE_BYTES_MAX
-        if len(body) <= inline_bytes_max and not is_compressed(body):
-            return parse()
-        return await anyio.to_thread.run_sync(parse, limiter=self._limiter)
+        arguments = body, unit_ns, known_limits(self._node.streams, topic, self._now_ms()), self._body_bytes_max
+        if (parsed := try_parse_briefly(*arguments)) is not None:
+            return parsed
+        return await anyio.to_thread.run_sync(parse_write, *arguments, limiter=self._limiter)
 
 
 def _make_response(parsed: ParsedWrite, result: InsertResult) -> Response:

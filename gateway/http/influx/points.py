@@ -9,18 +9,25 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from sharding.topics.batch_builder import RecordColumns
+from store import kernel
 from store.decoding.line_protocol import Points, split_points
+from store.encoding.compression import Compression, decompress
+from store.errors import CorruptBatchError, InflatedTooLargeError
 from store.model.blocks import BoolArray
 from store.model.byte_spans import Spans
 
-from ...files.errors import FileError, FileTooLargeError
-from ...files.options import ReadOptions
 from ...files.topic_limits import FRAMING_BYTES, TopicLimits, find_time_problem, format_time
 from ..problems import HttpError
 from ..record_bodies import OBJECT_BYTES, RECORDS_MAX, is_compressed
 
 TIME_PATH: Final = "time"
 CAUSES_MAX: Final = 10
+GZIP_MAGIC: Final = b"\x1f\x8b"
+# A body within these limits is parsed on the event loop, in one or two milliseconds.
+BRIEF_BYTES_MAX: Final = 256 << 10
+BRIEF_COMPRESSED_BYTES_MAX: Final = 32 << 10
+BRIEF_LINES_MAX: Final = 2_000
+PURE_SLOWDOWN: Final = 64
 
 
 class ParsedWrite(NamedTuple):
@@ -34,9 +41,25 @@ class ParsedWrite(NamedTuple):
 
 def parse_write(body: bytes, unit_ns: int, limits: TopicLimits, bytes_max: int) -> ParsedWrite:
     """Parse a body that may decompress to `bytes_max`. Raises: HttpError 400, 413."""
-    text = _decompress(body, bytes_max) if is_compressed(body) else body
-    if text.count(b"\n", 0, -1) >= RECORDS_MAX:
+    if (text := _try_decompress(body, bytes_max)) is None:
+        raise HttpError(413, f"The body decompresses to more than {bytes_max} bytes. Send smaller batches.")
+    if _count_lines(text) > RECORDS_MAX:
         raise HttpError(413, f"The request has more than {RECORDS_MAX} lines. Send them in several requests.")
+    return _parse_text(text, unit_ns, limits)
+
+
+def try_parse_briefly(body: bytes, unit_ns: int, limits: TopicLimits, bytes_max: int) -> ParsedWrite | None:
+    """Parse a body like `parse_write`, or return None if that would block the event loop for too long."""
+    slowdown = PURE_SLOWDOWN if kernel.compiled is None else 1
+    if len(body) > (BRIEF_COMPRESSED_BYTES_MAX if is_compressed(body) else BRIEF_BYTES_MAX) // slowdown:
+        return None
+    text = _try_decompress(body, min(bytes_max, BRIEF_BYTES_MAX // slowdown))
+    if text is None or _count_lines(text) > BRIEF_LINES_MAX // slowdown:
+        return None
+    return _parse_text(text, unit_ns, limits)
+
+
+def _parse_text(text: bytes, unit_ns: int, limits: TopicLimits) -> ParsedWrite:
     points = split_points(text, default_time_ns=limits.now_ms * 10**6 // unit_ns * unit_ns, unit_ns=unit_ns)
     sizes = points.values.ends - points.values.starts + points.series.ends - points.series.starts
     is_too_large = sizes > limits.batch_bytes_max - FRAMING_BYTES
@@ -65,16 +88,20 @@ def parse_write(body: bytes, unit_ns: int, limits: TopicLimits, bytes_max: int) 
     return ParsedWrite(records, size_bytes, points.bad_count + len(dropped), causes[:CAUSES_MAX])
 
 
-def _decompress(body: bytes, bytes_max: int) -> bytes:
-    from ...files.decompression import DecompressingReader  # imported lazily, because it loads pyarrow
-
+def _try_decompress(body: bytes, bytes_max: int) -> bytes | None:
+    """Return the text of a body, or None if it decompresses to more than `bytes_max`. Raises: HttpError 400."""
+    if not is_compressed(body):
+        return body
     try:
-        with DecompressingReader(body, ReadOptions(bytes_max=bytes_max)) as reader:
-            return reader.read()
-    except FileTooLargeError as error:
-        raise HttpError(413, f"The body decompresses to more than {bytes_max} bytes. Send smaller batches.") from error
-    except FileError as error:
-        raise HttpError(400, f"Cannot read the body: {error}") from error
+        return bytes(decompress(Compression.GZIP if body.startswith(GZIP_MAGIC) else Compression.ZSTD, body, bytes_max))
+    except InflatedTooLargeError:
+        return None
+    except CorruptBatchError as error:
+        raise HttpError(400, f"The body is damaged. {error}") from error
+
+
+def _count_lines(text: bytes) -> int:
+    return int(np.count_nonzero(np.frombuffer(text, np.uint8)[:-1] == ord("\n"))) + 1
 
 
 def _find_bad_times(points: Points, limits: TopicLimits) -> BoolArray:

@@ -8,6 +8,7 @@ from store import kernel
 from store.decoding.event_times import EventTimeReader
 from store.decoding.schema_cache import NO_SCHEMAS, SchemaKind
 from store.errors import LongCheckError
+from store.model.byte_spans import make_spans
 from store.model.events import Record
 from store.model.field_paths import FieldPath
 from store.model.time_formats import TimeFormat
@@ -88,3 +89,24 @@ def test_avro_and_protobuf_timestamps_state_their_own_unit(tmp_path, time_format
     assert read("at", records, time_format, schemas) == ([T, T, None], {9})
     with pytest.raises(LongCheckError):
         read("at", records, time_format, schemas, is_brief=True)
+
+
+@pytest.mark.parametrize(
+    ("value", "time_ms"),
+    [
+        (b"m v=1 7999999\n", 7),
+        (b"m v=1 7000000\nm v=1 9000000", 7),
+        (b'm v="a\nb" 7000000', 7),
+        (b" m v=1 7000000", 7),
+        (b"m v=1 -1", None),
+        (b"m v=1", None),
+        (b"m v= 7000000", None),
+        (b'm v="open', None),
+        (b"", None),
+        (None, None),
+    ],
+)
+def test_the_time_of_a_point_does_not_depend_on_its_neighbours(value, time_ms):
+    reader = EventTimeReader(FieldPath.parse("time"), TimeFormat.NANOSECONDS, reads_lines=True)
+    values, nulls = make_spans([b"m v=1 1000000", value, b'm,a=b" v=1 2000000']), make_spans([None] * 3)
+    assert [None if one < 0 else one for one in reader.read(values, nulls, nulls).times_ms] == [1, time_ms, 2]

@@ -22,6 +22,7 @@ from sharding.access.users import ITERATIONS_MIN, derive_credential
 from sharding.api.topics import NewTopic
 from sharding.services.inserts import BatchOutcome, InsertResult, Inserts
 from sharding.topics.partitioner import partition_for_key
+from store.encoding.compression import Compression, compress
 from tests.gateway.http.test_authorization import basic
 from tests.sharding.access.samples import acl
 from tests.sharding.cluster.test_format_version import MixedCluster
@@ -133,6 +134,14 @@ async def test_points_that_cannot_be_stored_are_reported_after_the_others_are_st
         assert "database not found" not in message, "Telegraf would send the batch again"
         assert v1.headers["x-influxdb-error"].isascii()
         assert agent.values("t") == [b"m v=1 1", b"m v=2 2"] * 2
+
+
+@pytest.mark.parametrize("codec", [Compression.NONE, Compression.GZIP, Compression.ZSTD])
+async def test_a_body_of_several_batches_keeps_its_order(codec: Compression) -> None:
+    async with open_agent() as agent:
+        lines = [b'm,host=%d note="%s" %d' % (number % 7, b"x" * 200, number) for number in range(3_000)]
+        assert (await agent.post("/write?db=t", compress(codec, b"\n".join(lines)))).status == 204
+        assert agent.values("t") == lines
 
 
 async def test_a_body_that_is_too_large_or_damaged_stores_nothing() -> None:
