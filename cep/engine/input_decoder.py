@@ -21,7 +21,7 @@ import numpy as np
 
 from store.decoding.attributes import AttributeDecoder, DecodedAttributes
 from store.decoding.documents import read_document
-from store.decoding.schema_cache import SchemaCache, SchemaId
+from store.decoding.schema_cache import SchemaCache, SchemaId, is_built_in_form
 from store.errors import DamagedValueError, MissingSchemaError, UnreadableSchemaError
 from store.model.blocks import Column
 from store.model.field_paths import FieldPath, RecordPart
@@ -40,13 +40,15 @@ class InputDecoder:
 
     Without a pin, it reads only the members of JSON values. `is_used` is false if the app reads no attribute at all.
     `mistyped_counts` counts, by attribute, the values of the last records that are null because of their type.
+    `foreign_ids` are skipped like denied ids, but need no room in the pin, because they will never be assigned.
     """
 
-    def __init__(self, pin: Pin | None, usage: AttributeUsage, stream: int) -> None:
+    def __init__(self, pin: Pin | None, usage: AttributeUsage, stream: int, *, may_use_built_in: bool = False) -> None:
         self.pin = pin
         self.schema = schema = None if pin is None else pin.schema
         self.is_strict = pin is not None and pin.is_strict
-        self._has_registry = pin is not None and pin.has_registry
+        self._has_registry = pin is not None and (pin.has_registry or (may_use_built_in and bool(pin.topic_id)))
+        self.foreign_ids = set[SchemaId]()
         self._reads_header_ids = pin is None or pin.reads_header_ids
         self.reads_lines = pin is not None and pin.reads_lines
         self.registered = SchemaCache()
@@ -117,6 +119,7 @@ class InputDecoder:
     def _select_fetchable(self, ids: set[SchemaId]) -> set[SchemaId]:
         if self.pin is None or not self._has_registry:
             return set()
+        ids = {one for one in ids - self.foreign_ids if self.pin.has_registry or is_built_in_form(one)}
         return {one for one in ids if one not in self.registered.kinds and one not in self.pin.denied_ids}
 
     def _count_mistyped(self, decoded: DecodedAttributes, binary_rows: list[int]) -> None:

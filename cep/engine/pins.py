@@ -28,6 +28,7 @@ class TopicSource(NamedTuple):
     registry_url: str = ""
     reads_header_ids: bool = True
     reads_lines: bool = False
+    has_built_in_registry: bool = False
 
     @staticmethod
     def from_configs(configs: Mapping[str, str]) -> "TopicSource":
@@ -39,6 +40,7 @@ class TopicSource(NamedTuple):
             configs[source_configs.REGISTRY_URL],
             configs.get(source_configs.HEADER_IDS) != "false",
             configs.get(source_configs.VALUE_FORMAT) == "line",
+            configs.get(source_configs.HAS_BUILT_IN_REGISTRY) == "true",
         )
 
     @property
@@ -51,6 +53,8 @@ class Pin(msgspec.Struct, frozen=True, omit_defaults=True):
 
     - `topic_id`: empty on other brokers. A restore replaces this text with the new id, so it is not compressed.
     - `packed_schema`: the declarations of the attributes that the app uses, from `pack_declarations`.
+    - `has_registry`: whether a registry was in use at the first start. Without one, the task still decodes the ids that
+      the built-in registry assigns later, because no earlier record has them.
     - `denied_ids`: the writer schemas that the registry did not have. The task never decodes their records.
     - `reads_header_ids`: the topic setting `schema.ids.headers`.
     - `reads_lines`: whether the topic had `value.format=line`.

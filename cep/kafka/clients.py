@@ -388,13 +388,19 @@ class Topics:
         return len(cast("Sequence[object]", found["partitions"]))
 
     async def fetch_source(self, topic: str) -> TopicSource | None:
-        """Return a topic's id, schema and registry, or None if no broker provides them. Raises KafkaError.
+        """Return a topic's id, schema and registry, or None if no broker provides them. Raises KafkaError."""
+        values, _ = await self.fetch_source_configs(topic, [source_configs.REQUEST], source_configs.TOPIC_ID)
+        return TopicSource.from_configs(values) if values else None
 
-        This needs only Read on the topic. Further brokers are tried because a cluster may be partly upgraded.
+    async def fetch_source_configs(self, topic: str, keys: Sequence[str], expected: str) -> tuple[dict[str, str], str]:
+        """Return the values from the first broker that has the `expected` one, or else none and an error message.
+
+        This needs only Read on the topic. Further brokers are tried because a cluster may be partly upgraded. Raises
+        KafkaError if all of them fail temporarily.
         """
-        request = DescribeConfigsRequest([(TOPIC_RESOURCE, topic, [source_configs.REQUEST])])
+        request = DescribeConfigsRequest([(TOPIC_RESOURCE, topic, list(keys))])
         failure: Exception | None = None
-        has_response = False
+        has_response, reason = False, ""
         for node_id in sorted(one.nodeId for one in self._admin._client.cluster.brokers())[:SOURCE_BROKERS_MAX]:  # noqa: SLF001
             try:
                 async with asyncio.timeout(SOURCE_TIMEOUT_S):
@@ -405,17 +411,18 @@ class Topics:
             except KafkaError as error:
                 failure = error if is_retriable(error) else failure
                 continue
-            code, _, _, _, entries = response.resources[0]
+            code, message, _, _, entries = response.resources[0]
             values = {entry[0]: entry[1] for entry in entries}
-            if source_configs.TOPIC_ID in values:
-                return TopicSource.from_configs(values)
-            if code and is_retriable(error := for_code(code)(topic)):
+            if expected in values:
+                return values, ""
+            reason = message or reason
+            if code and is_retriable(error := for_code(code)(message or topic)):
                 failure = error
             else:
                 has_response = True
         if failure is not None and not has_response:
             raise failure
-        return None
+        return {}, reason
 
     async def create(
         self, topic: str, partition_count: int, replication_factor: int, configs: Mapping[str, str] = INFINITE_RETENTION

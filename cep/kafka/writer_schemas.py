@@ -1,18 +1,23 @@
 """Fetches the writer schemas of Avro and Protobuf records from a schema registry, for an app's decoders."""
 
+from collections.abc import Collection, Mapping
 from importlib import import_module
+from itertools import count, takewhile
 from typing import Final
 
 import msgspec
+from aiokafka.errors import KafkaError
 
 from store.decoding.registry_client import HttpSchemaRegistry
-from store.decoding.schema_cache import SchemaId, SchemaKind, SchemaText
+from store.decoding.schema_cache import SchemaId, SchemaKind, SchemaText, sort_schema_ids
 from store.errors import InvalidRegistryUrlError, RegistryAwayError, SchemaFetchError, UnreadableSchemaError
 from store.extras import describe_extra
+from store.model.source_configs import SCHEMA_KEYS_MAX, SCHEMA_PREFIX, SchemaStatus
 
 from ..engine.input_decoder import InputDecoder
 from ..engine.pins import DENIED_CHARS_MAX
 from ..errors import PlanError, RegistryUnavailableError, SourceError
+from .clients import Brokers, Topics
 
 SETTING: Final = "merge(schema_registry=…)"
 CACHED_MAX: Final = 1_000
@@ -41,14 +46,57 @@ class WriterSchemas:
                 f" address or credentials, pass them in {SETTING}."
             ) from error
         except UnreadableSchemaError as error:
-            denied_ids = (*decoder.pin.denied_ids, schema_id)
-            if len(msgspec.json.encode(denied_ids)) > DENIED_CHARS_MAX:
-                raise SourceError(
-                    f"The records of {topic!r} have {len(denied_ids)} schema ids that the registry cannot provide, most"
-                    f" recently {schema_id}: {error}. Pass the right registry in {SETTING}, or an empty string if the"
-                    " records are not Avro or Protobuf, and give the app a new version."
-                ) from error
-            decoder.pin = msgspec.structs.replace(decoder.pin, denied_ids=denied_ids)
+            if not _try_deny(decoder, schema_id):
+                raise _make_denial_error(topic, decoder, schema_id, str(error)) from error
+
+    async def provide_built_in(
+        self, brokers: Brokers, topic: str, decoder: InputDecoder, ids: Collection[SchemaId]
+    ) -> None:
+        """Do the same as `provide` with the built-in registry, which is reached through the app's Kafka login."""
+        pending = sort_schema_ids(one for one in ids if one not in self._cache)
+        for schema_id in [one for one in ids if one in self._cache]:
+            self._add_cached(topic, decoder, schema_id)
+        if not pending:
+            return
+        first_id = pending[0]
+        try:
+            async with Topics(brokers) as topics:
+                while pending:
+                    keys = {f"{SCHEMA_PREFIX}{one}": one for one in pending[:SCHEMA_KEYS_MAX]}
+                    values, reason = await topics.fetch_source_configs(topic, [*keys], next(iter(keys)))
+                    if not values:
+                        raise _make_outage_error(topic, pending[0], reason or "No node provides schemas.")
+                    answered = [key for key in keys if key in values]
+                    for key in answered:
+                        self._accept(topic, decoder, keys[key], key, values)
+                    del pending[: len(answered)]
+        except KafkaError as error:
+            raise _make_outage_error(topic, first_id, f"{error}.") from error
+
+    def _accept(
+        self, topic: str, decoder: InputDecoder, schema_id: SchemaId, key: str, values: Mapping[str, str]
+    ) -> None:
+        status, has_registry = values[key], decoder.pin is not None and decoder.pin.has_registry
+        if status == SchemaStatus.FOUND:
+            parts = takewhile(bool, (values.get(f"{key}.{index}", "") for index in count()))
+            kind, text, references = msgspec.json.decode("".join(parts), type=tuple[SchemaKind, str, list[str]])
+            if len(self._cache) >= CACHED_MAX:
+                self._cache.clear()
+            self._cache[schema_id] = kind, SchemaText(text, references)
+            self._add_cached(topic, decoder, schema_id)
+        elif status == SchemaStatus.NO_REGISTRY and has_registry:
+            raise _make_outage_error(topic, schema_id, "Neither the app nor the node has a schema registry any more.")
+        elif status == SchemaStatus.UNUSABLE:
+            if not _try_deny(decoder, schema_id):
+                raise _make_denial_error(topic, decoder, schema_id, "its schema is invalid")
+        # An import may still add a foreign id, so the pin records it while it has room.
+        elif not has_registry or not _try_deny(decoder, schema_id):
+            decoder.foreign_ids.add(schema_id)
+
+    def _add_cached(self, topic: str, decoder: InputDecoder, schema_id: SchemaId) -> None:
+        kind, text = self._cache[schema_id]
+        _check_extra(topic, kind)
+        decoder.registered.add(schema_id, kind, text)
 
     def _fetch(self, url: str, schema_id: SchemaId) -> tuple[SchemaKind, SchemaText]:
         if (found := self._cache.get(schema_id)) is None:
@@ -58,6 +106,30 @@ class WriterSchemas:
                 self._cache.clear()
             found = self._cache[schema_id] = HttpSchemaRegistry(url, SETTING, is_denial_final=True).fetch(schema_id)
         return found
+
+
+def _try_deny(decoder: InputDecoder, schema_id: SchemaId) -> bool:
+    """Add an id to the decoder's pin, and return whether it had room."""
+    assert decoder.pin is not None, "A decoder without a pin needs no writer schemas."
+    denied_ids = (*decoder.pin.denied_ids, schema_id)
+    if has_room := len(msgspec.json.encode(denied_ids)) <= DENIED_CHARS_MAX:
+        decoder.pin = msgspec.structs.replace(decoder.pin, denied_ids=denied_ids)
+    return has_room
+
+
+def _make_denial_error(topic: str, decoder: InputDecoder, schema_id: SchemaId, cause: str) -> SourceError:
+    denied_count = 1 + (0 if decoder.pin is None else len(decoder.pin.denied_ids))
+    return SourceError(
+        f"The records of {topic!r} have {denied_count} schema ids that the registry cannot provide, most recently"
+        f" {schema_id}: {cause}. Pass the right registry in {SETTING}, or an empty string if the records are not Avro"
+        " or Protobuf, and give the app a new version."
+    )
+
+
+def _make_outage_error(topic: str, schema_id: SchemaId, cause: str) -> RegistryUnavailableError:
+    return RegistryUnavailableError(
+        f"The records of {topic!r} need writer schema {schema_id} from the built-in registry. {cause}"
+    )
 
 
 def _check_extra(topic: str, kind: SchemaKind) -> None:

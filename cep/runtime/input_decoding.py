@@ -37,6 +37,7 @@ from ..kafka.writer_schemas import WriterSchemas
 # The pause between two samples of an input.
 SAMPLE_EVERY_MS: Final = 60_000
 NAMES_SHOWN_MAX: Final = 5
+FOREIGN_IDS_MAX: Final = 10_000
 
 Pins = Sequence[Pin | None]
 """A task's pin for each input. They are None for an app that first committed with a release without pins."""
@@ -45,11 +46,13 @@ Pins = Sequence[Pin | None]
 class InputDecoding:
     """The decoding of one merged stream's inputs, shared by its tasks. `sources` describes the topics now."""
 
-    def __init__(self, merge: MergeOutputs, on_warning: Callable[[str], None]) -> None:
+    def __init__(self, merge: MergeOutputs, on_warning: Callable[[str], None], brokers: Brokers | None = None) -> None:
+        """Without `brokers`, the built-in schema registry is not used."""
         self.warnings = AppWarnings(on_warning)
         self.sources: list[TopicSource | None] = [None] * len(merge.plan.topics)
         self._plan = merge.plan
         self._usage = merge.usage
+        self._brokers = brokers if merge.plan.registry_url is None else None
         self._operator_count = merge.operator_count
         self._writer_schemas = WriterSchemas()
         self._mistyped_counts = Counter[tuple[str, str]]()
@@ -91,12 +94,13 @@ class InputDecoding:
                     + (f" Or divide its {self._operator_count} operators among several apps." if is_reduced else "")
                 )
             topic_id = "" if source is None else source.topic_id
+            has_built_in = self._brokers is not None and source is not None and source.has_built_in_registry
             pins.append(
                 Pin(
                     topic_id,
                     packed,
                     self._plan.is_strict,
-                    has_registry=bool(self._get_registry_url(stream)),
+                    has_registry=bool(self._get_registry_url(stream)) or has_built_in,
                     reads_header_ids=source is None or source.reads_header_ids,
                     reads_lines=source is not None and source.reads_lines,
                 )
@@ -190,7 +194,10 @@ class InputDecoding:
     # Decoding
 
     def make_decoders(self, pins: Pins) -> list[InputDecoder]:
-        return [InputDecoder(pin, self._usage, stream) for stream, pin in enumerate(pins)]
+        may_use_built_in = self._brokers is not None
+        return [
+            InputDecoder(pin, self._usage, stream, may_use_built_in=may_use_built_in) for stream, pin in enumerate(pins)
+        ]
 
     async def decode(self, stream: int, decoder: InputDecoder, records: Columns) -> None:
         """Set the records' attributes. The decoder's pin may change. Raises RegistryUnavailableError or SourceError."""
@@ -204,8 +211,14 @@ class InputDecoding:
         self._observe(stream, decoder, records)
 
     async def _decode(self, stream: int, decoder: InputDecoder, records: Columns) -> None:
+        if len(decoder.foreign_ids) > FOREIGN_IDS_MAX:
+            decoder.foreign_ids.clear()
         while missing := decoder.decode(records):
-            await asyncio.to_thread(self._provide, stream, decoder, missing)
+            has_url = decoder.pin is not None and decoder.pin.has_registry and self._get_registry_url(stream)
+            if has_url or self._brokers is None:
+                await asyncio.to_thread(self._provide, stream, decoder, missing)
+            else:
+                await self._writer_schemas.provide_built_in(self._brokers, self._plan.topics[stream], decoder, missing)
 
     def _provide(self, stream: int, decoder: InputDecoder, ids: Iterable[SchemaId]) -> None:
         for schema_id in sort_schema_ids(ids):

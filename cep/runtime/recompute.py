@@ -180,7 +180,7 @@ async def make_replays(
         by_task = await fetch_pins(consumer, plan, merge.fingerprint)
     finally:
         await consumer.stop()
-    decoding = InputDecoding(merge, on_warning)
+    decoding = InputDecoding(merge, on_warning, brokers)
     decoding.update_sources(await decoding.fetch_sources(Topics(brokers)))
     pins = inherit_pins(next(iter(by_task.values()))) if by_task else decoding.make_pins()
     decoding.check_pins(pins)

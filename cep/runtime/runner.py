@@ -127,7 +127,8 @@ def merge(  # noqa: PLR0913 - one parameter per stream option
       with which they were written, and the schema provides only the attributes that would otherwise be null.
     - `optional`: rare attributes, whose absence causes neither a stop nor a warning.
     - `schema_registry`: the URL of the registry for Avro and Protobuf records, with a user and password if it needs
-      them. The default is the node's registry, without its credentials. An empty string selects no registry.
+      them. The default is the node's: the built-in one, or its external one without the credentials. An empty string
+      selects no registry.
     """
     if isinstance(cast("object", app), str):
         raise PlanError(f"merge() takes the app first. Write cep.merge(app, {app!r}).")
@@ -313,7 +314,7 @@ class Runner(Service):
         nodes = [node for node, _ in self._outputs]
         self._has_states = Graph(nodes).has_states
         self._diagnostics = StreamDiagnostics(nodes, self._plan.topics, self._plan.key, self._plan.optional)
-        self._decoding = InputDecoding(self.merge_outputs, self._log_warning)
+        self._decoding = InputDecoding(self.merge_outputs, self._log_warning, get_brokers(self._app))
         self._group = get_group_id(self._app, self._plan.topics)
         if self._app.should_stop:
             # Faust starts its services even if it was asked to stop in the meantime, and then never stops them.

@@ -15,6 +15,7 @@ from sharding.api.node import NodeApi
 
 from ..audit import AuditLog
 from ..authentication.logins import SaslConfig
+from ..registry.service import RegistryService
 from ..wire.error_codes import ErrorCode
 from .error_map import to_catalog_code, to_coordinator_code, to_error_code, to_produce_code
 from .fair_scheduling import CooperativeIterator, FairScheduler, PipelineBudget, TimeSlice
@@ -53,6 +54,7 @@ class ServerContext:
     backlog: ResponseBacklog
     large_requests: anyio.CapacityLimiter
     """Limits how many large requests are decoded and handled concurrently."""
+    registry: RegistryService | None = None
 
 
 class SaslLogin(Protocol):

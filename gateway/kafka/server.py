@@ -16,6 +16,7 @@ from ..audit import AuditLog, AuditOutcome
 from ..authentication.handshakes import TlsHandshakes
 from ..authentication.logins import SaslConfig
 from ..descriptor_reserve import ListenerKind
+from ..registry.service import RegistryService
 from .connection import KafkaConnection
 from .context import ServerContext
 from .dispatch import SUPPORTED_VERSIONS
@@ -54,6 +55,7 @@ class KafkaServer:
         metrics: KafkaMetrics | None = None,
         logins: SaslConfig | None = None,
         audit: AuditLog | None = None,
+        registry: RegistryService | None = None,
         wall_ms: Callable[[], int] = _wall_ms,
         monotonic_us: Callable[[], int] = _monotonic_us,
     ) -> None:
@@ -75,6 +77,7 @@ class KafkaServer:
             pipeline_budget=PipelineBudget(settings.spare_us, monotonic_us),
             backlog=ResponseBacklog(settings.unread_budget_bytes),
             large_requests=anyio.CapacityLimiter(settings.large_requests_max),
+            registry=registry,
         )
         self.budget = ByteBudget(settings.frame_budget_bytes, self.metrics)
         self.read_buffer = bytearray(READ_BUFFER_BYTES)

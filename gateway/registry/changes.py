@@ -6,7 +6,6 @@ functions raise RegistryError.
 
 from collections.abc import Sequence
 from typing import Final, NamedTuple
-from uuid import UUID
 
 from msgspec.structs import replace
 
@@ -14,7 +13,6 @@ from store.decoding.schema_cache import SCHEMA_GUID, SCHEMAS_MAX
 
 from .commands import Delete, Register, SetConfig, SetMode
 from .errors import RegistryCode, RegistryError
-from .ids import choose_id, compute_id_block, make_guid
 from .records import (
     CONFIG,
     DELETE_SUBJECT,
@@ -86,7 +84,7 @@ def is_import(state: RegistryState, command: Register) -> bool:
     return has_id
 
 
-def register(state: RegistryState, command: Register, text: str, topic_id: UUID) -> Change:
+def register(state: RegistryState, command: Register, text: str, unused_id: int, unused_guid: str) -> Change:
     """Add the next version of a subject with this text. A schema that another version has keeps its id."""
     version = _make_version(command, _get_next_version(state, command.subject), text)
     if (command.schema.version or 0) > 0 and command.schema.version != version.version:
@@ -97,8 +95,8 @@ def register(state: RegistryState, command: Register, text: str, topic_id: UUID)
     same = next((one for one in state.iter_versions(has_deleted=True) if _is_same_schema(one, version)), None)
     if same is not None:
         return _add_version(state, replace(version, id=same.id, guid=same.guid))
-    schema_id = choose_id(state, compute_id_block(topic_id))
-    return _add_version(state, replace(version, id=schema_id, guid=make_guid(topic_id, schema_id)))
+    assert state.find_by_id(unused_id) is None, f"The id {unused_id} is in use."
+    return _add_version(state, replace(version, id=unused_id, guid=unused_guid))
 
 
 def import_version(state: RegistryState, command: Register) -> Change:

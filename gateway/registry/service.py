@@ -3,12 +3,16 @@
 The leader of the partition of `_schemas` executes all commands, one at a time: it reads to the end, checks the command,
 assigns an id if it needs one, and responds after the commit. Other nodes forward commands to it, because registry
 clients do not follow redirects.
+
+Ids and GUIDs are random, so that they do not occur in records that were written with another registry or with an
+earlier state of this one (docs/decisions/0041).
 """
 
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from enum import StrEnum
+from random import Random, SystemRandom
 from typing import Final, TypeVar
 from uuid import UUID
 
@@ -28,6 +32,7 @@ from sharding.errors import (
 )
 from sharding.runtime.rpc import CallKind
 from sharding.topics.schemas_topic import MANAGED_CONFIGS, SCHEMAS_TOPIC
+from store.decoding.schema_cache import BUILT_IN_IDS
 
 from . import changes
 from .changes import Change
@@ -67,12 +72,19 @@ class RegistryService:
     """Serves reads and commands. A node with the setting `schema_registry_url` passes `is_enabled=False`."""
 
     def __init__(
-        self, node: RegistryNode, checker: SchemaChecker, logger: logging.Logger, *, is_enabled: bool = True
+        self,
+        node: RegistryNode,
+        checker: SchemaChecker,
+        logger: logging.Logger,
+        *,
+        is_enabled: bool = True,
+        random: Random | None = None,
     ) -> None:
         self.log: Final = SchemasLog(node, logger)
         self.checks: Final = SchemaChecks(checker)
         self._node = node
-        self._is_enabled = is_enabled
+        self._random = random or SystemRandom()
+        self.is_enabled: Final = is_enabled
         self._lock = asyncio.Lock()
         self._waiting_count = 0
         if node.peers is not None:
@@ -83,14 +95,14 @@ class RegistryService:
 
     @property
     def ownership(self) -> Ownership:
-        if not self._is_enabled:
+        if not self.is_enabled:
             return Ownership.EXTERNAL
         if self.log.topic is None:
             return Ownership.EMPTY
         return Ownership.FOREIGN if self.log.managed_topic is None else Ownership.MANAGED
 
     def check_enabled(self) -> None:
-        if not self._is_enabled:
+        if not self.is_enabled:
             raise RegistryError(
                 RegistryCode.DISABLED,
                 "The built-in schema registry is off, because this node has the setting schema_registry_url. Use that"
@@ -182,7 +194,7 @@ class RegistryService:
                 topic, offset = self.log.topic, self.log.offset
                 if self.log.topic_id != (None if topic is None else topic.topic_id):
                     raise NotLeaderError(is_rejected=True, message="it was replaced")
-                change = await self._plan(self.log.state, command, UUID(int=0) if topic is None else topic.topic_id)
+                change = await self._plan(self.log.state, command)
                 if change.records:
                     await self._commit(topic, offset, change)
                 return msgspec.json.encode(change.result)
@@ -217,9 +229,9 @@ class RegistryService:
             message = f"The schema registry cannot create the topic {SCHEMAS_TOPIC!r}. {error}"
             raise RegistryError(RegistryCode.NOT_PERMITTED, message) from error
 
-    async def _plan(self, state: RegistryState, command: Command, topic_id: UUID) -> Change:
+    async def _plan(self, state: RegistryState, command: Command) -> Change:
         if isinstance(command, Register):
-            return await self._plan_registration(state, command, topic_id)
+            return await self._plan_registration(state, command)
         self._check_managed()
         match command:
             case Delete():
@@ -229,7 +241,7 @@ class RegistryService:
             case SetMode():
                 return changes.set_mode(state, command)
 
-    async def _plan_registration(self, state: RegistryState, command: Register, topic_id: UUID) -> Change:
+    async def _plan_registration(self, state: RegistryState, command: Register) -> Change:
         command = replace(command, schema=prepare_schema(state, command.schema))
         subject, schema = command.subject, command.schema
         should_normalize = command.should_normalize or bool(state.get_config(subject).normalize)
@@ -251,7 +263,11 @@ class RegistryService:
                 f'Schema being registered is incompatible with an earlier schema for subject "{subject}" at level'
                 f" {state.get_config(subject).compatibility_level}, details: [{'; '.join(reasons)}]",
             )
-        return changes.register(state, command, parsed.normalized if should_normalize else parsed.canonical, topic_id)
+        while state.find_by_id(unused_id := self._random.choice(BUILT_IN_IDS)) is not None:
+            pass
+        guid = str(UUID(bytes=self._random.randbytes(16), version=4))
+        text = parsed.normalized if should_normalize else parsed.canonical
+        return changes.register(state, command, text, unused_id, guid)
 
 
 def _decode_command(body: memoryview) -> Command:

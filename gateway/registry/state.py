@@ -146,6 +146,10 @@ class RegistryState:
     def id_count(self) -> int:
         return len(self._uses)
 
+    @property
+    def highest_id(self) -> int:
+        return max(self._uses, default=0)
+
     def copy_ids(self) -> frozenset[int | str]:
         """Return all ids and GUIDs."""
         return frozenset([*self._uses, *self._ids_by_guid])
@@ -158,9 +162,6 @@ class RegistryState:
     def find_by_id(self, schema_id: int | str) -> SubjectVersion | None:
         """Return a version with this id or GUID, even if it is deleted."""
         return next(iter(self.list_uses(schema_id)), None)
-
-    def find_highest_id(self, ids: range) -> int | None:
-        return max((one for one in self._uses if one in ids), default=None)
 
     def iter_versions(self, *, has_deleted: bool = False) -> Iterator[SubjectVersion]:
         """Yield the versions of all subjects that are not hidden, sorted by subject and version."""

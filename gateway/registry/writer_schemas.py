@@ -7,7 +7,6 @@ from store.errors import RegistryAwayError, SchemaFetchError, UnreadableSchemaEr
 
 from .checks import ReferenceResolver
 from .errors import RegistryCode, RegistryError
-from .ids import compute_id_block
 from .service import RegistryService
 
 
@@ -37,10 +36,8 @@ class BuiltInSchemas:
 
     async def make_foreign_test(self) -> Callable[[SchemaId], bool]:
         await self._catch_up()
-        if (topic := self._log.managed_topic) is None:
-            return lambda _: True
-        known, block = self._log.state.copy_ids(), compute_id_block(topic.topic_id)
-        return lambda schema_id: schema_id not in known and not (isinstance(schema_id, int) and schema_id in block)
+        known = self._log.state.copy_ids() if self.identity else frozenset[SchemaId]()
+        return lambda schema_id: schema_id not in known
 
     async def fetch(self, schema_id: SchemaId) -> tuple[SchemaKind, SchemaText]:
         if not self.has_schema(schema_id):

@@ -5,8 +5,8 @@ must not change, so a final query that would read such a record waits while the 
 fails with SchemaUnavailableError. That includes ids that the registry denies, because it may serve them later. The
 topic setting `schema.ids.skipped` accepts the nulls instead. Other queries succeed and list the ids.
 
-The built-in registry knows which ids it can still assign. Any other id that it lacks is *foreign*: its nulls are final,
-as they are without a registry (docs/decisions/0041).
+The built-in registry assigns random ids, so it will not assign one that a stored record already has. An id that it
+lacks is *foreign*: its nulls are final, as they are without a registry (docs/decisions/0041).
 
 When a schema arrives, the live index is rebuilt. Runs are decoded from their values until `runs.merger` rewrites them.
 """
@@ -18,7 +18,7 @@ from functools import partial
 from itertools import chain
 from typing import Final
 
-from store.decoding.schema_cache import BUILT_IN_IDS, SchemaId, SchemaKind, sort_schema_ids
+from store.decoding.schema_cache import SchemaId, SchemaKind, is_built_in_form, sort_schema_ids
 from store.errors import RegistryAwayError
 from store.model.events import TimeRange
 from store.model.queries import Complete
@@ -119,7 +119,7 @@ class MissingSchemas:
         """
         if (built_in := self._lookup.built_in) is None:
             return False
-        if any(isinstance(one, str) or one in BUILT_IN_IDS for one in _find_live_gaps(local, span)):
+        if any(map(is_built_in_form, _find_live_gaps(local, span))):
             try:
                 await built_in.make_foreign_test()
             except RegistryAwayError as error:

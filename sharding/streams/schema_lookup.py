@@ -69,7 +69,7 @@ class BuiltInRegistry(Protocol):
         ...
 
     async def make_foreign_test(self) -> Callable[[SchemaId], bool]:
-        """Catch up, and return a thread-safe test for the ids that the registry does not have and will never assign.
+        """Catch up, and return a thread-safe test for the ids that the registry does not have.
 
         Raises: RegistryAwayError.
         """

@@ -30,8 +30,8 @@ SCHEMA_GUID: Final = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 # Producers can send any id, but only schemas that exist in the registry are cached.
 SCHEMAS_MAX: Final = 10_000
 REFERENCES_MAX: Final = 64
-BUILT_IN_IDS: Final = range(100_000_001, 2_147_480_001)
-"""The ids from which a built-in registry takes its block. Other registries assign much lower ones."""
+BUILT_IN_IDS: Final = range(100_000_000, 2_000_000_000)
+"""The ids from which a built-in registry draws at random. Other registries assign much lower ones."""
 # The number of compiled readers that are kept in memory. Others are rebuilt on demand.
 READERS_MAX: Final = 256
 
@@ -181,6 +181,11 @@ def _write_schema(path: Path, schema: SchemaText) -> None:
         file.flush()
         sync_file(file.fileno())
     temporary.rename(path)
+
+
+def is_built_in_form(schema_id: SchemaId) -> bool:
+    """Return whether a built-in registry could have assigned this id or GUID."""
+    return isinstance(schema_id, str) or schema_id in BUILT_IN_IDS
 
 
 def sort_schema_ids(ids: Iterable[SchemaId]) -> list[SchemaId]:

@@ -2,8 +2,12 @@
 
 A DescribeConfigs request for exactly `REQUEST` needs only Read on the topic, and returns these entries instead of the
 topic's settings. Each attribute has an entry of its own, because a config value is limited to 32 KiB.
+
+Keys that start with `SCHEMA_PREFIX` request writer schemas from the built-in registry. So a consumer needs no access to
+the HTTP listener, and no second set of credentials.
 """
 
+from enum import StrEnum
 from typing import Final
 
 REQUEST: Final = "timesplit.source"
@@ -16,3 +20,21 @@ VALUE_FORMAT: Final = "timesplit.source.value.format"
 """The topic setting `value.format`. It is left out if it is the default."""
 ATTRIBUTE_PREFIX: Final = "timesplit.source.attribute."
 """Followed by an attribute's name. The value is its declaration."""
+HAS_BUILT_IN_REGISTRY: Final = "timesplit.source.registry.built.in"
+"""Whether the node decodes records with its built-in registry, as `true` or `false`."""
+SCHEMA_PREFIX: Final = "timesplit.writer.schema."
+"""Followed by a schema id or GUID. The value is a `SchemaStatus`. The response may omit all keys but the first.
+
+For a schema that is found, the entries with the further suffixes `.0`, `.1` and so on have the parts of the JSON array
+`[kind, text, references]`.
+"""
+SCHEMA_KEYS_MAX: Final = 1_000
+
+
+class SchemaStatus(StrEnum):
+    """`FOREIGN` means that the registry does not have the schema, and `UNUSABLE` that it cannot decode records."""
+
+    FOUND = "found"
+    UNUSABLE = "unusable"
+    FOREIGN = "foreign"
+    NO_REGISTRY = "no registry"

@@ -14,6 +14,7 @@ from gateway.wire.error_codes import ErrorCode
 from sharding.api.backups import RESTORE_FROM
 from sharding.api.topics import OFFSETS_TOPIC
 from sharding.topics.configs import LONG_MAX, is_view_enabled, needs_colocation
+from sharding.topics.schemas_topic import SCHEMAS_TOPIC, is_managed
 from store.index.tick_emission import ViewKind
 
 from ..clients.kafka import Commit, KafkaCluster
@@ -57,9 +58,10 @@ def restore(
     """
     with translate_disk_errors(path):
         folder = BackupFolder(path)
-        topics = _select_topics(folder.read().topics, names)
-        by_target_name = {one.name if new_name is None else new_name: one for one in topics}
-        present = {cast("str", one["name"]) for one in fetch_topics(client)}
+        saved = folder.read().topics
+        chosen = {one.name if new_name is None else new_name: one for one in _select_topics(saved, names)}
+        present = {cast("str", one["name"]): one["topic_id"] for one in fetch_topics(client)}
+        by_target_name, registry_notes = _include_registry(chosen, saved, present, is_complete=not names)
         if conflicts := sorted(by_target_name.keys() & present):
             raise BackupError(
                 f"Topic {conflicts[0]!r} already exists and was not changed. Delete it first, or restore under another"
@@ -67,12 +69,32 @@ def restore(
             )
         cluster = client.request_object("GET", "/cluster")
         _check_data_format(cluster)
-        if faults := list(folder.verify_files(topics)):
+        if faults := list(folder.verify_files(list(by_target_name.values()))):
             raise DamagedBackupError("\n".join(["Nothing was restored because the backup is damaged:", *faults]))
         nodes = [one for one in get_rows(cluster, "nodes") if one["is_live"]]
         with KafkaCluster(select_servers(nodes, client.credentials)) as kafka:
             for name, topic in by_target_name.items():
-                on_topic(_restore_topic(client, kafka, TopicLoader(client, folder, topic, name), len(nodes)))
+                restored = _restore_topic(client, kafka, TopicLoader(client, folder, topic, name), len(nodes))
+                on_topic(restored._replace(notes=[*restored.notes, *registry_notes]))
+
+
+def _include_registry(
+    chosen: Mapping[str, SavedTopic], saved: Sequence[SavedTopic], present: Mapping[str, object], *, is_complete: bool
+) -> tuple[dict[str, SavedTopic], list[str]]:
+    """Put the backup's schema registry first, because records need it, unless the cluster has one. Also return notes.
+
+    `chosen` has the topics by their new names, and `present` the ids of the cluster's topics.
+    """
+    registry = next((one for one in reversed(saved) if is_managed(one.name, one.configs)), None)
+    if registry is None or (not is_complete and any(one.name == SCHEMAS_TOPIC for one in chosen.values())):
+        return dict(sorted(chosen.items(), key=lambda one: one[0] != SCHEMAS_TOPIC)), []
+    if SCHEMAS_TOPIC not in present:
+        return {SCHEMAS_TOPIC: registry, **chosen}, []
+    if present[SCHEMAS_TOPIC] == registry.topic_id:
+        # A registry never forgets a schema, so it has all those of its backup.
+        return {name: one for name, one in chosen.items() if one is not registry}, []
+    note = f"the cluster keeps its own {SCHEMAS_TOPIC}, so schema ids that only the backup has are not decoded"
+    return dict(chosen), [note]
 
 
 def _check_data_format(cluster: Row) -> None:

@@ -11,6 +11,7 @@ Only committed transactions are saved. A partition ends where its oldest open tr
 import time
 from collections.abc import Callable, Generator, Mapping, Sequence
 from contextlib import contextmanager
+from http import HTTPStatus
 from pathlib import Path
 from typing import Final, cast
 
@@ -18,11 +19,13 @@ from gateway.wire.error_codes import ErrorCode
 from sharding.api.backups import RESTORE_FROM
 from sharding.cluster.view_names import split_view_name
 from sharding.topics.configs import is_restoring
+from sharding.topics.schemas_topic import SCHEMAS_TOPIC, is_managed
 
 from ..clients.errors import RetriesExhaustedError
+from ..clients.http_api import ProblemError
 from ..clients.kafka import CodedKafkaError, KafkaCluster
 from ..clients.listener_selection import select_servers
-from ..clients.node_client import ClientError, NodeClient, fetch_topics, get_rows
+from ..clients.node_client import ClientError, NodeClient, fetch_topics, get_rows, make_path
 from .errors import BackupError, SourceChangedError
 from .flush import flush
 from .layout import (
@@ -50,7 +53,7 @@ def save(
     on_topic: Callable[[TopicBackupResult], None],
     on_warning: Callable[[str], None],
 ) -> Backup:
-    """Back up the named topics, or all topics that are not being restored.
+    """Back up the named topics and the built-in schema registry, or all topics that are not being restored.
 
     `on_warning` receives the reasons why buffered records may be missing. Raises BackupError, ClientError or
     GivenUpError, in which case the previous backup in the folder remains valid.
@@ -73,7 +76,10 @@ def save(
         is_exact = cast("int", cluster.get("format", 0)) >= RESTORE_FROM
         with KafkaCluster(select_servers(get_rows(cluster, "nodes"), client.credentials)) as kafka:
             job = _BackupJob(client, kafka, folder, known, on_topic, is_exact=is_exact)
-            saved = job.run(list(topic_ids.values()))
+            saved = job.run([one for name, one in topic_ids.items() if name != SCHEMAS_TOPIC])
+            # The schemas are saved last, so that they include those of all saved records.
+            if (schemas_id := topic_ids.get(SCHEMAS_TOPIC) or _find_registry(client)) is not None:
+                saved = job.run([schemas_id])
         topics = sorted({**known, **saved}.values(), key=lambda one: (one.name, one.saved_ms))
         version = max(FORMAT if is_exact else FIRST_FORMAT, 0 if previous is None else previous.format)
         backup = Backup(version, cluster_id, _now_ms(), topics)
@@ -91,6 +97,22 @@ def _choose_topics(client: NodeClient, names: Sequence[str]) -> dict[str, str]:
         if name in restoring:
             raise BackupError(f"Topic {name!r} is being restored. Back it up when the restore has finished.")
     return {name: cast("str", listed[name]["topic_id"]) for name in names or listed if name not in restoring}
+
+
+def _find_registry(client: NodeClient) -> str | None:
+    """Return the topic id of the built-in schema registry, if it is in use and the user may read it."""
+    found = next((one for one in fetch_topics(client) if one["name"] == SCHEMAS_TOPIC), None)
+    configs = {} if found is None else cast("dict[str, str]", found["configs"] or {})
+    if found is None or not is_managed(SCHEMAS_TOPIC, configs) or is_restoring(configs):
+        return None
+    try:
+        # The response does not matter, but this request needs Read.
+        client.request("GET", make_path("topics", SCHEMAS_TOPIC, "backup", "history"))
+    except ClientError as error:
+        rejection = error.__cause__
+        if isinstance(rejection, ProblemError) and rejection.status in {HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN}:
+            return None
+    return cast("str", found["topic_id"])
 
 
 class _BackupJob:

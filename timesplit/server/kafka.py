@@ -35,6 +35,7 @@ def wire_kafka(settings: Settings, assembly: NodeAssembly, security: ListenerSec
             connections_per_ip_max=settings.connections_per_ip_max,
         ),
         logins=_make_logins(settings, assembly, security),
+        registry=assembly.registry,
     )
 
 

@@ -347,7 +347,7 @@ class RegistryEndpoints:
             uses = _list_uses(state, access, schema_id, has_hidden=_has_deleted(request))
             found = await self._describe(request, state, next((one for one in uses if one.subject == hint), uses[0]))
             if _parse_flag(request, "fetchMaxId"):
-                found["maxId"] = state.find_highest_id(range(NUMBER_MAX + 1))
+                found["maxId"] = state.highest_id
             found.pop("deleted", None)
             return found
 

@@ -3,6 +3,8 @@
 As an extension, a topic's consumers can request how it is decoded (`store.model.source_configs`).
 """
 
+from collections.abc import Mapping
+
 from sharding.access.interfaces import Operation
 from sharding.api.configs import ConfigEntry
 from sharding.errors import InvalidRequestError
@@ -10,6 +12,7 @@ from sharding.groups.consumer_group_coordinator import HEARTBEAT_MS, SESSION_MS
 from sharding.topics.configs import reads_header_ids, reads_lines
 from store.model import source_configs
 
+from ...registry.service import Ownership
 from ...wire.messages.describe_configs import (
     DescribeConfigsRequest,
     DescribeConfigsResource,
@@ -24,6 +27,7 @@ from ..context import RequestContext
 from ..error_map import EXPECTED_ERRORS, format_error
 from ..log_levels import list_log_levels
 from ..validation import get_valid_topic
+from ..writer_schemas import describe_schemas
 
 GROUP_CONFIGS = {
     "consumer.heartbeat.interval.ms": (HEARTBEAT_MS, "How often a member sends a heartbeat"),
@@ -34,17 +38,23 @@ GROUP_CONFIGS = {
 async def handle(request: DescribeConfigsRequest, context: RequestContext) -> DescribeConfigsResponse:
     resources = context.cooperatively(request.resources)
     return DescribeConfigsResponse(
-        results=[_describe_resource(resource, request, context) async for resource in resources]
+        results=[await _describe_resource(resource, request, context) async for resource in resources]
     )
 
 
-def _describe_resource(
+async def _describe_resource(
     resource: DescribeConfigsResource, request: DescribeConfigsRequest, context: RequestContext
 ) -> DescribeConfigsResult:
     kind, name = resource.resource_type, resource.resource_name
     try:
-        if kind == configs.TOPIC and list(resource.configuration_keys or ()) == [source_configs.REQUEST]:
-            return DescribeConfigsResult(0, None, kind, name, _describe_source(name, request, context))
+        requested = list(resource.configuration_keys or ()) if kind == configs.TOPIC else []
+        if requested == [source_configs.REQUEST]:
+            return DescribeConfigsResult(0, None, kind, name, _to_results(_describe_source(name, context), request))
+        if requested and requested[0].startswith(source_configs.SCHEMA_PREFIX):
+            if len(request.resources) > 1:
+                raise InvalidRequestError("A request for writer schemas must have only one resource.")
+            values = await describe_schemas(context, name, requested)
+            return DescribeConfigsResult(0, None, kind, name, _to_results(values, request))
         entries = _list_entries(resource, context)
     except EXPECTED_ERRORS as error:
         return DescribeConfigsResult(context.reject(error), format_error(error), kind, name)
@@ -55,20 +65,24 @@ def _describe_resource(
     return DescribeConfigsResult(0, None, kind, name, results)
 
 
-def _describe_source(
-    name: str, request: DescribeConfigsRequest, context: RequestContext
-) -> list[DescribeConfigsResourceResult]:
+def _describe_source(name: str, context: RequestContext) -> dict[str, str]:
     check_topic(context, Operation.READ, name)
     topic = get_valid_topic(context.node.topics, name)
     declared = {} if topic.schema is None else topic.schema.declared()
     has_header_ids = reads_header_ids(topic.configs, default=topic.reads_header_ids)
-    values = {
+    registry = context.server.registry
+    has_built_in = registry is not None and registry.ownership is Ownership.MANAGED
+    return {
         source_configs.TOPIC_ID: str(topic.topic_id),
         source_configs.REGISTRY_URL: context.node.streams.schema_registry_url,
+        source_configs.HAS_BUILT_IN_REGISTRY: str(has_built_in).lower(),
         source_configs.HEADER_IDS: str(has_header_ids).lower(),
         **({source_configs.VALUE_FORMAT: "line"} if reads_lines(topic.configs) else {}),
         **{source_configs.ATTRIBUTE_PREFIX + key: text for key, text in declared.items()},
     }
+
+
+def _to_results(values: Mapping[str, str], request: DescribeConfigsRequest) -> list[DescribeConfigsResourceResult]:
     entries = (
         ConfigEntry(
             name=key, value=value, is_default=False, is_read_only=True, is_sensitive=False, kind="string",

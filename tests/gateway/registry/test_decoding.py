@@ -1,0 +1,136 @@
+"""Nodes and apps decode records with the built-in registry, and never with a schema that is not theirs."""
+
+import json
+from contextlib import asynccontextmanager, suppress
+
+import pytest
+from aiokafka import AIOKafkaProducer
+from aiokafka.errors import InvalidTopicError
+
+from cep.engine.attribute_usage import AttributeUsage
+from cep.engine.input_decoder import InputDecoder
+from cep.engine.pins import Pin
+from cep.errors import RegistryUnavailableError
+from cep.kafka.clients import Brokers, Topics
+from cep.kafka.writer_schemas import WriterSchemas
+from gateway.kafka.server import KafkaServer
+from gateway.kafka.settings import KafkaSettings
+from sharding.access.interfaces import CLUSTER_NAME, Operation, ResourceType
+from sharding.api.cluster import NodeAddress
+from sharding.errors import InvalidRequestError, SchemaUnavailableError
+from sharding.streams import schema_lookup
+from store.model.events import Record
+from store.model.queries import AggregateQuery, Complete, Function, Measure
+from tests.sharding.access.samples import acl
+from tests.support.built_in_registry import InlineChecker, RegistryClient, record_schema
+from tests.support.partitions import append_with_retry
+from tests.support.registry_fixtures import avro, prefix
+from timesplit.assembly import wiring
+from timesplit.config.settings import Settings
+
+T0 = 1_700_000_000_000
+SCHEMA = record_schema(n="long")
+
+
+@asynccontextmanager
+async def open_node(folder, monkeypatch):
+    monkeypatch.setattr(wiring, "SchemaChecker", InlineChecker)
+    monkeypatch.setattr(schema_lookup, "NOTIFY_DELAY_S", 0.01)
+    settings = Settings(data=str(folder))
+    assembly = wiring.wire_node(settings, wiring.open_directory(settings), lambda *_: None, is_embedded=True)
+    await assembly.start()
+    try:
+        client = RegistryClient(assembly.node, assembly.registry)
+        configs = {"lateness.ms": "600000", "idle.ms": "600000"}
+        body = {"name": "t", "partitions": 1, "schema": {"n": "long"}, "configs": configs}
+        assert (await client.send("POST", "/api/v1/topics", body)).status == 201
+        yield client
+    finally:
+        await assembly.close()
+
+
+async def append_final(client, value):
+    node, topic = client.node, client.node.topics.get("t")
+    timestamp_ms = T0 + node.partitions.get(topic, 0).high_watermark
+    await append_with_retry(lambda: node.partitions.get(topic, 0), [Record(0, timestamp_ms, None, value)], node.now_ms)
+    assert (await client.send("POST", "/api/v1/topics/t/ticks", {"watermark": timestamp_ms})).status < 300
+
+
+async def query_final(client):
+    query = AggregateQuery(measures=[Measure(Function.SUM, "n")], complete=Complete.WATERMARK)
+    result = await client.node.streams.get("t").aggregate(query)
+    return result.table["sum(n)"][0].as_py(), list(result.meta.freshness.missing_schemas)
+
+
+async def first_final(client):
+    """Retry as a client does, and return the first final result."""
+    while True:
+        with suppress(SchemaUnavailableError):
+            return await query_final(client)
+        await client.node.shard_access.catalog_barrier()
+
+
+def encode(number, schema_id):
+    return avro(json.loads(SCHEMA), {"n": number}, schema_id)
+
+
+async def test_final_results_use_registered_schemas_and_leave_other_ids_undecoded(tmp_path, monkeypatch):
+    async with open_node(tmp_path, monkeypatch) as client:
+        await append_final(client, encode(1_000, 1))
+        assert await query_final(client) == (None, [])
+        first = await client.register("t-value", SCHEMA)
+        await append_final(client, encode(1, first))
+        assert await first_final(client) == (1, [1]), "The id of another registry stays undecoded, and is reported."
+
+        await append_final(client, encode(1_000, 99_999_999))
+        with pytest.raises(InvalidRequestError, match="erase keys"):
+            await client.node.erasures.erase("_schemas", b"key")
+        text = 'syntax = "proto3"; import "dep.proto"; message M { D d = 1; int64 n = 2; }'
+        await client.register("dep", 'syntax = "proto3"; message D {}', schemaType="PROTOBUF")
+        references = [{"name": "dep.proto", "subject": "dep", "version": 1}]
+        second = await client.register("m", text, schemaType="PROTOBUF", references=references)
+        for subject in ("m", "dep"):
+            await client.purge(f"/subjects/{subject}")
+        await append_final(client, prefix(second) + b"\x00\x10\x14")
+        assert await first_final(client) == (21, [1, 99_999_999]), (
+            "A deleted schema and its references still decode records."
+        )
+
+        await client.call("PUT", "/mode/old", {"mode": "IMPORT"})
+        await client.register("old", SCHEMA, id=1)
+        assert await first_final(client) == (1_021, [99_999_999])
+
+
+async def test_an_app_gets_schemas_through_its_kafka_login_and_cannot_write_them(tmp_path, monkeypatch):
+    async with open_node(tmp_path, monkeypatch) as client:
+        server = KafkaServer(client.node, KafkaSettings(), registry=client.service)
+        _, port = await server.start("127.0.0.1", 0)
+        try:
+            await client.node.registration.register(
+                NodeAddress(node_id=1, host="127.0.0.1", kafka_port=port, http_port=0)
+            )
+            brokers, schemas = Brokers(f"127.0.0.1:{port}"), WriterSchemas()
+            decoder = InputDecoder(Pin("id"), AttributeUsage(), 0, may_use_built_in=True)
+            await schemas.provide_built_in(brokers, "t", decoder, {200_000_000})
+            assert (decoder.foreign_ids, decoder.pin) == ({200_000_000}, Pin("id"))
+
+            large = await client.register("t-value", record_schema(n={"type": "long", "doc": "é" * 20_000}))
+            secret = await client.register("secret-value", SCHEMA)
+            await schemas.provide_built_in(brokers, "t", decoder, {large})
+            assert decoder.registered.can_read(large)
+            pinned = InputDecoder(Pin("id", has_registry=True), AttributeUsage(), 0)
+            await schemas.provide_built_in(brokers, "t", pinned, {*range(1, 1_200)})
+            assert len(pinned.pin.denied_ids) + len(pinned.foreign_ids) == 1_199
+            assert pinned.pin.denied_ids[:2] == (1, 2)
+            async with Topics(brokers) as topics:
+                assert (await topics.fetch_source("t")).has_built_in_registry
+            async with AIOKafkaProducer(bootstrap_servers=brokers.addresses) as producer:
+                with pytest.raises(InvalidTopicError):
+                    await producer.send_and_wait("_schemas", b"value", b"key")
+
+            cluster = acl("User:*", Operation.ALL, CLUSTER_NAME, kind=ResourceType.CLUSTER)
+            await client.node.access.add_acls([cluster, acl("User:*", Operation.READ, "t")])
+            with pytest.raises(RegistryUnavailableError, match=f"may not read schema {secret}"):
+                await schemas.provide_built_in(brokers, "t", decoder, {secret})
+        finally:
+            await server.close(0)

@@ -1,0 +1,78 @@
+"""Backups include the built-in schema registry, and a restored registry never repeats an id."""
+
+import asyncio
+import json
+from types import SimpleNamespace
+
+import faust
+import pytest
+
+import cep
+from tests.cep.runtime.test_input_decoding import Cluster, has_final_result, is_verified, running
+from tests.support.built_in_registry import record_schema
+from tests.support.polling import wait_until
+from tests.support.registry_fixtures import avro
+from tests.support.server_process import NodeProcess
+from timesplit.backups.restore import _include_registry, restore
+from timesplit.backups.save import save
+from timesplit.clients.node_address import NodeTarget
+from timesplit.clients.node_client import RetryingClient
+
+ORDERS = SimpleNamespace(name="Orders", topic_id="1", configs={})
+REGISTRY = SimpleNamespace(name="_schemas", topic_id="2", configs={"schema.registry.managed": "true"})
+SCHEMA = record_schema(n="long")
+
+
+@pytest.mark.parametrize(
+    ("chosen", "present", "expected", "has_note"),
+    [
+        ({"Orders": ORDERS, "_schemas": REGISTRY}, {}, ["_schemas", "Orders"], False),
+        ({"Orders": ORDERS, "_schemas": REGISTRY}, {"_schemas": "2"}, ["Orders"], False),
+        ({"copy": ORDERS}, {}, ["_schemas", "copy"], False),
+        ({"copy": ORDERS}, {"_schemas": "2"}, ["copy"], False),
+        ({"copy": ORDERS}, {"_schemas": "3"}, ["copy"], True),
+        ({"copy": REGISTRY}, {}, ["copy"], False),
+    ],
+)
+def test_a_restore_begins_with_the_registry_unless_the_cluster_has_one(chosen, present, expected, has_note):
+    topics, notes = _include_registry(chosen, [ORDERS, REGISTRY], present, is_complete=len(chosen) == 2)
+    assert ([*topics], bool(notes)) == (expected, has_note)
+
+
+def register(node, subject, schema):
+    return node.post_json(f"/subjects/{subject}/versions", {"schema": schema})["id"]
+
+
+@pytest.mark.evidence
+@pytest.mark.clients
+async def test_apps_sealed_runs_and_a_restored_cluster_decode_without_any_setting(tmp_path):
+    source, target = NodeProcess(tmp_path / "source").start(), NodeProcess(tmp_path / "target")
+    try:
+        cluster = Cluster(source, None, RetryingClient(NodeTarget(source.http)))
+        cluster.create("t", {"n": "long"})
+        app = faust.App("t", broker=f"kafka://{source.kafka}", topic_partitions=1)
+        cep.merge(app, "t", reports=False).select("n").to("out", schema=False)
+        async with running(app):
+            # The app pins its input before the registry is in use.
+            await asyncio.to_thread(cluster.send, "t", 0, [b'{"n": 1}', avro(json.loads(SCHEMA), {"n": 500}, 1)])
+            assert await cluster.read("out", "n", 2) == [1, None]
+            first = register(source, "t-value", SCHEMA)
+            await asyncio.to_thread(cluster.send, "t", 2, [avro(json.loads(SCHEMA), {"n": 2}, first)])
+            assert await cluster.read("out", "n", 3) == [1, None, 2]
+        assert await is_verified(app, 3)
+        cluster.client.request("POST", "/topics/t/splits/seal")
+        save(cluster.client, tmp_path / "backup", ["t"], lambda _: None, pytest.fail)
+        after_backup = register(source, "later", '"int"')
+        source.stop()
+
+        restored = []
+        restore(RetryingClient(NodeTarget(target.start().http)), tmp_path / "backup", ["t"], None, restored.append)
+        assert [one.name for one in restored] == ["_schemas", "t"]
+        query = "/api/v1/topics/t/aggregate?agg=sum(n)&complete=watermark"
+        wait_until(lambda: has_final_result(target, query))
+        assert target.get_json(query)["rows"][0]["sum(n)"] == 3
+        assert register(target, "t-value", SCHEMA) == first
+        assert register(target, "other", '"long"') not in {first, after_backup}
+    finally:
+        source.stop()
+        target.stop()
