@@ -65,7 +65,7 @@ def _parse_text(text: bytes, unit_ns: int, limits: TopicLimits) -> ParsedWrite:
     is_too_large = sizes > limits.batch_bytes_max - FRAMING_BYTES
     is_dropped = is_too_large | _find_bad_times(points, limits)
     dropped = np.flatnonzero(is_dropped)
-    causes = [f"unable to parse {one.text!r} in {one.message}" for one in points.bad_lines]
+    causes = [f"unable to parse {one.message}" for one in points.bad_lines]
     for row in dropped[:CAUSES_MAX].tolist():
         if is_too_large[row]:
             cause = (
