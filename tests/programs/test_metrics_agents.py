@@ -148,7 +148,12 @@ def test_every_worker_accepts_points_for_every_topic(tmp_path: Path) -> None:
 
 
 def test_collectd_produces_a_queryable_topic(node: NodeProcess, tmp_path: Path) -> None:
-    run_timesplit(node, "topics", "create", TOPIC, "--time", "[0].time")
+    schema = {
+        "plugin": "string from [0].plugin",
+        "name": "string from [0].type_instance",
+        "value": "double from [0].values[0]",
+    }
+    run_timesplit(node, "topics", "create", TOPIC, "--time", "[0].time", "--schema", json.dumps(schema))
     shipper = collectd_to_kafka(tmp_path, node.kafka)
     start_s = int(time.time()) - 1_000
     with running(tmp_path, shipper._replace(text=f"{shipper.text}LoadPlugin memory\n")):
@@ -159,10 +164,6 @@ def test_collectd_produces_a_queryable_topic(node: NodeProcess, tmp_path: Path) 
             for n in range(100):
                 connection.sendall(f"PUTVAL here/test/gauge-one interval=1 {start_s + n}:{n}.5\n".encode())
                 assert responses.readline().startswith(b"0 Success")
-        wait_for_points(node, TOPIC, 100)
-        attributes = ["plugin=string from [0].plugin", "name=string from [0].type_instance"]
-        attributes.append("value=double from [0].values[0]")
-        run_timesplit(node, "topics", "alter", TOPIC, *(f"--attribute={one}" for one in attributes))
         given = f"SELECT count(*), sum(value), epoch(min(_ts))::BIGINT FROM {TOPIC} WHERE plugin = 'test'"
         wait_until(lambda: query(node, given) == [[100, 5_000.0, start_s]], what="the given values")
         measured = f"SELECT value FROM {TOPIC} WHERE plugin = 'memory' AND name = 'free' AND value > 0"
@@ -178,3 +179,10 @@ def test_the_python_clients_of_influxdb_1_and_2_write_points(node: NodeProcess) 
     run_timesplit(node, "topics", "propose", "python", "--apply")
     found = query(node, "SELECT client, temp, epoch(_ts)::BIGINT FROM python ORDER BY _ts")
     assert found == [["v 1", 20.5, START_S], ["v,2", 21.5, START_S + 1]]
+
+
+def test_a_query_can_ignore_the_duplicates_of_a_repeated_write(node: NodeProcess) -> None:
+    for _ in range(2):
+        urllib.request.urlopen(f"http://{node.http}/write?db=repeated", b"m v=1 1\nm v=1 2", timeout=120).close()
+    assert count_events(node, "repeated") == 4
+    assert len(query(node, "SELECT DISTINCT ON (_value) _offset FROM repeated")) == 2

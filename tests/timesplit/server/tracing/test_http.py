@@ -86,3 +86,12 @@ async def test_the_error_type_is_the_status_or_the_exception_class(spans: InMemo
     rejected, failed = spans.get_finished_spans()
     assert (rejected.attributes["error.type"], rejected.status.status_code) == ("503", StatusCode.ERROR)
     assert (failed.attributes["error.type"], failed.attributes["http.response.status_code"]) == ("RuntimeError", 500)
+
+
+@pytest.mark.parametrize("path", ["/write", "/api/v2/write", "/query"])
+async def test_the_span_of_an_influxdb_request_has_no_credentials(spans: InMemorySpanExporter, path: str) -> None:
+    client = make_traced_client(spans, ApiHarness())
+    await client.request("POST", path, query="u=bob&p=s3cret", authorization="Token bob:s3cret")
+    (span,) = spans.get_finished_spans()
+    assert span.name == f"POST {path}"
+    assert "s3cret" not in span.to_json()
