@@ -344,12 +344,16 @@ def _try_parse_response(data: bytes, *, is_head: bool) -> RawHttpResponse | None
 
 
 def check(sent: FuzzedHttpRequest, response: RawHttpResponse | None) -> None:
-    """Assert that the status is not 500, and that an error response is an RFC 9457 problem document."""
+    """Assert that the status is not 500, and that an error is an RFC 9457 problem or another API's error."""
     if response is None:
         assert not sent.is_well_formed, f"closed without a response: {sent}"
         return
     assert response.status != 500, f"internal server error: {sent}"
-    if response.status >= 400 and response.body:
+    if response.status >= 400 and response.body and response.headers.get("content-type") == "application/json":
+        assert b" /api/v1" not in sent.data.partition(b"\r\n")[0], f"{response}: {sent}"
+        error = json.loads(response.body)
+        assert error.get("error") or error["message"], f"{response}: {sent}"
+    elif response.status >= 400 and response.body:
         assert response.headers.get("content-type") == "application/problem+json", f"{response}: {sent}"
         problem = json.loads(response.body)
         assert problem["status"] == response.status, f"{response}: {sent}"
