@@ -24,6 +24,7 @@ from tests.support.random_requests import TEXTS
 
 RESPONSE_DEADLINE_S = 60.0
 MALFORMED_DEADLINE_S = 0.2
+OTHER_ERROR_TYPES = ("application/json", "application/vnd.schemaregistry.v1+json")
 METHODS = ("GET", "GET", "POST", "PUT", "PATCH", "DELETE", "HEAD", "OPTIONS", "get", "TRACE")
 PARAMETERS = {
     "from": ("now-1h", "0", "2023-11-14T22:13:20Z", "-99999999999999999"),
@@ -349,7 +350,7 @@ def check(sent: FuzzedHttpRequest, response: RawHttpResponse | None) -> None:
         assert not sent.is_well_formed, f"closed without a response: {sent}"
         return
     assert response.status != 500, f"internal server error: {sent}"
-    if response.status >= 400 and response.body and response.headers.get("content-type") == "application/json":
+    if response.status >= 400 and response.body and response.headers.get("content-type") in OTHER_ERROR_TYPES:
         assert b" /api/v1" not in sent.data.partition(b"\r\n")[0], f"{response}: {sent}"
         error = json.loads(response.body)
         assert error.get("error") or error["message"], f"{response}: {sent}"

@@ -34,6 +34,8 @@ NEW_TOPIC_CONFIGS: Final = {
 NEW_TOPIC_PARTITIONS: Final = 1
 """With one partition, a request that fits into one batch is stored completely or not at all."""
 CREATION_DEADLINE_S: Final = 30.0
+RESERVED_PREFIXES: Final = ("_", "timesplit.")
+"""An agent must not take the name of a topic that is created on first use, such as `_schemas` or `timesplit.apps`."""
 LINE_FORMAT_OPTIONS: Final = ("--config", "value.format=line")
 
 
@@ -78,6 +80,10 @@ class Databases:
     async def _create(self, name: str, requester: Requester) -> Topic:
         if not self._node.topic_admin.auto_creates_topics:
             raise TopicNotCreatedError(name, "auto_create_topics is off")
+        if name.startswith(RESERVED_PREFIXES):
+            raise HttpError(
+                400, f"Names that start with {' or '.join(RESERVED_PREFIXES)} are reserved. Choose another name."
+            )
         check_topic_or_cluster(self._node.access, requester, Operation.CREATE, name)
         with anyio.move_on_after(CREATION_DEADLINE_S):
             # Without the lock, concurrent requests would all pass the check of the limit.

@@ -168,7 +168,8 @@ async def test_only_a_topic_with_line_protocol_accepts_points() -> None:
         ):
             assert "timesplit topics alter orders --config value.format=line" in read_error(response, 400)
         assert "read-only" in read_error(await agent.post("/write?db=orders.__time", b"m v=1"), 400)
-        assert "reserved" in read_error(await agent.post("/write?db=__consumer_offsets", b"m v=1"), 400)
+        for name in ("__consumer_offsets", "_schemas", "timesplit.apps", "new.__time"):
+            assert "reserved" in read_error(await agent.post(f"/write?db={name}", b"m v=1"), 400)
         assert (agent.topic_names(), agent.values("orders")) == (["orders"], [])
         await agent.create("seconds", NEW_TOPIC_CONFIGS | {"event.time.format": "s"})
         assert "event.time.format=ns" in read_error(await agent.post("/write?db=seconds&precision=s", b"m v=1 1"), 400)
