@@ -125,7 +125,8 @@ def _iter_batches_backwards(part: _PartitionRange, offset_count: int) -> Iterato
     ranges = [*zip(pieces.first_offsets.tolist(), pieces.end_offsets.tolist(), strict=True)]
     for first, end in reversed(ranges[-PIECES_MAX:]):
         for batch, header in reversed([*part.reader.read(first, end)]):
-            yield locate_records(batch, header)
+            if not header.is_control:
+                yield locate_records(batch, header)
 
 
 def _read_events(plan: ScanPlan, count: int) -> list[SampledRecord]:

@@ -211,6 +211,17 @@ async def test_open_and_aborted_transactions_are_not_sampled(tmp_path):
         assert (inspection.warnings, inspection.counts.get("price")) == ([], (2, 0, 0))
 
 
+async def test_the_marker_of_a_committed_transaction_is_not_sampled(tmp_path):
+    async with time_node(tmp_path, FakeClock()) as node:
+        topic, producer = await create(node), TransactionalProducer(node.node, "p")
+        await producer.init()
+        await producer.write(topic, 0, make_rows(node, [GOOD]), node.clock.now_ms())
+        await producer.end(is_commit=True)
+        await node.until(lambda: node.node.partitions.get(topic, 0).last_stable_offset == 2)
+        proposal = await node.node.streams.get("t").propose()
+        assert (proposal.sampled, proposal.unreadable) == (1, 0)
+
+
 async def test_a_query_succeeds_if_its_sample_cannot_be_read(tmp_path, monkeypatch, caplog):
     async def fail(*_):
         raise OSError("bad sector")
