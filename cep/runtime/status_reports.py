@@ -8,7 +8,7 @@ import os
 import socket
 import time
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import Final, NamedTuple, cast
 
 import msgspec
@@ -39,7 +39,7 @@ class ResultReport(msgspec.Struct):
     """The status of one result.
 
     `open` lists the windows that close next, out of `open_count`. `rows` are the latest rows emitted since the task
-    started. `size_ms` is 0 if there are no windows of a fixed length.
+    started, and `row_times` their event times. `size_ms` is 0 if there are no windows of a fixed length.
     """
 
     name: str
@@ -50,6 +50,7 @@ class ResultReport(msgspec.Struct):
     open: Sequence[dict[str, Value]]
     row_count: int
     rows: Sequence[dict[str, Value]]
+    row_times: Sequence[int] = ()
 
 
 class AppReport(msgspec.Struct, kw_only=True):
@@ -136,7 +137,7 @@ def build_report(
     content = msgspec.json.encode(report)
     if len(content) > BYTES_MAX:
         for result in report.results:
-            result.open, result.rows = (), ()
+            result.open, result.rows, result.row_times = (), (), ()
         content = msgspec.json.encode(report)
     while len(content) > BYTES_MAX and report.warnings:
         report.warnings = report.warnings[:-1]
@@ -145,7 +146,7 @@ def build_report(
 
 
 def _build_result_report(
-    name: str, to: str, operator: Operator | None, count: int, rows: Iterable[Row]
+    name: str, to: str, operator: Operator | None, count: int, rows: Sequence[Row]
 ) -> ResultReport:
     windows = operator if isinstance(operator, WindowOperator) else None
     return ResultReport(
@@ -160,6 +161,7 @@ def _build_result_report(
         ],
         row_count=count,
         rows=[_shorten_values(row.values) for row in rows],
+        row_times=[row.timestamp_ms for row in rows],
     )
 
 

@@ -1,7 +1,7 @@
 """Parses record envelopes: `{"value": …, "key": …, "timestamp": …, "partition": …, "headers": …}`."""
 
 from collections.abc import Callable
-from typing import Annotated, Final, cast
+from typing import Annotated, Final, Literal, cast
 
 import msgspec
 
@@ -20,7 +20,8 @@ Index = Annotated[int, msgspec.Meta(ge=0, lt=1 << 31)]
 class RecordEnvelope(msgspec.Struct, forbid_unknown_fields=True, gc=False):
     """One record. `value` is any JSON value and is stored as JSON text; null means that the record has no value.
 
-    `key` is a string. `timestamp` defaults to the current time.
+    With `value_format` text, `value` is a string that is stored without quotes. `key` is a string. `timestamp`
+    defaults to the current time.
     """
 
     value: msgspec.Raw
@@ -28,9 +29,11 @@ class RecordEnvelope(msgspec.Struct, forbid_unknown_fields=True, gc=False):
     timestamp: Timestamp | str | None = None
     partition: Index | None = None
     headers: dict[str, str | None] = msgspec.field(default_factory=dict[str, str | None])
+    value_format: Literal["json", "text"] = "json"
 
 
-FIELDS: Final = frozenset(RecordEnvelope.__struct_fields__)
+FIELDS: Final = frozenset(RecordEnvelope.__struct_fields__) - {"value_format"}
+"""An object with only these fields is taken for an envelope where it could also be a bare event."""
 _DECODER = msgspec.json.Decoder(RecordEnvelope)
 
 
@@ -50,7 +53,7 @@ def parse_envelope(content: bytes | msgspec.Raw, with_zone: Callable[[str], str]
         envelope = _DECODER.decode(strict)
     value = bytes(envelope.value)
     return NewRecord(
-        value=None if value == NULL else value,
+        value=None if value == NULL else value if envelope.value_format == "json" else _unquote(value),
         key=None if envelope.key is None else envelope.key.encode(),
         timestamp_ms=_parse_timestamp_ms(
             with_zone(envelope.timestamp) if isinstance(envelope.timestamp, str) else envelope.timestamp
@@ -58,6 +61,12 @@ def parse_envelope(content: bytes | msgspec.Raw, with_zone: Callable[[str], str]
         partition=envelope.partition,
         headers=tuple((name, None if text is None else text.encode()) for name, text in envelope.headers.items()),
     )
+
+
+def _unquote(value: bytes) -> bytes:
+    if not value.startswith(b'"'):
+        raise ValueError('value: with "value_format": "text", the value must be a string or null')
+    return msgspec.json.decode(value, type=str).encode()
 
 
 def try_make_strict(content: bytes) -> bytes | None:

@@ -67,6 +67,7 @@ from .routes.sql import SqlEndpoint
 from .routes.streams import StreamEndpoints
 from .routes.ticks import TickEndpoints
 from .routes.time_survey import time_survey_handler
+from .routes.topic_configs import topic_configs_handler
 from .routes.topic_limits import limits_handler
 from .routes.topics import TopicEndpoints
 from .routes.users import UserEndpoints
@@ -180,6 +181,7 @@ def build_app(  # noqa: PLR0913 - all but one are keyword-only
         route("GET", topic_path, topics.describe),
         route("DELETE", topic_path, topics.delete),
         route("PATCH", topic_path, alter_topic.alter),
+        route("GET", topic_path + "/configs", topic_configs_handler(node)),
         route("POST", topic_path + "/records", topics.append_records),
         route("POST", topic_path + "/flush", topics.flush),
         route("GET", topic_path + "/limits", limits_handler(node, now_ms)),

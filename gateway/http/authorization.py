@@ -91,6 +91,7 @@ ROUTE_PERMISSIONS: Final[Mapping[str, RequiredPermission | str]] = {
     "GET /topics/{topic}": topic(Operation.DESCRIBE),
     "PATCH /topics/{topic}": "`AlterConfigs` topic; for partitions `Alter` topic",
     "DELETE /topics/{topic}": "`Delete` cluster or `Delete` topic",
+    "GET /topics/{topic}/configs": topic(Operation.DESCRIBE_CONFIGS),
     "POST /topics/{topic}/records": topic(Operation.WRITE),
     "POST /topics/{topic}/flush": "`Write` topic or `Read` topic",
     "GET /topics/{topic}/limits": topic(Operation.WRITE),

@@ -53,6 +53,7 @@ from .routes.reset_offsets import Move
 from .routes.sql import SQL_NAMES, Asked
 from .routes.ticks import TickWanted
 from .routes.time_survey import SURVEY_NAMES
+from .routes.topic_configs import TopicConfigsAnswer
 from .routes.topics import TopicWanted
 from .routes.users import PasswordWanted
 
@@ -202,6 +203,7 @@ OPERATIONS: Final[Mapping[str, ApiOperation]] = {
     "GET /topics/{topic}/unread": ApiOperation(
         "List undecodable records, and warnings about attributes", models.UnreadAnswer
     ),
+    "GET /topics/{topic}/configs": ApiOperation("List a topic's settings and defaults", TopicConfigsAnswer),
     "GET /topics/{topic}/proposal": ApiOperation("Propose attributes and a time field from the records", Proposal),
     "GET /topics/{topic}/time-survey": ApiOperation(
         "Examine a field of the records as event time",
@@ -220,7 +222,9 @@ OPERATIONS: Final[Mapping[str, ApiOperation]] = {
         other_statuses=(204, *WRITE_STATUSES),
     ),
     "GET /topics/{topic}/partitions": ApiOperation(
-        "List a topic's partitions with their leaders and replicas", models.PartitionsAnswer
+        "List a topic's partitions with their leaders and replicas",
+        models.PartitionsAnswer,
+        parameters=frozenset(("redirect",)),
     ),
     "GET /topics/{topic}/groups": ApiOperation(
         "Get the consumer lag of a topic's groups, in records and in event time",

@@ -27,6 +27,7 @@ PARAMETERS: Final[Mapping[str, str]] = {
     "cursor": "The X-Cursor header of the previous page.",
     "p": "The password of the user in u.",
     "precision": "The unit of the points' timestamps: ns (the default), us, ms, s, m or h.",
+    "redirect": "With false, a node without a replica of the topic responds itself, without offsets and timestamps.",
     "restore_id": "The value of the topic's restore.id setting, if it has one.",
     "configs": "The settings of the new topic, as a JSON object.",
     "dates": "Whether the day or the month comes first in dates.",
@@ -98,7 +99,7 @@ INTEGER_PARAMETERS: Final[Mapping[tuple[str, str], Mapping[str, object]]] = {
     ("GET /topics/{topic}/ticks", "after"): {"type": "integer", "minimum": 0},
 }
 """The schemas of integer parameters, by operation and parameter name."""
-BOOLEAN_PARAMETERS: Final = frozenset(("follow", "part", "positions"))
+BOOLEAN_PARAMETERS: Final = frozenset(("follow", "part", "positions", "redirect"))
 CHOICES: Final[Mapping[str, tuple[str, ...]]] = {
     **FILE_CHOICES,
     "ack": ACKS,

@@ -38,6 +38,17 @@ def windows() -> ResultReport:
     )  # fmt: skip
 
 
+def events() -> list[ResultReport]:
+    """Return the results of a pattern, of a crossing, and of a crossing in an app that reports no row times."""
+    match = {"match_start": BEGIN_MS + 250, "match_end": BEGIN_MS + 4_000, "symbol": "ACME", "high": "1 event"}
+    crossing = {"symbol": "ACME", "crossing": "up", "window_end": BEGIN_MS}
+    return [
+        ResultReport("drops", "topic drops", 0, [], 0, [], 1, [match], [BEGIN_MS + 4_000]),
+        ResultReport("crossings", "topic crossings", 0, [], 0, [], 1, [crossing], [BEGIN_MS + 1_500]),
+        ResultReport("old", "channel", 0, [], 0, [], 1, [crossing]),
+    ]
+
+
 def report(app: str, *inputs: tuple[str, int | None], is_over: bool = False, every_ms: int = HOUR_MS) -> AppReport:
     marks = [at for _, at in inputs]
     least = None if None in marks else min(at for at in marks if at is not None)
@@ -45,7 +56,7 @@ def report(app: str, *inputs: tuple[str, int | None], is_over: bool = False, eve
         app=app, version=2, group=f"{app}-cep", host="worker-a", process_id=7, is_over=is_over, begun=BEGIN_MS,
         every_ms=every_ms, watermark=least, held_by=inputs[marks.index(least)][0] if len(inputs) > 1 else None,
         late_count=3, waiting_count=12, inputs=[InputReport(topic, at) for topic, at in inputs],
-        results=[] if least is None else [windows()],
+        results=[] if least is None else [windows(), *events()],
     )  # fmt: skip
 
 
@@ -60,6 +71,7 @@ def reported(filled: NodeProcess) -> Iterator[NodeProcess]:
         (now_ms - 5 * MINUTE_MS, report(LONG, ("trades", read_ms), every_ms=10_000)),
     ]
     records = [{"key": one.group, "timestamp": at, "value": msgspec.to_builtins(one)} for at, one in reports]
+    records.append({"key": "x", "timestamp": now_ms, "value": {"app": "invalid", "group": "x", "is_over": True}})
     filled.post_json("/api/v1/topics", {"name": "timesplit.apps"})
     filled.post_json("/api/v1/topics/timesplit.apps/records", {"records": records})
     yield filled
@@ -81,13 +93,26 @@ def test_an_app_shows_its_progress_and_latest_rows(screen: Page) -> None:
     expect(screen.locator("#title h2")).to_have_text("candles")
     expect(screen.locator("#own .state")).to_have_text("running on worker-a")
     expect(screen.locator("#own")).to_contain_text("trades, final up to 2026-01-05 09:32:30")
-    expect(screen.locator("#own")).to_contain_text("2 open, 44 rows emitted since this worker started")
+    expect(screen.locator("#own")).to_contain_text(re.compile("2 open.*44 rows emitted since this worker started"))
     expect(screen.locator("#own rect.coming")).to_have_count(2)
-    rows = screen.get_by_role("region", name="last final rows").locator("tbody tr")
+    rows = screen.get_by_role("group", name="latest rows in topic candles").locator("tbody tr")
     expect(rows).to_have_count(4)
     expect(rows.first.locator("td")).to_have_text(
         [re.compile("^2026-01-05 09:31:00 .* 2026-01-05 09:32:00$"), "ACME", "20", "101.5"]
     )
+
+
+def test_matches_and_crossings_are_shown_with_their_times_and_without_windows(screen: Page) -> None:
+    headings = ["Input watermarks", "Windows of 1 m per symbol", "Latest rows", "Latest matches"]
+    expect(screen.locator("#own h3")).to_have_text([*headings, "Latest crossings", "Latest crossings"])
+    for name, cells in {
+        "matches in topic drops": ["2026-01-05 09:30:00.250 \N{EN DASH} 2026-01-05 09:30:04", "ACME", "1 event"],
+        "crossings in topic crossings": ["2026-01-05 09:30:01.500", "ACME", "up", "2026-01-05 09:30:00"],
+        "crossings in channel": ["ACME", "up", "2026-01-05 09:30:00"],
+    }.items():
+        expect(screen.get_by_role("group", name=name).locator("td")).to_have_text(cells)
+    choose(screen, "invalid")
+    expect(screen.locator("#own")).to_contain_text("not a valid status report")
 
 
 def test_a_lagging_input_is_shown_as_delaying_its_app(screen: Page) -> None:
@@ -104,7 +129,7 @@ def test_the_warnings_of_an_app_are_shown_as_text(screen: Page) -> None:
 
 def test_a_stopped_app_is_distinguished_from_an_unresponsive_one(screen: Page) -> None:
     notes = screen.locator("#apps button small")
-    expect(notes).to_have_text(["not responding", "v2", "v2", "stopped", "v2"])
+    expect(notes).to_have_text(["not responding", "v2", "v2", "stopped", "v2", "stopped"])
     choose(screen, "done")
     expect(screen.locator("#own .state")).to_have_text(re.compile(r"^stopped \d+ m.* ago on worker-a$"))
     choose(screen, LONG)

@@ -26,7 +26,8 @@ def test_the_suggested_query_shows_a_table_a_plot_and_a_plan(page: Page) -> None
     page.wait_for_selector("summary:text-is('Plan')")
     assert page.locator(".rows .head [role=columnheader]").all_text_contents() == ["time", "symbol", "price", "events"]
     page.click("#tracks button:text-is('events')")
-    page.wait_for_function("() => location.hash.includes('col=events')")
+    page.wait_for_selector("#tracks svg[aria-label^='events over time']")
+    assert "col=events" in page.url
 
 
 def test_a_link_reruns_its_query(page: Page) -> None:

@@ -1,5 +1,6 @@
 """GET /topics/{topic}/partitions: each partition's shard, leader, leadership history and replica lag."""
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from starlette.requests import Request
@@ -10,9 +11,11 @@ from sharding.api.cluster import LeaderTerm, ReplicaDescription, ShardDescriptio
 from sharding.api.node import NodeApi
 from sharding.api.streams import PartitionEnd
 from sharding.api.topics import Topic
+from sharding.errors import NotReplicatedHereError
 from sharding.services.stream_access import open_stream
 
 from ..authorization import get_requester
+from ..problems import HttpError
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,10 +24,8 @@ class PartitionEndpoints:
 
     async def list_partitions(self, request: Request) -> Response:
         topic = self.node.topics.get(request.path_params["topic"])
-        stream = await open_stream(self.node, topic.name, is_status_only=True)
+        ends, held_by = await self._read_ends(request, topic)
         shards = {shard.shard_id: shard for shard in (await self.node.cluster.describe()).shards}
-        watermark, ends = stream.watermark(), stream.partition_ends()
-        held_by = None if watermark.held_by is None else watermark.held_by.partition
         rows = [self._partition_json(topic, end, shards, is_holding=end.partition == held_by) for end in ends]
         shard_ids = sorted({self.node.partitions.get_placement(topic, end.partition).shard_id for end in ends})
         return JSONResponse(
@@ -37,6 +38,21 @@ class PartitionEndpoints:
                 ),
             }
         )
+
+    async def _read_ends(self, request: Request, topic: Topic) -> tuple[Sequence[PartitionEnd], int | None]:
+        """Return the end of each partition, and the partition that the watermark is waiting for."""
+        may_redirect = request.query_params.get("redirect", "true")
+        if may_redirect not in {"true", "false"}:
+            raise HttpError(400, f"redirect: expected true or false, but got {may_redirect[:60]!r}.")
+        try:
+            stream = await open_stream(self.node, topic.name, is_status_only=True)
+            held_by, ends = stream.watermark().held_by, stream.partition_ends()
+        except NotReplicatedHereError:
+            if may_redirect == "true":
+                raise
+            indexes = range(topic.partition_count)
+            return [PartitionEnd(partition=index, last_ms=None, client_id=None) for index in indexes], None
+        return ends, None if held_by is None else held_by.partition
 
     def _partition_json(
         self, topic: Topic, end: PartitionEnd, shards: dict[int, ShardDescription], *, is_holding: bool

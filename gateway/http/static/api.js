@@ -16,7 +16,10 @@ export class ApiError extends Error {
   }
 }
 
-function throwNetworkError(error) {
+/** The console cannot follow a redirect to another node, which is another origin with its own session. */
+const isRedirect = (response) => response.type === "opaqueredirect";
+
+export function throwNetworkError(error) {
   throw error.name === "AbortError" ? error : new NetworkError("The node is not responding.");
 }
 
@@ -49,11 +52,12 @@ export async function callApi(path, { method = "GET", body, signal, isRecorded =
   const headers = body === undefined ? REQUEST_HEADERS : { ...REQUEST_HEADERS, "Content-Type": isFile ? body.type : "application/json" };
   let response, result;
   try {
-    response = await fetch(API + path, { method, headers, signal, body: body === undefined || isFile ? body : JSON.stringify(body) });
-    result = response.status === 204 ? null : parseJson(await response.text());
+    response = await fetch(API + path, { method, headers, signal, redirect: "manual", body: body === undefined || isFile ? body : JSON.stringify(body) });
+    result = response.status === 204 || isRedirect(response) ? null : parseJson(await response.text());
   } catch (error) {
     throwNetworkError(error);
   }
+  if (isRedirect(response)) throw new ApiError({ detail: "This node does not store the data for this request. Open the console of a node that does." }, 307);
   if (response.status === 401) throw new LoginRequiredError(result?.detail);
   if (!response.ok) throw new ApiError(result ?? { title: response.statusText }, response.status);
   return result;
@@ -68,11 +72,12 @@ export async function fetchRows(path, { body, maxRows, signal }) {
   let response;
   try {
     response = await fetch(API + path, {
-      method: "POST", headers: { ...REQUEST_HEADERS, Accept: "application/x-ndjson", "Content-Type": "application/json" }, signal, body: JSON.stringify(body),
+      method: "POST", redirect: "manual", headers: { ...REQUEST_HEADERS, Accept: "application/x-ndjson", "Content-Type": "application/json" }, signal, body: JSON.stringify(body),
     });
   } catch (error) {
     throwNetworkError(error);
   }
+  if (isRedirect(response)) throw new ApiError({ detail: "This node does not store the data for this request. Open the console of a node that does." }, 307);
   if (response.status === 401) throw new LoginRequiredError();
   if (!response.ok) throw new ApiError(await response.json(), response.status);
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader(), rows = [];
@@ -86,6 +91,16 @@ export async function fetchRows(path, { body, maxRows, signal }) {
       await reader.cancel();
       return { rows: rows.slice(0, maxRows), isTruncated: true, headers: response.headers };
     }
+  }
+}
+
+/** Resolve to null on a 403, for the parts of a screen that need more permissions than the rest. */
+export async function unlessForbidden(request) {
+  try {
+    return await request;
+  } catch (error) {
+    if (error.status === 403) return null;
+    throw error;
   }
 }
 

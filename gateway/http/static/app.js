@@ -2,22 +2,21 @@
 // the URL.
 
 import { onChange, readUrl, updateView, view, viewUrl } from "./url_state.js";
-import { LoginRequiredError, NetworkError, callApi, logIfBug, recentCalls, topicPath } from "./api.js";
+import { LoginRequiredError, NetworkError, callApi, logIfBug, recentCalls, throwNetworkError, topicPath, unlessForbidden } from "./api.js";
 import { Axis, setSharedAxis } from "./axis.js";
-import { byId, make, render, select } from "./dom.js";
+import { byId, make, render } from "./dom.js";
+import { describeFailure } from "./forms.js";
 import { drawHeader } from "./header.js";
 import { listenToKeys, showHelp } from "./shortcuts.js";
 import { showUser, showWarnings } from "./login.js";
 import { defaultRange, resolveRange } from "./range.js";
 import { SCREENS, TABS } from "./screens.js";
-import { formatBytes, formatCompact, formatNumber, pluralize } from "./format.js";
+import { clearSidebar, consoleUrl, countRecords, drawSidebar, hasAllReplicas, isInternal } from "./sidebar.js";
+import { formatBytes, formatNumber } from "./format.js";
 
-const REFRESH_MS = 2_000, METADATA_TTL_MS = 3_000, PRELOAD_DELAY_MS = 1_000, COMPACT_COUNT_MIN = 1e7;
+const REFRESH_MS = 2_000, METADATA_TTL_MS = 3_000, PRELOAD_DELAY_MS = 1_000;
 
-let cached = {}, active = null, refreshId = 0, isBusy = false, isLocked = false, unreachableSince = null;
-
-// A partition has no offsets if this node has no replica of it.
-const countRecords = (topic) => topic.offsets.reduce((sum, ends) => sum + (ends ? ends[1] - ends[0] : 0), 0);
+let cached = {}, denial = null, active = null, refreshId = 0, isBusy = false, isLocked = false, unreachableSince = null;
 
 /** Count a topic's records, including those that were deleted from the log but remain in sealed splits. */
 function countWithHistory(topic, splits) {
@@ -37,8 +36,8 @@ async function fetchBounds(path, splits, count) {
   if (open) {
     const key = `${path} ${count > 0}`;
     if (fetchBounds.key !== key) {
-      const { rows } = await callApi(`${path}/events?limit=1&columns=_ts&format=json`, { isRecorded: false });
-      Object.assign(fetchBounds, { key, ms: rows[0]?._ts ?? null });
+      const found = await unlessForbidden(callApi(`${path}/events?limit=1&columns=_ts&format=json`, { isRecorded: false }));
+      Object.assign(fetchBounds, { key, ms: found?.rows[0]?._ts ?? null });
     }
     open.first_ms = fetchBounds.ms === null ? null : Math.min(fetchBounds.ms, open.last_ms);
   }
@@ -51,26 +50,41 @@ function measureMainWidth() {
   return byId("main").clientWidth - parseFloat(paddingLeft) - parseFloat(paddingRight);
 }
 
-/** Return the selected topic. The default is the largest topic, preferring those with a schema and records. */
+/**
+ * Return the selected topic. The default is the largest topic that is not internal, preferring those with a schema and
+ * records.
+ */
 function selectTopic(topics) {
   if (view.topic) return topics.find((one) => one.name === view.topic) ?? null;
-  const largest = (some) => some.reduce((best, one) => (countRecords(one) > countRecords(best) ? one : best), some[0]);
-  return largest(topics.filter((one) => one.schema && countRecords(one))) ?? largest(topics) ?? null;
+  const largest = (some) => some.reduce((best, one) => (countRecords(one) > countRecords(best) ? one : best), some[0]), own = topics.filter((one) => !isInternal(one));
+  return largest(own.filter((one) => one.schema && countRecords(one))) ?? largest(own) ?? null;
 }
 
 const fetchTimeState = (path) => Promise.all([callApi(`${path}/splits`, { isRecorded: false }), callApi(`${path}/watermark`, { isRecorded: false })]);
 
+/** Return the id of another live node that stores all partitions of a topic, or undefined. */
+async function findReplica(path, { nodes, node_id: ownId }) {
+  const { partitions } = await callApi(`${path}/partitions?redirect=false`, { isRecorded: false });
+  return nodes.map((one) => one.node_id).find((id) => id !== ownId && partitions.every(({ replicas }) => replicas.some((one) => one.node_id === id && one.is_live)));
+}
+
 /** Fetch the metadata of the cluster and the selected topic, or the frame that a screen shows instead of a topic. */
-async function fetchMetadata({ loadFrame }) {
-  const prefetch = view.topic && !loadFrame ? fetchTimeState(topicPath(view.topic)) : null;
+async function fetchMetadata({ loadFrame, isStandalone, isCatalogOnly }) {
+  const prefetch = view.topic && !loadFrame && !isStandalone && !isCatalogOnly ? fetchTimeState(topicPath(view.topic)) : null;
   prefetch?.catch(() => {}); // a missing topic is detected from the topic list
-  const [cluster, { topics }] = await Promise.all([callApi("/cluster", { isRecorded: false }), callApi("/topics", { isRecorded: false })]);
-  const frame = await loadFrame?.({ cluster, topics, now: Date.now() }), topic = frame ? null : selectTopic(topics);
-  const found = { cluster, topics, topic, frame, splits: [], watermark: null, bounds: frame?.bounds ?? null, count: 0, path: null };
-  if (!topic) return found;
-  const path = topicPath(topic.name), [{ splits }, watermark] = await (prefetch ?? fetchTimeState(path)), count = Math.max(countRecords(topic), countWithHistory(topic, splits));
-  // Query results stay valid as long as `state` is unchanged.
-  return { ...found, path, splits, watermark, count, bounds: await fetchBounds(path, splits, count), state: `${topic.offsets} ${watermark.tick}` };
+  const [cluster, listed] = await Promise.all([callApi("/cluster", { isRecorded: false }), unlessForbidden(callApi("/topics", { isRecorded: false }))]), topics = listed?.topics ?? [];
+  const frame = await loadFrame?.({ cluster, topics, now: Date.now() }), topic = frame || isStandalone ? null : selectTopic(topics);
+  const found = { cluster, topics, topic, frame, splits: [], watermark: null, bounds: frame?.bounds ?? null, count: topic ? countRecords(topic) : 0, path: topic && topicPath(topic.name) };
+  if (!topic || isCatalogOnly) return found;
+  try {
+    const [{ splits }, watermark] = await (prefetch ?? fetchTimeState(found.path)), count = Math.max(found.count, countWithHistory(topic, splits));
+    // Query results stay valid as long as `state` is unchanged.
+    return { ...found, splits, watermark, count, bounds: await fetchBounds(found.path, splits, count), state: `${topic.topic_id} ${topic.offsets} ${watermark.tick} ${JSON.stringify(topic.declarations)}` };
+  } catch (error) {
+    // During an outage, the data that is already shown stays.
+    if (!error.status || (error.status >= 500 && hasAllReplicas(topic) && active?.topicId === topic.topic_id)) throw error;
+    return { ...found, obstacle: error, replicaId: error.status === 307 ? await findReplica(found.path, cluster) : null };
+  }
 }
 
 /**
@@ -78,7 +92,7 @@ async function fetchMetadata({ loadFrame }) {
  * once.
  */
 async function buildContext(screenModule, isUserChange) {
-  const key = screenModule.loadFrame ? "" : `topic ${view.topic}`, startedAt = performance.now();
+  const key = screenModule.loadFrame || screenModule.isStandalone || screenModule.isCatalogOnly ? "" : `topic ${view.topic}`, startedAt = performance.now();
   if (!isUserChange || !key || cached.key !== key || startedAt - cached.at > METADATA_TTL_MS) cached = { key, at: startedAt, facts: await fetchMetadata(screenModule) };
   const { facts } = cached, now = Date.now(), range = { from: view.from || facts.frame?.defaultRange || defaultRange(facts, now), to: view.to };
   let span;
@@ -91,47 +105,13 @@ async function buildContext(screenModule, isUserChange) {
   return { ...facts, now, span, range, axis: new Axis(measureMainWidth(), span) };
 }
 
-/** Return the default sidebar list, which is used unless the screen has its own. */
-function topicList({ topics, topic }) {
-  const item = (one) => {
-    const count = countRecords(one);
-    return {
-      name: one.name, note: count < COMPACT_COUNT_MIN ? formatNumber(count) : formatCompact(count), title: pluralize(count, "record"), isChosen: one === topic,
-      pick: () => updateView({ topic: one.name, ...EMPTY_SELECTION }),
-    };
-  };
-  return { title: "Topics", items: topics.map(item), empty: "none yet" };
-}
-
-function drawSidebar(context) {
-  const { nodes, node_id: id } = context.cluster;
-  byId("node").textContent = `node ${id}${nodes.length > 1 ? ` of ${nodes.length}` : ""}`;
-  if (context.frame) return render(byId("side"), context.frame.side);
-  const { cluster } = context, { title, items, empty } = active?.screen.list?.() ?? topicList(context);
-  const item = (one) => make("li", {}, make("button", {
-    type: "button", "aria-current": String(one.isChosen), "data-key": `${title} ${one.name}`, onclick: one.pick,
-  }, make("span", {}, one.name), make("small", { title: one.title }, one.note)));
-  // On a phone, a drop-down replaces the list.
-  const pick = (key) => { document.activeElement.blur(); items[key]?.pick(); }, chosen = items.findIndex((one) => one.isChosen);
-  const node = (one) => {
-    const led = cluster.shards.filter((shard) => shard.leader_id === one.node_id).length;
-    const name = one.node_id === cluster.node_id ? make("strong", {}, `node ${one.node_id}`) : make("a", { href: `${location.protocol}//${one.http}/${location.hash}` }, `node ${one.node_id}`);
-    return make(`li.${one.is_live ? "live" : "down"}`, {}, name, make("small", {}, one.is_live ? `leads ${pluralize(led, "shard")}` : "down"));
-  };
-  render(byId("side"), make("h2", {}, title), items.length > 0 && make("div.pick", {}, select(title, items.map((one, key) => [String(key), `${one.name} · ${one.note}`]).concat(chosen < 0 ? [["-1", title]] : []), String(chosen), pick)), items.length ? make("ul", { id: title.toLowerCase(), class: "list" }, items.map(item)) : make("p.quiet", {}, empty),
-    cluster.nodes.length > 1 && [make("h2", {}, "Nodes"), make("ul", { id: "nodes" }, cluster.nodes.map(node))],
-    title === "Topics" && make("a.button", { href: viewUrl({ screen: "load" }) }, "New topic", make("span.more", {}, " or load a file")));
-}
-
-const EMPTY_SELECTION = { from: "", to: "", where: "", find: "", show: "", as: "", by: "", one: "", per: "", rec: "", tail: "", late: "", sql: "", col: "", group: "" };
-
 function drawTitle({ topic, frame, count, splits, watermark }) {
   const fact = (value, text) => make("span.fact", {}, make("b", {}, value), ` ${text}`);
   const size = splits.reduce((sum, split) => sum + (split.bytes ?? 0), 0);
   const list = [...recentCalls.values()].map(([method, path]) => make("pre", {}, make("a", { href: method === "GET" ? path : null }, `${method} ${decodeURIComponent(path.replaceAll("+", " "))}`)));
-  const { heading } = active.screen, facts = frame?.facts.map(([value, text]) => fact(value, text)) ?? (heading ? [] : [
-    fact(formatNumber(count), count === 1 ? "record" : "records"), count > countRecords(topic) && fact(formatNumber(countRecords(topic)), "of them in the log"), fact(topic.partitions, topic.partitions === 1 ? "partition" : "partitions"),
-    size > 0 && fact(formatBytes(size), "in files"), watermark.late_count > 0 && fact(formatNumber(watermark.late_count), "late")]);
+  const heading = active?.screen.heading, facts = frame?.facts.map(([value, text]) => fact(value, text)) ?? (heading ? [] : [
+    hasAllReplicas(topic) && fact(formatNumber(count), `${count === 1 ? "record" : "records"}${watermark ? "" : " in the log"}`), count > countRecords(topic) && fact(formatNumber(countRecords(topic)), "of them in the log"),
+    fact(topic.partitions, topic.partitions === 1 ? "partition" : "partitions"), size > 0 && fact(formatBytes(size), "in files"), watermark?.late_count > 0 && fact(formatNumber(watermark.late_count), "late")]);
   render(byId("title"), make("h2", {}, frame?.title ?? heading ?? topic.name), facts,
     make("details.calls.right", {}, make("summary", {}, "API calls"), make("div.box", {}, list)));
 }
@@ -149,53 +129,77 @@ function drawWelcome({ cluster }) {
 
 const REGIONS = ["own", "tracks", "below"];
 
+function closeScreen() {
+  active?.screen.close();
+  active = null;
+  REGIONS.forEach((key) => byId(key).replaceChildren());
+}
+
 function openScreen(name, screenModule) {
   if (active?.name === name) return active.screen;
-  active?.screen.close();
-  REGIONS.forEach((key) => byId(key).replaceChildren());
+  closeScreen();
   recentCalls.clear();
   active = { name, screen: screenModule.open(Object.fromEntries(REGIONS.map((key) => [key, byId(key)])), handleError) };
   return active.screen;
 }
 
-async function show(thisRefreshId, isUserChange) {
-  const name = SCREENS[view.screen] ? view.screen : "stream", screenModule = await SCREENS[name].load(), context = await buildContext(screenModule, isUserChange);
-  if (thisRefreshId !== refreshId) return;
-  unreachableSince = null;
-  const { topic, frame } = context, { isStandalone } = screenModule;
-  document.title = [...new Set([frame?.title ?? (isStandalone ? null : topic?.name), SCREENS[name].title, "Timesplit"])].filter(Boolean).join(" · ");
-  render(byId("screens"), TABS.map((one) => make("a", { href: viewUrl({ screen: one, rec: "" }), "aria-current": one === (SCREENS[name].tab ?? name) ? "page" : null }, SCREENS[one].title)));
-  ["axis", "range"].forEach((key) => { byId(key).hidden = isStandalone || (!topic && !frame); });
-  if (isStandalone) {
-    const screen = openScreen(name, screenModule), drawFrame = () => {
-      drawSidebar(context);
-      drawTitle({ ...context, frame: { title: screen.heading ?? screenModule.name, facts: [] } });
-    };
-    drawFrame();
-    await screen.refresh(context);
-    if (thisRefreshId === refreshId && screen.list) drawFrame();
-    return;
-  }
-  if (!topic && !frame) {
-    active?.screen.close();
-    active = null;
-    REGIONS.forEach((key) => byId(key).replaceChildren());
-    drawSidebar(context);
-    if (view.topic) {
-      render(byId("title"), make("h2", {}, `Topic ${view.topic} not found`));
-      render(byId("below"), make("p", {}, "The topic was deleted, or the link is wrong. The sidebar lists the topics of this cluster."));
-    } else drawWelcome(context);
-    return;
-  }
-  const screen = openScreen(name, screenModule);
-  setSharedAxis(context.axis);
+const showAxis = (isShown) => ["axis", "range"].forEach((key) => { byId(key).hidden = !isShown; });
+
+/** Explain why the selected topic cannot be shown, in place of the screen. The sidebar remains usable. */
+function drawObstacle(context, error) {
+  const { topic, cluster } = context, other = cluster.nodes.find((one) => one.node_id === context.replicaId);
+  if (active) closeScreen();
+  showAxis(false);
   drawSidebar(context);
   drawTitle(context);
-  // Start the screen's own query first.
-  await Promise.all([screen.refresh(context), drawHeader(context)]);
+  render(byId("below"), make("p", {}, other ? [`This node does not store the records of ${topic.name}. `, make("a", { href: consoleUrl(other) }, `View them on node ${other.node_id}`), "."] : describeFailure(error)),
+    make("p.quiet", {}, make("a", { href: viewUrl({ screen: "manage", topic: topic.name }) }, "Manage this topic"), " to see its settings and partitions, or to produce a record."));
+}
+
+function drawNoTopic(context) {
+  if (active) closeScreen();
+  drawSidebar(context);
+  if (!view.topic) return drawWelcome(context);
+  render(byId("title"), make("h2", {}, `Topic ${view.topic} not found`));
+  return render(byId("below"), make("p", {}, "The topic was deleted, the link is wrong, or you have no permission for it. The sidebar lists the topics that you may see."));
+}
+
+function drawTabs(name) {
+  const current = SCREENS[name].tab ?? name;
+  render(byId("screens"), TABS.map((one) => make("a", { href: viewUrl({ screen: one, rec: "" }), "aria-current": one === current ? "page" : null }, SCREENS[one].title)));
+}
+
+async function show(thisRefreshId, isUserChange) {
+  const name = Object.hasOwn(SCREENS, view.screen) ? view.screen : "stream", screenModule = await SCREENS[name].load().catch(throwNetworkError), context = await buildContext(screenModule, isUserChange);
   if (thisRefreshId !== refreshId) return;
-  drawTitle(context);
-  if (screen.list) drawSidebar(context);
+  unreachableSince = null;
+  const { topic, frame } = context, { isStandalone, isCatalogOnly } = screenModule, hasAxis = !isStandalone && !isCatalogOnly && Boolean(topic || frame);
+  document.title = [...new Set([frame?.title ?? topic?.name, SCREENS[name].title, "Timesplit"])].filter(Boolean).join(" · ");
+  drawTabs(name);
+  // A denied request is not repeated in every refresh, because each denial is written to the audit log.
+  if (isUserChange || denial?.key !== `${name} ${topic?.topic_id}`) denial = null;
+  const obstacle = context.obstacle ?? denial?.error;
+  if (obstacle) return drawObstacle(context, obstacle);
+  showAxis(hasAxis);
+  if (!topic && !frame && !isStandalone) return drawNoTopic(context);
+  const screen = openScreen(name, screenModule), drawFrame = () => {
+    drawSidebar(context, { list: screen.list?.(), isStandalone });
+    drawTitle(isStandalone ? { ...context, frame: { title: screen.heading ?? screenModule.name, facts: [] } } : context);
+  };
+  active.topicId = topic?.topic_id;
+  if (hasAxis) setSharedAxis(context.axis);
+  drawFrame();
+  try {
+    // Start the screen's own query first.
+    await Promise.all([screen.refresh(context), hasAxis && drawHeader(context)]);
+  } catch (error) {
+    if (!hasAxis || !topic || error.title !== "TOPIC_AUTHORIZATION_FAILED" || thisRefreshId !== refreshId) throw error;
+    denial = { key: `${name} ${topic.topic_id}`, error };
+    return drawObstacle(context, error);
+  }
+  if (thisRefreshId !== refreshId) return;
+  if (screen.list) drawFrame();
+  else if (!isStandalone) drawTitle(context);
 }
 
 async function handleError(error) {
@@ -203,14 +207,16 @@ async function handleError(error) {
   isLocked = error instanceof LoginRequiredError;
   if (isLocked) {
     // Remove the data that was shown to the previous user.
-    ["side", "title", ...REGIONS, "strip", "range"].forEach((key) => byId(key).replaceChildren());
-    active?.screen.close();
-    active = null;
+    ["title", "strip", "range"].forEach((key) => byId(key).replaceChildren());
+    document.querySelectorAll("dialog[open]").forEach((dialog) => dialog.close());
+    clearSidebar();
+    closeScreen();
     cached = {};
+    denial = null;
     await showUser(startSession).catch(() => {});
   }
   unreachableSince ??= error instanceof NetworkError ? new Date() : null;
-  const text = error instanceof NetworkError ? `The node has not responded since ${unreachableSince.toLocaleTimeString("en-GB")}. The data shown is from that time. Retrying every 2 s.` : error.title ? `${error.title}: ${error.message}` : error.message;
+  const text = error instanceof NetworkError ? `The node has not responded since ${unreachableSince.toLocaleTimeString("en-GB")}. The data shown is from that time. Retrying every 2 s.` : error.title && error.status !== 403 ? `${error.title}: ${error.message}` : describeFailure(error);
   byId("problem").textContent = text;
   byId("problem").hidden = isLocked;
 }
@@ -241,6 +247,7 @@ async function refresh(isUserChange = false) {
 /** Start a session. This runs again after every login and logout. */
 async function startSession() {
   isLocked = false;
+  denial = null;
   refresh();
   try {
     await Promise.all([showUser(startSession), showWarnings()]);
@@ -265,7 +272,7 @@ function start() {
   };
   byId("tools").append(make("button.bare", { type: "button", "aria-label": "Toggle dark mode", title: "Toggle dark mode", onclick: toggleTheme }, "◐"),
     make("button.bare", { type: "button", "aria-label": "Keyboard shortcuts", title: "Keyboard shortcuts (?)", onclick: showHelp }, "?"));
-  listenToKeys(TABS);
+  listenToKeys();
   onChange(refresh);
   let wait;
   addEventListener("resize", () => { clearTimeout(wait); wait = setTimeout(() => refresh(), 100); });

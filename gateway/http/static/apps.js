@@ -1,11 +1,11 @@
-// The Apps screen: each cep app's input watermarks, the input that delays it, its windows and its latest output rows.
+// The Apps screen: each cep app's input watermarks, the input that delays it, its windows and its latest rows.
 
 import { updateView, view, viewUrl } from "./url_state.js";
 import { callApi } from "./api.js";
 import { Axis, LEFT, track } from "./axis.js";
 import { make, makeSvg, render } from "./dom.js";
 import { nonFinalArea, watermarkLine } from "./plot.js";
-import { DAY, formatClock, formatTimestamp } from "./time.js";
+import { DAY, formatClock, formatClockMs, formatEpoch, formatTimestamp, getTimeUnit } from "./time.js";
 import { formatDuration, formatNumber, pluralize } from "./format.js";
 
 export const name = "Apps";
@@ -13,6 +13,10 @@ export const isStandalone = true;
 
 const BAR = 22, GAP = 6, RULER = 26, ROWS = 8, DEFAULT_SPAN_MS = 600_000, NARROW = 46, EDGE = 20;
 const STATES = { works: "running", ended: "stopped", away: "not responding" };
+
+/** The columns that hold the event-time range of a row. */
+const RANGES = [{ name: "window", start: "window_start", end: "window_end" }, { name: "match", start: "match_start", end: "match_end" }];
+const RANGE_COLUMNS = RANGES.flatMap(({ start, end }) => [start, end]);
 
 const EXAMPLE = `import faust
 from timesplit import cep
@@ -23,11 +27,26 @@ candles.final().to("candles")`;
 
 /** Format a timestamp, without the date if it is within 12 hours of now. */
 const formatWhen = (ms) => (Math.abs(Date.now() - ms) < DAY / 2 ? formatClock(ms) : formatTimestamp(ms).replace(/\.\d+$/, ""));
-const formatRange = (from, to) => `${formatWhen(from)} – ${formatWhen(to)}`;
+const formatExact = (ms) => (Math.abs(Date.now() - ms) < DAY / 2 ? formatClockMs(ms).replace(/\.000$/, "") : formatTimestamp(ms));
+
+const hasRange = (row, { start, end }) => typeof row[start] === "number" && typeof row[end] === "number";
+
+/** Return whether a result consists of windows, and not of matches, crossings or other single events. */
+const hasWindows = (result) => result.size_ms > 0 || result.open_count > 0 || result.by.length > 0;
+
+/** Return whether a report has the fields that this screen needs. Any client can write to the reports' topic. */
+function isReadable(app) {
+  const isListOf = (list, isValid) => Array.isArray(list) && list.every((one) => typeof one === "object" && one !== null && isValid(one));
+  const hasNumbers = (one, ...names) => names.every((name) => typeof one[name] === "number"), hasWatermark = (one) => one.watermark === null || hasNumbers(one, "watermark");
+  const isResult = (one) => typeof one.to === "string" && hasNumbers(one, "size_ms", "open_count", "row_count") && Array.isArray(one.by) && isListOf(one.rows, () => true) && isListOf(one.open, (window) => hasNumbers(window, "start", "end"));
+  return typeof app.host === "string" && hasNumbers(app, "version", "begun", "waiting_count") && hasWatermark(app) && isListOf(app.inputs, (one) => typeof one.topic === "string" && hasWatermark(one)) && isListOf(app.results, isResult);
+}
+
+const formatValue = (value) => (value === null || value === undefined ? "" : typeof value === "number" ? formatNumber(value) : typeof value === "object" ? JSON.stringify(value) : String(value));
 
 /** Return the event-time range [first, end) that covers everything drawn for an app. */
 function computeSpan({ inputs, results }) {
-  const rows = results.flatMap((one) => one.rows), open = results.flatMap((one) => one.open);
+  const rows = results.filter(hasWindows).flatMap((one) => one.rows), open = results.flatMap((one) => one.open);
   const ends = [...inputs.map((one) => one.watermark), ...rows.map((row) => row.window_end), ...open.map((one) => one.end)].filter((at) => typeof at === "number");
   if (!ends.length) return null;
   const end = Math.max(...ends), starts = [...rows.map((row) => row.window_start), ...open.map((one) => one.start), ...inputs.map((one) => one.watermark)].filter((at) => typeof at === "number");
@@ -39,7 +58,7 @@ function bar(axis, [from, to], index, kind, text) {
   const left = axis.clampedX(from), width = Math.max(2, axis.clampedX(to) - left - 1), y = index * (BAR + GAP) + GAP;
   const letters = Math.floor((width - 12) / 7);
   return [makeSvg(`rect.${kind}`, { x: left, y, width, height: BAR, rx: 3 }),
-    width > NARROW && makeSvg(`text.on.${kind}`, { x: left + 7, y: y + 15 }, text.length > letters ? `${text.slice(0, letters - 1)}…` : text)];
+    width > NARROW && makeSvg(`text.on.${kind}`, { x: left + 7, y: y + 15 }, text.length <= letters ? text : /^[\d,]+(?= event)/.exec(text)?.[0] ?? `${text.slice(0, letters - 1)}…`)];
 }
 
 const trackHeight = (count) => count * (BAR + GAP) + GAP;
@@ -55,28 +74,42 @@ function renderInputs(app, axis) {
 }
 
 function renderWindows(app, result, axis) {
-  const rowKey = (row) => result.by.map((one) => (row[one] === null ? "" : String(row[one]))).join("|");
-  const windows = [...result.rows.map((row) => ({ start: row.window_start, end: row.window_end, key: rowKey(row), count: row.count ?? null, kind: "historic" })), ...result.open.map((one) => ({ ...one, kind: "coming" }))];
+  const rowKey = (row) => result.by.map((one) => (typeof row[one] === "number" ? String(row[one]) : formatValue(row[one]))).join("|");
+  const windows = [...result.rows.filter((row) => hasRange(row, RANGES[0])).map((row) => ({ start: row.window_start, end: row.window_end, key: rowKey(row), count: row.count ?? null, kind: "historic" })), ...result.open.map((one) => ({ ...one, key: formatValue(one.key), count: one.count ?? null, kind: "coming" }))];
   const keys = [...new Set(windows.map((one) => one.key))].slice(0, ROWS), height = trackHeight(keys.length);
   const label = (key, index) => makeSvg("text", { x: axis.x(axis.span[0]) - 6, y: index * (BAR + GAP) + GAP + 15, "text-anchor": "end" }, key.length > 7 ? `${key.slice(0, 6)}…` : key);
   const formatEvents = (one) => (one.count === null ? "" : `${pluralize(one.count, "event")}${one.kind === "coming" ? " so far" : ""}`);
   const bars = windows.filter((one) => keys.includes(one.key)).map((one) => bar(axis, [one.start, one.end], keys.indexOf(one.key), one.kind, formatEvents(one)));
   const by = result.by.length ? ` per ${result.by.join(", ")}` : "";
   return make("div.panel.part", {}, make("div.line.legend", {}, make("h3", {}, `Windows${result.size_ms ? ` of ${formatDuration(result.size_ms)}` : ""}${by}`),
-    [["historic", "final, emitted once"], ["open", "open"]].map(([color, text]) => make("span.key", { style: { "--color": `var(--${color})` } }, text)),
-    make("span.quiet.right", {}, `${formatNumber(result.open_count)} open, ${pluralize(result.row_count, "row")} emitted since this worker started`)),
+    [["historic", "emitted"], ["open", "open"]].map(([color, text]) => make("span.key", { style: { "--color": `var(--${color})` } }, text)),
+    make("span.quiet.right", {}, `${formatNumber(result.open_count)} open`)),
     keys.length > 0 && track(axis, height, null, axis.grid(height), nonFinalArea(axis, app.watermark, height), keys.map(label), bars, watermarkLine(axis, app.watermark, height)));
 }
 
-function renderRows({ rows, to }) {
-  if (!rows.length) return null;
-  const names = Object.keys(rows[0]).filter((one) => one !== "window_start" && one !== "window_end"), topic = /^topic (.*)$/.exec(to)?.[1];
-  const shown = (value) => (value === null || value === undefined ? "" : typeof value === "number" ? formatNumber(value) : String(value));
-  const side = (name) => ({ class: rows.some((row) => typeof row[name] === "number") ? "right" : null });
-  return [make("div.line.last", {}, make("h3", {}, "Last final rows"), topic && make("span.quiet", {}, "in the topic ", make("a", { href: viewUrl({ screen: "stream", topic, from: "", to: "" }) }, topic))),
-    make("div.panel.nodes", { tabindex: 0, role: "region", "aria-label": "last final rows" }, make("table", {},
-      make("thead", {}, make("tr", {}, make("th", { scope: "col" }, "window"), names.map((one) => make("th", { scope: "col", ...side(one) }, one)))),
-      make("tbody", {}, rows.toSorted((a, b) => b.window_start - a.window_start).map((row) => make("tr", {}, make("td", {}, formatRange(row.window_start, row.window_end)), names.map((one) => make("td", side(one), shown(row[one]))))))))];
+/** Return the first column of a result's table, which tells when each row happened, and the columns that it replaces. */
+function describeTime({ rows, row_times: times }) {
+  const range = RANGES.find((one) => rows.every((row) => hasRange(row, one)));
+  if (range) return { name: range.name, replaced: [range.start, range.end], at: (row) => row[range.start], text: (row) => `${formatExact(row[range.start])} – ${formatExact(row[range.end])}` };
+  // An app of an earlier release reports no times.
+  const at = (row) => times?.[rows.indexOf(row)];
+  return rows.every((row) => typeof at(row) === "number") ? { name: "event time", replaced: [], at, text: (row) => formatExact(at(row)) } : null;
+}
+
+function renderRows(result, topics) {
+  const { rows, to } = result, topic = /^topic (.*)$/.exec(to)?.[1], declarations = topics.find((one) => one.name === topic)?.declarations ?? {};
+  const what = rows.some((row) => hasRange(row, RANGES[1])) ? "matches" : rows.some((row) => "crossing" in row) ? "crossings" : "rows";
+  const heading = make("div.line.last", {}, make("h3", {}, `Latest ${what}`),
+    make("span.quiet", {}, topic ? ["in the topic ", make("a", { href: viewUrl({ screen: "stream", topic }) }, topic)] : to === "channel" ? "sent to the app's own code" : `in ${to}`),
+    make("span.quiet.right", {}, `${pluralize(result.row_count, "row")} emitted since this worker started`));
+  if (!rows.length) return [heading, make("p.quiet", {}, result.row_count ? "The rows are too large for the status report." : "None yet.")];
+  const time = describeTime(result), names = [...new Set(rows.flatMap(Object.keys))].filter((one) => !time?.replaced.includes(one));
+  const unitOf = (name) => (RANGE_COLUMNS.includes(name) ? "ms" : getTimeUnit(declarations[name]));
+  const shown = (name, value) => (!unitOf(name) || !/^-?\d+$/.test(value) ? formatValue(value) : unitOf(name) === "ms" ? formatExact(Number(value)) : formatEpoch(value, unitOf(name)));
+  const side = (name) => ({ class: !unitOf(name) && rows.some((row) => typeof row[name] === "number") ? "right" : null });
+  return [heading, make("div.panel.nodes", { tabindex: 0, role: "group", "aria-label": `latest ${what} in ${to}` }, make("table", {},
+    make("thead", {}, make("tr", {}, time && make("th", { scope: "col" }, time.name), names.map((one) => make("th", { scope: "col", ...side(one) }, one)))),
+    make("tbody", {}, (time ? rows.toSorted((a, b) => time.at(b) - time.at(a)) : rows.toReversed()).map((row) => make("tr", {}, time && make("td", {}, time.text(row)), names.map((one) => make("td", side(one), shown(one, row[one]))))))))];
 }
 
 function renderDelayWarning(app) {
@@ -89,7 +122,7 @@ function renderDelayWarning(app) {
 }
 
 /** Any client can write a report, and an app of an earlier release sends no warnings. */
-const renderWarnings = ({ warnings }) => (Array.isArray(warnings) ? warnings : []).map((one) => make("p.panel.warning", {}, String(one)));
+const renderWarnings = ({ warnings }) => (Array.isArray(warnings) ? warnings : []).map((one) => make("p.panel.warning", {}, formatValue(one)));
 
 function renderStatus(app, now) {
   const fact = (value, text) => make("span.fact", {}, make("b", {}, value), ` ${text}`), ago = formatDuration(Math.max(0, now - app.reported));
@@ -112,13 +145,13 @@ export function open({ own }) {
     /** Return the sidebar list, which replaces the topics. */
     list() {
       const items = (apps ?? []).map((one) => ({
-        name: one.app, note: one.state === "works" ? `v${one.version}` : STATES[one.state], title: `${one.app} ${STATES[one.state]}`, isChosen: one === chosen, pick: () => updateView({ app: one.group }),
+        name: one.app, note: one.state === "works" && isReadable(one) ? `v${one.version}` : STATES[one.state], title: `${one.app} ${STATES[one.state]}`, isChosen: one === chosen, pick: () => updateView({ app: one.group }),
       }));
       return { title: "Apps", items, empty: apps ? "none" : "loading…" };
     },
     get heading() { return chosen?.app ?? name; },
 
-    async refresh({ now }) {
+    async refresh({ now, topics }) {
       try {
         ({ apps } = await callApi("/apps"));
       } catch (error) {
@@ -130,13 +163,14 @@ export function open({ own }) {
         return render(body, make("p", {}, `You are not authorized to view apps: ${error.message}`));
       }
       chosen = apps.find((one) => one.group === view.app) ?? apps.find((one) => one.state === "works") ?? apps[0] ?? null;
-      render(facts, chosen && renderStatus(chosen, now));
+      render(facts, chosen && isReadable(chosen) && renderStatus(chosen, now));
       const renderKey = JSON.stringify([chosen && { ...chosen, reported: 0 }, own.clientWidth]);
       if (renderKey === drawn) return undefined;
       drawn = renderKey;
       if (!chosen) return render(body, make("p", {}, "No app has reported in the last day. A cep app such as this one reports automatically every ten seconds:"), make("pre", { tabindex: 0 }, EXAMPLE));
+      if (!isReadable(chosen)) return render(body, make("p", {}, "The latest record of this app in the topic timesplit.apps is not a valid status report."));
       const span = computeSpan(chosen), axis = span && new Axis(own.clientWidth, span);
-      return render(body, renderWarnings(chosen), renderDelayWarning(chosen), axis && [renderRuler(axis), renderInputs(chosen, axis), chosen.results.map((one) => renderWindows(chosen, one, axis))], chosen.results.map(renderRows));
+      return render(body, renderWarnings(chosen), renderDelayWarning(chosen), axis && [renderRuler(axis), renderInputs(chosen, axis), chosen.results.filter(hasWindows).map((one) => renderWindows(chosen, one, axis))], chosen.results.map((one) => renderRows(one, topics)));
     },
     close() {},
   };

@@ -1,18 +1,20 @@
-// Shows the node's proposal of a schema for a topic without one. Topics that Kafka clients create have no schema.
+// Shows the node's proposal of new attributes for a topic. Topics that Kafka clients create have no schema.
 
 import { updateView } from "./url_state.js";
 import { callApi } from "./api.js";
 import { make, select } from "./dom.js";
+import { describeError, describeFailure } from "./forms.js";
 import { pluralize } from "./format.js";
 
-const FIELDS_MAX = 30, TYPES = ["long", "double", "string", "boolean", "timestamp", "json"], NONE = ["", "not an attribute"];
+const TYPES = ["long", "double", "string", "boolean", "timestamp", "json"], NONE = ["", "not an attribute"];
 
 /** Return the choices for a proposed declaration. Another type would drop its path, if it has one. */
 const listChoices = (declaration) => [...[...new Set([declaration, ...(declaration.includes(" from ") ? [] : TYPES)])].map((one) => [one, one]), NONE];
 
-function explainNoFields({ sampled, unreadable_cause: cause }) {
+function explainNoFields({ sampled, unreadable, unreadable_cause: cause }) {
   if (!sampled) return "The topic has no records yet.";
-  return `The newest ${pluralize(sampled, "value")} ${cause ? `are not JSON objects or readable Avro or Protobuf records. The last one: ${cause}` : "have no fields"}.`;
+  if (unreadable === sampled) return `The newest ${pluralize(sampled, "value")} ${sampled === 1 ? "is not a JSON object or a readable Avro or Protobuf record" : "are not JSON objects or readable Avro or Protobuf records"}. The last one: ${cause}.`;
+  return `No new attributes were found in the newest ${pluralize(sampled, "record")}.${unreadable ? ` ${unreadable} could not be read. The last one: ${cause}.` : ""}`;
 }
 
 /**
@@ -21,7 +23,10 @@ function explainNoFields({ sampled, unreadable_cause: cause }) {
  */
 export class AttributePicker {
   #path = ""; #box = make("div.box");
-  node = make("details.attributes", { ontoggle: () => this.node.open && this.#loadFields() }, make("summary", { "data-key": "attributes" }, "Plot fields of the values"), this.#box);
+
+  constructor(label) {
+    this.node = make("details.attributes", { ontoggle: () => this.node.open && this.#loadFields() }, make("summary", { "data-key": "attributes" }, label), this.#box);
+  }
 
   of(path) {
     if (path !== this.#path) this.node.open = false;
@@ -34,7 +39,7 @@ export class AttributePicker {
     this.#box.replaceChildren(make("p.quiet", {}, "reading the newest records…"));
     try {
       const proposal = await callApi(`${path}/proposal`, { isRecorded: false });
-      const found = proposal.attributes.map((one) => [one.name, one.declaration]), shown = found.slice(0, FIELDS_MAX), schema = new Map(shown);
+      const shown = proposal.attributes.map((one) => [one.name, one.declaration]), schema = new Map(shown);
       if (path !== this.#path) return;
       if (!shown.length) return this.#box.replaceChildren(make("p", {}, explainNoFields(proposal)));
       const applySchema = async () => {
@@ -43,16 +48,16 @@ export class AttributePicker {
           await callApi(path, { method: "PATCH", body: { schema: requested, configs: proposal.value_format ? { "value.format": proposal.value_format } : {} } });
           updateView({});
         } catch (error) {
-          errorText.textContent = error.message;
+          errorText.textContent = describeError(error);
         }
       };
       this.#box.replaceChildren(make("p", {}, "Attributes can be plotted, filtered and aggregated, also in existing records. No record is modified."),
         make("div.line", {}, shown.map(([name, type]) => select(name, listChoices(type), type, (picked) => schema.set(name, picked)))),
-        found.length > shown.length && make("p.quiet", {}, `and ${found.length - shown.length} more, which you can add with "timesplit topics propose"`) || "",
+        proposal.omitted > 0 && make("p.quiet", {}, `${pluralize(proposal.omitted, "further field")} cannot become attributes, because of their names or the limit on attributes.`) || "",
         make("button.main", { type: "button", onclick: applySchema }, "Add as attributes"), errorText,
         proposal.time && make("p.quiet", {}, `${proposal.time.path} looks like the event time. To use it for new records, run `, make("code", {}, proposal.time.command)) || "");
     } catch (error) {
-      this.#box.replaceChildren(make("p.refusal", { role: "alert" }, error.message));
+      this.#box.replaceChildren(make("p.refusal", { role: "alert" }, describeFailure(error)));
     }
   }
 }

@@ -2,12 +2,13 @@
 // followers.
 
 import { updateView, view } from "./url_state.js";
-import { LatestRequest, callApi } from "./api.js";
+import { LatestRequest, callApi, unlessForbidden } from "./api.js";
 import { make, render } from "./dom.js";
 import { FILE_KINDS, REASONS, diskBar, legend, usagePanel } from "./disks.js";
 import { describeEvent, eventsPanel } from "./cluster_events.js";
 import { leadersPanel } from "./leaders.js";
 import { formatReplicaLag, renderReplicas } from "./replicas.js";
+import { consoleUrl } from "./sidebar.js";
 import { VirtualTable } from "./virtual_table.js";
 import { HOUR, formatTimestamp, toTimeParam } from "./time.js";
 import { autoWindow } from "./windows.js";
@@ -18,16 +19,6 @@ const diskRequest = new LatestRequest(), EMPTY_HISTORY = { since_ms: null, leade
 let sizes = new Map();
 
 const listReplicas = (shard) => shard.replicas.map((one) => ({ ...one, behind: one.match < 0 ? null : Math.max(0, shard.applied - one.match) }));
-
-/** Resolve to null on a 403, because a user who may not describe the cluster can still see its nodes. */
-async function unlessForbidden(request) {
-  try {
-    return await request;
-  } catch (error) {
-    if (error.status === 403) return null;
-    throw error;
-  }
-}
 
 /** Return the title, summary and sidebar that the console shows instead of a topic. */
 export async function loadFrame({ cluster, now }) {
@@ -75,13 +66,13 @@ export function open({ own, tracks, below }) {
       const state = !node.is_live ? `down${outage ? ` for ${formatDuration(now - outage.at_ms)}` : ""}` : DISK_STATES[disk?.state] ? `disk ${DISK_STATES[disk.state]}` : late ? `${pluralize(late, "shard")} behind` : "live";
       const isHere = node.node_id === cluster.node_id;
       return make("tr", { "aria-current": String(view.node === String(node.node_id)) },
-        make("th", { scope: "row" }, isHere ? `node ${node.node_id}` : make("a", { href: `${location.protocol}//${node.http}/${location.hash}`, title: "open this node's console", "data-key": `page of ${node.node_id}` }, `node ${node.node_id}`), make("small", {}, ` ${node.kafka}`)),
+        make("th", { scope: "row" }, isHere ? `node ${node.node_id}` : make("a", { href: consoleUrl(node), title: "open this node's console", "data-key": `page of ${node.node_id}` }, `node ${node.node_id}`), make("small", {}, ` ${node.kafka}`)),
         make("td", {}, make(`span.tag${state === "live" ? ".well" : ".warns"}`, {}, state), node.node_id === cluster.controller_id && make("small", {}, " controller")),
         shards.length > 0 && make("td", {}, `${data.filter((one) => one.leader_id === node.node_id).length} of ${data.length}`),
         make("td", {}, since && node.is_live ? formatDuration(Math.max(0, now - since.at_ms)).split(" ").slice(0, 4).join(" ") : "–"), make("td", {}, node.release),
         found && [make("td.wide", {}, disk && diskBar(disk)), make("td.right", {}, disk ? formatBytes(disk.total_bytes - disk.free_bytes) : "–"), make("td.right", {}, disk ? formatBytes(disk.total_bytes) : "–")]);
     };
-    const heads = ["node", "state", ...(shards.length ? ["leads"] : []), "uptime", "release", ...(found ? ["disk", "used", "total"] : [])];
+    const heads = ["node", "state", ...(shards.length ? ["shards led"] : []), "uptime", "release", ...(found ? ["disk", "used", "total"] : [])];
     const warnings = (found?.nodes ?? []).filter((one) => DISK_STATES[one.state]).map((one) => {
       const largest = one.held.toSorted((a, b) => b.bytes - a.bytes)[0];
       return make("p.panel.warning", {}, make("strong", {}, `The disk of node ${one.node_id} is ${DISK_STATES[one.state]}: ${formatBytes(one.free_bytes)} left.`),

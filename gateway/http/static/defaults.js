@@ -5,9 +5,9 @@ import { callApi, quoteName } from "./api.js";
 import { make } from "./dom.js";
 import { toRangeParams } from "./range.js";
 import { shellQuote } from "./record.js";
+import { MAX_SERIES } from "./series.js";
 import { formatTimestamp } from "./time.js";
 
-export const MAX_SERIES = 8;
 const SAMPLE_SIZE = 200, MAX_STRING_COLUMNS = 20;
 const SAMPLES = { long: 1, double: 21.5, boolean: true, string: "a", timestamp: "2026-01-05T09:30:00Z" };
 
@@ -19,7 +19,7 @@ export async function guessKeyAttribute(request, { path, topic, count }) {
   const texts = Object.entries(topic.columns ?? {}).filter(([, kind]) => kind === "string").map(([name]) => name).slice(0, MAX_STRING_COLUMNS);
   if (!texts.length || count <= SAMPLE_SIZE) return "";
   const params = new URLSearchParams({ format: "json", order: "-time", limit: SAMPLE_SIZE, columns: ["_key", ...texts.map(quoteName)].join() });
-  const found = await request.run(path, (signal) => callApi(`${path}/events?${params}`, { signal, isRecorded: false }));
+  const found = await request.run(`${path} ${params}`, (signal) => callApi(`${path}/events?${params}`, { signal, isRecorded: false }));
   if (!found) return undefined;
   const isKey = (name) => found.rows.every((row) => row[name] !== null && row[name] === row._key);
   return texts.find((name) => isKey(name) && new Set(found.rows.map((row) => row[name])).size <= MAX_SERIES) ?? "";

@@ -6,11 +6,15 @@ import { announce, make } from "./dom.js";
 
 let lastId = 0;
 
+/** Return the message of an error, and mark a denial by the ACLs as such. */
+export const describeFailure = (error) => (error.status === 403 ? `Permission denied. ${error.message}` : error.message);
+
 /** Return the message for a failed request that was meant to change something. */
 export function describeError(error) {
   if (error instanceof LoginRequiredError) return "Your session has ended. Log in again.";
   if (error instanceof NetworkError) return "The node did not respond, so the change may or may not have been made. Check before you try again.";
-  return error.status === 403 ? `Permission denied. ${error.message}` : error.message;
+  if (error.status === 504) return `${error.message} The change may still have been made. Check before you try again.`;
+  return describeFailure(error);
 }
 
 export const textInput = (attributes) => make("input", { spellcheck: "false", autocomplete: "off", autocapitalize: "none", ...attributes });

@@ -1,7 +1,7 @@
 // The header of each screen: the time range controls, the watermark and the overview strip.
 
 import { updateView, view } from "./url_state.js";
-import { LatestRequest, callApi } from "./api.js";
+import { LatestRequest, callApi, unlessForbidden } from "./api.js";
 import { byId, make, render } from "./dom.js";
 import { formatSpan, isLive, rangePicker, toRangeParams } from "./range.js";
 import { densityParams, drawStrip, overviewRange } from "./overview.js";
@@ -44,7 +44,7 @@ export async function drawHeader(context) {
   // A live strip is reloaded periodically, not for every new event.
   const key = [path, params.every, Math.round(fullRange[0] / (fullRange[1] - fullRange[0]) * 100), isOpen ? Math.floor(now / DENSITY_MS) : params.to].join(" ");
   draw(cached.path === path ? cached.rows : []);
-  const found = await density.run(key, (signal) => callApi(`${path}/aggregate?${query}`, { signal, isRecorded: false }));
+  const found = await density.run(key, (signal) => unlessForbidden(callApi(`${path}/aggregate?${query}`, { signal, isRecorded: false })));
   if (!found) return;
   cached = { path, rows: found.rows };
   draw(cached.rows);

@@ -6,6 +6,7 @@ import { LatestRequest, callApi, topicPath } from "./api.js";
 import { describeFile, renderAmbiguities, renderColumns, renderRoles, renderTimes, toFileParams } from "./columns.js";
 import { announce, make, replace as redraw, select, whenPointerReleased } from "./dom.js";
 import { CODE_PAGES, openFile, previewFirstPart, uploadPart, validateFile } from "./upload_parts.js";
+import { describeFailure } from "./forms.js";
 import { TopicForm } from "./topic_form.js";
 import { formatNumber, pluralize } from "./format.js";
 
@@ -176,7 +177,7 @@ function createLoader() {
     } catch (error) {
       running = null;
       drawFooter();
-      if (error.name !== "AbortError" && !form.showError(error)) regions.end.prepend(make("p.refusal", { role: "alert" }, error.message));
+      if (error.name !== "AbortError" && !form.showError(error)) regions.end.prepend(make("p.refusal", { role: "alert" }, describeFailure(error)));
     }
     return undefined;
   }

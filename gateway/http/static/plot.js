@@ -77,15 +77,19 @@ function candles(points, axis, scale) {
   });
 }
 
+/** Return whether there are several lines, each of which starts with a value that a percentage can refer to. */
+export function canShowChange(series) {
+  const firsts = series.filter((one) => one.points.length).map((one) => one.points[0].value);
+  return firsts.length > 1 && firsts.every((value) => value > 0);
+}
+
 /**
  * Draw a value chart. `series` is [{name, color, points}], and a point is {at, from, to, value, low, high, open,
- * close}. Lines of very different magnitude are drawn as percent change.
+ * close}. With `isChange`, each line is drawn as the percent change from its first point.
  */
-export function valueTrack(axis, { series, kind, name }) {
+export function valueTrack(axis, { series, kind, name, isChange = false }) {
   const all = series.flatMap((one) => one.points);
   if (!all.length) return track(axis, VALUE_HEIGHT, name, axis.grid(VALUE_HEIGHT));
-  const firsts = series.filter((one) => one.points.length).map((one) => one.points[0].value);
-  const isChange = kind === "lines" && firsts.length > 1 && Math.min(...firsts) > 0 && Math.max(...firsts) > 3 * Math.min(...firsts);
   const shown = (one) => (isChange ? (point) => (point.value / one.points[0].value - 1) * 100 : (point) => point.value);
   const ends = kind === "band" || kind === "candles"
     ? all.flatMap((point) => [point.low, point.high])

@@ -8,15 +8,16 @@ import { makeInteractive, onPoint, pointAt } from "./axis.js";
 import { announce, closeMenu, make, render, toggleGroup } from "./dom.js";
 import { Editor } from "./editor.js";
 import { guessKeyAttribute } from "./defaults.js";
-import { seriesColor, valueTrack, watermarkLine } from "./plot.js";
+import { valueTrack, watermarkLine } from "./plot.js";
 import { toRangeParams } from "./range.js";
+import { SeriesPalette, isChangeShown, renderScaleSwitch, seriesLabel } from "./series.js";
 import { VirtualTable } from "./virtual_table.js";
 import { FUNCTIONS, KEYWORDS, inlineParameters, tokenize, usedParameters } from "./sql.js";
-import { formatTimestamp } from "./time.js";
+import { formatIsoTime, formatTimestamp, parseIsoTime } from "./time.js";
 import { autoWindow } from "./windows.js";
 import { formatDuration, formatNumber, makeColumnFormatter, pluralize } from "./format.js";
 
-const MAX_ROWS = 10_000, HISTORY_SIZE = 30, SERIES = 8, WINDOWS = 120, FORMATS = ["csv", "parquet", "arrow"];
+const MAX_ROWS = 10_000, HISTORY_SIZE = 30, WINDOWS = 120, FORMATS = ["csv", "parquet", "arrow"];
 const TIME = /^\d{4}-\d\d-\d\d(?:T\d\d:\d\d(?::\d\d(?:\.\d+)?)?(?:Z|[+-]\d\d:\d\d)?)?$/;
 const UNITS = { ms: "milliseconds", s: "seconds", m: "minutes", h: "hours", d: "days" };
 
@@ -47,8 +48,8 @@ function classifyColumns(rows) {
 }
 
 export function open({ own, tracks, below }, onFail) {
-  let context = null, result = null, running = null, unsubscribe = null;
-  const keyRequest = new LatestRequest(), editor = new Editor({ text: view.sql ?? "", getCompletions, run });
+  let context = null, result = null, running = null, unsubscribe = null, topicName = null, example = "", executed = null, plotted = "";
+  const palette = new SeriesPalette(), keyRequest = new LatestRequest(), editor = new Editor({ text: view.sql ?? "", getCompletions, run });
   const problem = make("p.refusal", { role: "alert" }), buttons = make("div.line"), summary = make("div.line"), grid = make("div.panel.table");
   const rows = new VirtualTable(grid, { label: "result rows", rowAt: (n) => result?.rows[n] ?? null });
   own.replaceChildren(editor.node, problem, buttons);
@@ -80,6 +81,7 @@ export function open({ own, tracks, below }, onFail) {
   async function execute(text) {
     running?.abort();
     const current = (running = new AbortController());
+    executed = { text, span: `${context.span}` };
     problem.textContent = "";
     drawButtons();
     const start = performance.now(), body = { q: text, params: usedParameters(text, bounds()) };
@@ -111,20 +113,26 @@ export function open({ own, tracks, below }, onFail) {
       make("span.quiet", {}, "$from and $to are the selected time range"), running && make("span.tag", {}, "running…"));
   }
 
+  const plotKey = () => `${context.span} ${context.axis.width} ${view.col} ${view.scale}`;
+
   function drawPlot() {
+    plotted = plotKey();
     const time = result.kinds.find(({ kind }) => kind === "time"), numbers = result.kinds.filter(({ kind }) => kind === "number").map(({ name }) => name);
     if (!time || !numbers.length) return tracks.replaceChildren();
     const shown = numbers.includes(view.col) ? view.col : numbers[0], group = result.kinds.find(({ kind }) => kind === "text")?.name;
-    const points = result.rows.filter((row) => row[time.name] !== null && row[shown] !== null).map((row) => ({ at: Date.parse(row[time.name].includes("T") && !/Z|[+-]\d\d:\d\d$/.test(row[time.name]) ? `${row[time.name]}Z` : row[time.name]), value: row[shown], group: group && row[group] }));
-    const names = [...new Set(points.map((point) => point.group))].slice(0, SERIES), { axis } = context;
-    const series = names.map((name, index) => ({ name, color: seriesColor(index), points: points.filter((point) => point.group === name && point.at >= axis.span[0] && point.at < axis.span[1]).sort((a, b) => a.at - b.at) }));
-    const chart = valueTrack(axis, { series, kind: "lines", name: `${shown} over time; use the arrow keys to move` });
+    const { axis } = context, toGroup = (value) => (typeof value === "object" && value !== null ? JSON.stringify(value) : value ?? null);
+    const points = result.rows.filter((row) => typeof row[shown] === "number").map((row) => ({ at: parseIsoTime(row[time.name]), value: row[shown], group: toGroup(row[group]) }))
+      .filter(({ at }) => at >= axis.span[0] && at < axis.span[1]).sort((a, b) => a.at - b.at);
+    const groups = Map.groupBy(points, (point) => point.group), sizes = new Map([...groups].map(([name, some]) => [name, some.length]));
+    const series = palette.assign(group, `${result.text} ${view.from} ${view.to}`, sizes).map((one) => ({ ...one, points: groups.get(one.name) }));
+    const chart = valueTrack(axis, { series, kind: "lines", isChange: isChangeShown(series), name: `${shown} over time; use the arrow keys to move` });
     chart.append(watermarkLine(axis, context.watermark.watermark, chart.getAttribute("height")) || "");
     makeInteractive(chart, axis, { pick: (span) => updateView(toRangeParams(span)) });
     const readout = make("span.readout.right");
     render(tracks, make("div.panel.joins", {}, make("div.line.legend", {},
       numbers.length > 1 && toggleGroup("column", numbers.map((one) => [one, one]), shown, (col) => updateView({ col })),
-      group && series.map((one) => make("span.series", { style: { "--color": one.color } }, String(one.name))), readout), chart));
+      group && series.map((one) => make("span.series", { style: { "--color": one.color } }, seriesLabel(one.name))),
+      groups.size > series.length && make("span.quiet", {}, `and ${formatNumber(groups.size - series.length)} more`), renderScaleSwitch(series), readout), chart));
     unsubscribe?.();
     unsubscribe = onPoint((ms) => {
       const near = series.flatMap((one) => {
@@ -148,8 +156,8 @@ export function open({ own, tracks, below }, onFail) {
     const cell = ({ name, kind }) => {
       const format = kind === "number" ? makeColumnFormatter(result.rows.map((row) => row[name]).filter((value) => typeof value === "number")) : null;
       return {
-        name, isRight: kind === "number",
-        text: (row) => (row[name] === null ? "" : format && typeof row[name] === "number" ? format(row[name]) : kind === "time" && row[name].includes("T") ? formatTimestamp(Date.parse(row[name])) : typeof row[name] === "object" ? JSON.stringify(row[name]) : String(row[name])),
+        name, isRight: kind === "number", width: kind === "time" ? `minmax(${result.rows.slice(0, 200).reduce((max, row) => Math.max(max, formatIsoTime(String(row[name])).length), name.length) * 0.58}rem, 1fr)` : undefined,
+        text: (row) => (row[name] === null ? "" : format && typeof row[name] === "number" ? format(row[name]) : kind === "time" && typeof row[name] === "string" ? formatIsoTime(row[name]) : typeof row[name] === "object" ? JSON.stringify(row[name]) : String(row[name])),
       };
     };
     rows.show({ count: result.rows.length, empty: "No rows.", columns: result.kinds.map(cell) });
@@ -157,19 +165,21 @@ export function open({ own, tracks, below }, onFail) {
 
   return {
     async refresh(found) {
-      const isFirst = !context, key = (one) => one && `${one.span} ${one.axis.width} ${view.col}`, hasChanged = key(context) !== key(found);
+      const isFirst = !context;
       context = found;
-      if (isFirst) {
-        editor.text = view.sql || exampleQuery(context, await guessKeyAttribute(keyRequest, context));
+      // Selecting another topic must not discard text that is neither the example nor in the history.
+      const isOtherTopic = topicName !== view.topic && (editor.text === example || history.all.includes(editor.text.trim()));
+      topicName = view.topic;
+      if (isFirst || isOtherTopic) {
+        const text = view.sql || (example = exampleQuery(found, await guessKeyAttribute(keyRequest, found)));
+        if (context.topic.name !== found.topic.name) return;
+        editor.text = text;
         drawButtons();
         // Run the linked or example query at once. This is safe because statements are read-only.
         if (view.sql) run();
-        else if (context.count) execute(editor.text);
-      } else if (result && hasChanged) {
-        const usesRange = Object.keys(usedParameters(result.text, bounds())).length > 0;
-        if (usesRange && !running) run();
-        else drawPlot();
-      }
+        else if (context.count || !isFirst) execute(editor.text);
+      } else if (result && !running && executed.span !== `${context.span}` && Object.keys(usedParameters(executed.text, bounds())).length > 0) execute(executed.text);
+      else if (result && plotted !== plotKey()) drawPlot();
     },
     close() {
       running?.abort();

@@ -4,7 +4,7 @@ import { callApi, topicPath } from "./api.js";
 import { updateView, view } from "./url_state.js";
 import { make, render, toggleGroup } from "./dom.js";
 import { addCondition, literal } from "./filter.js";
-import { formatTimestamp, toTimeParam } from "./time.js";
+import { formatEpoch, formatTimestamp, getTimeUnit, toTimeParam } from "./time.js";
 import { pluralize } from "./format.js";
 
 const SHOWN_MAX = 100_000;
@@ -22,9 +22,12 @@ export async function fetchRecord(topic, target, signal) {
   return rows[0] ? { ...rows[0], ...marks.rows[0] } : null;
 }
 
+/** Keep each number as it is written, since JavaScript would round large ids and nanosecond timestamps. */
+const keepDigits = (_, value, context) => (typeof value === "number" && context?.source ? JSON.rawJSON(context.source) : value);
+
 function pretty(text) {
   try {
-    return JSON.stringify(JSON.parse(text), null, 2);
+    return JSON.stringify(JSON.parse(text, keepDigits), null, 2);
   } catch {
     return text;
   }
@@ -46,11 +49,12 @@ export function fetchCommands(topic, record, kafka) {
 function fields(topic, record) {
   const names = Object.keys(topic.columns ?? {}).filter((name) => name in record);
   return names.map((name) => {
-    const value = record[name];
+    // An integer beyond 2^53 arrives as a string, but must not be quoted in a condition.
+    const kind = topic.columns[name], unit = getTimeUnit(kind), value = typeof record[name] === "string" && (unit || kind === "long") ? BigInt(record[name]) : record[name];
     const filter = (sign, text) => make("button", {
       type: "button", title: `only where ${name} ${text} ${value}`, "aria-label": `${name} ${text} ${value}`, onclick: () => updateView({ where: addCondition(view.where ?? "", name, sign, value), rec: "" }),
     }, sign === "=" ? "=" : "≠");
-    return [make("dt", {}, name), make("dd", {}, value === null ? make("span.quiet", {}, "null") : literal(value),
+    return [make("dt", {}, name), make("dd", {}, value === null ? make("span.quiet", {}, "null") : unit ? formatEpoch(value, unit) : literal(value),
       value !== null && make("span.joined.small", {}, filter("=", "is"), filter("!=", "is not")))];
   });
 }

@@ -6,6 +6,7 @@
 //   every 2 s and after every change of the view, and `close()` at the end. The optional `list()` returns
 //   {title, items, empty}, which replaces the topics in the sidebar, and the optional `heading` replaces the title.
 // - `isStandalone = true` and `name`, if the screen needs no topic and no time axis. Only `own` and `below` are visible.
+// - `isCatalogOnly = true`, if the screen needs a topic, but neither its records nor the time axis.
 //
 // `tab` names the entry of the navigation bar that is marked for a screen without an entry of its own.
 
@@ -16,6 +17,7 @@ export const SCREENS = {
   groups: { title: "Groups", load: () => import("./groups.js") },
   cluster: { title: "Cluster", load: () => import("./cluster.js") },
   apps: { title: "Apps", load: () => import("./apps.js") },
+  manage: { title: "Manage", load: () => import("./manage.js") },
   load: { title: "New topic", tab: "", load: () => import("./load.js") },
 };
 

@@ -2,9 +2,10 @@
 
 import { updateView, view } from "./url_state.js";
 import { byId, make } from "./dom.js";
+import { TABS } from "./screens.js";
 
 const KEYS = [
-  ["1 … 6", "switch screens"], ["t", "choose the range"], ["[ ]", "earlier, later"], ["+ -", "zoom in, out"], ["0", "all time"],
+  [`1 … ${TABS.length}`, "switch screens"], ["t", "choose the range"], ["[ ]", "earlier, later"], ["+ -", "zoom in, out"], ["0", "all time"],
   ["/", "find and filter"], ["l", "live tail"], ["↑ ↓", "move through the records; Esc closes a record"], ["← →", "move along a chart, announced to screen readers"], ["?", "this list"],
 ];
 const areEnabled = () => localStorage.getItem("keys") !== "off";
@@ -18,11 +19,11 @@ export function showHelp() {
   byId("help").showModal();
 }
 
-export function listenToKeys(screens) {
+export function listenToKeys() {
   addEventListener("keydown", (event) => {
     if (event.key === "Escape" && !document.querySelector(":popover-open, dialog[open]")) return document.querySelector('[data-key="close the record"]')?.click();
     if (!areEnabled() || event.ctrlKey || event.metaKey || event.altKey || event.target.closest("input, textarea, select, dialog")) return;
-    const screen = screens[Number(event.key) - 1], target = document.querySelector(`#main [data-key="${CSS.escape(event.key)}"]:not(:disabled)`);
+    const screen = TABS[Number(event.key) - 1], target = document.querySelector(`#main [data-key="${CSS.escape(event.key)}"]:not(:disabled)`);
     if (event.key === "?") showHelp();
     else if (event.key === "0") updateView({ from: "all", to: "" });
     else if (event.key === "l") updateView({ tail: view.tail ? "" : "1", rec: "" });

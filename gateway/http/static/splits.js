@@ -1,7 +1,7 @@
 // The Splits screen: a topic's time splits, the write splits of each partition, their leaders and their replicas.
 
 import { updateView } from "./url_state.js";
-import { LatestRequest, callApi } from "./api.js";
+import { LatestRequest, callApi, unlessForbidden } from "./api.js";
 import { makeInteractive, onPoint, pointAt, track } from "./axis.js";
 import { confirmAction } from "./confirm.js";
 import { announce, make, makeSvg, render } from "./dom.js";
@@ -9,6 +9,7 @@ import { leadersPanel } from "./leaders.js";
 import { watermarkLine } from "./plot.js";
 import { toRangeParams } from "./range.js";
 import { formatReplicaLag, renderReplicas } from "./replicas.js";
+import { consoleUrl } from "./sidebar.js";
 import { VirtualTable } from "./virtual_table.js";
 import { HOUR, MINUTE, day, formatClock, formatTimestamp, toTimeParam } from "./time.js";
 import { autoWindow } from "./windows.js";
@@ -36,7 +37,8 @@ const describeSplit = (split) => `${splitName(split)}, ${STATES[split.state]}: $
 
 function splitBars(axis, splits) {
   return splits.filter((split) => split.to > axis.span[0] && split.from < axis.span[1]).map((split) => {
-    const left = axis.clampedX(split.from), width = Math.max(2, axis.clampedX(split.to) - left - 1), label = `${split.number} · ${formatCompact(split.count)}`;
+    const left = axis.clampedX(split.from), width = Math.max(2, axis.clampedX(split.to) - left - 1), full = `split ${split.number} · ${pluralize(split.count, "event")}`;
+    const label = width > full.length * 7.5 ? full : `${split.number} · ${formatCompact(split.count)}`;
     return [
       makeSvg(`rect.${split.state}`, { x: left.toFixed(1), y: TOP, width: width.toFixed(1), height: BAR, rx: 2 }, makeSvg("title", {}, describeSplit(split))),
       width > Math.max(MIN_LABEL_WIDTH, label.length * 7.5) && makeSvg("text.inside", { x: left + 7, y: TOP + 15 }, label),
@@ -50,7 +52,7 @@ function partBars(axis, rows, parts, begin) {
   return parts.map((part, position) => {
     const bottom = TOP + BAR + GAP + (position + 1) * ROW;
     return [
-      makeSvg("text", { x: axis.clampedX(axis.span[0]) - 8, y: bottom - 6, "text-anchor": "end" }, `part ${part}`),
+      makeSvg("text", { x: axis.clampedX(axis.span[0]) - 8, y: bottom - 6, "text-anchor": "end" }, `p${part}`),
       rows.filter((row) => row._partition === part && row.count > 0).map((row) => {
         const left = axis.clampedX(Math.max(begin, row.window_start)), height = Math.max(1.5, (ROW - 6) * row.count / max);
         return makeSvg("rect.count", { x: left.toFixed(1), y: (bottom - height).toFixed(1), width: Math.max(1, axis.clampedX(row.window_end) - left).toFixed(1), height: height.toFixed(1) });
@@ -85,14 +87,14 @@ export function open({ own, tracks, below }) {
     if (renderKey === bar.dataset.look) return;
     bar.dataset.look = renderKey;
     if (!last || last.state !== "open") return render(bar);
-    const due = last.opened_ms + Number(topic.configs["split.ms"] ?? SPLIT_MS), leaderNode = cluster.nodes.find((one) => one.node_id === leader);
+    const due = last.opened_ms + Number(topic.configs?.["split.ms"] ?? SPLIT_MS), leaderNode = cluster.nodes.find((one) => one.node_id === leader);
     const isHere = leader === cluster.node_id, label = `Seal split ${last.number} now`;
     render(bar,
       mayAlter && last.count > 0 && (isHere || !leaderNode
         ? make("button", { type: "button", "data-key": "seal", onclick: () => confirmSeal(context, last) }, label)
-        : make("a", { href: `${location.protocol}//${leaderNode.http}/${location.hash}` }, `Seal split ${last.number} on its leader, node ${leader}`)),
+        : make("a", { href: consoleUrl(leaderNode) }, `Seal split ${last.number} on its leader, node ${leader}`)),
       // A split of a topic without a schema is sealed only on request.
-      make("span.quiet", {}, last.count === 0 ? `Split ${last.number} is open, and has no events yet.` : topic.schema && due > now
+      make("span.quiet", {}, last.count === 0 ? `Split ${last.number} is open, and has no events yet.` : topic.schema && topic.configs && due > now
         && `${mayAlter ? "Otherwise it" : `Split ${last.number}`} closes at ${day(due) === day(now) ? formatClock(due) : formatTimestamp(due)}, in ${formatDuration(due - now)}, or when it is full.`));
   }
 
@@ -104,7 +106,7 @@ export function open({ own, tracks, below }) {
     const pick = (span) => updateView(toRangeParams(span)), at = (ms) => all.find((one) => one.from <= ms && ms < one.to);
     const chart = track(axis, height, "time splits; arrow keys move between splits, and Enter zooms in on one",
       axis.grid(height), isLive && makeSvg("rect.live-part", { x: axis.clampedX(begin), y: TOP + BAR + 4, width: axis.right - axis.clampedX(begin), height: height - TOP - BAR - 4 }),
-      makeSvg("text", { x: axis.clampedX(axis.span[0]) - 8, y: TOP + 15, "text-anchor": "end" }, "by time"), splitBars(axis, all), isLive && partBars(axis, counts, shown, begin),
+      makeSvg("text", { x: axis.clampedX(axis.span[0]) - 8, y: TOP + 15, "text-anchor": "end" }, "splits"), splitBars(axis, all), isLive && partBars(axis, counts, shown, begin),
       watermarkLine(axis, watermark.watermark, height));
     chart.setAttribute("data-key", "time splits");
     const step = () => axis.length / Math.max(20, all.filter((one) => one.to > axis.span[0] && one.from < axis.span[1]).length);
@@ -120,6 +122,7 @@ export function open({ own, tracks, below }) {
     const names = new Map([...Map.groupBy(found.partitions, (one) => one.shard_id)].map(([shard, of]) => [shard, `shard ${shard}, partition ${of.map((one) => one.partition).join(", ")}`]));
     render(tracks, make("div.panel.joins", {}, make("div.line.legend", {}, make("h3", {}, "Time splits"),
       ["historic", "sealing", "open"].map((state) => make("span.key", { style: { "--color": `var(--${state})` } }, state === "historic" ? "sealed" : state)),
+      isLive && make("span.quiet", {}, "p0, p1, …: unsealed events per partition"),
       sealing.length > 0 && make("span.tag.warns", {}, `${pluralize(sealing.length, "split")} being written to Parquet`),
       isLive && parts.length > shown.length && make("span.quiet", {}, `${pluralize(parts.length - shown.length, "partition")} more, in the table`), readout), chart),
     leadersPanel(axis, { leaders: found.leaders, nodes: cluster.nodes, now, since: found.since_ms, names }));
@@ -129,7 +132,7 @@ export function open({ own, tracks, below }) {
     { name: "partition", text: (row) => String(row.partition), width: "4.5rem" },
     { name: "shard", text: (row) => String(row.shard_id), width: "3rem" },
     { name: "leader", text: (row) => (row.leader_id < 0 ? "none" : `node ${row.leader_id}`), width: "4.5rem" },
-    { name: "replicas", text: (row) => row.replicas.map((one) => [one.node_id, formatReplicaLag(one)].filter(Boolean).join(" ")).join(", "), node: (row) => renderReplicas(row.replicas), width: "minmax(13rem, 2fr)" },
+    { name: "replicas", text: (row) => row.replicas.map((one) => [one.node_id, formatReplicaLag(one)].filter(Boolean).join(" ")).join(", "), node: (row) => renderReplicas(row.replicas), width: "minmax(11rem, 2fr)" },
     { name: "records", text: (row) => (row.high_watermark === null ? "–" : formatNumber(row.high_watermark - row.log_start)), isRight: true, width: "minmax(5rem, 1fr)" },
     { name: "newest event", text: (row) => (row.last_ms === null ? "–" : formatTimestamp(row.last_ms)), width: "13.5rem" },
     { name: "limits the watermark", text: (row) => (row.holds_watermark ? "yes, the slowest" : ""), isQuiet: true, width: "10.5rem" },
@@ -139,7 +142,7 @@ export function open({ own, tracks, below }) {
     const live = layOutSplits(splits).filter((one) => one.state !== "historic"), from = Math.max(axis.span[0], live[0]?.from ?? Infinity);
     if (!(from < axis.span[1])) return [];
     const params = new URLSearchParams({ from: toTimeParam(Math.floor(from)), to: toTimeParam(Math.ceil(axis.span[1])), every: autoWindow(axis.span, WINDOWS), agg: "count", by: "_partition" });
-    return (await countsRequest.run(`${path} ${params} ${state}`, (signal) => callApi(`${path}/aggregate?${params}`, { signal })))?.rows;
+    return countsRequest.run(`${path} ${params} ${state}`, async (signal) => (await unlessForbidden(callApi(`${path}/aggregate?${params}`, { signal })))?.rows ?? []);
   }
 
   return {

@@ -8,7 +8,8 @@ import { announce, make, render, select, toggleGroup, whenPointerReleased } from
 import { isCondition, onlyLate } from "./filter.js";
 import { countTrack, lateTrack, nonFinalArea, seriesColor, valueTrack, watermarkLine } from "./plot.js";
 import { isLive, toRangeParams } from "./range.js";
-import { MAX_SERIES, guessKeyAttribute, renderHint } from "./defaults.js";
+import { SeriesPalette, isChangeShown, renderScaleSwitch, seriesLabel } from "./series.js";
+import { guessKeyAttribute, renderHint } from "./defaults.js";
 import { RecordTable } from "./table.js";
 import { formatTimestamp, toTimeParam } from "./time.js";
 import { autoWindow, windowOptions } from "./windows.js";
@@ -24,15 +25,15 @@ const WINDOWS = { candles: 110, band: 240, lines: 240 }, MAX_POINT_EVENTS = 200,
 function selectAttribute(topic) {
   const numbers = Object.entries(topic.columns ?? {}).filter(([, kind]) => NUMBERS.has(kind)).map(([name]) => name);
   const summed = topic.aggregates.map((key) => topic.schema[key]?.split(" as ")[1] ?? key).filter((name) => numbers.includes(name));
-  const requested = view.show || (summed[0] ?? numbers[0] ?? "");
-  return { numbers, name: numbers.includes(requested) ? requested : "" };
+  return { numbers, name: view.show === "-" ? "" : numbers.includes(view.show) ? view.show : summed[0] ?? numbers[0] ?? "" };
 }
 
 const sumCounts = (rows) => rows.reduce((sum, row) => sum + row.count, 0);
 const filterParams = () => ({ ...(view.where ? { where: view.where } : {}), ...(view.find ? { find: view.find } : {}) });
 
 export function open({ own, tracks, below }, onFail) {
-  const request = new LatestRequest(), pointsRequest = new LatestRequest(), late = new LatestRequest(), keyRequest = new LatestRequest(), table = new RecordTable(below, onFail), attributes = new AttributePicker(), warnings = new TopicWarnings();
+  const request = new LatestRequest(), pointsRequest = new LatestRequest(), late = new LatestRequest(), keyRequest = new LatestRequest(), table = new RecordTable(below, onFail), attributes = new AttributePicker("Plot fields of the values"), warnings = new TopicWarnings();
+  const palette = new SeriesPalette();
   let drawn = null, by = "";
 
   const chartKind = () => (WINDOWS[view.as] ? view.as : by ? "lines" : "band");
@@ -95,17 +96,16 @@ export function open({ own, tracks, below }, onFail) {
   }
 
   /**
-   * Build one series per group, largest first. Only one is shown if the user selected it or the chart is not a line
+   * Build one series for each of the largest groups. Only one is shown if the user selected it or the chart is not a line
    * chart.
    */
-  function toSeries(points, rows) {
+  function toSeries({ path }, points, rows) {
     if (!by) return { series: [{ name: null, color: seriesColor(0), points }], groups: [] };
     const counts = new Map();
     for (const row of rows) counts.set(row[by], (counts.get(row[by]) ?? 0) + row.count);
-    const names = [...counts].sort((a, b) => b[1] - a[1]).map(([name]) => name), largest = names.slice(0, MAX_SERIES);
-    const all = largest.map((name, index) => ({ name, color: seriesColor(index), points: points.filter((point) => point.group === name) }));
+    const all = palette.assign(`${path} ${by}`, viewUrl({ rec: "", one: "" }), counts).map((one) => ({ ...one, points: points.filter((point) => point.group === one.name) }));
     const isOne = view.one || chartKind() !== "lines", one = all.find((series) => String(series.name) === view.one) ?? all[0];
-    return { series: isOne && one ? [one] : all, groups: all, more: names.length - largest.length };
+    return { series: isOne && one ? [one] : all, groups: all, more: counts.size - all.length };
   }
 
   function formatReadout(series, rows, name, ms) {
@@ -124,7 +124,7 @@ export function open({ own, tracks, below }, onFail) {
   }
 
   function draw(context, { rows, name, points, isSingle, late }) {
-    const { axis, watermark, range, bounds } = context, { series, groups, more } = toSeries(points, rows);
+    const { axis, watermark, range, bounds } = context, { series, groups, more } = toSeries(context, points, rows);
     const kind = isSingle ? "dots" : chartKind();
     const sums = by ? toWindows(rows, [-Infinity, Infinity]).reverse().map(({ from, to, count }) => ({ window_start: from, window_end: to, count })) : rows;
     const length = sums.length ? sums[0].window_end - sums[0].window_start : axis.length / 100;
@@ -135,7 +135,7 @@ export function open({ own, tracks, below }, onFail) {
     const readout = make("span.readout.right", {}, formatReadout(series, rows, name, null));
     const what = name ? `${name} over event time` : "events over time";
     const charts = [
-      name && valueTrack(axis, { series, kind, name: `${what}; arrow keys move between windows` }),
+      name && valueTrack(axis, { series, kind, isChange: kind === "lines" && isChangeShown(series), name: `${what}; arrow keys move between windows` }),
       !isSingle && countTrack(axis, sums, name ? null : `${what}; arrow keys move between windows`),
     ].filter(Boolean);
     // Show the watermark only if the range is live or some events are not final yet.
@@ -150,10 +150,10 @@ export function open({ own, tracks, below }, onFail) {
     const legend = groups.map((one) => make("button.series", {
       type: "button", "aria-pressed": String(series.includes(one)), style: { "--color": one.color }, "data-key": `group ${one.name}`,
       onclick: () => updateView({ one: view.one === String(one.name) ? "" : String(one.name) }),
-    }, one.name === null ? "none" : String(one.name)));
+    }, seriesLabel(one.name)));
     const hint = rows.length ? null : renderHint(context);
     if (hint) render(tracks, make("div.panel.joins", {}, hint));
-    else render(tracks, make("div.panel.joins", {}, make("div.line.legend", {}, legend, more > 0 && make("span.quiet", {}, `and ${formatNumber(more)} more`), readout), charts));
+    else render(tracks, make("div.panel.joins", {}, make("div.line.legend", {}, legend, more > 0 && make("span.quiet", {}, `and ${formatNumber(more)} more`), kind === "lines" && renderScaleSwitch(series), readout), charts));
     drawn.unsubscribe?.();
     drawn.unsubscribe = onPoint((ms) => {
       readout.textContent = formatReadout(series, rows, name, ms);
@@ -166,7 +166,9 @@ export function open({ own, tracks, below }, onFail) {
     async refresh(context) {
       const { path, topic, axis, state } = context;
       warnings.refresh(context);
-      const lines = view.by ? view.by.replace(/^-$/, "") : await guessKeyAttribute(keyRequest, context);
+      // The attribute in the URL may have been removed or renamed.
+      const isKnown = Object.hasOwn(topic.columns, view.by ?? "") || view.by?.startsWith("_");
+      const lines = view.by === NO_GROUPING ? "" : isKnown ? view.by : await guessKeyAttribute(keyRequest, context);
       if (lines === undefined) return;
       by = lines;
       whenPointerReleased(own, () => drawControls(context));
@@ -181,7 +183,7 @@ export function open({ own, tracks, below }, onFail) {
       }
       if (!response || !lateResponse) return;
       const count = sumCounts(response.rows), isSingle = name !== "" && count <= MAX_POINT_EVENTS;
-      const queryKey = [topic.name, Object.keys(topic.columns ?? {}), view.from, view.to, view.where, view.find, view.tail, view.late].join("\n");
+      const queryKey = [topic.topic_id, JSON.stringify(topic.declarations), view.from, view.to, view.where, view.find, view.tail, view.late].join("\n");
       const renderKey = `${key} ${axis.width} ${viewUrl({ rec: "" })}`;
       if (renderKey !== drawn?.renderKey) {
         drawn = { renderKey, unsubscribe: drawn?.unsubscribe, count };

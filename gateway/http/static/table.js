@@ -1,6 +1,6 @@
 // The table of records in the selected range, either as a fixed snapshot or as a live tail.
 
-import { updateView, view } from "./url_state.js";
+import { updateView, view, viewUrl } from "./url_state.js";
 import { downloadQuery, quoteName } from "./api.js";
 import { pointAt } from "./axis.js";
 import { closeMenu, make, render, toggleGroup } from "./dom.js";
@@ -8,12 +8,12 @@ import { bytesToText, drawRecord, fetchRecord } from "./record.js";
 import { RecordPager } from "./records.js";
 import { VirtualTable } from "./virtual_table.js";
 import { Tail } from "./tail.js";
-import { formatClockMs, formatTimestamp, zone } from "./time.js";
+import { formatClockMs, formatEpoch, formatTimestamp, getTimeUnit, zone } from "./time.js";
 import { countDecimals, formatNumber, pluralize } from "./format.js";
 
 const POSITION_COLUMNS = ["_ts", "_partition", "_offset"], FORMATS = ["csv", "json", "parquet", "arrow"], DAY_MS = 864e5, MAX_EXACT_DECIMALS = 6;
 const NUMBERS = new Set(["long", "double"]);
-const UNITS_PER_MS = new Map([["timestamp", 1], ["timestamp(us)", 1e3], ["timestamp(ns)", 1e6]]);
+const TIME_WIDTHS = { ms: "minmax(13rem, 1fr)", us: "minmax(15rem, 1fr)", ns: "minmax(16.75rem, 1fr)" };
 /** Create the tag for a record that arrived after the watermark had passed its timestamp. */
 const lateTag = () => make("span.tag.late-tag", {}, "late");
 const recordId = (row) => `${row._ts}-${row._partition}-${row._offset}`;
@@ -28,8 +28,8 @@ function shownColumns({ topic, span, watermark }, decimals) {
   const isOneDay = span[1] - span[0] < DAY_MS, kinds = Object.entries(topic.columns ?? {}), width = (isOneDay ? 8.5 : 13.5) + (watermark.late_count ? 2.5 : 0);
   const when = (row) => (isOneDay ? formatClockMs(row._ts) : formatTimestamp(row._ts));
   const cell = (name, kind) => ({
-    name, isRight: NUMBERS.has(kind),
-    text: (row) => (row[name] === null || row[name] === undefined ? "" : typeof row[name] === "number" && decimals.get(name) <= MAX_EXACT_DECIMALS ? row[name].toFixed(decimals.get(name)) : UNITS_PER_MS.has(kind) ? formatTimestamp(Math.floor(row[name] / UNITS_PER_MS.get(kind))) : String(row[name])),
+    name, isRight: NUMBERS.has(kind), width: TIME_WIDTHS[getTimeUnit(kind)],
+    text: (row) => (row[name] === null || row[name] === undefined ? "" : typeof row[name] === "number" && decimals.get(name) <= MAX_EXACT_DECIMALS ? row[name].toFixed(decimals.get(name)) : getTimeUnit(kind) ? formatEpoch(row[name], getTimeUnit(kind)) : String(row[name])),
   });
   const bytes = (name) => ({ name: name.slice(1), text: (row) => (bytesToText(row[name]) ?? "").slice(0, 500), width: name === "_value" ? "minmax(16rem, 4fr)" : undefined });
   return [
@@ -120,7 +120,7 @@ export class RecordTable {
       }, `${formatNumber(this.#lateCount)} late`),
       this.#isDisconnected && view.tail && make("span.tag.warns", {}, "waiting for the node"),
       this.#newer > 0 && make("button", { type: "button", "data-key": "newer", onclick: () => { this.#newer = 0; this.#rows.scrollToRow(0); this.#drawHeader(); } }, `${pluralize(this.#newer, "newer record")}`),
-      make("span.right", {}, tail),
+      make("a.right", { href: viewUrl({ screen: "manage", part: "produce", topic: topic.name }) }, "Produce a record"), tail,
       make("details.download", {}, make("summary", {}, "Download"),
         make("div.box", { onclick: closeMenu }, FORMATS.map((form) => make("a", { href: `/api/v1${path}/events?${params}&${downloadQuery(form)}`, download: `${topic.name}.${form}` }, form)))));
   }

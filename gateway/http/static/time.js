@@ -36,8 +36,8 @@ const offset = (ms) => (zone.isLocal ? new Date(ms).getTimezoneOffset() * MINUTE
 function splitTimestamp(ms) {
   const date = new Date(ms - offset(ms));
   if (Number.isNaN(date.getTime())) return [String(ms), ""];
-  const [day, formatClock] = date.toISOString().split("T");
-  return [day, formatClock.slice(0, -1)];
+  const [day, clock] = date.toISOString().split("T");
+  return [day, clock.slice(0, -1)];
 }
 
 export const day = (ms) => splitTimestamp(ms)[0];
@@ -45,6 +45,30 @@ export const formatClock = (ms) => splitTimestamp(ms)[1].slice(0, 8);
 export const formatClockMs = (ms) => splitTimestamp(ms)[1];
 export const minute = (ms) => `${day(ms)} ${formatClock(ms).slice(0, 5)}`.trim();
 export const formatTimestamp = (ms) => splitTimestamp(ms).join(" ").trim().replace(/\.000$/, "");
+
+/** Format a number of units since the epoch with all of its digits. Integers beyond 2^53 arrive as strings. */
+export function formatEpoch(value, unit = "ms") {
+  const digits = { us: 3, ns: 6 }[unit];
+  if (!digits || !/^-?\d+$/.test(value)) return formatTimestamp(Number(value) * ({ s: SECOND, us: 1e-3, ns: 1e-6 }[unit] ?? 1));
+  const scale = 10n ** BigInt(digits), rest = ((BigInt(value) % scale) + scale) % scale;
+  return splitTimestamp(Number((BigInt(value) - rest) / scale)).join(" ") + String(rest).padStart(digits, "0");
+}
+
+/** Return the unit of a type such as "timestamp(us)", or undefined if it is not a timestamp. */
+export function getTimeUnit(type) {
+  const found = /^timestamp(?:\((\w+)\))?/.exec(type);
+  return found ? found[1] ?? "ms" : undefined;
+}
+
+/** Parse an ISO time from a SQL result. A time without a zone is in UTC. */
+export const parseIsoTime = (text) => Date.parse(/T[\d:.]+$/.test(text) ? `${text}Z` : text);
+
+/** Format an ISO time from a SQL result with all of its digits. Any other text is returned as it is. */
+export function formatIsoTime(text) {
+  const ms = parseIsoTime(text), finer = /\.\d{3}(\d+)/.exec(text)?.[1];
+  if (!text.includes("T") || Number.isNaN(ms)) return text;
+  return Number(finer) ? splitTimestamp(ms).join(" ") + finer : formatTimestamp(ms);
+}
 
 /**
  * Format a timestamp as an API parameter. The API rejects numbers that look like seconds, so those (early 1970) are

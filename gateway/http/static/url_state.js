@@ -1,6 +1,8 @@
 // View state, stored in the URL so that links, the Back button and reloading restore it.
 
 const DEFAULTS = { screen: "stream", topic: "", from: "", to: "" };
+/** The parameters that refer to the selected topic, and so must not carry over to another one. */
+export const EMPTY_SELECTION = { from: "", to: "", where: "", find: "", show: "", as: "", by: "", one: "", per: "", scale: "", rec: "", tail: "", late: "", sql: "", col: "", group: "" };
 const listeners = new Set();
 
 /**
@@ -9,8 +11,13 @@ const listeners = new Set();
  */
 export const view = { ...DEFAULTS };
 
+function applyChanges(changes) {
+  const isOtherTopic = "topic" in changes && changes.topic !== view.topic;
+  return { ...view, ...(isOtherTopic ? EMPTY_SELECTION : {}), ...changes };
+}
+
 export function viewUrl(changes = {}) {
-  const { screen, ...rest } = { ...view, ...changes };
+  const { screen, ...rest } = applyChanges(changes);
   const params = new URLSearchParams(Object.entries(rest).filter(([, value]) => value !== "" && value !== null && value !== undefined));
   return `#/${screen}?${params}`;
 }
@@ -18,7 +25,7 @@ export function viewUrl(changes = {}) {
 /** Update the view state. With `isQuiet`, nothing is reloaded and no browser history entry is added. */
 export function updateView(changes, isQuiet = false) {
   const address = viewUrl(changes);
-  Object.assign(view, changes);
+  Object.assign(view, applyChanges(changes));
   if (address !== location.hash) history[isQuiet ? "replaceState" : "pushState"](null, "", address);
   if (!isQuiet) notify(Object.keys(changes).length > 0);
 }

@@ -41,6 +41,7 @@ def test_the_input_that_holds_the_watermark_is_named() -> None:
     (result,) = found["results"]
     assert (result["to"], result["row_count"], result["open_count"]) == ("topic comfort-5m", 1, 1)
     assert result["rows"] == [{"window_start": 0, "window_end": 100, "place": "roof", "count": 10}]
+    assert result["row_times"] == [99]
     assert result["open"] == [{"start": 100, "end": 200, "key": "roof", "count": 6}]
 
 

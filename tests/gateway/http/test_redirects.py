@@ -29,6 +29,18 @@ def test_a_query_is_redirected_to_a_node_that_has_the_topic(path: str) -> None:
     assert response.headers["location"].startswith("http://other:")
 
 
+def test_partitions_are_listed_without_a_replica_on_request(monkeypatch: pytest.MonkeyPatch) -> None:
+    def reject() -> None:
+        raise NotReplicatedHereError("topic 't'", (8,))
+
+    api, path = make_api(OTHER), f"{API}/topics/t/partitions"
+    monkeypatch.setattr(api.stream, "watermark", reject)
+    assert get(path, "", api).status == 307
+    rows = get(path, "redirect=false", api).json()["partitions"]
+    assert [(one["leader_id"], one["last_ms"]) for one in rows] == [(7, None)] * 3
+    assert_problem(get(path, "redirect=no", api), 400, "true or false")
+
+
 def test_a_query_is_a_problem_if_no_node_is_known_to_have_the_topic() -> None:
     api = make_api()
     api.stream.rejection = NotReplicatedHereError("topic 't'", (8,))

@@ -1,0 +1,54 @@
+"""GET /topics/{topic}/configs: every setting of a topic with its default, as Kafka's DescribeConfigs returns them."""
+
+from collections.abc import Awaitable, Callable
+
+import msgspec
+from starlette.requests import Request
+from starlette.responses import Response
+
+from sharding.api.configs import ConfigEntry
+from sharding.api.node import NodeApi
+from sharding.topics.configs import TOPIC_SETTINGS
+
+
+class TopicConfig(msgspec.Struct):
+    """A topic setting. `default` applies after a reset, and is null if there is none or it depends on other settings.
+
+    A setting without `has_effect` is accepted only for compatibility with Kafka.
+    """
+
+    name: str
+    value: str | None
+    default: str | None
+    is_default: bool
+    is_read_only: bool
+    has_effect: bool
+    type: str
+    documentation: str
+
+
+class TopicConfigsAnswer(msgspec.Struct):
+    configs: list[TopicConfig]
+
+
+def topic_configs_handler(node: NodeApi) -> Callable[[Request], Awaitable[Response]]:
+    async def list_configs(request: Request) -> Response:
+        entries = node.topic_admin.topic_configs(node.topics.get(request.path_params["topic"]))
+        body = TopicConfigsAnswer([_describe(entry) for entry in entries])
+        return Response(msgspec.json.encode(body), media_type="application/json")
+
+    return list_configs
+
+
+def _describe(entry: ConfigEntry) -> TopicConfig:
+    setting = TOPIC_SETTINGS.get(entry.name)
+    return TopicConfig(
+        name=entry.name,
+        value=entry.value,
+        default=entry.value if entry.is_default else entry.broker_value,
+        is_default=entry.is_default,
+        is_read_only=entry.is_read_only,
+        has_effect=setting is not None and setting.has_effect,
+        type=entry.kind,
+        documentation=entry.documentation,
+    )

@@ -1,0 +1,111 @@
+// Lists, changes and resets the settings of a topic.
+
+import { updateView } from "./url_state.js";
+import { LatestRequest, callApi } from "./api.js";
+import { confirmAction, showFormDialog } from "./confirm.js";
+import { make, render } from "./dom.js";
+import { formatBytes, formatDuration } from "./format.js";
+import { choiceInput, dataTable, field, textInput } from "./forms.js";
+
+const LONG_MAX = "9223372036854775807", RESTORE_NAMES = ["restoring", "restore.id"];
+
+/** Return a duration or size in larger units, or "" if the value is clear as it is. */
+function explainValue(name, value) {
+  if (value === LONG_MAX || (value === "-1" && name.includes("retention"))) return "unlimited";
+  if (!/^\d{4,}$/.test(value)) return "";
+  return name.endsWith(".ms") ? formatDuration(Number(value)) : name.endsWith(".bytes") ? formatBytes(Number(value)) : "";
+}
+
+function formatValue(name, value) {
+  const explained = explainValue(name, value);
+  return value === null ? "not set" : value === "" ? "empty" : explained ? `${value} (${explained})` : value;
+}
+
+/** Return the data that is deleted once a setting has this value, or null if the value deletes nothing. */
+function describeLoss(name, value) {
+  const limit = explainValue(name, value) || `${value} ${name.endsWith(".ms") ? "ms" : "bytes"}`, isLimit = /^\+?\d+$/.test(value) && value !== LONG_MAX;
+  if (name.startsWith("history.retention.") && value === "-2") return `Parquet files will be deleted according to ${name.replace("history.", "")}.`;
+  if (name === "cleanup.policy") {
+    return [value.includes("compact") && "Compaction will delete all but the newest record of each key.", value.includes("delete") && "Retention will delete old records, even the newest record of a key."].filter(Boolean).join(" ") || null;
+  }
+  const losses = {
+    "retention.ms": `Records older than ${limit} will be deleted, also from the Parquet files unless history.retention.ms keeps them.`,
+    "retention.bytes": `The oldest records of each partition that exceeds ${limit} will be deleted, also from the Parquet files unless history.retention.bytes keeps them.`,
+    "history.retention.ms": `Parquet files with events older than ${limit} will be deleted.`,
+    "history.retention.bytes": `The oldest Parquet files will be deleted once they exceed ${limit} per partition.`,
+    "delete.retention.ms": `If the topic is compacted, tombstones older than ${limit} will be deleted.`,
+  };
+  return (isLimit && losses[name]) || null;
+}
+
+const IRREVERSIBLE = "Changing the setting back does not restore deleted data.";
+
+async function save(path, name, value) {
+  await callApi(path, { method: "PATCH", body: { configs: { [name]: value } } });
+  return value === null ? `${name} was reset.` : `${name} was changed.`;
+}
+
+async function change(path, { name, value, type, documentation, default: fallback }) {
+  const explained = make("span"), explain = () => { explained.textContent = explainValue(name, input.value.trim()); };
+  const input = type === "boolean" ? choiceInput(["true", "false"]) : textInput({ oninput: explain });
+  input.value = (type === "boolean" ? value?.toLowerCase() : value) ?? "";
+  explain();
+  const read = () => input.value.trim(), run = () => save(path, name, read());
+  const isSubmitted = await showFormDialog({ title: `Change ${name}`, action: "Save", run: () => describeLoss(name, read()) !== null || run() },
+    make("p", {}, documentation), field("value", input, explained), fallback !== null && make("p.quiet", {}, `The default is ${formatValue(name, fallback)}.`));
+  const loss = isSubmitted && describeLoss(name, read());
+  if (loss) await confirmAction({ title: `Set ${name} to ${read()}?`, text: [loss, IRREVERSIBLE], action: "Change setting", run });
+  updateView({});
+}
+
+async function reset(path, { name, value, default: fallback }) {
+  const loss = fallback !== null && describeLoss(name, fallback);
+  await confirmAction({
+    title: `Reset ${name}?`, action: "Reset", run: () => save(path, name, null),
+    text: [`The value ${formatValue(name, value)} will be replaced by the default${fallback === null ? "" : `, ${formatValue(name, fallback)}`}.`, loss, loss && IRREVERSIBLE],
+  });
+  updateView({});
+}
+
+export function openSettings({ path }) {
+  const request = new LatestRequest(), table = make("div");
+  const search = textInput({ type: "search", placeholder: "Search settings", "aria-label": "search settings", "data-key": "/", oninput: draw });
+  const inactive = make("input", { type: "checkbox", onchange: draw });
+  const controls = make("div.controls", {}, search, make("label", {}, inactive, " show Kafka settings that have no effect"));
+  let configs = [], drawn = "";
+
+  const button = (text, one, run) => make("button", { type: "button", "aria-label": `${text} ${one.name}`, "data-key": `${text} ${one.name}`, onclick: () => run(path, one) }, text);
+  const columns = [
+    { name: "setting", cell: (one) => [one.name, make("small", {}, one.documentation)] },
+    {
+      name: "value", cell: ({ name, value, is_default: isDefault, has_effect: hasEffect }) => [
+        make(isDefault ? "span" : "b", {}, value === LONG_MAX ? "unlimited" : formatValue(name, value)), " ", isDefault && make("span.tag", {}, "default"), " ", !hasEffect && make("span.tag.warns", {}, "no effect")],
+    },
+    { name: "", isRight: true, cell: (one) => [!one.is_default && button("Reset", one, reset), button("Change", one, change)] },
+  ];
+
+  function draw() {
+    const text = search.value.trim().toLowerCase();
+    // The read-only settings hold the schema, which the Attributes part shows.
+    const isListed = (one) => !one.is_read_only && (!one.is_default || (!RESTORE_NAMES.includes(one.name) && (one.has_effect || inactive.checked)));
+    const rows = configs.filter((one) => isListed(one) && `${one.name} ${one.documentation}`.toLowerCase().includes(text)).sort((a, b) => a.is_default - b.is_default);
+    if (drawn === (drawn = JSON.stringify(rows))) return;
+    render(table, dataTable("settings", columns, rows, "No setting matches."));
+  }
+
+  return {
+    node: make("div.block.settings", {}, controls, table),
+    async refresh({ topic }) {
+      // The topic has no `configs` if the user may not read them.
+      controls.hidden = topic.configs === null;
+      if (topic.configs === null) {
+        drawn = "";
+        return render(table, make("p", {}, `Permission denied. Viewing the settings requires the DescribeConfigs permission on topic ${topic.name}.`));
+      }
+      const found = await request.run(JSON.stringify(topic.configs), (signal) => callApi(`${path}/configs`, { signal }));
+      if (!found) return undefined;
+      ({ configs } = found);
+      return draw();
+    },
+  };
+}

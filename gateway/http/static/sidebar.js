@@ -1,0 +1,94 @@
+// The sidebar: the topics with their search box, or a screen's own list, and the nodes of the cluster.
+
+import { EMPTY_SELECTION, updateView, viewUrl } from "./url_state.js";
+import { byId, make, render, select } from "./dom.js";
+import { formatCompact, formatNumber, pluralize } from "./format.js";
+
+const COMPACT_COUNT_MIN = 1e7, TOPICS_SHOWN_MAX = 500;
+
+// A partition has no offsets if this node has no replica of it.
+export const countRecords = (topic) => topic.offsets.reduce((sum, ends) => sum + (ends ? ends[1] - ends[0] : 0), 0);
+export const hasAllReplicas = (topic) => !topic.offsets.includes(null);
+
+/** Return whether a topic belongs to Timesplit, to a Kafka tool, or to the state or leader election of a cep app. */
+export const isInternal = ({ name }) => /^_|^timesplit\.apps$|-cep-.+-states$|-__assignor-__leader$/.test(name);
+
+/** Return the address of the current view in another node's console. */
+export const consoleUrl = (node) => `${location.protocol}//${node.http}/${location.hash}`;
+
+let shown = null, isInternalOpen = false;
+
+// These elements are never replaced, so that the list can change while the user types.
+const heading = make("h2"), lists = make("div.lists"), search = make("input", {
+  type: "search", placeholder: "Search topics", "aria-label": "search topics", spellcheck: "false", autocomplete: "off", autocapitalize: "none",
+  oninput: () => drawSidebar(...shown),
+  onkeydown: (event) => { if (event.key === "Enter") lists.querySelector(".list button")?.click(); },
+});
+
+function listTopics({ topics, topic }, isStandalone) {
+  const text = search.value.trim().toLowerCase(), found = topics.filter((one) => one.name.toLowerCase().includes(text));
+  const toItem = (one) => {
+    const count = countRecords(one), isChosen = one === topic, isKnown = hasAllReplicas(one);
+    return {
+      name: one.name, isChosen, note: !isKnown ? "–" : count < COMPACT_COUNT_MIN ? formatNumber(count) : formatCompact(count),
+      title: isKnown ? pluralize(count, "record") : "stored on other nodes", pick: () => updateView({ ...EMPTY_SELECTION, topic: one.name, ...(isStandalone ? { screen: "stream" } : {}) }),
+    };
+  };
+  const limit = (some) => some.filter((one, index) => index < TOPICS_SHOWN_MAX || one === topic).map(toItem);
+  const items = limit(found.filter((one) => !isInternal(one))), internal = limit(found.filter(isInternal));
+  return { title: "Topics", items, internal, omitted: found.length - items.length - internal.length, empty: text ? (found.length ? "" : "No topic matches.") : "none yet" };
+}
+
+function renderList(title, id, items) {
+  return make("ul.list", { id }, items.map((one) => make("li", {}, make("button", {
+    type: "button", "aria-current": String(one.isChosen), "data-key": `${title} ${one.name}`, onclick: one.pick,
+  }, make("span", { title: one.name }, one.name), make("small", { title: one.title }, one.note)))));
+}
+
+/** Render the drop-down that replaces the list on a phone. */
+function renderDropDown(title, items) {
+  const pick = (key) => { document.activeElement.blur(); items[key]?.pick(); }, chosen = items.findIndex((one) => one.isChosen);
+  const options = items.map((one, key) => [String(key), one.note ? `${one.name} · ${one.note}` : one.name]);
+  return make("div.pick", {}, select(title, options.concat(chosen < 0 ? [["-1", title]] : []), String(chosen), pick));
+}
+
+function renderInternal(items) {
+  const isOpen = isInternalOpen || search.value.trim() !== "" || items.some((one) => one.isChosen);
+  const toggle = () => { isInternalOpen = !isOpen; drawSidebar(...shown); };
+  return [make("button.bare.fold", { type: "button", "aria-expanded": String(isOpen), "data-key": "internal topics", onclick: toggle }, `Internal topics (${formatNumber(items.length)})`),
+    isOpen && renderList("Topics", "internal-topics", items)];
+}
+
+function renderNodes({ nodes, shards, node_id: ownId }) {
+  const renderNode = (one) => {
+    const led = shards.filter((shard) => shard.leader_id === one.node_id).length, name = `node ${one.node_id}`;
+    return make(one.is_live ? "li" : "li.down", {}, one.node_id === ownId ? make("strong", {}, name) : make("a", { href: consoleUrl(one) }, name),
+      make("small", {}, !one.is_live ? "down" : shards.length > 0 && `leads ${pluralize(led, "shard")}`));
+  };
+  return [make("h2", {}, "Nodes"), make("ul", { id: "nodes" }, nodes.map(renderNode))];
+}
+
+/** Draw the sidebar. `list` is the screen's own list, if it has one. */
+export function drawSidebar(context, { list, isStandalone = false } = {}) {
+  shown = [context, { list, isStandalone }];
+  const { cluster, frame, topics } = context, side = byId("side");
+  byId("node").textContent = `node ${cluster.node_id}${cluster.nodes.length > 1 ? ` of ${cluster.nodes.length}` : ""}`;
+  if (frame) {
+    search.blur();
+    return render(side, frame.side);
+  }
+  if (!lists.isConnected) side.replaceChildren(heading, search, lists);
+  const { title, items, empty, internal = [], omitted = 0 } = list ?? listTopics(context, isStandalone), all = [...items, ...internal];
+  heading.textContent = title;
+  search.hidden = Boolean(list) || (!topics.length && !search.value);
+  return render(lists, all.length > 0 && renderDropDown(title, all), items.length ? renderList(title, title.toLowerCase(), items) : empty && make("p.quiet", {}, empty),
+    omitted > 0 && make("p.quiet", {}, `Search to see the other ${formatNumber(omitted)}.`), internal.length > 0 && renderInternal(internal), cluster.nodes.length > 1 && renderNodes(cluster),
+    !list && make("a.button", { href: viewUrl({ screen: "load" }) }, "New topic", make("span.more", {}, " or load a file")));
+}
+
+/** Remove everything that the previous user saw or typed. */
+export function clearSidebar() {
+  search.value = "";
+  lists.replaceChildren();
+  byId("side").replaceChildren();
+}
