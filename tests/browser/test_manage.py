@@ -7,6 +7,7 @@ import pytest
 from playwright.sync_api import Locator, Page, expect
 
 from tests.support.polling import wait_until
+from tests.support.secure_node import add_user
 from tests.support.server_cluster import ProcessCluster
 from tests.support.server_process import NodeProcess
 
@@ -165,9 +166,12 @@ def test_a_user_who_may_only_write_can_produce(tmp_path: Path, tab: Page) -> Non
     try:
         node.post_json("/api/v1/topics", {"name": "managed"})
         node.post_json(f"{TOPIC}/records", {"records": [{"value": 1}]})
-        acl = {"principal": "ANONYMOUS", "operation": "write", "resource_type": "topic", "name": "managed"}
+        for name in ("root", "bob"):
+            add_user(node, name, f"of {name}")
+        acl = {"principal": "bob", "operation": "write", "resource_type": "topic", "name": "managed"}
         node.post_json("/api/v1/acls", {"acls": [acl]})
         tab.goto(f"http://{node.http}/#/stream?topic=managed")
+        log_in(tab, "bob", "of bob")
         expect(tab.locator("#below")).to_contain_text(re.compile("Permission denied.*read", re.IGNORECASE))
         tab.get_by_role("link", name="Manage this topic").click()
         press(tab, "Produce")
