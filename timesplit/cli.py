@@ -19,6 +19,7 @@ COMMANDS: Mapping[str, tuple[str, str]] = MappingProxyType(
     {
         "serve": ("serve", "Run a node."),
         "topics": ("topics", "List, describe, create, alter and delete topics."),
+        "schemas": ("schemas", "Manage the schemas in the built-in schema registry."),
         "insert": ("insert", "Insert one record into a topic."),
         "load": ("load", "Load CSV, JSON, Parquet, Excel and other files into a topic."),
         "produce": ("produce", "Write lines from standard input to a topic."),

@@ -57,4 +57,6 @@ install_into confluent-kafka-2.6.1 python_client confluent-kafka==2.6.1
 install_into kafka-python-2.0.6 python_client kafka-python==2.0.6 lz4==4.4.5 python-snappy==0.7.3 zstandard==0.25.0
 install_into kafkajs-2.2.4 node_client
 install_into go-clients go_clients
+# The folder may be older than a module that go.mod has gained.
+(cd go && GOTOOLCHAIN=local go mod download) || echo "not installed: Go modules" >&2
 install_into rust-client rust_client

@@ -37,7 +37,9 @@ class ProblemError(Exception):
         self.wait_s = wait_s
         self.problem = _parse_problem(body)
         self.title = str(self.problem.get("title", status))
-        self.detail = str(self.problem.get("detail", body.decode(errors="replace").strip()[:500]))
+        # The schema registry's routes have `message` instead of `detail`.
+        fallback = self.problem.get("message", body.decode(errors="replace").strip()[:500])
+        self.detail = str(self.problem.get("detail", fallback))
         super().__init__(f"{self.title}: {self.detail}" if "title" in self.problem else self.detail)
 
 

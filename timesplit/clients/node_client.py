@@ -3,7 +3,7 @@
 from collections.abc import Generator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from http import HTTPStatus
-from typing import cast
+from typing import ClassVar, cast
 from urllib.parse import quote, unquote
 
 import click
@@ -45,6 +45,8 @@ def make_path(*parts: str) -> str:
 class NodeClient:
     """A JSON client for the HTTP API of one node. Raises SettingsError for an invalid address or credentials."""
 
+    prefix: ClassVar[str] = API
+
     def __init__(self, address: NodeTarget) -> None:
         self.credentials = address.load_credentials()
         self._client = HttpClient(address.url, RESPONSE_TIMEOUT_S, self.credentials)
@@ -80,7 +82,7 @@ class NodeClient:
             content = None if body is None else Body(orjson.dumps(body))
         try:
             with self._client.open_response(
-                method, f"{API}{path}", query=query, body=content, accept=accept
+                method, f"{self.prefix}{path}", query=query, body=content, accept=accept
             ) as response:
                 yield response
         except ProblemError as rejection:

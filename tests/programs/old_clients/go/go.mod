@@ -6,6 +6,7 @@ require (
 	github.com/IBM/sarama v1.45.0
 	github.com/segmentio/kafka-go v0.4.51
 	github.com/twmb/franz-go v1.21.7
+	github.com/twmb/franz-go/pkg/sr v1.8.0
 )
 
 require (
