@@ -75,6 +75,7 @@ def test_a_serializer_registers_and_evolves_its_schema_and_its_records_become_qu
     for value in values:
         producer.produce(topic, value)
     assert producer.flush(60) == 0
+    producer.close()
     query_proposed(served, topic, 'quantity, "buyer.city", note', [(3, "Köln", None), (4, "Köln", "new")])
 
 

@@ -4,7 +4,6 @@ import json
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
-from threading import Event
 
 import httpx2
 import pytest
@@ -22,36 +21,41 @@ from .test_old_clients import GO, build_go_clients
 
 pytestmark = [pytest.mark.evidence, pytest.mark.timeout(600)]
 
-PER_PHASE = 6
-"""The registrations that each client must get acknowledged before the kill, and again after it."""
+BEFORE_COUNT, DURING_COUNT, AFTER_COUNT = 3, 12, 3
+"""The registrations of each client before the kill, in a burst that the kill interrupts, and after it."""
 
 
 def connect(cluster, first):
     """Return a client that knows all nodes, and tries the node `first` before the others."""
     ids = sorted(cluster.nodes, key=lambda node_id: node_id != first)
-    return SchemaRegistryClient({"url": ",".join(f"http://{cluster.nodes[one].http}" for one in ids)})
+    # By default, the client waits for seconds on a dead node, in every request, before it tries the next one.
+    urls = ",".join(f"http://{cluster.nodes[one].http}" for one in ids)
+    return SchemaRegistryClient({"url": urls, "retries.wait.ms": 10})
 
 
-def evolve(client, name, stop, written):
-    """Serialize one record after another, each with a new version of the schema, and append them to `written`."""
-    with client:
-        while not stop.is_set():
-            field = f"{name}_{len(written)}_end"
-            order = {**ORDER, "quantity": len(written) + 1, field: "x"}
-            try:
-                written.append((field, order, make_serde(name, client, field).serialize(f"py-{name}", order)))
-            except httpx2.TransportError:
-                pass  # The client's own retries are used up, so the application tries again.
-            except SchemaRegistryError as error:
-                if error.http_status_code < 500:
-                    raise
+def evolve(client, name, written):
+    """Serialize a record with a new version of the schema, and append it to `written`."""
+    field = f"{name}_{len(written)}_end"
+    order = {**ORDER, "quantity": len(written) + 1, field: "x"}
+
+    def has_serialized():
+        try:
+            written.append((field, order, make_serde(name, client, field).serialize(f"py-{name}", order)))
+        except (httpx2.TransportError, SchemaRegistryError) as error:
+            if getattr(error, "http_status_code", 500) < 500:
+                raise
+            return False  # The client's own retries are used up, so the application tries again.
+        return True
+
+    wait_until(has_serialized, what=f"the registration of {field}")
 
 
 def find_leader(cluster):
     admin, leaders = AdminClient({"bootstrap.servers": cluster.kafka}), []
 
     def has_leader():
-        partitions = admin.list_topics(timeout=60).topics["_schemas"].partitions
+        topic = admin.list_topics(timeout=60).topics.get("_schemas")
+        partitions = {} if topic is None else topic.partitions
         leaders[:] = [one.leader for one in partitions.values() if one.leader > 0 and len(one.replicas) == 3]
         return leaders
 
@@ -61,40 +65,38 @@ def find_leader(cluster):
 
 def register_through_a_kill(cluster, log):
     """Return the killed node, the records of each Python serializer, and the Go program's acknowledgements."""
-    written, stop = {name: [] for name in FORMATS}, Event()
+    written, futures = {name: [] for name in FORMATS}, []
     urls = ",".join(f"http://{node.http}" for node in cluster.nodes.values())
     with ExitStack() as stack:
         output = stack.enter_context(log.open("wb"))
-        go = stack.enter_context(
-            subprocess.Popen([GO / "franzsr", urls, cluster.kafka], stdin=subprocess.PIPE, stdout=output)
-        )
+        command = [GO / "franzsr", urls, cluster.kafka]
+        go = stack.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=output, bufsize=0))
         stack.callback(go.kill)
-        threads = stack.enter_context(ThreadPoolExecutor(len(FORMATS)))
-        stack.callback(stop.set)
-        writers = [
-            threads.submit(evolve, connect(cluster, first), name, stop, written[name])
-            for first, name in enumerate(FORMATS, 1)
-        ]
+        clients = [stack.enter_context(connect(cluster, first)) for first in cluster.nodes]
+        threads = [ThreadPoolExecutor(1) for _ in FORMATS]
+        for thread in threads:
+            stack.callback(thread.shutdown, cancel_futures=True)
+
+        def start_registrations(count):
+            go.stdin.write(b"\n" * count)
+            for name, client, thread in zip(FORMATS, clients, threads, strict=True):
+                futures.extend(thread.submit(evolve, client, name, written[name]) for _ in range(count))
 
         def count_acknowledged():
             assert go.poll() is None, "the Go program failed"
-            assert not any(writer.done() and writer.result() for writer in writers)
+            assert not any(future.done() and future.result() for future in futures)
             return [log.read_bytes().count(b"\n"), *map(len, written.values())]
 
-        def wait_for_progress():
-            before = count_acknowledged()
-            wait_until(
-                lambda: all(now >= was + PER_PHASE for now, was in zip(count_acknowledged(), before, strict=True))
-            )
-
-        wait_for_progress()
+        start_registrations(BEFORE_COUNT)
+        wait_until(lambda: min(count_acknowledged()) == BEFORE_COUNT)
         killed = find_leader(cluster)
+        start_registrations(DURING_COUNT)
+        wait_until(lambda: max(count_acknowledged()) > BEFORE_COUNT + 2)
         cluster.nodes[killed].kill()
         print(f"acknowledged when node {killed} was killed: {count_acknowledged()}")
-        wait_for_progress()
-        stop.set()
-        for writer in writers:
-            writer.result()
+        start_registrations(AFTER_COUNT)
+        for future in futures:
+            future.result()
         go.stdin.close()
         assert go.wait(200) == 0
     return killed, written, [json.loads(line) for line in log.read_text().splitlines()]
@@ -127,6 +129,7 @@ def test_no_id_is_given_twice_and_no_schema_is_lost_when_the_leader_is_killed(tm
             for _, _, value in records:
                 producer.produce(f"py-{name}", value)
         assert producer.flush(90) == 0
+        producer.close()
         cluster.start(killed)
 
         acknowledged = [(one["id"], one["subject"], one["field"]) for one in go_acknowledged] + [
@@ -134,8 +137,7 @@ def test_no_id_is_given_twice_and_no_schema_is_lost_when_the_leader_is_killed(tm
             for name, records in written.items()
             for field, _, value in records
         ]
-        print(f"acknowledged in all: {len(acknowledged)}")
-        assert len({schema_id for schema_id, _, _ in acknowledged}) == len(acknowledged)
+        assert len({schema_id for schema_id, _, _ in acknowledged}) == 4 * (BEFORE_COUNT + DURING_COUNT + AFTER_COUNT)
         for node in cluster.nodes.values():
             stored = {(one["id"], one["subject"]): one["schema"] for one in read_all_versions(node, acknowledged)}
             assert all(field in stored[schema_id, subject] for schema_id, subject, field in acknowledged)
@@ -145,7 +147,7 @@ def test_no_id_is_given_twice_and_no_schema_is_lost_when_the_leader_is_killed(tm
         with connect(cluster, killed) as client:
             for name, records in written.items():
                 # A retried registration adds no second version.
-                assert len(client.get_versions(f"py-{name}-value")) - len(records) in {0, 1}
+                assert len(client.get_versions(f"py-{name}-value")) == len(records)
                 values = consume(cluster, f"py-{name}", len(records))
                 for (field, order, _), value in zip(records, values, strict=True):
                     assert make_serde(name, client, field).deserialize(f"py-{name}", value) == order

@@ -1,20 +1,19 @@
 // Uses a schema registry with franz-go's pkg/sr: franzsr URLS BROKERS.
 //
-// It registers schemas of all three types and prints each acknowledgement as a JSON line, until its input ends.
+// For each line of input, it registers a schema of one of the three types and prints the acknowledgement as JSON.
 // Then it calls the rest of the API, and produces one record to each of the topics go-avro, go-protobuf and go-json.
 package main
 
 import (
+	"bufio"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"log"
 	"os"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -76,12 +75,7 @@ func register(client *sr.Client, subject string, schema sr.Schema) sr.SubjectSch
 
 func main() {
 	client := must(sr.NewClient(sr.URLs(strings.Split(os.Args[1], ",")...)))
-	var isDone atomic.Bool
-	go func() {
-		must(io.Copy(io.Discard, os.Stdin))
-		isDone.Store(true)
-	}()
-	for n := 0; !isDone.Load(); n++ {
+	for n, input := 0, bufio.NewScanner(os.Stdin); input.Scan(); n++ {
 		f, field := formats[n%len(formats)], fmt.Sprintf("go_%d_end", n)
 		created := register(client, field, f.schema(field, f.integer))
 		fmt.Printf("%s\n", must(json.Marshal(map[string]any{"subject": created.Subject, "id": created.ID, "field": field})))
