@@ -361,7 +361,7 @@ def test_links_of_the_first_console_version_still_work(open_page: Open) -> None:
 
 def test_on_a_phone_topics_are_chosen_from_a_list(page: Page) -> None:
     page.set_viewport_size({"width": 400, "height": 800})
-    page.get_by_label("Topics").select_option(label="weather · 20")
+    page.get_by_role("combobox", name="Topics").select_option(label="weather · 20")
     page.wait_for_function("() => document.title.startsWith('weather')")
     assert page.get_by_label("Topics").locator("option:checked").inner_text() == "weather · 20"
 
