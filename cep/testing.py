@@ -59,6 +59,7 @@ def replay(
     until: int = END_MS,
     schemas: Mapping[str, Mapping[str, str]] | None = None,
     schema_registry: str = "",
+    value_formats: Mapping[str, str] | None = None,
 ) -> dict[str, list[Row]]:
     """Run an app's streams on test events. Return the rows by output topic, or by result name for an agent's rows.
 
@@ -68,6 +69,7 @@ def replay(
     - `until`: the final watermark, in milliseconds.
     - `schemas`: the declarations of each topic that has a schema, as `timesplit topics create --schema` takes them.
     - `schema_registry`: the URL of a registry for Avro and Protobuf values. The app's own registry is never contacted.
+    - `value_formats`: the setting `value.format` of each topic that has one, which is `json` or `line`.
 
     Logs the warnings about attributes that a worker would log. Raises PlanError for a topic that the app does not read,
     for a malformed event or schema, or if an attribute of a strict app is null in all events.
@@ -80,25 +82,28 @@ def replay(
         raise PlanError("replay() takes a mapping from topics to events, such as {'trades': [(0, {'price': 5})]}.")
     if not isinstance(cast("object", until), Real):
         raise PlanError(f"until={until!r} is invalid. Write the time as a number of milliseconds.")
+    if unknown := {*(formats := value_formats or {}).values()} - {"json", "line"}:
+        raise PlanError(f"value_formats has the unknown format {unknown.pop()!r}. Write 'json' or 'line'.")
     check_registry_url(schema_registry)
     check_agents(app)
     events = {topic: list(some) for topic, some in events.items()}
     merges = get_merge_outputs(app)
-    if unread := {*events, *(schemas or ())} - {topic for merge in merges for topic in merge.plan.topics}:
+    if unread := {*events, *(schemas or ()), *formats} - {topic for merge in merges for topic in merge.plan.topics}:
         raise PlanError(f"The app does not read {', '.join(sorted(unread))}.")
     results: defaultdict[str, list[Row]] = defaultdict(list)
     for merge in merges:
         decoding = InputDecoding(merge._replace(plan=replace(merge.plan, registry_url=schema_registry)), log.warning)
-        decoding.update_sources([_make_source(topic, (schemas or {}).get(topic, {})) for topic in merge.plan.topics])
+        decoding.update_sources([_make_source(topic, (schemas or {}).get(topic, {}), formats.get(topic)) for topic in merge.plan.topics])
         source_events = _decode_events(merge, decoding, events)
         for index, rows in _run_pipeline(merge, source_events, shuffle, until):
             results[_get_result_name(*merge.outputs[index])] += rows
     return dict(results)
 
 
-def _make_source(topic: str, declarations: Mapping[str, str]) -> TopicSource:
+def _make_source(topic: str, declarations: Mapping[str, str], value_format: str | None) -> TopicSource:
     try:
-        return TopicSource("", Schema.of(expand_names(declarations)).declared() if declarations else {})
+        declared = Schema.of(expand_names(declarations)).declared() if declarations else {}
+        return TopicSource("", declared, reads_lines=value_format == "line")
     except InvalidSchemaError as error:
         raise PlanError(f"The schema of topic {topic} is invalid: {error}") from error
 

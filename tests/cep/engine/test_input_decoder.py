@@ -294,3 +294,13 @@ def test_a_pin_that_left_no_room_for_the_operators_is_kept_without_a_warning(str
     decoding, schema = make_wide_decoding(150, strict=strict)
     decoding.check_pins([Pin("", pack_declarations(schema), strict)])
     assert not decoding.warnings.texts
+
+
+@pytest.mark.parametrize("strict", [False, True])
+def test_the_members_of_a_point_are_attributes(strict: bool) -> None:
+    app = faust.App("decoded", broker="kafka://127.0.0.1:1")
+    cep.merge(app, "t", strict=strict).select("host", "n", "twice").to("out", schema=False)
+    events = {"t": [(0, b"cpu,host=a n=1i 5\n"), (1, {"host": "b", "n": 2})]}
+    schemas = {"t": {"n": "long", "twice": "double = n * 2"}}
+    rows = cep.testing.replay(app, events, schemas=schemas, value_formats={"t": "line"})["out"]
+    assert [row.values for row in rows] == [{"host": "a", "n": 1, "twice": 2.0}, {"host": "b", "n": 2, "twice": 4.0}]

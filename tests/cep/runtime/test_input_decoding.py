@@ -335,3 +335,18 @@ def test_verify_agrees_after_a_schema_change_and_a_kill(
     verified = run_cep_command("verify", str(APP), "--json")
     assert (verified.return_value, json.loads(verified.stdout)["topics"][0]["agree"]) == (0, len(expected))
     assert "changed for 'x'" in verified.stderr
+
+
+@pytest.mark.evidence
+async def test_an_app_reads_line_protocol_and_keeps_the_format_that_it_pinned(cluster: Cluster) -> None:
+    cluster.create("points", {"x": "long"})
+    cluster.client.request("PATCH", "/topics/points", body={"configs": {"value.format": "line"}})
+    cluster.send("points", 0, [b"m,host=a x=1i"])
+    async with running(cluster.make_app("points", "x", "host")):
+        assert await cluster.read("points-1", "host", 1) == ["a"]
+    cluster.client.request("PATCH", "/topics/points", body={"configs": {"value.format": None}})
+    cluster.send("points", 1, [b"m,host=b x=2i"])
+    async with running(cluster.make_app("points", "x", "host")) as runner:
+        await wait_for_warning(runner, "value.format")
+        assert await cluster.read("points-1", "x", 2) == [1, 2]
+    assert await is_verified(cluster.make_app("points", "x", "host"), 2)

@@ -167,3 +167,20 @@ async def test_an_older_topic_ignores_schema_ids_in_headers_until_the_setting_is
         assert [one.reads_header_ids for one in published(trades)] == [True]
         assert [quantity for *_, quantity in stored_rows(trades, tmp_path)] == [None, 10]
         assert await first_total(trades) == (20, [])
+
+
+async def test_runs_are_rewritten_for_line_protocol_and_erasure_removes_its_points(tmp_path):
+    async with open_trades(tmp_path, FakeRegistry()) as trades:
+        node = trades.node
+        await append(trades, (b"ada", b"m,name=ada-lovelace quantity=1i"), (b"eve", b"m quantity=2i"))
+        await node.seal(trades.topic)
+        await node.node.topic_admin.set_topic_configs("trades", {"value.format": "line"})
+        await node.ready(trades.topic)
+        await node.merge_runs()
+        assert [one.reads_lines for one in published(trades)] == [True]
+        assert [quantity for *_, quantity in stored_rows(trades, tmp_path)] == [1, 2]
+        await node.node.erasures.erase("trades", b"ada")
+        await wait_for_erasure(node, trades.topic)
+        assert await read_rows(trades) == stored_rows(trades, tmp_path) == [(None, None, 2)]
+        assert [one.reads_lines for one in published(trades)] == [True]
+        assert files_with(tmp_path, b"ada-lovelace") == []
