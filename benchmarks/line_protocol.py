@@ -26,12 +26,13 @@ BODY_POINTS = 50_000
 DECODED_POINTS = 4_000
 FIRST_MS = 1_767_605_400_000
 RECORDS_PATH = "/api/v1/topics/{topic}/records?key=symbol"
-# The request path and the `value.format` of each variant.
+LINE_FORMAT = {"value.format": "line"}
+# The request path and the topic settings of each variant. Those of /write are as in a topic that it creates.
 ROUTES = {
-    "records, stored as JSON": (RECORDS_PATH, "json"),
-    "records, positions=false": (RECORDS_PATH + "&positions=false", "json"),
-    "records, value.format=line": (RECORDS_PATH, "line"),
-    "/write": ("/write?db={topic}&precision=ms", "line"),
+    "records, stored as JSON": (RECORDS_PATH, {}),
+    "records, positions=false": (RECORDS_PATH + "&positions=false", {}),
+    "records, value.format=line": (RECORDS_PATH, LINE_FORMAT),
+    "/write": ("/write?db={topic}&precision=ms", LINE_FORMAT | {"event.time.path": "time", "event.time.format": "ns"}),
 }
 
 
@@ -58,12 +59,12 @@ def measure_decoding() -> float:
 
 
 def measure_routes(
-    node: NodeProcess, routes: Mapping[str, tuple[str, str]], points: int, rounds: int
+    node: NodeProcess, routes: Mapping[str, tuple[str, Mapping[str, str]]], points: int, rounds: int
 ) -> dict[str, float]:
     """Return the node's CPU seconds per point for each route."""
     topics = {name: f"trades-{number}" for number, name in enumerate(routes)}
-    for name, (_, value_format) in routes.items():
-        configs = {"value.format": value_format, "split.bytes": str(1 << 40)}
+    for name, (_, settings) in routes.items():
+        configs = {**settings, "split.bytes": str(1 << 40)}
         topic = {"name": topics[name], "partitions": 4, "schema": SCHEMA, "configs": configs}
         _request(node, "/api/v1/topics", json.dumps(topic).encode(), "application/json")
     taken_s = {name: list[float]() for name in routes}
@@ -88,7 +89,7 @@ def _request(node: NodeProcess, path: str, body: bytes | None = None, media_type
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--points", type=int, default=100_000, help="number of points per route and round")
+    parser.add_argument("--points", type=int, default=150_000, help="number of points per route and round")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--route", action="append", choices=ROUTES, help="measure only this route; can be repeated")
     args = parser.parse_args()

@@ -51,7 +51,7 @@ Written = tuple[int, _Value] | tuple[int, _Value, _Text] | tuple[int, _Value, _T
 log = logging.getLogger(__name__)
 
 
-def replay(
+def replay(  # noqa: PLR0913 - the app, its events, and what a node would know about its topics
     app: "faust.App",
     events: Mapping[str, Iterable[Written]],
     *,
@@ -93,7 +93,9 @@ def replay(
     results: defaultdict[str, list[Row]] = defaultdict(list)
     for merge in merges:
         decoding = InputDecoding(merge._replace(plan=replace(merge.plan, registry_url=schema_registry)), log.warning)
-        decoding.update_sources([_make_source(topic, (schemas or {}).get(topic, {}), formats.get(topic)) for topic in merge.plan.topics])
+        decoding.update_sources(
+            [_make_source(topic, (schemas or {}).get(topic, {}), formats.get(topic)) for topic in merge.plan.topics]
+        )
         source_events = _decode_events(merge, decoding, events)
         for index, rows in _run_pipeline(merge, source_events, shuffle, until):
             results[_get_result_name(*merge.outputs[index])] += rows

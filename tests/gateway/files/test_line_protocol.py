@@ -11,9 +11,7 @@ from store.model.schema import AttributeType
 
 T0 = 1_767_605_400_000
 POINTS = [
-    *[
-        (f"cpu,host=h{n % 3} load={n}.5,n={n}i", {"host": f"h{n % 3}", "load": n + 0.5, "n": n}) for n in range(20)
-    ],
+    *[(f"cpu,host=h{n % 3} load={n}.5,n={n}i", {"host": f"h{n % 3}", "load": n + 0.5, "n": n}) for n in range(20)],
     ('cpu n=1.5,at="2026-01-05T09:30:00Z",up=t', {"n": 1.5, "at": "2026-01-05T09:30:00Z", "up": True}),
     ('cpu,host=e\u0301 load="high",big=18446744073709551615u', {"host": "e\u0301", "load": "high", "big": 2**64 - 1}),
 ]
@@ -54,7 +52,9 @@ def test_points_give_the_columns_records_and_errors_of_their_objects(options, ba
 @pytest.mark.parametrize(("decoded_bytes_max", "passes"), [(1 << 20, 1), (2_000, 2)])
 def test_a_request_body_is_parsed_once_if_its_points_fit_the_limit(decoded_bytes_max, passes, monkeypatch):
     calls, convert = [], line_protocol.convert_points
-    monkeypatch.setattr(line_protocol, "convert_points", lambda *args, **more: calls.append(1) or convert(*args, **more))
+    monkeypatch.setattr(
+        line_protocol, "convert_points", lambda *args, **more: calls.append(1) or convert(*args, **more)
+    )
     file = read_file(LINES, ReadOptions(time="time", rows_max=100, decoded_bytes_max=decoded_bytes_max))
     assert sum(len(piece.values) for piece in file.records()) == len(POINTS)
     assert len(calls) == passes

@@ -170,8 +170,9 @@ async def test_an_older_topic_ignores_schema_ids_in_headers_until_the_setting_is
 
 
 async def test_runs_are_rewritten_for_line_protocol_and_erasure_removes_its_points(tmp_path):
-    async with open_trades(tmp_path, FakeRegistry()) as trades:
-        node = trades.node
+    async with packing_node(tmp_path, FakeClock()) as node:
+        trades = await create_trades(node, **SETTINGS)
+        await alter(trades, PARTS)
         await append(trades, (b"ada", b"m,name=ada-lovelace quantity=1i"), (b"eve", b"m quantity=2i"))
         await node.seal(trades.topic)
         await node.node.topic_admin.set_topic_configs("trades", {"value.format": "line"})

@@ -82,9 +82,9 @@ def test_keys_and_members_are_limited():
 
 def test_the_dialect_of_files_accepts_more_and_writes_the_shortest_floats():
     line = rb"m,p=C:\\ a=+1,b=-1u,c=9223372036854775808i,d=0.000012,e=1e-7,f=1e16,g=0.10000000000000001"
+    floats = b'"d":0.000012,"e":1e-7,"f":1e+16,"g":0.1}'
     assert convert_points(make_spans([line, b"m,a=b a=1"]), is_file=True).values.to_list() == [
-        rb'{"measurement":"m","p":"C:\\\\","a":1.0,"b":-1,"c":9223372036854775808,"d":0.000012,"e":1e-7,"f":1e+16,'
-        rb'"g":0.1}',
+        rb'{"measurement":"m","p":"C:\\\\","a":1.0,"b":-1,"c":9223372036854775808,' + floats,
         b"m,a=b a=1",
     ]
 
