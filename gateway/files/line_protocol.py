@@ -5,7 +5,7 @@ has CREATE statements, which are skipped.
 """
 # The stubs of pyarrow know few of its functions, and not what they take:
 # pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
-# pyright: reportUnknownParameterType=false, reportMissingTypeArgument=false
+# pyright: reportUnknownParameterType=false, reportMissingTypeArgument=false, reportArgumentType=false
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
@@ -108,7 +108,7 @@ class PointBatch(Sequence[dict[str, object]]):
 
     def _read(self, kind: bytes, members: Int64Array) -> pa.Array:
         buffers = [None, pa.py_buffer(self._edges), pa.py_buffer(self._texts)]
-        texts = pa.Array.from_buffers(pa.large_string(), len(self._rows), buffers)  # pyright: ignore[reportArgumentType]
+        texts = pa.Array.from_buffers(pa.large_string(), len(self._rows), buffers)
         cells = texts.take(pa.array(members, mask=members < 0))
         try:
             return cells.cast(_ARROW_TYPES[kind])

@@ -1,7 +1,8 @@
 """Reads a batch of JSON objects member by member, for type inference, event times and keys."""
 # The stubs of pyarrow know few of its functions, and not what they take:
 # pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
-# pyright: reportUnknownParameterType=false, reportMissingTypeArgument=false
+# pyright: reportUnknownParameterType=false, reportMissingTypeArgument=false, reportCallIssue=false
+# pyright: reportArgumentType=false
 
 from collections import Counter
 from collections.abc import Mapping, Sequence

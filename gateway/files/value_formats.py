@@ -155,10 +155,12 @@ def _parse_iso(texts: pa.Array) -> pa.Array:
 
 
 def count_non_times(texts: pa.Array) -> int:
-    """Count the texts that start unlike any time or time of day, and that do not stand for a missing value."""
+    """Count the texts that cannot be a time or a time of day, and that do not stand for a missing value."""
     counted = texts.drop_null().value_counts()
     distinct = counted.field("values")
     may_be_time = pc.match_substring_regex(distinct, r"^(?: *\d|[A-Za-z]{3,}[.,]? )")
+    # Tags often hold an IP address or a small number.
+    may_be_time = pc.and_not(may_be_time, pc.match_substring_regex(distinct, r"^(?:\d+(?:\.\d+){3}|\d{1,4})$"))
     is_null = pc.is_in(pc.utf8_lower(distinct), value_set=NULL_STRINGS)
     return pc.sum(counted.field("counts").filter(pc.invert(pc.or_(may_be_time, is_null)))).as_py() or 0
 

@@ -417,6 +417,34 @@ static uint8_t *put_shortest(uint8_t *to, Point *point, Cursor written) {
     return to;
 }
 
+/* Return true only if a decimal without an exponent or superfluous zeros is the shortest form of its double. Agents
+ * write such decimals, and this test is much faster than `put_shortest`. */
+static inline bool is_shortest(Cursor whole, Cursor fraction) {
+    size_t zero_count = size_of(whole) ? 0 : size_of(fraction) - size_of(without_leading_zeros(fraction));
+    size_t digit_count = size_of(whole) + size_of(fraction) - zero_count;
+    if (zero_count > 4) return false; /* it gets an exponent */
+    if (digit_count <= DBL_DIG) return true;
+#ifdef __SIZEOF_INT128__
+    if (digit_count > 17 || size_of(whole) > DBL_DIG) return false;
+    uint64_t digits = 0, ulp = 1;
+    for (; whole.at < whole.end; whole.at++) digits = digits * 10 + (uint64_t)(*whole.at - '0');
+    for (; fraction.at < fraction.end; fraction.at++) digits = digits * 10 + (uint64_t)(*fraction.at - '0'), ulp *= 5;
+    /* Scale by a power of two, so that neighbouring doubles are `ulp` apart and neighbouring decimals `step`. */
+    int shift = DBL_MANT_DIG + __builtin_clzll(digits) - __builtin_clzll(ulp);
+    if (shift < 1) return false;
+    __int128 step = (__int128)1 << shift;
+    if (digits * step >= (__int128)ulp << DBL_MANT_DIG) step /= 2;
+    __int128 mantissa = (digits * step + ulp / 2) / ulp, error = digits * step - mantissa * ulp;
+    /* The doubles around a power of two are not evenly spaced. */
+    if (!(mantissa & (mantissa - 1))) return false;
+    /* The decimal must be the closest of its length, and neither shorter neighbour may round to the same double. */
+    __int128 below = (digits % 10) * step - error, above = 10 * step - below;
+    return 2 * (error < 0 ? -error : error) < step && 2 * below > ulp && 2 * above > ulp;
+#else
+    return false;
+#endif
+}
+
 /* Write an integer or a float as JSON, in up to 32 bytes more than it has. */
 static inline uint8_t *put_number(uint8_t *to, Point *point, const Member *member) {
     Cursor written = member->value;
@@ -425,12 +453,8 @@ static inline uint8_t *put_number(uint8_t *to, Point *point, const Member *membe
     Cursor whole = without_leading_zeros(number.whole), fraction = number.fraction;
     while (size_of(fraction) && fraction.end[-1] == '0') fraction.end--;
     if (number.is_negative && (member->type == 'd' || size_of(whole))) *to++ = '-';
-    if (member->type == 'd' && point->is_file) {
-        /* A decimal of up to DBL_DIG digits is the shortest form of its double. A tiny one gets an exponent. */
-        bool is_tiny = !size_of(whole) && size_of(fraction) - size_of(without_leading_zeros(fraction)) > 4;
-        if (is_tiny || size_of(number.exponent) || size_of(whole) + size_of(fraction) > DBL_DIG)
-            return put_shortest(to, point, member->value);
-    }
+    if (member->type == 'd' && point->is_file && (size_of(number.exponent) || !is_shortest(whole, fraction)))
+        return put_shortest(to, point, member->value);
     to = put(to, size_of(whole) ? whole : LITERAL("0"));
     if (member->type == 'i') return to;
     *to++ = '.';

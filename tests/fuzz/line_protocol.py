@@ -66,6 +66,11 @@ def _field_value(rng: random.Random) -> str:
         return rng.choice(WORDS)
     if kind < 0.5:
         return sign + _digits(rng) + rng.choice("iu")
+    if kind < 0.7:
+        number = rng.choice((rng.random(), rng.random(), 1, 1 - 2**-53)) * 2.0 ** rng.randint(-18, 55)
+        return sign + rng.choice(
+            (repr(number), f"{number:.16g}", f"{number:.17g}", repr(number)[:-1] + rng.choice("159"))
+        )
     whole = rng.choice(("", "0", "7", _digits(rng), _digits(rng), "9" * rng.randint(307, 310)))
     fraction = rng.choice(("", ".", f".{'0' * rng.randrange(7)}{rng.randrange(10 ** rng.randint(1, 16))}0"))
     return sign + whole + fraction + rng.choice(("", "", "", f"e{rng.randint(-330, 330)}", "E+05", "e-5"))

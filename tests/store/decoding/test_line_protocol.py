@@ -11,6 +11,7 @@ from store.decoding.python_line_protocol import KEY_BYTES_MAX, MEMBERS_MAX
 from store.model.byte_spans import make_spans
 from store.model.field_paths import FieldPath
 from store.model.schema import Schema
+from tests.support.decoding import decode_values
 
 pytestmark = pytest.mark.usefixtures("twin")
 
@@ -114,7 +115,7 @@ def test_attributes_are_read_from_points_and_from_json():
     assert found.columns["key"].is_null is None
     assert (found.not_json_count, found.multiline_rows) == (2, [4])
     assert found.is_mistyped["n"].tolist() == [False] * 5 + [True]
-    assert AttributeDecoder(schema.with_lines(is_read=False)).decode(values)[1] == 5
+    assert decode_values(AttributeDecoder(schema.with_lines(is_read=False)), values)[1] == 5
 
 
 @pytest.mark.parametrize("count", [1, 40])
