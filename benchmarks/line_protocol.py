@@ -28,7 +28,7 @@ FIRST_MS = 1_767_605_400_000
 RECORDS_PATH = "/api/v1/topics/{topic}/records?key=symbol"
 LINE_FORMAT = {"value.format": "line"}
 # The request path and the topic settings of each variant. Those of /write are as in a topic that it creates.
-ROUTES = {
+ROUTES: Mapping[str, tuple[str, Mapping[str, str]]] = {
     "records, stored as JSON": (RECORDS_PATH, {}),
     "records, positions=false": (RECORDS_PATH + "&positions=false", {}),
     "records, value.format=line": (RECORDS_PATH, LINE_FORMAT),

@@ -60,7 +60,7 @@ class RowMembers:
 
 def split_by_type(cells: Sequence[object]) -> list[pa.Array]:
     """Return one Arrow array for each Python type in the cells, with nulls in place of the other types."""
-    types = [one for one in dict.fromkeys(map(type, cells)) if one is not type(None)]
+    types = set(map(type, cells)) - {type(None)}
     # Objects are emptied, because a struct with a field for each distinct member name takes quadratic time and memory.
     return [_array([({} if one is dict else cell) if type(cell) is one else None for cell in cells]) for one in types]
 

@@ -26,7 +26,7 @@ def describe(content, options):
         file = read_file(content, options)
     except FileError as error:
         return str(error)
-    columns = [(one.name, one.kind, one.sample) for one in file.columns]
+    columns = [(one.name, one.kind) for one in file.columns]
     return columns, file.time, [record for piece in file.records() for record in zip(*piece, strict=True)]
 
 
