@@ -4,6 +4,7 @@
 - So does a record of line protocol with further lines, because only its first point is an event.
 - A missing value gives one if the record has the field under another spelling, or if over half of the values are
   missing. Explicit nulls and tombstones are the producer's intent, so they count only if no record has a value.
+  The same holds for absent fields of line protocol, where each measurement has its own.
 - Timestamps give one if over 5% look like another unit. A few can be real, such as dates of birth in early 1970.
 """
 
@@ -160,7 +161,7 @@ class _Inspector:
         if cause.kind is CauseKind.UNREADABLE and self._schema.field(name).path.part is RecordPart.VALUE:
             return None
         if cause.fix is None:
-            is_intended = has_values and cause.kind is CauseKind.NULL
+            is_intended = has_values and (cause.kind is CauseKind.NULL or self._schema.reads_lines)
             if is_intended or faults.missing <= MISSING_SHARE_MAX * len(self._sample):
                 return None
             if has_values:

@@ -181,3 +181,10 @@ def test_a_topic_that_ignores_schema_ids_in_headers_is_given_the_setting():
     assert [one.columns for one in warnings] == [["x"], ["k"]]
     assert all("timesplit topics alter t --config schema.ids.headers=true" in one.message for one in warnings)
     assert not sample.missing_schemas
+
+
+def test_a_field_of_one_measurement_among_others_gives_no_warning():
+    records = make_sample([b"cpu idle=1"] * 20 + [b"disk used=2"]).records
+    schema = Schema.of({"used": "double", "free": "double"}).with_lines(is_read=True)
+    warnings = inspect_sample("t", schema, Sample(records, reads_lines=True)).warnings
+    assert [(one.attribute, one.problem) for one in warnings] == [("free", "missing")]
