@@ -33,7 +33,7 @@ QUICK_TESTS := $(addprefix tests/,raft/core cep/model cep/dsl cep/operators time
 SOURCES := timesplit gateway cep sharding raft store oscompat
 KERNEL_SOURCES := $(wildcard store/native/*.[ch])
 
-.PHONY: demo quick test shake simulate fuzz hostile kills study evidence newest lint style install tools messages docs python-api clean
+.PHONY: demo quick test test-types test-suite shake simulate fuzz hostile kills study evidence newest lint style install tools messages docs python-api clean
 
 $(BIN)/python:
 	$(PYTHON) -m venv $(VENV)
@@ -85,11 +85,16 @@ quick: style
 		| grep '\.py$$' | xargs -r $(BIN)/basedpyright
 	$(BIN)/pytest -q -m "not evidence" -p no:cacheprovider --numprocesses auto $(QUICK_TESTS)
 
-# The type checker uses one core for minutes, so it runs beside the tests. Its output is shown only if it fails.
-test: style $(STAMPS)/tools
-	$(BIN)/basedpyright > $(STAMPS)/types.log 2>&1 & checker=$$!; \
-		$(BIN)/pytest -m "not evidence" -p no:cacheprovider --numprocesses $(TESTERS) --dist worksteal; code=$$?; \
-		wait $$checker || { cat $(STAMPS)/types.log; exit 1; }; exit $$code
+# The type checker uses one core for minutes, and installing the tools mostly waits, so both run beside the rest.
+test:
+	@$(MAKE) --no-print-directory --jobs=3 test-types test-suite
+
+# The output is shown only if the check fails.
+test-types: $(STAMPS)/dev
+	$(BIN)/basedpyright > $(STAMPS)/types.log 2>&1 || { cat $(STAMPS)/types.log; exit 1; }
+
+test-suite: style $(STAMPS)/tools
+	env -u MAKEFLAGS -u MAKELEVEL $(BIN)/pytest -m "not evidence" -p no:cacheprovider --numprocesses $(TESTERS) --dist worksteal
 
 shake: $(STAMPS)/dev $(STAMPS)/tools
 	$(BIN)/python -m pytest -p tests.random_pauses -p tests.slow_node -m "not evidence" -p no:cacheprovider --numprocesses $$(($(TESTERS) + 2)) --dist worksteal $(ONLY)
