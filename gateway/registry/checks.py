@@ -16,9 +16,9 @@ from .formats.checker import SchemaChecker
 from .formats.model import (
     CheckerUnavailableError,
     CompatibilityLevel,
-    InvalidSchemaError,
     MissingLibraryError,
     ParsedSchema,
+    RejectedSchemaError,
     ResolvedReference,
     SchemaSource,
     SchemaType,
@@ -157,7 +157,7 @@ class SchemaChecks:
                 try:
                     parsed = await self._checker.parse(resolve_version(state, version))
                     digests = _hash(parsed.canonical), _hash(parsed.normalized)
-                except InvalidSchemaError:
+                except RejectedSchemaError:
                     digests = b"", b""  # The schema in question is valid, so it differs from this one.
             if len(self._digests) >= SCHEMAS_MAX:
                 self._digests.clear()
@@ -189,7 +189,7 @@ def _make_limit_error() -> RegistryError:
 def _translate_errors() -> Generator[None]:
     try:
         yield
-    except InvalidSchemaError as error:
+    except RejectedSchemaError as error:
         raise RegistryError(RegistryCode.INVALID_SCHEMA, f"Invalid schema: {error}") from error
     except MissingLibraryError as error:
         raise RegistryError(RegistryCode.NOT_PERMITTED, str(error)) from error

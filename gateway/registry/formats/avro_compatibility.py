@@ -10,6 +10,7 @@ scale are equal. A greater precision in the reader is accepted as well, because 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import cast
 
 from avro.compatibility import (
     ReaderWriterCompatibilityChecker,
@@ -17,15 +18,24 @@ from avro.compatibility import (
     SchemaCompatibilityType,
     SchemaIncompatibilityType,
     incompatible,
-    lookup_writer_field,
     schema_name_equals,
 )
-from avro.schema import ArraySchema, EnumSchema, FixedSchema, MapSchema, NamedSchema, RecordSchema, Schema, UnionSchema
+from avro.schema import (
+    ArraySchema,
+    EnumSchema,
+    Field,
+    FixedSchema,
+    MapSchema,
+    NamedSchema,
+    RecordSchema,
+    Schema,
+    UnionSchema,
+)
 
-from .differences import Comparison
+from .comparison import Comparison
 
 
-class _DecimalChecker(ReaderWriterCompatibilityChecker):
+class _ResolutionChecker(ReaderWriterCompatibilityChecker):
     def calculate_compatibility(self, reader: Schema, writer: Schema, location: list[str]) -> SchemaCompatibilityResult:
         if _changes_decimal(reader, writer):
             return incompatible(SchemaIncompatibilityType.type_mismatch, "decimal", location)
@@ -33,20 +43,32 @@ class _DecimalChecker(ReaderWriterCompatibilityChecker):
         # The library repeats the causes in a shared type for every path to it, which takes exponential memory.
         return SchemaCompatibilityResult(result.compatibility)
 
+    def check_reader_writer_record_fields(
+        self, reader: RecordSchema, writer: RecordSchema, location: list[str]
+    ) -> SchemaCompatibilityResult:
+        """Replace the library's loop, which indexes all of the writer's fields again for each of the reader's."""
+        for field, written in _match_fields(reader, writer):
+            if written is None:
+                if not field.has_default:
+                    return incompatible(SchemaIncompatibilityType.reader_field_missing_default_value, "", location)
+            elif not self.can_read(cast("Schema", field.type), cast("Schema", written.type)):
+                return incompatible(SchemaIncompatibilityType.type_mismatch, "", location)
+        return SchemaCompatibilityResult(SchemaCompatibilityType.compatible)
+
+    def can_read(self, reader: Schema, writer: Schema) -> bool:
+        return self.get_compatibility(reader, writer).compatibility is SchemaCompatibilityType.compatible
+
 
 class _Explanation:
     """Descends into the pairs of types that the library rejects, each pair only once."""
 
     def __init__(self, comparison: Comparison) -> None:
-        self._checker = _DecimalChecker()
+        self.checker = _ResolutionChecker()
         self._visited: set[tuple[int, int]] = set()
         self._reader, self._writer = comparison.reader, comparison.writer
 
-    def can_read(self, reader: Schema, writer: Schema) -> bool:
-        return self._checker.get_compatibility(reader, writer).compatibility is SchemaCompatibilityType.compatible
-
     def explain(self, reader: Schema, writer: Schema, path: str) -> Iterator[str]:
-        if self.can_read(reader, writer) or (id(reader), id(writer)) in self._visited:
+        if self.checker.can_read(reader, writer) or (id(reader), id(writer)) in self._visited:
             return
         self._visited.add((id(reader), id(writer)))
         if isinstance(writer, UnionSchema):
@@ -55,9 +77,9 @@ class _Explanation:
         elif isinstance(reader, UnionSchema) and (similar := _find_similar_branch(reader, writer)) is not None:
             yield from self.explain(similar, writer, path)
         elif isinstance(reader, ArraySchema) and isinstance(writer, ArraySchema):
-            yield from self.explain(reader.items, writer.items, f"{path}[]")
+            yield from self.explain(cast("Schema", reader.items), cast("Schema", writer.items), f"{path}[]")
         elif isinstance(reader, MapSchema) and isinstance(writer, MapSchema):
-            yield from self.explain(reader.values, writer.values, f"{path}{{}}")
+            yield from self.explain(cast("Schema", reader.values), cast("Schema", writer.values), f"{path}{{}}")
         elif isinstance(reader, NamedSchema) and isinstance(writer, NamedSchema) and reader.type == writer.type:
             yield from self._explain_named(reader, writer, path)
         else:
@@ -67,10 +89,10 @@ class _Explanation:
         if not schema_name_equals(reader, writer):
             yield f"{self._describe_mismatch(reader, writer, path)}, which has no alias for the other name"
         elif isinstance(reader, RecordSchema) and isinstance(writer, RecordSchema):
-            for field in reader.fields:
+            for field, written in _match_fields(reader, writer):
                 inner = f"{path}.{field.name}" if path else field.name
-                if (written := lookup_writer_field(writer, field)) is not None:
-                    yield from self.explain(field.type, written.type, inner)
+                if written is not None:
+                    yield from self.explain(cast("Schema", field.type), cast("Schema", written.type), inner)
                 elif not field.has_default:
                     yield f"field '{inner}' is missing from {self._writer} and has no default in {self._reader}"
         elif isinstance(reader, EnumSchema) and isinstance(writer, EnumSchema):
@@ -88,10 +110,18 @@ class _Explanation:
 def list_incompatibilities(reader: Schema, writer: Schema, comparison: Comparison) -> Iterator[str]:
     """List the reasons why `reader` cannot read data that was written with `writer`."""
     explanation = _Explanation(comparison)
-    if not explanation.can_read(reader, writer):
+    if not explanation.checker.can_read(reader, writer):
         reasons = explanation.explain(reader, writer, "")
         yield next(reasons, "Avro's rules of schema resolution reject the change")
         yield from reasons
+
+
+def _match_fields(reader: RecordSchema, writer: RecordSchema) -> Iterator[tuple[Field, Field | None]]:
+    """Pair each field of the reader with the writer's field of the same name, or of one of its aliases."""
+    written = cast("dict[str, Field]", writer.fields_dict)
+    for field in cast("list[Field]", reader.fields):
+        names = [str(field.name), *cast("list[str]", field.get_prop("aliases") or [])]
+        yield field, next((written[name] for name in names if name in written), None)
 
 
 def _find_similar_branch(union: UnionSchema, writer: Schema) -> Schema | None:

@@ -4,6 +4,9 @@ Confluent's registry stores that form, so schemas that are copied from it keep t
 specification's Parsing Canonical Form, which drops defaults, documentation and logical types.
 """
 
+# Apache Avro has incomplete type annotations:
+# pyright: reportUnknownMemberType=false
+
 from __future__ import annotations
 
 import re
@@ -15,9 +18,9 @@ import avro.errors
 import avro.schema
 
 from .avro_compatibility import list_incompatibilities
-from .differences import Comparison
+from .comparison import Comparison
 from .documents import collect_references, read_json, write_json
-from .model import InvalidSchemaError, ParsedSchema, SchemaSource
+from .model import ParsedSchema, RejectedSchemaError, SchemaSource
 
 Definition = dict[str, Any]
 
@@ -38,8 +41,8 @@ class AvroSchema:
         for name, reference in collect_references(source).items():
             try:
                 self._read_type(read_json(reference.text), "", "the schema", set())
-            except InvalidSchemaError as error:
-                raise InvalidSchemaError(f"The reference {name!r} is invalid. {error}") from None
+            except RejectedSchemaError as error:
+                raise RejectedSchemaError(f"The reference {name!r} is invalid. {error}") from None
         own_names: set[str] = set()
         self._root = self._read_type(read_json(source.text), "", "the schema", own_names)
         self._referenced_names = self._types.keys() - own_names
@@ -52,12 +55,12 @@ class AvroSchema:
                 resolved = _AvroPrinter(self, set(), is_for_library=True).print_type(self._root, "")
                 self._parsed = avro.schema.make_avsc_object(resolved, validate_names=False)
         except avro.errors.AvroException as error:
-            raise InvalidSchemaError(f"The Avro schema is invalid: {error}") from None
+            raise RejectedSchemaError(f"The Avro schema is invalid: {error}") from None
 
     def validate(self) -> ParsedSchema:
         for name, field in self._list_own_fields():
             if "default" in field and not self._is_value(field["default"], field["type"]):
-                raise InvalidSchemaError(
+                raise RejectedSchemaError(
                     f"The default {write_json(field['default'])} of field '{name}.{field['name']}' does not match"
                     f" its type {write_json(field['type'])}."
                 )
@@ -79,7 +82,7 @@ class AvroSchema:
     def _find_definition(self, name: str, place: str) -> None:
         # As in Java, a short name that its namespace lacks may mean a type without a namespace.
         if name not in self._types and name.rpartition(".")[2] not in self._types:
-            raise InvalidSchemaError(
+            raise RejectedSchemaError(
                 f"The type {name!r} of {place} is not defined. Define it, or add a reference to its subject."
             )
 
@@ -89,7 +92,7 @@ class AvroSchema:
             return [self._read_type(branch, namespace, place, defined) for branch in cast("list[object]", node)]
         members = cast("Definition", node) if isinstance(node, dict) else {"type": node}
         if not isinstance(kind := members.get("type"), str):
-            raise InvalidSchemaError(f"The type of {place} must be a name, a union or an object with a type name.")
+            raise RejectedSchemaError(f"The type of {place} must be a name, a union or an object with a type name.")
         if kind in PRIMITIVES:
             return kind if len(members) == 1 else members
         if kind in CHILD_KEYS and isinstance(node, dict):
@@ -107,7 +110,7 @@ class AvroSchema:
         namespace, _, short_name = name.rpartition(".")
         _check_name(short_name, place)
         if name in defined or name in PRIMITIVES:
-            raise InvalidSchemaError(f"The type {name!r} is defined twice. Refer to it by name after its definition.")
+            raise RejectedSchemaError(f"The type {name!r} is defined twice. Refer to it by name after its definition.")
         defined.add(name)
         place = f"type {name!r}"
         definition = self._types[name] = members | {"name": name}
@@ -126,7 +129,7 @@ class AvroSchema:
     def _read_field(self, node: object, record: str, defined: set[str]) -> Definition:
         place = f"a field of {record!r}"
         if not isinstance(node, dict):
-            raise InvalidSchemaError(f"Each field of {record!r} must be an object with a name and a type.")
+            raise RejectedSchemaError(f"Each field of {record!r} must be an object with a name and a type.")
         field = cast("Definition", node)
         _check_name(_require(field, "name", str, place), place)
         place = f"field '{record}.{field['name']}'"
@@ -247,20 +250,20 @@ def _require(members: Mapping[str, Any], key: str, kind: type, place: str) -> An
     value = members.get(key)
     if value is None or isinstance(value, bool) or not isinstance(value, kind):
         expected = {str: "a string", list: "an array", int: "an integer"}.get(kind, "a type")
-        raise InvalidSchemaError(f'The member "{key}" of {place} must be {expected}, but it is {write_json(value)}.')
+        raise RejectedSchemaError(f'The member "{key}" of {place} must be {expected}, but it is {write_json(value)}.')
     return value
 
 
 def _read_names(members: Mapping[str, Any], key: str, place: str) -> list[str]:
     names = _require(members, key, list, place) if key in members else list[str]()
     if not all(isinstance(name, str) for name in names):
-        raise InvalidSchemaError(f'The member "{key}" of {place} must be an array of strings.')
+        raise RejectedSchemaError(f'The member "{key}" of {place} must be an array of strings.')
     return names
 
 
 def _check_name(name: str, place: str) -> None:
     if not NAME.fullmatch(name):
-        raise InvalidSchemaError(
+        raise RejectedSchemaError(
             f"The name {name!r} in {place} is invalid. Use letters, digits and underscores, and no digit at the start."
         )
 

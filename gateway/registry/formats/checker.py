@@ -36,9 +36,9 @@ from .model import (
     SCHEMA_BYTES_MAX,
     CheckerUnavailableError,
     CompatibilityLevel,
-    InvalidSchemaError,
     MissingLibraryError,
     ParsedSchema,
+    RejectedSchemaError,
     SchemaSource,
 )
 
@@ -55,7 +55,7 @@ REQUEST_BYTES_MAX: Final = 64 * MIB
 CACHE_BYTES_MAX: Final = 8 * MIB
 CACHE_ENTRY_BYTES: Final = 256
 ERRORS: Final = {
-    CheckerOutcome.INVALID: InvalidSchemaError,
+    CheckerOutcome.INVALID: RejectedSchemaError,
     CheckerOutcome.MISSING_LIBRARY: MissingLibraryError,
     CheckerOutcome.UNAVAILABLE: CheckerUnavailableError,
 }
@@ -124,9 +124,9 @@ class SchemaChecker:
         self._cache_bytes = 0
 
     async def parse(self, source: SchemaSource) -> ParsedSchema:
-        """Validate a schema, and return its canonical and normalized forms. Raises: InvalidSchemaError."""
+        """Validate a schema, and return its canonical and normalized forms. Raises: RejectedSchemaError."""
         if (size := len(source.text.encode(errors="replace"))) > SCHEMA_BYTES_MAX:
-            raise InvalidSchemaError(
+            raise RejectedSchemaError(
                 f"The schema has {size} bytes, but the limit is {SCHEMA_BYTES_MAX}. Split it up with references."
             )
         return ParsedSchema(*await self._request(ParseSchema(SchemaTable.pack([source]))))
@@ -149,11 +149,11 @@ class SchemaChecker:
             return []
         try:
             return await self._request(CompareSchemas(SchemaTable.pack([new, *previous]), level, is_lenient))
-        except InvalidSchemaError as error:
+        except RejectedSchemaError as error:
             return [f"Compatibility cannot be decided. {error}"]
 
     async def render(self, source: SchemaSource, output_format: str | None) -> str:
-        """Return a schema in the format of a `?format=` parameter. Raises: InvalidSchemaError.
+        """Return a schema in the format of a `?format=` parameter. Raises: RejectedSchemaError.
 
         `serialized` gives a Protobuf schema as a FileDescriptorProto in base64, and `resolved` gives an Avro schema
         with its references inlined. As in Confluent's registry, any other combination returns the text unchanged.
@@ -171,9 +171,9 @@ class SchemaChecker:
         try:
             encoded = msgspec.msgpack.encode(request)
         except UnicodeEncodeError:
-            raise InvalidSchemaError("The schema is not valid Unicode: it contains an unpaired surrogate.") from None
+            raise RejectedSchemaError("The schema is not valid Unicode: it contains an unpaired surrogate.") from None
         if len(encoded) > REQUEST_BYTES_MAX:
-            raise InvalidSchemaError(
+            raise RejectedSchemaError(
                 f"The schemas and their references have {len(encoded)} bytes, but the limit is {REQUEST_BYTES_MAX}."
                 " Delete old versions, or use a compatibility level that is not transitive."
             )

@@ -4,15 +4,15 @@ import json
 import math
 from typing import Any, NoReturn
 
-from .model import InvalidSchemaError, SchemaSource
+from .model import RejectedSchemaError, SchemaSource
 
 
 def read_json(text: str) -> Any:  # noqa: ANN401 - any JSON value
-    """Parse JSON, keeping integers of any size exact. Raises: InvalidSchemaError."""
+    """Parse JSON, keeping integers of any size exact. Raises: RejectedSchemaError."""
     try:
         return json.loads(text, parse_constant=_reject_number, parse_float=_read_float)
     except ValueError as error:
-        raise InvalidSchemaError(f"The schema is not valid JSON: {error}.") from None
+        raise RejectedSchemaError(f"The schema is not valid JSON: {error}.") from None
 
 
 def write_json(document: object, *, sort_keys: bool = False) -> str:
@@ -22,14 +22,14 @@ def write_json(document: object, *, sort_keys: bool = False) -> str:
 def collect_references(source: SchemaSource) -> dict[str, SchemaSource]:
     """Return the direct and indirect references by name. If a name occurs twice, the nearest one counts.
 
-    Raises: InvalidSchemaError.
+    Raises: RejectedSchemaError.
     """
     found: dict[str, SchemaSource] = {}
     queue = [source]
     for referrer in queue:
         for name, inner in referrer.references:
             if inner.kind != source.kind:
-                raise InvalidSchemaError(
+                raise RejectedSchemaError(
                     f"The reference {name!r} has the type {inner.kind}, but the schema has the type {source.kind}."
                 )
             if name not in found:

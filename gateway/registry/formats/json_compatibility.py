@@ -13,10 +13,10 @@ from fractions import Fraction
 from itertools import islice
 from typing import Any, Final, NamedTuple, cast
 
-from .differences import Comparison
+from .comparison import Comparison
 from .documents import write_json
 from .json_shapes import ANYTHING, NOTHING, Shape, ShapeKind
-from .model import InvalidSchemaError
+from .model import RejectedSchemaError
 
 REASONS_MAX: Final = 20
 NAME_DEPTH_MAX: Final = 3
@@ -189,7 +189,7 @@ class _JsonComparison:
 
 
 def list_incompatibilities(reader: Shape, writer: Shape, comparison: Comparison) -> Iterator[str]:
-    """List the reasons why `reader` may reject a value that `writer` accepts. Raises: InvalidSchemaError."""
+    """List the reasons why `reader` may reject a value that `writer` accepts. Raises: RejectedSchemaError."""
     for text, path, _ in _JsonComparison(comparison).compare(reader, writer):
         yield f"property '{path.removeprefix('.')}' {text}" if path else f"the top-level value {text}"
 
@@ -223,14 +223,14 @@ def _find_rest(shape: Shape, suffix: str) -> Shape:
 
 
 def _find_undeclared(shape: Shape, name: str) -> Shape:
-    """Return the shape of a property that an object does not declare. Raises: InvalidSchemaError."""
+    """Return the shape of a property that an object does not declare. Raises: RejectedSchemaError."""
     matching: list[Shape] = []
     for pattern, inner in shape.keywords.get("patternProperties", {}).items():
         try:
             if re.search(pattern, name):
                 matching.append(inner)
         except re.error as error:
-            raise InvalidSchemaError(f"Cannot match the property {name!r} against {pattern!r}: {error}.") from None
+            raise RejectedSchemaError(f"Cannot match the property {name!r} against {pattern!r}: {error}.") from None
     return Shape(ShapeKind.ALL_OF, matching).unwrap() if matching else _find_rest(shape, "Properties")
 
 

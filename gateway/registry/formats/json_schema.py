@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import suppress
+from functools import cached_property
 from typing import Any, Final, NamedTuple, cast
 from urllib.parse import urljoin
 
@@ -19,11 +20,11 @@ import referencing.jsonschema
 from jsonschema.exceptions import best_match
 from referencing.exceptions import Unresolvable
 
-from .differences import Comparison
+from .comparison import Comparison
 from .documents import collect_references, read_json, write_json
 from .json_compatibility import list_incompatibilities
 from .json_shapes import ANYTHING, NOTHING, TYPE_KEYWORDS, Shape, ShapeKind
-from .model import InvalidSchemaError, ParsedSchema, SchemaSource
+from .model import ParsedSchema, RejectedSchemaError, SchemaSource
 
 BASE_URI: Final = "https://registry.invalid/"
 """The base against which relative references are resolved. It is only a key in a table."""
@@ -62,13 +63,40 @@ class _Scope(NamedTuple):
 
 class JsonSchema:
     def __init__(self, source: SchemaSource) -> None:
+        self._source = source
         self._document = read_json(source.text)
-        draft = _find_draft(self._document)
-        _check_metaschema(self._document, draft, "#")
-        root = draft.specification.create_resource(self._document)
+
+    @cached_property
+    def shape(self) -> Shape:
+        # Validation takes far longer than a comparison, and a transitive check loads every version.
+        return _ShapeReader(should_validate=False).read_document(self._document, self._source)
+
+    def validate(self) -> ParsedSchema:
+        _ShapeReader(should_validate=True).read_document(self._document, self._source)
+        return ParsedSchema(self.render(), write_json(self._document, sort_keys=True))
+
+    def render(self) -> str:
+        return write_json(self._document)
+
+    def compare(self, writer: JsonSchema, comparison: Comparison) -> Iterator[str]:
+        return list_incompatibilities(self.shape, writer.shape, comparison)
+
+
+class _ShapeReader:
+    """Converts one schema and what it references to shapes."""
+
+    def __init__(self, *, should_validate: bool) -> None:
+        self._should_validate = should_validate
+        self._reference_uris: dict[str, str] = {}
+        self._shapes: dict[int, Shape] = {}
+
+    def read_document(self, root_document: object, source: SchemaSource) -> Shape:
+        draft = _find_draft(root_document)
+        if self._should_validate:
+            _check_metaschema(root_document, draft, "#")
+        root = draft.specification.create_resource(root_document)
         root_uri = urljoin(BASE_URI, root.id() or "").partition("#")[0]
         registry = jsonschema_specifications.REGISTRY
-        self._reference_uris: dict[str, str] = {}
         for name, reference in collect_references(source).items():
             document = read_json(reference.text)
             resource = _find_draft(document).specification.create_resource(document)
@@ -76,17 +104,7 @@ class JsonSchema:
             uri = self._reference_uris[name] = urljoin(BASE_URI, urljoin(root_uri, name)).partition("#")[0]
             registry = registry.with_resource(uri, resource)
         resolver = registry.with_resource(root_uri, root).crawl().resolver(root_uri)
-        self._shapes: dict[int, Shape] = {}
-        self._shape = self._read_shape(self._document, _Scope(resolver, draft), is_entered=True)
-
-    def validate(self) -> ParsedSchema:
-        return ParsedSchema(self.render(), write_json(self._document, sort_keys=True))
-
-    def render(self) -> str:
-        return write_json(self._document)
-
-    def compare(self, writer: JsonSchema, comparison: Comparison) -> Iterator[str]:
-        return list_incompatibilities(self._shape, writer._shape, comparison)
+        return self._read_shape(root_document, _Scope(resolver, draft), is_entered=True)
 
     def _read_shape(self, node: object, scope: _Scope, *, is_entered: bool = False) -> Shape:
         """Convert a subschema. `is_entered` means that the scope already reflects the subschema's `$id`."""
@@ -156,12 +174,12 @@ class JsonSchema:
         with suppress(Unresolvable, ValueError):
             found = scope.resolver.lookup(self._reference_uris.get(name, name) + separator + fragment)
         if found is None:
-            raise InvalidSchemaError(
+            raise RejectedSchemaError(
                 f"The $ref {target!r} points neither into the schema nor to one of its references. The registry"
                 " fetches no files or URLs: register that schema under a subject, and add a reference with this name."
             )
         draft = _find_draft(found.resolver.lookup("").contents) if name else scope.draft
-        if id(found.contents) not in self._shapes:
+        if self._should_validate and id(found.contents) not in self._shapes:
             # A pointer may lead to a place that the metaschema does not cover, such as `$defs` in draft 7.
             _check_metaschema(found.contents, draft, target)
         return self._read_shape(found.contents, _Scope(found.resolver, draft), is_entered=True)
@@ -176,4 +194,4 @@ def _check_metaschema(document: object, draft: _Draft, place: str) -> None:
     """Validate a schema. Formats are not checked, because Python would reject valid ECMAScript patterns."""
     if (error := best_match(draft.validator(draft.validator.META_SCHEMA).iter_errors(document))) is not None:
         path = "".join(f"/{step}" for step in error.absolute_path)
-        raise InvalidSchemaError(f"The JSON Schema is invalid at {place}{path}: {error.message}.")
+        raise RejectedSchemaError(f"The JSON Schema is invalid at {place}{path}: {error.message}.")

@@ -10,7 +10,7 @@ SchemaType = Literal["AVRO", "PROTOBUF", "JSON"]
 SCHEMA_BYTES_MAX: Final = 1 << 20
 
 
-class InvalidSchemaError(Exception):
+class RejectedSchemaError(Exception):
     """A schema is malformed, refers to something that is not registered, or exceeds a limit of the checker."""
 
 

@@ -8,9 +8,9 @@ from typing import Final, Protocol, Self
 
 from store.extras import describe_extra
 
-from .differences import Comparison
+from .comparison import Comparison
 from .messages import CheckerOutcome, CheckerRequest, CheckerResponse, CompareSchemas, ParseSchema, RenderSchema
-from .model import SCHEMA_BYTES_MAX, CompatibilityLevel, InvalidSchemaError, ParsedSchema, SchemaSource
+from .model import SCHEMA_BYTES_MAX, CompatibilityLevel, ParsedSchema, RejectedSchemaError, SchemaSource
 
 REASONS_MAX: Final = 20
 MESSAGE_CHARACTERS_MAX: Final = 1_000
@@ -20,7 +20,7 @@ class LoadedSchema(Protocol):
     """A schema of one format, with its references resolved."""
 
     def validate(self) -> ParsedSchema:
-        """Apply the checks that only a new schema must pass, and return its forms. Raises: InvalidSchemaError."""
+        """Apply the checks that only a new schema must pass, and return its forms. Raises: RejectedSchemaError."""
         ...
 
     def render(self) -> str:
@@ -37,7 +37,7 @@ def handle_request(request: CheckerRequest) -> CheckerResponse:
     outcome = CheckerOutcome.INVALID
     try:
         return CheckerResponse(CheckerOutcome.DONE, _run_request(request))
-    except InvalidSchemaError as error:
+    except RejectedSchemaError as error:
         message = str(error)
     except RecursionError:
         message = "The schema is nested too deeply. Simplify the schema."
@@ -54,10 +54,10 @@ def handle_request(request: CheckerRequest) -> CheckerResponse:
 
 
 def parse_schema(source: SchemaSource) -> ParsedSchema:
-    """Validate a new schema and return its forms. Raises: InvalidSchemaError."""
+    """Validate a new schema and return its forms. Raises: RejectedSchemaError."""
     parsed = load_schema(source).validate()
     if (size := len(parsed.canonical.encode())) > SCHEMA_BYTES_MAX:
-        raise InvalidSchemaError(
+        raise RejectedSchemaError(
             f"The schema's canonical form has {size} bytes, but the limit is {SCHEMA_BYTES_MAX}."
             " Split it up with references."
         )
@@ -67,7 +67,7 @@ def parse_schema(source: SchemaSource) -> ParsedSchema:
 def check_schema(
     level: CompatibilityLevel, new: SchemaSource, previous: Sequence[SchemaSource], *, is_lenient: bool = False
 ) -> list[str]:
-    """Return the incompatibilities with the first of `previous` that has any. Raises: InvalidSchemaError."""
+    """Return the incompatibilities with the first of `previous` that has any. Raises: RejectedSchemaError."""
     loaded = load_schema(new)
     for age, source in enumerate(previous):
         old_label = "the latest version" if age == 0 else f"an earlier version ({age} before the latest)"
@@ -75,8 +75,8 @@ def check_schema(
             return [f"The new schema has the type {new.kind}, but {old_label} has the type {source.kind}."]
         try:
             old = load_schema(source)
-        except InvalidSchemaError as error:
-            raise InvalidSchemaError(f"Cannot parse {old_label}. {error}") from error
+        except RejectedSchemaError as error:
+            raise RejectedSchemaError(f"Cannot parse {old_label}. {error}") from error
         reasons: list[str] = []
         if level.is_backward:
             found = loaded.compare(old, Comparison("the new schema", "the old schema", is_lenient))
@@ -90,7 +90,7 @@ def check_schema(
 
 
 def load_schema(source: SchemaSource) -> LoadedSchema:
-    """Parse a schema with its references. Raises: InvalidSchemaError."""
+    """Parse a schema with its references. Raises: RejectedSchemaError."""
     match source.kind:
         case "AVRO":
             from .avro_schema import AvroSchema

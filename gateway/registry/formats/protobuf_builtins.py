@@ -6,7 +6,7 @@ from typing import Final
 
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
 
-from .protoc import compile_text, list_imports
+from .protoc import META_FILE, compile_text, list_imports
 
 DESCRIPTOR_FILE: Final = "google/protobuf/descriptor.proto"
 _GOOGLE_FILES: Final = {
@@ -20,7 +20,7 @@ _GOOGLE_MODULES: Final = {
     for name in names.split()
 }
 _CONFLUENT_FILES: Final = {
-    "confluent/meta.proto": f"""
+    META_FILE: f"""
         package confluent;
         import "{DESCRIPTOR_FILE}";
         message Meta {{

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from google.protobuf.descriptor_pb2 import DescriptorProto, FeatureSet, FieldDescriptorProto, FileDescriptorProto
 
-from .differences import Comparison
+from .comparison import Comparison
 from .protobuf_printer import name_scalar_type
 from .protoc import walk_messages
 

@@ -26,7 +26,7 @@ from google.protobuf.descriptor_pb2 import (
 from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message import Message
 
-from .model import InvalidSchemaError
+from .model import RejectedSchemaError
 
 FIELD_NUMBER_MAX: Final = (1 << 29) - 1
 VISIBILITIES: Final = {1: "local ", 2: "export "}
@@ -215,19 +215,21 @@ class _ProtoPrinter:
             kind = self._pool.FindMessageTypeByName(options.DESCRIPTOR.full_name)
             options = message_factory.GetMessageClass(kind).FromString(data)
         if unknown := [str(field.field_number) for field in unknown_fields.UnknownFieldSet(options)]:
-            raise InvalidSchemaError(
+            raise RejectedSchemaError(
                 f"The descriptor uses the custom option {unknown[0]} of {options.DESCRIPTOR.name}, which none of its"
                 " imports defines. Import the file that defines it."
             )
-        return list(_list_assignments(options, ""))
+        return list(_list_assignments(options, "", self._file.package))
 
 
-def _list_assignments(options: Message, prefix: str) -> Iterator[str]:
+def _list_assignments(options: Message, prefix: str, package: str) -> Iterator[str]:
     fields: list[tuple[Any, Any]] = sorted(options.ListFields(), key=lambda pair: pair[0].number)
     for field, content in fields:
-        name = prefix + (f"({field.full_name})" if field.is_extension else field.name)
+        # An inner part of the package would hide an option's package. Java clients know Confluent's without the dot.
+        is_hidden = field.full_name.partition(".")[0] in set(package.split(".")[1:]) - {"confluent"}
+        name = prefix + (f"({'.' * is_hidden}{field.full_name})" if field.is_extension else field.name)
         if name == "features":
-            yield from _list_assignments(content, "features.")
+            yield from _list_assignments(content, "features.", package)
             continue
         for value in content if field.is_repeated else [content]:
             yield f"{name} = {_print_value(field, value)}"
@@ -260,7 +262,8 @@ def _to_camel_case(name: str) -> str:
 
 
 def _quote(text: str | bytes) -> str:
-    return f'"{text_encoding.CEscape(text, as_utf8=isinstance(text, str))}"'
+    data = text.encode() if isinstance(text, str) else text
+    return f'"{text_encoding.CEscape(data, as_utf8=True)}"'
 
 
 def _bracket(options: Sequence[str]) -> str:

@@ -16,13 +16,13 @@ from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message import DecodeError
 
-from .differences import Comparison
+from .comparison import Comparison
 from .documents import collect_references
-from .model import InvalidSchemaError, ParsedSchema, SchemaSource
+from .model import ParsedSchema, RejectedSchemaError, SchemaSource
 from .protobuf_builtins import BUILTIN_FILES, load_builtin_file
 from .protobuf_compatibility import ProtobufTypes, list_incompatibilities
 from .protobuf_printer import print_file
-from .protoc import SOURCE_NAME, compile_text, list_imports, walk_messages
+from .protoc import SOURCE_NAME, add_implied_import, compile_text, list_imports, walk_messages
 
 RENDERED_NAME: Final = "default"
 """The file name that Confluent's registry gives a serialized schema."""
@@ -52,7 +52,8 @@ class ProtobufSchema:
         return ProtobufTypes(self._file, self._imports.values())
 
     def _compile(self, text: str, importers: Sequence[str]) -> FileDescriptorProto:
-        given = _decode_descriptor(text)
+        if (given := _decode_descriptor(text)) is None:
+            text = add_implied_import(text)
         for name in list_imports(text) if given is None else [*given.dependency, *given.option_dependency]:
             self._import_file(name, importers)
         if given is None:
@@ -61,26 +62,26 @@ class ProtobufSchema:
         given.name = SOURCE_NAME
         file = compile_text(print_file(given, self._build_pool(given)), self._imports.values())
         if _list_message_names(file) != _list_message_names(given):
-            raise InvalidSchemaError("The descriptor's messages are in an order that .proto text cannot express.")
+            raise RejectedSchemaError("The descriptor's messages are in an order that .proto text cannot express.")
         return file
 
     def _import_file(self, name: str, importers: Sequence[str]) -> None:
         if name in self._imports:
             return
         if name in importers:
-            raise InvalidSchemaError(f"The imports form a cycle: {' -> '.join([*importers, name])}.")
+            raise RejectedSchemaError(f"The imports form a cycle: {' -> '.join([*importers, name])}.")
         if name in self._references:
             try:
                 file = self._compile(self._references[name].text, [*importers, name])
-            except InvalidSchemaError as error:
-                raise InvalidSchemaError(f"The reference {name!r} is invalid. {error}") from None
+            except RejectedSchemaError as error:
+                raise RejectedSchemaError(f"The reference {name!r} is invalid. {error}") from None
             file.name = name
         elif name in BUILTIN_FILES:
             file = load_builtin_file(name)
             for inner in file.dependency:
                 self._import_file(inner, [*importers, name])
         else:
-            raise InvalidSchemaError(
+            raise RejectedSchemaError(
                 f"The schema imports {name!r}, which is neither a reference nor a well-known type."
                 " Register that file under a subject, and add a reference with this name."
             )
@@ -92,14 +93,14 @@ class ProtobufSchema:
             for one in (*self._imports.values(), file):
                 pool.Add(one)
         except TypeError as error:
-            raise InvalidSchemaError(f"The Protobuf schema is invalid. {error}") from None
+            raise RejectedSchemaError(f"The Protobuf schema is invalid. {error}") from None
         return pool
 
 
 def _decode_descriptor(text: str) -> FileDescriptorProto | None:
     """Return the descriptor in base64 text, or None for other text. Any .proto statement has a character like `;`."""
     if not text.strip():
-        raise InvalidSchemaError("The Protobuf schema is empty.")
+        raise RejectedSchemaError("The Protobuf schema is empty.")
     try:
         data = b64decode(text.strip(), validate=True)
     except ValueError:
@@ -107,7 +108,7 @@ def _decode_descriptor(text: str) -> FileDescriptorProto | None:
     try:
         return FileDescriptorProto.FromString(data)
     except DecodeError:
-        raise InvalidSchemaError("The schema is neither .proto text nor a FileDescriptorProto in base64.") from None
+        raise RejectedSchemaError("The schema is neither .proto text nor a FileDescriptorProto in base64.") from None
 
 
 def _list_message_names(file: FileDescriptorProto) -> list[str]:

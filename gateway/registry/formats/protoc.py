@@ -1,7 +1,7 @@
 """Runs the Protobuf compiler on text. It is given no directory to search, so an import cannot reach a file."""
 
 # grpc_tools has no type stubs:
-# pyright: reportUnknownMemberType=false
+# pyright: reportUnknownMemberType=false, reportUnknownVariableType=false
 
 from __future__ import annotations
 
@@ -15,9 +15,10 @@ from typing import IO, Final
 from google.protobuf.descriptor_pb2 import DescriptorProto, FileDescriptorProto, FileDescriptorSet
 from grpc_tools import protoc
 
-from .model import InvalidSchemaError
+from .model import RejectedSchemaError
 
 SOURCE_NAME: Final = "timesplit-schema.proto"
+META_FILE: Final = "confluent/meta.proto"
 STDERR: Final = 2
 ERRORS_MAX: Final = 5
 MAP_ENTRY_MARKER: Final = "TimesplitMapEntryMarker"
@@ -27,23 +28,30 @@ _GAP: Final = rf"(?>\s|{_COMMENT})*+"
 _STATEMENTS: Final = re.compile(
     rf"{_COMMENT}|{_STRING}"
     rf"|\bimport\b{_GAP}(?:(?:public|weak|option)\b{_GAP})?(?P<import>{_STRING})"
-    rf"|(?P<map_entry>\boption\b{_GAP}map_entry{_GAP}={_GAP}true{_GAP};)",
+    rf"|(?P<map_entry>\boption\b{_GAP}map_entry{_GAP}={_GAP}true{_GAP};)"
+    r"|\(\s*\.?(?P<meta>confluent\.(?:file|message|field|enum|enum_value)_meta)\s*\)",
     re.DOTALL,
 )
-"""Finds imports and `map_entry` options. Comments and strings also match, so that their content is skipped."""
+"""Finds imports, `map_entry` and Confluent's options. Comments and strings also match, so that they are skipped."""
 
 
 def list_imports(text: str) -> list[str]:
     return [match["import"][1:-1] for match in _STATEMENTS.finditer(text) if match["import"]]
 
 
+def add_implied_import(text: str) -> str:
+    """Import the file that defines Confluent's options, which Kafka Connect's converter uses without an import."""
+    is_used = any(match["meta"] for match in _STATEMENTS.finditer(text))
+    return f'{text}\nimport "{META_FILE}";' if is_used and META_FILE not in list_imports(text) else text
+
+
 def compile_text(text: str, imports: Iterable[FileDescriptorProto]) -> FileDescriptorProto:
     """Compile .proto text, given all the files that it imports directly or indirectly.
 
     Confluent's Java clients spell a map out as a message with `option map_entry = true`, which protoc rejects. Such an
-    option is compiled as a nested marker message, and restored afterwards. Raises: InvalidSchemaError, OSError.
+    option is compiled as a nested marker message, and restored afterwards. Raises: RejectedSchemaError, OSError.
     """
-    text = _STATEMENTS.sub(lambda match: f"message {MAP_ENTRY_MARKER} {{}}" if match["map_entry"] else match[0], text)
+    text = _STATEMENTS.sub(_rewrite_statement, text)
     with ExitStack() as stack:
         _, source_path = stack.enter_context(_open_scratch_file(text.encode()))
         _, imports_path = stack.enter_context(_open_scratch_file(FileDescriptorSet(file=imports).SerializeToString()))
@@ -59,7 +67,7 @@ def compile_text(text: str, imports: Iterable[FileDescriptorProto]) -> FileDescr
             status = protoc.main(["protoc", *arguments, SOURCE_NAME])
         if status != 0:
             errors.seek(0)
-            raise InvalidSchemaError(_describe_errors(errors.read().decode(errors="replace"), source_path))
+            raise RejectedSchemaError(_describe_errors(errors.read().decode(errors="replace"), source_path))
         file = FileDescriptorSet.FromString(output.read()).file[0]
     for _, message in walk_messages(file.package, file.message_type):
         for index, nested in reversed(list(enumerate(message.nested_type))):
@@ -75,6 +83,13 @@ def walk_messages(scope: str, messages: Iterable[DescriptorProto]) -> Iterator[t
         name = f"{scope}.{message.name}" if scope else message.name
         yield name, message
         yield from walk_messages(name, message.nested_type)
+
+
+def _rewrite_statement(match: re.Match[str]) -> str:
+    if match["map_entry"]:
+        return f"message {MAP_ENTRY_MARKER} {{}}"
+    # In a package such as io.confluent.demo, protoc would look for a relative name in io.confluent.
+    return f"(.{match['meta']})" if match["meta"] else match[0]
 
 
 @contextmanager

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from gateway.registry.formats.model import CompatibilityLevel, InvalidSchemaError, ResolvedReference, SchemaSource
+from gateway.registry.formats.model import CompatibilityLevel, RejectedSchemaError, ResolvedReference, SchemaSource
 from gateway.registry.formats.operations import check_schema, load_schema, parse_schema
 
 
@@ -152,6 +152,6 @@ def test_a_type_that_many_paths_share_is_compared_once():
     ],
 )
 def test_an_invalid_schema_is_rejected_with_the_cause(text, fact):
-    with pytest.raises(InvalidSchemaError) as caught:
+    with pytest.raises(RejectedSchemaError) as caught:
         parse_schema(SchemaSource("AVRO", text) if isinstance(text, str) else avro(text))
     assert fact.lower() in str(caught.value).lower()

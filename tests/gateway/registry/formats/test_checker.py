@@ -13,7 +13,7 @@ from gateway.registry.formats.model import (
     SCHEMA_BYTES_MAX,
     CheckerUnavailableError,
     CompatibilityLevel,
-    InvalidSchemaError,
+    RejectedSchemaError,
     ResolvedReference,
     SchemaSource,
 )
@@ -38,7 +38,7 @@ async def test_the_worker_answers_concurrent_requests_and_only_transitive_levels
             (" " * (SCHEMA_BYTES_MAX + 1), "limit"),
             ("\ud800", "Unicode"),
         ):
-            with pytest.raises(InvalidSchemaError, match=fact):
+            with pytest.raises(RejectedSchemaError, match=fact):
                 await checker.parse(SchemaSource("AVRO", text))
     with pytest.raises(CheckerUnavailableError):
         await checker.parse(LONG)
@@ -64,7 +64,7 @@ async def test_a_check_beyond_the_cpu_limit_is_undecidable():
 @pytest.mark.evidence
 async def test_a_schema_beyond_the_memory_limit_is_rejected_and_the_next_one_is_served():
     with closing(SchemaChecker(memory_bytes=16 << 20)) as checker:
-        with pytest.raises(InvalidSchemaError, match="memory limit"):
+        with pytest.raises(RejectedSchemaError, match="memory limit"):
             await checker.parse(SchemaSource("AVRO", f"[{'[],' * 300_000}[]]"))
         assert (await checker.parse(INT)).canonical == INT.text
 

@@ -9,8 +9,8 @@ import jsonschema
 import pydantic
 import pytest
 
-from gateway.registry.formats.differences import Comparison
-from gateway.registry.formats.model import CompatibilityLevel, InvalidSchemaError, ResolvedReference, SchemaSource
+from gateway.registry.formats.comparison import Comparison
+from gateway.registry.formats.model import CompatibilityLevel, RejectedSchemaError, ResolvedReference, SchemaSource
 from gateway.registry.formats.operations import check_schema, load_schema, parse_schema
 
 DRAFT_4 = {"$schema": "http://json-schema.org/draft-04/schema#"}
@@ -162,7 +162,7 @@ def test_a_ref_resolves_to_a_registered_reference(root):
 
 def test_a_ref_never_reads_a_file(tmp_path):
     (path := tmp_path / "local.json").write_text("{}")
-    with pytest.raises(InvalidSchemaError, match=r"local\.json"):
+    with pytest.raises(RejectedSchemaError, match=r"local\.json"):
         parse_schema(source({"$ref": path.as_uri()}))
 
 
@@ -184,6 +184,6 @@ def test_only_the_normalized_form_sorts_keys():
     ],
 )
 def test_an_invalid_schema_is_rejected_with_the_cause(document, fact):
-    with pytest.raises(InvalidSchemaError) as caught:
+    with pytest.raises(RejectedSchemaError) as caught:
         parse_schema(source(document))
     assert fact in str(caught.value)

@@ -5,7 +5,7 @@ from base64 import b64decode, b64encode
 import pytest
 from google.protobuf import descriptor_pb2, struct_pb2
 
-from gateway.registry.formats.model import CompatibilityLevel, InvalidSchemaError, ResolvedReference, SchemaSource
+from gateway.registry.formats.model import CompatibilityLevel, RejectedSchemaError, ResolvedReference, SchemaSource
 from gateway.registry.formats.operations import check_schema, load_schema, parse_schema
 from gateway.registry.formats.protobuf_builtins import BUILTIN_FILES
 
@@ -143,6 +143,21 @@ def test_a_map_as_java_clients_spell_it_equals_the_short_form_and_message_indexe
     assert describe(source._replace(text=canonical)) == describe(source)
 
 
+def test_confluent_options_need_no_import_because_kafka_connect_gives_none():
+    options = '[(confluent.field_meta) = { params: [{ key: "connect.type", value: "int16" }] }]'
+    source = proto(f"package io.confluent.demo; message M {{ int32 a = 1 {options}; }}")
+    parsed = parse_schema(source)
+    assert '(confluent.field_meta) = { params { key: "connect.type" value: "int16" } }' in parsed.canonical
+    assert parse_schema(encode(describe(source))) == parsed
+
+
+def test_a_custom_option_survives_in_a_package_that_hides_its_name():
+    option = "package acme; extend google.protobuf.MessageOptions { int32 level = 50000; }"
+    references = [("o.proto", proto(f'import "google/protobuf/descriptor.proto"; {option}'))]
+    source = proto('package com.acme; import "o.proto"; message M { option (.acme.level) = 1; }', references=references)
+    assert describe(source._replace(text=parse_schema(source).canonical)) == describe(source)
+
+
 def test_every_well_known_file_can_be_imported_without_a_reference():
     imports = "".join(f'import "{name}";' for name in sorted(BUILTIN_FILES))
     source = proto(f"{imports} message M {{ confluent.type.Decimal a = 1; google.type.Money b = 2; }}")
@@ -153,7 +168,7 @@ def test_an_import_never_reads_a_file(tmp_path, monkeypatch):
     (tmp_path / "local.proto").write_text('syntax = "proto3"; message Local {}')
     monkeypatch.chdir(tmp_path)
     for path in ('"local.proto"', f'"{tmp_path}/local.proto"', '"google/type/date.proto" "/../../../local.proto"'):
-        with pytest.raises(InvalidSchemaError, match=r"local\.proto"):
+        with pytest.raises(RejectedSchemaError, match=r"local\.proto"):
             parse_schema(proto(f"import {path}; message M {{ Local a = 1; }}"))
 
 
@@ -171,6 +186,6 @@ def test_an_import_never_reads_a_file(tmp_path, monkeypatch):
     ],
 )
 def test_an_invalid_schema_is_rejected_with_the_cause(source, fact):
-    with pytest.raises(InvalidSchemaError) as caught:
+    with pytest.raises(RejectedSchemaError) as caught:
         parse_schema(source)
     assert fact in str(caught.value)
