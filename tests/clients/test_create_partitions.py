@@ -128,6 +128,7 @@ def check_key_order(written: dict[tuple[int, int], Event]) -> None:
     assert moved_count > 0
 
 
+@pytest.mark.evidence
 def test_a_topic_grows_under_load(own_node: NodeProcess) -> None:
     own_node.start()
     load = Load(own_node)

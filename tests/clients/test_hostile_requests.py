@@ -66,6 +66,7 @@ def test_nothing_is_served_after_a_failed_login(hostile: HostileNode) -> None:
     assert (tally.answered, tally.closed) == (0, 1)
 
 
+@pytest.mark.evidence
 def test_concurrent_huge_requests_do_not_starve_other_clients(hostile: HostileNode) -> None:
     keys = [f"group-{number:x}" for number in range(ELEMENTS_MAX)]
     with GoodClient(hostile.node, "good") as good:

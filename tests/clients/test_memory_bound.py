@@ -81,6 +81,7 @@ def flood(node: NodeProcess) -> int:
     return stored
 
 
+@pytest.mark.evidence
 def test_a_flood_stays_below_the_memory_limit_and_loses_no_record(tmp_path: Path) -> None:
     node = NodeProcess(tmp_path / "data", environment={"TIMESPLIT_MEMORY_BYTES_MAX": str(BOUND_BYTES)}).start()
     try:

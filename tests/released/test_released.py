@@ -23,11 +23,11 @@ from .contents import (
 
 HERE = Path(__file__).parent
 RELEASES = sorted(path.name for path in HERE.iterdir() if (path / "1-nodes.json").exists())
-OLDEST_AND_NEWEST = ("ef58cbe", "eaaa6c92")
-# `make test` reads a single node of every format, and a cluster of the oldest and of the newest one. It also writes to
-# the single nodes of those two formats and restarts them. `make evidence` does that with all other directories.
-WRITTEN = [(release, 1) for release in OLDEST_AND_NEWEST]
-READ_ONLY = [(release, 3 if release in OLDEST_AND_NEWEST else 1) for release in RELEASES]
+OLDEST, NEWEST = "ef58cbe", "eaaa6c92"
+# `make test` reads a cluster of the newest format and a single node of the others. It also writes to the single nodes
+# of the oldest and the newest format and restarts them. `make evidence` does that with all other directories.
+WRITTEN = [(OLDEST, 1), (NEWEST, 1)]
+READ_ONLY = [(release, 3 if release == NEWEST else 1) for release in RELEASES if release != OLDEST]
 DIRECTORIES = [
     pytest.param(release, count, marks=() if (release, count) in WRITTEN else pytest.mark.evidence)
     for release in RELEASES

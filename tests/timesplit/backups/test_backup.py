@@ -381,6 +381,7 @@ class BackgroundProducer:
         self._thread.join()
 
 
+@pytest.mark.evidence
 def test_killing_backups_and_nodes_loses_no_acknowledged_record(tmp_path: Path) -> None:
     folder = tmp_path / "b"
     served = NodeProcess(tmp_path / "data").start()
