@@ -25,6 +25,8 @@ pytestmark = [pytest.mark.browser, pytest.mark.timeout(240)]
         "#/cluster",
         "#/apps",
         "#/load",
+        pytest.param("#/schemas", marks=pytest.mark.evidence),
+        "#/access?section=acls",
     ],
 )
 def test_axe_finds_nothing_serious(open_page: Open, address: str, scheme: str) -> None:

@@ -11,7 +11,7 @@ export class NetworkError extends Error {}
 /** An error response. `title` is the Kafka error name, if there is one, and `problem` is the complete response body. */
 export class ApiError extends Error {
   constructor(problem, status) {
-    super(problem.detail || problem.title);
+    super(problem.detail || problem.message || problem.title);
     Object.assign(this, { title: problem.title, status, problem });
   }
 }
@@ -43,16 +43,16 @@ function recordCall(method, path) {
 }
 
 /**
- * Call the API and return the parsed response, or null for a 204. `path` is relative to /api/v1. A Blob `body` is sent
+ * Call the API and return the parsed response, or null for a 204. `path` is relative to `base`. A Blob `body` is sent
  * as is.
  */
-export async function callApi(path, { method = "GET", body, signal, isRecorded = true } = {}) {
-  if (isRecorded) recordCall(method, API + path);
+export async function callApi(path, { method = "GET", body, signal, isRecorded = true, base = API } = {}) {
+  if (isRecorded) recordCall(method, base + path);
   const isFile = body instanceof Blob;
   const headers = body === undefined ? REQUEST_HEADERS : { ...REQUEST_HEADERS, "Content-Type": isFile ? body.type : "application/json" };
   let response, result;
   try {
-    response = await fetch(API + path, { method, headers, signal, redirect: "manual", body: body === undefined || isFile ? body : JSON.stringify(body) });
+    response = await fetch(base + path, { method, headers, signal, redirect: "manual", body: body === undefined || isFile ? body : JSON.stringify(body) });
     result = response.status === 204 || isRedirect(response) ? null : parseJson(await response.text());
   } catch (error) {
     throwNetworkError(error);

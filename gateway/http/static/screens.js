@@ -18,6 +18,8 @@ export const SCREENS = {
   cluster: { title: "Cluster", load: () => import("./cluster.js") },
   apps: { title: "Apps", load: () => import("./apps.js") },
   manage: { title: "Manage", load: () => import("./manage.js") },
+  schemas: { title: "Schemas", load: () => import("./schemas.js") },
+  access: { title: "Access", load: () => import("./access.js") },
   load: { title: "New topic", tab: "", load: () => import("./load.js") },
 };
 
