@@ -109,8 +109,8 @@ def import_version(state: RegistryState, command: Register) -> Change:
     )
     version = replace(_make_version(command, number, schema.schema), id=schema.id)
     guid = schema.guid or compute_guid(version)
-    if version.id > NUMBER_MAX or not SCHEMA_GUID.fullmatch(guid):
-        raise RegistryError(RegistryCode.INVALID_SCHEMA, "An id must be below 2^31, and a GUID a lowercase UUID.")
+    if not SCHEMA_GUID.fullmatch(guid):
+        raise RegistryError(RegistryCode.INVALID_SCHEMA, f"The GUID {guid[:40]!r} is not a lowercase UUID.")
     known, same_guid, present = state.find_by_id(version.id), state.find_by_id(guid), versions.get(number)
     for other, name in ((known, f"The id {version.id}"), (same_guid, f"The GUID {guid}")):
         if other is not None and not _is_same_import(state, other, version):
@@ -195,7 +195,7 @@ def _make_version(command: Register, number: int, text: str) -> SubjectVersion:
         id=0,
         schema_type=schema.kind,
         references=schema.references or (),
-        metadata=schema.metadata or None,
+        metadata=schema.stored_metadata,
         schema=text,
     )
 

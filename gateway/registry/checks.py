@@ -68,8 +68,8 @@ def resolve_version(state: RegistryState, version: SubjectVersion) -> SchemaSour
     return ReferenceResolver(state).resolve(version.schema_type, version.schema, version.references)
 
 
-def prepare_schema(state: RegistryState, schema: NewSchema) -> NewSchema:
-    """Validate the fields of a request, and give references to the latest version its number. Raises: RegistryError."""
+def validate_request(schema: NewSchema) -> NewSchema:
+    """Check what does not depend on the registry's state, and drop an empty rule set. Raises: RegistryError."""
     if schema.kind not in SCHEMA_TYPES:
         raise RegistryError(
             RegistryCode.INVALID_SCHEMA,
@@ -83,9 +83,15 @@ def prepare_schema(state: RegistryState, schema: NewSchema) -> NewSchema:
         )
     if len(schema.references or ()) > REFERENCES_MAX:
         raise _make_limit_error()
-    references: list[Reference] = []
     for one in schema.references or ():
         check_subject(one.subject)
+    return replace(schema, rule_set=None)
+
+
+def prepare_schema(state: RegistryState, schema: NewSchema) -> NewSchema:
+    """Give the references to a latest version its number."""
+    references: list[Reference] = []
+    for one in schema.references or ():
         versions = state.list_versions(one.subject) if one.version == LATEST else []
         references.append(Reference(one.name, one.subject, versions[-1].version) if versions else one)
     return replace(schema, references=tuple(references))
@@ -114,7 +120,7 @@ class SchemaChecks:
             one
             for one in reversed(versions)
             if (one.schema_type, one.references) == (schema.kind, schema.references)
-            and (not schema.metadata or schema.metadata == one.metadata)
+            and schema.stored_metadata in (None, one.metadata)
         ]
         if (found := _find_text(candidates, schema.schema)) is not None or not candidates:
             return found

@@ -2,7 +2,13 @@
 
 import msgspec
 
-from .records import Reference, SubjectConfig
+from .records import Int32, Reference, SubjectConfig
+
+
+class SchemaMetadata(msgspec.Struct, frozen=True, omit_defaults=True):
+    tags: dict[str, list[str]] | None = None
+    properties: dict[str, str] | None = None
+    sensitive: list[str] | None = None
 
 
 class NewSchema(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
@@ -11,11 +17,17 @@ class NewSchema(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     schema: str = ""
     schema_type: str | None = None
     references: tuple[Reference, ...] | None = None
-    metadata: dict[str, object] | None = None
+    metadata: SchemaMetadata | None = None
     rule_set: dict[str, object] | None = None
-    id: int | None = None
+    id: Int32 | None = None
     guid: str | None = None
-    version: int | None = None
+    version: Int32 | None = None
+
+    @property
+    def stored_metadata(self) -> dict[str, object] | None:
+        """The metadata without its empty members, or None if there are no others."""
+        members = {} if self.metadata is None else msgspec.structs.asdict(self.metadata)
+        return {name: one for name, one in members.items() if one} or None
 
     @property
     def kind(self) -> str:

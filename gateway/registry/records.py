@@ -12,7 +12,7 @@ Compaction compares keys as bytes, so their members are written in Confluent's o
 
 from collections.abc import Mapping
 from hashlib import md5
-from typing import Final, NamedTuple, cast
+from typing import Annotated, Final, NamedTuple, cast
 from uuid import UUID
 
 import msgspec
@@ -23,6 +23,8 @@ CLEAR_SUBJECT: Final = "CLEAR_SUBJECT"
 CONFIG: Final = "CONFIG"
 MODE: Final = "MODE"
 SCHEMA_TYPES: Final = ("AVRO", "JSON", "PROTOBUF")
+
+Int32 = Annotated[int, msgspec.Meta(ge=-(1 << 31), lt=1 << 31)]
 
 
 class RegistryRecord(NamedTuple):
@@ -46,7 +48,7 @@ class Reference(msgspec.Struct, frozen=True):
 
     name: str
     subject: str
-    version: int
+    version: Int32
 
 
 class SubjectVersion(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, rename="camel"):
@@ -97,7 +99,7 @@ def compute_guid(version: SubjectVersion) -> str:
     """Compute the GUID that Confluent derives from a schema's text, references and metadata."""
     digest = md5(version.schema.encode(), usedforsecurity=False)
     for one in version.references:
-        digest.update(one.name.encode() + one.subject.encode() + (one.version % (1 << 32)).to_bytes(4, "big"))
+        digest.update(one.name.encode() + one.subject.encode() + one.version.to_bytes(4, "big", signed=True))
     for section in ("tags", "properties", "sensitive"):
         digest.update(_join_texts((version.metadata or {}).get(section)).encode())
     return str(UUID(bytes=digest.digest()))

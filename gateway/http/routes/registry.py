@@ -15,7 +15,7 @@ from sharding.topics.schemas_topic import SCHEMAS_TOPIC
 from store.decoding.schema_cache import SchemaId
 
 from ...registry.changes import NUMBER_MAX, check_subject
-from ...registry.checks import prepare_schema, resolve_version
+from ...registry.checks import prepare_schema, resolve_version, validate_request
 from ...registry.commands import Delete, NewSchema, Register, SetConfig, SetMode
 from ...registry.errors import RegistryCode, RegistryError
 from ...registry.formats.model import CompatibilityLevel
@@ -220,8 +220,8 @@ class RegistryEndpoints:
     async def set_config(self, request: Request) -> Response:
         subject = self._require_settings(request, Operation.ALTER)
         body = await self._admission.read_json(request, ConfigChange)
-        members = msgspec.to_builtins(body)
-        if unsupported := [one for one in UNSUPPORTED_SETTINGS if members.get(one)]:
+        given = {one.encode_name for one in msgspec.structs.fields(body) if getattr(body, one.name)}
+        if unsupported := [one for one in UNSUPPORTED_SETTINGS if one in given]:
             message = f"The setting {unsupported[0]} is not supported. Remove it, or use an external registry."
             raise RegistryError(RegistryCode.NOT_PERMITTED, message)
         given_level = body.compatibility if body.compatibility is not None else body.compatibility_level
@@ -323,7 +323,7 @@ class RegistryEndpoints:
         return None
 
     async def _read_schema(self, request: Request) -> NewSchema:
-        schema = await self._admission.read_json(request, NewSchema)
+        schema = validate_request(await self._admission.read_json(request, NewSchema))
         for one in schema.references or ():
             # Error messages and `format=resolved` would reveal a referenced schema.
             self._get_access(request).require(Operation.DESCRIBE, one.subject)

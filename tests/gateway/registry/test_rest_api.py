@@ -85,9 +85,21 @@ async def test_schemas_are_registered_found_and_checked():
             (42208, "GET", "/subjects/%FF/versions", None),
             (42210, "POST", "/subjects/x/versions", {"schema": V1, "ruleSet": {"domainRules": [{}]}}),
             (40001, "POST", "/subjects/x/versions", {"schema": 5}),
+            (40001, "POST", "/subjects/x/versions", {"schema": V1, "id": 1 << 70}),
+            (40001, "POST", "/subjects/x/versions", {"schema": V1, "metadata": {"properties": {"a": [1]}}}),
             (40001, "GET", "/subjects?limit=many", None),
         ]:
             assert await client.fail(method, target, body) == code, target
+
+
+async def test_metadata_makes_another_version_by_which_it_is_found():
+    async with open_registry() as client:
+        plain = await client.register("a", V1, metadata={"tags": {}, "properties": None}, ruleSet={"domainRules": []})
+        owned = await client.register("a", V1, metadata={"properties": {"owner": "ann"}})
+        assert plain != owned
+        assert "metadata" not in await client.get(f"/schemas/ids/{plain}")
+        assert (await client.get("/subjects/a/metadata?key=owner&value=ann"))["id"] == owned
+        assert await client.fail("GET", "/subjects/a/metadata?key=owner&value=bob") == 40403
 
 
 async def test_deletion_has_two_steps_and_never_frees_an_id():
