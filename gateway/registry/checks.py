@@ -141,13 +141,15 @@ class SchemaChecks:
     ) -> list[str]:
         """Check a valid schema against versions, given oldest first, at the subject's level."""
         config = state.get_config(subject)
-        if config.compatibility_level not in CompatibilityLevel.__members__:
+        if config.compatibility_level is None or config.compatibility_level not in CompatibilityLevel.__members__:
             raise RegistryError(
                 RegistryCode.INVALID_COMPATIBILITY,
                 f"Subject '{subject}' has the unknown compatibility level {config.compatibility_level!r}. Set another.",
             )
         level = CompatibilityLevel[config.compatibility_level]
-        compared = [] if level is CompatibilityLevel.NONE else versions if level.is_transitive else versions[-1:]
+        if level is CompatibilityLevel.NONE:
+            return []
+        compared = versions if level.is_transitive else versions[-1:]
         previous = [resolve_version(state, one) for one in reversed(compared)]
         with _translate_errors():
             is_lenient = config.compatibility_policy == "LENIENT"

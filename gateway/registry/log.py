@@ -164,7 +164,9 @@ class SchemasLog:
         state, offset = self.state, self.offset
         page = await self._fetch_page(topic, offset)
         end_offset = page.end_offset
-        if offset < end_offset and offset and started_s - (self._caught_up_s or started_s) > COPY_AGE_MAX_S:
+        is_old = started_s - (self._caught_up_s or started_s) > COPY_AGE_MAX_S
+        # The partition can end before this copy if its shard was recovered from a replica that lagged.
+        if end_offset < offset or (is_old and 0 < offset < end_offset):
             state, page = RegistryState(), await self._fetch_page(topic, 0)
         skipped_count = state.unreadable_count
         while True:
@@ -229,7 +231,7 @@ class SchemasLog:
     async def _read_page(self, topic: Topic, offset: int) -> _Page:
         partition = self._node.partitions.get(topic, 0)
         await partition.confirm_leadership()
-        offset = max(offset, partition.log_start)
+        offset = min(max(offset, partition.log_start), partition.high_watermark)
         reading = partition.read(offset, PAGE_BYTES)
         fetched = reading if isinstance(reading, FetchResult) else await reading
         if not fetched.records:

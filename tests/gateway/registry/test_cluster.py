@@ -66,6 +66,8 @@ async def test_an_old_copy_is_built_again_because_it_may_have_missed_tombstones(
         await asyncio.sleep(2)
         assert await client.get("/subjects") == ["a", "b"]
         assert client.service.log.state is not old_state
+        client.service.log.offset += 5
+        assert await client.register("c", '"bytes"'), "A copy that is ahead of the partition is built again too."
 
 
 @pytest.mark.parametrize("seed", [0, *(pytest.param(one, marks=pytest.mark.evidence) for one in range(1, 12))])
