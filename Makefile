@@ -5,6 +5,7 @@
 # make test                  Install the test tools and run everything that CI runs.
 # make evidence              Run the long tests: more seeds, real clients at full size, benchmarks against Apache Kafka.
 # make docs                  Build the manual as a searchable site in build/docs. Fails on a broken link.
+# make flight-messages       Regenerate gateway/flight/protocol/ from Apache Arrow's .proto files.
 # make python-api            Regenerate docs/reference/python-api.md from signatures and docstrings.
 # make simulate SEEDS=100    Simulate complete nodes under faults in one process, on two engines.
 # make simulate SEED=17 ENGINE=trio      Replay one seed.
@@ -33,7 +34,7 @@ QUICK_TESTS := $(addprefix tests/,raft/core cep/model cep/dsl cep/operators time
 SOURCES := timesplit gateway cep sharding raft store oscompat
 KERNEL_SOURCES := $(wildcard store/native/*.[ch])
 
-.PHONY: demo quick test test-types test-suite shake simulate fuzz hostile kills study evidence newest lint style install tools messages docs python-api clean
+.PHONY: demo quick test test-types test-suite shake simulate fuzz hostile kills study evidence newest lint style install tools messages flight-messages docs python-api clean
 
 $(BIN)/python:
 	$(PYTHON) -m venv $(VENV)
@@ -137,6 +138,9 @@ kills: $(STAMPS)/dev $(STAMPS)/tools
 
 messages: $(STAMPS)/dev
 	$(BIN)/python -m gateway.wire.generate
+
+flight-messages: $(STAMPS)/dev
+	$(BIN)/python -m gateway.flight.protocol.generate
 
 # An incremental build would miss a link from an unchanged page to a heading that was renamed.
 docs: $(STAMPS)/docs

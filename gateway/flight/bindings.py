@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from datetime import datetime
 from typing import Any, Final, cast
 
@@ -17,13 +17,32 @@ from store.model.timestamps import NanosecondTime
 from ..files.errors import FileTooLargeError
 from ..files.sizes.arrow_ipc import charge_arrow
 from ..files.sizes.budget import DAMAGE_ERRORS, SizeBudget
+from ..sql.parameter_types import ParameterType
 from ..sql.result_schema import Parameters
 from .ipc_header import is_compressed
-from .messages import StatementHandle
+from .protocol.handle_pb2 import StatementHandle
 
 CONTINUATION_MARKER: Final = b"\xff\xff\xff\xff"
 ALIGNMENT: Final = 8
 DECODED_BYTES_MAX: Final = 32 << 20
+ARROW_TYPES: Final[Mapping[ParameterType, pa.DataType]] = {
+    ParameterType.TEXT: pa.string(),
+    ParameterType.INTEGER: pa.int64(),
+    ParameterType.DOUBLE: pa.float64(),
+    ParameterType.BOOLEAN: pa.bool_(),
+    ParameterType.BINARY: pa.binary(),
+    ParameterType.DATE: pa.date32(),
+    ParameterType.TIME: pa.time32("ms"),
+    ParameterType.TIMESTAMP: pa.timestamp("ms"),
+    ParameterType.TIMESTAMP_UTC: pa.timestamp("ms", "UTC"),
+}
+"""Times are declared in milliseconds, because the JDBC driver writes milliseconds whatever the declared unit is."""
+
+
+def make_parameter_schema(names: Sequence[str], types: Sequence[ParameterType]) -> pa.Schema:
+    """Return the declared schema of parameters, which are text if `types` is empty. Clients may bind other types."""
+    kinds = types or [ParameterType.TEXT] * len(names)
+    return pa.schema([pa.field(name, ARROW_TYPES[kind]) for name, kind in zip(names, kinds, strict=True)])
 
 
 def to_ipc_message(header: bytes, body: bytes) -> bytes:

@@ -8,24 +8,28 @@ The columns of each result are defined by FlightSql.proto.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 import pyarrow as pa
+from google.protobuf.message import Message
 
 from sharding.api.topics import Topic
 
-from ..sql.information_schema import CATALOG, SCHEMA
+from ..sql.information_schema import CATALOG, SCHEMA, list_columns
 from ..sql.result_schema import table_schema
-from .columns import serialize_schema, to_flight_schema
+from .client_profile import ClientProfile
+from .columns import announce_schema, to_flight_field
 from .errors import NotOfferedError
 from .like import matches
-from .messages import FlightCommand
+from .protocol import flight_sql_pb2 as pb
 from .sql_info import build_sql_info
+from .sql_types import build_type_info
 
 TABLE: Final = "BASE TABLE"
 TABLE_ALIAS: Final = "TABLE"
 """An alias of `TABLE` that many clients use in their table type filter."""
+REQUIRED_COLUMNS: Final = frozenset(("_ts", "_partition", "_offset"))
 
 
 def _string_field(name: str, *, nullable: bool = False) -> pa.Field[Any]:
@@ -46,83 +50,76 @@ _KEYS: Final = pa.schema([
     _required_field("update_rule", pa.uint8()),
     _required_field("delete_rule", pa.uint8()),
 ])  # fmt: skip
-SCHEMAS: Final = {
-    "CommandGetCatalogs": pa.schema([_string_field("catalog_name")]),
-    "CommandGetDbSchemas": pa.schema([_LOCATION_FIELDS[0], _string_field("db_schema_name")]),
-    "CommandGetTableTypes": pa.schema([_string_field("table_type")]),
-    "CommandGetTables": pa.schema([*_LOCATION_FIELDS, _string_field("table_name"), _string_field("table_type")]),
-    "CommandGetPrimaryKeys": pa.schema(
-        [
-            *_LOCATION_FIELDS,
-            _string_field("table_name"),
-            _string_field("column_name"),
-            _string_field("key_name", nullable=True),
-            _KEYS.field("key_sequence"),
-        ]
-    ),
-    "CommandGetExportedKeys": _KEYS,
-    "CommandGetImportedKeys": _KEYS,
-    "CommandGetCrossReference": _KEYS,
-}
-_TABLE_SCHEMA: Final = pa.field("table_schema", pa.binary(), nullable=False)
+_PRIMARY_KEYS: Final = pa.schema([
+    *_LOCATION_FIELDS,
+    _string_field("table_name"),
+    _string_field("column_name"),
+    _string_field("key_name", nullable=True),
+    _KEYS.field("key_sequence"),
+])  # fmt: skip
+_CATALOGS: Final = pa.schema([_string_field("catalog_name")])
+_SCHEMAS: Final = pa.schema([_LOCATION_FIELDS[0], _string_field("db_schema_name")])
+_TABLE_TYPES: Final = pa.schema([_string_field("table_type")])
+_TABLES: Final = pa.schema([*_LOCATION_FIELDS, _string_field("table_name"), _string_field("table_type")])
 
 
-def run_metadata_command(command: FlightCommand, topics: Mapping[str, Topic], version: str) -> pa.Table:
+def run_metadata_command(
+    command: Message, topics: Mapping[str, Topic], version: str, client: ClientProfile
+) -> pa.Table:
     """Return the result of a metadata command. `version` is the server's. Raises FlightError or InvalidQueryError."""
-    if command.name == "CommandGetSqlInfo":
-        return build_sql_info(command.fields.get_numbers(1), version)
-    if command.name not in SCHEMAS:
-        raise NotOfferedError(f"The Flight SQL command {command.name} is not supported. Use an SQL query instead.")
-    schema, rows = SCHEMAS[command.name], _ROWS.get(command.name, _no_rows)(command, topics)
-    if command.name == "CommandGetTables" and command.fields.find_number(5):
-        schema = schema.append(_TABLE_SCHEMA)
-    columns = zip(*rows, strict=True) if rows else ([] for _ in schema)
-    arrays = [pa.array(column, field.type) for column, field in zip(columns, schema, strict=True)]
-    return pa.Table.from_arrays(arrays, schema=schema)
+    match command:
+        case pb.CommandGetSqlInfo():
+            return build_sql_info(set(command.info), version)
+        case pb.CommandGetXdbcTypeInfo():
+            return build_type_info(command.data_type if command.HasField("data_type") else None)
+        case pb.CommandGetCatalogs():
+            return _make_table(_CATALOGS, [(CATALOG,)])
+        case pb.CommandGetDbSchemas():
+            return _make_table(_SCHEMAS, [(CATALOG, SCHEMA)] if _matches_schema(command) else [])
+        case pb.CommandGetTableTypes():
+            return _make_table(_TABLE_TYPES, [(TABLE,)])
+        case pb.CommandGetTables():
+            return _list_tables(command, topics, client)
+        case pb.CommandGetPrimaryKeys():  # A topic has no constraints.
+            return _PRIMARY_KEYS.empty_table()
+        case pb.CommandGetExportedKeys() | pb.CommandGetImportedKeys() | pb.CommandGetCrossReference():
+            return _KEYS.empty_table()
+        case _:
+            raise NotOfferedError(
+                f"The Flight SQL command {type(command).__name__} is not supported. Use an SQL query instead."
+            )
 
 
-_Rows = Sequence[tuple[object, ...]]
+def _make_table(schema: pa.Schema, rows: Sequence[Sequence[object]]) -> pa.Table:
+    return pa.Table.from_pylist([dict(zip(schema.names, row, strict=True)) for row in rows], schema)
 
 
-def _no_rows(_: FlightCommand, __: Mapping[str, Topic]) -> _Rows:
-    return []
-
-
-def _list_catalogs(_: FlightCommand, __: Mapping[str, Topic]) -> _Rows:
-    return [(CATALOG,)]
-
-
-def _list_schemas(command: FlightCommand, _: Mapping[str, Topic]) -> _Rows:
-    return [(CATALOG, SCHEMA)] if _matches_schema(command) else []
-
-
-def _list_table_types(_: FlightCommand, __: Mapping[str, Topic]) -> _Rows:
-    return [(TABLE,)]
-
-
-def _list_tables(command: FlightCommand, topics: Mapping[str, Topic]) -> _Rows:
-    pattern, types = command.fields.find_text(3), {one.upper() for one in command.fields.get_texts(4)}
+def _list_tables(command: pb.CommandGetTables, topics: Mapping[str, Topic], client: ClientProfile) -> pa.Table:
+    types = {one.upper() for one in command.table_types}
     if not _matches_schema(command) or (types and not types & {TABLE, TABLE_ALIAS}):
-        return []
-    matching = [topic for name, topic in topics.items() if pattern is None or matches(pattern, name)]
-    rows = [(CATALOG, SCHEMA, topic.name, TABLE) for topic in matching]
-    if not command.fields.find_number(5):
-        return rows
-    return [
-        (*row, serialize_schema(to_flight_schema(table_schema(topic))))
-        for row, topic in zip(rows, matching, strict=True)
-    ]
+        topics = {}
+    pattern = command.table_name_filter_pattern if command.HasField("table_name_filter_pattern") else "%"
+    matching = [topic for name, topic in topics.items() if matches(pattern, name)]
+    tables = _make_table(_TABLES, [(CATALOG, SCHEMA, topic.name, TABLE) for topic in matching])
+    if not command.include_schema:
+        return tables
+    schemas = pa.array([announce_schema(_describe_table(topic), client) for topic in matching], pa.binary())
+    return tables.append_column(_required_field("table_schema", pa.binary()), schemas)
 
 
-_ROWS: Final[Mapping[str, Callable[[FlightCommand, Mapping[str, Topic]], _Rows]]] = {
-    "CommandGetCatalogs": _list_catalogs,
-    "CommandGetDbSchemas": _list_schemas,
-    "CommandGetTableTypes": _list_table_types,
-    "CommandGetTables": _list_tables,
-}
+def _describe_table(topic: Topic) -> pa.Schema:
+    """Return the schema of a topic's table, with the metadata of each column."""
+    location = {"CATALOG_NAME": CATALOG, "SCHEMA_NAME": SCHEMA, "TABLE_NAME": topic.name}
+    return pa.schema(
+        [
+            to_flight_field(field.with_nullable(name not in REQUIRED_COLUMNS), TYPE_NAME=type_name, **location)
+            for field, (name, type_name) in zip(table_schema(topic), list_columns(topic), strict=True)
+        ]
+    )
 
 
-def _matches_schema(command: FlightCommand) -> bool:
-    """Return whether a command's catalog (field 1) and schema pattern (field 2) match the only schema."""
-    catalog, pattern = command.fields.find_text(1), command.fields.find_text(2)
-    return catalog in {None, CATALOG} and (pattern is None or matches(pattern, SCHEMA))
+def _matches_schema(command: pb.CommandGetDbSchemas | pb.CommandGetTables) -> bool:
+    """Return whether a command's catalog and schema pattern match the only schema."""
+    if command.HasField("catalog") and command.catalog.lower() != CATALOG:
+        return False
+    return not command.HasField("db_schema_filter_pattern") or matches(command.db_schema_filter_pattern, SCHEMA)

@@ -17,18 +17,31 @@ import pyarrow as pa
 
 from store.errors import InvalidQueryError
 
+from .client_profile import ClientProfile
 from .messages import encode_flight_data
+from .sql_types import describe_column
 
 MESSAGE_BYTES: Final = 1 << 20
 """The size limit of a message with more than one row. Go clients accept at most 4 MiB."""
 
 
 def to_flight_schema(schema: pa.Schema) -> pa.Schema:
-    return pa.schema([pa.field(one.name, _to_flight_type(one.type)) for one in schema])
+    return pa.schema([to_flight_field(one).with_nullable(True) for one in schema])
 
 
-def serialize_schema(schema: pa.Schema) -> bytes:
-    """Serialize a schema in the form that FlightInfo uses."""
+def to_flight_field(field: pa.Field[Any], **metadata: str) -> pa.Field[Any]:
+    """Convert a column's type, and add its Flight SQL metadata. `metadata` has further entries for that."""
+    kind = _to_flight_type(field.type)
+    described = field.type if pa.types.is_timestamp(field.type) else kind
+    return pa.field(field.name, kind, field.nullable, describe_column(described, **metadata))
+
+
+def announce_schema(schema: pa.Schema, client: ClientProfile) -> bytes:
+    """Serialize the schema of a result or a table, to announce it to a client ahead of the data."""
+    if client.hides_time_zones:
+        schema = pa.schema(
+            [one.with_type(pa.timestamp(one.type.unit)) if pa.types.is_timestamp(one.type) else one for one in schema]
+        )
     return schema.serialize().to_pybytes()
 
 
@@ -76,4 +89,4 @@ def _split_batch(batch: pa.RecordBatch) -> Iterator[pa.RecordBatch]:
 
 def _to_flight_data(encapsulated: pa.Buffer) -> bytes:
     message = pa.ipc.read_message(encapsulated)
-    return encode_flight_data(memoryview(message.metadata), None if message.body is None else memoryview(message.body))
+    return encode_flight_data(message.metadata.to_pybytes(), memoryview(message.body or b""))

@@ -8,12 +8,12 @@ is checked when the data is read.
 # pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
 
 from collections.abc import AsyncGenerator
-from dataclasses import dataclass, replace
-from functools import partial
-from typing import Final, NamedTuple
+from dataclasses import dataclass
+from typing import NamedTuple
 
 import anyio.to_thread
 import pyarrow as pa
+from google.protobuf.message import Message
 
 from sharding.access.interfaces import Requester
 from sharding.api.node import NodeApi
@@ -22,15 +22,22 @@ from store.inspection.topic_warnings import warnings_metadata
 from ..sql.information_schema import list_readable_topics
 from ..sql.result_schema import Parameters
 from ..sql.service import SqlService
-from .bindings import decode_parameters, validate_values
+from .bindings import decode_parameters, make_parameter_schema, validate_values
 from .catalog import run_metadata_command
-from .columns import serialize_schema, to_flight_schema
-from .errors import NotOfferedError
-from .messages import FlightCommand, StatementHandle, decode_command, encode_command
+from .client_profile import ClientProfile
+from .columns import announce_schema, to_flight_schema
+from .errors import FlightWireError, NotOfferedError
+from .messages import decode_message
+from .protocol.flight_sql_pb2 import (
+    ActionCreatePreparedStatementRequest,
+    ActionCreatePreparedStatementResult,
+    CommandPreparedStatementQuery,
+    CommandPreparedStatementUpdate,
+    CommandStatementQuery,
+)
+from .protocol.handle_pb2 import StatementHandle
 
-PREPARED_QUERY: Final = "CommandPreparedStatementQuery"
-STATEMENT_QUERY: Final = "CommandStatementQuery"
-QUERY_COMMANDS: Final = frozenset((STATEMENT_QUERY, PREPARED_QUERY))
+QueryCommand = CommandStatementQuery | CommandPreparedStatementQuery
 """The commands that query events. All others are metadata commands."""
 
 
@@ -49,19 +56,21 @@ class FlightSql:
     sql: SqlService
     version: str
 
-    async def get_schema(self, request: FlightCommand, requester: Requester) -> pa.Schema:
+    async def get_schema(self, request: Message, requester: Requester) -> pa.Schema:
         """Return the schema of a command's result. Raises FlightError and the errors of `SqlService.plan`."""
-        if request.name not in QUERY_COMMANDS:
-            return run_metadata_command(request, {}, self.version).schema  # the schema does not depend on the topics
+        if not isinstance(request, QueryCommand):
+            # The schema depends on neither the topics nor the client.
+            return run_metadata_command(request, {}, self.version, ClientProfile()).schema
         text, values = _parse_statement(request)
         plan = await self.sql.plan(text, values, requester)
         assert plan.schema is not None, "A statement with all parameters bound has no schema."
         return to_flight_schema(plan.schema)
 
-    async def execute(self, request: FlightCommand, requester: Requester) -> FlightResult:
+    async def execute(self, request: Message, requester: Requester, client: ClientProfile) -> FlightResult:
         """Execute a command and return its result. Raises FlightError and the errors of `SqlService.query`."""
-        if request.name not in QUERY_COMMANDS:
-            table = await self._run_metadata(request, requester)
+        if not isinstance(request, QueryCommand):
+            topics = list_readable_topics(self.node, requester)
+            table = await anyio.to_thread.run_sync(run_metadata_command, request, topics, self.version, client)
             return FlightResult(table.schema, _iter_batches(table))
         text, values = _parse_statement(request)
         result = await self.sql.query(text, values, requester)
@@ -71,52 +80,58 @@ class FlightSql:
             metadata["missing_schemas"] = ",".join(map(str, missing))
         return FlightResult(schema.with_metadata(metadata) if metadata else schema, result.batches)
 
-    async def prepare(self, data: bytes, requester: Requester) -> bytes:
-        """Handle the CreatePreparedStatement action and return its encoded result.
+    async def prepare(
+        self, request: Message, requester: Requester, client: ClientProfile
+    ) -> ActionCreatePreparedStatementResult:
+        """Handle the CreatePreparedStatement action. Raises FlightError and the errors of `SqlService.plan`."""
+        if not isinstance(request, ActionCreatePreparedStatementRequest):
+            raise FlightWireError(
+                f"CreatePreparedStatement needs an ActionCreatePreparedStatementRequest, not {type(request).__name__}."
+            )
+        _reject_transaction(request.transaction_id)
+        plan = await self.sql.plan(request.query, None, requester, infer_types=not client.has_text_parameters)
+        parameters = make_parameter_schema(plan.parameters, plan.parameter_types)
+        return ActionCreatePreparedStatementResult(
+            prepared_statement_handle=StatementHandle(text=request.query, names=plan.parameters).SerializeToString(),
+            dataset_schema=None if plan.schema is None else announce_schema(to_flight_schema(plan.schema), client),
+            parameter_schema=parameters.serialize().to_pybytes() if plan.parameters else None,
+        )
+
+    async def bind(self, request: Message, values: bytes, requester: Requester) -> bytes:
+        """Return the handle of a command's prepared statement with new values bound to it.
 
         Raises FlightError and the errors of `SqlService.plan`.
         """
-        request = decode_command(data)
-        _reject_transaction(request)
-        plan = await self.sql.plan(request.fields.get_text(1), None, requester)
-        handle = StatementHandle(request.fields.get_text(1), tuple(plan.parameters))
-        # A parameter's type is known only from its value. Declare strings, which every client can send.
-        parameter_schema = pa.schema([pa.field(name, pa.string()) for name in plan.parameters])
-        result_schema = None if plan.schema is None else serialize_schema(to_flight_schema(plan.schema))
-        parameters = serialize_schema(parameter_schema) if plan.parameters else None
-        return encode_command(
-            "ActionCreatePreparedStatementResult", (1, bytes(handle)), (2, result_schema), (3, parameters)
-        )
-
-    def bind(self, data: bytes, values: bytes) -> StatementHandle:
-        """Return the handle of a command's prepared statement with new values bound to it.
-
-        Raises FlightError or InvalidQueryError.
-        """
-        request = decode_command(data)
-        if request.name != PREPARED_QUERY:
+        if not isinstance(request, CommandPreparedStatementQuery | CommandPreparedStatementUpdate):
             raise NotOfferedError(
-                f"{request.name} is not supported, because Flight SQL is read-only. Write records with the Kafka or"
-                " HTTP API."
+                f"{type(request).__name__} is not supported, because Flight SQL is read-only. Write records with the"
+                " Kafka or HTTP API."
             )
-        return replace(StatementHandle.decode(request.fields.get_bytes(1)), values=validate_values(values))
-
-    async def _run_metadata(self, request: FlightCommand, requester: Requester) -> pa.Table:
-        return await anyio.to_thread.run_sync(
-            partial(run_metadata_command, request, list_readable_topics(self.node, requester), self.version)
+        handle = decode_message(StatementHandle, request.prepared_statement_handle)
+        if isinstance(request, CommandPreparedStatementQuery):
+            handle.values = validate_values(values)
+            return handle.SerializeToString()
+        if handle.names:
+            # JDBC takes a statement without a known result schema for an update. If the query is invalid,
+            # planning it with its values raises the error that the user needs to see.
+            handle.values = values
+            await self.sql.plan(handle.text, decode_parameters(handle), requester)
+        raise NotOfferedError(
+            "A query cannot be executed as an update, and Flight SQL is read-only. If the columns of the result depend"
+            " on a parameter, write its value into the statement."
         )
 
 
-def _parse_statement(request: FlightCommand) -> tuple[str, Parameters]:
-    if request.name == STATEMENT_QUERY:
-        _reject_transaction(request)
-        return request.fields.get_text(1), ()
-    handle = StatementHandle.decode(request.fields.get_bytes(1))
+def _parse_statement(request: QueryCommand) -> tuple[str, Parameters]:
+    if isinstance(request, CommandStatementQuery):
+        _reject_transaction(request.transaction_id)
+        return request.query, ()
+    handle = decode_message(StatementHandle, request.prepared_statement_handle)
     return handle.text, decode_parameters(handle)
 
 
-def _reject_transaction(request: FlightCommand) -> None:
-    if request.fields.get_bytes(2):
+def _reject_transaction(transaction_id: bytes) -> None:
+    if transaction_id:
         raise NotOfferedError("Flight SQL transactions are not supported. Enable autocommit in the client.")
 
 

@@ -1,79 +1,90 @@
-"""Encodes and decodes the Flight and Flight SQL messages that a read-only server needs. It does no I/O.
+"""Decoding and validation of the Flight and Flight SQL messages that clients send. It does no I/O.
 
-Commands arrive as `google.protobuf.Any`. Source: Apache Arrow's Flight.proto and FlightSql.proto.
+Commands arrive as `google.protobuf.Any`. The message classes are in `protocol/`.
 """
 
-from dataclasses import dataclass
-from typing import Final
+# protobuf has no type stubs:
+# pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
 
-from .errors import FlightWireError
-from .protobuf import ProtoFields, Value, encode_message
+from typing import Final, TypeVar
+
+from google.protobuf.any_pb2 import Any as AnyMessage
+from google.protobuf.message import DecodeError, Message
+
+from ..wire.primitives import unsigned
+from .errors import FlightWireError, NotOfferedError
+from .protocol import flight_sql_pb2
+from .protocol.flight_pb2 import FlightData, FlightDescriptor, FlightEndpoint, FlightInfo, Ticket
 
 SQL: Final = "type.googleapis.com/arrow.flight.protocol.sql."
-BY_COMMAND: Final = 2
-"""The FlightDescriptor type that carries a command. Other descriptors name a path."""
 UNKNOWN_COUNT: Final = -1
+DATA_BODY_TAG: Final = b"\xc2\x3e"
+"""The start of `FlightData.data_body`: field 1000, length-delimited."""
+REPEATED_MAX: Final = 10_000
+"""The limit on the values of a repeated field. Handling more would block the event loop for too long."""
+
+M = TypeVar("M", bound=Message)
 
 
-@dataclass(frozen=True, slots=True)
-class FlightCommand:
-    """A Flight SQL message: its protobuf type name and its fields."""
-
-    name: str
-    fields: ProtoFields
-
-
-def decode_command(data: bytes) -> FlightCommand:
-    """Decode a Flight SQL command from a `google.protobuf.Any`. Raises WireError if it is not one."""
+def decode_message(kind: type[M], data: bytes) -> M:
+    """Decode a message. Raises FlightWireError if it is malformed or has too many values."""
+    message = kind()
     try:
-        fields = ProtoFields(data)
-        url = fields.get_text(1)
+        message.ParseFromString(data)
+    except (DecodeError, UnicodeDecodeError) as error:
+        raise FlightWireError(f"The request is not a valid {kind.__name__} message: {error}") from error
+    for field, value in message.ListFields():
+        if field.is_repeated and len(value) > REPEATED_MAX:
+            raise FlightWireError(
+                f"{kind.__name__}.{field.name} has {len(value)} values, but the limit is {REPEATED_MAX}."
+            )
+    return message
+
+
+def decode_command(data: bytes) -> Message:
+    """Decode a Flight SQL command from a `google.protobuf.Any`. Raises FlightError if it is not one."""
+    try:
+        packed = decode_message(AnyMessage, data)
     except FlightWireError as error:
-        raise FlightWireError(f"The request is not a Flight SQL command: {error}") from error
+        raise FlightWireError(f"The request is not a Flight SQL command. {error}") from error
+    url: str = packed.type_url
     if not url.startswith(SQL):
         raise FlightWireError(f"Only Flight SQL commands are supported, but the request has the type {url[:200]!r}.")
-    return FlightCommand(url.removeprefix(SQL), ProtoFields(fields.get_bytes(2)))
+    name = url.removeprefix(SQL)
+    kind = vars(flight_sql_pb2).get(name)
+    if not isinstance(kind, type) or not issubclass(kind, Message):
+        raise NotOfferedError(f"The Flight SQL command {name[:200]} is not supported. Use an SQL query instead.")
+    return decode_message(kind, packed.value)
 
 
-def encode_command(name: str, *fields: tuple[int, Value]) -> bytes:
-    return encode_message((1, SQL + name), (2, encode_message(*fields)))
+def encode_command(command: Message) -> bytes:
+    packed = AnyMessage()
+    packed.Pack(command)
+    return packed.SerializeToString()
 
 
-def extract_command(descriptor: bytes) -> bytes:
-    """Return the encoded command of a FlightDescriptor. Raises WireError if it has none."""
-    fields = ProtoFields(descriptor)
-    if fields.find_number(1) != BY_COMMAND:
+def extract_command(descriptor: FlightDescriptor) -> Message:
+    """Return the command of a FlightDescriptor. Raises FlightError if it has none."""
+    if descriptor.type != FlightDescriptor.CMD:
         raise FlightWireError("Path descriptors are not supported. Send a Flight SQL command.")
-    return fields.get_bytes(2)
+    return decode_command(descriptor.cmd)
 
 
-def encode_flight_info(schema: bytes, descriptor: bytes, ticket: bytes) -> bytes:
-    """Encode a FlightInfo with a single endpoint, which is the node that received the request."""
-    endpoint = encode_message((1, encode_message((1, ticket))))
-    return encode_message((1, schema), (2, descriptor), (3, endpoint), (4, UNKNOWN_COUNT), (5, UNKNOWN_COUNT))
+def encode_flight_info(schema: bytes, descriptor: FlightDescriptor) -> bytes:
+    """Encode a FlightInfo whose ticket is the command, and whose only endpoint is the node that got the request."""
+    return FlightInfo(
+        schema=schema,
+        flight_descriptor=descriptor,
+        endpoint=[FlightEndpoint(ticket=Ticket(ticket=descriptor.cmd))],
+        total_records=UNKNOWN_COUNT,
+        total_bytes=UNKNOWN_COUNT,
+    ).SerializeToString()
 
 
-def encode_flight_data(header: memoryview, body: memoryview | None) -> bytes:
-    """Encode a FlightData message from the header and body of an Arrow IPC message."""
-    return encode_message((2, header), (1000, body))
+def encode_flight_data(header: bytes, body: memoryview) -> bytes:
+    """Encode an Arrow IPC message as FlightData.
 
-
-@dataclass(frozen=True, slots=True)
-class StatementHandle:
-    """A prepared statement and its bound values. The client stores all of it, so the server needs no state.
-
-    `values` is an Arrow IPC stream, or empty if no values are bound.
+    The body is appended as a field, because the generated class would copy it several times (docs/decisions/0045).
     """
-
-    text: str
-    names: tuple[str, ...]
-    values: bytes = b""
-
-    @classmethod
-    def decode(cls, data: bytes) -> "StatementHandle":
-        """Decode a handle that a client sent back. Raises WireError if it is malformed."""
-        fields = ProtoFields(data)
-        return cls(fields.get_text(1), tuple(fields.get_texts(2)), fields.get_bytes(3))
-
-    def __bytes__(self) -> bytes:
-        return encode_message((1, self.text), *((2, name) for name in self.names), (3, self.values))
+    start = FlightData(data_header=header).SerializeToString()
+    return b"".join((start, DATA_BODY_TAG, unsigned(len(body)), body))

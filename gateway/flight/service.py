@@ -23,19 +23,25 @@ from ..authentication.errors import TurnedAwayError
 from ..throttle import Throttle
 from .authentication import Caller, FlightAuthenticator
 from .bindings import to_ipc_message
-from .columns import encode_batch_messages, encode_schema_message, serialize_schema
-from .commands import QUERY_COMMANDS, FlightResult, FlightSql
+from .client_profile import ClientProfile, read_client_profile
+from .columns import announce_schema, encode_batch_messages, encode_schema_message
+from .commands import FlightResult, FlightSql, QueryCommand
 from .error_map import to_grpc_status
-from .errors import NotOfferedError, TooManyError
-from .messages import decode_command, encode_flight_info, extract_command
+from .errors import FlightWireError, NotOfferedError, TooManyError
+from .messages import decode_command, decode_message, encode_command, encode_flight_info, extract_command
 from .metrics import FlightMetrics
-from .protobuf import ProtoFields, encode_message
+from .protocol import flight_pb2 as pb
+from .protocol.flight_sql_pb2 import DoPutPreparedStatementResult
+from .session_options import get_session_options, set_session_options
 from .settings import REQUEST_BYTES_MAX, FlightSettings
 
 SERVICE: Final = "arrow.flight.protocol.FlightService"
 ACTIONS: Final = {
     "CreatePreparedStatement": "Create a handle for an SQL statement.",
     "ClosePreparedStatement": "Close a prepared statement. Always succeeds: the server stores no state for it.",
+    "SetSessionOptions": "Select the catalog and the schema. There is only one of each.",
+    "GetSessionOptions": "Return the current catalog and schema.",
+    "CloseSession": "Close the session. Always succeeds: the server stores no state for it.",
 }
 
 Context = grpc.aio.ServicerContext[bytes, bytes]
@@ -120,26 +126,28 @@ class FlightService:
             return
         await context.abort(status, text)
 
-    async def _get_flight_info(self, request: bytes, _: Context, requester: Requester) -> bytes:
-        command = extract_command(request)
-        return encode_flight_info(
-            serialize_schema(await self._sql.get_schema(decode_command(command), requester)), request, command
-        )
+    async def _get_flight_info(self, request: bytes, context: Context, requester: Requester) -> bytes:
+        descriptor = decode_message(pb.FlightDescriptor, request)
+        return encode_flight_info(await self._announce_schema(descriptor, context, requester), descriptor)
 
-    async def _get_schema(self, request: bytes, _: Context, requester: Requester) -> bytes:
-        return encode_message(
-            (1, serialize_schema(await self._sql.get_schema(decode_command(extract_command(request)), requester)))
+    async def _get_schema(self, request: bytes, context: Context, requester: Requester) -> bytes:
+        descriptor = decode_message(pb.FlightDescriptor, request)
+        return pb.SchemaResult(schema=await self._announce_schema(descriptor, context, requester)).SerializeToString()
+
+    async def _announce_schema(self, descriptor: pb.FlightDescriptor, context: Context, requester: Requester) -> bytes:
+        return announce_schema(
+            await self._sql.get_schema(extract_command(descriptor), requester), _read_client(context)
         )
 
     async def _do_get(self, request: bytes, context: Context, requester: Requester) -> None:
-        command = decode_command(ProtoFields(request).get_bytes(1))
-        is_metered = command.name in QUERY_COMMANDS
+        command = decode_command(decode_message(pb.Ticket, request).ticket)
+        is_metered = isinstance(command, QueryCommand)
         if is_metered and self._throttle.wait_ms(requester, QuotaKey.CONSUMER_BYTE_RATE):
             raise TooManyError(
                 f"{requester.principal} has exceeded the {QuotaKey.CONSUMER_BYTE_RATE} quota. Try again later."
             )
         identity = await self._login.authenticate(_read_caller(context))
-        result = await self._sql.execute(command, requester)
+        result = await self._sql.execute(command, requester, _read_client(context))
         async with aclosing(_encode_result(result)) as pieces:
             async for piece in pieces:
                 if identity.is_revoked():
@@ -149,31 +157,46 @@ class FlightService:
                 if is_metered:
                     self._throttle.charge(requester, QuotaKey.CONSUMER_BYTE_RATE, len(piece))
 
-    async def _do_put(self, request: AsyncIterator[bytes], context: Context, _: Requester) -> None:
+    async def _do_put(self, request: AsyncIterator[bytes], context: Context, requester: Requester) -> None:
         """Bind parameter values to a prepared statement, and respond with the updated handle."""
-        command, parts, total_bytes = b"", list[bytes](), 0
+        command, parts, total_bytes = None, list[bytes](), 0
         async with self._stall_timeout("finish sending its parameter values"):
             async for data in request:
-                fields = ProtoFields(data)
-                command = command or extract_command(fields.get_bytes(1))
-                parts.append(to_ipc_message(fields.get_bytes(2), fields.get_bytes(1000)))
+                message = decode_message(pb.FlightData, data)
+                if command is None:
+                    command = extract_command(message.flight_descriptor)
+                parts.append(to_ipc_message(message.data_header, message.data_body))
                 if (total_bytes := total_bytes + len(data)) > REQUEST_BYTES_MAX:
                     raise TooManyError(f"The parameter values exceed the limit of {REQUEST_BYTES_MAX} bytes.")
-        handle = self._sql.bind(command, b"".join(parts))
-        await context.write(encode_message((1, encode_message((1, bytes(handle))))))
+        if command is None:
+            raise FlightWireError("The DoPut call ended without a message. Send a Flight SQL command.")
+        handle = await self._sql.bind(command, b"".join(parts), requester)
+        result = DoPutPreparedStatementResult(prepared_statement_handle=handle)
+        await context.write(pb.PutResult(app_metadata=result.SerializeToString()).SerializeToString())
 
     async def _do_action(self, request: bytes, context: Context, requester: Requester) -> None:
-        action = ProtoFields(request)
-        if (kind := action.get_text(1)) not in ACTIONS:
-            raise NotOfferedError(
-                f"The action {kind[:200]} is not supported. There are no transactions, savepoints or sessions."
-            )
-        if kind == "CreatePreparedStatement":
-            await context.write(encode_message((1, await self._sql.prepare(action.get_bytes(2), requester))))
+        action = decode_message(pb.Action, request)
+        match action.type:
+            case "CreatePreparedStatement":
+                prepared = await self._sql.prepare(decode_command(action.body), requester, _read_client(context))
+                body = encode_command(prepared)
+            case "ClosePreparedStatement":
+                return
+            case "SetSessionOptions":
+                body = set_session_options(decode_message(pb.SetSessionOptionsRequest, action.body)).SerializeToString()
+            case "GetSessionOptions":
+                body = get_session_options().SerializeToString()
+            case "CloseSession":
+                body = pb.CloseSessionResult(status=pb.CloseSessionResult.CLOSED).SerializeToString()
+            case _:
+                raise NotOfferedError(
+                    f"The action {action.type[:200]} is not supported. The supported actions are {', '.join(ACTIONS)}."
+                )
+        await context.write(pb.Result(body=body).SerializeToString())
 
     async def _list_actions(self, _: bytes, context: Context, __: Requester) -> None:
         for kind, text in ACTIONS.items():
-            await context.write(encode_message((1, kind), (2, text)))
+            await context.write(pb.ActionType(type=kind, description=text).SerializeToString())
 
     @asynccontextmanager
     async def _stall_timeout(self, action: str) -> AsyncGenerator[None]:
@@ -228,7 +251,14 @@ async def _reject_exchange(_: AsyncIterator[bytes], __: Context, ___: Requester)
     raise NotOfferedError("DoExchange is not supported. Use a Flight SQL query.")
 
 
+def _read_headers(context: Context) -> dict[str, str]:
+    return {name: value for name, value in context.invocation_metadata() or () if isinstance(value, str)}
+
+
+def _read_client(context: Context) -> ClientProfile:
+    return read_client_profile(_read_headers(context))
+
+
 def _read_caller(context: Context) -> Caller:
-    metadata = {name: value for name, value in context.invocation_metadata() or () if isinstance(value, str)}
     certificate = b"".join(context.auth_context().get("x509_pem_cert", ()))
-    return Caller(metadata.get("authorization", ""), context.peer(), certificate)
+    return Caller(_read_headers(context).get("authorization", ""), context.peer(), certificate)

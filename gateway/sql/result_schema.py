@@ -5,13 +5,12 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from functools import partial
 from typing import TYPE_CHECKING, cast
 
 from sharding.api.topics import Topic
 from store.runs.format import record_schema, run_schema
 
-from .json_arguments import decode_json_arguments
+from .parameter_types import SAMPLE_VALUES, ParameterType
 from .parser import SqlParser
 from .process import SqlConnection
 from .statement import Statement
@@ -29,11 +28,12 @@ class SqlPlan:
     """The result schema and the parameter names of a statement.
 
     `schema` is None if it depends on parameter values that are not known yet. `parameters` is in binding order, and the
-    names of `?` and `$1` parameters are numbers.
+    names of `?` and `$1` parameters are numbers. `parameter_types` is in the same order, and empty unless requested.
     """
 
     schema: "pa.Schema | None"
     parameters: Sequence[str]
+    parameter_types: Sequence[ParameterType] = ()
 
 
 def table_schema(topic: Topic) -> "pa.Schema":
@@ -55,13 +55,25 @@ def list_parameters(statement: Statement) -> Sequence[str]:
     return [get_text(entry, "key") for entry in entries]
 
 
+def list_stand_ins(names: Sequence[str], types: Sequence[ParameterType]) -> list[Parameters]:
+    """Return sets of values to try in place of unknown parameters: samples of their types if known, and nulls."""
+    rows = [[SAMPLE_VALUES[one] for one in types]] if types else []
+    rows.append([None] * len(names))
+    return [row if all(map(str.isdecimal, names)) else dict(zip(names, row, strict=True)) for row in rows]
+
+
+def check_bindable(connection: SqlConnection, statement: Statement, parser: SqlParser) -> None:
+    """Raise the error that a statement has whatever its parameter values are, such as an unknown column."""
+    connection.run(f"PREPARE statement AS {parser.format_sql(connection, statement.tree)}")
+    connection.compute("SELECT 1")  # `run` reports its error only with the next query.
+
+
 def infer_schema(connection: SqlConnection, statement: Statement, values: Parameters, parser: SqlParser) -> "pa.Schema":
-    """Return the result schema of a statement whose tables are already registered. Unknown `values` are None."""
+    """Return the result schema of a statement whose tables are already registered."""
     import pyarrow as pa
 
     if statement.explain_prefix:
         return pa.schema([("explain_key", pa.string()), ("explain_value", pa.string())])
-    decode_json_arguments(statement.tree, partial(parser.format_expression, connection))
     text = parser.format_sql(connection, statement.tree)
     schema = connection.query(f"SELECT * FROM ({text}) LIMIT 0", values).schema  # noqa: S608 - the statement itself
     return pa.schema([one.with_name(name) for one, name in zip(schema, deduplicate_names(schema.names), strict=True)])

@@ -44,6 +44,7 @@ from .information_schema import build_listing, list_readable_topics
 from .json_arguments import decode_json_arguments
 from .match_recognize_parser import MatchClause, extract_match_clauses
 from .match_recognize_table import MatchTable, PlannedMatch, plan_match
+from .parameter_types import ParameterType, create_empty_table, infer_parameter_types
 from .parser import SqlParser
 from .process import SqlConnection
 from .pushdown_tables import (
@@ -53,7 +54,16 @@ from .pushdown_tables import (
     push_down_aggregates,
     substitute_result,
 )
-from .result_schema import Parameters, SqlPlan, infer_schema, list_parameters, table_schema, view_schema
+from .result_schema import (
+    Parameters,
+    SqlPlan,
+    check_bindable,
+    infer_schema,
+    list_parameters,
+    list_stand_ins,
+    table_schema,
+    view_schema,
+)
 from .sandboxes import Sandboxes
 from .shadowed_keys import check_statement
 from .statement import LISTINGS, NoTableError, Statement, analyze_statement
@@ -133,11 +143,14 @@ class SqlService:
         batches = ResultStream(started, executor, partial(self._check_access, requester, topics))
         return BatchedResult(schema=started.schema, batches=batches, meta=meta)
 
-    async def plan(self, text: str, parameters: Parameters | None, requester: Requester | None) -> SqlPlan:
+    async def plan(
+        self, text: str, parameters: Parameters | None, requester: Requester | None, *, infer_types: bool = False
+    ) -> SqlPlan:
         """Return the result schema and parameter names of a statement without reading events.
 
-        `parameters` is None if the values are not known yet. Raises: the same errors as `query`, except those that
-        arise from reading events.
+        `parameters` is None if the values are not known yet. `infer_types` also infers the types of the parameters.
+
+        Raises: the same errors as `query`, except those that arise from reading events.
         """
         executor = StatementExecutor(self._engine, self._limiter)
         try:
@@ -150,7 +163,7 @@ class SqlService:
             if parameters is not None:
                 parameters = _keep_nanoseconds(parameters, topics, self._node.topics)
             names = list_parameters(statement)
-            unknown = [None] * len(names) if all(map(str.isdecimal, names)) else dict.fromkeys(names)
+            is_typed = infer_types and bool(names)
             tables = {
                 name: matches[name].schema.empty_table()
                 if name in matches
@@ -158,17 +171,27 @@ class SqlService:
                 for name, one in statement.tables.items()
             }
 
-            def schema(connection: SqlConnection) -> pa.Schema:
+            def define_tables(connection: SqlConnection) -> Sequence[ParameterType]:
                 for name, table in tables.items():
-                    connection.register(name, table)
-                return infer_schema(connection, statement, unknown if parameters is None else parameters, self._parser)
+                    if is_typed:
+                        create_empty_table(connection, name, table)
+                    else:
+                        connection.register(name, table)
+                if not statement.explain_prefix:
+                    decode_json_arguments(statement.tree, partial(self._parser.format_expression, connection))
+                return infer_parameter_types(connection, statement.tree, names, self._parser) if is_typed else ()
 
-            try:
-                return SqlPlan(await executor.run(schema), names)
-            except InvalidQueryError:
-                if parameters is not None or not names:
-                    raise
-                return SqlPlan(None, names)
+            types = await executor.run(define_tables)
+            for values in list_stand_ins(names, types) if parameters is None else [parameters]:
+                try:
+                    infer = partial(infer_schema, statement=statement, values=values, parser=self._parser)
+                    return SqlPlan(await executor.run(infer), names, types)
+                except InvalidQueryError:
+                    if parameters is not None or not names:
+                        raise
+            if is_typed:
+                await executor.run(partial(check_bindable, statement=statement, parser=self._parser))
+            return SqlPlan(None, names, types)
         finally:
             executor.close()
 

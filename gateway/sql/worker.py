@@ -37,6 +37,7 @@ from .worker_messages import (
     BATCH_ROWS,
     CHUNK_BYTES,
     CONTROL_MESSAGE,
+    ROW_BYTES_MAX,
     ExecuteStatement,
     NextChunk,
     PullRows,
@@ -55,8 +56,6 @@ from .worker_messages import (
 MIB: Final = 1 << 20
 BATCH_BYTES_MAX: Final = 8 * MIB
 """The maximum size of a result batch. Larger batches are split."""
-ROW_BYTES_MAX: Final = 64 * MIB
-"""The maximum size of a result row. The node holds each row in memory in several forms."""
 VALUES_SHARE: Final = 1.0
 """Extra memory for individual values and other allocations that DuckDB does not count, relative to its limit."""
 ORPHAN_S: Final = 5.0

@@ -11,6 +11,8 @@ import msgspec
 BATCH_ROWS: Final = 8_192
 CHUNK_BYTES: Final = 1 << 20
 """The approximate size of the rows that are sent in one message."""
+ROW_BYTES_MAX: Final = 64 << 20
+"""The maximum size of a result row. The node holds each row in memory in several forms."""
 ACCEPT_FLAG: Final = "--acknowledge"
 """The last argument of a worker whose node expects `ACCEPTED`. Nodes of earlier releases do not pass it."""
 ACCEPTED: Final = b"\x01"

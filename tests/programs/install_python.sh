@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The programs of test_python_programs.py. What they need goes neither with the project's packages nor all together, so
+# The programs of test_python_programs.py and test_flight_clients.py. Their dependencies conflict, so
 # each python_*.txt is an environment of its own.
 set -euo pipefail
 cd "$(dirname "$0")"

@@ -14,8 +14,10 @@ from gateway.authentication.request_auth import AuthServices
 from gateway.authentication.tls import ReloadingTls
 from gateway.flight.authentication import FlightAuthenticator
 from gateway.flight.commands import FlightSql
+from gateway.flight.messages import encode_command
 from gateway.flight.metrics import FlightMetrics
 from gateway.flight.port import reserve_port
+from gateway.flight.protocol.flight_sql_pb2 import CommandStatementQuery
 from gateway.flight.server import FlightServer
 from gateway.flight.service import FlightService
 from gateway.flight.settings import FlightSettings
@@ -30,6 +32,7 @@ from tests.support.time_node import TimeNode, time_node
 
 T = TypeVar("T")
 OPTIONS = {
+    "parameter_types": "adbc.flight.sql.rpc.call_header.parameter-types",
     "username": "username",
     "password": "password",
     "header": "adbc.flight.sql.authorization_header",
@@ -37,6 +40,11 @@ OPTIONS = {
     "certificate": "adbc.flight.sql.client_option.mtls_cert_chain",
     "key": "adbc.flight.sql.client_option.mtls_private_key",
 }
+
+
+def encode_query(text: str) -> bytes:
+    """Encode a statement as a Flight SQL command, which is also its ticket."""
+    return encode_command(CommandStatementQuery(query=text))
 
 
 class FlightListener:

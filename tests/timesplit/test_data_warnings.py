@@ -15,8 +15,8 @@ import pytest
 from click.testing import CliRunner
 
 import timesplit
-from gateway.flight.messages import encode_command
 from gateway.http.result_formats import WARNINGS_HEADER_BYTES_MAX
+from tests.support.flight_listener import encode_query
 from tests.support.polling import wait_until
 from tests.support.registry_fixtures import avro, prefix, protobuf, serialized, trade_file
 from tests.support.schema_registry import Registered, local_registry
@@ -96,7 +96,7 @@ def test_pattern_queries_have_warnings(node):
 def test_flight_results_and_metrics_report_the_fault(node):
     address = json.loads((node.data / "addresses.json").read_text())["flight"]
     with pf.FlightClient(f"grpc://{address}") as client:
-        table = client.do_get(pf.Ticket(encode_command("CommandStatementQuery", (1, "FROM trades")))).read_all()
+        table = client.do_get(pf.Ticket(encode_query("FROM trades"))).read_all()
     assert [one["command"] for one in json.loads(table.schema.metadata[b"warnings"])] == [FIX]
     with adbc.connect(f"grpc://{address}", autocommit=True) as connection, connection.cursor() as cursor:
         cursor.execute("SELECT sum(Price) FROM trades")  # The driver compares this schema with the announced one.

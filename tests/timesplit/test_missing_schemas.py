@@ -11,7 +11,7 @@ import pyarrow.flight as pf
 import pytest
 
 import timesplit
-from gateway.flight.messages import encode_command
+from tests.support.flight_listener import encode_query
 from tests.support.polling import wait_until
 from tests.support.registry_fixtures import avro
 from tests.support.schema_registry import Registered, local_registry
@@ -53,7 +53,7 @@ def check_flight(node):
     with pf.FlightClient(f"grpc://{address}") as client:
 
         def query(text):
-            return client.do_get(pf.Ticket(encode_command("CommandStatementQuery", (1, text)))).read_all()
+            return client.do_get(pf.Ticket(encode_query(text))).read_all()
 
         with pytest.raises(pf.FlightUnavailableError, match="schema 7"):
             query(FINAL_SQL)

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from gateway.flight.bindings import decode_parameters
 from gateway.flight.errors import FlightWireError
 from gateway.flight.ipc_header import is_compressed
-from gateway.flight.messages import StatementHandle
+from gateway.flight.protocol.handle_pb2 import StatementHandle
 from store.errors import InvalidQueryError
 
 
@@ -26,8 +26,8 @@ def test_values_are_converted_to_python_by_position_or_by_name() -> None:
     at = pa.array([1_700_000_000_123_456_789], pa.timestamp("ns", "UTC"))
     values = stream(pa.array(["a"]), at, pa.array([None], pa.int64()))
     expected = ["a", datetime(2023, 11, 14, 22, 13, 20, 123456, tzinfo=UTC), None]
-    assert decode_parameters(StatementHandle("", ("1", "2", "3"), values)) == expected
-    assert decode_parameters(StatementHandle("", ("x", "at", "n"), values)) == {
+    assert decode_parameters(StatementHandle(names=("1", "2", "3"), values=values)) == expected
+    assert decode_parameters(StatementHandle(names=("x", "at", "n"), values=values)) == {
         "x": expected[0],
         "at": expected[1],
         "n": expected[2],
@@ -51,7 +51,7 @@ def test_values_are_converted_to_python_by_position_or_by_name() -> None:
 )
 def test_invalid_bindings_are_rejected(values: bytes, fragment: str) -> None:
     with pytest.raises(InvalidQueryError, match=fragment):
-        decode_parameters(StatementHandle("", ("1",), values))
+        decode_parameters(StatementHandle(names=("1",), values=values))
 
 
 @given(place=st.integers(0, 70), byte=st.integers(0, 255), end=st.integers(0, 80))

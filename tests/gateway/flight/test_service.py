@@ -10,14 +10,16 @@ import grpc.aio
 import pyarrow as pa
 import pyarrow.flight as pf
 import pytest
+from google.protobuf.any_pb2 import Any
 
 from gateway.flight.messages import SQL, encode_command
-from gateway.flight.protobuf import ProtoFields, encode_message
-from gateway.flight.service import SERVICE
+from gateway.flight.protocol import flight_pb2 as pb
+from gateway.flight.protocol import flight_sql_pb2 as sql
+from gateway.flight.service import ACTIONS, SERVICE
 from gateway.flight.settings import FlightSettings
 from sharding.api.topics import NewTopic
 from store.model.schema import Schema
-from tests.support.flight_listener import FlightListener, flight_listener
+from tests.support.flight_listener import FlightListener, encode_query, flight_listener
 from tests.support.polling import until_true
 
 START_MS = 1_700_000_000_000
@@ -95,12 +97,10 @@ async def test_precise_timestamps_arrive_with_every_digit(tmp_path: Path) -> Non
 
 def read_by_pyarrow(uri: str) -> list[dict]:
     with pf.FlightClient(uri) as client:
-        descriptor = pf.FlightDescriptor.for_command(
-            encode_command("CommandStatementQuery", (1, "SELECT count(*) AS c FROM t"))
-        )
+        descriptor = pf.FlightDescriptor.for_command(encode_query("SELECT count(*) AS c FROM t"))
         info = client.get_flight_info(descriptor)
         assert info.schema == client.get_schema(descriptor).schema == pa.schema([("c", pa.int64())])
-        assert [one.type for one in client.list_actions()] == ["CreatePreparedStatement", "ClosePreparedStatement"]
+        assert [one.type for one in client.list_actions()] == [*ACTIONS]
         assert list(client.list_flights()) == []
         return client.do_get(info.endpoints[0].ticket).read_all().to_pylist()
 
@@ -111,7 +111,7 @@ async def test_grafanas_calls_get_the_responses_that_it_expects(tmp_path: Path) 
         "080212510a43747970652e676f6f676c65617069732e636f6d2f6172726f772e666c696768742e70726f746f636f6c2e73716c2e"
         "436f6d6d616e6453746174656d656e745175657279120a0a0873656c6563742031"
     )
-    tables = encode_command("CommandGetTables", (4, "BASE TABLE"), (4, "table"))
+    tables = encode_command(sql.CommandGetTables(table_types=["BASE TABLE", "table"]))
     series = (
         "SELECT date_bin(interval '30 second', _ts, timestamp '1970-01-01T00:00:00Z') AS time, avg(x) AS x, sum(n) AS n"
         " FROM t WHERE _ts >= cast('2023-11-14T22:00:00Z' as timestamp) AND _ts < cast('2023-11-15T00:00:00Z' as"
@@ -122,13 +122,12 @@ async def test_grafanas_calls_get_the_responses_that_it_expects(tmp_path: Path) 
         await fill_topic(listener)
 
         async def read(descriptor: bytes) -> pa.Table:
-            info = ProtoFields(await call_raw(listener, "GetFlightInfo", descriptor))
-            ticket = ProtoFields(ProtoFields(info.get_bytes(3)).get_bytes(1)).get_bytes(1)
-            return await asyncio.to_thread(read_ticket, listener.uri(), ticket)
+            info = pb.FlightInfo.FromString(await call_raw(listener, "GetFlightInfo", descriptor))
+            return await asyncio.to_thread(read_ticket, listener.uri(), info.endpoint[0].ticket.ticket)
 
         assert (await read(health)).to_pylist() == [{"1": 1}]
-        assert (await read(encode_message((1, 2), (2, tables)))).column("table_name").to_pylist() == ["t"]
-        found = await read(encode_message((1, 2), (2, encode_command("CommandStatementQuery", (1, series)))))
+        assert (await read(describe(tables))).column("table_name").to_pylist() == ["t"]
+        found = await read(describe(encode_query(series)))
         assert set(found.schema.types) <= KNOWN_TO_GRAFANA
         assert found.column("time").cast(pa.int64()).to_pylist() == [START_MS // 30_000 * 30_000 * 1_000_000]
         assert found.column("n").to_pylist() == [4950]
@@ -139,44 +138,49 @@ def read_ticket(uri: str, ticket: bytes) -> pa.Table:
         return client.do_get(pf.Ticket(ticket)).read_all()
 
 
-def encode_query(text: str, *more: tuple[int, bytes]) -> bytes:
-    return encode_message((1, 2), (2, encode_command("CommandStatementQuery", (1, text), *more)))
+def describe(command: bytes) -> bytes:
+    return pb.FlightDescriptor(type=pb.FlightDescriptor.CMD, cmd=command).SerializeToString()
 
 
-def encode_action(name: str, *fields: tuple[int, bytes | str]) -> bytes:
-    return encode_message((1, name), (2, encode_command(f"Action{name}Request", *fields)))
+def encode_ticket(command: bytes) -> bytes:
+    return pb.Ticket(ticket=command).SerializeToString()
 
 
-def put(name: str) -> bytes:
-    return encode_message((1, encode_message((1, 2), (2, encode_command(name)))))
+def encode_action(name: str, **fields) -> bytes:
+    body = encode_command(getattr(sql, f"Action{name}Request")(**fields))
+    return pb.Action(type=name, body=body).SerializeToString()
+
+
+def put(command) -> bytes:
+    descriptor = pb.FlightDescriptor(type=pb.FlightDescriptor.CMD, cmd=encode_command(command))
+    return pb.FlightData(flight_descriptor=descriptor).SerializeToString()
 
 
 INVALID, UNIMPLEMENTED = grpc.StatusCode.INVALID_ARGUMENT, grpc.StatusCode.UNIMPLEMENTED
 REJECTED = [
-    ("GetFlightInfo", b"\xff", INVALID, "varint is truncated"),
-    ("GetFlightInfo", encode_message((1, 1), (3, "t")), INVALID, "Path descriptors"),
-    ("GetFlightInfo", encode_message((1, 2), (2, b"SELECT 1")), INVALID, "not a Flight SQL command"),
-    ("GetFlightInfo", encode_message((1, 2), (2, encode_message((1, SQL.replace("sql", "other"))))),
-     INVALID, "Only Flight"),
-    ("GetFlightInfo", encode_message((1, 2), (2, encode_command("CommandStatementSubstraitPlan"))),
-     UNIMPLEMENTED, "SQL query"),
-    ("GetFlightInfo", encode_query("SELECT 1", (2, b"transaction")),
+    ("GetFlightInfo", b"\xff", INVALID, "not a valid FlightDescriptor"),
+    ("GetFlightInfo", pb.FlightDescriptor(type="PATH", path=["t"]).SerializeToString(), INVALID, "Path descriptors"),
+    ("GetFlightInfo", describe(b"SELECT 1"), INVALID, "not a Flight SQL command"),
+    ("GetFlightInfo", describe(Any(type_url=SQL.replace("sql", "other")).SerializeToString()), INVALID, "Only Flight"),
+    ("GetFlightInfo", describe(encode_command(sql.CommandStatementSubstraitPlan())), UNIMPLEMENTED, "SQL query"),
+    ("GetFlightInfo", describe(encode_command(sql.CommandStatementQuery(query="SELECT 1", transaction_id=b"t"))),
      UNIMPLEMENTED, "transactions are not"),
-    ("GetFlightInfo", encode_query("SELECT ?"), INVALID, ""),
-    ("GetSchema", encode_query("SELECT 1; SELECT 2"), INVALID, "exactly one statement"),
-    ("GetSchema", encode_query("SELECT * FROM read_csv('/etc/passwd')"), INVALID, "only topics"),
-    ("DoGet", encode_message((1, b"any ticket")), INVALID, ""),
-    ("DoGet", encode_message((1, encode_command("CommandStatementQuery", (1, "SELECT TIMESTAMP '9999-01-01'")))),
-     INVALID, "to text"),
-    ("DoPut", put("CommandStatementUpdate"), UNIMPLEMENTED, "read-only"),
-    ("DoPut", put("CommandPreparedStatementQuery"), INVALID, "not valid Arrow"),
+    ("GetFlightInfo", describe(encode_query("SELECT ?")), INVALID, ""),
+    ("GetSchema", describe(encode_query("SELECT 1; SELECT 2")), INVALID, "exactly one statement"),
+    ("GetSchema", describe(encode_query("SELECT * FROM read_csv('/etc/passwd')")), INVALID, "only topics"),
+    ("DoGet", encode_ticket(b"any ticket"), INVALID, ""),
+    ("DoGet", encode_ticket(encode_query("SELECT TIMESTAMP '9999-01-01'")), INVALID, "to text"),
+    ("DoPut", put(sql.CommandStatementUpdate()), UNIMPLEMENTED, "read-only"),
+    ("DoPut", put(sql.CommandPreparedStatementUpdate()), UNIMPLEMENTED, "read-only"),
+    ("DoPut", put(sql.CommandPreparedStatementQuery()), INVALID, "not valid Arrow"),
     ("DoAction", encode_action("BeginTransaction"), UNIMPLEMENTED, "BeginTransaction"),
-    ("DoAction", encode_action("CreatePreparedStatement", (1, "SELECT 1"), (2, b"t")),
+    ("DoAction", encode_action("CreatePreparedStatement", query="SELECT 1", transaction_id=b"t"),
      UNIMPLEMENTED, "transactions are not"),
-    ("DoAction", encode_action("CreatePreparedStatement", (1, "DROP TABLE t")), INVALID, "read-only"),
-    ("PollFlightInfo", encode_query("SELECT 1"), UNIMPLEMENTED, "GetFlightInfo"),
-    ("DoExchange", b"",
-     UNIMPLEMENTED, "SQL query"),
+    ("DoAction", encode_action("CreatePreparedStatement", query="DROP TABLE t"), INVALID, "read-only"),
+    ("DoAction", pb.Action(type="CreatePreparedStatement", body=encode_query("SELECT 1")).SerializeToString(),
+     INVALID, "not CommandStatementQuery"),
+    ("PollFlightInfo", describe(encode_query("SELECT 1")), UNIMPLEMENTED, "GetFlightInfo"),
+    ("DoExchange", b"", UNIMPLEMENTED, "SQL query"),
 ]  # fmt: skip
 
 
@@ -203,7 +207,7 @@ def bind(cursor: adbc.Cursor, rows: list[tuple]) -> None:
 
 async def test_a_client_disconnect_cancels_its_statement(tmp_path: Path) -> None:
     async with flight_listener(tmp_path, settings=FlightSettings(stall_s=600, calls_max=1)) as listener:
-        ticket = encode_message((1, encode_command("CommandStatementQuery", (1, LONG))))
+        ticket = encode_ticket(encode_query(LONG))
         async with grpc.aio.insecure_channel(f"127.0.0.1:{listener.port}") as channel:
             leaving = channel.unary_stream(f"/{SERVICE}/DoGet")(ticket)
             await leaving.read()
@@ -217,7 +221,7 @@ async def test_a_client_disconnect_cancels_its_statement(tmp_path: Path) -> None
 
 async def test_a_statement_is_cancelled_if_its_client_reads_nothing(tmp_path: Path) -> None:
     async with flight_listener(tmp_path, settings=FlightSettings(stall_s=0.5)) as listener:
-        ticket = encode_message((1, encode_command("CommandStatementQuery", (1, LONG))))
+        ticket = encode_ticket(encode_query(LONG))
         async with grpc.aio.insecure_channel(f"127.0.0.1:{listener.port}") as channel:
             sleeping = channel.unary_stream(f"/{SERVICE}/DoGet")(ticket)
             await sleeping.initial_metadata()

@@ -10,7 +10,6 @@ from contextlib import asynccontextmanager
 import pytest
 from pyarrow import ArrowInvalid, flight
 
-from gateway.flight.messages import encode_command
 from gateway.http.app import build_app
 from gateway.sql import service as questions_module
 from gateway.sql.parser import make_select
@@ -28,7 +27,7 @@ from tests.gateway.http.test_request_access import revoke
 from tests.gateway.sql.test_service import run_query
 from tests.sharding.access.samples import acl
 from tests.support.asgi import Client
-from tests.support.flight_listener import flight_listener
+from tests.support.flight_listener import encode_query, flight_listener
 from tests.support.hostile_sql import HostileSql
 from tests.support.partitions import append_with_retry
 
@@ -92,7 +91,7 @@ class TwoUserSetup:
         """Send DoGet directly, because a stock client stops at an error in planning. Plan every fourth statement."""
 
         def outcome(client, text, *, is_planned):
-            request, planned = encode_command("CommandStatementQuery", (1, text)), ""
+            request, planned = encode_query(text), ""
             try:
                 if is_planned:
                     planned = client.get_flight_info(flight.FlightDescriptor.for_command(request), OPTIONS).schema
@@ -239,9 +238,7 @@ async def test_a_result_ends_when_access_is_revoked_while_it_is_read(tmp_path):
     async with run_setup(tmp_path) as setup:
         loop, access = asyncio.get_running_loop(), setup.api.access
 
-        ticket = flight.Ticket(
-            encode_command("CommandStatementQuery", (1, "SELECT n, range FROM orders, range(100000000)"))
-        )
+        ticket = flight.Ticket(encode_query("SELECT n, range FROM orders, range(100000000)"))
 
         def read(lost):
             with flight.connect(setup.api.uri()) as client:

@@ -8,7 +8,7 @@ from pathlib import Path
 import pyarrow.flight as pf
 import pytest
 
-from gateway.flight.messages import encode_command
+from tests.support.flight_listener import encode_query
 from tests.support.markdown import find_code_blocks
 from tests.support.server_process import NodeProcess
 from timesplit.config.loader import load_settings
@@ -35,7 +35,7 @@ def test_the_example_reads_what_a_node_serves(tmp_path: Path) -> None:
         with pytest.raises(RuntimeError, match=r"flight listener cannot listen on .*in use"):
             second.start()
         with pf.FlightClient(f"grpc://{address}") as client:
-            ticket = encode_command("CommandStatementQuery", (1, "SELECT i FROM range(10000000) AS t(i)"))
+            ticket = encode_query("SELECT i FROM range(10000000) AS t(i)")
             client.do_get(pf.Ticket(ticket)).read_chunk()
             assert node.stop() == 0
     finally:

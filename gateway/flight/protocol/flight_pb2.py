@@ -1,0 +1,68 @@
+# Generated from Flight.proto by `make flight-messages`. Do not edit.
+# The source file is part of Apache Arrow 18.3.0, Copyright 2025 The Apache Software Foundation,
+# and is licensed under the Apache License, Version 2.0.
+# This product includes software developed at The Apache Software Foundation (http://www.apache.org/).
+from .descriptors import load_definitions
+
+globals().update(load_definitions(
+    b'\n\x0cFlight.proto\x12\x15arrow.flight.protocol\x1a\x1fgoogle/protobuf/timestamp.proto"W\n\x10Handsh'
+    b'akeRequest\x12)\n\x10protocol_version\x18\x01 \x01(\x04R\x0fprotocolVersion\x12\x18\n\x07payload\x18\x02 \x01(\x0cR\x07payload"'
+    b'X\n\x11HandshakeResponse\x12)\n\x10protocol_version\x18\x01 \x01(\x04R\x0fprotocolVersion\x12\x18\n\x07payload\x18\x02 \x01(\x0c'
+    b'R\x07payload"C\n\tBasicAuth\x12\x1a\n\x08username\x18\x02 \x01(\tR\x08username\x12\x1a\n\x08password\x18\x03 \x01(\tR\x08password"\x07'
+    b'\n\x05Empty"B\n\nActionType\x12\x12\n\x04type\x18\x01 \x01(\tR\x04type\x12 \n\x0bdescription\x18\x02 \x01(\tR\x0bdescription"*\n\x08C'
+    b'riteria\x12\x1e\n\nexpression\x18\x01 \x01(\x0cR\nexpression"0\n\x06Action\x12\x12\n\x04type\x18\x01 \x01(\tR\x04type\x12\x12\n\x04body\x18\x02 '
+    b'\x01(\x0cR\x04body"\x1c\n\x06Result\x12\x12\n\x04body\x18\x01 \x01(\x0cR\x04body"&\n\x0cSchemaResult\x12\x16\n\x06schema\x18\x01 \x01(\x0cR\x06schema"'
+    b'\xb6\x01\n\x10FlightDescriptor\x12J\n\x04type\x18\x01 \x01(\x0e26.arrow.flight.protocol.FlightDescriptor.Desc'
+    b'riptorTypeR\x04type\x12\x10\n\x03cmd\x18\x02 \x01(\x0cR\x03cmd\x12\x12\n\x04path\x18\x03 \x03(\tR\x04path"0\n\x0eDescriptorType\x12\x0b\n\x07UNKN'
+    b'OWN\x10\x00\x12\x08\n\x04PATH\x10\x01\x12\x07\n\x03CMD\x10\x02"\xc0\x02\n\nFlightInfo\x12\x16\n\x06schema\x18\x01 \x01(\x0cR\x06schema\x12T\n\x11flight_descri'
+    b"ptor\x18\x02 \x01(\x0b2'.arrow.flight.protocol.FlightDescriptorR\x10flightDescriptor\x12A\n\x08endpoin"
+    b't\x18\x03 \x03(\x0b2%.arrow.flight.protocol.FlightEndpointR\x08endpoint\x12#\n\rtotal_records\x18\x04 \x01(\x03R'
+    b'\x0ctotalRecords\x12\x1f\n\x0btotal_bytes\x18\x05 \x01(\x03R\ntotalBytes\x12\x18\n\x07ordered\x18\x06 \x01(\x08R\x07ordered\x12!\n\x0capp_'
+    b'metadata\x18\x07 \x01(\x0cR\x0bappMetadata"\x8a\x02\n\x08PollInfo\x125\n\x04info\x18\x01 \x01(\x0b2!.arrow.flight.protocol.F'
+    b"lightInfoR\x04info\x12T\n\x11flight_descriptor\x18\x02 \x01(\x0b2'.arrow.flight.protocol.FlightDescrip"
+    b'torR\x10flightDescriptor\x12\x1f\n\x08progress\x18\x03 \x01(\x01H\x00R\x08progress\x88\x01\x01\x12C\n\x0fexpiration_time\x18\x04 \x01(\x0b2'
+    b'\x1a.google.protobuf.TimestampR\x0eexpirationTimeB\x0b\n\t_progress"P\n\x17CancelFlightInfoRequ'
+    b'est\x125\n\x04info\x18\x01 \x01(\x0b2!.arrow.flight.protocol.FlightInfoR\x04info"U\n\x16CancelFlightInfoRe'
+    b'sult\x12;\n\x06status\x18\x01 \x01(\x0e2#.arrow.flight.protocol.CancelStatusR\x06status" \n\x06Ticket\x12\x16\n\x06t'
+    b'icket\x18\x01 \x01(\x0cR\x06ticket"\x1c\n\x08Location\x12\x10\n\x03uri\x18\x01 \x01(\tR\x03uri"\xec\x01\n\x0eFlightEndpoint\x125\n\x06ticket\x18\x01'
+    b' \x01(\x0b2\x1d.arrow.flight.protocol.TicketR\x06ticket\x12;\n\x08location\x18\x02 \x03(\x0b2\x1f.arrow.flight.pro'
+    b'tocol.LocationR\x08location\x12C\n\x0fexpiration_time\x18\x03 \x01(\x0b2\x1a.google.protobuf.TimestampR\x0ee'
+    b'xpirationTime\x12!\n\x0capp_metadata\x18\x04 \x01(\x0cR\x0bappMetadata"_\n\x1aRenewFlightEndpointRequest\x12A'
+    b'\n\x08endpoint\x18\x01 \x01(\x0b2%.arrow.flight.protocol.FlightEndpointR\x08endpoint"\xc4\x01\n\nFlightData'
+    b"\x12T\n\x11flight_descriptor\x18\x01 \x01(\x0b2'.arrow.flight.protocol.FlightDescriptorR\x10flightDesc"
+    b'riptor\x12\x1f\n\x0bdata_header\x18\x02 \x01(\x0cR\ndataHeader\x12!\n\x0capp_metadata\x18\x03 \x01(\x0cR\x0bappMetadata\x12\x1c\n\tda'
+    b'ta_body\x18\xe8\x07 \x01(\x0cR\x08dataBody".\n\tPutResult\x12!\n\x0capp_metadata\x18\x01 \x01(\x0cR\x0bappMetadata"\xc6\x02\n\x12Ses'
+    b'sionOptionValue\x12#\n\x0cstring_value\x18\x01 \x01(\tH\x00R\x0bstringValue\x12\x1f\n\nbool_value\x18\x02 \x01(\x08H\x00R\tbool'
+    b'Value\x12!\n\x0bint64_value\x18\x03 \x01(\x10H\x00R\nint64Value\x12#\n\x0cdouble_value\x18\x04 \x01(\x01H\x00R\x0bdoubleValue\x12g\n'
+    b'\x11string_list_value\x18\x05 \x01(\x0b29.arrow.flight.protocol.SessionOptionValue.StringListVa'
+    b'lueH\x00R\x0fstringListValue\x1a)\n\x0fStringListValue\x12\x16\n\x06values\x18\x01 \x03(\tR\x06valuesB\x0e\n\x0coption_valu'
+    b'e"\xf6\x01\n\x18SetSessionOptionsRequest\x12l\n\x0fsession_options\x18\x01 \x03(\x0b2C.arrow.flight.protocol.'
+    b'SetSessionOptionsRequest.SessionOptionsEntryR\x0esessionOptions\x1al\n\x13SessionOptionsEn'
+    b'try\x12\x10\n\x03key\x18\x01 \x01(\tR\x03key\x12?\n\x05value\x18\x02 \x01(\x0b2).arrow.flight.protocol.SessionOptionValueR'
+    b'\x05value:\x028\x01"\x87\x03\n\x17SetSessionOptionsResult\x12R\n\x06errors\x18\x01 \x03(\x0b2:.arrow.flight.protocol.S'
+    b'etSessionOptionsResult.ErrorsEntryR\x06errors\x1aX\n\x05Error\x12O\n\x05value\x18\x01 \x01(\x0e29.arrow.fligh'
+    b't.protocol.SetSessionOptionsResult.ErrorValueR\x05value\x1ao\n\x0bErrorsEntry\x12\x10\n\x03key\x18\x01 \x01(\t'
+    b'R\x03key\x12J\n\x05value\x18\x02 \x01(\x0b24.arrow.flight.protocol.SetSessionOptionsResult.ErrorR\x05valu'
+    b'e:\x028\x01"M\n\nErrorValue\x12\x0f\n\x0bUNSPECIFIED\x10\x00\x12\x10\n\x0cINVALID_NAME\x10\x01\x12\x11\n\rINVALID_VALUE\x10\x02\x12\t\n\x05ERR'
+    b'OR\x10\x03"\x1a\n\x18GetSessionOptionsRequest"\xf4\x01\n\x17GetSessionOptionsResult\x12k\n\x0fsession_options\x18'
+    b'\x01 \x03(\x0b2B.arrow.flight.protocol.GetSessionOptionsResult.SessionOptionsEntryR\x0esessi'
+    b'onOptions\x1al\n\x13SessionOptionsEntry\x12\x10\n\x03key\x18\x01 \x01(\tR\x03key\x12?\n\x05value\x18\x02 \x01(\x0b2).arrow.flight'
+    b'.protocol.SessionOptionValueR\x05value:\x028\x01"\x15\n\x13CloseSessionRequest"\xa5\x01\n\x12CloseSessionR'
+    b'esult\x12H\n\x06status\x18\x01 \x01(\x0e20.arrow.flight.protocol.CloseSessionResult.StatusR\x06status"'
+    b'E\n\x06Status\x12\x0f\n\x0bUNSPECIFIED\x10\x00\x12\n\n\x06CLOSED\x10\x01\x12\x0b\n\x07CLOSING\x10\x02\x12\x11\n\rNOT_CLOSEABLE\x10\x03*\x8b\x01\n\x0cCance'
+    b'lStatus\x12\x1d\n\x19CANCEL_STATUS_UNSPECIFIED\x10\x00\x12\x1b\n\x17CANCEL_STATUS_CANCELLED\x10\x01\x12\x1c\n\x18CANCEL_ST'
+    b'ATUS_CANCELLING\x10\x02\x12!\n\x1dCANCEL_STATUS_NOT_CANCELLABLE\x10\x032\x85\x07\n\rFlightService\x12d\n\tHandsh'
+    b"ake\x12'.arrow.flight.protocol.HandshakeRequest\x1a(.arrow.flight.protocol.HandshakeRe"
+    b'sponse"\x00(\x010\x01\x12U\n\x0bListFlights\x12\x1f.arrow.flight.protocol.Criteria\x1a!.arrow.flight.prot'
+    b'ocol.FlightInfo"\x000\x01\x12]\n\rGetFlightInfo\x12\'.arrow.flight.protocol.FlightDescriptor\x1a!.'
+    b'arrow.flight.protocol.FlightInfo"\x00\x12\\\n\x0ePollFlightInfo\x12\'.arrow.flight.protocol.Fli'
+    b'ghtDescriptor\x1a\x1f.arrow.flight.protocol.PollInfo"\x00\x12[\n\tGetSchema\x12\'.arrow.flight.pro'
+    b'tocol.FlightDescriptor\x1a#.arrow.flight.protocol.SchemaResult"\x00\x12M\n\x05DoGet\x12\x1d.arrow.f'
+    b'light.protocol.Ticket\x1a!.arrow.flight.protocol.FlightData"\x000\x01\x12R\n\x05DoPut\x12!.arrow.fl'
+    b'ight.protocol.FlightData\x1a .arrow.flight.protocol.PutResult"\x00(\x010\x01\x12X\n\nDoExchange\x12!'
+    b'.arrow.flight.protocol.FlightData\x1a!.arrow.flight.protocol.FlightData"\x00(\x010\x01\x12L\n\x08Do'
+    b'Action\x12\x1d.arrow.flight.protocol.Action\x1a\x1d.arrow.flight.protocol.Result"\x000\x01\x12R\n\x0bList'
+    b'Actions\x12\x1c.arrow.flight.protocol.Empty\x1a!.arrow.flight.protocol.ActionType"\x000\x01Bq\n\x1c'
+    b'org.apache.arrow.flight.implZ2github.com/apache/arrow-go/arrow/flight/gen/flight'
+    b'\xaa\x02\x1cApache.Arrow.Flight.Protocolb\x06proto3'
+))

@@ -1,0 +1,199 @@
+"""Inference of parameter types from their context, for clients that bind values by the declared type.
+
+DuckDB's plan gives a parameter the type of what it is compared with or passed to. However, DuckDB makes no plan at all
+if a single parameter is ambiguous, as in `qty * ?`. Such parameters are found by bisection, with NULL in place of the
+others, and each gets the first of `CANDIDATES` with which the statement is valid.
+"""
+
+import json
+from collections.abc import Mapping, Sequence
+from datetime import UTC, datetime
+from enum import StrEnum
+from typing import TYPE_CHECKING, Final
+
+from .errors import DuckDbError, SqlFault
+from .parser import SqlParser
+from .process import SqlConnection
+from .quoting import quote_name
+from .syntax_tree import Json, get_node, get_nodes, get_text, walk
+
+if TYPE_CHECKING:
+    import pyarrow as pa
+
+
+class ParameterType(StrEnum):
+    """The types of parameters, by their SQL names. Each is the widest of its family, so that values fit."""
+
+    TEXT = "VARCHAR"
+    INTEGER = "BIGINT"
+    DOUBLE = "DOUBLE"
+    BOOLEAN = "BOOLEAN"
+    BINARY = "BLOB"
+    DATE = "DATE"
+    TIME = "TIME"
+    TIMESTAMP = "TIMESTAMP"
+    TIMESTAMP_UTC = "TIMESTAMP WITH TIME ZONE"
+
+
+_SAMPLE_TIME: Final = datetime(2000, 1, 1, tzinfo=UTC)
+SAMPLE_VALUES: Final[Mapping[ParameterType, object]] = {
+    ParameterType.TEXT: "",
+    ParameterType.INTEGER: 1,
+    ParameterType.DOUBLE: 1.0,
+    ParameterType.BOOLEAN: True,
+    ParameterType.BINARY: b"",
+    ParameterType.DATE: _SAMPLE_TIME.date(),
+    ParameterType.TIME: _SAMPLE_TIME.time(),
+    ParameterType.TIMESTAMP: _SAMPLE_TIME.replace(tzinfo=None),
+    ParameterType.TIMESTAMP_UTC: _SAMPLE_TIME,
+}
+"""A value of each type, for inferring the result schema before the real values are known."""
+CANDIDATES: Final = (ParameterType.TEXT, ParameterType.DOUBLE, ParameterType.INTEGER, ParameterType.TIMESTAMP_UTC)
+"""DOUBLE precedes INTEGER, because JDBC drops the fraction of a value that is bound to an integer parameter."""
+INTEGER_OPERATORS: Final = frozenset(("//", "%"))
+"""Operators that accept a DOUBLE too, but whose ambiguous operands are meant to be integers."""
+PLANS_MAX: Final = 256
+PLANNED_CHARACTERS_MAX: Final = 1 << 21
+"""The limits on the plans that are tried for one statement. Parameters without a type by then are text."""
+SERIALIZE_PLAN: Final = "SELECT json_serialize_plan(?, skip_default := true, skip_empty := true, skip_null := true)"
+_INTEGERS: Final = ("TINYINT", "SMALLINT", "INTEGER", "BIGINT", "HUGEINT")
+_BY_DUCKDB_TYPE: Final[Mapping[str, ParameterType]] = {
+    **{one.value: one for one in ParameterType},
+    **{sign + name: ParameterType.INTEGER for name in _INTEGERS for sign in ("", "U")},
+    **dict.fromkeys(("FLOAT", "DECIMAL"), ParameterType.DOUBLE),
+    **dict.fromkeys(("TIMESTAMP_S", "TIMESTAMP_MS", "TIMESTAMP_NS"), ParameterType.TIMESTAMP),
+}
+_NULL: Final[Json] = {"class": "CONSTANT", "type": "VALUE_CONSTANT", "literal": {"kind": "NULL_LITERAL"}}
+
+
+def create_empty_table(connection: SqlConnection, name: str, table: "pa.Table") -> None:
+    """Copy an empty table into a temporary one, because DuckDB cannot serialize a plan that scans Arrow data."""
+    source = f"columns of {name}"
+    connection.register(source, table)
+    connection.run(f"CREATE TEMPORARY TABLE {quote_name(name)} AS FROM {quote_name(source)}")
+
+
+def infer_parameter_types(
+    connection: SqlConnection, tree: Json, names: Sequence[str], parser: SqlParser
+) -> list[ParameterType]:
+    """Return the type of each parameter of a statement whose tables come from `create_empty_table`. Blocks.
+
+    A parameter is text if its context accepts text, or needs a type that `ParameterType` lacks, such as an interval.
+    """
+    inference = _TypeInference(connection, tree, parser)
+    partners = _find_null_tests(tree)
+    pending = [name for name in names if name not in partners or partners[name] == name]
+    while pending:  # Each round settles at least one parameter.
+        inference.resolve(pending)
+        # DuckDB omits a function call with a NULL argument from the plan, and with it the parameters inside.
+        omitted = [name for name in pending if name not in inference.types]
+        if len(omitted) == len(pending):
+            inference.try_candidates(omitted.pop(0))
+        pending = omitted if inference.can_plan else []
+    return [inference.types.get(partners.get(name, name), ParameterType.TEXT) for name in names]
+
+
+def _find_null_tests(tree: Json) -> dict[str, str]:
+    """Map the first parameter of each `? IS NULL OR qty = ?` to the second, because programs bind one value to both."""
+    partners: dict[str, str] = {}
+    for node in walk(tree):
+        if node.get("type") == "CONJUNCTION_OR" and len(terms := get_nodes(node, "children")) == 2:
+            for test, other in (terms, reversed(terms)):
+                if (tested := _get_null_tested(test)) is not None and (uses := _list_uses(other)):
+                    partners[get_text(tested, "identifier")] = get_text(uses[0], "identifier")
+    return partners
+
+
+def _get_null_tested(node: Json) -> Json | None:
+    """Return the parameter of `? IS NULL`, or None for another expression."""
+    children = get_nodes(node, "children") if node.get("type") == "OPERATOR_IS_NULL" else []
+    return next((child for child in children if child.get("class") == "PARAMETER"), None)
+
+
+def _list_uses(tree: Json) -> list[Json]:
+    return [node for node in walk(tree) if node.get("class") == "PARAMETER"]
+
+
+class _TypeInference:
+    """Plans variants of one statement. `types` has the parameters that are settled so far."""
+
+    def __init__(self, connection: SqlConnection, tree: Json, parser: SqlParser) -> None:
+        self.types: dict[str, ParameterType] = {}
+        self._connection = connection
+        self._parser = parser
+        self._tree: Json = json.loads(json.dumps(tree))
+        for node in walk(self._tree):
+            if (
+                _get_null_tested(node) is not None
+            ):  # The test accepts any type, which would make the parameter ambiguous.
+                node["children"] = [_NULL]
+        self._uses = [(node, {**node}) for node in _list_uses(self._tree)]
+        self._integer_operands = {
+            get_text(get_node(argument, "expression"), "identifier")
+            for node in walk(tree)
+            if node.get("function_name") in INTEGER_OPERATORS
+            for argument in get_nodes(node, "arguments")
+        }
+        self._casts: dict[str, ParameterType] = {}
+        """The types that DuckDB cannot infer, and that every later plan therefore states."""
+        self._plans = self._characters = 0
+
+    @property
+    def can_plan(self) -> bool:
+        return self._plans < PLANS_MAX and self._characters < PLANNED_CHARACTERS_MAX
+
+    def resolve(self, names: Sequence[str]) -> None:
+        """Settle these parameters, except those that DuckDB omits from its plans."""
+        if not self.can_plan:
+            return
+        if (plan := self._plan(frozenset(names))) is None:
+            if half := len(names) // 2:
+                self.resolve(names[:half])
+                self.resolve(names[half:])
+            else:
+                self.try_candidates(names[0])
+            return
+        for node in walk(plan):
+            if node.get("expression_class") == "BOUND_PARAMETER":
+                kind = _BY_DUCKDB_TYPE.get(get_text(get_node(node, "return_type"), "id"), ParameterType.TEXT)
+                self.types.setdefault(get_text(node, "identifier"), kind)
+
+    def try_candidates(self, name: str) -> None:
+        """Settle a parameter with the first type that makes the statement valid, or else as text."""
+        for kind in (ParameterType.INTEGER,) if name in self._integer_operands else CANDIDATES:
+            self._casts[name] = kind
+            if self._plan(frozenset()) is not None:
+                break
+            del self._casts[name]
+        self.types[name] = self._casts.get(name, ParameterType.TEXT)
+
+    def _plan(self, untyped: frozenset[str]) -> Json | None:
+        """Plan the statement with NULL for the parameters that have no cast and are not `untyped`, or return None."""
+        if not self.can_plan:
+            return None
+        for node, original in self._uses:
+            name = get_text(original, "identifier")
+            node.clear()
+            if name in self._casts:
+                node.update(_make_cast(original, self._casts[name]))
+            else:
+                node.update(original if name in untyped else _NULL)
+            if "alias" in original:
+                node["alias"] = original["alias"]
+        self._plans += 1
+        try:
+            text = self._parser.format_sql(self._connection, self._tree)
+            self._characters += len(text)
+            plan: Json = json.loads(str(self._connection.compute(SERIALIZE_PLAN, [text])))
+        except RecursionError:
+            return None
+        except DuckDbError as error:
+            if error.fault is not SqlFault.STATEMENT:
+                raise
+            return None
+        return None if plan.get("error") else plan
+
+
+def _make_cast(child: Json, kind: ParameterType) -> Json:
+    target = {"class": "TYPE", "type": "TYPE", "type_name": kind.value, "qualified_name": {"path": [kind.value]}}
+    return {"class": "CAST", "type": "OPERATOR_CAST", "child": child, "type_expr": target}
