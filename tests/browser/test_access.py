@@ -26,7 +26,7 @@ pytestmark = [pytest.mark.browser, pytest.mark.timeout(240)]
         "#/apps",
         "#/load",
         pytest.param("#/schemas", marks=pytest.mark.evidence),
-        "#/access?section=acls",
+        pytest.param("#/access?section=acls", marks=pytest.mark.evidence),
     ],
 )
 def test_axe_finds_nothing_serious(open_page: Open, address: str, scheme: str) -> None:

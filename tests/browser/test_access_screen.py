@@ -131,6 +131,7 @@ def root(secured: NodeProcess) -> Iterator[httpx.Client]:
         client.delete("/api/v1/acls?resource_type=group").raise_for_status()
 
 
+@pytest.mark.evidence
 def test_a_long_list_of_acls_is_paged_filtered_and_changed(root: httpx.Client, tab: Page) -> None:
     acl = {"operation": "read", "resource_type": "group", "pattern": "prefixed"}
     acls = [{**acl, "principal": f"app-{number:03}", "name": f"g{number:03}-"} for number in range(120)]
@@ -166,6 +167,7 @@ def test_a_long_list_of_acls_is_paged_filtered_and_changed(root: httpx.Client, t
     assert tab.evaluate("() => document.getElementById('own').contains(document.activeElement)")
 
 
+@pytest.mark.evidence
 def test_a_user_without_cluster_acls_is_shown_the_denial(secured: NodeProcess, tab: Page) -> None:
     tab.goto(f"http://{secured.http}/#/access")
     log_in(tab, "bob", "of bob")

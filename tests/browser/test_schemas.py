@@ -40,6 +40,20 @@ def api(filled: NodeProcess) -> Iterator[httpx.Client]:
         client.delete("/api/v1/topics/_schemas").raise_for_status()
 
 
+def test_a_new_version_is_registered_compared_and_soft_deleted(api: httpx.Client, open_page: Open) -> None:
+    register(api, ODD_NAME, record("Trade", PRICE))
+    page = open_page(f"#/schemas?subject={segment(ODD_NAME)}")
+    dialog = open_dialog(page, "New version")
+    fill(dialog, {"Schema": record("Trade", PRICE, {**QUANTITY, "default": 0})})
+    submit(dialog, "Register")
+    expect(page.locator(".schema-text")).to_contain_text("qty")
+    page.get_by_label("compare with").select_option("1")
+    expect(page.locator(".schema-text ins", has_text="qty")).to_have_count(1)
+    submit(open_dialog(page, "Delete version"), "Delete")
+    assert api.get(f"/subjects/{segment(ODD_NAME)}/versions").json() == [1]
+
+
+@pytest.mark.evidence
 def test_versions_are_checked_registered_compared_and_deleted(
     api: httpx.Client, open_page: Open, guard: PageGuard
 ) -> None:
@@ -89,6 +103,7 @@ def delete_permanently(page: Page, action: str) -> None:
     submit(dialog, "Delete permanently")
 
 
+@pytest.mark.evidence
 def test_subjects_link_to_their_references_and_topics(api: httpx.Client, open_page: Open, guard: PageGuard) -> None:
     guard.allow("status of 422")
     register(api, ODD_NAME, record("Money", PRICE))
@@ -110,6 +125,7 @@ def test_subjects_link_to_their_references_and_topics(api: httpx.Client, open_pa
     expect(page.locator("#title h2")).to_have_text("trades")
 
 
+@pytest.mark.evidence
 def test_a_registry_of_another_writer_is_read_only(api: httpx.Client, open_page: Open) -> None:
     api.post("/api/v1/topics", json={"name": "_schemas", "partitions": 1}).raise_for_status()
     key = {"keytype": "SCHEMA", "subject": "old-value", "version": 1, "magic": 1}
@@ -122,6 +138,7 @@ def test_a_registry_of_another_writer_is_read_only(api: httpx.Client, open_page:
     expect(page.locator("#own").get_by_role("button")).to_have_count(0)
 
 
+@pytest.mark.evidence
 def test_a_denied_change_and_a_denied_subject_are_explained(secured: NodeProcess, tab: Page) -> None:
     tab.goto(f"http://{secured.http}/#/schemas")
     log_in(tab, "bob", "of bob")
@@ -132,23 +149,14 @@ def test_a_denied_change_and_a_denied_subject_are_explained(secured: NodeProcess
     expect(tab.locator("#own .warning")).to_contain_text("not authorized to view this subject")
 
 
-def expect_external_registry(page: Page) -> None:
-    expect(page.locator("#own")).to_contain_text("uses an external schema registry")
-    expect(page.locator("#own").get_by_role("button")).to_have_count(0)
-
-
-def test_the_state_external_replaces_the_subjects(tab: Page, open_page: Open) -> None:
-    tab.route("**/api/v1/schema-registry", lambda route: route.fulfill(json={"state": "external"}))
-    expect_external_registry(open_page("#/schemas"))
-
-
 @pytest.mark.evidence
 def test_a_node_with_an_external_registry_says_so(tab: Page, filled: NodeProcess, tmp_path: Path) -> None:
     node = NodeProcess(tmp_path / "data", environment={"TIMESPLIT_SCHEMA_REGISTRY_URL": f"http://{filled.http}"})
     node.start()
     try:
         tab.goto(f"http://{node.http}/#/schemas")
-        expect_external_registry(tab)
+        expect(tab.locator("#own")).to_contain_text("uses an external schema registry")
+        expect(tab.locator("#own").get_by_role("button")).to_have_count(0)
     finally:
         node.stop()
 
