@@ -99,6 +99,14 @@ async def test_a_client_that_expects_another_node_must_bootstrap_again(
         assert listener.metrics.errors == ({code: 1} if code else {})
 
 
+async def test_a_share_consumer_is_rejected_with_a_reason() -> None:
+    async with served() as listener:
+        client = await listener.connect()
+        response = await client.call("share_group_heartbeat", 1, make_request("share_group_heartbeat"))
+        assert (response.error_code, listener.metrics.errors) == (35, {35: 1})
+        assert "KIP-932" in response.error_message
+
+
 async def test_a_sasl_client_learns_that_sasl_is_not_enabled() -> None:
     async with served() as listener:
         client = await listener.connect()

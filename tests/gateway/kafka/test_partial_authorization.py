@@ -21,6 +21,11 @@ from gateway.wire.messages.list_partition_reassignments import ListPartitionReas
 from gateway.wire.messages.metadata import MetadataRequest, MetadataRequestTopic
 from gateway.wire.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics
 from gateway.wire.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from gateway.wire.messages.txn_offset_commit import (
+    TxnOffsetCommitRequest,
+    TxnOffsetCommitRequestPartition,
+    TxnOffsetCommitRequestTopic,
+)
 from sharding.access.interfaces import CLUSTER_NAME, Acl, AclFilter, Operation, ResourceType
 from sharding.api.groups import CommittedOffset
 from tests.sharding.access.samples import acl
@@ -97,6 +102,17 @@ async def test_a_fetch_reads_only_authorized_topics_by_name_and_by_id() -> None:
         requested = [FetchTopic(topic_id=one, partitions=[FetchPartition(0)]) for one in ids]
         response = await client.call("fetch", 13, FetchRequest(max_wait_ms=0, topics=requested))
         assert [one.partitions[0].error_code for one in response.responses] == [0, FORBIDDEN, UNKNOWN_ID]
+
+
+async def test_a_transaction_commits_offsets_only_of_authorized_topic_ids() -> None:
+    acls = allow(Operation.WRITE, "tx", ResourceType.TRANSACTIONAL_ID), allow(Operation.READ, "g", ResourceType.GROUP)
+    async with run_with_acls(*acls, allow(Operation.READ, "t")) as (listener, client):
+        ids = [*(listener.node.topics.get(name).topic_id.bytes for name in ("secret", "t")), b"x" * 16]
+        topics = [TxnOffsetCommitRequestTopic("", one, [TxnOffsetCommitRequestPartition(0, 7)]) for one in ids]
+        response = await client.call("txn_offset_commit", 6, TxnOffsetCommitRequest("tx", "g", 1, 0, topics=topics))
+        assert [one.partitions[0].error_code for one in response.topics] == [FORBIDDEN, 0, UNKNOWN_ID]
+        ((*_, spec, _),) = listener.node.transactions.calls
+        assert spec.offsets == {("t", 0): CommittedOffset(offset=7)}
 
 
 async def test_a_view_requires_read_permission_on_its_topic() -> None:
