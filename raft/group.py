@@ -17,7 +17,7 @@ from .applier import Applier, PendingReads
 from .clock import AsyncCondition, Clock
 from .configuration import Configuration, Peer, decode_configuration
 from .core.codec import HeartbeatResponseRow, HeartbeatRow
-from .core.messages import RESPONSE_TYPES, Heartbeat, PreVoteRequest, RaftMessage, Removed, VoteRequest
+from .core.messages import RESPONSE_TYPES, Heartbeat, PreVoteRequest, RaftMessage, Removed
 from .core.state import SnapshotInstall
 from .core.state_machine import RaftCore, Ready
 from .engines import Core
@@ -121,8 +121,6 @@ class Group:
         self._changed = AsyncCondition(services.clock)
         self._loop = asyncio.get_running_loop()
         self.lifecycle = GroupLifecycle(services.checkpoints)
-        # Whether this node has ever deleted its log of the group (`storage.removed_member`). The host sets it.
-        self.has_left = False
         self.is_quiescent = False  # set only by the ticker
         self._committed = self._applier.applied
         self._proposed_count = 0  # accepted by the core, but not yet appended to the log
@@ -466,8 +464,6 @@ class Group:
         is_from_other_disk = sender.node_id in self._members.mismatched and isinstance(message, RESPONSE_TYPES)
         if not self.lifecycle.is_active or is_from_other_disk:
             return
-        if self.has_left and isinstance(message, (PreVoteRequest, VoteRequest)) and self._must_abstain:
-            return
         self._wake()
         try:
             if isinstance(message, (PreVoteRequest, Removed)):
@@ -648,16 +644,6 @@ class Group:
             self._services.ticker.discard(self)
 
     # Removal
-
-    @property
-    def _must_abstain(self) -> bool:
-        """Whether this node, which deleted its log when it left, has received nothing from a leader since.
-
-        Any log is as up to date as an empty one, so its vote could elect a former voter that missed its own removal.
-        No current member needs that vote, because a returning node catches up before it becomes a voter again.
-        This covers a tombstone that has no vote floor yet.
-        """
-        return self.last_index == 0 and self.is_intact
 
     def _on_removal_message(self, sender: Peer, message: PreVoteRequest | Removed, now_ms: int) -> None:
         """Handle a pre-vote request, whose sender may have been removed, or a notice that this node was removed."""

@@ -45,7 +45,7 @@ from .storage.checkpoint import CheckpointJob, CheckpointMetadata, CheckpointWri
 from .storage.disk import NEW_SUFFIX, Disk
 from .storage.job_thread import JobThread, RunnerFactory
 from .storage.recovery import RecoveredLog, recover
-from .storage.removed_member import RETAINED_NAMES, Tombstone, finish_removal, remove_log
+from .storage.removed_member import RETAINED_NAMES, Tombstone, finish_removal, prepare_return, remove_log
 from .storage.repair import BackgroundJob, RepairJob, write_repair
 from .storage.segments import segment_name
 from .storage.snapshot_transfer import BlockingRunner, CheckSnapshot, SnapshotService
@@ -224,7 +224,6 @@ class RaftHost:
                 if recovered.checkpoint is not None:
                     state_machine.restore(recovered.checkpoint.state)
                 group = Group(self._services, files, recovered, core, state_machine)
-                group.has_left = tombstone is not None
                 self._check_open(None)
             except BaseException:
                 files.close()
@@ -310,14 +309,6 @@ class RaftHost:
 
         return any(not name.endswith(NEW_SUFFIX) for name in await self._blocking(list_files) - RETAINED_NAMES)
 
-    async def lacks_vote_floor(self, group_id: GroupId) -> bool:
-        """Return whether this node has left the group without recording a vote floor. Raises: OSError."""
-        try:
-            tombstone = await self._blocking(lambda: finish_removal(self._disk, f"{self._directory}/{group_id}"))
-        except FileNotFoundError:
-            return False
-        return tombstone is not None and tombstone.vote_floor is None
-
     async def remove_log(self, group_id: GroupId, vote_floor: LogEnd) -> None:
         """Delete the files of a closed group, except its term and vote.
 
@@ -336,7 +327,7 @@ class RaftHost:
     def _read_tombstone(self, group_id: GroupId) -> Tombstone | None:
         directory = f"{self._directory}/{group_id}"
         self._disk.make_directory(directory)
-        return finish_removal(self._disk, directory)
+        return prepare_return(self._disk, directory)
 
     def get_group(self, group_id: GroupId) -> Group | None:
         """Return the group if it is open."""

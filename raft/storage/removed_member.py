@@ -16,7 +16,8 @@ from typing import NamedTuple
 import msgspec
 
 from ..interfaces import Index, LogEnd, Term
-from .disk import Disk, create_durably
+from .damage_marker import DamageMarker, write_damage_marker
+from .disk import NEW_SUFFIX, Disk, create_durably
 from .hard_state import HARD_STATE_NAME
 
 TOMBSTONE_NAME = "left"
@@ -60,6 +61,20 @@ def finish_removal(disk: Disk, directory: str) -> Tombstone | None:
         # Files that are created under the same names later belong to a new log.
         _write_tombstone(disk, directory, [], vote_floor)
     return Tombstone(vote_floor)
+
+
+def prepare_return(disk: Disk, directory: str) -> Tombstone | None:
+    """Return the tombstone of a group that is about to be opened, like `finish_removal`.
+
+    A member without a vote floor cannot tell which logs are outdated. Its new log is marked as damaged, so that it
+    neither votes nor campaigns until it has caught up with a leader. Raises: OSError.
+    """
+    tombstone = finish_removal(disk, directory)
+    if tombstone is not None and tombstone.vote_floor is None:
+        is_empty = all(name in RETAINED_NAMES or name.endswith(NEW_SUFFIX) for name in disk.names(directory))
+        if is_empty:
+            write_damage_marker(disk, directory, DamageMarker(reason="the log was deleted when the shard moved away"))
+    return tombstone
 
 
 def _write_tombstone(disk: Disk, directory: str, to_delete: Sequence[str], vote_floor: LogEnd | None) -> None:

@@ -173,9 +173,6 @@ class WatchedHost:
     async def has_log_files(self, group_id: GroupId) -> bool:
         return await self._host.has_log_files(group_id)
 
-    async def lacks_vote_floor(self, group_id: GroupId) -> bool:
-        return await self._host.lacks_vote_floor(group_id)
-
     async def remove_log(self, group_id: GroupId, vote_floor) -> None:
         await self._host.remove_log(group_id, vote_floor)
 

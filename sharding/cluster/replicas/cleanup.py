@@ -39,7 +39,6 @@ class LogRemover(Protocol):
     """Deletes Raft logs. `raft.host.RaftHost` implements it."""
 
     async def has_log(self, group_id: GroupId) -> bool: ...
-    async def lacks_vote_floor(self, group_id: GroupId) -> bool: ...
     async def remove_log(self, group_id: GroupId, vote_floor: LogEnd) -> None: ...
 
 
@@ -100,15 +99,13 @@ class ReplicaCleanup:
 
             async def delete_files(record: ShardRecord = record) -> None:
                 group_id = GroupId(record.shard_id)
-                has_log = await self._host.has_log(group_id)
-                if has_log or await self._host.lacks_vote_floor(group_id):
+                if await self._host.has_log(group_id):
                     if self._cluster.catalog.is_retired(record.shard_id):
                         await self._host.remove_log(group_id, (Term(0), Index(0)))  # It is never opened again.
                     elif _is_fully_replicated(record, statuses):
                         await self._host.remove_log(group_id, _get_leader_log_end(statuses[record.shard_id]))
                     else:
                         return
-                if has_log:
                     self._cluster.logger.info(
                         "Deleted this node's log of shard %d, because the node no longer holds a replica.",
                         record.shard_id,

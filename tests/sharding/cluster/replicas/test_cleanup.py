@@ -9,7 +9,7 @@ from raft.core.conf_change import next_configuration
 from raft.core.follower import FollowerRole
 from raft.interfaces import Role
 from raft.storage.disk import create_durably
-from raft.storage.removed_member import RETAINED_NAMES, TOMBSTONE_NAME, finish_removal
+from raft.storage.removed_member import RETAINED_NAMES, TOMBSTONE_NAME
 from sharding.api.topics import NewTopic
 from sharding.cluster.replicas.cleanup import CHECK_INTERVAL_S
 from tests.support.node_cluster import DIRECTORY, node_cluster
@@ -21,6 +21,11 @@ pytestmark = pytest.mark.virtual_time
 
 def has_log(cluster, node_id, shard_id):
     return bool({*cluster.disks[node_id].names(f"{DIRECTORY}/{shard_id}")} - RETAINED_NAMES)
+
+
+def write_released_tombstone(cluster, node_id, shard_id):
+    """Replace a tombstone with one of format 6, which has no vote floor."""
+    create_durably(cluster.disks[node_id], f"{DIRECTORY}/{shard_id}/{TOMBSTONE_NAME}", 2, [b"[]"]).close()
 
 
 async def create_shard(cluster, replication_factor):
@@ -68,7 +73,10 @@ async def test_the_learner_of_a_redirected_move_is_deleted_after_the_only_voter_
         assert not any(member.failures for member in cluster.running)
 
 
-async def test_a_voter_that_missed_its_removal_is_not_elected_by_nodes_that_have_deleted_their_logs():
+@pytest.mark.parametrize("is_released_tombstone", [False, True])
+async def test_a_voter_that_missed_its_removal_is_not_elected_by_nodes_that_have_deleted_their_logs(
+    is_released_tombstone,
+):
     async with node_cluster(6, balance_ms=0) as cluster:
         shard_id, (stale, second, third), others = await create_shard(cluster, 3)
         await cluster.stop(stale)
@@ -77,6 +85,8 @@ async def test_a_voter_that_missed_its_removal_is_not_elected_by_nodes_that_have
         await move(cluster, shard_id, *others)
         await cluster.append("t", b"1")
         await cluster.until(lambda: not any(has_log(cluster, one, shard_id) for one in (second, third)))
+        for one in (second, third) if is_released_tombstone else ():
+            write_released_tombstone(cluster, one, shard_id)
 
         await cluster.start(stale)
         roles = []
@@ -85,6 +95,7 @@ async def test_a_voter_that_missed_its_removal_is_not_elected_by_nodes_that_have
         assert Role.LEADER not in roles
         assert (await cluster.append("t", b"2")).base_offset == 2
         await cluster.until(lambda: len(cluster.replicas(shard_id)) == 3, what="only the new replicas are open")
+        await cluster.until(lambda: not any(has_log(cluster, one, shard_id) for one in (stale, second, third)))
         assert not any(member.failures for member in cluster.running)
 
 
@@ -94,16 +105,12 @@ async def test_returning_nodes_with_part_of_the_log_elect_no_leader_of_an_old_co
 ):
     async with node_cluster(4, balance_ms=0) as cluster:
         shard_id, (first,), (second, *_) = await create_shard(cluster, 1)
-        directory = f"{DIRECTORY}/{shard_id}"
         old_end = cluster.node(first).shards[shard_id].group.log_end
         await move(cluster, shard_id, second)
         await cluster.append("t", b"1")
         await cluster.until(lambda: not has_log(cluster, first, shard_id), what="the first node has deleted its log")
         if is_released_tombstone:
-            await cluster.stop(first)
-            create_durably(cluster.disks[first], f"{directory}/{TOMBSTONE_NAME}", 2, [b"[]"]).close()
-            await cluster.start(first)
-            await cluster.until(lambda: finish_removal(cluster.disks[first], directory).vote_floor)
+            write_released_tombstone(cluster, first, shard_id)
 
         # The node returns, but receives only the entries from the time when it was the sole voter.
         on_append_request = FollowerRole.on_append_request
