@@ -2,7 +2,6 @@
 
 from collections.abc import Collection, Mapping
 from importlib import import_module
-from itertools import count, takewhile
 from typing import Final
 
 import msgspec
@@ -12,7 +11,7 @@ from store.decoding.registry_client import HttpSchemaRegistry
 from store.decoding.schema_cache import SchemaId, SchemaKind, SchemaText, sort_schema_ids
 from store.errors import InvalidRegistryUrlError, RegistryAwayError, SchemaFetchError, UnreadableSchemaError
 from store.extras import describe_extra
-from store.model.source_configs import SCHEMA_KEYS_MAX, SCHEMA_PREFIX, SchemaStatus
+from store.model.source_configs import SCHEMA_KEYS_MAX, SCHEMA_PREFIX, SchemaStatus, join_schema_parts
 
 from ..engine.input_decoder import InputDecoder
 from ..engine.pins import DENIED_CHARS_MAX
@@ -78,8 +77,8 @@ class WriterSchemas:
     ) -> None:
         status, has_registry = values[key], decoder.pin is not None and decoder.pin.has_registry
         if status == SchemaStatus.FOUND:
-            parts = takewhile(bool, (values.get(f"{key}.{index}", "") for index in count()))
-            kind, text, references = msgspec.json.decode("".join(parts), type=tuple[SchemaKind, str, list[str]])
+            encoded = join_schema_parts(values, key)
+            kind, text, references = msgspec.json.decode(encoded, type=tuple[SchemaKind, str, list[str]])
             if len(self._cache) >= CACHED_MAX:
                 self._cache.clear()
             self._cache[schema_id] = kind, SchemaText(text, references)

@@ -113,7 +113,7 @@ REGISTRY_OPERATIONS: Final[Mapping[str, RegistryOperation]] = {
     f"DELETE {_VERSIONS}/{{version}}": _Op("delete", "Delete a version", _ALTER, ("permanent",)),
     f"GET {_VERSIONS}/{{version}}/schema": _Op("get_version_text", "Get the text of a version", _DESCRIBE, _TEXT),
     f"GET {_VERSIONS}/{{version}}/referencedby": _Op(
-        "list_referrers", "List the ids that reference a version", _DESCRIBE, _PAGE
+        "list_referrers", "List the ids that reference a version", _DESCRIBE, ("deleted", *_PAGE)
     ),
     f"POST /compatibility{_VERSIONS}": _Op(
         "check_compatibility", "Check whether a schema can be registered", _DESCRIBE, ("verbose",), NewSchema

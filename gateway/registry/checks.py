@@ -81,6 +81,11 @@ def validate_request(schema: NewSchema) -> NewSchema:
         raise RegistryError(
             RegistryCode.INVALID_RULE_SET, "Rule sets are not supported. Remove `ruleSet`, or use an external registry."
         )
+    if schema.schema_tags_to_add or schema.schema_tags_to_remove:
+        raise RegistryError(
+            RegistryCode.INVALID_SCHEMA,
+            "schemaTagsToAdd and schemaTagsToRemove are not supported. Write the tags into the schema's text.",
+        )
     if len(schema.references or ()) > REFERENCES_MAX:
         raise _make_limit_error()
     for one in schema.references or ():

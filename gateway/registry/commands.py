@@ -19,6 +19,8 @@ class NewSchema(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     references: tuple[Reference, ...] | None = None
     metadata: SchemaMetadata | None = None
     rule_set: dict[str, object] | None = None
+    schema_tags_to_add: list[object] | None = None
+    schema_tags_to_remove: list[object] | None = None
     id: Int32 | None = None
     guid: str | None = None
     version: Int32 | None = None

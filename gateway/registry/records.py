@@ -10,7 +10,7 @@
 Compaction compares keys as bytes, so their members are written in Confluent's order.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from hashlib import md5
 from typing import Annotated, Final, NamedTuple, cast
 from uuid import UUID
@@ -23,6 +23,10 @@ CLEAR_SUBJECT: Final = "CLEAR_SUBJECT"
 CONFIG: Final = "CONFIG"
 MODE: Final = "MODE"
 SCHEMA_TYPES: Final = ("AVRO", "JSON", "PROTOBUF")
+GUID_BYTES: Final = 16
+# The parts of Confluent's digest: the byte that marks an optional member, and the order of a rule's members.
+PRESENT: Final = b"\x01"
+RULE_MEMBERS: Final = ("name", "doc", "kind", "mode", "type", "tags", "params", "expr", "onSuccess", "onFailure")
 
 Int32 = Annotated[int, msgspec.Meta(ge=-(1 << 31), lt=1 << 31)]
 
@@ -52,12 +56,13 @@ class Reference(msgspec.Struct, frozen=True):
 
 
 class SubjectVersion(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, rename="camel"):
-    """The value of a SCHEMA record. Rule sets occur only in records that Confluent's registry wrote."""
+    """The value of a SCHEMA record. `md5` and rule sets occur only in records that Confluent's registry wrote."""
 
     subject: str
     version: int
     id: int
     guid: str | None = None
+    md5: bytes | None = None
     schema_type: str = "AVRO"
     references: tuple[Reference, ...] = ()
     metadata: dict[str, object] | None = None
@@ -96,13 +101,27 @@ class SubjectMode(msgspec.Struct, frozen=True):
 
 
 def compute_guid(version: SubjectVersion) -> str:
-    """Compute the GUID that Confluent derives from a schema's text, references and metadata."""
+    """Compute the GUID that Confluent's `Schema.updateHash` derives from the text, references, metadata and rules."""
+    if version.md5 is not None and len(version.md5) == GUID_BYTES:
+        # Confluent stores the digest if it has encrypted sensitive metadata.
+        return str(UUID(bytes=version.md5))
     digest = md5(version.schema.encode(), usedforsecurity=False)
     for one in version.references:
         digest.update(one.name.encode() + one.subject.encode() + one.version.to_bytes(4, "big", signed=True))
-    for section in ("tags", "properties", "sensitive"):
-        digest.update(_join_texts((version.metadata or {}).get(section)).encode())
+    if version.metadata is not None:
+        digest.update(PRESENT + _join_members(version.metadata, ("tags", "properties", "sensitive")))
+    if version.rule_set is not None:
+        digest.update(PRESENT)
+        for section in ("migrationRules", "domainRules", "encodingRules"):
+            rules = version.rule_set.get(section)
+            for rule in msgspec.convert(rules or [], list[dict[str, object]]):
+                digest.update(_join_members(rule, RULE_MEMBERS) + (PRESENT if rule.get("disabled") else b""))
+        digest.update(_join_members(version.rule_set, ("enableAt",)))
     return str(UUID(bytes=digest.digest()))
+
+
+def _join_members(members: Mapping[str, object], names: Sequence[str]) -> bytes:
+    return "".join(_join_texts(members.get(name)) for name in names).encode()
 
 
 def _join_texts(value: object) -> str:

@@ -108,12 +108,13 @@ class RegistryState:
             self.modes[key.subject] = mode
         else:
             version = msgspec.json.decode(value, type=SubjectVersion)
-            known = self.find_by_id(version.id)
+            # `find_by_id` sorts the uses, which would take quadratic time for a schema that many subjects share.
+            known = next(iter(self._uses.get(version.id, {}).values()), None)
             if version.key != key or (known is not None and known.schema != version.schema):
                 self.unreadable_count += 1
                 return False
-            self._remove(key)
             guid = version.guid or compute_guid(version) if known is None else known.guid
+            self._remove(key)
             self._put(replace(version, guid=guid))
         return True
 

@@ -74,7 +74,7 @@ class RegistrySchemas:
         if schema_id in lookup.registered.kinds:
             # It arrived after the batch was read, unless it is a schema that no reader supports.
             return lookup.registered.can_read(schema_id)
-        return lookup.has_registry and not lookup.is_denied(schema_id)
+        return lookup.may_have(schema_id) and not lookup.is_denied(schema_id)
 
     async def wait_for(self, ids: Collection[SchemaId], deadline_s: float) -> bool:
         lookup, loop = self._lookup, asyncio.get_running_loop()

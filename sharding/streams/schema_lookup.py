@@ -15,7 +15,7 @@ from typing import Final, Protocol
 
 import anyio.to_thread
 
-from store.decoding.schema_cache import SchemaCache, SchemaId, SchemaKind, SchemaText
+from store.decoding.schema_cache import SchemaCache, SchemaId, SchemaKind, SchemaText, is_built_in_form
 from store.errors import RegistryAwayError, SchemaFetchError, UnreadableSchemaError
 
 NO_REGISTRY_HINT: Final = (
@@ -156,6 +156,10 @@ class SchemaLookup:
     def has_registry(self) -> bool:
         return self._registry is not None or (self.built_in is not None and bool(self.built_in.identity))
 
+    def may_have(self, schema_id: SchemaId) -> bool:
+        """Return whether to fetch an id. A record can reach this node before its catalog shows the built-in registry."""
+        return self.has_registry or (self.built_in is not None and is_built_in_form(schema_id))
+
     def on_catalog_changed(self) -> None:
         """Start fetching if the built-in registry has come into use."""
         if self.built_in is not None and self.built_in.identity:
@@ -205,13 +209,9 @@ class SchemaLookup:
         try:
             while True:
                 self._wake.clear()
-                if self.built_in is not None and (identity := self.built_in.identity) not in {"", self._claimed}:
-                    # An imported id may have another schema in a `_schemas` that was created again.
-                    await anyio.to_thread.run_sync(self.registered.claim, identity)
-                    self._claimed = identity
-                schema_id = min(
-                    self._pending if self.has_registry else (), key=lambda one: self._pending[one].due_s, default=None
-                )
+                await self._claim_cache()
+                wanted = self._pending if self.has_registry else filter(self.may_have, self._pending)
+                schema_id = min(wanted, key=lambda one: self._pending[one].due_s, default=None)
                 due_s = None if schema_id is None else max(self._pending[schema_id].due_s, self._outage.due_s)
                 if schema_id is not None and due_s is not None and due_s <= loop.time():
                     await self._fetch(schema_id)
@@ -226,6 +226,13 @@ class SchemaLookup:
                 self._notify_timer.cancel()
                 self._notify_timer = None
 
+    async def _claim_cache(self) -> None:
+        """Forget the schemas and denials from before the present `_schemas`, in which an id may have another schema."""
+        if self.built_in is not None and (identity := self.built_in.identity) not in {"", self._claimed}:
+            self._pending = {one: _FetchState() for one in self._pending}
+            await anyio.to_thread.run_sync(self.registered.claim, identity)
+            self._claimed = identity
+
     async def _fetch(self, schema_id: SchemaId) -> None:
         loop, state = asyncio.get_running_loop(), self._pending[schema_id]
         try:
@@ -233,7 +240,9 @@ class SchemaLookup:
                 # Shutdown must not wait for the registry.
                 kind = await anyio.to_thread.run_sync(self._fetch_blocking, schema_id, abandon_on_cancel=True)
             else:
-                kind = await anyio.to_thread.run_sync(self._add, schema_id, *await self.built_in.fetch(schema_id))
+                fetched = await self.built_in.fetch(schema_id)
+                await self._claim_cache()
+                kind = await anyio.to_thread.run_sync(self._add, schema_id, *fetched)
         except RegistryAwayError as error:
             if not self._outage.cause:
                 self._logger.warning("Cannot fetch schema %s: %s", schema_id, error)

@@ -7,7 +7,9 @@ Keys that start with `SCHEMA_PREFIX` request writer schemas from the built-in re
 the HTTP listener, and no second set of credentials.
 """
 
+from collections.abc import Mapping
 from enum import StrEnum
+from itertools import count, takewhile
 from typing import Final
 
 REQUEST: Final = "timesplit.source"
@@ -38,3 +40,8 @@ class SchemaStatus(StrEnum):
     UNUSABLE = "unusable"
     FOREIGN = "foreign"
     NO_REGISTRY = "no registry"
+
+
+def join_schema_parts(values: Mapping[str, str | None], key: str) -> str:
+    """Return the JSON array of a schema whose status is `FOUND`."""
+    return "".join(takewhile(bool, (values.get(f"{key}.{index}") or "" for index in count())))

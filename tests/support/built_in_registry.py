@@ -32,7 +32,7 @@ def record_schema(name: str = "R", **fields: object) -> str:
 class RegistryClient:
     """Sends requests to one node. A target is a percent-encoded path with its query."""
 
-    def __init__(self, node, service: RegistryService | None = None, *, is_enabled: bool = True) -> None:
+    def __init__(self, node, service: RegistryService | None = None, *, is_enabled: bool = True, tokens=None) -> None:
         self.node = node
         self.service = service or RegistryService(
             node,
@@ -46,7 +46,7 @@ class RegistryClient:
             is_ready=lambda: True,
             render_metrics=lambda _: (b"", "text/plain"),
             now_ms=node.now_ms,
-            logins=AuthServices(throttle=LoginThrottle(first_delay_ms=0)),
+            logins=AuthServices(throttle=LoginThrottle(first_delay_ms=0), tokens=tokens),
             registry=self.service,
         )
         self._app = OpenApiValidator(app)

@@ -44,6 +44,8 @@ from .topic_saver import TopicBackupResult, TopicSaver
 __all__ = ["TopicBackupResult", "save"]
 
 ATTEMPTS_MAX: Final = 3
+# Any saved topic reveals whether the schema registry is in use, unless it has been deleted since.
+PROBED_TOPICS_MAX: Final = 10
 
 
 def save(
@@ -55,7 +57,7 @@ def save(
 ) -> Backup:
     """Back up the named topics and the built-in schema registry, or all topics that are not being restored.
 
-    `on_warning` receives the reasons why buffered records may be missing. Raises BackupError, ClientError or
+    `on_warning` receives a sentence for anything that the backup may lack. Raises BackupError, ClientError or
     GivenUpError, in which case the previous backup in the folder remains valid.
     """
     with translate_disk_errors(path), BackupLock(path):
@@ -70,7 +72,7 @@ def save(
             )
         topic_ids = _choose_topics(client, names)
         for warning in flush(client, list(topic_ids), get_rows(cluster, "nodes")):
-            on_warning(warning)
+            on_warning(f"Records inserted with ack=buffer may be missing from the backup: {warning}")
         known = {} if previous is None else {one.topic_id: one for one in previous.topics}
         # The release that an older cluster runs must be able to restore its backup.
         is_exact = cast("int", cluster.get("format", 0)) >= RESTORE_FROM
@@ -80,6 +82,11 @@ def save(
             # The schemas are saved last, so that they include those of all saved records.
             if (schemas_id := topic_ids.get(SCHEMAS_TOPIC) or _find_registry(client)) is not None:
                 saved = job.run([schemas_id])
+            elif is_exact and kafka.has_built_in_registry([one.name for one in saved.values()][:PROBED_TOPICS_MAX]):
+                on_warning(
+                    "The schema registry was not saved, so a restored cluster may not decode Avro and Protobuf records."
+                    f" Saving it needs Read and DescribeConfigs on the topic {SCHEMAS_TOPIC!r}."
+                )
         topics = sorted({**known, **saved}.values(), key=lambda one: (one.name, one.saved_ms))
         version = max(FORMAT if is_exact else FIRST_FORMAT, 0 if previous is None else previous.format)
         backup = Backup(version, cluster_id, _now_ms(), topics)

@@ -203,10 +203,12 @@ class KafkaCluster:
 
         return self.retry("requesting a producer id", attempt)
 
-    def fetch_source_configs(self, partition: TopicPartition) -> Mapping[str, str | None]:
+    def fetch_source_configs(
+        self, partition: TopicPartition, key: str = source_configs.REQUEST
+    ) -> Mapping[str, str | None]:
         """Return a topic's `source_configs` from a partition's leader. A node of an older release returns none."""
         what = f"describing topic {partition[0]}"
-        resource = DescribeConfigsResource(TOPIC_RESOURCE, partition[0], [source_configs.REQUEST])
+        resource = DescribeConfigsResource(TOPIC_RESOURCE, partition[0], [key])
 
         def attempt() -> Mapping[str, str | None]:
             connection = self.connect_to_leader(partition)
@@ -215,6 +217,17 @@ class KafkaCluster:
             return {one.name: one.value for one in found.configs}
 
         return self.retry(what, attempt)
+
+    def has_built_in_registry(self, topics: Sequence[str]) -> bool:
+        """Return whether the built-in schema registry is in use. This needs only Read on one of the topics."""
+        resources = [DescribeConfigsResource(TOPIC_RESOURCE, one, [source_configs.REQUEST]) for one in topics]
+
+        def attempt() -> bool:
+            results = self._connect_to_any().call(DESCRIBE_CONFIGS, DescribeConfigsRequest(resources)).results
+            entries = [(one.name, one.value) for result in results for one in result.configs]
+            return (source_configs.HAS_BUILT_IN_REGISTRY, "true") in entries
+
+        return self.retry("looking for the schema registry", attempt)
 
     def fetch_commits(self, group: str) -> list[Commit]:
         def attempt() -> list[Commit]:

@@ -37,7 +37,7 @@ def command(folder: Path, topics: tuple[str, ...], *, is_check: bool, address: N
             click.echo(f"{progress.topic.name}: {new}")
 
     def on_warning(warning: str) -> None:
-        click.echo(f"timesplit: Records inserted with ack=buffer may be missing from the backup: {warning}", err=True)
+        click.echo(f"timesplit: {warning}", err=True)
 
     backup = save(RetryingClient(address), folder, topics, on_topic, on_warning)
     if is_json:

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from sharding.shards.event_time_rules import EventTimeRule, find_usable
-from store.decoding.registry_client import HttpSchemaRegistry
+from sharding.streams.schema_lookup import SchemaRegistry
 from store.decoding.schema_cache import SchemaCache, SchemaId
 from store.errors import RegistryAwayError, UnreadableSchemaError
 from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN
@@ -42,7 +42,7 @@ class TimePredictor:
     """Applies the event time settings in `configs` to chunks, as a partition's leader does."""
 
     def __init__(
-        self, configs: Mapping[str, str], registry: HttpSchemaRegistry | None, *, is_registry_optional: bool = False
+        self, configs: Mapping[str, str], registry: SchemaRegistry | None, *, is_registry_optional: bool = False
     ) -> None:
         """An optional registry is dropped when it fails. The node's own may need a password or another network."""
         self._is_registry_optional = is_registry_optional

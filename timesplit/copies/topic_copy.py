@@ -13,6 +13,7 @@ from typing import Final, cast
 
 from sharding.errors import ShardingError
 from sharding.streams.runs.retention import SAME_AS_TOPIC
+from sharding.streams.schema_lookup import SchemaRegistry
 from sharding.topics.configs import LONG_MAX, get_config, get_int_config, has_events, is_compacted, is_restoring
 from store.decoding.registry_client import HttpSchemaRegistry
 from store.encoding.compression import Compression
@@ -31,6 +32,7 @@ from .errors import CopyError
 from .journal import CopyJournal, CopyState
 from .settings import CopyOptions, apply_options, inherit_configs, make_overrides, merge_configs
 from .times import TimeFloor, TimePredictor
+from .writer_schemas import BuiltInRegistryClient
 
 CLIENT_ID: Final = "timesplit-copy"
 # The next partition is chosen after this many offsets or chunks.
@@ -87,6 +89,16 @@ def copy_topic(
     return result
 
 
+def _choose_registry(kafka: KafkaCluster, source: SourceTopic, url: str | None) -> SchemaRegistry | None:
+    """Return a client for the registry at `url`, or else for the one that the node uses, if any."""
+    if url is None:
+        values = kafka.fetch_source_configs(source.partitions[0])
+        if values.get(source_configs.HAS_BUILT_IN_REGISTRY) == "true":
+            return BuiltInRegistryClient(kafka, source.partitions[0])
+        url = values.get(source_configs.REGISTRY_URL)
+    return HttpSchemaRegistry(url, "--schema-registry-url") if url else None
+
+
 class _TopicCopy:
     def __init__(
         self, client: NodeClient, kafka: KafkaCluster, source: SourceTopic, name: str, options: CopyOptions
@@ -97,10 +109,7 @@ class _TopicCopy:
         self._name = name
         self._path = make_path("topics", name)
         self._options = options
-        url = options.registry_url
-        if url is None:
-            url = kafka.fetch_source_configs(source.partitions[0]).get(source_configs.REGISTRY_URL) or None
-        self._registry = None if url is None else HttpSchemaRegistry(url, "--schema-registry-url")
+        self._registry = _choose_registry(kafka, source, options.registry_url)
         self._reader = ChunkReader(source, uses_producer_time=options.uses_producer_time)
 
     def run(self, on_progress: Callable[[int], None]) -> CopyResult:

@@ -86,7 +86,8 @@ class RegistryEndpoints:
         access = self._get_access(request)
 
         async def query(state: RegistryState) -> list[int]:
-            referrers = state.list_referrers(state.get_version(subject, number, has_deleted=number != LATEST))
+            version = state.get_version(subject, number, has_deleted=number != LATEST)
+            referrers = state.list_referrers(version, has_deleted=_parse_flag(request, "deleted"))
             return sorted({one.id for one in referrers if access.may_describe(one.subject)})
 
         return _respond(_paginate(request, await self._read(query)))
@@ -106,6 +107,9 @@ class RegistryEndpoints:
 
     async def register(self, request: Request) -> Response:
         subject = self._require_subject(request, Operation.WRITE)
+        if _parse_flag(request, "force"):
+            message = "force=true is not supported. To skip the compatibility check, set the subject's level to NONE."
+            raise RegistryError(RegistryCode.NOT_PERMITTED, message)
         may_import = self._get_access(request).is_allowed(Operation.ALTER, None)
         command = Register(subject, await self._read_schema(request), _parse_flag(request, "normalize"), may_import)
         version = msgspec.json.decode(await self._enabled.execute(command), type=SubjectVersion)
@@ -385,7 +389,7 @@ def _list_uses(
 
 
 def _to_json(version: SubjectVersion) -> Json:
-    return {"schemaType": version.schema_type, **msgspec.to_builtins(version)}
+    return {"schemaType": version.schema_type, **msgspec.to_builtins(msgspec.structs.replace(version, md5=None))}
 
 
 def _respond(body: object) -> Response:

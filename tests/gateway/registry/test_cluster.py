@@ -6,8 +6,13 @@ import random
 import pytest
 
 from gateway.registry import log, service
+from gateway.registry.writer_schemas import BuiltInSchemas
+from raft.formats import CURRENT_RELEASE, Release
 from raft.interfaces import NodeId
+from sharding.api.topics import NewTopic
 from sharding.errors import NotLeaderError
+from sharding.topics.schemas_topic import MANAGED_CONFIGS, REGISTRY_MIN_FORMAT
+from store.errors import RegistryAwayError
 from tests.support.built_in_registry import RegistryClient, record_schema
 from tests.support.node_cluster import node_cluster
 
@@ -123,3 +128,30 @@ async def test_no_id_is_given_twice_while_leaders_are_cut_off_and_crash(seed, mo
             stored = {one["id"]: one["schema"] for one in await client.get("/schemas")}
             assert given.items() <= stored.items()
             assert client.service.log.state.unreadable_count == 0
+
+
+async def test_a_node_without_a_replica_registers_and_decodes_and_calls_no_id_foreign_in_an_outage():
+    async with node_cluster(3) as cluster:
+        clients = connect(cluster)
+        topic = NewTopic(name="_schemas", replicas=[[1]], configs=MANAGED_CONFIGS)
+        await cluster.node(1).topic_admin.create_topic(topic)
+        first, schemas = await clients[2].register("a", '"int"'), BuiltInSchemas(clients[3].service)
+        assert (await schemas.fetch(first))[1].text == '"int"'
+        second = await clients[2].register("b", '"long"')
+        await cluster.crash(1)
+        with pytest.raises(RegistryAwayError):
+            await schemas.make_foreign_test()
+        await cluster.start(1)
+        RegistryClient(cluster.node(1))
+        await cluster.wait_for_leader("_schemas")
+        assert [*map(await schemas.make_foreign_test(), (first, second, 1))] == [False, False, True]
+
+
+async def test_nothing_is_registered_before_the_data_format_allows_it():
+    async with node_cluster(3, release=Release("last", CURRENT_RELEASE.lowest, REGISTRY_MIN_FORMAT - 1)) as cluster:
+        client = connect(cluster)[2]
+        assert await client.get("/subjects") == []
+        response = await client.send("POST", "/subjects/a/versions", {"schema": '"int"'})
+        assert response.json()["error_code"] == 42205
+        assert f"data format {REGISTRY_MIN_FORMAT}" in response.json()["message"]
+        assert client.service.log.topic is None

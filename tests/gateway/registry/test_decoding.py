@@ -1,5 +1,6 @@
 """Nodes and apps decode records with the built-in registry, and never with a schema that is not theirs."""
 
+import asyncio
 import json
 from contextlib import asynccontextmanager, suppress
 
@@ -19,6 +20,7 @@ from sharding.access.interfaces import CLUSTER_NAME, Operation, ResourceType
 from sharding.api.cluster import NodeAddress
 from sharding.errors import InvalidRequestError, SchemaUnavailableError
 from sharding.streams import schema_lookup
+from store.errors import RegistryAwayError, UnreadableSchemaError
 from store.model.events import Record
 from store.model.queries import AggregateQuery, Complete, Function, Measure
 from tests.sharding.access.samples import acl
@@ -26,7 +28,10 @@ from tests.support.built_in_registry import InlineChecker, RegistryClient, recor
 from tests.support.partitions import append_with_retry
 from tests.support.registry_fixtures import avro, prefix
 from timesplit.assembly import wiring
+from timesplit.clients.kafka import KafkaCluster
+from timesplit.clients.listener_selection import Servers
 from timesplit.config.settings import Settings
+from timesplit.copies.writer_schemas import BuiltInRegistryClient
 
 T0 = 1_700_000_000_000
 SCHEMA = record_schema(n="long")
@@ -101,6 +106,18 @@ async def test_final_results_use_registered_schemas_and_leave_other_ids_undecode
         assert await first_final(client) == (1_021, [99_999_999])
 
 
+def check_commands_client(address, readable_id, secret_id):
+    """Check what copies and backups see with only Read on the topic `t`."""
+    with KafkaCluster(Servers([address])) as kafka:
+        assert kafka.has_built_in_registry(["deleted", "t"])
+        registry = BuiltInRegistryClient(kafka, ("t", 0))
+        assert json.loads(registry.fetch(readable_id)[1].text)["fields"][0]["name"] == "n"
+        with pytest.raises(UnreadableSchemaError):
+            registry.fetch(1)
+        with pytest.raises(RegistryAwayError):
+            registry.fetch(secret_id)
+
+
 async def test_an_app_gets_schemas_through_its_kafka_login_and_cannot_write_them(tmp_path, monkeypatch):
     async with open_node(tmp_path, monkeypatch) as client:
         server = KafkaServer(client.node, KafkaSettings(), registry=client.service)
@@ -132,5 +149,6 @@ async def test_an_app_gets_schemas_through_its_kafka_login_and_cannot_write_them
             await client.node.access.add_acls([cluster, acl("User:*", Operation.READ, "t")])
             with pytest.raises(RegistryUnavailableError, match=f"may not read schema {secret}"):
                 await schemas.provide_built_in(brokers, "t", decoder, {secret})
+            await asyncio.to_thread(check_commands_client, brokers.addresses, large, secret)
         finally:
             await server.close(0)

@@ -11,6 +11,7 @@ from sharding.access.users import ITERATIONS_MIN, derive_credential
 from sharding.api.topics import NewTopic
 from sharding.errors import InvalidConfigError, InvalidRequestError, PolicyViolationError
 from store.model.events import Record
+from tests.gateway.http.test_authentication import FakeTokenChecker
 from tests.gateway.registry.test_state import confluent_schema
 from tests.sharding.access.samples import acl
 from tests.support.built_in_registry import RegistryClient, record_schema
@@ -248,3 +249,26 @@ async def test_a_subject_has_the_acls_of_its_topic():
         # An imported id changes how the records of every topic are decoded.
         await client.call("PUT", "/mode/acme.New", {"mode": "IMPORT"}, **bob)
         assert await client.fail("POST", "/subjects/acme.New/versions", {"schema": V1, "id": 1}, **bob) == 42205
+
+
+async def test_a_bearer_token_has_the_acls_of_its_user(monkeypatch):
+    async with open_registry(tokens=FakeTokenChecker()) as client:
+        monkeypatch.setattr("tests.gateway.http.test_authentication.NOW", client.node.now_ms() + 3_600_000)
+        cluster = acl("User:*", Operation.ALL, CLUSTER_NAME, kind=ResourceType.CLUSTER)
+        await client.node.access.add_acls([cluster, acl("User:carol", Operation.WRITE, "t")])
+        request = "POST", "/subjects/t-value/versions", {"schema": V1}
+        assert (await client.call(*request, authorization="Bearer carol"))["version"] == 1
+        assert await client.fail(*request, authorization="Bearer dave") == 40301
+        assert await client.fail(*request, authorization="Bearer late") == 40101
+
+
+async def test_the_options_of_confluents_java_client_are_applied_or_rejected():
+    async with open_registry() as client:
+        await client.register("a", V1)
+        assert await client.fail("POST", "/subjects/a/versions?normalize=false&force=true", {"schema": V2}) == 42205
+        assert await client.fail("POST", "/subjects/a/versions", {"schema": V2, "schemaTagsToAdd": [{}]}) == 42201
+        assert (await client.call("POST", "/compatibility/subjects/a/versions/", {"schema": V2}))["is_compatible"]
+        user = await client.register("b", '["R"]', references=[{"name": "R", "subject": "a", "version": 1}])
+        await client.call("DELETE", "/subjects/b")
+        assert await client.get("/subjects/a/versions/1/referencedby?deleted=false") == []
+        assert await client.get("/subjects/a/versions/1/referencedby?deleted=true") == [user]

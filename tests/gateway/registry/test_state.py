@@ -2,6 +2,8 @@
 
 import json
 import random
+from base64 import b64encode
+from hashlib import md5
 from uuid import UUID
 
 import pytest
@@ -121,3 +123,29 @@ def test_an_id_keeps_its_schema_through_deletions_lost_batches_and_compaction(se
     assert (compacted.subjects, compacted.size_bytes) == (state.subjects, state.size_bytes)
     assert state.unreadable_count == 0
     assert any(subject.startswith("__deleted.") for subject in state.subjects)
+
+
+RULE = {"name": "r", "kind": "CONDITION", "mode": "WRITE", "type": "CEL", "params": {"k": "v"}, "expr": "x"}
+
+
+@pytest.mark.parametrize(
+    ("members", "hashed"),
+    [
+        ({}, b""),
+        ({"references": [{"name": "n", "subject": "s", "version": 2}]}, b"ns\0\0\0\2"),
+        ({"metadata": {}}, b"\1"),
+        ({"metadata": {"properties": {"b": "2", "a": "1"}, "tags": {"f": ["PII"]}}}, b"\1fPIIa1b2"),
+        ({"ruleSet": {"domainRules": [{**RULE, "disabled": True}]}}, b"\1rCONDITIONWRITECELkvx\1"),
+        ({"metadata": {"properties": {"a": "encrypted"}}, "md5": b64encode(md5(b'"int"?').digest()).decode()}, b"?"),
+    ],
+)
+def test_a_mirrored_schema_has_the_guid_that_confluents_serializers_write(members, hashed):
+    # The bytes follow `Schema.updateHash` and `MD5.ofSchema` in Confluent's registry 8.
+    state = build([confluent_schema("a", 1, 1, '"int"', **members)])
+    assert state.find_by_id(1).guid == str(UUID(bytes=md5(b'"int"' + hashed).digest()))
+
+
+def test_loading_a_schema_that_many_subjects_share_does_not_list_its_uses(monkeypatch):
+    monkeypatch.setattr(RegistryState, "list_uses", lambda *_: pytest.fail("This takes quadratic time."))
+    state = build([confluent_schema(f"t{number}-key", 1, 1, '"string"') for number in range(3)])
+    assert (len(state.subjects), state.id_count) == (3, 1)

@@ -11,6 +11,7 @@ import pytest
 
 from sharding.api.topics import NewTopic, Topic
 from sharding.services.alter_topic import TopicChanges, alter_topic
+from sharding.services.retimers import RegistrySchemas
 from sharding.streams import schema_lookup
 from sharding.streams.runs import merger as run_merges
 from sharding.streams.schema_lookup import NEW_MAX, NO_REGISTRY_HINT, SchemaLookup
@@ -255,3 +256,30 @@ async def test_nothing_waits_without_a_registry() -> None:
     found = SchemaLookup()
     assert not await found.wait_for_any([7])
     assert found.explain_missing(7) == NO_REGISTRY_HINT
+
+
+class LaggingBuiltIn:
+    """A built-in registry that is in use, but that the node's catalog shows only after a fetch."""
+
+    identity = ""
+
+    def observe(self, on_change):
+        pass
+
+    async def fetch(self, schema_id):
+        self.identity = "topic-id"
+        return SchemaKind.AVRO, SchemaText(json.dumps(TRADE))
+
+
+async def test_event_times_wait_for_the_first_built_in_schema_although_the_catalog_lags(tmp_path):
+    found = SchemaLookup(SchemaCache(tmp_path), built_in=LaggingBuiltIn())
+    schemas, task = RegistrySchemas(lambda: found), asyncio.ensure_future(found.run())
+    try:
+        assert not schemas.may_arrive(7)
+        assert schemas.may_arrive(200_000_000)
+        assert await schemas.wait_for([200_000_000], asyncio.get_running_loop().time() + 60)
+        assert (tmp_path / "topic-id.owner").exists()
+        assert found.registered.can_read(200_000_000)
+    finally:
+        task.cancel()
+        await asyncio.gather(task, return_exceptions=True)

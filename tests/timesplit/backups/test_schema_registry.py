@@ -13,10 +13,14 @@ from tests.support.built_in_registry import record_schema
 from tests.support.polling import wait_until
 from tests.support.registry_fixtures import avro
 from tests.support.server_process import NodeProcess
+from tests.support.server_workers import SupervisorProcess
 from timesplit.backups.restore import _include_registry, restore
 from timesplit.backups.save import save
 from timesplit.clients.node_address import NodeTarget
 from timesplit.clients.node_client import RetryingClient
+from timesplit.clients.schema_registry import SchemaRegistryClient
+from timesplit.copies.settings import CopyOptions
+from timesplit.copies.topic_copy import copy_topic
 
 ORDERS = SimpleNamespace(name="Orders", topic_id="1", configs={})
 REGISTRY = SimpleNamespace(name="_schemas", topic_id="2", configs={"schema.registry.managed": "true"})
@@ -76,3 +80,32 @@ async def test_apps_sealed_runs_and_a_restored_cluster_decode_without_any_settin
     finally:
         source.stop()
         target.stop()
+
+
+@pytest.mark.evidence
+@pytest.mark.clients
+def test_workers_share_the_registry_with_copies_and_a_backup_warns_if_it_may_not_read_it(tmp_path):
+    node = SupervisorProcess(tmp_path / "data", 2).start()
+    try:
+        cluster = Cluster(node, None, RetryingClient(NodeTarget(node.http)))
+        cluster.create("t", {"n": "long"})
+        host, port = node.http.split(":")
+        targets = [NodeTarget(f"{host}:{int(port) + number}") for number in (1, 2)]
+        workers, body = [RetryingClient(one) for one in targets], {"schema": SCHEMA}
+        registries = [SchemaRegistryClient(one) for one in targets]
+        (schema_id,) = {one.request("POST", "/subjects/t-value/versions", body=body)["id"] for one in registries}
+        cluster.send("t", 0, [avro(json.loads(SCHEMA), {"n": 1_600_000_000_000}, schema_id)])
+        result = copy_topic(cluster.client, "t", "new", CopyOptions(configs={"event.time.path": "n"}), lambda _: None)
+        assert (result.copied_count, result.unread_count, result.unusable_count) == (1, 0, 0)
+
+        rule = {"principal": "User:*", "operation": "all"}
+        allowed = [("cluster", "kafka-cluster"), ("topic", "t"), ("group", "*")]
+        acls = [{**rule, "resource_type": kind, "name": name} for kind, name in allowed]
+        cluster.client.request("POST", "/acls", body={"acls": acls})
+        wait_until(lambda: all(one.request("GET", "/acls")["acls"] for one in workers))
+        warnings = []
+        backup = save(cluster.client, tmp_path / "backup", ["t"], lambda _: None, warnings.append)
+        assert [one.name for one in backup.topics] == ["t"]
+        assert ["'_schemas'" in one for one in warnings] == [True]
+    finally:
+        node.stop()
