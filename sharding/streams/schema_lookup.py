@@ -157,7 +157,7 @@ class SchemaLookup:
         return self._registry is not None or (self.built_in is not None and bool(self.built_in.identity))
 
     def may_have(self, schema_id: SchemaId) -> bool:
-        """Return whether to fetch an id. A record can reach this node before its catalog shows the built-in registry."""
+        """Return whether to fetch an id. A record can arrive before the catalog shows the built-in registry."""
         return self.has_registry or (self.built_in is not None and is_built_in_form(schema_id))
 
     def on_catalog_changed(self) -> None:

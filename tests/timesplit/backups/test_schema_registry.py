@@ -6,6 +6,7 @@ from types import SimpleNamespace
 
 import faust
 import pytest
+from confluent_kafka import Producer
 
 import cep
 from tests.cep.runtime.test_input_decoding import Cluster, has_final_result, is_verified, running
@@ -94,7 +95,10 @@ def test_workers_share_the_registry_with_copies_and_a_backup_warns_if_it_may_not
         workers, body = [RetryingClient(one) for one in targets], {"schema": SCHEMA}
         registries = [SchemaRegistryClient(one) for one in targets]
         (schema_id,) = {one.request("POST", "/subjects/t-value/versions", body=body)["id"] for one in registries}
-        cluster.send("t", 0, [avro(json.loads(SCHEMA), {"n": 1_600_000_000_000}, schema_id)])
+        producer = Producer({"bootstrap.servers": node.kafka, "enable.idempotence": True})
+        producer.produce("t", avro(json.loads(SCHEMA), {"n": 1_600_000_000_000}, schema_id))
+        assert producer.flush(60) == 0
+        del producer
         result = copy_topic(cluster.client, "t", "new", CopyOptions(configs={"event.time.path": "n"}), lambda _: None)
         assert (result.copied_count, result.unread_count, result.unusable_count) == (1, 0, 0)
 
