@@ -9,6 +9,7 @@ from confluent_kafka import Producer
 from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.schema_registry.error import SchemaRegistryError
 
+from tests.gateway.registry.test_state import confluent_schema
 from tests.support.confluent_serdes import FORMATS, ORDER, make_serde, read_schema_id
 from tests.support.polling import wait_until
 from tests.support.server_process import NodeProcess
@@ -118,6 +119,43 @@ def test_the_commands_register_check_show_and_delete_schemas_with_references(ser
     assert run_json(served, "schemas", "delete", subject, "--permanent")["versions"] == [1, 2]
     assert subject not in run(served, "schemas", "list", "--deleted")
     assert run_json(served, "schemas", "adopt")["state"] == "managed"
+
+
+def test_show_prints_the_same_schema_with_all_digits_and_without_control_characters(served):
+    register = ("schemas", "register", "odd", "-", "--type", "json")
+    registered = run(served, *register, stdin='{"title": "Köln \\u001b\\u009b", "maximum": 99999999999999999999.99}')
+    shown = run(served, "schemas", "show", "odd")
+    assert shown == '{\n  "title": "Köln \\u001b\\u009b",\n  "maximum": 99999999999999999999.99\n}\n'
+    assert run(served, *register, stdin=shown) == registered
+
+
+@pytest.mark.evidence
+def test_adopt_takes_over_the_topic_of_another_registry_and_its_records_become_queryable(tmp_path):
+    text = 'syntax = "proto3"; // \x1b[2J\nmessage M { map<string, int32> tags = 1; int32 quantity = 2; }'
+    foreign = confluent_schema("orders-value", 4, 21, text, schemaType="PROTOBUF")
+    register = ("schemas", "register", "orders-value", "-", "--type", "protobuf")
+    changed = text.replace("}", "string note = 3; }")
+    node = NodeProcess(tmp_path / "data").start()
+    try:
+        with pytest.raises(ClientError, match="_schemas"):
+            run(node, "schemas", "adopt")
+        run(node, "topics", "create", "_schemas", "--partitions", "1", "--config", "cleanup.policy=compact")
+        run(node, "topics", "create", "orders")
+        producer = Producer({"bootstrap.servers": node.kafka})
+        producer.produce("_schemas", foreign.value, foreign.key)
+        producer.produce("orders", b"\0\0\0\0\x15\0\x10\x07")
+        assert producer.flush(60) == 0
+        producer.close()
+        assert "READONLY" in run(node, "schemas", "mode")
+        with pytest.raises(ClientError, match="adopt"):
+            run(node, *register, stdin=changed)
+        assert run_json(node, "schemas", "adopt") == {"state": "managed", "subjects": 1, "schemas": 1}
+        assert run(node, "schemas", "show", "orders-value") == text.replace("\x1b", "\\u001b") + "\n"
+        assert run_json(node, *register, stdin=text)["id"] == 21
+        assert run_json(node, *register, stdin=changed)["version"] == 5
+        query_proposed(node, "orders", "quantity", [(7,)])
+    finally:
+        node.kill()
 
 
 @pytest.mark.parametrize(

@@ -1,12 +1,14 @@
 """`timesplit schemas`: manage the subjects, versions and settings of the built-in schema registry."""
 
 import json
+import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import PurePath
 from typing import BinaryIO, ClassVar, Final, cast
 
 import click
+import msgspec
 
 from ..clients.node_address import NodeTarget
 from ..clients.node_client import ClientError, NodeClient, Row, make_path
@@ -23,6 +25,7 @@ FILE_BYTES_MAX: Final = 1 << 20
 # A page of this many schemas is within the node's limit on a response, even if each has the maximum size.
 SMALL_PAGE_SIZE: Final = 16
 TOO_LARGE_CODE: Final = 40001
+CONTROL_CHARACTERS: Final = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]")
 SOFT_DELETED_CODES: Final = frozenset({40404, 40406})
 
 schema_options = options(
@@ -96,13 +99,16 @@ def show(
         show_json(found)
         return
     row = _summarize(found)
-    click.echo(f"Version {row['version']} of {_escape(row['subject'])}: {row['type']}, id {row['id']}", err=True)
+    click.echo(
+        f"Version {row['version']} of {_escape(row['subject'])}: {_escape(row['type'])}, id {row['id']}", err=True
+    )
     for reference in cast("list[str]", row["references"]):
         click.echo(f"Reference: {_escape(reference)}", err=True)
     text = str(found["schema"])
-    with suppress(ValueError):  # Protobuf is not JSON.
-        text = json.dumps(json.loads(text), indent=2, ensure_ascii=False)
-    click.echo(text.rstrip("\n"))
+    with suppress(msgspec.DecodeError, RecursionError):  # Protobuf is not JSON.
+        text = msgspec.json.format(text)
+    # In a string of JSON or Protobuf, the escape means the same as the character, which a terminal would interpret.
+    click.echo(CONTROL_CHARACTERS.sub(lambda match: f"\\u{ord(match[0]):04x}", text.replace("\r\n", "\n").rstrip("\n")))
 
 
 @command.command()
@@ -187,7 +193,8 @@ def compatibility(
         show_json(found)
     else:
         ending = f", with the policy {found['compatibilityPolicy']}" if found.get("compatibilityPolicy") else ""
-        click.echo(f"The {_name_setting('compatibility level', subject)} is {found['compatibilityLevel']}{ending}.")
+        value = _escape(f"{found['compatibilityLevel']}{ending}")
+        click.echo(f"The {_name_setting('compatibility level', subject)} is {value}.")
 
 
 @command.command()
@@ -214,7 +221,7 @@ def mode(
     if is_json:
         show_json(found)
     else:
-        click.echo(f"The {_name_setting('mode', subject)} is {found['mode']}.")
+        click.echo(f"The {_name_setting('mode', subject)} is {_escape(found['mode'])}.")
 
 
 @command.command()

@@ -48,10 +48,10 @@ class _ResolutionChecker(ReaderWriterCompatibilityChecker):
     ) -> SchemaCompatibilityResult:
         """Replace the library's loop, which indexes all of the writer's fields again for each of the reader's."""
         for field, written in _match_fields(reader, writer):
-            if written is None:
+            if not written:
                 if not field.has_default:
                     return incompatible(SchemaIncompatibilityType.reader_field_missing_default_value, "", location)
-            elif not self.can_read(cast("Schema", field.type), cast("Schema", written.type)):
+            elif len(written) > 1 or not self.can_read(cast("Schema", field.type), cast("Schema", written[0].type)):
                 return incompatible(SchemaIncompatibilityType.type_mismatch, "", location)
         return SchemaCompatibilityResult(SchemaCompatibilityType.compatible)
 
@@ -91,8 +91,11 @@ class _Explanation:
         elif isinstance(reader, RecordSchema) and isinstance(writer, RecordSchema):
             for field, written in _match_fields(reader, writer):
                 inner = f"{path}.{field.name}" if path else field.name
-                if written is not None:
-                    yield from self.explain(cast("Schema", field.type), cast("Schema", written.type), inner)
+                if len(written) > 1:
+                    names = " and ".join(str(one.name) for one in written)
+                    yield f"field '{inner}' of {self._reader} has aliases that match {names} in {self._writer}"
+                elif written:
+                    yield from self.explain(cast("Schema", field.type), cast("Schema", written[0].type), inner)
                 elif not field.has_default:
                     yield f"field '{inner}' is missing from {self._writer} and has no default in {self._reader}"
         elif isinstance(reader, EnumSchema) and isinstance(writer, EnumSchema):
@@ -116,12 +119,12 @@ def list_incompatibilities(reader: Schema, writer: Schema, comparison: Compariso
         yield from reasons
 
 
-def _match_fields(reader: RecordSchema, writer: RecordSchema) -> Iterator[tuple[Field, Field | None]]:
-    """Pair each field of the reader with the writer's field of the same name, or of one of its aliases."""
+def _match_fields(reader: RecordSchema, writer: RecordSchema) -> Iterator[tuple[Field, list[Field]]]:
+    """Pair each field of the reader with the writer's fields of its name or aliases. Java cannot resolve several."""
     written = cast("dict[str, Field]", writer.fields_dict)
     for field in cast("list[Field]", reader.fields):
         names = [str(field.name), *cast("list[str]", field.get_prop("aliases") or [])]
-        yield field, next((written[name] for name in names if name in written), None)
+        yield field, [written[name] for name in dict.fromkeys(names) if name in written]
 
 
 def _find_similar_branch(union: UnionSchema, writer: Schema) -> Schema | None:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import re
 import warnings
+from collections import Counter
 from collections.abc import Iterator, Mapping
 from typing import Any, Final, cast
 
@@ -37,7 +38,9 @@ class AvroSchema:
 
     def __init__(self, source: SchemaSource) -> None:
         self._types: dict[str, Definition] = {}
-        self._uses: list[tuple[str, str]] = []
+        self._uses: list[tuple[str, str, str]] = []
+        """The names that refer to a type, each with the namespace and the place where it occurs."""
+        self._unions: list[tuple[list[object], str]] = []
         for name, reference in collect_references(source).items():
             try:
                 self._read_type(read_json(reference.text), "", "the schema", set())
@@ -46,8 +49,8 @@ class AvroSchema:
         own_names: set[str] = set()
         self._root = self._read_type(read_json(source.text), "", "the schema", own_names)
         self._referenced_names = self._types.keys() - own_names
-        for name, place in self._uses:
-            self._find_definition(name, place)
+        for name, namespace, place in self._uses:
+            self._check_use(name, namespace, place)
         try:
             with warnings.catch_warnings():
                 # The specification tells readers to ignore a logical type that is unknown or invalid.
@@ -58,6 +61,13 @@ class AvroSchema:
             raise RejectedSchemaError(f"The Avro schema is invalid: {error}") from None
 
     def validate(self) -> ParsedSchema:
+        for branches, place in self._unions:
+            # Avro's Python library finds only the duplicates that have no name.
+            names = [
+                self.get_definition(one)["name"] for one in branches if isinstance(one, str) and one not in PRIMITIVES
+            ]
+            if repeated := [name for name, count in Counter(names).items() if count > 1]:
+                raise RejectedSchemaError(f"The union of {place} has the type {repeated[0]!r} twice. Remove one.")
         for name, field in self._list_own_fields():
             if "default" in field and not self._is_value(field["default"], field["type"]):
                 raise RejectedSchemaError(
@@ -79,9 +89,14 @@ class AvroSchema:
     def get_definition(self, name: str) -> Definition:
         return self._types.get(name) or self._types[name.rpartition(".")[2]]
 
-    def _find_definition(self, name: str, place: str) -> None:
+    def _check_use(self, name: str, namespace: str, place: str) -> None:
+        if namespace and "." not in name and f"{namespace}.{name}" in self._types:
+            # The canonical form has no way to tell the two apart.
+            raise RejectedSchemaError(
+                f"The type '.{name}' of {place} is hidden by '{namespace}.{name}'. Give it a namespace."
+            )
         # As in Java, a short name that its namespace lacks may mean a type without a namespace.
-        if name not in self._types and name.rpartition(".")[2] not in self._types:
+        if name not in self._types and _shorten(name, namespace) not in self._types:
             raise RejectedSchemaError(
                 f"The type {name!r} of {place} is not defined. Define it, or add a reference to its subject."
             )
@@ -89,7 +104,9 @@ class AvroSchema:
     def _read_type(self, node: object, namespace: str, place: str, defined: set[str]) -> object:
         """Add the named types in `node` to the table, and return it with full names in their place."""
         if isinstance(node, list):
-            return [self._read_type(branch, namespace, place, defined) for branch in cast("list[object]", node)]
+            branches = [self._read_type(branch, namespace, place, defined) for branch in cast("list[object]", node)]
+            self._unions.append((branches, place))
+            return branches
         members = cast("Definition", node) if isinstance(node, dict) else {"type": node}
         if not isinstance(kind := members.get("type"), str):
             raise RejectedSchemaError(f"The type of {place} must be a name, a union or an object with a type name.")
@@ -100,7 +117,7 @@ class AvroSchema:
             return members | {key: self._read_type(_require(members, key, object, place), namespace, place, defined)}
         if kind in NAMED_KEYS and isinstance(node, dict):
             return self._read_named_type(members, namespace, place, defined)
-        self._uses.append((name := _qualify(kind, namespace), place))
+        self._uses.append((name := _qualify(kind, namespace), namespace, place))
         return name
 
     def _read_named_type(self, members: Definition, namespace: str, place: str, defined: set[str]) -> str:
@@ -199,7 +216,9 @@ class _AvroPrinter:
         if "fields" in keys:
             printed["fields"] = [self._print_field(field, namespace) for field in definition["fields"]]
         printed |= self._list_properties(definition, ("type", "name", "namespace", "aliases", *keys))
-        if aliases := [_shorten(alias, namespace) for alias in definition["aliases"]]:
+        # Without a leading dot, an alias that has no namespace would get that of its type.
+        aliases = [f".{one}" if namespace and "." not in one else one for one in definition["aliases"]]
+        if aliases := [_shorten(alias, namespace) for alias in aliases]:
             printed["aliases"] = sorted(aliases) if self._is_sorted else aliases
         return printed
 

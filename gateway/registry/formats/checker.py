@@ -2,6 +2,7 @@
 
 Schemas come from users, and both parsing and comparing can take exponential time. So they run in a worker process with
 limits on CPU time and memory. It starts on first use, handles one request at a time, and stops when it is idle.
+Decoders wait for conversions, so those overtake the checks that are waiting.
 """
 
 from __future__ import annotations
@@ -10,9 +11,9 @@ import asyncio
 import signal
 import socket
 import subprocess
-from collections import OrderedDict
+from collections import Counter, OrderedDict
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from hashlib import sha256
 from typing import Final
 
@@ -56,6 +57,7 @@ CACHE_BYTES_MAX: Final = 8 * MIB
 CACHE_ENTRY_BYTES: Final = 256
 ERRORS: Final = {
     CheckerOutcome.INVALID: RejectedSchemaError,
+    CheckerOutcome.TOO_SLOW: RejectedSchemaError,
     CheckerOutcome.MISSING_LIBRARY: MissingLibraryError,
     CheckerOutcome.UNAVAILABLE: CheckerUnavailableError,
 }
@@ -94,15 +96,15 @@ class _CheckerProcess:
         self.close()
         if status == -signal.SIGPROF:
             cause = f"Processing the schema takes more than {self._cpu_s:g} seconds of CPU time. Simplify the schema."
-        elif status in {-signal.SIGABRT, -signal.SIGSEGV, -signal.SIGBUS}:
+            return CheckerResponse(CheckerOutcome.TOO_SLOW, [cause])
+        if status in {-signal.SIGABRT, -signal.SIGSEGV, -signal.SIGBUS}:
             cause = (
                 f"The schema parser crashed, probably at its memory limit of {self._memory_bytes // MIB} MiB."
                 " Simplify the schema."
             )
-        else:
-            ending = "did not respond" if status is None else f"exited with status {status}"
-            return CheckerResponse(CheckerOutcome.UNAVAILABLE, [f"The schema checker {ending}. Retry the request."])
-        return CheckerResponse(CheckerOutcome.INVALID, [cause])
+            return CheckerResponse(CheckerOutcome.INVALID, [cause])
+        ending = "did not respond" if status is None else f"exited with status {status}"
+        return CheckerResponse(CheckerOutcome.UNAVAILABLE, [f"The schema checker {ending}. Retry the request."])
 
     def close(self) -> None:
         self.process.kill()
@@ -117,10 +119,12 @@ class SchemaChecker:
         self._limits = cpu_s, memory_bytes
         self._worker: _CheckerProcess | None = None
         self._lock = asyncio.Lock()
-        self._waiting_count = 0
+        self._check_lock = asyncio.Lock()
+        """Lets only one request that is not a conversion wait for `_lock`."""
+        self._waiting_counts = Counter[bool]()
         self._idle_timer: asyncio.TimerHandle | None = None
         self._is_closed = False
-        self._cache: OrderedDict[bytes, list[str]] = OrderedDict()
+        self._cache: OrderedDict[bytes, CheckerResponse] = OrderedDict()
         self._cache_bytes = 0
 
     async def parse(self, source: SchemaSource) -> ParsedSchema:
@@ -177,27 +181,33 @@ class SchemaChecker:
                 f"The schemas and their references have {len(encoded)} bytes, but the limit is {REQUEST_BYTES_MAX}."
                 " Delete old versions, or use a compatibility level that is not transitive."
             )
-        key = sha256(encoded).digest()
-        if key in self._cache:
-            self._cache.move_to_end(key)
-            return list(self._cache[key])
-        if self._waiting_count >= WAITING_MAX:
-            raise CheckerUnavailableError(f"{WAITING_MAX} schemas are waiting to be checked. Retry the request later.")
-        self._waiting_count += 1
-        try:
-            async with self._lock:
-                if key in self._cache:
-                    return list(self._cache[key])
-                response = await self._exchange(request)
-        finally:
-            self._waiting_count -= 1
+        response = await self._fetch_response(sha256(encoded).digest(), request)
         if response.outcome is not CheckerOutcome.DONE:
             raise ERRORS[response.outcome](response.texts[0])
-        self._cache[key] = list(response.texts)
-        self._cache_bytes += _measure_entry(response.texts)
-        while self._cache_bytes > CACHE_BYTES_MAX:
-            self._cache_bytes -= _measure_entry(self._cache.popitem(last=False)[1])
-        return response.texts
+        return list(response.texts)
+
+    async def _fetch_response(self, key: bytes, request: CheckerRequest) -> CheckerResponse:
+        if key in self._cache:
+            self._cache.move_to_end(key)
+            return self._cache[key]
+        is_conversion = isinstance(request, RenderSchema)
+        if self._waiting_counts[is_conversion] >= WAITING_MAX:
+            raise CheckerUnavailableError(f"{WAITING_MAX} schemas are waiting to be checked. Retry the request later.")
+        self._waiting_counts[is_conversion] += 1
+        try:
+            async with nullcontext() if is_conversion else self._check_lock, self._lock:
+                if key in self._cache:
+                    return self._cache[key]
+                response = await self._exchange(request)
+        finally:
+            self._waiting_counts[is_conversion] -= 1
+        # A serializer repeats a rejected registration for every record, which would keep the worker busy.
+        if response.outcome in {CheckerOutcome.DONE, CheckerOutcome.TOO_SLOW}:
+            self._cache[key] = response
+            self._cache_bytes += _measure_entry(response.texts)
+            while self._cache_bytes > CACHE_BYTES_MAX:
+                self._cache_bytes -= _measure_entry(self._cache.popitem(last=False)[1].texts)
+        return response
 
     async def _exchange(self, request: CheckerRequest) -> CheckerResponse:
         if self._is_closed:

@@ -2,13 +2,22 @@
 
 import json
 import math
+from decimal import Decimal
 from typing import Any, NoReturn
+
+import msgspec
 
 from .model import RejectedSchemaError, SchemaSource
 
 
+class _ExactNumber(float):
+    """A number that is written with all of its digits, even those that a float lacks."""
+
+    text: str
+
+
 def read_json(text: str) -> Any:  # noqa: ANN401 - any JSON value
-    """Parse JSON, keeping integers of any size exact. Raises: RejectedSchemaError."""
+    """Parse JSON, keeping the digits of all numbers for `write_json`. Raises: RejectedSchemaError."""
     try:
         return json.loads(text, parse_constant=_reject_number, parse_float=_read_float)
     except ValueError as error:
@@ -16,7 +25,7 @@ def read_json(text: str) -> Any:  # noqa: ANN401 - any JSON value
 
 
 def write_json(document: object, *, sort_keys: bool = False) -> str:
-    return json.dumps(document, ensure_ascii=False, separators=(",", ":"), sort_keys=sort_keys)
+    return msgspec.json.encode(document, enc_hook=_write_float, order="sorted" if sort_keys else None).decode()
 
 
 def collect_references(source: SchemaSource) -> dict[str, SchemaSource]:
@@ -39,7 +48,14 @@ def collect_references(source: SchemaSource) -> dict[str, SchemaSource]:
 
 
 def _read_float(text: str) -> float:
-    return number if math.isfinite(number := float(text)) else _reject_number(text)
+    if not math.isfinite(number := _ExactNumber(text)):
+        _reject_number(text)
+    number.text = repr(number) if Decimal(repr(number)) == Decimal(text) else text
+    return number
+
+
+def _write_float(number: _ExactNumber) -> msgspec.Raw:
+    return msgspec.Raw(number.text)
 
 
 def _reject_number(text: str) -> NoReturn:

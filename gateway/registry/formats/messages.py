@@ -72,6 +72,7 @@ CheckerRequest = ParseSchema | RenderSchema | CompareSchemas
 class CheckerOutcome(StrEnum):
     DONE = "done"
     INVALID = "invalid"
+    TOO_SLOW = "too slow"
     MISSING_LIBRARY = "missing library"
     UNAVAILABLE = "unavailable"
 

@@ -122,5 +122,6 @@ def _introduce(introduction: str, reasons: Iterable[str]) -> list[str]:
 
 
 def _shorten(message: str) -> str:
-    message = message.encode(errors="replace").decode()
-    return message if len(message) <= MESSAGE_CHARACTERS_MAX else f"{message[:MESSAGE_CHARACTERS_MAX]}..."
+    """Limit a message, and escape the control characters of another user's schema, which a terminal would interpret."""
+    start = "".join(one if one.isprintable() else ascii(one)[1:-1] for one in message[:MESSAGE_CHARACTERS_MAX])
+    return start if len(message) <= MESSAGE_CHARACTERS_MAX else f"{start}..."

@@ -1,8 +1,8 @@
 """Prints a Protobuf descriptor as .proto text, which the protobuf library cannot do.
 
-A record names its type by the positions of the nested messages, so the text keeps their order. protoc counts the entry
-type of a `map<K, V>` field as a nested message, and Confluent's Java clients do not. Where that would move another
-message, the entry type is spelled out as those clients do it, so that all of them count alike.
+A record names its type by the positions of the nested messages, so the text keeps their order. Maps need placeholders
+for that (see `protobuf_indexes`). Where even those do not suffice, as with a map before a group, the entry type is
+spelled out as Confluent's Java clients do it.
 """
 
 # Options are parsed with classes that protobuf generates at run time:
@@ -27,6 +27,7 @@ from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message import Message
 
 from .model import RejectedSchemaError
+from .protobuf_indexes import insert_placeholders
 
 FIELD_NUMBER_MAX: Final = (1 << 29) - 1
 VISIBILITIES: Final = {1: "local ", 2: "export "}
@@ -109,7 +110,9 @@ class _ProtoPrinter:
     def _print_members(self, message: DescriptorProto, scope: str) -> Iterator[str]:
         name = f"{scope}.{message.name}" if scope else message.name
         fields: Sequence[FieldDescriptorProto] = message.field
-        nested = _NestedMessages(name, message.nested_type, [*fields, *message.extension])
+        nested = _NestedMessages(name, insert_placeholders(message), [*fields, *message.extension])
+        if not nested.has_short_maps:
+            nested = _NestedMessages(name, message.nested_type, [*fields, *message.extension])
         if self._is_sorted and all(field.type != field.TYPE_GROUP for field in fields):
             fields = _sort_by_number(fields)
             if nested.has_short_maps:

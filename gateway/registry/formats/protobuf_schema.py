@@ -21,6 +21,7 @@ from .documents import collect_references
 from .model import ParsedSchema, RejectedSchemaError, SchemaSource
 from .protobuf_builtins import BUILTIN_FILES, load_builtin_file
 from .protobuf_compatibility import ProtobufTypes, list_incompatibilities
+from .protobuf_indexes import remove_placeholders
 from .protobuf_printer import print_file
 from .protoc import SOURCE_NAME, add_implied_import, compile_text, list_imports, walk_messages
 
@@ -57,10 +58,11 @@ class ProtobufSchema:
         for name in list_imports(text) if given is None else [*given.dependency, *given.option_dependency]:
             self._import_file(name, importers)
         if given is None:
-            return compile_text(text, self._imports.values())
+            return _restore_positions(compile_text(text, self._imports.values()))
         # Going through text applies all of protoc's checks, and resolves relative type names.
         given.name = SOURCE_NAME
-        file = compile_text(print_file(given, self._build_pool(given)), self._imports.values())
+        text = print_file(given, self._build_pool(_restore_positions(given)))
+        file = _restore_positions(compile_text(text, self._imports.values()))
         if _list_message_names(file) != _list_message_names(given):
             raise RejectedSchemaError("The descriptor's messages are in an order that .proto text cannot express.")
         return file
@@ -111,5 +113,12 @@ def _decode_descriptor(text: str) -> FileDescriptorProto | None:
         raise RejectedSchemaError("The schema is neither .proto text nor a FileDescriptorProto in base64.") from None
 
 
-def _list_message_names(file: FileDescriptorProto) -> list[str]:
-    return [name for name, _ in walk_messages("", file.message_type)]
+def _restore_positions(file: FileDescriptorProto) -> FileDescriptorProto:
+    for _, message in walk_messages("", file.message_type):
+        remove_placeholders(message)
+    return file
+
+
+def _list_message_names(file: FileDescriptorProto) -> list[str | None]:
+    """List the messages in their order. No record has the entry type of a map, so its name does not matter."""
+    return [None if message.options.map_entry else name for name, message in walk_messages("", file.message_type)]

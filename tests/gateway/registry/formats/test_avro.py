@@ -49,6 +49,8 @@ def address(kind):
         (holding("int"), holding(["null", "long"]), ()),
         (holding(["null", "int"]), holding("int"), ("'x'", "null")),
         (holding("int"), record(field("y", "int", aliases=["x"])), ()),
+        (holding("int"), record(field("x", "int", aliases=["x"])), ()),
+        (record(field("x", "int"), field("y", "int")), record(field("y", "int", aliases=["x"])), ("y and x",)),
         (record(), record(name="Purchase"), ("shop.Order", "shop.Purchase")),
         (record(), record(name="Purchase", aliases=["Order"]), ()),
         (record(), record(namespace="other"), ()),
@@ -111,6 +113,12 @@ def test_the_canonical_form_is_the_one_that_java_prints():
     assert parse_schema(SchemaSource("AVRO", parsed.canonical)) == parsed
 
 
+def test_an_alias_without_a_namespace_keeps_its_meaning_in_the_canonical_form():
+    stored = SchemaSource("AVRO", parse_schema(avro(record(aliases=[".Purchase"]))).canonical)
+    assert stored.text != parse_schema(avro(record(aliases=["Purchase"]))).canonical
+    assert check_schema(CompatibilityLevel.BACKWARD, stored, [avro(record(name="Purchase", namespace=""))]) == []
+
+
 def test_references_stay_names_in_the_canonical_form_and_count_in_comparisons():
     def order(zip_type):
         country = avro({"type": "enum", "name": "Country", "symbols": ["DE"]})
@@ -147,6 +155,9 @@ def test_a_type_that_many_paths_share_is_compared_once():
         (record(field("x", "int", default="1")), "shop.Order.x"),
         (record(field("x", "int", default=2**31)), "2147483648"),
         (holding(["int", "int"]), "union"),
+        (holding([enum("A"), "Side"]), "'shop.Side' twice"),
+        (record(field("a", enum("A", namespace="")), field("b", "typo.Side")), "typo.Side"),
+        (record(field("a", enum("A", namespace="")), field("b", enum("B")), field("c", ".Side")), "hidden"),
         (holding(record()), "defined twice"),
         (enum("A", "A"), "Duplicate"),
     ],

@@ -7,8 +7,8 @@ from contextlib import closing
 
 import pytest
 
-from gateway.registry.formats.checker import SchemaChecker
-from gateway.registry.formats.messages import CheckerOutcome, ParseSchema, SchemaTable
+from gateway.registry.formats.checker import WAITING_MAX, SchemaChecker
+from gateway.registry.formats.messages import CheckerOutcome, CheckerResponse, ParseSchema, RenderSchema, SchemaTable
 from gateway.registry.formats.model import (
     SCHEMA_BYTES_MAX,
     CheckerUnavailableError,
@@ -57,8 +57,30 @@ async def test_a_check_beyond_the_cpu_limit_is_undecidable():
     new = SchemaSource("JSON", json.dumps({"properties": {"a" * 60 + "!": {}}}))
     with closing(SchemaChecker(cpu_s=0.3)) as checker:
         (reason,) = await checker.check(CompatibilityLevel.BACKWARD, new, [old])
+    # The checker is closed, so a repeated check is not run again.
+    assert await checker.check(CompatibilityLevel.BACKWARD, new, [old]) == [reason]
     assert "cannot be decided" in reason
     assert "0.3 seconds" in reason
+
+
+async def test_a_conversion_for_a_decoder_overtakes_a_full_queue_of_checks():
+    served, may_respond = [], asyncio.Event()
+
+    class HeldChecker(SchemaChecker):
+        async def _exchange(self, request):
+            await may_respond.wait()
+            served.append(type(request))
+            return CheckerResponse(CheckerOutcome.DONE, ["", ""])
+
+    checker = HeldChecker()
+    tasks = [asyncio.create_task(checker.parse(SchemaSource("AVRO", str(one)))) for one in range(WAITING_MAX)]
+    tasks.append(asyncio.create_task(checker.render(INT, "resolved")))
+    await asyncio.sleep(0)
+    with pytest.raises(CheckerUnavailableError):
+        await checker.parse(INT)
+    may_respond.set()
+    await asyncio.gather(*tasks)
+    assert served.index(RenderSchema) == 1
 
 
 @pytest.mark.evidence

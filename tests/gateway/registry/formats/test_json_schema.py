@@ -187,3 +187,15 @@ def test_an_invalid_schema_is_rejected_with_the_cause(document, fact):
     with pytest.raises(RejectedSchemaError) as caught:
         parse_schema(source(document))
     assert fact in str(caught.value)
+
+
+@pytest.mark.parametrize("number", ["99999999999999999999.99", "0.10000000000000000001", "1e-400", "1" * 30, "0.5"])
+def test_a_number_keeps_all_its_digits(number):
+    text = f'{{"maximum":{number}}}'
+    assert set(parse_schema(SchemaSource("JSON", text))) == {text}
+
+
+def test_a_reason_has_no_control_characters():
+    (reason,) = check(closed_model(**{"\x1b[2J\n\x9b": STRING}), closed_model())
+    assert reason.isprintable()
+    assert r"\x1b[2J" in reason

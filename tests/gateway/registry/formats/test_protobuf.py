@@ -8,6 +8,7 @@ from google.protobuf import descriptor_pb2, struct_pb2
 from gateway.registry.formats.model import CompatibilityLevel, RejectedSchemaError, ResolvedReference, SchemaSource
 from gateway.registry.formats.operations import check_schema, load_schema, parse_schema
 from gateway.registry.formats.protobuf_builtins import BUILTIN_FILES
+from gateway.registry.formats.protoc import compile_text
 
 
 def proto(body, syntax='syntax = "proto3";', references=()):
@@ -132,15 +133,47 @@ def test_only_the_normalized_form_ignores_the_order_of_fields():
     assert first.normalized == second.normalized
 
 
-def test_a_map_as_java_clients_spell_it_equals_the_short_form_and_message_indexes_are_kept():
+def test_a_map_as_java_clients_spell_it_equals_the_short_form():
     entry = (
         "repeated TagsEntry tags = 1; message TagsEntry { option map_entry = true; string key = 1; int32 value = 2; }"
     )
     assert parse_schema(message(entry)) == parse_schema(message("map<string, int32> tags = 1;"))
-    source = message("map<string, int32> tags = 1; message Inner {}")
-    canonical = parse_schema(source).canonical
-    assert "option map_entry = true;" in canonical
-    assert describe(source._replace(text=canonical)) == describe(source)
+    assert parse_schema(message(f"{entry} message Inner {{}}")) == parse_schema(
+        message("map<string, int32> tags = 1; message Inner {}")
+    )
+
+
+def list_positions(nested):
+    return {one.name: index for index, one in enumerate(nested) if one.name in {"A", "B"}}
+
+
+@pytest.mark.parametrize(
+    "members",
+    [
+        "map<string, A> x = 1; message A {} message B {}",
+        "map<string, A> x = 3; message A { map<int32, B> z = 1; message C {} } map<int32, B> y = 2; message B {}",
+        "message A {} map<string, A> x = 3; int32 n = 2; message B {} map<int32, B> y = 1;",
+    ],
+)
+def test_a_map_before_a_message_is_printed_as_valid_text_with_the_same_message_indexes(members):
+    source = message(members)
+    parsed, file = parse_schema(source), describe(source)
+    positions = list_positions(file.message_type[0].nested_type)
+    for text in parsed:
+        assert "map_entry" not in text, "protoc and Go's parsers reject that option."
+        compiled = compile_text(text, [])
+        nested = compiled.message_type[0].nested_type
+        assert list_positions(nested) == positions
+        assert list_positions(one for one in nested if not one.options.map_entry) == positions, "as Java counts"
+        assert list_positions(describe(source._replace(text=text)).message_type[0].nested_type) == positions
+        assert parse_schema(source._replace(text=text)).canonical == parse_schema(encode(compiled)).canonical == text
+    assert describe(source._replace(text=parsed.canonical)) == file
+    assert parse_schema(encode(file)) == parsed
+
+
+def test_a_map_before_a_group_keeps_the_message_indexes():
+    source = proto2("map<string, int32> x = 1; optional group A = 2 {} message B {}")
+    assert describe(source._replace(text=parse_schema(source).canonical)) == describe(source)
 
 
 def test_confluent_options_need_no_import_because_kafka_connect_gives_none():
