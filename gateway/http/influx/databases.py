@@ -4,6 +4,7 @@ Agents create databases without being told to, and Telegraf can take their names
 follows the same rules as a write to a missing topic: the `Create` ACL, `auto_create_topics` and a limit on the number.
 """
 
+import math
 from typing import Final
 
 import anyio
@@ -85,9 +86,11 @@ class Databases:
                 400, f"Names that start with {' or '.join(RESERVED_PREFIXES)} are reserved. Choose another name."
             )
         check_topic_or_cluster(self._node.access, requester, Operation.CREATE, name)
-        with anyio.move_on_after(CREATION_DEADLINE_S):
+        with anyio.move_on_after(CREATION_DEADLINE_S) as waiting:
             # Without the lock, concurrent requests would all pass the check of the limit.
             async with self._creation_lock:
+                # A cancelled creation would continue without the lock, uncounted. It has deadlines of its own.
+                waiting.deadline = math.inf
                 return await self._node.topic_admin.find_topic(name) or await self._create_within_limit(name, requester)
         raise HttpError(503, f"Topic {name!r} was not created within {CREATION_DEADLINE_S:g} s. Retry later.")
 
