@@ -144,11 +144,14 @@ class PartitionApi(Protocol):
     @property
     def last_stable_offset(self) -> int: ...
 
-    def check_records(self, content: memoryview, header: BatchHeader, *, is_brief: bool = False) -> CheckedBatch | None:
+    def check_records(
+        self, content: memoryview, header: BatchHeader, *, is_brief: bool = False, has_point_times: bool = False
+    ) -> CheckedBatch | None:
         """Validate every record of a batch before `append`. `header` comes from `store.records.batches.validate_batch`.
 
         Validation can be slow and may run in any thread. With `is_brief`, return None instead if it would block the
-        event loop for too long. Raises a ShardingError or BatchError if the batch is rejected.
+        event loop for too long. Raises a ShardingError or BatchError if the batch is rejected. `has_point_times` is as
+        in `RecordColumns`, and saves reading the times again.
         """
         ...
 

@@ -335,7 +335,9 @@ class _Appends:
                 self._done.set()
 
         try:
-            validated = await validate_produced_batch(partition, batch.content, self._limiter)
+            validated = await validate_produced_batch(
+                partition, batch.content, self._limiter, has_point_times=batch.has_point_times
+            )
             if (rejected := self._rejected.get(batch.partition)) is not None:
                 return rejected
             partition.append(validated, acks=-1, now_ms=self._now_ms(), on_done=on_done)

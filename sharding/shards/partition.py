@@ -141,7 +141,9 @@ class Partition:
     def last_stable_offset(self) -> int:
         return self._chain.last_stable_offset
 
-    def check_records(self, content: memoryview, header: BatchHeader, *, is_brief: bool = False) -> CheckedBatch | None:
+    def check_records(
+        self, content: memoryview, header: BatchHeader, *, is_brief: bool = False, has_point_times: bool = False
+    ) -> CheckedBatch | None:
         # Clients keep sending batches here for a while after a leader change, so reject them before decompressing.
         if not self._shard.is_leader:
             raise self._make_not_leader_error()
@@ -151,7 +153,7 @@ class Partition:
                 epoch = self._shard.leader_epoch(split)
                 retime = partial(self._retimer.check_records, split=split, leader_epoch=epoch, is_brief=is_brief)
                 if is_brief:
-                    return retime(self._policy, content, header)
+                    return retime(self._policy, content, header, has_point_times=has_point_times)
                 return self._shard.decompression.run(retime, self._policy, content, header)
             if is_brief:
                 times = check_records(self._policy, content, header, is_brief=True)

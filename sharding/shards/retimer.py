@@ -40,6 +40,7 @@ GROWTH_BYTES_MAX: Final = 8 << 20
 # A batch within these limits is rewritten on the event loop, in about a millisecond.
 BRIEF_RECORDS_MAX: Final = 2_000
 BRIEF_UNCOMPRESSED_BYTES_MAX: Final = 256 << 10
+BRIEF_TIMED_BYTES_MAX: Final = 512 << 10  # if its values need not be read
 BRIEF_GZIP_BYTES_MAX: Final = 64 << 10
 PURE_SLOWDOWN: Final = 16
 # A batch waits for at most this many schemas at a time, because values that are not framed can look like any id.
@@ -127,7 +128,7 @@ class Retimer:
         if (previous.rule.path, previous.rule.time_format) == (self.rule.path, self.rule.time_format):
             self.last_usable, self.admitted_epochs = previous.last_usable, previous.admitted_epochs
 
-    def check_records(
+    def check_records(  # noqa: PLR0913 - the options are keywords
         self,
         policy: TopicPolicy,
         batch: memoryview,
@@ -136,13 +137,15 @@ class Retimer:
         split: WriteSplit,
         leader_epoch: int,
         is_brief: bool = False,
+        has_point_times: bool = False,
     ) -> CheckedBatch | None:
         """Validate a batch and replace its timestamps. With `is_brief`, return None instead if that takes long.
 
         Raises: MessageTooLargeError, InvalidRecordError.
         """
         check_header(policy, batch, header)
-        inflated_bytes_max = _find_brief_limit(header) if is_brief else policy.inflated_bytes_max
+        is_timed = has_point_times and self._reader.reads_point_times
+        inflated_bytes_max = _find_brief_limit(header, is_timed=is_timed) if is_brief else policy.inflated_bytes_max
         if inflated_bytes_max is None:
             return None
         retiming, rejection, now_ms = BatchRetiming(self, split.partition, leader_epoch), None, self.now_ms()
@@ -160,9 +163,12 @@ class Retimer:
             records = locate_records(batch, header, inflated_bytes_max, is_brief=is_brief)
             if policy.is_compacted and (rows := np.flatnonzero(records.key_starts < 0).tolist()):
                 raise InvalidRecordError(KEYLESS_MESSAGE, rows)
-            found = self._reader.read(
-                records.value_spans(), records.key_spans(), records.header_spans(), is_brief=is_brief
-            )
+            if is_timed:
+                found = EventTimes(records.timestamps, frozenset())
+            else:
+                found = self._reader.read(
+                    records.value_spans(), records.key_spans(), records.header_spans(), is_brief=is_brief
+                )
         except (store_errors.LongCheckError, store_errors.BatchError) as error:
             raise_if_final(error, is_brief=is_brief)
             return None
@@ -280,12 +286,12 @@ class Retimer:
         return memoryview(batch)
 
 
-def _find_brief_limit(header: BatchHeader) -> int | None:
+def _find_brief_limit(header: BatchHeader, *, is_timed: bool) -> int | None:
     """Return the decompressed size up to which the event loop may rewrite a batch, or None if it is too large."""
     slowdown = PURE_SLOWDOWN if kernel.compiled is None else 1
     match header.codec:
         case Compression.NONE:
-            bytes_max = BRIEF_UNCOMPRESSED_BYTES_MAX // slowdown
+            bytes_max = (BRIEF_TIMED_BYTES_MAX if is_timed else BRIEF_UNCOMPRESSED_BYTES_MAX) // slowdown
         case Compression.GZIP:
             bytes_max = BRIEF_GZIP_BYTES_MAX // slowdown
         case _:

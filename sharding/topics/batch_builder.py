@@ -3,7 +3,7 @@
 import struct
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import accumulate
 from operator import itemgetter, length_hint
 from typing import Final, TypeVar, overload
@@ -44,12 +44,16 @@ class NewRecord:
 class RecordColumns(Sequence[NewRecord]):
     """Records in columnar form, without headers or explicit partitions.
 
-    If `keys` is None they have no keys, and if `timestamps` is None the node's clock is used.
+    If `keys` is None they have no keys, and if `timestamps` is None the node's clock is used. `sizes` has the
+    bytes of each key and value together, if the caller knows them. `has_point_times` guarantees that each value is one
+    valid point of line protocol whose time in nanoseconds gives the record's timestamp.
     """
 
     values: list[bytes | None]
     keys: list[bytes | None] | None = None
     timestamps: list[int] | None = None
+    sizes: Int64Array | None = field(default=None, compare=False)
+    has_point_times: bool = False
 
     def __len__(self) -> int:
         return len(self.values)
@@ -75,6 +79,7 @@ class BuiltBatch:
     partition: int
     rows: Rows
     content: memoryview
+    has_point_times: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,12 +104,13 @@ def build_batches(
         if isinstance(records, RecordColumns)
         else _make_row_builder(records, now_ms)
     )
+    has_point_times = isinstance(records, RecordColumns) and records.has_point_times
     found: list[BuiltBatch] = []
     rejected: list[tuple[int, Exception]] = []
     for partition, rows in rows_by_partition.items():
         for part in _split_rows(rows, sizes, bytes_max - batches.HEADER_BYTES):
             try:
-                found.append(BuiltBatch(partition, part, memoryview(bytearray(build(part)))))
+                found.append(BuiltBatch(partition, part, memoryview(bytearray(build(part))), has_point_times))
             except (ValueError, OverflowError, struct.error) as error:
                 rejection = InvalidRecordError(f"Cannot encode a record in Kafka's batch format: {error}")
                 rejected.extend((row, rejection) for row in part)
@@ -118,6 +124,9 @@ def compute_size_bounds(records: Sequence[NewRecord]) -> list[int]:
 
 def _split_rows(rows: Rows, sizes: Sequence[int], bytes_max: int) -> Iterator[Rows]:
     """Split rows into consecutive groups whose sizes total at most `bytes_max`, with at least one row in each."""
+    if len(rows) == len(sizes) > 0 and sum(sizes) <= bytes_max:
+        yield rows
+        return
     ends, first = list(accumulate(map(sizes.__getitem__, rows))), 0
     while first < len(rows):
         before = ends[first - 1] if first else 0
@@ -157,6 +166,8 @@ def _select_rows(column: list[T], rows: Rows) -> list[T]:
 
 
 def _compute_column_bounds(records: RecordColumns) -> list[int]:
+    if records.sizes is not None:
+        return (records.sizes + RECORD_OVERHEAD_BYTES).tolist()
     sizes = _measure_lengths(records.values) + RECORD_OVERHEAD_BYTES
     return (sizes if records.keys is None else sizes + _measure_lengths(records.keys)).tolist()
 

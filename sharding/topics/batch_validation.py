@@ -15,14 +15,14 @@ SCHEMA_WAIT_S: Final = 5.0
 
 
 async def validate_produced_batch(
-    partition: PartitionApi, content: memoryview, limiter: anyio.CapacityLimiter
+    partition: PartitionApi, content: memoryview, limiter: anyio.CapacityLimiter, *, has_point_times: bool = False
 ) -> CheckedBatch:
     """Validate a batch that one of this node's own APIs has built.
 
     Raises: the errors of `store.records.batches.validate_batch` and of the partition's `check_records`.
     """
     header = validate_batch(content)
-    batch = partition.check_records(content, header, is_brief=True)
+    batch = partition.check_records(content, header, is_brief=True, has_point_times=has_point_times)
     return await check_in_thread(partition, content, header, limiter) if batch is None else batch
 
 

@@ -64,7 +64,7 @@ class EventTimeReader:
         units = [time_format] if time_format in UNITS_PER_SECOND else [TimeFormat.MILLISECONDS, TimeFormat.SECONDS]
         self._schema = Schema.of({f"in_{unit}": f"timestamp({unit}) from {path.text} lenient" for unit in units})
         self._schema = self._schema.with_lines(is_read=reads_lines)
-        self._reads_point_times = reads_lines and path == FieldPath(("time",)) and time_format is TimeFormat.NANOSECONDS
+        self.reads_point_times = reads_lines and path == FieldPath(("time",)) and time_format is TimeFormat.NANOSECONDS
         self._json_reader = None
         if path.part is RecordPart.VALUE:
             self._json_reader = JsonFieldReader([self._schema.field(column) for column in self._schema.attributes])
@@ -74,7 +74,7 @@ class EventTimeReader:
     def read(self, values: Spans, keys: Spans, headers: Spans, *, is_brief: bool = False) -> EventTimes:
         """Read the records' times. With `is_brief`, raise LongCheckError if there are Avro or Protobuf records."""
         # This avoids converting the points to JSON, which takes three times as long.
-        if self._reads_point_times and (times_ns := try_read_times(values)) is not None:
+        if self.reads_point_times and (times_ns := try_read_times(values)) is not None:
             return EventTimes(times_ns // 1_000_000, frozenset())
         if self._json_reader is not None and len(values.starts) <= FEW_RECORDS:
             found = self._json_reader.read(convert_points(values).values if self._schema.reads_lines else values)

@@ -179,7 +179,7 @@ def explain_value(value: bytes) -> str:
     return _explain(text) if len(text) <= _EXPLAINED_BYTES_MAX else f"it starts with {make_excerpt(text)!r}"
 
 
-def split_points(body: bytes, *, default_time_ns: int, unit_ns: int = 1) -> Points:
+def split_points(body: bytes, *, default_time_ns: int, unit_ns: int = 1, bad_lines_max: int = BAD_LINES_MAX) -> Points:
     """Split a request body into points whose timestamps count `unit_ns`. A point without one gets the default."""
     parts: list[Spans] = []
     columns = [np.empty((3, 0), np.int64)]
@@ -190,7 +190,7 @@ def split_points(body: bytes, *, default_time_ns: int, unit_ns: int = 1) -> Poin
         found = find_entries(body, position, _BATCH_POINTS)
         is_good = (found.series_ends != NO_POINT) & (np.abs(found.times) <= time_max)
         bad_rows: list[int] = np.flatnonzero(~is_good).tolist()
-        for row in bad_rows[: BAD_LINES_MAX - len(bad_lines)]:
+        for row in bad_rows[: bad_lines_max - len(bad_lines)]:
             if explained_bytes < _EXPLAINED_BYTES_MAX:
                 text = body[found.starts[row] : found.ends[row]]
                 bad_lines.append(BadLine(first_line + int(found.lines[row]), _explain(text), make_excerpt(text)))

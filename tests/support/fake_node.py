@@ -89,7 +89,9 @@ class FakePartition:
     def last_stable_offset(self) -> int:
         return self.high_watermark
 
-    def check_records(self, content: memoryview, header: BatchHeader, *, is_brief: bool = False) -> CheckedBatch | None:
+    def check_records(
+        self, content: memoryview, header: BatchHeader, *, is_brief: bool = False, has_point_times: bool = False
+    ) -> CheckedBatch | None:
         return None if is_brief and header.codec else CheckedBatch(content, header, time_bounds(content, header))
 
     def append(

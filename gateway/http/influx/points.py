@@ -23,9 +23,9 @@ from ..record_bodies import OBJECT_BYTES, RECORDS_MAX, is_compressed
 TIME_PATH: Final = "time"
 CAUSES_MAX: Final = 10
 GZIP_MAGIC: Final = b"\x1f\x8b"
-# A body within these limits is parsed on the event loop, in one or two milliseconds.
+# A body within these limits is parsed on the event loop, in about two milliseconds.
 BRIEF_BYTES_MAX: Final = 256 << 10
-BRIEF_COMPRESSED_BYTES_MAX: Final = 32 << 10
+BRIEF_COMPRESSED_BYTES_MAX: Final = 64 << 10
 BRIEF_LINES_MAX: Final = 2_000
 PURE_SLOWDOWN: Final = 64
 
@@ -45,7 +45,7 @@ def parse_write(body: bytes, unit_ns: int, limits: TopicLimits, bytes_max: int) 
         raise HttpError(413, f"The body decompresses to more than {bytes_max} bytes. Send smaller batches.")
     if _count_lines(text) > RECORDS_MAX:
         raise HttpError(413, f"The request has more than {RECORDS_MAX} lines. Send them in several requests.")
-    return _parse_text(text, unit_ns, limits)
+    return _make_records(_split_text(text, unit_ns, limits, CAUSES_MAX), limits)
 
 
 def try_parse_briefly(body: bytes, unit_ns: int, limits: TopicLimits, bytes_max: int) -> ParsedWrite | None:
@@ -56,11 +56,17 @@ def try_parse_briefly(body: bytes, unit_ns: int, limits: TopicLimits, bytes_max:
     text = _try_decompress(body, min(bytes_max, BRIEF_BYTES_MAX // slowdown))
     if text is None or _count_lines(text) > BRIEF_LINES_MAX // slowdown:
         return None
-    return _parse_text(text, unit_ns, limits)
+    # Invalid lines are explained by the Python parser, which takes about 2 ms per KiB.
+    points = _split_text(text, unit_ns, limits, bad_lines_max=0)
+    return None if points.bad_count else _make_records(points, limits)
 
 
-def _parse_text(text: bytes, unit_ns: int, limits: TopicLimits) -> ParsedWrite:
-    points = split_points(text, default_time_ns=limits.now_ms * 10**6 // unit_ns * unit_ns, unit_ns=unit_ns)
+def _split_text(text: bytes, unit_ns: int, limits: TopicLimits, bad_lines_max: int) -> Points:
+    now_ns = limits.now_ms * 10**6 // unit_ns * unit_ns
+    return split_points(text, default_time_ns=now_ns, unit_ns=unit_ns, bad_lines_max=bad_lines_max)
+
+
+def _make_records(points: Points, limits: TopicLimits) -> ParsedWrite:
     sizes = points.values.ends - points.values.starts + points.series.ends - points.series.starts
     is_too_large = sizes > limits.batch_bytes_max - FRAMING_BYTES
     is_dropped = is_too_large | _find_bad_times(points, limits)
@@ -78,13 +84,16 @@ def _parse_text(text: bytes, unit_ns: int, limits: TopicLimits) -> ParsedWrite:
             cause = f"the timestamp {format_time(time_ms)} {problem}"
         causes.append(f"line {points.lines[row]}: {cause}")
     is_kept = ~is_dropped
+    sizes, times_ms = sizes[is_kept], points.timestamps_ms[is_kept]
     records = RecordColumns(
         _select(points.values, is_kept).to_list(),
         _select(points.series, is_kept).to_list(),
         # A negative time remains only if the leader replaces it.
-        np.maximum(points.timestamps_ms[is_kept], 0).tolist(),
+        np.maximum(times_ms, 0).tolist(),
+        sizes=sizes,
+        has_point_times=not (times_ms < 0).any(),
     )
-    size_bytes = int(sizes[is_kept].sum()) + OBJECT_BYTES * len(records)
+    size_bytes = int(sizes.sum()) + OBJECT_BYTES * len(records)
     return ParsedWrite(records, size_bytes, points.bad_count + len(dropped), causes[:CAUSES_MAX])
 
 

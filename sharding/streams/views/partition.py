@@ -181,8 +181,10 @@ class ViewPartition:
     def last_stable_offset(self) -> int:
         return self.high_watermark
 
-    def check_records(self, content: memoryview, header: BatchHeader, *, is_brief: bool = False) -> CheckedBatch | None:
-        del content, header, is_brief
+    def check_records(
+        self, content: memoryview, header: BatchHeader, *, is_brief: bool = False, has_point_times: bool = False
+    ) -> CheckedBatch | None:
+        del content, header, is_brief, has_point_times
         raise self._make_read_only_error()
 
     def append(

@@ -125,7 +125,9 @@ def check_in_threads(partition: FakePartition, before: Callable[[], None] = lamb
     """Force every batch to be validated in a thread, which first calls `before`."""
     check_records = partition.check_records
 
-    def check_long(content: memoryview, header: BatchHeader, *, is_brief: bool = False) -> CheckedBatch | None:
+    def check_long(
+        content: memoryview, header: BatchHeader, *, is_brief: bool = False, **_: bool
+    ) -> CheckedBatch | None:
         if is_brief:
             return None
         before()
@@ -183,7 +185,9 @@ async def test_each_batch_is_validated_against_the_clock_at_the_time_of_its_appe
     def instrument(partition: FakePartition) -> None:
         check_records, append = partition.check_records, partition.append
 
-        def check_long(content: memoryview, header: BatchHeader, *, is_brief: bool = False) -> CheckedBatch | None:
+        def check_long(
+            content: memoryview, header: BatchHeader, *, is_brief: bool = False, **_: bool
+        ) -> CheckedBatch | None:
             nonlocal now
             now += 1_000
             return check_records(content, header, is_brief=is_brief)

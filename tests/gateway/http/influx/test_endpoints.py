@@ -3,6 +3,7 @@
 import asyncio
 import gzip
 import json
+import threading
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -13,6 +14,7 @@ from gateway.audit import AuditLog
 from gateway.authentication.login_throttle import LoginThrottle
 from gateway.authentication.request_auth import AuthServices
 from gateway.http.app import build_app
+from gateway.http.influx import databases
 from gateway.http.influx.databases import NEW_TOPIC_CONFIGS
 from gateway.http.settings import HttpSettings
 from raft.formats import CURRENT_RELEASE, Release
@@ -22,11 +24,14 @@ from sharding.access.users import ITERATIONS_MIN, derive_credential
 from sharding.api.topics import NewTopic
 from sharding.services.inserts import BatchOutcome, InsertResult, Inserts
 from sharding.topics.partitioner import partition_for_key
+from store.decoding import event_times, line_protocol
 from store.encoding.compression import Compression, compress
+from tests.gateway.http.test_authentication import FakeTokenChecker
 from tests.gateway.http.test_authorization import basic
 from tests.sharding.access.samples import acl
 from tests.sharding.cluster.test_format_version import MixedCluster
 from tests.support.asgi import AsgiResponse, Client
+from tests.support.backup_nodes import backup_nodes
 from tests.support.fake_clock import FakeClock
 from tests.support.faulty_disk import FaultyDisk
 from tests.support.node_cluster import NodeInstance, node_cluster, opened_node
@@ -48,7 +53,7 @@ TELEGRAF_HEADERS = {"content_encoding": "gzip", "content_type": "text/plain; cha
 class Agent:
     """A client of one node's HTTP API. `audited` has the node's audit records."""
 
-    def __init__(self, member: NodeInstance, **settings: int) -> None:
+    def __init__(self, member: NodeInstance, *, tokens: FakeTokenChecker | None = None, **settings: int) -> None:
         self.member, self.node = member, member.node
         self.audited: list[dict] = []
         self.is_ready = True
@@ -59,7 +64,9 @@ class Agent:
             render_metrics=lambda _: (b"", "text/plain"),
             now_ms=member.now_ms,
             settings=HttpSettings(**settings),
-            logins=AuthServices(throttle=LoginThrottle(first_delay_ms=0), audit=audit, now_ms=lambda: NOW_MS),
+            logins=AuthServices(
+                throttle=LoginThrottle(first_delay_ms=0), audit=audit, tokens=tokens, now_ms=lambda: NOW_MS
+            ),
         )
         self.client = Client(OpenApiValidator(app))
 
@@ -368,3 +375,78 @@ async def test_with_late_policy_reject_only_the_late_points_are_dropped(tmp_path
         assert "line 1" in message
         assert "is late" in message
         assert [one.timestamp_ms for one in agent.member.records("t")] == [NOW_MS, NOW_MS + 1]
+
+
+async def test_an_oauth_token_is_authorized_and_an_unavailable_issuer_is_a_temporary_failure() -> None:
+    async with opened_node(FaultyDisk()) as member:
+        agent = Agent(member, tokens=FakeTokenChecker())
+        await agent.create("t", LINE)
+        await add_user(agent, (Operation.WRITE, "t"))
+        for target in ("/write?db=t", "/api/v2/write?bucket=t"):
+            for token, status in {"bob": 204, "carol": 403, "late": 401, "new": 503}.items():
+                assert (await agent.post(target, b"m v=1", authorization=f"Token {token}")).status == status, token
+        assert len(agent.values("t")) == 2
+
+
+async def test_another_website_can_neither_write_nor_create() -> None:
+    async with open_agent(is_local_only=True) as agent:
+        for target in ("/write?db=t", "/api/v2/write?bucket=t", "/query?q=CREATE DATABASE t"):
+            path, _, query = target.partition("?")
+            for origin, host, status in [
+                ("http://site.example", "localhost", 403),
+                ("null", "localhost", 403),
+                ("http://site.example", "site.example", 421),
+            ]:
+                response = await agent.client.request("POST", path, [b"m v=1"], query=query, origin=origin, host=host)
+                assert response.status == status, (target, origin)
+        assert agent.topic_names() == []
+
+
+@pytest.mark.virtual_time
+async def test_a_slow_creation_counts_against_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with node_cluster(1) as cluster:
+        agent = Agent(cluster.running[0], influx_topics_max=1)
+        changes = agent.node.topic_admin._changes
+        create = changes._create
+
+        async def create_slowly(*arguments: object) -> None:
+            await asyncio.sleep(databases.CREATION_DEADLINE_S + 5)
+            await create(*arguments)
+
+        monkeypatch.setattr(changes, "_create", create_slowly)
+        first = asyncio.create_task(agent.post("/write?db=a", b"m v=1 1"))
+        await asyncio.sleep(databases.CREATION_DEADLINE_S - 5)
+        await asyncio.gather(first, agent.post("/write?db=b", b"m v=1 1"))
+        await asyncio.sleep(2 * databases.CREATION_DEADLINE_S)
+        assert agent.topic_names() == ["a"]
+
+
+async def test_invalid_lines_are_not_explained_on_the_event_loop(monkeypatch: pytest.MonkeyPatch) -> None:
+    threads = []
+    monkeypatch.setattr(line_protocol, "_explain", lambda _: threads.append(threading.current_thread()) or "invalid")
+    async with open_agent() as agent:
+        assert "line 2: invalid" in read_error(await agent.post("/write?db=t", b"m v=1 1\nbad"), 400)
+        assert agent.values("t") == [b"m v=1 1"]
+    assert threading.current_thread() not in threads
+
+
+async def test_the_leader_does_not_parse_the_points_of_its_own_node_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delattr(event_times.EventTimeReader, "read")
+    async with open_agent() as agent:
+        assert (await agent.post("/write?db=t", b"m v=1 2999999\nm time=5i 1000000")).status == 204
+        assert [one.timestamp_ms for one in agent.member.records("t")] == [2, 1]
+
+
+async def test_an_auto_created_topic_is_restored_without_an_erased_series(tmp_path: Path) -> None:
+    async with backup_nodes(tmp_path) as nodes:
+        agent = Agent(nodes.running[0])
+        assert (await agent.post("/write?db=t&precision=s", b"m,user=ada v=1 1\nm,user=bob v=2 2")).status == 204
+        await nodes.http("PATCH", "/topics/t", {"schema": {"user": "string", "v": "double"}})
+        await nodes.http("POST", "/topics/t/erasures", {"key": "m,user=ada"})
+        await nodes.backup()
+        assert (await nodes.restore("t", "copy")).record_count == 1
+        assert (await agent.post("/write?db=copy&precision=s", b"m,user=eve v=3 3")).status == 204
+        assert NEW_TOPIC_CONFIGS.items() <= agent.node.topics.get("copy").configs.items()
+        for name, expected in {"t": [("bob", 2)], "copy": [("bob", 2), ("eve", 3)]}.items():
+            rows = (await nodes.http("GET", f"/topics/{name}/events", format="json"))["rows"]
+            assert [(one["user"], one["v"]) for one in rows] == expected
