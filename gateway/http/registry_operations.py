@@ -68,7 +68,7 @@ REGISTRY_PARAMETERS: Final[Mapping[str, tuple[str, str]]] = {
     "defaultToGlobal": ("boolean", "Return the default if the subject has no setting of its own."),
     "deleted": ("boolean", "Include soft-deleted versions. For an id or GUID, include permanently deleted ones."),
     "deletedOnly": ("boolean", "Return only what is soft-deleted."),
-    "fetchMaxId": ("boolean", "Also return the highest id."),
+    "fetchMaxId": ("boolean", "Also return the highest id that the client may read."),
     "force": ("boolean", "Set the mode IMPORT even if there are subjects."),
     "format": ("string", "serialized for a Protobuf descriptor in base64, or resolved for Avro without references."),
     "key": ("string", "The name of a metadata property. It may be repeated."),

@@ -147,10 +147,6 @@ class RegistryState:
     def id_count(self) -> int:
         return len(self._uses)
 
-    @property
-    def highest_id(self) -> int:
-        return max(self._uses, default=0)
-
     def copy_ids(self) -> frozenset[int | str]:
         """Return all ids and GUIDs."""
         return frozenset([*self._uses, *self._ids_by_guid])

@@ -351,7 +351,9 @@ class RegistryEndpoints:
             uses = _list_uses(state, access, schema_id, has_hidden=_has_deleted(request))
             found = await self._describe(request, state, next((one for one in uses if one.subject == hint), uses[0]))
             if _parse_flag(request, "fetchMaxId"):
-                found["maxId"] = state.highest_id
+                # Other ids stay secret, because a record with an id is decoded whatever its topic.
+                visible = (one for one in state.iter_versions(has_deleted=True) if access.may_describe(one.subject))
+                found["maxId"] = max((one.id for one in visible), default=uses[0].id)
             found.pop("deleted", None)
             return found
 

@@ -219,6 +219,8 @@ async def test_an_external_registry_turns_it_off():
 async def test_a_subject_has_the_acls_of_its_topic():
     async with open_registry() as client:
         secret, access = await client.register("secret-value", V2), client.node.access
+        await client.call("PUT", "/mode/imported", {"mode": "IMPORT"})
+        await client.call("POST", "/subjects/imported/versions", {"schema": '"long"', "id": 2**31 - 1})
         credential = derive_credential("pw", Mechanism.SCRAM_SHA_256, b"salt", ITERATIONS_MIN)
         await access.set_credential("bob", Mechanism.SCRAM_SHA_256, credential)
         await access.add_acls(
@@ -234,6 +236,7 @@ async def test_a_subject_has_the_acls_of_its_topic():
         assert await client.get("/subjects", **bob) == ["acme.Order", "orders-key"]
         assert len(await client.get("/schemas", **bob)) == 2
         assert (await client.get(f"/schemas/ids/{own['id']}", **bob))["schema"] == V1
+        assert (await client.get(f"/schemas/ids/{own['id']}?fetchMaxId=true", **bob))["maxId"] == own["id"]
         assert await client.fail("GET", "/subjects") == 40101
         references = [{"name": "R", "subject": "secret-value", "version": 1}]
         for method, target, body in [

@@ -33,7 +33,10 @@ def build(records):
 
 
 def register(state, subject, text, references=()):
-    command, unused_id = Register(subject, NewSchema(references=references)), state.highest_id + 1
+    command, unused_id = (
+        Register(subject, NewSchema(references=references)),
+        max((one.id for one in state.iter_versions(has_deleted=True)), default=0) + 1,
+    )
     return changes.register(state, command, text, unused_id, str(UUID(int=unused_id)))
 
 
