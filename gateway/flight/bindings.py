@@ -18,7 +18,8 @@ from ..files.errors import FileTooLargeError
 from ..files.sizes.arrow_ipc import charge_arrow
 from ..files.sizes.budget import DAMAGE_ERRORS, SizeBudget
 from ..sql.parameter_types import ParameterType
-from ..sql.result_schema import Parameters
+from ..sql.result_schema import Parameters, SqlPlan
+from .client_profile import ParameterTyping
 from .ipc_header import is_compressed
 from .protocol.handle_pb2 import StatementHandle
 
@@ -39,10 +40,12 @@ ARROW_TYPES: Final[Mapping[ParameterType, pa.DataType]] = {
 """Times are declared in milliseconds, because the JDBC driver writes milliseconds whatever the declared unit is."""
 
 
-def make_parameter_schema(names: Sequence[str], types: Sequence[ParameterType]) -> pa.Schema:
-    """Return the declared schema of parameters, which are text if `types` is empty. Clients may bind other types."""
-    kinds = types or [ParameterType.TEXT] * len(names)
-    return pa.schema([pa.field(name, ARROW_TYPES[kind]) for name, kind in zip(names, kinds, strict=True)])
+def make_parameter_schema(plan: SqlPlan, parameter_typing: ParameterTyping) -> pa.Schema:
+    """Return the declared schema of parameters, which are text if the plan has no types. Clients may bind others."""
+    types = dict(zip(plan.parameters, plan.parameter_types, strict=False))
+    if parameter_typing is ParameterTyping.INFERRED:
+        types |= dict.fromkeys(plan.cast_parameters, ParameterType.TEXT)
+    return pa.schema([pa.field(name, ARROW_TYPES[types.get(name, ParameterType.TEXT)]) for name in plan.parameters])
 
 
 def to_ipc_message(header: bytes, body: bytes) -> bytes:

@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from enum import StrEnum
 from typing import Final
 
 from store.errors import InvalidQueryError
@@ -11,26 +12,37 @@ ARROW_JAVA_18_3_AGENT: Final = "grpc-java-netty/1.71.0"
 """The whole user agent of the JDBC driver 18.3.0. Earlier drivers have another gRPC, and later ones add their name."""
 
 
+class ParameterTyping(StrEnum):
+    """Which parameters are declared as text, the only type for which the JDBC driver accepts `setString`."""
+
+    INFERRED = "inferred"
+    """Those that the statement casts, because `CAST(? AS type)` is how programs pass other types as text."""
+    TYPED = "typed"
+    """Only those whose context needs text or gives no type."""
+    TEXT = "text"
+    """All of them."""
+
+
 @dataclass(frozen=True, slots=True)
 class ClientProfile:
     """How types are declared to a client.
-
-    `has_text_parameters`: every parameter is declared as text, for programs that bind all values with `setString`.
 
     `hides_time_zones`: timestamps are announced without a time zone, although the data has one. The JDBC driver 18.3.0
     cannot call `getObject` on a column that is announced with one (apache/arrow-java#839), and DBeaver reads every
     timestamp that way. The driver takes the zone from the data, so the values do not change.
     """
 
-    has_text_parameters: bool = False
+    parameter_typing: ParameterTyping = ParameterTyping.INFERRED
     hides_time_zones: bool = False
 
 
 def read_client_profile(headers: Mapping[str, str]) -> ClientProfile:
     """Return the profile of the client that sent these headers. Raises InvalidQueryError."""
-    parameter_types = headers.get(PARAMETER_TYPES_HEADER, "inferred")
-    if parameter_types not in {"inferred", "text"}:
+    value = headers.get(PARAMETER_TYPES_HEADER, ParameterTyping.INFERRED)
+    try:
+        parameter_typing = ParameterTyping(value)
+    except ValueError as error:
         raise InvalidQueryError(
-            f"The {PARAMETER_TYPES_HEADER} header is {parameter_types[:200]!r}. Set it to 'inferred' or 'text'."
-        )
-    return ClientProfile(parameter_types == "text", headers.get("user-agent") == ARROW_JAVA_18_3_AGENT)
+            f"The {PARAMETER_TYPES_HEADER} header is {value[:200]!r}. Set it to 'typed', 'inferred' or 'text'."
+        ) from error
+    return ClientProfile(parameter_typing, headers.get("user-agent") == ARROW_JAVA_18_3_AGENT)

@@ -24,7 +24,7 @@ from ..sql.result_schema import Parameters
 from ..sql.service import SqlService
 from .bindings import decode_parameters, make_parameter_schema, validate_values
 from .catalog import run_metadata_command
-from .client_profile import ClientProfile
+from .client_profile import ClientProfile, ParameterTyping
 from .columns import announce_schema, to_flight_schema
 from .errors import FlightWireError, NotOfferedError
 from .messages import decode_message
@@ -89,8 +89,9 @@ class FlightSql:
                 f"CreatePreparedStatement needs an ActionCreatePreparedStatementRequest, not {type(request).__name__}."
             )
         _reject_transaction(request.transaction_id)
-        plan = await self.sql.plan(request.query, None, requester, infer_types=not client.has_text_parameters)
-        parameters = make_parameter_schema(plan.parameters, plan.parameter_types)
+        is_typed = client.parameter_typing is not ParameterTyping.TEXT
+        plan = await self.sql.plan(request.query, None, requester, infer_types=is_typed)
+        parameters = make_parameter_schema(plan, client.parameter_typing)
         return ActionCreatePreparedStatementResult(
             prepared_statement_handle=StatementHandle(text=request.query, names=plan.parameters).SerializeToString(),
             dataset_schema=None if plan.schema is None else announce_schema(to_flight_schema(plan.schema), client),

@@ -6,6 +6,7 @@ Commands arrive as `google.protobuf.Any`. The message classes are in `protocol/`
 # protobuf has no type stubs:
 # pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
 
+from collections.abc import Sized
 from typing import Final, TypeVar
 
 from google.protobuf.any_pb2 import Any as AnyMessage
@@ -34,7 +35,8 @@ def decode_message(kind: type[M], data: bytes) -> M:
     except (DecodeError, UnicodeDecodeError) as error:
         raise FlightWireError(f"The request is not a valid {kind.__name__} message: {error}") from error
     for field, value in message.ListFields():
-        if field.is_repeated and len(value) > REPEATED_MAX:
+        # `field.is_repeated` is missing from the older protobuf that an upgraded installation may still have.
+        if isinstance(value, Sized) and not isinstance(value, str | bytes) and len(value) > REPEATED_MAX:
             raise FlightWireError(
                 f"{kind.__name__}.{field.name} has {len(value)} values, but the limit is {REPEATED_MAX}."
             )

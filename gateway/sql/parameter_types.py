@@ -6,7 +6,7 @@ others, and each gets the first of `CANDIDATES` with which the statement is vali
 """
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from enum import StrEnum
 from typing import TYPE_CHECKING, Final
@@ -15,7 +15,7 @@ from .errors import DuckDbError, SqlFault
 from .parser import SqlParser
 from .process import SqlConnection
 from .quoting import quote_name
-from .syntax_tree import Json, get_node, get_nodes, get_text, walk
+from .syntax_tree import Json, get_node, get_nodes, get_strings, get_text, walk
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -52,9 +52,13 @@ CANDIDATES: Final = (ParameterType.TEXT, ParameterType.DOUBLE, ParameterType.INT
 """DOUBLE precedes INTEGER, because JDBC drops the fraction of a value that is bound to an integer parameter."""
 INTEGER_OPERATORS: Final = frozenset(("//", "%"))
 """Operators that accept a DOUBLE too, but whose ambiguous operands are meant to be integers."""
+CHOOSING_FUNCTIONS: Final = frozenset(("greatest", "least"))
 PLANS_MAX: Final = 256
-PLANNED_CHARACTERS_MAX: Final = 1 << 21
-"""The limits on the plans that are tried for one statement. Parameters without a type by then are text."""
+PLANNED_CHARACTERS_MAX: Final = 1 << 22
+"""The limits on the plans that are tried for one statement. Parameters without a type by then are text.
+
+The characters are those of the syntax trees and plans in JSON, because a short statement can have a large plan.
+"""
 SERIALIZE_PLAN: Final = "SELECT json_serialize_plan(?, skip_default := true, skip_empty := true, skip_null := true)"
 _INTEGERS: Final = ("TINYINT", "SMALLINT", "INTEGER", "BIGINT", "HUGEINT")
 _BY_DUCKDB_TYPE: Final[Mapping[str, ParameterType]] = {
@@ -93,6 +97,18 @@ def infer_parameter_types(
     return [inference.types.get(partners.get(name, name), ParameterType.TEXT) for name in names]
 
 
+def find_cast_parameters(tree: Json) -> frozenset[str]:
+    """Return the names of the parameters in `CAST(? AS type)` and `?::type`, and of the null tests that guard them."""
+    names = {
+        get_text(child, "identifier")
+        for node in walk(tree)
+        # The casts that the parser adds, as for `INTERVAL (?) DAY`, have no location.
+        if node.get("class") == "CAST" and "query_location" in node
+        if (child := get_node(node, "child")).get("class") == "PARAMETER"
+    }
+    return frozenset(names.union(test for test, other in _find_null_tests(tree).items() if other in names))
+
+
 def _find_null_tests(tree: Json) -> dict[str, str]:
     """Map the first parameter of each `? IS NULL OR qty = ?` to the second, because programs bind one value to both."""
     partners: dict[str, str] = {}
@@ -114,6 +130,42 @@ def _list_uses(tree: Json) -> list[Json]:
     return [node for node in walk(tree) if node.get("class") == "PARAMETER"]
 
 
+def _iter_alternatives(expression: Json) -> Iterator[Json]:
+    """Yield an expression of a plan, and those inside whose value it may return unchanged, as `coalesce` does."""
+    pending = [expression]
+    while pending:
+        yield (node := pending.pop())
+        if node.get("type") == "CASE_EXPR":
+            pending += [get_node(check, "then_expr") for check in get_nodes(node, "case_checks")]
+            pending.append(get_node(node, "else_expr"))
+        elif node.get("type") == "OPERATOR_COALESCE" or CHOOSING_FUNCTIONS.intersection(
+            get_strings(get_node(node, "qname"), "path")
+        ):
+            pending += get_nodes(node, "children")
+
+
+def _get_type(expression: Json) -> ParameterType:
+    return _BY_DUCKDB_TYPE.get(get_text(get_node(expression, "return_type"), "id"), ParameterType.TEXT)
+
+
+def _read_types(plan: Json) -> dict[str, ParameterType]:
+    """Return the types of the parameters in a plan.
+
+    DuckDB makes the parameter of `price > coalesce(?, 0)` an integer, which would lose its fraction. It gets DOUBLE,
+    because the plan converts it to that anyway.
+    """
+    types: dict[str, ParameterType] = {}
+    for node in walk(plan):
+        if node.get("expression_class") == "BOUND_PARAMETER":
+            types.setdefault(get_text(node, "identifier"), _get_type(node))
+        elif node.get("type") == "OPERATOR_CAST" and _get_type(node) is ParameterType.DOUBLE:
+            for child in get_nodes(node, "children"):
+                for one in _iter_alternatives(child):
+                    if one.get("expression_class") == "BOUND_PARAMETER" and _get_type(one) is ParameterType.INTEGER:
+                        types.setdefault(get_text(one, "identifier"), ParameterType.DOUBLE)
+    return types
+
+
 class _TypeInference:
     """Plans variants of one statement. `types` has the parameters that are settled so far."""
 
@@ -121,19 +173,21 @@ class _TypeInference:
         self.types: dict[str, ParameterType] = {}
         self._connection = connection
         self._parser = parser
-        self._tree: Json = json.loads(json.dumps(tree))
+        serialized = json.dumps(tree)
+        self._tree_characters = len(serialized)
+        self._tree: Json = json.loads(serialized)
         for node in walk(self._tree):
-            if (
-                _get_null_tested(node) is not None
-            ):  # The test accepts any type, which would make the parameter ambiguous.
+            # A null test accepts any type, which would make the parameter ambiguous.
+            if _get_null_tested(node) is not None:
                 node["children"] = [_NULL]
         self._uses = [(node, {**node}) for node in _list_uses(self._tree)]
-        self._integer_operands = {
-            get_text(get_node(argument, "expression"), "identifier")
+        self._arguments = {
+            get_text(get_node(argument, "expression"), "identifier"): get_text(node, "function_name")
             for node in walk(tree)
-            if node.get("function_name") in INTEGER_OPERATORS
+            if node.get("class") == "FUNCTION"
             for argument in get_nodes(node, "arguments")
         }
+        """The function or operator that each parameter is an argument of, if any."""
         self._casts: dict[str, ParameterType] = {}
         """The types that DuckDB cannot infer, and that every later plan therefore states."""
         self._plans = self._characters = 0
@@ -147,20 +201,22 @@ class _TypeInference:
         if not self.can_plan:
             return
         if (plan := self._plan(frozenset(names))) is None:
-            if half := len(names) // 2:
+            # Ambiguous parameters are mostly arguments. They go first, because they decide the others in `? < qty * ?`.
+            arguments = [name for name in names if name in self._arguments]
+            if 0 < len(arguments) < len(names):
+                self.resolve(arguments)
+                self.resolve([name for name in names if name not in self._arguments])
+            elif half := len(names) // 2:
                 self.resolve(names[:half])
                 self.resolve(names[half:])
             else:
                 self.try_candidates(names[0])
             return
-        for node in walk(plan):
-            if node.get("expression_class") == "BOUND_PARAMETER":
-                kind = _BY_DUCKDB_TYPE.get(get_text(get_node(node, "return_type"), "id"), ParameterType.TEXT)
-                self.types.setdefault(get_text(node, "identifier"), kind)
+        self.types = _read_types(plan) | self.types
 
     def try_candidates(self, name: str) -> None:
         """Settle a parameter with the first type that makes the statement valid, or else as text."""
-        for kind in (ParameterType.INTEGER,) if name in self._integer_operands else CANDIDATES:
+        for kind in (ParameterType.INTEGER,) if self._arguments.get(name) in INTEGER_OPERATORS else CANDIDATES:
             self._casts[name] = kind
             if self._plan(frozenset()) is not None:
                 break
@@ -181,10 +237,12 @@ class _TypeInference:
             if "alias" in original:
                 node["alias"] = original["alias"]
         self._plans += 1
+        self._characters += self._tree_characters
         try:
             text = self._parser.format_sql(self._connection, self._tree)
-            self._characters += len(text)
-            plan: Json = json.loads(str(self._connection.compute(SERIALIZE_PLAN, [text])))
+            serialized = str(self._connection.compute(SERIALIZE_PLAN, [text]))
+            self._characters += len(serialized)
+            plan: Json = json.loads(serialized)
         except RecursionError:
             return None
         except DuckDbError as error:

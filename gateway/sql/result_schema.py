@@ -29,11 +29,13 @@ class SqlPlan:
 
     `schema` is None if it depends on parameter values that are not known yet. `parameters` is in binding order, and the
     names of `?` and `$1` parameters are numbers. `parameter_types` is in the same order, and empty unless requested.
+    `cast_parameters` has the names of those that the statement casts to a type.
     """
 
     schema: "pa.Schema | None"
     parameters: Sequence[str]
     parameter_types: Sequence[ParameterType] = ()
+    cast_parameters: frozenset[str] = frozenset()
 
 
 def table_schema(topic: Topic) -> "pa.Schema":

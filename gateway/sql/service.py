@@ -44,7 +44,7 @@ from .information_schema import build_listing, list_readable_topics
 from .json_arguments import decode_json_arguments
 from .match_recognize_parser import MatchClause, extract_match_clauses
 from .match_recognize_table import MatchTable, PlannedMatch, plan_match
-from .parameter_types import ParameterType, create_empty_table, infer_parameter_types
+from .parameter_types import ParameterType, create_empty_table, find_cast_parameters, infer_parameter_types
 from .parser import SqlParser
 from .process import SqlConnection
 from .pushdown_tables import (
@@ -171,7 +171,8 @@ class SqlService:
                 for name, one in statement.tables.items()
             }
 
-            def define_tables(connection: SqlConnection) -> Sequence[ParameterType]:
+            def define_tables(connection: SqlConnection) -> tuple[Sequence[ParameterType], frozenset[str]]:
+                casts = find_cast_parameters(statement.tree) if is_typed else frozenset[str]()
                 for name, table in tables.items():
                     if is_typed:
                         create_empty_table(connection, name, table)
@@ -179,19 +180,19 @@ class SqlService:
                         connection.register(name, table)
                 if not statement.explain_prefix:
                     decode_json_arguments(statement.tree, partial(self._parser.format_expression, connection))
-                return infer_parameter_types(connection, statement.tree, names, self._parser) if is_typed else ()
+                return infer_parameter_types(connection, statement.tree, names, self._parser) if is_typed else (), casts
 
-            types = await executor.run(define_tables)
+            types, casts = await executor.run(define_tables)
             for values in list_stand_ins(names, types) if parameters is None else [parameters]:
                 try:
                     infer = partial(infer_schema, statement=statement, values=values, parser=self._parser)
-                    return SqlPlan(await executor.run(infer), names, types)
+                    return SqlPlan(await executor.run(infer), names, types, casts)
                 except InvalidQueryError:
                     if parameters is not None or not names:
                         raise
             if is_typed:
                 await executor.run(partial(check_bindable, statement=statement, parser=self._parser))
-            return SqlPlan(None, names, types)
+            return SqlPlan(None, names, types, casts)
         finally:
             executor.close()
 

@@ -27,6 +27,8 @@ START_MS = 1_700_000_000_000
 ALICE = {"username": "alice", "password": "wonderland"}
 TYPED = 'SELECT n * ? AS m FROM "timesplit"."main"."t" WHERE n BETWEEN ? AND ? AND _ts >= ? ORDER BY n LIMIT ?'
 
+CASTS = "SELECT ?::DATE FROM t WHERE n > CAST(? AS BIGINT) LIMIT ?"
+
 
 def check_parameters(cursor):
     declared = cursor.adbc_prepare(TYPED).types
@@ -38,6 +40,8 @@ def check_parameters(cursor):
         assert cursor.fetchall() == [(2.0,), (2.5,)]
     for text in ("EXPLAIN FROM t WHERE n > ?", "FROM information_schema.columns WHERE ordinal_position > ?"):
         assert cursor.adbc_prepare(text).types == [pa.int64()]
+    assert cursor.adbc_prepare(CASTS).types == [pa.string(), pa.string(), pa.int64()]
+    assert cursor.adbc_execute_schema(CASTS).types == [pa.date32()]
     with pytest.raises(adbc.Error, match=r"missing.* not found"):
         cursor.adbc_prepare("SELECT missing FROM t WHERE n > ?")
     cursor.execute("SELECT COLUMNS(?) FROM t LIMIT 0", ("^word$",))  # Its columns are unknown until it has a value.
@@ -90,6 +94,8 @@ async def test_parameters_sessions_and_columns_follow_the_acls(tmp_path):
             await execute_as_update(listener, "SELECT missing FROM t WHERE n > ?")
         declared = await listener.with_cursor(lambda cursor: cursor.adbc_prepare(TYPED), parameter_types="text")
         assert declared.types == [pa.string()] * 5
+        declared = await listener.with_cursor(lambda cursor: cursor.adbc_prepare(CASTS), parameter_types="typed")
+        assert declared.types == [pa.date32(), pa.int64(), pa.int64()]
         with pytest.raises(adbc.Error, match="'inferred' or 'text'"):
             await listener.rows("SELECT 1", parameter_types="string")
         await listener.secure_with_users(admin="root", alice="wonderland")

@@ -6,7 +6,13 @@ import duckdb
 import pyarrow as pa
 import pytest
 
-from gateway.sql.parameter_types import SERIALIZE_PLAN, ParameterType, create_empty_table, infer_parameter_types
+from gateway.sql.parameter_types import (
+    SERIALIZE_PLAN,
+    ParameterType,
+    create_empty_table,
+    find_cast_parameters,
+    infer_parameter_types,
+)
 from gateway.sql.parser import SqlParser
 
 TYPES = {
@@ -30,7 +36,7 @@ class LocalConnection:
 
     def compute(self, text, parameters=()):
         self.plans += text == SERIALIZE_PLAN
-        return self.database.execute(text, parameters).fetchone()[0]
+        return self.database.execute(text, parameters).fetchall()[0][0]
 
     def infer(self, text):
         parser, self.plans = SqlParser(), 0
@@ -67,6 +73,9 @@ CASES = [
     ("SELECT date_trunc(?, _ts), time_bucket(?, _ts) FROM t WHERE n > ?", "TEXT TEXT INTEGER"),
     ("FROM t WHERE n = ANY(?) AND x > ?", "TEXT DOUBLE"),
     ("FROM t WHERE ? AND n IN (SELECT n FROM t WHERE x > ?)", "BOOLEAN DOUBLE"),
+    ("FROM t WHERE ? < n * ? AND ? BETWEEN n AND n + ?", "DOUBLE DOUBLE DOUBLE DOUBLE"),
+    ("FROM t WHERE x > coalesce(?, 0) AND x < greatest(?, 0) AND n = coalesce(?, 0)", "DOUBLE DOUBLE INTEGER"),
+    ("SELECT x * CASE WHEN n > ? THEN ? WHEN ok THEN 1 ELSE ? END FROM t", "INTEGER DOUBLE DOUBLE"),
     ("SELECT missing FROM t WHERE n > ?", "TEXT"),
 ]
 
@@ -82,7 +91,19 @@ def test_unambiguous_parameters_need_one_plan_and_an_ambiguous_one_only_a_few_mo
     assert connection.plans == 1
     found = connection.infer(f"SELECT n * ? FROM t WHERE n IN ({values})")
     assert found == [ParameterType.DOUBLE] + [ParameterType.INTEGER] * 100
-    assert connection.plans < 20
+    assert connection.plans == 5
+
+
+def test_only_the_casts_that_a_statement_spells_out_are_found(connection):
+    text = "SELECT CAST(? AS INT), ?::DATE, TRY_CAST(? AS INT), (? + 1)::INT, INTERVAL (?) DAY, ? IS NULL OR n = ?::INT"
+    assert find_cast_parameters(json.loads(SqlParser().parse(connection, text))) == {"1", "2", "3", "6", "7"}
+
+
+def test_large_plans_of_a_short_statement_count_towards_the_limit(connection, monkeypatch):
+    create_empty_table(connection, "wide", pa.schema({f"c{n}": pa.int64() for n in range(200)}).empty_table())
+    monkeypatch.setattr("gateway.sql.parameter_types.PLANNED_CHARACTERS_MAX", 100_000)
+    found = connection.infer(f"SELECT *, {', '.join(['c0 * ?'] * 8)} FROM wide")
+    assert (found[0], found[-1]) == (ParameterType.DOUBLE, ParameterType.TEXT)
 
 
 def test_the_number_of_plans_is_bounded(connection, monkeypatch):

@@ -50,6 +50,7 @@ public class JdbcChecks {
         connect("capabilities", JdbcChecks::checkCapabilities);
         connect("catalog", JdbcChecks::checkCatalog);
         connect("parameters", JdbcChecks::checkParameters);
+        checkTypedCasts();
         checkCatalogOption();
         connect("errors", JdbcChecks::checkErrors);
         connect("DBeaver", JdbcChecks::replayDbeaver);
@@ -167,12 +168,14 @@ public class JdbcChecks {
         count("price < ?", 2, s -> s.setDouble(1, 1.75));
         count("price < ?", 2, s -> s.setLong(1, 2));
         count("price = ?", 1, s -> s.setBigDecimal(1, new BigDecimal("2.50")));
-        count("price = CAST(? AS DECIMAL(9, 2))", 1, s -> s.setBigDecimal(1, new BigDecimal("2.5")));
+        count("price = CAST(? AS DECIMAL(9, 2))", 1, objects("2.5"));
+        count("qty = ?::BIGINT AND _ts >= CAST(? AS TIMESTAMPTZ)", 1, objects("3", "2023-11-15 00:00:00Z"));
+        count("price < coalesce(?, 0)", 2, objects(1.75));
+        count("? > qty * ?", 4, objects(1.75, 0.5));
         count("open = ?", 3, s -> s.setBoolean(1, true));
         count("_ts <= ?", 4, s -> s.setTimestamp(1, fourth));
         count("_ts <= ? - INTERVAL 1 HOUR", 3, s -> s.setTimestamp(1, fourth));
         count("CAST(_ts AS DATE) = ?", 2, s -> s.setDate(1, Date.valueOf("2023-11-14")));
-        count("_ts >= CAST(? AS DATE)", 8, s -> s.setDate(1, Date.valueOf("2023-11-15")));
         count("_ts::TIMESTAMP::TIME = ?", 1, s -> s.setTime(1, Time.valueOf("22:13:20")));
         count("symbol = ?", 5, s -> s.setString(1, "O'Neil"));
         count("_key = ?", 1, s -> s.setBytes(1, "k3".getBytes()));
@@ -207,9 +210,18 @@ public class JdbcChecks {
         });
         // Faults of the driver that the manual describes.
         count("qty = ?", 1, s -> s.setDouble(1, 1.5));
-        count("qty = CAST(? AS DOUBLE)", 0, s -> s.setDouble(1, 1.5));
+        count("qty = ? * 1.0", 0, s -> s.setDouble(1, 1.5));
         fails("is not yet supported", () -> query("FROM trades WHERE qty = ?", objects("3")));
         fails("is not yet supported", () -> query("FROM trades WHERE _ts > ?", objects(Date.valueOf("2023-11-15"))));
+    }
+
+    static void checkTypedCasts() throws SQLException {
+        try (Connection typed = DriverManager.getConnection(url + "&parameter-types=typed")) {
+            connection = typed;
+            count("price = CAST(? AS DECIMAL(9, 2))", 1, s -> s.setBigDecimal(1, new BigDecimal("2.5")));
+            count("_ts >= CAST(? AS DATE)", 8, s -> s.setDate(1, Date.valueOf("2023-11-15")));
+            count("qty = CAST(? AS DOUBLE)", 0, s -> s.setDouble(1, 1.5));
+        }
     }
 
     static void checkCatalogOption() throws SQLException {
@@ -278,6 +290,7 @@ public class JdbcChecks {
         Calendar utc = Calendar.getInstance(TimeZone.getTimeZone("UTC"));
         count("_ts = ?", 1, s -> s.setTimestamp(1, Timestamp.from(START), utc));
         check("instant", START, () -> first(EARLIEST, row -> row.getObject(1, Instant.class)));
+        count("_ts = ?::TIMESTAMPTZ", 1, objects(START.toString()));
         count("_ts = ?", 0, s -> s.setTimestamp(1, Timestamp.from(START)));
         check("shifted", "2023-11-14 13:13:20.0", () -> first(EARLIEST, row -> row.getObject(1)));
         check("text", "2023-11-14 22:13:20.0", () -> first(EARLIEST, row -> row.getString(1)));
