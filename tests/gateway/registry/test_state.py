@@ -35,7 +35,7 @@ def build(records):
 def register(state, subject, text, references=()):
     command, unused_id = (
         Register(subject, NewSchema(references=references)),
-        max((one.id for one in state.iter_versions(has_deleted=True)), default=0) + 1,
+        max((one for one in state.copy_ids() if isinstance(one, int)), default=0) + 1,
     )
     return changes.register(state, command, text, unused_id, str(UUID(int=unused_id)))
 
