@@ -36,7 +36,7 @@ PARAMETERS: Final[Mapping[str, str]] = {
     "end": "The end offset of the range (exclusive).",
     "every": "The window size, such as 1m, 1d or 1mo.",
     "fill": "Include windows without events, filled with null, prev (the previous value) or 0.",
-    "find": "Text to search for anywhere in the record.",
+    "find": "Text to search for in the bytes of the key, value and headers.",
     "follow": "If true, the response stays open and streams results as new events arrive.",
     "format": "The response format. By default, the Accept header decides.",
     "formulas": "With escape, CSV text that a spreadsheet would run as a formula gets a leading apostrophe.",

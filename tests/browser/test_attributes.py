@@ -60,3 +60,25 @@ def test_a_mistyped_attribute_shows_its_warning_as_text(
         "timesplit topics alter quoted --attribute 'price=double lenient'"
     )
     expect(warnings).to_contain_text("<b>1</b>")
+
+
+def test_long_attribute_names_leave_room_for_the_values_of_a_record(
+    filled: NodeProcess, create_topic: CreateTopic, open_page: Open
+) -> None:
+    value = {"id": 105, "customer.address.city": "Cologne", "very_long_" * 6: "Cologne"}
+    create_topic("nested", schema=dict.fromkeys(value, "string") | {"id": "long"})
+    filled.post_json("/api/v1/topics/nested/records", {"records": [{"value": value, "timestamp": BEGIN_MS}]})
+    page = open_page(f"#/stream?topic=nested&rec={BEGIN_MS}-0-0")
+    cells = page.locator(".fields.own dd")
+    expect(cells).to_have_count(3)
+    count_lines = """all => all.map((one) => {
+        const range = new Range();
+        range.selectNode(one.firstChild);
+        return range.getClientRects().length;
+    })"""
+    assert cells.evaluate_all(count_lines) == [1, 1, 1]
+
+
+def test_a_search_without_matches_says_how_binary_values_are_searched(open_page: Open) -> None:
+    page = open_page("#/stream?topic=log-lines&find=absent-text")
+    expect(page.locator(".records")).to_contain_text("searched as bytes")

@@ -12,6 +12,7 @@ import { formatClockMs, formatEpoch, formatTimestamp, getTimeUnit, zone } from "
 import { countDecimals, formatNumber, pluralize } from "./format.js";
 
 const POSITION_COLUMNS = ["_ts", "_partition", "_offset"], FORMATS = ["csv", "json", "parquet", "arrow"], DAY_MS = 864e5, MAX_EXACT_DECIMALS = 6;
+const TEXT_NOT_FOUND = "No records match. Avro and Protobuf values are searched as bytes, so filter them by an attribute.";
 const NUMBERS = new Set(["long", "double"]);
 const TIME_WIDTHS = { ms: "minmax(13rem, 1fr)", us: "minmax(15rem, 1fr)", ns: "minmax(16.75rem, 1fr)" };
 /** Create the tag for a record that arrived after the watermark had passed its timestamp. */
@@ -88,7 +89,7 @@ export class RecordTable {
   close() { this.#source?.close(); }
 
   #fill() {
-    const empty = view.tail ? "No events yet. New events appear here automatically." : view.where || view.find || view.late ? "No records match." : "No records in this range.";
+    const empty = view.tail ? "No events yet. New events appear here automatically." : view.find ? TEXT_NOT_FOUND : view.where || view.late ? "No records match." : "No records in this range.";
     this.#rows.show({ columns: shownColumns(this.#context, this.#decimals), count: this.#source.count, empty });
     this.#drawHeader();
   }
