@@ -65,14 +65,17 @@ def find_time_fields(
 
     The result is empty for JSON, and for data that `read_document` rejects.
     """
-    if data is None or (frame := find_record_frame(data, headers, part)) is None:
-        return {}
-    try:
-        reader = frame.try_reader(registered, WHOLE_TARGETS)
-        content = None if reader is None else frame.read(reader, data)
-    except (MissingSchemaError, DamagedValueError):
-        return {}
-    return {FieldPath(steps, part): unit for steps, unit in _find_times(content, ()) if steps or part is RecordPart.KEY}
+    return {
+        FieldPath(steps, part): one.unit
+        for steps, one in _iter_scalars(_read_content(data, headers, registered, part), ())
+        if isinstance(one, Instant) and (steps or part is RecordPart.KEY)
+    }
+
+
+def find_decimal_fields(data: bytes | None, headers: Headers, registered: SchemaCache) -> set[FieldPath]:
+    """Return the non-null fields of an Avro or Protobuf value that are decimals."""
+    scalars = _iter_scalars(_read_content(data, headers, registered, RecordPart.VALUE), ())
+    return {FieldPath(steps) for steps, one in scalars if steps and isinstance(one, msgspec.Raw)}
 
 
 def find_record_frame(data: bytes, headers: Headers, part: RecordPart = RecordPart.VALUE) -> Frame | None:
@@ -105,12 +108,23 @@ def _to_plain(content: object, depth: int) -> object:
     return None
 
 
-def _find_times(content: object, steps: tuple[Step, ...]) -> Iterator[tuple[tuple[Step, ...], TimeUnit]]:
-    if isinstance(content, Instant):
-        yield steps, content.unit
+def _read_content(data: bytes | None, headers: Headers, registered: SchemaCache, part: RecordPart) -> object:
+    """Decode data with its Avro or Protobuf writer schema. Return None if that is not possible."""
+    if data is None or (frame := find_record_frame(data, headers, part)) is None:
+        return None
+    try:
+        reader = frame.try_reader(registered, WHOLE_TARGETS)
+        return None if reader is None else frame.read(reader, data)
+    except (MissingSchemaError, DamagedValueError):
+        return None
+
+
+def _iter_scalars(content: object, steps: tuple[Step, ...]) -> Iterator[tuple[tuple[Step, ...], object]]:
+    if not isinstance(content, dict | list):
+        yield steps, content
     elif isinstance(content, dict) and len(steps) < PATH_STEPS_MAX:
         for name, one in cast("Mapping[str, object]", content).items():
-            yield from _find_times(one, (*steps, name))
-    elif isinstance(content, list) and len(steps) < PATH_STEPS_MAX:
+            yield from _iter_scalars(one, (*steps, name))
+    elif len(steps) < PATH_STEPS_MAX:
         for index, one in enumerate(cast("Sequence[object]", content)):
-            yield from _find_times(one, (*steps, index))
+            yield from _iter_scalars(one, (*steps, index))

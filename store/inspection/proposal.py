@@ -23,7 +23,7 @@ from ..model.time_formats import TimeFormat, infer_time_format
 from ..model.timestamps import parse_timestamp_ms
 from .causes import Unreadable, infer_field
 from .documents import DEPTH_MAX, MEMBERS_MAX, as_list, as_number, as_object, is_declarable, parse_number, to_printable
-from .fix_commands import LINE_FORMAT_OPTIONS, copy_command, declare, is_assignable, topics_command
+from .fix_commands import LINE_FORMAT_OPTIONS, copy_command, declare, fix_command, is_assignable, topics_command
 from .samples import Sample
 from .value_counts import list_decoded
 
@@ -36,6 +36,7 @@ AGREEMENT_MIN: Final = 0.9
 LIKELY_SECONDS: Final = range(1_262_304_000, 2_208_988_800)
 # A copy is suggested if more than this share of the records have a timestamp that differs from the time field.
 MISTIMED_SHARE_MAX: Final = 0.01
+EXACT_INTEGER_MAX: Final = 1 << 53
 
 _WORD: Final = re.compile(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])")
 _TIME_WORDS: Final = frozenset(("ts", "time", "timestamp", "datetime", "date", "epoch", "at", "created", "updated"))
@@ -75,7 +76,7 @@ class Proposal(msgspec.Struct, frozen=True, kw_only=True):
     `value_format` is `line` if most values are line protocol and the topic lacks that setting, and otherwise null.
     `command` applies all of this, and is null if there is nothing to apply. `omitted` counts the fields that exceed
     the limit on attributes or whose names cannot be declared. `unreadable` counts the values that could not be decoded,
-    and `unreadable_cause` explains the last one.
+    and `unreadable_cause` explains the last one. `notes` name the attributes that may round their values.
     """
 
     sampled: int
@@ -86,6 +87,7 @@ class Proposal(msgspec.Struct, frozen=True, kw_only=True):
     unreadable: int
     unreadable_cause: str | None
     value_format: str | None = None
+    notes: tuple[str, ...] = ()
 
 
 @dataclass(slots=True)
@@ -126,6 +128,7 @@ def propose(topic: str, schema: Schema | None, sample: Sample, *, needs_time: bo
         unreadable=len(unreadable),
         unreadable_cause=to_printable(unreadable[-1].reason) if unreadable else None,
         value_format="line" if format_options else None,
+        notes=_explain_rounding(topic, attributes, _find_rounded(sample, found)),
     )
 
 
@@ -142,6 +145,39 @@ def _find_fields(sample: Sample, rows: Sequence[int]) -> tuple[list[tuple[Field,
     if sample.reads_lines and any(map(sample.is_point, rows)):
         return [(_choose_point_field(path, values), values) for path, values in leaves], len(rows)
     return [(_choose_field(path, values, marked.get(path)), values) for path, values in leaves], len(rows)
+
+
+def _find_rounded(sample: Sample, found: Sequence[tuple[Field, Sequence[object]]]) -> list[FieldPath]:
+    """Return the paths of the doubles whose values are decimals or large integers."""
+    doubles = [(one.path, values) for one, values in found if one.kind is AttributeType.DOUBLE]
+    decimals = {path for row in range(len(sample) if doubles else 0) for path in sample.find_decimal_fields(row)}
+    return [
+        path
+        for path, values in doubles
+        if path in decimals or any(isinstance(one, int) and abs(one) > EXACT_INTEGER_MAX for one in values)
+    ]
+
+
+def _explain_rounding(
+    topic: str, attributes: Sequence[ProposedAttribute], paths: Sequence[FieldPath]
+) -> tuple[str, ...]:
+    """Return a note with an exact alternative for each attribute that reads one of the paths."""
+    proposed = {one.name for one in attributes}
+    notes: list[str] = []
+    for path in paths:
+        if (name := _choose_name(path)) not in proposed:
+            continue
+        exact = "_".join([*re.findall("[A-Za-z0-9]+", name), "exact"])
+        note = f"The attribute {name} is a double, which rounds numbers with more than 15 digits."
+        if command := fix_command(topic, None, exact, Field(AttributeType.STRING, path, is_lenient=True)):
+            note += f" For exact values, also read the field as text, and cast that to DECIMAL in SQL:\n{command}"
+        notes.append(note)
+    return tuple(notes)
+
+
+def _choose_name(path: FieldPath) -> str:
+    first, *rest = path.steps
+    return first if isinstance(first, str) and not rest else path.text
 
 
 def _read_header(sample: Sample, rows: Sequence[int], name: str) -> tuple[FieldPath, Sequence[object]]:
@@ -244,10 +280,9 @@ def _name_attributes(
     attributes: list[ProposedAttribute] = []
     omitted = 0
     for one, values in found:
-        first, *rest = one.path.steps
-        name = first if isinstance(first, str) and not rest else one.path.text
+        name = _choose_name(one.path)
         # A flat member such as "a.b" wins over the path that it spells, so it needs no `from`.
-        path = one.path if rest else implied_path(name) or one.path
+        path = one.path if len(one.path.steps) > 1 else implied_path(name) or one.path
         if name in names or path in taken or one.path in taken:
             continue
         declaration = declare(name, replace(one, path=path))

@@ -7,7 +7,7 @@ import numpy as np
 
 from ..decoding.attributes import AttributeDecoder, DecodedAttributes
 from ..decoding.decode_failures import diagnose_value
-from ..decoding.documents import find_time_fields, read_document
+from ..decoding.documents import find_decimal_fields, find_time_fields, read_document
 from ..decoding.event_times import EventTimeReader
 from ..decoding.line_protocol import try_convert_point
 from ..decoding.record_parts import ParsedRecords
@@ -115,6 +115,10 @@ class Sample:
         """Return the fields of a readable value that its writer schema marks as times."""
         record = self.records[row].record
         return find_time_fields(record.value, record.headers, self._registered)
+
+    def find_decimal_fields(self, row: int) -> set[FieldPath]:
+        record = self.records[row].record
+        return find_decimal_fields(record.value, record.headers, self._registered)
 
     def _read(self, record: Record, part: RecordPart) -> object:
         if (data := record.key if part is RecordPart.KEY else record.value) is None:

@@ -41,6 +41,7 @@ def command(topic: str, address: NodeTarget, *, should_apply: bool, is_json: boo
             f"The timestamps of the stored records differ from {time['path']}, and --time affects only new records."
         )
         show_warnings([f"{problem} To give the stored records that time too, copy them to a new topic:\n{copy}"])
+    show_warnings(cast("list[str]", found.get("notes", [])))
     if found["unreadable"]:
         counts = f"{found['unreadable']:,} of {found['sampled']:,}"
         show_warnings([f"{counts} sampled values are unreadable. The last one: {found['unreadable_cause']}."])

@@ -54,6 +54,7 @@ export class AttributePicker {
       this.#box.replaceChildren(make("p", {}, "Attributes can be plotted, filtered and aggregated, also in existing records. No record is modified."),
         make("div.line", {}, shown.map(([name, type]) => select(name, listChoices(type), type, (picked) => schema.set(name, picked)))),
         proposal.omitted > 0 && make("p.quiet", {}, `${pluralize(proposal.omitted, "further field")} cannot become attributes, because of their names or the limit on attributes.`) || "",
+        ...proposal.notes.map((note) => note.split("\n")).map(([text, command]) => make("p.quiet", {}, text, " ", command && make("code", {}, command))),
         make("button.main", { type: "button", onclick: applySchema }, "Add as attributes"), errorText,
         proposal.time && make("p.quiet", {}, `${proposal.time.path} looks like the event time. To use it for new records, run `, make("code", {}, proposal.time.command)) || "");
     } catch (error) {
