@@ -4,7 +4,9 @@ The subjects `T-key` and `T-value` count as the topic `T`, any other subject as 
 registry's defaults as the topic `_schemas`.
 """
 
-from sharding.access.interfaces import AccessApi, Operation, Requester, ResourceType
+import shlex
+
+from sharding.access.interfaces import WILDCARD, AccessApi, Operation, Requester, ResourceType
 from sharding.errors import TopicForbiddenError
 from sharding.topics.schemas_topic import SCHEMAS_TOPIC
 
@@ -33,7 +35,17 @@ class SubjectAccess:
         return self.is_allowed(Operation.DESCRIBE, subject)
 
     def require(self, operation: Operation, subject: str | None) -> None:
-        self._access.require_allowed(self._requester, operation, ResourceType.TOPIC, compute_acl_topic(subject))
+        topic = compute_acl_topic(subject)
+        try:
+            self._access.require_allowed(self._requester, operation, ResourceType.TOPIC, topic)
+        except TopicForbiddenError as error:
+            if topic == WILDCARD:  # The command would allow the operation on every topic.
+                raise
+            options = ["--allow", str(self._requester.principal), "--operation", operation.name.title()]
+            command = shlex.join(["timesplit", "acls", "add", *options, "--topic", topic])
+            raise TopicForbiddenError(
+                f"{str(error).removesuffix('.')}. Unless an ACL denies it, this command allows it: {command}"
+            ) from error
 
     def require_schema(self, state: RegistryState, schema_id: int | str) -> None:
         """Require Describe on one of the subjects that have a schema, if it exists."""

@@ -1,5 +1,6 @@
 """`timesplit acls`: list, add and remove ACLs, with options modelled on `kafka-acls.sh`."""
 
+import shlex
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import product
@@ -12,6 +13,7 @@ from ..clients.node_address import NodeTarget
 from ..clients.node_client import NodeClient, Row, get_rows
 from .aliases import EntryListGroup
 from .connection_options import node_options, options
+from .data_warnings import show_warnings
 from .tables import show_json, show_table
 
 COLUMNS: Final = ("principal", "permission", "operation", "resource_type", "name", "pattern", "host")
@@ -154,6 +156,12 @@ def add(*, force: bool, address: NodeTarget, is_json: bool, **names: object) -> 
         show_json(found)
     else:
         show_table(get_rows(found, "acls"), COLUMNS)
+    show_warnings(
+        f"The principal {one} does not have the type User, so its ACLs apply to no client. If you meant the user"
+        f" {one}, remove them, and add them for {shlex.quote(f'User:{one}')}."
+        for one in dict.fromkeys((*selection.allow, *selection.deny))
+        if ":" in one and not one.startswith("User:")
+    )
 
 
 @command.command()

@@ -1,6 +1,7 @@
 """`timesplit users`: list, add and remove password users. A password is never given on the command line."""
 
 import os
+import shlex
 from typing import TextIO, cast
 
 import click
@@ -9,6 +10,7 @@ from ..clients.node_address import NodeTarget, read_password
 from ..clients.node_client import NodeClient, get_rows, make_path
 from .aliases import EntryListGroup
 from .connection_options import node_options
+from .data_warnings import show_warnings
 from .tables import show_json, show_table
 
 
@@ -53,6 +55,12 @@ def add(name: str, *, new_password_file: TextIO | None, address: NodeTarget, is_
         show_json(found)
     else:
         click.echo(f"Set the password of user {name}.")
+    if ":" in name:
+        problem = (
+            f"The name {name} contains a colon, so this user cannot log in with HTTP Basic authentication, which the"
+            " timesplit command and schema registry clients use."
+        )
+        show_warnings([f"{problem} In ACLs, write it as {shlex.quote(f'User:{name}')}."])
 
 
 @command.command()

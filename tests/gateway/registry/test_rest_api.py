@@ -249,6 +249,14 @@ async def test_a_subject_has_the_acls_of_its_topic():
             ("PUT", "/config", {"compatibility": "NONE"}),
         ]:
             assert await client.fail(method, target, body, **bob) == 40301, target
+        for method, subject, options in [
+            ("POST", "common.proto", "Write --topic _schemas.common.proto"),
+            ("GET", "common.proto", "Describe --topic _schemas.common.proto"),
+            ("GET", "a;b", "Describe --topic '_schemas.a;b'"),
+        ]:
+            denied = await client.send(method, f"/subjects/{subject}/versions", {"schema": V1}, **bob)
+            assert denied.json()["message"].endswith(f"timesplit acls add --allow User:bob --operation {options}")
+        assert "--topic" not in (await client.send("GET", "/subjects/*-value/versions", None, **bob)).json()["message"]
         # An imported id changes how the records of every topic are decoded.
         await client.call("PUT", "/mode/acme.New", {"mode": "IMPORT"}, **bob)
         assert await client.fail("POST", "/subjects/acme.New/versions", {"schema": V1, "id": 1}, **bob) == 42205

@@ -133,3 +133,13 @@ def test_quotas_are_set_listed_and_removed(run: Run) -> None:
     run("quotas", "rm", "--for-user", "ann", "--for-clients")
     run("quotas", "rm", "--for-ips")
     assert run("quotas", "--json").json() == {"quotas": []}
+
+
+def test_a_colon_in_a_user_name_gives_warnings(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("TIMESPLIT_NEW_PASSWORD", "secret")
+    assert "HTTP Basic" in run("users", "add", "svc:etl").err
+    run("users", "remove", "svc:etl")
+    assert "User:svc:etl" in run("acls", "add", "--deny", "svc:etl", "--topic", "colon").err
+    assert run("acls", "add", "--deny", "User:svc:etl", "--topic", "colon").err == ""
+    removed = run("acls", "remove", "--topic", "colon", "--json").json()["removed"]
+    assert {one["principal"] for one in removed} == {"svc:etl", "User:svc:etl"}
