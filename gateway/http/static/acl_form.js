@@ -62,10 +62,17 @@ export function aclFields({ principal: givenPrincipal, role: givenRole, onInput 
     return grant(type.value, resource.read(), [...operations.querySelectorAll(":checked")].map((one) => one.value));
   }
 
+  const warning = make("div", { "aria-live": "polite" });
+  function warnOfType() {
+    const text = principal.value, isUser = !text.includes(":") || text.startsWith("User:");
+    warning.replaceChildren(isUser ? "" : make("p.caution", {}, `This principal does not have the type User, so it matches no client. For a user with this name, write User:${text}.`));
+  }
+
   drawOperations();
   showFieldsOfRole();
-  const node = make("div.block", { oninput: () => { showFieldsOfRole(); onInput(); } },
-    make("div.pair", {}, field("Principal", principal, "alice, User:alice, or User:* for everyone."), field("Role", role)),
+  warnOfType();
+  const node = make("div.block", { oninput: () => { showFieldsOfRole(); warnOfType(); onInput(); } },
+    make("div", {}, make("div.pair", {}, field("Principal", principal, "alice, User:alice, or User:* for everyone."), field("Role", role)), warning),
     topic.node, group.node, kind, resource.node, operations, field("Host", host, "One IP address, or * for all."));
   return { node, read };
 }

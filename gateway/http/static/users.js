@@ -7,6 +7,8 @@ import { confirmAction, showFormDialog } from "./confirm.js";
 import { make } from "./dom.js";
 import { field, textInput } from "./forms.js";
 
+const COLON_WARNING = "A user with a colon in its name cannot log in with HTTP Basic authentication, which the timesplit command and schema registry clients use. In ACLs, its name needs the prefix User:.";
+
 export const fetchUsers = async () => (await callApi("/users")).users;
 const userPath = (name) => `/users/${pathSegment(name)}`;
 
@@ -24,14 +26,16 @@ export function openUsers() {
   let session = null;
 
   async function create() {
-    const name = textInput({ required: true }), { nodes, save } = passwordFields();
+    const warning = make("div", { "aria-live": "polite" });
+    const warn = () => warning.replaceChildren(name.value.includes(":") ? make("p.caution", {}, COLON_WARNING) : "");
+    const name = textInput({ required: true, oninput: warn }), { nodes, save } = passwordFields();
     const run = async () => {
       // The same request would replace the password of an existing user.
       if ((await fetchUsers()).some((one) => one.name === name.value)) throw new Error(`User ${name.value} already exists. Choose another name, or change that user's password.`);
       await save(name.value);
     };
     const note = session.is_guarded ? "A new user may do nothing until an ACL allows it." : "No ACL exists, so every client may do everything, with or without a password.";
-    if (await showFormDialog({ title: "Create a user", action: "Create", run }, make("p.quiet", {}, note), field("Name", name), nodes)) list.reportChange(`Created user ${name.value}.`);
+    if (await showFormDialog({ title: "Create a user", action: "Create", run }, make("p.quiet", {}, note), make("div", {}, field("Name", name), warning), nodes)) list.reportChange(`Created user ${name.value}.`);
   }
 
   async function changePassword({ name }) {
