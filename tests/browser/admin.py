@@ -36,7 +36,8 @@ def fill(dialog: Locator, values: dict[str, str]) -> None:
 
 def submit(dialog: Locator, action: str) -> None:
     button(dialog, action).press("Enter")
-    expect(dialog).to_have_count(0)
+    # The console acts on the result when it removes the dialog, which is a frame after the dialog has closed.
+    expect(dialog.page.locator("dialog.ask")).to_have_count(0)
 
 
 def expect_rejection(dialog: Locator, action: str, text: str) -> None:

@@ -131,6 +131,36 @@ def root(secured: NodeProcess) -> Iterator[httpx.Client]:
         client.delete("/api/v1/acls?resource_type=group").raise_for_status()
 
 
+# Whether no part of the header is cut off at this width, and "log out" does not wrap.
+HEADER_FITS = """(width) => innerWidth === width && document.getElementById("reader").offsetHeight < 40
+  && [...document.querySelectorAll("header, #screens, #reader")].every((one) => one.scrollWidth <= one.clientWidth)"""
+
+
+def test_users_change_their_own_password_and_the_header_fits_their_name(root: httpx.Client, tab: Page) -> None:
+    name = "an-administrator@example.com"
+    acl = {"principal": name, "operation": "alter", "resource_type": "cluster", "name": "kafka-cluster"}
+    root.put(f"/api/v1/users/{name}", json={"password": "old"}).raise_for_status()
+    root.post("/api/v1/acls", json={"acls": [acl]}).raise_for_status()
+    try:
+        tab.goto(f"{root.base_url}/#/access")
+        log_in(tab, name, "old")
+        dialog = open_dialog(tab, f"Change password of {name}")
+        expect(dialog).to_contain_text("Your session ends")
+        fill(dialog, {"Password": " new é ", "Repeat the password": " new é "})
+        submit(dialog, "Change password")
+        expect(tab.locator("#login")).to_be_visible()
+        expect(row_names(tab)).to_have_count(0)
+        log_in(tab, name, " new é ")
+        expect(row_names(tab)).to_contain_text([name])
+        expect(tab.locator("#who")).to_have_text(name)
+        for width in (1441, 1180, 800, 390):
+            tab.set_viewport_size({"width": width, "height": 800})
+            tab.wait_for_function(HEADER_FITS, arg=width)
+    finally:
+        root.delete("/api/v1/acls", params={"principal": f"User:{name}"}).raise_for_status()
+        root.delete(f"/api/v1/users/{name}").raise_for_status()
+
+
 @pytest.mark.evidence
 def test_a_long_list_of_acls_is_paged_filtered_and_changed(root: httpx.Client, tab: Page) -> None:
     acl = {"operation": "read", "resource_type": "group", "pattern": "prefixed"}

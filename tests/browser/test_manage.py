@@ -11,6 +11,7 @@ from tests.support.secure_node import add_user
 from tests.support.server_cluster import ProcessCluster
 from tests.support.server_process import NodeProcess
 
+from . import admin
 from .conftest import CreateTopic, Open, log_in
 from .guard import PageGuard
 from .sample_node import BEGIN_MS
@@ -28,8 +29,7 @@ def press(page: Page | Locator, name: str) -> None:
 
 def submit(page: Page, action: str) -> None:
     """Confirm the dialog, and wait until it has closed."""
-    press(page.get_by_role("dialog"), action)
-    expect(page.get_by_role("dialog")).to_have_count(0)
+    admin.submit(page.get_by_role("dialog"), action)
 
 
 def test_topics_are_searched_and_internal_ones_are_folded_away(create_topic: CreateTopic, open_page: Open) -> None:
@@ -71,6 +71,14 @@ def test_settings_are_changed_and_reset_and_a_loss_of_data_is_confirmed(
     submit(page, "Reset")
     expect(row).to_contain_text("default")
     assert "retention.ms" not in filled.get_json(TOPIC)["configs"]
+    for name, value, loss in (("cleanup.policy", "compact", "newest record"), ("view.enabled", None, "disappear")):
+        press(page, f"Change {name}")
+        if value is not None:
+            dialog.get_by_label("value").fill(value)
+        press(dialog, "Save")
+        expect(dialog.filter(has_text=f"Set {name} to")).to_contain_text(loss)
+        submit(page, "Cancel")
+        assert name not in filled.get_json(TOPIC)["configs"]
 
 
 def test_attributes_are_proposed_added_changed_and_removed(
@@ -129,7 +137,7 @@ def test_a_record_is_produced_to_a_new_partition_and_the_topic_is_deleted(
 
     expect(page.locator("#title")).to_contain_text("2 records")
     press(page, "Delete topic…")
-    expect(dialog).to_contain_text("2 records in 2 partitions")
+    expect(dialog).to_contain_text("up to 2 records in 2 partitions")
     dialog.get_by_label("Type doomed").fill("other")
     page.keyboard.press("Enter")
     expect(dialog.get_by_role("alert")).to_contain_text("does not match")
@@ -138,6 +146,34 @@ def test_a_record_is_produced_to_a_new_partition_and_the_topic_is_deleted(
     submit(page, "Delete topic")
     expect(page.locator("#title h2")).to_have_text("trades")
     assert "doomed" not in [one["name"] for one in filled.get_json("/api/v1/topics")["topics"]]
+
+
+def test_a_record_is_stored_once_and_exactly_as_typed(
+    filled: NodeProcess, create_topic: CreateTopic, open_page: Open
+) -> None:
+    create_topic("managed", partitions=1)
+    page = open_page("#/manage?topic=managed&part=produce")
+    value, outcome = page.get_by_label("value", exact=True), page.locator("#below .outcome")
+    produce, typed = admin.button(page, "Produce record"), f' {{"id":  {2**64 + 1},\n\t"x": 1.0, "é": "\\u00e9"}}\n'
+    value.evaluate("(one) => { one.value = JSON.stringify('-').replace('-', String.fromCharCode(0xd83d)); }")
+    produce.click()
+    expect(page.locator("#below [role=alert]")).to_contain_text("half of a Unicode character")
+
+    value.fill(typed)
+    page.get_by_label("key", exact=True).fill(" k ")
+    page.keyboard.down("Enter")
+    expect(outcome).to_contain_text("at offset 0")
+    # The key repeats, and the second click of a double click arrives, after the request has ended.
+    page.keyboard.down("Enter")
+    page.keyboard.up("Enter")
+    produce.evaluate("(one) => one.dispatchEvent(new MouseEvent('click', { detail: 2, cancelable: true }))")
+    expect(produce).not_to_have_attribute("aria-disabled", "true")
+    expect(outcome).to_contain_text("at offset 0")
+    expect(page.locator("#title")).to_contain_text("up to 1 record")
+    expect(value).to_have_value(typed)
+    with admin.connect(filled) as api:
+        rows = api.get(f"{TOPIC}/events?format=json&columns=_key,_value").json()["rows"]
+    assert rows == [{"_key": " k ", "_value": typed}]
 
 
 def test_each_denial_is_explained_and_leaves_the_console_usable(secured: NodeProcess, tab: Page) -> None:

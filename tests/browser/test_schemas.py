@@ -40,7 +40,10 @@ def api(filled: NodeProcess) -> Iterator[httpx.Client]:
         client.delete("/api/v1/topics/_schemas").raise_for_status()
 
 
-def test_a_new_version_is_registered_compared_and_soft_deleted(api: httpx.Client, open_page: Open) -> None:
+def test_a_new_version_is_registered_compared_and_soft_deleted(
+    api: httpx.Client, open_page: Open, guard: PageGuard
+) -> None:
+    guard.allow("status of 404")  # the screen may already have asked what refers to the deleted version
     register(api, ODD_NAME, record("Trade", PRICE))
     page = open_page(f"#/schemas?subject={segment(ODD_NAME)}")
     dialog = open_dialog(page, "New version")

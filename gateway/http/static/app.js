@@ -11,7 +11,7 @@ import { listenToKeys, showHelp } from "./shortcuts.js";
 import { showUser, showWarnings } from "./login.js";
 import { defaultRange, resolveRange } from "./range.js";
 import { SCREENS, TABS } from "./screens.js";
-import { clearSidebar, consoleUrl, countRecords, drawSidebar, hasAllReplicas, isInternal } from "./sidebar.js";
+import { COUNT_NOTE, clearSidebar, consoleUrl, countRecords, drawSidebar, hasAllReplicas, isInternal } from "./sidebar.js";
 import { formatBytes, formatNumber } from "./format.js";
 
 const REFRESH_MS = 2_000, METADATA_TTL_MS = 3_000, PRELOAD_DELAY_MS = 1_000;
@@ -110,7 +110,8 @@ function drawTitle({ topic, frame, count, splits, watermark }) {
   const size = splits.reduce((sum, split) => sum + (split.bytes ?? 0), 0);
   const list = [...recentCalls.values()].map(([method, path]) => make("pre", {}, make("a", { href: method === "GET" ? path : null }, `${method} ${decodeURIComponent(path.replaceAll("+", " "))}`)));
   const heading = active?.screen.heading, facts = frame?.facts.map(([value, text]) => fact(value, text)) ?? (heading ? [] : [
-    hasAllReplicas(topic) && fact(formatNumber(count), `${count === 1 ? "record" : "records"}${watermark ? "" : " in the log"}`), count > countRecords(topic) && fact(formatNumber(countRecords(topic)), "of them in the log"),
+    hasAllReplicas(topic) && make("span.fact", { title: COUNT_NOTE }, count > 0 && "up to ", make("b", {}, formatNumber(count)), ` ${count === 1 ? "record" : "records"}${watermark ? "" : " in the log"}`),
+    count > countRecords(topic) && fact(formatNumber(countRecords(topic)), "of them in the log"),
     fact(topic.partitions, topic.partitions === 1 ? "partition" : "partitions"), size > 0 && fact(formatBytes(size), "in files"), watermark?.late_count > 0 && fact(formatNumber(watermark.late_count), "late")]);
   render(byId("title"), make("h2", {}, frame?.title ?? heading ?? topic.name), facts,
     make("details.calls.right", {}, make("summary", {}, "API calls"), make("div.box", {}, list)));

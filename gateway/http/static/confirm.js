@@ -27,8 +27,8 @@ export function showFormDialog({ title, action, run, isDestructive = false }, ..
     dialog.addEventListener("close", () => {
       removeEventListener("popstate", close);
       dialog.remove();
-      // A refresh may have replaced the button that opened the dialog.
-      if (!opener.isConnected && opener.dataset.key) document.querySelector(`[data-key="${CSS.escape(opener.dataset.key)}"]`)?.focus();
+      // A refresh may have replaced the button that opened the dialog. This event is delayed, so the focus may have moved on.
+      if (document.activeElement === document.body && opener.dataset.key) document.querySelector(`[data-key="${CSS.escape(opener.dataset.key)}"]`)?.focus();
       // Closing the dialog does not stop a request that was already sent.
       resolve(request === null ? false : Promise.resolve(request).then(() => true, () => false));
     });

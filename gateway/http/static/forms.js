@@ -38,7 +38,10 @@ export function field(label, input, hint) {
  */
 export function actionForm({ action, run, buttons, isDestructive = false }, ...children) {
   const problem = make("p.refusal", { role: "alert" }), outcome = make("span.outcome");
-  const button = make(isDestructive ? "button.main.danger" : "button.main", {}, action);
+  // A request often ends before the second click of a double click, or before a held key repeats. That would then send
+  // the request again, or confirm the next dialog unread.
+  const ignoreRepeat = (event) => { if (event.detail > 1 || (event.repeat && event.key === "Enter" && event.target.localName !== "textarea")) event.preventDefault(); };
+  const button = make(isDestructive ? "button.main.danger" : "button.main", { onclick: ignoreRepeat }, action);
   const submit = async (event) => {
     event.preventDefault();
     // A disabled button would lose the keyboard focus.
@@ -58,7 +61,7 @@ export function actionForm({ action, run, buttons, isDestructive = false }, ...c
       button.ariaDisabled = null;
     }
   };
-  return make("form.action", { onsubmit: submit }, children, problem, make("div.line", {}, button, buttons, outcome));
+  return make("form.action", { onsubmit: submit, onkeydown: ignoreRepeat }, children, problem, make("div.line", {}, button, buttons, outcome));
 }
 
 /** Create a section with a heading. */

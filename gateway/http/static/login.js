@@ -15,9 +15,13 @@ async function callLogin(method, body) {
   return result;
 }
 
+let lastRequestId = 0;
+
 /** Show the current user or the login form. `onChange` is called after a login or logout. */
 export async function showUser(onChange) {
-  const { user, is_guarded: isLoginRequired } = await callLogin("GET");
+  const requestId = ++lastRequestId, { user, is_guarded: isLoginRequired } = await callLogin("GET");
+  // A response from before a login must not show the form again.
+  if (requestId !== lastRequestId) return;
   byId("login").hidden = !isLoginRequired || user !== null;
   byId("reader").hidden = user === null;
   byId("who").textContent = user ?? "";

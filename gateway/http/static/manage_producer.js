@@ -36,6 +36,8 @@ export function openProducer({ path, topic: { name } }) {
 
   function readRecord() {
     if (format.value === "json") checkJson(value.value);
+    // The API replaces such a text with null, which would turn the record into a tombstone.
+    if (![key, value, headers].every((one) => one.disabled || one.value.isWellFormed())) throw new Error("The record contains half of a Unicode character, which UTF-8 cannot encode. Remove it, or paste the text again.");
     return {
       // JSON is sent as text too, so that it is stored exactly as typed.
       value: format.value === "tombstone" ? null : value.value, value_format: "text", key: key.value || null, headers: parseHeaders(headers.value),

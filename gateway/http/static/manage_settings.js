@@ -21,13 +21,14 @@ function formatValue(name, value) {
   return value === null ? "not set" : value === "" ? "empty" : explained ? `${value} (${explained})` : value;
 }
 
-/** Return the data that is deleted once a setting has this value, or null if the value deletes nothing. */
+/** Return what is lost once a setting has this value, or null if nothing is. */
 function describeLoss(name, value) {
-  const limit = explainValue(name, value) || `${value} ${name.endsWith(".ms") ? "ms" : "bytes"}`, isLimit = /^\+?\d+$/.test(value) && value !== LONG_MAX;
+  const limit = explainValue(name, value) || `${value} ${name.endsWith(".ms") ? "ms" : "bytes"}`, isLimit = /^(\+?\d+|-0+)$/.test(value) && value !== LONG_MAX;
   if (name.startsWith("history.retention.") && value === "-2") return `Parquet files will be deleted according to ${name.replace("history.", "")}.`;
   if (name === "cleanup.policy") {
     return [value.includes("compact") && "Compaction will delete all but the newest record of each key.", value.includes("delete") && "Retention will delete old records, even the newest record of a key."].filter(Boolean).join(" ") || null;
   }
+  if (name === "view.enabled" && value === "false") return "The topic's views will disappear. Consumers of the views, and apps that use its committed watermarks, will fail.";
   const losses = {
     "retention.ms": `Records older than ${limit} will be deleted, also from the Parquet files unless history.retention.ms keeps them.`,
     "retention.bytes": `The oldest records of each partition that exceeds ${limit} will be deleted, also from the Parquet files unless history.retention.bytes keeps them.`,
@@ -54,7 +55,7 @@ async function change(path, { name, value, type, documentation, default: fallbac
   const isSubmitted = await showFormDialog({ title: `Change ${name}`, action: "Save", run: () => describeLoss(name, read()) !== null || run() },
     make("p", {}, documentation), field("value", input, explained), fallback !== null && make("p.quiet", {}, `The default is ${formatValue(name, fallback)}.`));
   const loss = isSubmitted && describeLoss(name, read());
-  if (loss) await confirmAction({ title: `Set ${name} to ${read()}?`, text: [loss, IRREVERSIBLE], action: "Change setting", run });
+  if (loss) await confirmAction({ title: `Set ${name} to ${read()}?`, text: [loss, name !== "view.enabled" && IRREVERSIBLE], action: "Change setting", run });
   updateView({});
 }
 

@@ -8,6 +8,9 @@ const COMPACT_COUNT_MIN = 1e7, TOPICS_SHOWN_MAX = 500;
 
 // A partition has no offsets if this node has no replica of it.
 export const countRecords = (topic) => topic.offsets.reduce((sum, ends) => sum + (ends ? ends[1] - ends[0] : 0), 0);
+/** Counts are derived from offsets, so they are upper bounds. */
+export const COUNT_NOTE = "The count includes transaction markers, aborted records, and records removed by compaction or erasure.";
+export const formatCount = (count) => `${count > 0 ? "up to " : ""}${pluralize(count, "record")}`;
 export const hasAllReplicas = (topic) => !topic.offsets.includes(null);
 
 /** Return whether a topic belongs to Timesplit, to a Kafka tool, or to the state or leader election of a cep app. */
@@ -31,7 +34,7 @@ function listTopics({ topics, topic }, isStandalone) {
     const count = countRecords(one), isChosen = one === topic, isKnown = hasAllReplicas(one);
     return {
       name: one.name, isChosen, note: !isKnown ? "–" : count < COMPACT_COUNT_MIN ? formatNumber(count) : formatCompact(count),
-      title: isKnown ? pluralize(count, "record") : "stored on other nodes", pick: () => updateView({ ...EMPTY_SELECTION, topic: one.name, ...(isStandalone ? { screen: "stream" } : {}) }),
+      title: isKnown ? `${formatCount(count)}. ${COUNT_NOTE}` : "stored on other nodes", pick: () => updateView({ ...EMPTY_SELECTION, topic: one.name, ...(isStandalone ? { screen: "stream" } : {}) }),
     };
   };
   const limit = (some) => some.filter((one, index) => index < TOPICS_SHOWN_MAX || one === topic).map(toItem);
