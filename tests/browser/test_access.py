@@ -13,10 +13,9 @@ pytestmark = [pytest.mark.browser, pytest.mark.timeout(240)]
 @pytest.mark.parametrize(
     "address",
     [
-        "#/manage?topic=trades&part=attributes",
         *(
             pytest.param(f"#/manage?topic=trades&part={part}", marks=pytest.mark.evidence)
-            for part in ("settings", "partitions", "produce")
+            for part in ("settings", "attributes", "partitions", "produce")
         ),
         "#/stream?topic=trades&by=symbol&as=lines",
         "#/query?topic=trades",

@@ -136,6 +136,7 @@ HEADER_FITS = """(width) => innerWidth === width && document.getElementById("rea
   && [...document.querySelectorAll("header, #screens, #reader")].every((one) => one.scrollWidth <= one.clientWidth)"""
 
 
+@pytest.mark.evidence
 def test_users_change_their_own_password_and_the_header_fits_their_name(root: httpx.Client, tab: Page) -> None:
     name = "an-administrator@example.com"
     acl = {"principal": name, "operation": "alter", "resource_type": "cluster", "name": "kafka-cluster"}

@@ -24,7 +24,7 @@ def read_colors(page: Page, names: list[str]) -> list[str]:
     return page.evaluate("() => [...document.querySelectorAll('#tracks .series')].map((one) => one.style.cssText)")
 
 
-@pytest.mark.parametrize("screen", ["stream", "query"])
+@pytest.mark.parametrize("screen", ["stream", pytest.param("query", marks=pytest.mark.evidence)])
 def test_series_keep_their_order_and_colour_and_the_axis_shows_values(
     filled: NodeProcess, create_topic: CreateTopic, open_page: Open, screen: str
 ) -> None:
