@@ -48,6 +48,27 @@ def test_topics_are_searched_and_internal_ones_are_folded_away(create_topic: Cre
     expect(search).to_be_focused()
 
 
+def test_enter_opens_the_topic_with_the_exact_name(create_topic: CreateTopic, open_page: Open) -> None:
+    create_topic("Bad.weather")
+    page = open_page("#/manage?topic=trades")
+    page.get_by_label("search topics").fill("weather")
+    page.keyboard.press("Enter")
+    expect(page.locator("#title h2")).to_have_text("weather")
+
+
+def test_durations_and_sizes_can_have_units(filled: NodeProcess, create_topic: CreateTopic, open_page: Open) -> None:
+    create_topic("managed")
+    page = open_page("#/manage?topic=managed")
+    for name, text, plain in (("retention.ms", "3d", "259200000"), ("retention.bytes", "1GiB", "1073741824")):
+        press(page, f"Change {name}")
+        page.get_by_role("dialog").get_by_label("value").fill(text)
+        page.keyboard.press("Enter")
+        expect(page.get_by_role("dialog")).to_contain_text(f"Set {name} to {plain}?")
+        submit(page, "Change setting")
+        expect(page.locator(f"tr:has([data-key='Change {name}'])")).to_contain_text(plain)
+        assert filled.get_json(TOPIC)["configs"][name] == plain
+
+
 def test_settings_are_changed_and_reset_and_a_loss_of_data_is_confirmed(
     filled: NodeProcess, create_topic: CreateTopic, open_page: Open
 ) -> None:

@@ -16,6 +16,12 @@ export function formatBytes(count) {
   return `${(count / 1000 ** step).toFixed(step && count / 1000 ** step < 100 ? 1 : 0)} ${UNITS[step]}`;
 }
 
+/** Convert a size such as "500MB" or "1GiB" to the nearest number of bytes. Return null for any other text. */
+export function tryParseBytes(text) {
+  const found = /^(\d+(?:\.\d+)?) ?([kmgtp])(i?)b$/.exec(text.toLowerCase());
+  return found && Math.round(Number(found[1]) * (found[3] ? 1024 : 1000) ** ("kmgtp".indexOf(found[2]) + 1));
+}
+
 /** Format a duration with its two largest units, such as "5 d 3 h", "24 s" or "120 ms". */
 export function formatDuration(ms) {
   if (ms < SECOND) return `${Math.round(ms)} ms`;

@@ -4,8 +4,9 @@ import { updateView } from "./url_state.js";
 import { LatestRequest, callApi } from "./api.js";
 import { confirmAction, showFormDialog } from "./confirm.js";
 import { make, render } from "./dom.js";
-import { formatBytes, formatDuration } from "./format.js";
+import { formatBytes, formatDuration, tryParseBytes } from "./format.js";
 import { choiceInput, dataTable, field, textInput } from "./forms.js";
+import { tryParseDuration } from "./time.js";
 
 const LONG_MAX = "9223372036854775807", RESTORE_NAMES = ["restoring", "restore.id"];
 
@@ -15,6 +16,10 @@ function explainValue(name, value) {
   if (!/^\d{4,}$/.test(value)) return "";
   return name.endsWith(".ms") ? formatDuration(Number(value)) : name.endsWith(".bytes") ? formatBytes(Number(value)) : "";
 }
+
+/** Convert a duration or size with a unit to the plain number that the node takes. Any other text is unchanged. */
+const toPlainValue = (name, text) => String((name.endsWith(".ms") ? tryParseDuration(text) : name.endsWith(".bytes") ? tryParseBytes(text) : null) ?? text);
+const describeUnits = (name) => (name.endsWith(".ms") ? "Enter milliseconds, or a duration such as 90s, 15m or 3d." : name.endsWith(".bytes") && "Enter bytes, or a size such as 500MB or 1GiB.");
 
 function formatValue(name, value) {
   const explained = explainValue(name, value);
@@ -47,13 +52,13 @@ async function save(path, name, value) {
 }
 
 async function change(path, { name, value, type, documentation, default: fallback }) {
-  const explained = make("span"), explain = () => { explained.textContent = explainValue(name, input.value.trim()); };
+  const read = () => toPlainValue(name, input.value.trim()), run = () => save(path, name, read());
+  const explained = make("span"), explain = () => { explained.textContent = read() === input.value.trim() ? explainValue(name, read()) : formatValue(name, read()); };
   const input = type === "boolean" ? choiceInput(["true", "false"]) : textInput({ oninput: explain });
   input.value = (type === "boolean" ? value?.toLowerCase() : value) ?? "";
   explain();
-  const read = () => input.value.trim(), run = () => save(path, name, read());
   const isSubmitted = await showFormDialog({ title: `Change ${name}`, action: "Save", run: () => describeLoss(name, read()) !== null || run() },
-    make("p", {}, documentation), field("value", input, explained), fallback !== null && make("p.quiet", {}, `The default is ${formatValue(name, fallback)}.`));
+    make("p", {}, documentation, " ", describeUnits(name)), field("value", input, explained), fallback !== null && make("p.quiet", {}, `The default is ${formatValue(name, fallback)}.`));
   const loss = isSubmitted && describeLoss(name, read());
   if (loss) await confirmAction({ title: `Set ${name} to ${read()}?`, text: [loss, name !== "view.enabled" && IRREVERSIBLE], action: "Change setting", run });
   updateView({});

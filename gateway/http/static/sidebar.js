@@ -25,7 +25,7 @@ let shown = null, isInternalOpen = false;
 const heading = make("h2"), lists = make("div.lists"), search = make("input", {
   type: "search", placeholder: "Search topics", "aria-label": "search topics", spellcheck: "false", autocomplete: "off", autocapitalize: "none",
   oninput: () => drawSidebar(...shown),
-  onkeydown: (event) => { if (event.key === "Enter") lists.querySelector(".list button")?.click(); },
+  onkeydown: (event) => { if (event.key === "Enter") listTopics(shown[0], shown[1].isStandalone).best?.pick(); },
 });
 
 function listTopics({ topics, topic }, isStandalone) {
@@ -39,7 +39,8 @@ function listTopics({ topics, topic }, isStandalone) {
   };
   const limit = (some) => some.filter((one, index) => index < TOPICS_SHOWN_MAX || one === topic).map(toItem);
   const items = limit(found.filter((one) => !isInternal(one))), internal = limit(found.filter(isInternal));
-  return { title: "Topics", items, internal, omitted: found.length - items.length - internal.length, empty: text ? (found.length ? "" : "No topic matches.") : "none yet" };
+  const exact = found.find((one) => one.name === search.value.trim()) ?? found.find((one) => one.name.toLowerCase() === text);
+  return { title: "Topics", items, internal, best: exact ? toItem(exact) : items[0] ?? internal[0], omitted: found.length - items.length - internal.length, empty: text ? (found.length ? "" : "No topic matches.") : "none yet" };
 }
 
 function renderList(title, id, items) {

@@ -11,6 +11,16 @@ function durationMs(number, unit) {
   return Number(scaled / scale);
 }
 
+/** Convert a duration such as "3d" to milliseconds. Return null for any other text. */
+export function tryParseDuration(text) {
+  const found = /^(\d+(?:\.\d+)?) ?(ms|s|m|h|d|w)$/.exec(text);
+  try {
+    return found && durationMs(found[1], found[2]);
+  } catch {
+    return null;
+  }
+}
+
 const STEPS = [
   1, 2, 5, 10, 20, 50, 100, 200, 500, SECOND, 2 * SECOND, 5 * SECOND, 10 * SECOND, 30 * SECOND, MINUTE, 2 * MINUTE,
   5 * MINUTE, 10 * MINUTE, 30 * MINUTE, HOUR, 2 * HOUR, 3 * HOUR, 6 * HOUR, 12 * HOUR, DAY, 2 * DAY, 7 * DAY, 14 * DAY,
