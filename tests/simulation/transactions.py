@@ -323,7 +323,7 @@ class CommittedConsumer(Consumer):
 
 async def try_fetch_offset(client: Client, group: str) -> int | None:
     """Return a group's committed offset, or None if the request fails or a transaction has one pending."""
-    request = OffsetFetchRequest(group, [OffsetFetchRequestTopic("t", partitions=[0])], require_stable=True)
+    request = OffsetFetchRequest(group, [OffsetFetchRequestTopic("t", [0])], require_stable=True)
     try:
         response = await client.call(await client.coordinator(group), "offset_fetch", request)
     except TransientError:
