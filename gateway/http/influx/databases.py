@@ -1,6 +1,6 @@
 """Finds or creates the topic that stores an InfluxDB database or bucket.
 
-Agents create databases without being told to, and Telegraf can take their names from a tag. `CREATE DATABASE` therefore
+Agents create databases automatically, and Telegraf can take their names from a tag. `CREATE DATABASE` therefore
 follows the same rules as a write to a missing topic: the `Create` ACL, `auto_create_topics` and a limit on the number.
 """
 
