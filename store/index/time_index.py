@@ -104,6 +104,13 @@ class IndexSnapshot:
         late = [iter((_project(run, attributes),)) for run in self._late_slices(span)]
         return merge((main, *late))
 
+    def stored_blocks(self, span: TimeRange) -> list[Block]:
+        """Return the leaves, tail and late runs whose time bounds overlap `span`, whole and without copying."""
+        first, end = self._leaves.overlapping_rows(span)
+        runs = [run for run in (self._tail, *self._late) if len(run)]
+        runs = [run for run in runs if run.timestamps[0] < span.end_ms and span.first_ms <= run.timestamps[-1]]
+        return [*self._leaves.blocks[first:end], *runs]
+
     def scan(
         self, span: TimeRange, first_offset: int, end_offset: int, attributes: Sequence[str] = ()
     ) -> Iterator[Block]:

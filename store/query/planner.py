@@ -14,7 +14,7 @@ from numpy.typing import NDArray
 from ..index.lateness import NOTHING_LATE, LatenessClassifier
 from ..index.time_index import OFFSET_MAX, IndexSnapshot
 from ..model.block_merge import take_rows
-from ..model.blocks import Block, BoolArray, Column, Int32Array
+from ..model.blocks import BLOCK_EVENTS, Block, BoolArray, Column, Int32Array
 from ..model.events import TimeRange
 from ..model.queries import Complete
 from ..model.schema import Schema
@@ -160,14 +160,14 @@ class ScanPlan:
             return
         self.counts.live += not source.is_historic
         is_final = complete is Complete.NOW or source.is_historic
-        for block in self._blocks(source, span, _required_columns(attributes, conditions), conditions, groups):
+        for block in self.read_blocks(source, span, required_columns(attributes, conditions), conditions, groups):
             if matching := self._filter_block(source, block, conditions, is_final=is_final):
                 yield matching
 
     def row_group(self, run: RunFile, group: int, attributes: Sequence[str], conditions: Conditions) -> Block | None:
         """Return the matching events of an entire row group as one block, or None if there are none."""
         self.counts.row_groups += 1
-        block = run.read_row_group(group, _required_columns(attributes, conditions), conditions)
+        block = run.read_row_group(group, required_columns(attributes, conditions), conditions)
         return self._filter_block(run, block, conditions, is_final=True) if len(block) else None
 
     def _filter_block(self, source: Source, block: Block, conditions: Conditions, *, is_final: bool) -> Block | None:
@@ -203,7 +203,7 @@ class ScanPlan:
             return source.sums(span, attributes)
         return source.summary(span, attributes)
 
-    def _blocks(
+    def read_blocks(
         self,
         source: Source,
         span: TimeRange,
@@ -211,6 +211,7 @@ class ScanPlan:
         conditions: Conditions,
         groups: Container[int] | None,
     ) -> Iterator[Block]:
+        """Yield a source's events in `span` in event order. The conditions prune blocks, but do not filter them."""
         if isinstance(source, StoredRun):
             if conditions and groups is None:
                 groups = source.candidate_groups(span, conditions)
@@ -224,12 +225,7 @@ class ScanPlan:
             return
         stored = [name for name in names if name not in {KEY, ROW_NUMBER}]
         for block in source.blocks(span, stored):
-            columns = dict(block.columns)
-            if KEY in names:
-                columns[KEY] = _keys(source, block.partitions, block.offsets)
-            if ROW_NUMBER in names:
-                columns[ROW_NUMBER] = Column(np.zeros(len(block), np.int64))
-            yield Block(block.timestamps, block.partitions, block.offsets, columns)
+            yield add_virtual_columns(source, block, names)
 
     def _is_ruled_out(self, source: Source, span: TimeRange, conditions: Conditions) -> bool:
         known = () if self.schema is None else self.schema.aggregates
@@ -261,7 +257,43 @@ def count_in(sources: Sequence[Source], span: TimeRange) -> int:
     )
 
 
-def _required_columns(attributes: Sequence[str], conditions: Conditions) -> list[str]:
+def time_slices(source: Source, span: TimeRange, *, descending: bool) -> Iterator[TimeRange]:
+    """Split a time range into slices with about BLOCK_EVENTS of a source's events each, where timestamps allow."""
+    left = intersect(span, source.span)
+    width = max(1, (source.span.end_ms - source.span.first_ms) * BLOCK_EVENTS // max(1, source.count))
+    while not left.is_empty:
+        first_ms, end_ms = left.first_ms, left.end_ms
+        cut_ms = max(first_ms, end_ms - width) if descending else min(end_ms, first_ms + width)
+        before, after = TimeRange(first_ms=first_ms, end_ms=cut_ms), TimeRange(first_ms=cut_ms, end_ms=end_ms)
+        part, rest = (after, before) if descending else (before, after)
+        event_count = count_in([source], part)
+        if event_count > 4 * BLOCK_EVENTS and width > 1:
+            width = max(1, width * BLOCK_EVENTS // event_count)
+            continue
+        if event_count:
+            yield part
+        if event_count < BLOCK_EVENTS // 2:
+            width *= 4
+        left = rest
+
+
+def has_virtual_columns(names: Sequence[str]) -> bool:
+    return KEY in names or ROW_NUMBER in names
+
+
+def add_virtual_columns(source: Source, block: Block, names: Sequence[str]) -> Block:
+    """Add `_key` and `_row`, if they are in `names`, to a block of a source that does not store them."""
+    if not has_virtual_columns(names):
+        return block
+    columns = dict(block.columns)
+    if KEY in names:
+        columns[KEY] = _keys(source, block.partitions, block.offsets)
+    if ROW_NUMBER in names:
+        columns[ROW_NUMBER] = Column(np.zeros(len(block), np.int64))
+    return Block(block.timestamps, block.partitions, block.offsets, columns)
+
+
+def required_columns(attributes: Sequence[str], conditions: Conditions) -> list[str]:
     """Return the columns that a scan must read for these attributes and conditions."""
     row_column = () if conditions.search is None else (ROW_NUMBER,)
     return list(dict.fromkeys([*attributes, *conditions.names, *row_column]))

@@ -177,6 +177,11 @@ class RunFile:
         """Return exactly the run's offsets, as rows of (row group, partition, first offset, end offset)."""
         return self._intervals
 
+    def group_extent(self, group: int) -> tuple[int, int, int]:
+        """Return a row group's first timestamp, last timestamp and number of events."""
+        known = self._footer.groups[group]
+        return known.first[0], known.last[0], known.row_count
+
     def plan(self, span: TimeRange) -> tuple[int, int]:
         """Count the row groups that are entirely and partly inside a time range, without reading any of them."""
         if _covers(span, self.span):
