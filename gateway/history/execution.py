@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from store.model.events import TIMESTAMP_MS_MIN, TimeRange
-from store.model.queries import Complete, Condition, EventsQuery
+from store.model.queries import AnyOf, Complete, EventsQuery, Filter
 from store.query.arrow_results import EventsStream
 from store.query.planner import ScanPlan, intersect
 from store.runs.predicate_pushdown import EVENT_KEY_COLUMNS, KEY
@@ -40,7 +40,7 @@ class EventSelection:
     """The time range and filters that select the input events of a history query."""
 
     span: TimeRange
-    conditions: Sequence[Condition] = ()
+    conditions: Sequence[Filter] = ()
     complete: Complete = Complete.NOW
     limit_count: int | None = None
     """The maximum number of result rows."""
@@ -166,8 +166,7 @@ class HistoryExecutor:
         query = EventsQuery(
             span=span,
             columns=[name for name in columns if name in available],
-            conditions=selection.conditions,
-            any_of=filters or (),
+            conditions=[*selection.conditions, AnyOf(filters)] if filters else selection.conditions,
             limit_count=limit,
             complete=selection.complete,
         )

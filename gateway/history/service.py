@@ -20,7 +20,7 @@ from sharding.errors import TimedOutError
 from store.decoding.schema_cache import sort_schema_ids
 from store.errors import DamagedPackError, DamagedRunError
 from store.model.fields import SUB_MILLISECOND_TIMESTAMPS
-from store.model.queries import Complete
+from store.model.queries import Complete, iter_conditions
 from store.model.schema import AttributeType, Schema
 
 from ..batched_result import BatchedResult
@@ -164,7 +164,8 @@ class _ResultStream(AsyncGenerator["pa.RecordBatch", None]):
 
 
 def list_used_columns(plan: QueryPlan, selection: EventSelection) -> set[str]:
-    return {*plan.reads, *(one.name for one in plan.previous), *(one.attribute for one in selection.conditions)}
+    filtered = (one.attribute for one in iter_conditions(selection.conditions))
+    return {*plan.reads, *(one.name for one in plan.previous), *filtered}
 
 
 def merge_attributes(schemas: Sequence[Schema | None]) -> Mapping[str, AttributeType]:

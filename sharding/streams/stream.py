@@ -9,7 +9,6 @@ from collections.abc import AsyncIterator, Callable, Collection, Iterator, Seque
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
-from itertools import chain as chained
 from typing import TYPE_CHECKING, TypeVar
 
 import numpy as np
@@ -23,7 +22,7 @@ from store.inspection.time_survey import TimeSurvey
 from store.inspection.topic_warnings import TopicWarning
 from store.limits.nonblocking import WouldWaitError, without_waiting
 from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN, TimeRange
-from store.model.queries import RECORD_COLUMNS, AggregateQuery, Complete, EventsQuery
+from store.model.queries import RECORD_COLUMNS, AggregateQuery, Complete, EventsQuery, iter_conditions
 from store.model.schema import Schema
 from store.model.sources import Source
 from store.model.ticks import Tick
@@ -112,8 +111,11 @@ class TopicStream:
     async def events(
         self, query: EventsQuery, *, after: str | None = None, consistency: Consistency = LINEARIZABLE
     ) -> EventsResult:
-        conditions = [*query.conditions, *chained.from_iterable(query.any_of)]
-        named = [*(query.columns or ()), *query.newest_by, *(one.attribute for one in conditions)]
+        named = [
+            *(query.columns or ()),
+            *query.newest_by,
+            *(one.attribute for one in iter_conditions(query.conditions)),
+        ]
         finality = _choose_finality(query.complete, None if query.columns is None else named)
         found = await self._take_snapshot(query.span, consistency, after, finality)
         stream = await self._run_in_thread(lambda: EventsStream(found.view.reading, query))
@@ -143,7 +145,8 @@ class TopicStream:
     async def aggregate(
         self, query: AggregateQuery, *, after: str | None = None, consistency: Consistency = LINEARIZABLE
     ) -> AggregateResult:
-        named = [*query.by, *(one.attribute for one in (*query.measures, *query.conditions) if one.attribute)]
+        used = (*query.measures, *iter_conditions(query.conditions))
+        named = [*query.by, *(one.attribute for one in used if one.attribute)]
         found = await self._take_snapshot(query.span, consistency, after, _choose_finality(query.complete, named))
         try:
             with without_waiting():

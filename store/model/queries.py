@@ -1,9 +1,10 @@
 """Event queries and aggregate queries as values. All time ranges are half-open: [first_ms, end_ms)."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from datetime import tzinfo
 from enum import StrEnum
+from typing import TypeAlias
 
 from .events import ALL_TIME, TimeRange
 
@@ -46,13 +47,40 @@ class Fill(StrEnum):
     ZERO = "0"
 
 
+Constant: TypeAlias = str | int | float | bool | None
+
+
 @dataclass(frozen=True, slots=True)
 class Condition:
-    """A filter `attribute operator value`, with one of = != < <= > >=. It may also name `_key` or `_partition`."""
+    """A filter `attribute operator value`, with one of = != < <= > >=. It may also name `_key` or `_partition`.
+
+    The operators `in` and `not in` take a non-empty tuple. `a in (x, y)` means `a = x or a = y`, and `a not in (x, y)`
+    means `a != x and a != y`.
+    """
 
     attribute: str
     operator: str
-    value: str | int | float | bool | None
+    value: Constant | tuple[Constant, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class AnyOf:
+    """A disjunction: an event must pass all filters of at least one alternative. Without alternatives, none passes."""
+
+    alternatives: Sequence[Sequence["Condition | AnyOf"]]
+
+
+Filter: TypeAlias = Condition | AnyOf
+
+
+def iter_conditions(filters: Iterable[Filter]) -> Iterator[Condition]:
+    """Yield the conditions of the filters at every depth, from left to right."""
+    for one in filters:
+        if isinstance(one, AnyOf):
+            for alternative in one.alternatives:
+                yield from iter_conditions(alternative)
+        else:
+            yield one
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,15 +101,13 @@ class Measure:
 class EventsQuery:
     """A query for individual events. None means all columns for `columns`, and no limit for `limit_count`.
 
-    `cursor` is an opaque position from an earlier result. An event must meet all `conditions` and, if `any_of` is not
-    empty, all conditions of at least one of its entries. `newest_by` keeps only the newest event for each combination
-    of values in those columns, and requires the order `-time`.
+    `cursor` is an opaque position from an earlier result. An event must meet all `conditions`. `newest_by` keeps only
+    the newest event for each combination of values in those columns, and requires the order `-time`.
     """
 
     span: TimeRange = ALL_TIME
     columns: Sequence[str] | None = None
-    conditions: Sequence[Condition] = ()
-    any_of: Sequence[Sequence[Condition]] = ()
+    conditions: Sequence[Filter] = ()
     order: Order = Order.TIME
     limit_count: int | None = None
     cursor: str | None = None
@@ -104,6 +130,6 @@ class AggregateQuery:
     origin_ms: int = 0
     zone: tzinfo | None = None
     by: Sequence[str] = ()
-    conditions: Sequence[Condition] = ()
+    conditions: Sequence[Filter] = ()
     fill: Fill = Fill.NONE
     complete: Complete = Complete.NOW

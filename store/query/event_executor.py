@@ -112,7 +112,7 @@ def result_column_names(scan_plan: ScanPlan, query: EventsQuery) -> list[str]:
 
 def scan_events(scan_plan: ScanPlan, query: EventsQuery) -> Iterator[EventRows]:
     """Return an iterator over a query's events, in blocks of any size. Raises InvalidQueryError immediately."""
-    conditions = Conditions(query.conditions, scan_plan.schema, query.any_of)
+    conditions = Conditions(query.conditions, scan_plan.schema)
     own = {*EVENT_COLUMNS, UNSETTLED, LATE}
     attributes = [name for name in result_column_names(scan_plan, query) if name not in own]
     for name in attributes:

@@ -178,7 +178,7 @@ class ScanPlan:
             settled = self.is_emitted(block)
             mask = settled if mask is None else mask & settled
         if mask is not None and conditions.uses_lateness:
-            mask &= conditions.evaluate_late(self.is_late(source, block))
+            mask &= conditions.evaluate_late(block, self.is_late(source, block))
         if mask is not None and conditions.search is not None:
             rows = np.flatnonzero(mask)
             mask[rows] = _search_text(source, block, rows, conditions.search)

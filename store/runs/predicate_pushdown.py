@@ -18,11 +18,12 @@ from numpy.typing import NDArray
 
 from ..errors import InvalidQueryError
 from ..model.blocks import Block, BoolArray, Column
+from ..model.events import TimeRange
 from ..model.fields import TimeUnit
-from ..model.queries import Condition
+from ..model.queries import AnyOf, Condition, Filter
 from ..model.schema import JSON_ADVICE, AttributeType, Schema
 from ..model.sources import Source, get_lateness
-from ..model.summaries import Summary, Value
+from ..model.summaries import AttributeSummary, Summary, Value
 from ..model.timestamps import parse_timestamp
 from .text_search import TextSearch
 
@@ -82,38 +83,74 @@ class _Predicate:
     found: _CodeCache = field(default_factory=_CodeCache, compare=False)
 
 
+@dataclass(frozen=True, slots=True)
+class _Disjunction:
+    alternatives: Sequence[Sequence["_Predicate | _Disjunction"]]
+
+
+_Term = _Predicate | _Disjunction
+
+
+def _compile_term(one: Filter, schema: Schema | None) -> _Term:
+    if isinstance(one, AnyOf):
+        return _Disjunction([[_compile_term(part, schema) for part in parts] for parts in one.alternatives])
+    if isinstance(one.value, tuple):
+        sign = "=" if one.operator == "in" else "!="
+        tests = [_compile(Condition(one.attribute, sign, value), schema) for value in one.value]
+        return _Disjunction([[test] for test in tests] if sign == "=" else [tests])
+    return _compile(one, schema)
+
+
+def _names(terms: Sequence[_Term]) -> list[str]:
+    found: list[str] = []
+    for term in terms:
+        found += [term.name] if isinstance(term, _Predicate) else [n for one in term.alternatives for n in _names(one)]
+    return found
+
+
+def _evaluate(terms: Sequence[_Term], block: Block) -> BoolArray:
+    mask = np.ones(len(block), np.bool_)
+    for term in terms:
+        if isinstance(term, _Predicate):
+            mask &= _mask(term, _column(block, term.name))
+        else:
+            mask &= np.logical_or.reduce([_evaluate(one, block) for one in term.alternatives])
+    return mask
+
+
+def _all_may_match(terms: Sequence[_Term], summary: Summary) -> bool:
+    return all(
+        _may_match(term, summary)
+        if isinstance(term, _Predicate)
+        else any(_all_may_match(one, summary) for one in term.alternatives)
+        for term in terms
+    )
+
+
 class Conditions:
-    """The compiled filter of a query. An event must meet every condition, and one of `alternatives` if any exist."""
+    """The compiled filter of a query. An event must meet every condition."""
 
-    __slots__ = ("_lateness", "_tests", "alternatives", "search", "texts")
+    __slots__ = ("_lateness", "_tests", "names", "search", "texts")
 
-    def __init__(
-        self, conditions: Sequence[Condition], schema: Schema | None, any_of: Sequence[Sequence[Condition]] = ()
-    ) -> None:
+    def __init__(self, conditions: Sequence[Filter], schema: Schema | None) -> None:
         """Validate and compile conditions. Raises InvalidQueryError.
 
         A `_text` condition becomes `search`, which is evaluated last because it needs the full records.
         """
-        self.alternatives = [Conditions(one, schema) for one in any_of]
-        searches = [str(one.value) for one in conditions if one.attribute == TEXT]
-        self.search = TextSearch(searches[0]) if searches else None
-        tests = [_compile(condition, schema) for condition in conditions if condition.attribute != TEXT]
-        self._tests = [test for test in tests if test.name != LATE]
-        self._lateness = [test for test in tests if test.name == LATE]
+        searches = [one for one in conditions if isinstance(one, Condition) and one.attribute == TEXT]
+        self.search = TextSearch(str(searches[0].value)) if searches else None
+        tests = [_compile_term(one, schema) for one in conditions if one not in searches]
+        self._tests = [test for test in tests if LATE not in _names([test])]
+        self._lateness = [test for test in tests if LATE in _names([test])]
+        self.names = [name for name in dict.fromkeys(_names(tests)) if name not in {*EVENT_KEY_COLUMNS, LATE}]
         self.texts = [name for name in self.names if name != KEY and column_type(name, schema).is_text]
 
     def __bool__(self) -> bool:
-        return bool(self._tests or self._lateness or self.alternatives) or self.search is not None
+        return bool(self._tests or self._lateness) or self.search is not None
 
     @property
     def uses_lateness(self) -> bool:
         return bool(self._lateness)
-
-    @property
-    def names(self) -> list[str]:
-        """The columns that `evaluate` needs besides timestamps, partitions and offsets."""
-        own = [test.name for test in self._tests if test.name not in EVENT_KEY_COLUMNS]
-        return list(dict.fromkeys([*own, *(name for one in self.alternatives for name in one.names)]))
 
     @property
     def equalities(self) -> list[tuple[str, Value]]:
@@ -121,7 +158,10 @@ class Conditions:
         return [
             (test.name, test.value)
             for test in self._tests
-            if test.operator == "=" and test.value is not None and test.name not in EVENT_KEY_COLUMNS
+            if isinstance(test, _Predicate)
+            and test.operator == "="
+            and test.value is not None
+            and test.name not in EVENT_KEY_COLUMNS
         ]
 
     def without(self, names: Container[str]) -> "Conditions":
@@ -129,35 +169,33 @@ class Conditions:
         left = Conditions((), None)
         left.search = self.search
         left._lateness = self._lateness
-        left._tests = [test for test in self._tests if test.name not in names]
+        left._tests = [test for test in self._tests if not any(name in names for name in _names([test]))]
+        left.names = [name for name in self.names if name not in names]
         left.texts = [name for name in self.texts if name not in names]
-        left.alternatives = [one.without(names) for one in self.alternatives]
         return left
 
     def evaluate(self, block: Block) -> BoolArray:
-        mask = np.ones(len(block), np.bool_)
-        for test in self._tests:
-            mask &= _mask(test, _column(block, test.name))
-        if self.alternatives:
-            mask &= np.logical_or.reduce([one.evaluate(block) for one in self.alternatives])
-        return mask
+        return _evaluate(self._tests, block)
 
-    def evaluate_late(self, is_late: BoolArray) -> BoolArray:
-        """Evaluate the conditions on `_late`, which `evaluate` skips, for a mask of late events."""
-        mask = np.ones(len(is_late), np.bool_)
-        for test in self._lateness:
-            mask &= _mask(test, Column(is_late))
-        return mask
+    def masks(self, blocks: Sequence[Block], span: TimeRange) -> list[BoolArray | None]:
+        """Return a mask for each block, or None if all its rows in `span` match. Other rows are unspecified."""
+        return [self.evaluate(block) if self._tests else None for block in blocks]
+
+    def evaluate_late(self, block: Block, is_late: BoolArray) -> BoolArray:
+        """Evaluate the conditions that involve `_late`, which `evaluate` and `masks` skip."""
+        columns = {**block.columns, LATE: Column(is_late)}
+        return _evaluate(self._lateness, Block(block.timestamps, block.partitions, block.offsets, columns))
 
     def excludes(self, source: Source) -> bool:
         """Return whether the `_late` conditions exclude a source whose events are all late or all on time."""
         is_late = get_lateness(source) if self._lateness else None
-        return is_late is not None and not self.evaluate_late(np.array([is_late])).all()
+        if is_late is None:
+            return False
+        return not _all_may_match(self._lateness, Summary(1, {LATE: AttributeSummary(1, min=is_late, max=is_late)}))
 
     def may_match(self, summary: Summary) -> bool:
         """Return False if a summary's counts and bounds prove that none of its events can match."""
-        is_any = not self.alternatives or any(one.may_match(summary) for one in self.alternatives)
-        return is_any and all(_may_match(test, summary) for test in self._tests)
+        return _all_may_match(self._tests, summary)
 
 
 def column_type(name: str, schema: Schema | None) -> AttributeType:

@@ -87,10 +87,6 @@ class RowGroupPruner:
                 probes = make_probes(value * US_PER_MS if name in self._in_microseconds else value)
                 with self._open() as file:
                     remaining = [group for group in remaining if _may_contain(file, filters[group], probes)]
-        if conditions.alternatives:
-            remaining = sorted(
-                {one for any_of in conditions.alternatives for one in self.prune(remaining, summaries, any_of)}
-            )
         return remaining
 
     def _string_statistics(self, name: str) -> Sequence[AttributeSummary | None]:

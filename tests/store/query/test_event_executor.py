@@ -18,6 +18,7 @@ from store.jobs.seal_job import run as run_job
 from store.model.events import ALL_TIME, Record, TimeRange
 from store.model.queries import (
     AggregateQuery,
+    AnyOf,
     Complete,
     Condition,
     EventsQuery,
@@ -298,7 +299,7 @@ def test_any_of_requires_all_conditions_of_one_alternative(world, asked, any_of)
         sides = (all(matches(event, condition) for condition in side) for side in any_of)
         return all(matches(event, condition) for condition in asked) and any(sides)
 
-    query = EventsQuery(conditions=asked, any_of=any_of, columns=list(SORT_COLUMNS))
+    query = EventsQuery(conditions=[*asked, AnyOf(any_of)], columns=list(SORT_COLUMNS))
     found = to_rows(events_table(world.scan_plan(), query))
     assert [tuple(row.values()) for row in found] == [event.sort_key for event in world.events if is_match(event)]
 
