@@ -44,7 +44,7 @@ from .file_removal import FileRemover
 from .historic_splits import HistoricSplit, split_folder
 from .retention import HistoryBounds, SealedSplit
 from .sealer import Sealer, SealingSettings
-from .transfer import RunReplicator
+from .transfer import RUN_NAME, RunReplicator
 
 CHECK_S: Final = 60.0
 RUN_BYTES_MAX: Final = 1 << 30
@@ -90,6 +90,8 @@ class RunMerger:
         self._backoffs: dict[bytes, _Backoff] = {}
         # The scratch folders of the merges that are running.
         self.scratch_folders: set[Path] = set()
+        # The time in the file names of the last merge.
+        self._attempt_ms = 0
 
     async def run(self) -> None:
         """Check for due merges periodically until cancelled."""
@@ -279,8 +281,10 @@ class RunMerger:
 
     def _make_job(self, inputs: Sequence[SplitManifest]) -> RunMergeJob:
         folders = [str(split_folder(self._topics_folder, one.topic_id, one.number)) for one in inputs]
+        # The clock may stand still or step back. A run with the name of its input would be deleted along with it.
+        self._attempt_ms = max(self._node.now_ms(), self._attempt_ms + 1, _find_last_attempt(inputs) // NODES_MAX + 1)
         # This number is unique to this node, and higher than the Raft terms in the names of newly sealed runs.
-        attempt = self._node.now_ms() * NODES_MAX + self._node.node_id % NODES_MAX
+        attempt = self._attempt_ms * NODES_MAX + self._node.node_id % NODES_MAX
         return RunMergeJob(
             inputs=list(inputs),
             folders=folders,
@@ -303,6 +307,12 @@ class RunMerger:
         if (peers := self._node.peers) is None:
             return True
         return {*self._topics.list_replicas(topic)} <= {self._node.node_id, *map(int, peers.live_nodes())}
+
+
+def _find_last_attempt(manifests: Sequence[SplitManifest]) -> int:
+    """Return the highest attempt number in the names of the splits' runs, or 0."""
+    names = (RUN_NAME.fullmatch(run.name) for manifest in manifests for run in manifest.runs)
+    return max((int(name[2].removeprefix("-")) for name in names if name and name[2]), default=0)
 
 
 def _find_newest_outdated(splits: Sequence[HistoricSplit], schema: Schema) -> SplitManifest | None:

@@ -268,3 +268,22 @@ async def test_runs_keep_milliseconds_until_all_nodes_can_read_microseconds(
         await node.settle(topic)
         await check_views(node, topic, workload)
         assert await query_events(node, topic, EventsQuery()) == sorted(workload.events)
+
+
+async def test_rewrites_get_new_names_although_the_clock_stands_still(tmp_path: Path) -> None:
+    """A rewrite with the name of its input would replace that file, and then be deleted along with the input."""
+    clock, workload, seen = FakeClock(), Workload(5), set()
+    for is_first_start in (True, False):
+        async with time_node(tmp_path, clock) as node:
+            if is_first_start:
+                await append_and_seal(node, await node.create(**CONFIGS), workload, 1)
+            await node.settle(topic := node.node.topics.get("t"))
+            await node.until(lambda: node.services.sealer.has_removed_leftovers)
+            for _ in range(2):
+                seen |= (before := published_files(node))
+                runs = {(0, name.removeprefix("0/")) for name in before}
+                await node.services.run_merges.erase(topic.topic_id.bytes, runs)
+                await node.services.removals.remove_unused()
+                assert not published_files(node) & seen
+                assert files(tmp_path, topic) >= published_files(node)
+                assert await query_events(node, topic, EventsQuery()) == sorted(workload.events)
