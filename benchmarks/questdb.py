@@ -1,0 +1,74 @@
+"""A real QuestDB server on loopback, as the baseline of query benchmarks.
+
+`tests/programs/install_questdb.sh` fetches the jar. The server has its default settings, except that it syncs each
+commit to disk, as Timesplit does, and opens no port besides HTTP.
+"""
+
+import os
+import subprocess
+import time
+import urllib.request
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, Self
+
+from tests.support.ports import free_ports
+
+VERSION: Final = "9.3.4"
+READY_DEADLINE_S: Final = 120.0
+STOP_DEADLINE_S: Final = 30.0
+
+
+def find_jar() -> Path:
+    cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
+    jar = cache / "timesplit" / "questdb" / f"questdb-{VERSION}.jar"
+    if not jar.exists():
+        raise FileNotFoundError(f"{jar} does not exist. Run tests/programs/install_questdb.sh.")
+    return jar
+
+
+class QuestDb:
+    """One server with its data and its log in `folder`."""
+
+    def __init__(self, folder: Path) -> None:
+        self.http = f"127.0.0.1:{free_ports(1)[0]}"
+        self._folder = folder
+
+    def __enter__(self) -> Self:
+        settings = {
+            "HTTP_BIND_TO": self.http,
+            "CAIRO_COMMIT_MODE": "sync",
+            **{f"{name}_ENABLED": "false" for name in ("HTTP_MIN", "PG", "LINE_TCP", "LINE_UDP", "TELEMETRY")},
+        }
+        environment = os.environ | {f"QDB_{name}": value for name, value in settings.items()}
+        command = ["java", "-XX:+UseParallelGC", "-Xmx2g", "-p", str(find_jar())]
+        command += ["-m", "io.questdb/io.questdb.ServerMain", "-d", str(self._folder)]
+        self._folder.mkdir(parents=True)
+        with (self._folder / "output.log").open("wb") as log:
+            self._process = subprocess.Popen(command, stdout=log, stderr=log, env=environment)
+        try:
+            self._wait_until_ready()
+        except BaseException:  # This includes interrupts, since nothing else would stop the server.
+            self.__exit__()
+            raise
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._process.terminate()
+        try:
+            self._process.wait(STOP_DEADLINE_S)
+        except subprocess.TimeoutExpired:
+            self._process.kill()
+            self._process.wait()
+
+    @property
+    def pid(self) -> int:
+        return self._process.pid
+
+    def _wait_until_ready(self) -> None:
+        end = time.monotonic() + READY_DEADLINE_S
+        while time.monotonic() < end and self._process.poll() is None:
+            with suppress(OSError), urllib.request.urlopen(f"http://{self.http}/exec?query=select+1", timeout=5):
+                return
+            time.sleep(0.2)
+        raise RuntimeError(f"QuestDB did not start: {(self._folder / 'output.log').read_text()[-2000:]}")
