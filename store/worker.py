@@ -1,8 +1,15 @@
-"""Worker process that runs one long job: `python -m store.worker JOB [PARENT [NICE]]`.
+"""Worker process for long jobs: `python -m store.worker serve|JOB [PARENT [NICE]]`.
 
-It reads the job from stdin and writes a `JobResult` to stdout. A separate process keeps decoding, sorting and Parquet
-encoding off the node's event loop and out of its memory. Exit codes: 0 done, 1 the job failed (the result has the
-error), 2 the job could not be decoded, 3 the parent has exited.
+A separate process keeps decoding, sorting and Parquet encoding off the node's event loop and out of its memory.
+
+With `serve`, the worker runs one job after another, because its imports cost as much as sealing 200,000 events. It
+reads two frames for each job from stdin, the job's class name and the job. It writes two frames to stdout, a
+`JobResult` and either READY or RETIRED. It retires, and exits, after a failed job or if its memory has grown. A job
+owns all its files and caches, so nothing of it remains for the next one.
+
+With the class name of a job, the worker reads that one job from stdin and writes a `JobResult` to stdout, both without
+frames. Exit codes: 0 done, 1 the job failed (the result has the error), 2 the job could not be decoded, 3 the parent
+has exited.
 
 The worker runs at a lower priority than the node and dies with it; the restarted node repeats the job into the same
 files. Importing a job's modules takes a second on a busy machine, so it happens only after both are set up.
@@ -10,17 +17,21 @@ files. Importing a job's modules takes a second on a busy machine, so it happens
 
 from __future__ import annotations
 
+import gc
 import os
+import signal
 import sys
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from oscompat.memory import anonymous_bytes, can_measure_memory
 from oscompat.processes import exit_with_parent
 
 from .errors import JobError
-from .jobs.base import JobResult
+from .jobs.base import JobResult, read_frame, write_frames
+from .limits.heap import trim_heap
 from .limits.open_files import raise_open_files_limit
 
 if TYPE_CHECKING:
@@ -28,23 +39,72 @@ if TYPE_CHECKING:
 
 NICE: Final = 5
 DONE, FAILED, NO_JOB, ORPHAN = 0, 1, 2, 3
+SERVE: Final = "serve"
+READY, RETIRED = b"ready", b"retired"
+IDLE_BYTES_MAX: Final = 192 << 20
+"""The most memory that a worker may keep between jobs. Its modules take about 50 MiB."""
 
 
 def main(name: str, parent: int | None = None, nice: int = NICE) -> int:
-    """Run the job from stdin and return the exit code. The process is killed when the process `parent` exits."""
+    """Run the jobs from stdin and return the exit code. The process is killed when the process `parent` exits."""
     if parent is not None and not exit_with_parent(parent):
         return ORPHAN
     os.nice(nice)
     raise_open_files_limit()
-    data = sys.stdin.buffer.read()
+    # No job uses linear algebra, and OpenBLAS would start a spinning thread for each core when numpy is imported.
+    os.environ["OPENBLAS_NUM_THREADS"] = "1"
+    sys.meta_path.insert(0, _PandasBlocker())
+    if name == SERVE:
+        return _serve()
+    result, exit_code = _run_job(name, sys.stdin.buffer.read())
+    sys.stdout.buffer.write(msgspec.msgpack.encode(result))
+    sys.stdout.buffer.flush()
+    return exit_code
+
+
+class _PandasBlocker:
+    """An import hook that hides pandas. pyarrow imports it if it is installed, which doubles the start-up time."""
+
+    def find_spec(self, fullname: str, path: object = None, target: object = None) -> None:
+        del path, target
+        if fullname == "pandas":
+            raise ModuleNotFoundError("Job workers do not use pandas.", name=fullname)
+
+
+def _serve() -> int:
+    # Ctrl-C in a terminal reaches the whole process group, but the node decides when its workers end.
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
+    # Anything that a library prints goes to stderr, where it cannot be mistaken for a frame.
+    with os.fdopen(os.dup(sys.stdout.fileno()), "wb") as results:
+        os.dup2(sys.stderr.fileno(), sys.stdout.fileno())
+        while True:
+            try:
+                result, exit_code = _run_job(read_frame(sys.stdin.buffer).decode(), read_frame(sys.stdin.buffer))
+            except EOFError:
+                return ORPHAN
+            is_ready = exit_code == DONE and _release_memory()
+            write_frames(results, msgspec.msgpack.encode(result), READY if is_ready else RETIRED)
+            if not is_ready:
+                return exit_code
+
+
+def _release_memory() -> bool:
+    """Free the finished job's objects, which closes its files. Return whether the remaining memory is within bounds."""
+    gc.collect()
+    trim_heap()
+    return can_measure_memory() and anonymous_bytes() <= IDLE_BYTES_MAX
+
+
+def _run_job(name: str, data: bytes) -> tuple[JobResult, int]:
+    """Run a job, and return its result and the exit code that stands for it."""
     try:
         work = _load_job(name, data)
     except JobError as error:
-        return _write_result(JobResult(None, str(error)), NO_JOB)
+        return JobResult(None, str(error)), NO_JOB
     try:
-        return _write_result(JobResult(msgspec.msgpack.encode(work())), DONE)
+        return JobResult(msgspec.msgpack.encode(work())), DONE
     except Exception as error:  # noqa: BLE001 - top level of the process: every failure is reported in the result
-        return _write_result(JobResult(None, f"{type(error).__name__}: {error}"), FAILED)
+        return JobResult(None, f"{type(error).__name__}: {error}"), FAILED
 
 
 def _load_job(name: str, data: bytes) -> Callable[[], object]:
@@ -68,12 +128,6 @@ def _load_job(name: str, data: bytes) -> Callable[[], object]:
             return partial(search_job.run, search_job.SearchJob.unpack(data))
         case _:
             raise JobError(f"Unknown job type {name!r}.")
-
-
-def _write_result(result: JobResult, exit_code: int) -> int:
-    sys.stdout.buffer.write(msgspec.msgpack.encode(result))
-    sys.stdout.buffer.flush()
-    return exit_code
 
 
 if __name__ == "__main__":

@@ -1,6 +1,7 @@
 """The messages that a node exchanges with a worker process (`store.worker`): a job and its result."""
 
-from typing import Final, Self, TypeVar
+import struct
+from typing import IO, Final, Self, TypeVar
 
 import msgspec
 
@@ -9,6 +10,7 @@ from ..errors import JobError
 FORMAT: Final = 1
 # The suffix of a directory with hard links to a job's input files.
 INPUT_SUFFIX: Final = ".input"
+_LENGTH: Final = struct.Struct("!Q")
 
 Result = TypeVar("Result")
 
@@ -55,3 +57,23 @@ class JobResult(msgspec.Struct, array_like=True, frozen=True):
             return msgspec.msgpack.decode(outcome.result, type=kind)
         except msgspec.DecodeError as error:
             raise JobError(f"The worker process returned an unexpected result: {error}") from error
+
+
+def write_frames(pipe: IO[bytes], *frames: bytes) -> None:
+    """Write each frame after its length, and flush the pipe. Raises OSError."""
+    for frame in frames:
+        pipe.write(_LENGTH.pack(len(frame)))
+        pipe.write(frame)
+    pipe.flush()
+
+
+def read_frame(pipe: IO[bytes]) -> bytes:
+    """Read one frame of `write_frames`. Raises EOFError if the pipe ends before the frame does, or OSError."""
+    (length,) = _LENGTH.unpack(_read_exactly(pipe, _LENGTH.size))
+    return _read_exactly(pipe, length)
+
+
+def _read_exactly(pipe: IO[bytes], length: int) -> bytes:
+    if len(data := pipe.read(length)) < length:
+        raise EOFError
+    return data

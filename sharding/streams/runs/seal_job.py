@@ -174,7 +174,7 @@ def _to_slice(frame: FrameLocation, path: str) -> LogSlice:
 
 
 async def merge_in_process(job: MergeJob, timeout_ms: int) -> SplitManifest:
-    """Run a merge job in its own process, which is killed on timeout or cancellation.
+    """Run a merge job in a worker process, which is killed on timeout or cancellation.
 
     Raises: JobError, TimeoutError, OSError.
     """

@@ -8,7 +8,8 @@ import anyio.lowlevel
 import numpy as np
 import pytest
 
-from sharding.streams.heap_trim import HeapTrimmer, trim_heap
+from sharding.streams.heap_trim import HeapTrimmer
+from store.limits.heap import trim_heap
 from tests.support.good_client import anonymous_bytes
 from tests.support.polling import until_true
 
