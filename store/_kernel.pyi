@@ -73,6 +73,13 @@ def join(data: Buffer, starts: Int64Array, ends: Int64Array, /) -> bytes: ...
 # Copy each byte range data[start:end] into a list, with None for a null (start -1).
 def split(data: Buffer, starts: Int64Array, ends: Int64Array, /) -> list[bytes | None]: ...
 
+# Format rows in a `RowStyle`. `gateway.http.text_rows` describes the columns. Return None if the text would exceed
+# `bytes_max`, or the numbers of the columns that have a value which only Python formats. The GIL is released if
+# `bytes_max` is above 1 MiB.
+def format_rows(
+    columns: tuple[tuple[object, ...], ...], row_count: int, style: int, bytes_max: int, /
+) -> bytes | list[int] | None: ...
+
 # Find up to `count_max` entries of line protocol. Return the columns of `store.decoding.line_protocol.Entries` as rows
 # of int64, the position after them, and the number of line breaks up to there.
 def find_points(

@@ -25,8 +25,9 @@ from .content_negotiation import find_preferred_type
 from .follow_feeds import ChangedWindowFeed, EventFeed, FeedPage, FinalWindowFeed, FollowCursor, FollowFeed
 from .metrics import HttpMetrics
 from .problems import HttpError
+from .python_rows import RowStyle
 from .request_access import get_request_access
-from .result_formats import Encoder, encode_jsonl, result_headers
+from .result_formats import Encoder, encode_text, result_headers
 from .streaming_response import ResponseResources, StreamedResponse, head_response
 
 HEARTBEAT_S: Final = 15.0
@@ -156,7 +157,7 @@ class FollowResponder:
             ticket.close()
 
     async def _encode_page(self, page: FeedPage, *, is_event_stream: bool) -> bytes:
-        lines = b"".join([await self._encoder(lambda batch=batch: encode_jsonl(batch)) for batch in page.batches])
+        lines = b"".join([await encode_text(batch, RowStyle.JSON_LINES, self._encoder) for batch in page.batches])
         if not is_event_stream or not lines:
             return lines
         *rows, last = lines.splitlines()

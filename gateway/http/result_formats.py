@@ -1,19 +1,14 @@
 """Encodes query results as JSON lines, JSON, CSV, Arrow IPC or Parquet, streaming them batch by batch.
 
-In JSON, integers are exact, bytes are strings if they are UTF-8 and {"base64": …} otherwise, event times are epoch
-milliseconds, and NaN and infinity are null. Encoding a batch is CPU-bound, so it runs in a worker thread.
+Encoding is CPU-bound, so only small batches are encoded on the event loop, and the others in a worker thread.
 """
 # pyarrow carries partial types:
 # pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
 
-import base64
 import io
 import json
-import re
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from datetime import date, datetime, time
-from decimal import Decimal
 from enum import StrEnum
 from functools import partial
 from typing import IO, TYPE_CHECKING, Protocol, TypeVar, cast
@@ -28,29 +23,20 @@ from sharding.api.streams import ResultMetadata
 from store.inspection.fix_commands import topics_command
 from store.inspection.topic_warnings import TopicWarning, warnings_metadata
 
-from ..files.records import BASE64_OBJECT
 from .content_negotiation import find_preferred_type
-from .out_of_range_times import column_to_list
 from .problems import HttpError
+from .python_rows import RowStyle, format_csv
+from .text_rows import format_rows, try_format_rows_quickly
 
 if TYPE_CHECKING:
     import pyarrow as pa
 
 T = TypeVar("T")
-# This column flags events that are not final. It is true or null, and JSON omits it when it is null.
-UNSETTLED_COLUMN = "_unsettled"
 # Batches up to this size are copied on the event loop, which takes about a millisecond.
 COPIED_BYTES_MAX = 4 << 20
 # Proxies commonly allow 4 KiB for all headers of a response.
 WARNINGS_HEADER_BYTES_MAX = 3_000
-# Types that orjson serializes without conversion.
-_NATIVE_TYPES = frozenset((bool, int, float, str, date, datetime, time))
-_NEEDS_QUOTES = re.compile(r'[",\r\n]|^\s|\s$')
 FORMULAS = ("keep", "escape")
-# What makes a spreadsheet evaluate a cell (CWE-1236), including the full-width signs of East Asian locales.
-_FORMULA = re.compile(r"[\t\r\n]|\s*[=+\-@\uff1d\uff0b\uff0d\uff20]")
-# In many locales, spreadsheets split cells at semicolons or tabs, so a formula can also begin inside a value.
-_INNER_FORMULA = re.compile(rb'([;\t])(?=[ "]*+[=+\-@])')
 
 
 class ResultFormat(StrEnum):
@@ -182,12 +168,12 @@ async def encode(
     match form:
         case ResultFormat.JSONL:
             async for batch in rows.batches:
-                yield await encoder(lambda batch=batch: encode_jsonl(batch))
+                yield await encode_text(batch, RowStyle.JSON_LINES, encoder)
         case ResultFormat.CSV:
-            write = _spreadsheet_csv if escapes_formulas else csv_text
-            yield write([rows.schema.names])
+            style = RowStyle.SPREADSHEET_CSV if escapes_formulas else RowStyle.CSV
+            yield format_csv([rows.schema.names], style)
             async for batch in rows.batches:
-                yield await encoder(lambda batch=batch: write(_to_rows(batch, _to_csv_value)))
+                yield await encode_text(batch, style, encoder)
         case ResultFormat.JSON:
             async for chunk in _encode_json(rows, encoder):
                 yield chunk
@@ -199,116 +185,22 @@ async def encode(
                 yield chunk
 
 
+async def encode_text(batch: "pa.RecordBatch", style: RowStyle, encoder: Encoder) -> bytes:
+    """Encode a batch as JSON or CSV, on the event loop if that is quick."""
+    text = try_format_rows_quickly(batch, style)
+    return await encoder(lambda: format_rows(batch, style)) if text is None else text
+
+
 async def _encode_json(rows: Rows, encoder: Encoder) -> AsyncGenerator[bytes]:
     yield b'{"meta":' + orjson.dumps(meta_json(rows.meta)) + b',"rows":['
     is_first = True
     async for batch in rows.batches:
         if batch.num_rows:
-            lines = await encoder(lambda batch=batch: encode_jsonl(batch))
-            listed = lines[:-1].replace(b"\n", b",")  # encoded JSON contains no literal newlines
-            yield listed if is_first else b"," + listed
+            items = await encode_text(batch, RowStyle.JSON_ITEMS, encoder)
+            yield items[1:] if is_first else items
             is_first = False
     cursor = rows.cursor()
     yield b"]}" if cursor is None else b'],"cursor":' + orjson.dumps(cursor) + b"}"
-
-
-def encode_jsonl(batch: "pa.RecordBatch") -> bytes:
-    """Encode a batch as JSON lines: one object per row, each followed by a newline."""
-    names = batch.schema.names
-    objects = (dict(zip(names, row, strict=True)) for row in _to_rows(batch))
-    if UNSETTLED_COLUMN in names:
-        objects = (_drop_null_flag(row) for row in objects)
-    return b"".join(orjson.dumps(row, option=orjson.OPT_APPEND_NEWLINE | orjson.OPT_UTC_Z) for row in objects)
-
-
-def _drop_null_flag(row: dict[str, object]) -> dict[str, object]:
-    if row[UNSETTLED_COLUMN] is None:
-        del row[UNSETTLED_COLUMN]
-    return row
-
-
-def _to_rows(batch: "pa.RecordBatch", convert: Callable[[object], object] | None = None) -> Iterable[Sequence[object]]:
-    columns = [column_to_list(column) for column in batch.columns]
-    return zip(*(_convert_column(column, convert or to_json_value) for column in columns), strict=True)
-
-
-def _convert_column(values: Sequence[object], convert: Callable[[object], object]) -> Sequence[object]:
-    first = next((value for value in values if value is not None), None)
-    if first is None or type(first) in _NATIVE_TYPES:
-        return values
-    return [convert(value) for value in values]
-
-
-def _to_csv_value(value: object) -> object:
-    """Convert a value for CSV like `to_json_value`, but also base64-encode bytes that look like base64 output.
-
-    Otherwise they would be decoded into different bytes when the CSV is loaded again.
-    """
-    found = to_json_value(value)
-    is_mistakable = isinstance(value, bytes) and isinstance(found, str) and BASE64_OBJECT.fullmatch(found) is not None
-    return {"base64": base64.b64encode(cast("bytes", value)).decode()} if is_mistakable else found
-
-
-def to_json_value(value: object) -> object:
-    """Convert a value for JSON: bytes to text or base64, intervals to ISO 8601, and decimals to exact numbers."""
-    match value:
-        case bytes():
-            try:
-                return value.decode()
-            except UnicodeDecodeError:
-                return {"base64": base64.b64encode(value).decode()}
-        case Decimal():
-            return orjson.Fragment(f"{value:f}")  # JSON numbers have unlimited precision
-        case datetime():
-            return value.isoformat()  # a subclass with nanoseconds
-        case tuple() if hasattr(value, "nanoseconds"):
-            return _format_interval(*cast("tuple[int, int, int]", value))
-        case list() | tuple():
-            return [to_json_value(item) for item in value]  # pyright: ignore[reportUnknownVariableType] - a list of anything
-        case dict():
-            return {str(name): to_json_value(item) for name, item in value.items()}  # pyright: ignore[reportUnknownVariableType, reportUnknownArgumentType] - a map of anything
-        case _:
-            return value
-
-
-def _format_interval(months: int, days: int, nanoseconds: int) -> str:
-    seconds = Decimal(nanoseconds) / 10**9
-    return f"P{months}M{days}DT{seconds.normalize():f}S"
-
-
-def csv_text(rows: Iterable[Sequence[object]]) -> bytes:
-    """Encode rows as CSV (RFC 4180). Null is an empty field, an empty string is `""`, and nested values are JSON."""
-    return "".join(",".join(map(_format_cell, row)) + "\r\n" for row in rows).encode()
-
-
-def _spreadsheet_csv(rows: Iterable[Sequence[object]]) -> bytes:
-    """Write CSV in which no text is a formula. Numbers are unchanged, also negative ones."""
-    content = csv_text([_escape_formula(cell) if isinstance(cell, str) else cell for cell in row] for row in rows)
-    return _INNER_FORMULA.sub(rb"\1'", content)
-
-
-def _escape_formula(text: str) -> str:
-    return f"'{text}" if _FORMULA.match(text) else text
-
-
-def _format_cell(value: object) -> str:
-    match value:
-        case None:
-            return ""
-        case str():
-            return _quote(value)
-        case bool():
-            return str(value).lower()
-        case datetime():
-            return value.isoformat().replace("+00:00", "Z")
-        case list() | dict() | orjson.Fragment():
-            return _quote(orjson.dumps(value).decode())
-        case _:
-            return str(value)
-
-
-def _quote(text: str) -> str:
-    return text if text and not _NEEDS_QUOTES.search(text) else '"' + text.replace('"', '""') + '"'
 
 
 async def _encode_arrow(rows: Rows, encoder: Encoder) -> AsyncGenerator[bytes]:

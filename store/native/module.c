@@ -12,6 +12,7 @@
  *     sum_up     compute sums, minimum and maximum of column segments           store/model/segment_sums.py
  *
  * `find_points`, `convert_points` and `append_times` read InfluxDB line protocol (store/decoding/line_protocol.py).
+ * `format_rows` writes Arrow columns as JSON or CSV (gateway/http/python_rows.py).
  *
  * These functions only report that input is invalid. The Python twin then reads the same bytes and raises the specific
  * error. `store/kernel.py` chooses between the two, and uses only Python if the extension was not built.
@@ -33,6 +34,7 @@ static PyMethodDef FUNCTIONS[] = {
     {"row_crcs", kernel_row_crcs, METH_VARARGS, NULL},
     {"join", kernel_join, METH_VARARGS, NULL},
     {"split", kernel_split, METH_VARARGS, NULL},
+    {"format_rows", kernel_format_rows, METH_VARARGS, NULL},
     {"find_points", kernel_find_points, METH_VARARGS, NULL},
     {"convert_points", kernel_convert_points, METH_VARARGS, NULL},
     {"append_times", kernel_append_times, METH_VARARGS, NULL},

@@ -23,6 +23,7 @@ from store.records.retiming import PRODUCED_HEADER, retime_batch
 from store.runs.parquet_pages import list_pages
 from tests.fuzz.json_paths import random_document, random_fields
 from tests.fuzz.line_protocol import line_differences
+from tests.fuzz.result_rows import row_differences
 from tests.support.damage import INTERESTING, damaged
 from tests.support.kernel import plan_member
 from tests.support.packed_deltas import packed, page_header
@@ -94,6 +95,7 @@ def differences(seed: int, compiled: ModuleType) -> Iterator[str]:
         broken = [_damaged_value(rng, document) for document in rng.choices(documents, k=20)]
         yield from Decoders(compiled, random_fields(rng)).differences([*intact, *broken])
     yield from line_differences(rng, compiled, _copy_exact)
+    yield from row_differences(rng, compiled)
 
 
 def _batch(rng: random.Random) -> bytes:

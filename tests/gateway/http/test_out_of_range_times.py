@@ -7,7 +7,8 @@ import pyarrow as pa
 import pytest
 
 from gateway.http.out_of_range_times import column_to_list
-from gateway.http.result_formats import csv_text, encode_jsonl
+from gateway.http.python_rows import RowStyle, format_csv
+from gateway.http.text_rows import format_rows
 from store.errors import InvalidQueryError
 
 FAR = {
@@ -40,8 +41,8 @@ def test_infinite_times_are_rendered_as_infinity() -> None:
 
 def test_an_out_of_range_time_does_not_affect_other_rows() -> None:
     batch = pa.record_batch({"d": pa.array([0, 1 << 22], pa.date32()), "n": [1, 2]})
-    assert encode_jsonl(batch) == b'{"d":"1970-01-01","n":1}\n{"d":"+13453-08-13","n":2}\n'
-    assert csv_text([column_to_list(batch.column("d"))]) == b"1970-01-01,+13453-08-13\r\n"
+    assert format_rows(batch, RowStyle.JSON_LINES) == b'{"d":"1970-01-01","n":1}\n{"d":"+13453-08-13","n":2}\n'
+    assert format_csv([column_to_list(batch.column("d"))]) == b"1970-01-01,+13453-08-13\r\n"
 
 
 def test_a_time_that_cannot_be_encoded_is_an_error_that_names_the_cause() -> None:

@@ -12,7 +12,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from gateway.http.result_formats import ResultFormat, Rows, encode, to_json_value
+from gateway.http.python_rows import to_json_value
+from gateway.http.result_formats import ResultFormat, Rows, encode
 from sharding.api.streams import ResultMetadata
 
 T = TypeVar("T")

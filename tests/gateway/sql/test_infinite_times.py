@@ -2,7 +2,8 @@
 
 from pathlib import Path
 
-from gateway.http.result_formats import encode_jsonl
+from gateway.http.python_rows import RowStyle
+from gateway.http.text_rows import format_rows
 from sharding.api.topics import NewTopic
 from store.model.events import Record
 from store.model.schema import Schema
@@ -24,7 +25,7 @@ async def test_a_nanosecond_timestamp_hides_no_other_event(tmp_path: Path) -> No
         await append_with_retry(lambda: node.node.partitions.get(topic, 0), rows, node.clock.now_ms)
         for _ in range(2):
             found = await run_query(sql, "SELECT due FROM t ORDER BY due")
-            assert encode_jsonl(found.to_batches()[0]).splitlines() == [
+            assert format_rows(found.to_batches()[0], RowStyle.JSON_LINES).splitlines() == [
                 b'{"due":"-infinity"}',
                 b'{"due":"2023-11-14T22:13:20Z"}',
                 b'{"due":"infinity"}',

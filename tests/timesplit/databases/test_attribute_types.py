@@ -7,7 +7,8 @@ import pyarrow.parquet as pq
 import pytest
 
 import timesplit
-from gateway.http.result_formats import encode_jsonl
+from gateway.http.python_rows import RowStyle
+from gateway.http.text_rows import format_rows
 from timesplit.config.settings import Settings
 from timesplit.errors import InvalidQueryError, TopicExistsError
 
@@ -112,7 +113,7 @@ def test_sql_keeps_the_precision(database, topic):
         f"""SELECT us, ns, device->>'id' AS id, "items[0].qty" AS qty FROM {topic}
         WHERE ns = '2021-01-05T09:30:00.000200007Z' AND us = '2021-01-05T09:30:00.0002Z' AND "device.id" = 'b'"""
     )
-    assert encode_jsonl(found.to_batches()[0]) == (
+    assert format_rows(found.to_batches()[0], RowStyle.JSON_LINES) == (
         b'{"us":"2021-01-05T09:30:00.000200Z","ns":"2021-01-05T09:30:00.000200007","id":"b","qty":1}\n'
     )
     # The index computes the first statement, and DuckDB the second.
