@@ -106,6 +106,26 @@ def append_times(
     data: Buffer, starts: Int64Array, ends: Int64Array, times: Int64Array, new_ends: Int64Array, /
 ) -> bytes: ...
 
+# Write to `rows`, in descending order, the last selected row of each key in [start, end) unless `slots` has a later
+# time for it. `slots` is a hash table of 3 * (2^bits + 1) words that may take `room` more keys, and `stamp` is positive
+# and new for each block. Return the number of rows, or -1 if the room does not suffice, and the remaining room.
+def newest_rows(
+    times: Int64Array,
+    keys: NDArray[np.generic],
+    is_wide: bool,
+    is_null: NDArray[np.bool_] | None,
+    mask: NDArray[np.bool_] | None,
+    start: int,
+    end: int,
+    slots: Int64Array,
+    bits: int,
+    seed: int,
+    stamp: int,
+    room: int,
+    rows: Int64Array,
+    /,
+) -> tuple[int, int]: ...
+
 # List the pages of a column chunk at file position `start`, each with the fields of
 # `store.runs.parquet_pages.DataPage`. Return None if a page is invalid or unsupported.
 def pages(chunk: Buffer, start: int, /) -> list[tuple[int, int, bool, int, int, int, int | None]] | None: ...

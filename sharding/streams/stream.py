@@ -118,12 +118,18 @@ class TopicStream:
         ]
         finality = _choose_finality(query.complete, None if query.columns is None else named)
         found = await self._take_snapshot(query.span, consistency, after, finality)
-        stream = await self._run_in_thread(lambda: EventsStream(found.view.reading, query))
+        try:
+            with without_waiting():
+                stream = EventsStream(found.view.reading, query)
+                batches = _iterate(list(stream))
+        except (WouldWaitError, DamagedRunError):
+            stream = await self._run_in_thread(lambda: EventsStream(found.view.reading, query))
+            batches = self._stream_batches(stream)
         warnings = await self.warnings(None if query.columns is None else named)
         return EventsResult(
             self._make_metadata(found, query.span, warnings),
             stream.schema,
-            self._stream_batches(stream),
+            batches,
             cursor=lambda: stream.cursor if stream.is_truncated else None,
         )
 
@@ -315,6 +321,11 @@ class TopicStream:
 
     async def _run_in_thread(self, work: Callable[[], T]) -> T:
         return await self._snapshots.run_in_thread(self._local, work)
+
+
+async def _iterate(items: Sequence[T]) -> AsyncIterator[T]:
+    for item in items:
+        yield item
 
 
 def _choose_finality(complete: Complete, columns: Sequence[str] | None) -> Finality:

@@ -22,6 +22,7 @@ PyObject *kernel_format_rows(PyObject *module, PyObject *args);
 PyObject *kernel_find_points(PyObject *module, PyObject *args);
 PyObject *kernel_convert_points(PyObject *module, PyObject *args);
 PyObject *kernel_append_times(PyObject *module, PyObject *args);
+PyObject *kernel_newest_rows(PyObject *module, PyObject *args);
 PyObject *kernel_pages(PyObject *module, PyObject *args);
 PyObject *kernel_deltas(PyObject *module, PyObject *args);
 PyObject *kernel_sum_up(PyObject *module, PyObject *args);

@@ -7,6 +7,7 @@
  *     row_crcs   compute the CRC-32 of each row's key and value                 store/runs/format.py
  *     join       concatenate byte ranges of a buffer                            store/model/byte_spans.py
  *     split      copy byte ranges of a buffer into a list                       store/model/byte_spans.py
+ *     newest_rows  find the rows that may be the newest of their key            store/model/newest_rows.py
  *     pages      locate the pages of a column in a Parquet file                 store/runs/parquet_pages.py
  *     deltas     decode Parquet's delta-encoded integers                        store/runs/parquet_pages.py
  *     sum_up     compute sums, minimum and maximum of column segments           store/model/segment_sums.py
@@ -38,6 +39,7 @@ static PyMethodDef FUNCTIONS[] = {
     {"find_points", kernel_find_points, METH_VARARGS, NULL},
     {"convert_points", kernel_convert_points, METH_VARARGS, NULL},
     {"append_times", kernel_append_times, METH_VARARGS, NULL},
+    {"newest_rows", kernel_newest_rows, METH_VARARGS, NULL},
     {"pages", kernel_pages, METH_VARARGS, NULL},
     {"deltas", kernel_deltas, METH_VARARGS, NULL},
     {"sum_up", kernel_sum_up, METH_VARARGS, NULL},

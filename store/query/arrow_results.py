@@ -33,13 +33,14 @@ from ..runs.schema_evolution import StoredRun
 from .aggregate_executor import AggregateColumn, aggregate
 from .event_executor import (
     CURSOR_FORMAT,
+    PAYLOAD_COLUMNS,
     UNSETTLED,
-    VALUE_COLUMNS,
     EventCursor,
     EventRows,
     result_column_names,
     scan_events,
 )
+from .latest_per_group import try_aggregate_latest
 from .planner import KEY, ScanPlan
 
 if TYPE_CHECKING:
@@ -48,7 +49,7 @@ if TYPE_CHECKING:
 BATCH_EVENTS: Final = 4 * BLOCK_EVENTS
 BATCH_BYTES: Final = 4 << 20
 FIRST_BATCH_EVENTS: Final = 256
-PAYLOAD_COLUMNS: Final = (KEY, *VALUE_COLUMNS)
+SAMPLE_EVENTS: Final = 32
 
 
 class EventsStream:
@@ -59,13 +60,20 @@ class EventsStream:
     """
 
     def __init__(self, scan_plan: ScanPlan, query: EventsQuery) -> None:
+        before_import("pyarrow")
         self._scan_plan = scan_plan
         self._query = query
         self._names = result_column_names(scan_plan, query)
         self._rows = scan_events(scan_plan, query)
         self.schema = events_schema(scan_plan, self._names)
-        self.cursor = query.cursor
         self.row_count = 0
+        self._last_key: tuple[int, int, int] | None = None
+
+    @property
+    def cursor(self) -> str | None:
+        if self._last_key is None:
+            return self._query.cursor
+        return EventCursor(CURSOR_FORMAT, self._query.order, *self._last_key).pack()
 
     @property
     def is_truncated(self) -> bool:
@@ -73,17 +81,20 @@ class EventsStream:
         return self._query.limit_count is not None and self.row_count >= self._query.limit_count
 
     def __iter__(self) -> Iterator[pa.RecordBatch]:
-        step = FIRST_BATCH_EVENTS
+        step = 0
         has_payload = any(name in PAYLOAD_COLUMNS for name in self._names)
         for rows in self._rows:
-            start = 0
+            start, step = 0, step or (FIRST_BATCH_EVENTS if has_payload else _estimate_batch_events(rows))
             while start < len(rows):
                 part = rows.slice_rows(start, min(start + step, len(rows)))
                 batch = self._batch(part)
                 start += len(part)
                 self.row_count += len(part)
-                self.cursor = self._cursor_after(part)
+                block = part.block
+                self._last_key = int(block.timestamps[-1]), int(block.partitions[-1]), int(block.offsets[-1])
                 yield batch
+                if self.is_truncated:
+                    return
                 row_bytes = max(1, batch.nbytes // len(part))
                 step = max(1, min(BATCH_EVENTS, BATCH_BYTES // row_bytes, 4 * step if has_payload else BATCH_EVENTS))
 
@@ -101,8 +112,6 @@ class EventsStream:
                     columns.append(pa.array(block.partitions))
                 case "_offset":
                     columns.append(pa.array(block.offsets))
-                case "_unsettled":
-                    columns.append(pa.array(rows.is_unsettled, mask=~rows.is_unsettled))
                 case _ if name in payload:
                     columns.append(payload[name])
                 case _:
@@ -140,10 +149,17 @@ class EventsStream:
         back[np.concatenate(positions)] = np.arange(len(rows))
         return {name: array.take(pa.array(back, pa.int64())) for name, array in arrays.items()}
 
-    def _cursor_after(self, rows: EventRows) -> str:
-        block, last = rows.block, len(rows) - 1
-        key = int(block.timestamps[last]), int(block.partitions[last]), int(block.offsets[last])
-        return EventCursor(CURSOR_FORMAT, self._query.order, *key).pack()
+
+def _estimate_batch_events(rows: EventRows) -> int:
+    """Estimate the number of rows in a batch without keys, values and headers from the strings of the first rows."""
+    if len(rows) <= FIRST_BATCH_EVENTS:
+        return FIRST_BATCH_EVENTS
+    columns = rows.block.columns.values()
+    sample_bytes = SAMPLE_EVENTS * 8 * (len(columns) + 3)
+    for column in columns:
+        if strings := column.dictionary:
+            sample_bytes += sum(len(strings[code]) for code in column.values[:SAMPLE_EVENTS].tolist())
+    return max(1, min(BATCH_EVENTS, BATCH_BYTES * SAMPLE_EVENTS // sample_bytes))
 
 
 def events_schema(scan_plan: ScanPlan, names: Sequence[str]) -> pa.Schema:
@@ -166,9 +182,9 @@ def events_schema(scan_plan: ScanPlan, names: Sequence[str]) -> pa.Schema:
 
 def events_table(scan_plan: ScanPlan, query: EventsQuery) -> pa.Table:
     """Execute an events query and return its entire result as one table. Use this only for small results."""
+    stream = EventsStream(scan_plan, query)
     import pyarrow as pa
 
-    stream = EventsStream(scan_plan, query)
     return pa.Table.from_batches(list(stream), stream.schema)
 
 
@@ -177,6 +193,8 @@ def aggregate_table(scan_plan: ScanPlan, query: AggregateQuery) -> pa.Table:
     before_import("pyarrow")
     import pyarrow as pa
 
+    if (latest := try_aggregate_latest(scan_plan, query)) is not None:
+        return pa.table([_attribute_array(column) for column in latest.values()], names=list(latest))
     rows = aggregate(scan_plan, query)
     arrays = [_aggregate_array(column) for column in rows.columns]
     names = [column.name for column in rows.columns]

@@ -1,8 +1,10 @@
 """Executes event queries: yields the matching events in the requested order, and resumes from a cursor.
 
-- `time`: sources that do not overlap in time form chains, which a k-way merge combines.
-- `-time`: the time range is cut from its end into slices of about 8,192 events, and each slice is merged in ascending
-  order and reversed. One slice is in memory at a time, and a millisecond is never split.
+- `time` and `-time`: blocks are visited in time order until enough rows are certain, and the result's columns are
+  loaded only for blocks with such rows (`store.query.ordered_scan`). Where that does not pay, because every event is
+  returned or records have to be read to get or filter events, the sources are merged instead. Those that do not overlap
+  in time form chains, which a k-way merge combines. For `-time`, the time range is cut from its end into slices of
+  about 8,192 events, and each slice is merged in ascending order and reversed. A millisecond is never split.
 - `arrival`: the keys and requested columns of all matching events are buffered and sorted by (partition, offset), up to
   ARRIVAL_EVENTS_MAX events, or about twice the query's limit if it has one.
 - `newest_by`: the newest event of each group is found by a backward search (`store.query.latest_per_group`). The entire
@@ -21,46 +23,49 @@ import msgspec
 import numpy as np
 
 from ..errors import InvalidQueryError, QueryTooLargeError
+from ..limits.nonblocking import before_long_work
 from ..model.block_merge import concat_columns, group_into_chains, merge, reverse_block, slice_block, take_rows
 from ..model.blocks import BLOCK_EVENTS, Block, BoolArray, Column
 from ..model.events import EventKey, TimeRange
 from ..model.name_suggestions import suggest_name
 from ..model.queries import Complete, EventsQuery, Order
 from ..model.sources import Source
-from ..runs.predicate_pushdown import EVENT_KEY_COLUMNS, KEY, LATE, Conditions, column_type, validate_group_by
+from ..runs.predicate_pushdown import EVENT_KEY_COLUMNS, KEY, LATE, Conditions, validate_group_by
 from ..runs.reader import ROW_NUMBER
-from .latest_per_group import find_latest_per_group
+from .latest_per_group import LatestSearch
+from .ordered_scan import OrderedScan, count_below, count_to
 from .planner import ScanPlan, count_in, data_span, intersect
+from .row_selection import SOURCE_NUMBER, RowSelector
 
 ARRIVAL_EVENTS_MAX: Final = 2_000_000
 SLICE_EVENTS: Final = BLOCK_EVENTS
 CURSOR_FORMAT: Final = 1
 CURSOR_CHARACTERS_MAX: Final = 200
-SOURCE_NUMBER: Final = "_source"
 UNSETTLED: Final = "_unsettled"
 VALUE_COLUMNS: Final = ("_value", "_headers")
-EVENT_COLUMNS: Final = (*EVENT_KEY_COLUMNS, KEY, *VALUE_COLUMNS)
+PAYLOAD_COLUMNS: Final = (KEY, *VALUE_COLUMNS)
+EVENT_COLUMNS: Final = (*EVENT_KEY_COLUMNS, *PAYLOAD_COLUMNS)
 
 
 @dataclass(frozen=True, slots=True)
 class EventRows:
     """Result events in the requested order, with each one's source index and, for runs, its row in the file.
 
-    `block.columns` has the requested attributes, and `_late` if requested. `is_unsettled` marks the events that no tick
-    has emitted yet.
+    `block.columns` has the requested attributes, and `_late` and `_unsettled` if requested. `rows` is valid only if the
+    key, value or headers were requested.
     """
 
     block: Block
     sources: np.ndarray[tuple[int], np.dtype[np.int32]]
     rows: np.ndarray[tuple[int], np.dtype[np.int64]]
-    is_unsettled: BoolArray
 
     def __len__(self) -> int:
         return len(self.block)
 
     def slice_rows(self, start: int, end: int) -> "EventRows":
-        at = slice(start, end)
-        return EventRows(slice_block(self.block, start, end), self.sources[at], self.rows[at], self.is_unsettled[at])
+        if start == 0 and end == len(self):
+            return self
+        return EventRows(slice_block(self.block, start, end), self.sources[start:end], self.rows[start:end])
 
 
 class EventCursor(msgspec.Struct, array_like=True, frozen=True):
@@ -112,72 +117,74 @@ def result_column_names(scan_plan: ScanPlan, query: EventsQuery) -> list[str]:
 
 def scan_events(scan_plan: ScanPlan, query: EventsQuery) -> Iterator[EventRows]:
     """Return an iterator over a query's events, in blocks of any size. Raises InvalidQueryError immediately."""
-    conditions = Conditions(query.conditions, scan_plan.schema)
-    own = {*EVENT_COLUMNS, UNSETTLED, LATE}
-    attributes = [name for name in result_column_names(scan_plan, query) if name not in own]
-    for name in attributes:
-        column_type(name, scan_plan.schema)
+    scan = _EventScan(scan_plan, query)
     if query.newest_by:
-        return _newest(scan_plan, query, conditions, attributes)
+        return scan.newest()
     cursor = None if query.cursor is None else EventCursor.unpack(query.cursor, query.order)
-    scan = _EventScan(scan_plan, query, conditions, attributes)
     span = scan_plan.effective_span(query.span, query.complete)
-    match query.order:
-        case Order.TIME:
-            blocks = scan.ascending(span, cursor)
-        case Order.TIME_DESCENDING:
-            blocks = scan.descending(span, cursor)
-        case Order.ARRIVAL:
-            blocks = scan.by_arrival(span, cursor)
+    if query.order is Order.ARRIVAL:
+        blocks = scan.by_arrival(span, cursor)
+    else:
+        blocks = scan.by_time(span, None if cursor is None else cursor.key)
     return _apply_limit((scan.to_rows(block) for block in blocks), query.limit_count)
-
-
-def _newest(
-    scan_plan: ScanPlan, query: EventsQuery, conditions: Conditions, attributes: Sequence[str]
-) -> Iterator[EventRows]:
-    """Find the newest event of each group eagerly, so that a size error is raised before any row is returned."""
-    if query.order is not Order.TIME_DESCENDING or query.cursor is not None:
-        raise InvalidQueryError(
-            "A query for the newest event of each group requires the order `-time` and cannot use a cursor."
-        )
-    validate_group_by(query.newest_by, scan_plan.schema)
-    grouped = [name for name in query.newest_by if name != "_partition"]
-    scan = _EventScan(scan_plan, query, conditions, list(dict.fromkeys([*attributes, *grouped])))
-    blocks = find_latest_per_group(
-        scan_plan, scan_plan.effective_span(query.span, query.complete), query.newest_by, scan.scan_source
-    )
-    return iter(list(_apply_limit((scan.to_rows(block) for block in blocks), query.limit_count)))
 
 
 class _EventScan:
     """The scans of one query over all its sources."""
 
-    def __init__(
-        self, scan_plan: ScanPlan, query: EventsQuery, conditions: Conditions, attributes: Sequence[str]
-    ) -> None:
+    def __init__(self, scan_plan: ScanPlan, query: EventsQuery) -> None:
         self._scan_plan = scan_plan
         self._query = query
-        self._conditions = conditions
-        self._attributes = attributes
+        self._conditions = Conditions(query.conditions, scan_plan.schema)
+        self._names = result_column_names(scan_plan, query)
+        self._attributes = [name for name in self._names if name not in {*EVENT_COLUMNS, UNSETTLED, LATE}]
+        has_payload = any(name in PAYLOAD_COLUMNS for name in self._names)
+        self._gathered = [*self._attributes, ROW_NUMBER] if has_payload else self._attributes
+        if has_payload or LATE in self._names or not scan_plan.has_summaries:
+            before_long_work()
 
-    def ascending(self, span: TimeRange, cursor: EventCursor | None) -> Iterator[Block]:
-        if cursor is not None:
-            span = intersect(span, TimeRange(first_ms=cursor.timestamp_ms))
+    def newest(self) -> Iterator[EventRows]:
+        """Find the newest event of each group eagerly, so that a size error is raised before any row is returned."""
+        plan, query = self._scan_plan, self._query
+        if query.order is not Order.TIME_DESCENDING or query.cursor is not None:
+            raise InvalidQueryError(
+                "A query for the newest event of each group requires the order `-time` and cannot use a cursor."
+            )
+        validate_group_by(query.newest_by, plan.schema)
+        search = LatestSearch(plan, query.newest_by, query.conditions, query.complete)
+        block = search.find(plan.effective_span(query.span, query.complete), self._gathered, query.limit_count)
+        return iter(() if block is None else (self.to_rows(block),))
+
+    def by_time(self, span: TimeRange, after: EventKey | None) -> Iterator[Block]:
+        query, conditions = self._query, self._conditions
+        descending = query.order is Order.TIME_DESCENDING
+        reads_records = conditions.search is not None or KEY in conditions.names or not self._scan_plan.has_summaries
+        if (conditions or query.limit_count is not None) and not reads_records:
+            selector = RowSelector(self._scan_plan, conditions, query.complete)
+            remaining = _remaining_span(span, after, descending=descending)
+            scan = OrderedScan(selector, remaining, self._gathered, after, descending=descending)
+            if (yield from scan.read(query.limit_count)):
+                return
+            after = scan.after
+        before_long_work()
+        span = _remaining_span(span, after, descending=descending)
+        yield from self._descending(span, after) if descending else self._ascending(span, after)
+
+    def _ascending(self, span: TimeRange, after: EventKey | None) -> Iterator[Block]:
         for block in self._merge_sources(span):
-            start = 0 if cursor is None else _count_to(block, cursor.key)
+            start = 0 if after is None else count_to(block, after)
             if start < len(block):
                 yield slice_block(block, start, len(block))
 
-    def descending(self, span: TimeRange, cursor: EventCursor | None) -> Iterator[Block]:
-        if cursor is not None:
-            span = intersect(span, TimeRange(end_ms=cursor.timestamp_ms + 1))
+    def _descending(self, span: TimeRange, after: EventKey | None) -> Iterator[Block]:
         for part in _slices_from_end(self._scan_plan.sources, span):
             for block in reversed(list(self._merge_sources(part))):
-                end = len(block) if cursor is None else _count_below(block, cursor.key)
+                end = len(block) if after is None else count_below(block, after)
                 if end:
                     yield reverse_block(slice_block(block, 0, end))
 
     def by_arrival(self, span: TimeRange, cursor: EventCursor | None) -> Iterator[Block]:
+        before_long_work()
         limit = self._query.limit_count
         buffered_max = ARRIVAL_EVENTS_MAX if limit is None else min(ARRIVAL_EVENTS_MAX, 2 * limit + BLOCK_EVENTS)
         buffered: list[Block] = []
@@ -202,17 +209,17 @@ class _EventScan:
                 yield slice_block(ordered, start, min(start + BLOCK_EVENTS, len(ordered)))
 
     def to_rows(self, block: Block) -> EventRows:
-        columns = dict(block.columns)
-        sources = columns.pop(SOURCE_NUMBER).values.astype(np.int32, copy=False)
-        rows = columns.pop(ROW_NUMBER).values.astype(np.int64, copy=False)
-        historic = [number for number, source in enumerate(self._scan_plan.sources) if source.is_historic]
-        is_unsettled = ~(self._scan_plan.is_emitted(block) | np.isin(sources, historic))
-        attributes = {name: columns[name] for name in self._attributes}
-        if LATE in (self._query.columns or ()):
-            attributes[LATE] = Column(self._is_late(block, sources))
-        return EventRows(
-            Block(block.timestamps, block.partitions, block.offsets, attributes), sources, rows, is_unsettled
-        )
+        sources = block.columns[SOURCE_NUMBER].values.astype(np.int32, copy=False)
+        rows = block.columns[ROW_NUMBER].values if ROW_NUMBER in block.columns else np.zeros(len(block), np.int64)
+        columns = {name: block.columns[name] for name in self._attributes}
+        if UNSETTLED in self._names:
+            is_historic = np.array([source.is_historic for source in self._scan_plan.sources], np.bool_)
+            is_settled = self._scan_plan.is_emitted(block) | is_historic[sources]
+            columns[UNSETTLED] = Column(~is_settled, is_settled)
+        if LATE in self._names:
+            columns[LATE] = Column(self._is_late(block, sources))
+        result = Block(block.timestamps, block.partitions, block.offsets, columns)
+        return EventRows(result, sources, rows.astype(np.int64, copy=False))
 
     def _is_late(self, block: Block, sources: np.ndarray[tuple[int], np.dtype[np.int32]]) -> BoolArray:
         is_late = np.zeros(len(block), np.bool_)
@@ -270,18 +277,12 @@ def _slices_from_end(sources: Sequence[Source], span: TimeRange) -> Iterator[Tim
         end_ms = part.first_ms
 
 
-def _count_to(block: Block, key: EventKey) -> int:
-    """Count the events of a sorted block whose key is at or below `key`."""
-    return _count_below(block, key._replace(offset=key.offset + 1))
-
-
-def _count_below(block: Block, key: EventKey) -> int:
-    timestamp_ms, partition, offset = key
-    first = int(block.timestamps.searchsorted(timestamp_ms, "left"))
-    end = int(block.timestamps.searchsorted(timestamp_ms, "right"))
-    partitions, offsets = block.partitions[first:end], block.offsets[first:end]
-    is_below = (partitions < partition) | ((partitions == partition) & (offsets < offset))
-    return first + int(is_below.sum())
+def _remaining_span(span: TimeRange, after: EventKey | None, *, descending: bool) -> TimeRange:
+    """Clip a time range to the part that can hold the events that follow a key in this direction."""
+    if after is None:
+        return span
+    time_ms = after.timestamp_ms
+    return intersect(span, TimeRange(end_ms=time_ms + 1) if descending else TimeRange(first_ms=time_ms))
 
 
 def _is_arrived_after(block: Block, cursor: EventCursor) -> BoolArray:

@@ -181,7 +181,7 @@ class ScanPlan:
             mask &= conditions.evaluate_late(block, self.is_late(source, block))
         if mask is not None and conditions.search is not None:
             rows = np.flatnonzero(mask)
-            mask[rows] = _search_text(source, block, rows, conditions.search)
+            mask[rows] = search_text(source, block, rows, conditions.search)
         if mask is None or mask.all():
             return block
         return take_rows(block, mask) if mask.any() else None
@@ -299,7 +299,7 @@ def required_columns(attributes: Sequence[str], conditions: Conditions) -> list[
     return list(dict.fromkeys([*attributes, *conditions.names, *row_column]))
 
 
-def _search_text(source: Source, block: Block, rows: NDArray[np.intp], search: TextSearch) -> BoolArray:
+def search_text(source: Source, block: Block, rows: NDArray[np.intp], search: TextSearch) -> BoolArray:
     """Return a mask of the given rows whose records contain the search text."""
     parts = [np.zeros(0, np.bool_)]
     for start in range(0, len(rows), TEXT_FETCH_EVENTS):

@@ -32,7 +32,6 @@ from store.model.ticks import Tick
 from store.model.time_zones import load_zone
 from store.query import arrow_results as answers
 from store.query import event_executor as event_queries
-from store.query import latest_per_group as newest
 from store.query.arrow_results import EventsStream, aggregate_table, events_table
 from store.query.event_executor import EventCursor
 from store.query.planner import PlanCounts, ScanPlan
@@ -385,8 +384,7 @@ def test_arrival_order_without_a_limit_is_bounded(world, monkeypatch):
 
 
 @pytest.mark.parametrize("by", [["symbol"], ["_key"], ["_partition"], ["is_buy", "symbol"], ["qty"]])
-def test_the_newest_event_of_each_group_equals_brute_force(world, by, monkeypatch):
-    monkeypatch.setattr(newest, "SPARE_EVENTS", 50)
+def test_the_newest_event_of_each_group_equals_brute_force(world, by):
     span = random_span(world, np.random.default_rng(len(by[0])))
     complete = Complete.WATERMARK if by == ["_key"] else Complete.NOW
     expected: dict[tuple, Trade] = {}

@@ -1,0 +1,93 @@
+/* Finds the rows of a block that may be the newest of their key. The Python twin is in `store/model/newest_rows.py`. */
+#include "kernel.h"
+
+/* An entry of a hash table with linear probing. `stamp` is the last call that met the key, or 0 in an empty slot. */
+typedef struct {
+    int64_t key, newest_ms, stamp;
+} Slot;
+
+typedef struct {
+    const int64_t *times;
+    const void *keys;
+    const uint8_t *is_null, *mask;
+    Slot *slots; /* 2^bits slots, and one more for the null key */
+    int64_t *rows;
+    int bits;
+    uint64_t seed;
+    int64_t stamp;
+    Py_ssize_t start, end, room;
+} Search;
+
+enum { BITS_MAX = 40, NO_ROOM = -1 };
+
+/* Write the rows in descending order and return their number. The compiler specializes this for constant flags. */
+static inline Py_ssize_t search_rows(Search *search, bool is_wide, bool has_flags) {
+    const Search own = *search;
+    const uint64_t last = ((uint64_t)1 << own.bits) - 1;
+    Py_ssize_t count = 0;
+    for (Py_ssize_t row = own.end - 1; row >= own.start; row--) {
+        if (has_flags && own.mask && !own.mask[row]) continue;
+        int64_t key = is_wide ? ((const int64_t *)own.keys)[row] : ((const int32_t *)own.keys)[row];
+        Slot *slot = &own.slots[last + 1];
+        if (!(has_flags && own.is_null && own.is_null[row])) {
+            /* Fibonacci hashing spreads consecutive dictionary codes almost without collisions. */
+            uint64_t first = (((uint64_t)key ^ own.seed) * 0x9E3779B97F4A7C15u) >> (64 - own.bits), at = first;
+            while (slot = &own.slots[at], slot->key != key && slot->stamp)
+                if ((at = (at + 1) & last) == first) return NO_ROOM;
+        }
+        if (!slot->stamp) {
+            if (search->room-- <= 0) return NO_ROOM;
+        } else if (own.times[row] < slot->newest_ms || slot->stamp == own.stamp)
+            continue;
+        *slot = (Slot){key, own.times[row], own.stamp};
+        own.rows[count++] = row;
+    }
+    return count;
+}
+
+static Py_ssize_t search_any_rows(Search *search, bool is_wide) {
+    if (search->mask || search->is_null) return search_rows(search, is_wide, true);
+    return is_wide ? search_rows(search, true, false) : search_rows(search, false, false);
+}
+
+static bool get_flags(PyObject *object, Py_buffer *view, Py_ssize_t count) {
+    return object == Py_None || get_array(object, view, PyBUF_SIMPLE, count, 1);
+}
+
+PyObject *kernel_newest_rows(PyObject *module, PyObject *args) {
+    enum { TIMES, KEYS, IS_NULL, MASK, SLOTS, ROWS, ARRAYS };
+    PyObject *arrays[ARRAYS], *result = NULL;
+    Py_buffer views[ARRAYS] = {{0}};
+    Search search;
+    int is_wide;
+    long long stamp;
+    unsigned long long seed;
+    (void)module;
+    if (!PyArg_ParseTuple(args, "OOpOOnnOiKLnO:newest_rows", &arrays[TIMES], &arrays[KEYS], &is_wide, &arrays[IS_NULL],
+                          &arrays[MASK], &search.start, &search.end, &arrays[SLOTS], &search.bits, &seed, &stamp,
+                          &search.room, &arrays[ROWS]))
+        return NULL;
+    Py_ssize_t count = PyObject_Size(arrays[TIMES]);
+    if (count < 0) return NULL;
+    if (search.start < 0 || search.start > search.end || search.end > count || search.bits < 1 ||
+        search.bits > BITS_MAX || stamp < 1 || search.room < 0)
+        return PyErr_Format(PyExc_ValueError, "invalid search: rows %zd to %zd of %zd, %d bits, stamp %lld, room %zd",
+                            search.start, search.end, count, search.bits, stamp, search.room);
+    Py_ssize_t words = (((Py_ssize_t)1 << search.bits) + 1) * (Py_ssize_t)(sizeof(Slot) / 8);
+    if (get_array(arrays[TIMES], &views[TIMES], PyBUF_SIMPLE, count, 8) &&
+        get_array(arrays[KEYS], &views[KEYS], PyBUF_SIMPLE, count, is_wide ? 8 : 4) &&
+        get_flags(arrays[IS_NULL], &views[IS_NULL], count) && get_flags(arrays[MASK], &views[MASK], count) &&
+        get_array(arrays[SLOTS], &views[SLOTS], PyBUF_WRITABLE, words, 8) &&
+        get_array(arrays[ROWS], &views[ROWS], PyBUF_WRITABLE, search.end - search.start, 8)) {
+        search.times = views[TIMES].buf, search.keys = views[KEYS].buf;
+        search.is_null = views[IS_NULL].buf, search.mask = views[MASK].buf;
+        search.slots = views[SLOTS].buf, search.rows = views[ROWS].buf;
+        search.seed = seed, search.stamp = stamp;
+        PyThreadState *thread = views[ROWS].len > TURN_BYTES ? PyEval_SaveThread() : NULL;
+        Py_ssize_t found = search_any_rows(&search, is_wide);
+        if (thread) PyEval_RestoreThread(thread);
+        result = Py_BuildValue("nn", found, search.room);
+    }
+    for (int i = 0; i < ARRAYS; i++) PyBuffer_Release(&views[i]);
+    return result;
+}
