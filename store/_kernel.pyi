@@ -8,6 +8,7 @@ from numpy.typing import NDArray
 from typing_extensions import Buffer
 
 from .model.blocks import Int64Array
+from .runs.predicate_masks import NodeKind, Operand
 
 # Validate records and return their minimum and maximum timestamp delta, or None if they are invalid. If given, `rows`
 # (int64[8, record_count]) receives the offset delta, timestamp delta, key start and end, value start and end, headers
@@ -66,6 +67,21 @@ def row_crcs(
     crcs: NDArray[np.uint32],
     /,
 ) -> None: ...
+
+# See `store.runs.predicate_masks.fill_masks_in_python`. Return None if a column is not a contiguous, aligned array of
+# the expected size.
+def fill_masks(
+    nodes: list[tuple[NodeKind, int]],
+    operands: list[Operand],
+    timestamps: list[Int64Array],
+    first_ms: int,
+    last_ms: int,
+    joined: NDArray[np.bool_],
+    /,
+) -> bytes | None: ...
+
+# Return the positions in [start, end) of the strings that are in `wanted`.
+def find_members(wanted: frozenset[object], strings: list[str], start: int, end: int, /) -> list[int]: ...
 
 # Concatenate the byte ranges data[start:end], skipping nulls (start -1).
 def join(data: Buffer, starts: Int64Array, ends: Int64Array, /) -> bytes: ...

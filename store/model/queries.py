@@ -10,6 +10,8 @@ from .events import ALL_TIME, TimeRange
 
 # Built-in columns, which every event has regardless of the topic's schema.
 RECORD_COLUMNS = frozenset({"_ts", "_partition", "_offset", "_key", "_value", "_headers", "_late"})
+# The limit on the nesting of `AnyOf`.
+FILTER_DEPTH_MAX = 64
 
 
 class Order(StrEnum):

@@ -16,6 +16,8 @@ PyObject *kernel_retime(PyObject *module, PyObject *args);
 PyObject *kernel_plan_fields(PyObject *module, PyObject *args);
 PyObject *kernel_extract(PyObject *module, PyObject *args);
 PyObject *kernel_row_crcs(PyObject *module, PyObject *args);
+PyObject *kernel_fill_masks(PyObject *module, PyObject *args);
+PyObject *kernel_find_members(PyObject *module, PyObject *args);
 PyObject *kernel_join(PyObject *module, PyObject *args);
 PyObject *kernel_split(PyObject *module, PyObject *args);
 PyObject *kernel_format_rows(PyObject *module, PyObject *args);

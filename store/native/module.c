@@ -12,6 +12,7 @@
  *     deltas     decode Parquet's delta-encoded integers                        store/runs/parquet_pages.py
  *     sum_up     compute sums, minimum and maximum of column segments           store/model/segment_sums.py
  *
+ * `fill_masks` and `find_members` evaluate query conditions on blocks (store/runs/predicate_masks.py).
  * `find_points`, `convert_points` and `append_times` read InfluxDB line protocol (store/decoding/line_protocol.py).
  * `format_rows` writes Arrow columns as JSON or CSV (gateway/http/python_rows.py).
  *
@@ -33,6 +34,8 @@ static PyMethodDef FUNCTIONS[] = {
     {"plan_fields", kernel_plan_fields, METH_VARARGS, NULL},
     {"extract", kernel_extract, METH_VARARGS, NULL},
     {"row_crcs", kernel_row_crcs, METH_VARARGS, NULL},
+    {"fill_masks", kernel_fill_masks, METH_VARARGS, NULL},
+    {"find_members", kernel_find_members, METH_VARARGS, NULL},
     {"join", kernel_join, METH_VARARGS, NULL},
     {"split", kernel_split, METH_VARARGS, NULL},
     {"format_rows", kernel_format_rows, METH_VARARGS, NULL},

@@ -24,15 +24,16 @@ from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, cast
 
 from ..encoding.xxh64 import xxh64
 from ..errors import DamagedRunError
+from ..limits.nonblocking import before_long_work, read_at
 from ..model.summaries import AttributeSummary, Summary, Value
 from .format import str_to_key
+from .predicate_pushdown import EVENT_KEY_COLUMNS, KEY, Conditions
+from .predicates import IN, Disjunction, Predicate, Term
 from .timestamp_units import US_PER_MS, microsecond_columns
 
 if TYPE_CHECKING:
     import pyarrow as pa
     import pyarrow.parquet as pq
-
-    from .predicate_pushdown import Conditions
 
 BLOCK_BYTES: Final = 32
 SALTS: Final = (
@@ -41,6 +42,10 @@ SALTS: Final = (
 # The rest of a supported filter header after its size: split blocks, XXH64, uncompressed.
 KNOWN_KIND: Final = b"\x1c\x1c\x00\x00\x1c\x1c\x00\x00\x1c\x1c\x00\x00\x00"
 HEADER_BYTES_MAX: Final = 1 + 5 + len(KNOWN_KIND)
+# For a longer IN list, the false positives of its values together would keep nearly every row group.
+PROBED_VALUES_MAX: Final = 256
+# This many Bloom filter lookups take about a millisecond.
+QUICK_PROBES_MAX: Final = 256
 
 
 class BloomFilter(NamedTuple):
@@ -80,18 +85,47 @@ class RowGroupPruner:
 
         `summaries` is indexed by row group.
         """
-        texts = {name: self._string_statistics(name) for name in conditions.texts if name in self._column_indexes}
-        remaining = [group for group in groups if conditions.may_match(_with_texts(summaries[group], texts, group))]
-        for name, value in conditions.equalities:
-            if remaining and name in self._column_indexes and any(filters := self._bloom_filters(name)):
-                probes = make_probes(value * US_PER_MS if name in self._in_microseconds else value)
-                with self._open() as file:
-                    remaining = [group for group in remaining if _may_contain(file, filters[group], probes)]
-        return remaining
+        return self._prune_terms(groups, summaries, conditions.terms)
+
+    def _prune_terms(self, groups: Sequence[int], summaries: Sequence[Summary], terms: Sequence[Term]) -> Sequence[int]:
+        """Apply the statistics first, so that Bloom filters are read for as few row groups as possible."""
+        predicates = [term for term in terms if isinstance(term, Predicate)]
+        for one in predicates:
+            if one.kind.is_text and one.name != KEY and one.name in self._column_indexes:
+                texts = self._string_statistics(one.name)
+                groups = [at for at in groups if one.may_match(texts[at], summaries[at].count)]
+            else:
+                groups = [
+                    at for at in groups if one.may_match(summaries[at].attributes.get(one.name), summaries[at].count)
+                ]
+        for term in terms:
+            if isinstance(term, Disjunction):
+                kept: set[int] = set()
+                for alternative in term.alternatives:
+                    if undecided := [at for at in groups if at not in kept]:
+                        kept.update(self._prune_terms(undecided, summaries, alternative))
+                groups = [at for at in groups if at in kept]
+        for one in predicates:
+            if groups and one.operator == IN and len(one.values) <= PROBED_VALUES_MAX:
+                groups = self._probe_filters(groups, one)
+        return groups
+
+    def _probe_filters(self, groups: Sequence[int], predicate: Predicate) -> Sequence[int]:
+        """Return the row groups whose Bloom filter may contain one of the predicate's values."""
+        name = predicate.name
+        if name in EVENT_KEY_COLUMNS or name not in self._column_indexes or not (filters := self._bloom_filters(name)):
+            return groups
+        if len(groups) * len(predicate.values) > QUICK_PROBES_MAX:
+            before_long_work()
+        values = [one * US_PER_MS for one in predicate.values] if name in self._in_microseconds else predicate.values
+        probes = [probe for value in values for probe in make_probes(value)]
+        with self._open() as file:
+            return [group for group in groups if _may_contain(file, filters[group], probes)]
 
     def _string_statistics(self, name: str) -> Sequence[AttributeSummary | None]:
         """Return a string column's Parquet statistics for each row group, or None where they are missing."""
         if name not in self._texts:
+            before_long_work()
             column_index = self._column_indexes[name]
             found: list[AttributeSummary | None] = []
             for group in range(self._metadata.num_row_groups):
@@ -106,12 +140,17 @@ class RowGroupPruner:
         return self._texts[name]
 
     def _bloom_filters(self, name: str) -> Sequence[BloomFilter | None]:
-        """Return a column's Bloom filter for each row group, or None where it has no usable one."""
+        """Return a column's Bloom filter for each row group, or None where it has no usable one.
+
+        The result is empty if no row group has one.
+        """
         if name not in self._filters:
+            before_long_work()
             column_index = self._column_indexes[name]
             columns = [self._metadata.row_group(at).column(column_index) for at in range(self._metadata.num_row_groups)]
             with self._open() as file:
-                self._filters[name] = [_find_filter(file, cast("_ChunkMetadata", column)) for column in columns]
+                filters = [_find_filter(file, cast("_ChunkMetadata", column)) for column in columns]
+            self._filters[name] = filters if any(filters) else ()
         return self._filters[name]
 
     @contextmanager
@@ -190,14 +229,7 @@ def _may_contain(file: int, known: BloomFilter | None, probes: Sequence[BloomPro
     if known is None:
         return True
     for one in probes:
-        block = os.pread(file, BLOCK_BYTES, known.position + BLOCK_BYTES * (one.part * known.block_count >> 32))
+        block = read_at(file, BLOCK_BYTES, known.position + BLOCK_BYTES * (one.part * known.block_count >> 32))
         if int.from_bytes(block, "little") & one.bits == one.bits or len(block) < BLOCK_BYTES:
             return True
     return False
-
-
-def _with_texts(summary: Summary, texts: dict[str, Sequence[AttributeSummary | None]], group: int) -> Summary:
-    if not texts:
-        return summary
-    known = {name: one for name, by_group in texts.items() if (one := by_group[group]) is not None}
-    return Summary(summary.count, {**summary.attributes, **known})

@@ -23,6 +23,7 @@ from store.records.retiming import PRODUCED_HEADER, retime_batch
 from store.runs.parquet_pages import list_pages
 from tests.fuzz.json_paths import random_document, random_fields
 from tests.fuzz.line_protocol import line_differences
+from tests.fuzz.masks import mask_differences
 from tests.fuzz.result_rows import row_differences
 from tests.support.damage import INTERESTING, damaged
 from tests.support.kernel import plan_member
@@ -96,6 +97,7 @@ def differences(seed: int, compiled: ModuleType) -> Iterator[str]:
         yield from Decoders(compiled, random_fields(rng)).differences([*intact, *broken])
     yield from line_differences(rng, compiled, _copy_exact)
     yield from row_differences(rng, compiled)
+    yield from mask_differences(rng, compiled)
 
 
 def _batch(rng: random.Random) -> bytes:

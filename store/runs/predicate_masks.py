@@ -1,0 +1,311 @@
+"""Evaluates predicates on blocks, in C (`store/native/masks.c`) or with its numpy twin.
+
+The tree of terms is flattened into nodes in prefix order. Each predicate becomes a comparison of one array with
+constants of the same type. A predicate on strings becomes a comparison of codes, once for each dictionary.
+"""
+
+from collections.abc import Callable, Sequence
+from enum import IntEnum
+from functools import partial
+from itertools import compress
+from typing import Final, NamedTuple, TypeAlias
+
+import numpy as np
+from numpy.typing import NDArray
+
+from .. import kernel
+from ..limits.nonblocking import before_long_work
+from ..model.blocks import Block, BoolArray, Column, Int64Array
+from ..model.schema import AttributeType
+from .predicates import IN, IS_NULL, NOT_IN, ORDERINGS, Disjunction, Predicate, Term
+
+INT64_MIN: Final = -(1 << 63)
+INT64_MAX: Final = (1 << 63) - 1
+# Comparing with up to this many codes is faster than a lookup table, because the comparisons are vectorized.
+COMPARED_CODES_MAX: Final = 8
+# Testing an entry of a dictionary costs about an eighth of finding and testing the string of one event.
+ENTRIES_PER_EVENT: Final = 8
+# The number of dictionary entries that are tested in one step. A step holds the GIL for about a millisecond.
+STEP_ENTRIES: Final = 1 << 15
+DICTIONARIES_MAX: Final = 16
+# The limit on the product of predicates and blocks in one call, for each of which the kernel holds three buffers.
+OPERANDS_MAX: Final = 1 << 14
+
+
+class NodeKind(IntEnum):
+    """A node is a pair. LEAF comes with the number of its operand, and ALL and ANY with the end of their subtree."""
+
+    LEAF = 0
+    ALL = 1
+    ANY = 2
+
+
+class CellType(IntEnum):
+    BOOL = 0
+    INT32 = 1
+    INT64 = 2
+    DOUBLE = 3
+
+
+class Opcode(IntEnum):
+    """MEMBER has sorted constants. LOOKUP has a byte of 0 or 1 for each code, and a code beyond them does not match."""
+
+    LESS = 0
+    LESS_EQUAL = 1
+    GREATER = 2
+    GREATER_EQUAL = 3
+    MEMBER = 4
+    LOOKUP = 5
+    NULL = 6
+
+
+class Comparison(NamedTuple):
+    """A test of an array's cells. Whether or not it is negated, a null passes only the opcode NULL."""
+
+    cell_type: CellType
+    opcode: Opcode
+    is_negated: bool
+    constants: bytes
+
+
+Operand: TypeAlias = tuple[NDArray[np.generic], BoolArray | None, Comparison]
+"""The values and the null mask of one column of one block, and the comparison to apply to them."""
+
+DTYPES: Final = (np.bool_, np.int32, np.int64, np.float64)
+"""The dtype of each CellType."""
+_SIGNS: Final = ("<", "<=", ">", ">=")
+_OPCODES: Final = {
+    **{sign: Opcode(number) for number, sign in enumerate(_SIGNS)},
+    IN: Opcode.MEMBER,
+    NOT_IN: Opcode.MEMBER,
+    IS_NULL: Opcode.NULL,
+}
+_EVENT_KEY_FIELDS: Final = {"_ts": "timestamps", "_partition": "partitions", "_offset": "offsets"}
+
+
+class MaskEvaluator:
+    """Evaluates the conjunction of some terms. It is thread-safe."""
+
+    __slots__ = ("_binders", "_nodes")
+
+    def __init__(self, terms: Sequence[Term]) -> None:
+        self._binders: list[Callable[[Sequence[Block]], list[Operand]]] = []
+        self._nodes: list[tuple[NodeKind, int]] = []
+        self._add_conjunction(terms)
+
+    def evaluate(self, block: Block) -> BoolArray:
+        mask = np.empty(len(block), np.bool_)
+        self._fill([block], [block.timestamps], INT64_MIN, INT64_MAX, mask)
+        return mask
+
+    def masks(self, blocks: Sequence[Block], first_ms: int, end_ms: int) -> list[BoolArray | None]:
+        """Return a mask for each block, or None if all its rows in [first_ms, end_ms) match."""
+        first_ms, last_ms = max(first_ms, INT64_MIN), min(end_ms - 1, INT64_MAX)
+        if first_ms > last_ms:
+            return [None] * len(blocks)
+        found: list[BoolArray | None] = []
+        step = 1 + OPERANDS_MAX // (1 + len(self._binders))
+        for first in range(0, len(blocks), step):
+            part = blocks[first : first + step]
+            timestamps = [block.timestamps for block in part]
+            sizes = list(map(len, timestamps))
+            joined, end = np.empty(sum(sizes), np.bool_), 0
+            for size, is_full in zip(sizes, self._fill(part, timestamps, first_ms, last_ms, joined), strict=True):
+                end += size
+                found.append(None if is_full else joined[end - size : end])
+        return found
+
+    def _fill(
+        self, blocks: Sequence[Block], timestamps: list[Int64Array], first_ms: int, last_ms: int, joined: BoolArray
+    ) -> bytes:
+        operands = [one for bind in self._binders for one in bind(blocks)]
+        arguments = self._nodes, operands, timestamps, first_ms, last_ms, joined
+        if kernel.compiled is not None and (fullness := kernel.compiled.fill_masks(*arguments)) is not None:
+            return fullness
+        return fill_masks_in_python(*arguments)
+
+    def _add_conjunction(self, terms: Sequence[Term]) -> None:
+        start = len(self._nodes)
+        self._nodes.append((NodeKind.ALL, 0))
+        for term in terms:
+            if isinstance(term, Disjunction):
+                self._add_disjunction(term)
+            else:
+                self._nodes.append((NodeKind.LEAF, len(self._binders)))
+                is_coded = term.kind.is_text and term.operator != IS_NULL
+                self._binders.append(_StringBinder(term) if is_coded else partial(_bind, term.name, _compare(term)))
+        self._nodes[start] = NodeKind.ALL, len(self._nodes)
+
+    def _add_disjunction(self, term: Disjunction) -> None:
+        start = len(self._nodes)
+        self._nodes.append((NodeKind.ANY, 0))
+        for alternative in term.alternatives:
+            self._add_conjunction(alternative)
+        self._nodes[start] = NodeKind.ANY, len(self._nodes)
+
+
+def _compare(predicate: Predicate) -> Comparison:
+    if predicate.kind.is_text or predicate.name == "_partition":
+        cell_type = CellType.INT32
+    elif predicate.kind is AttributeType.BOOLEAN:
+        cell_type = CellType.BOOL
+    else:
+        cell_type = CellType.DOUBLE if predicate.kind is AttributeType.DOUBLE else CellType.INT64
+    constants = np.array(predicate.values, DTYPES[cell_type]).tobytes()
+    return Comparison(cell_type, _OPCODES[predicate.operator], predicate.operator == NOT_IN, constants)
+
+
+def _bind(name: str, comparison: Comparison, blocks: Sequence[Block]) -> list[Operand]:
+    if (field := _EVENT_KEY_FIELDS.get(name)) is not None:
+        return [(getattr(block, field), None, comparison) for block in blocks]
+    return [((column := block.columns[name]).values, column.is_null, comparison) for block in blocks]
+
+
+class _Translation(NamedTuple):
+    """The matching codes among a dictionary's first `known_count` entries.
+
+    `event_count` is the number of events that have been tested without it since it was last extended. The reference to
+    `dictionary` keeps its id from being reused.
+    """
+
+    dictionary: Sequence[str]
+    known_count: int
+    codes: Sequence[int]
+    comparison: Comparison
+    event_count: int = 0
+
+
+class _StringBinder:
+    """Translates a predicate on strings into comparisons of codes.
+
+    Dictionaries are append-only, so a translation is kept and extended. A dictionary may be far larger than the part
+    that a query reads. Until enough events have been tested to pay for its translation, only their strings are tested.
+    """
+
+    __slots__ = ("_find", "_is_negated", "_name", "_translations", "_translations_max")
+
+    def __init__(self, predicate: Predicate) -> None:
+        self._name = predicate.name
+        self._is_negated = predicate.operator == NOT_IN
+        self._find: Callable[[Sequence[str], int, int], list[int]] = (
+            partial(_find_ordered, predicate)
+            if predicate.operator in ORDERINGS
+            else partial(find_members, frozenset(predicate.values))
+        )
+        self._translations: dict[int, _Translation] = {}
+        # The dictionaries of a `json` attribute are large, and blocks rarely share them.
+        self._translations_max = 1 if predicate.kind is AttributeType.JSON else DICTIONARIES_MAX
+
+    def __call__(self, blocks: Sequence[Block]) -> list[Operand]:
+        columns = [block.columns[self._name] for block in blocks]
+        sharing: dict[int, list[Column]] = {}
+        for column in columns:
+            sharing.setdefault(id(column.dictionary), []).append(column)
+        comparisons = {key: self._translate(group) for key, group in sharing.items()}
+        return [(column.values, column.is_null, comparisons[id(column.dictionary)]) for column in columns]
+
+    def _translate(self, columns: Sequence[Column]) -> Comparison:
+        """Return the comparison for columns that share a dictionary."""
+        dictionary = columns[0].dictionary or ()
+        size, known = len(dictionary), self._translations.get(id(dictionary))
+        if known is None:
+            known = _Translation(dictionary, 0, (), self._compare_codes(()))
+            if len(self._translations) >= self._translations_max:
+                self._translations.clear()
+        if known.known_count >= size:
+            return known.comparison
+        event_count = known.event_count + sum([len(column.values) for column in columns])
+        if ENTRIES_PER_EVENT * event_count < size - known.known_count:
+            self._translations[id(dictionary)] = known._replace(event_count=event_count)
+            used: list[int] = np.unique(np.concatenate([column.values for column in columns])).tolist()
+            return self._compare_codes(
+                [used[at] for at in self._search([dictionary[code] for code in used], 0, len(used))]
+            )
+        codes = [*known.codes, *self._search(dictionary, known.known_count, size)]
+        if len(codes) <= COMPARED_CODES_MAX:
+            comparison = self._compare_codes(codes)
+        else:
+            table = np.zeros(size, np.bool_)
+            table[codes] = True
+            comparison = Comparison(CellType.INT32, Opcode.LOOKUP, self._is_negated, table.tobytes())
+        self._translations[id(dictionary)] = _Translation(dictionary, size, codes, comparison)
+        return comparison
+
+    def _search(self, strings: Sequence[str], start: int, end: int) -> list[int]:
+        if end - start > STEP_ENTRIES:
+            before_long_work()
+        found: list[int] = []
+        for first in range(start, end, STEP_ENTRIES):
+            found += self._find(strings, first, min(first + STEP_ENTRIES, end))
+        return found
+
+    def _compare_codes(self, codes: Sequence[int]) -> Comparison:
+        return Comparison(CellType.INT32, Opcode.MEMBER, self._is_negated, np.array(codes, np.int32).tobytes())
+
+
+def _find_ordered(predicate: Predicate, strings: Sequence[str], start: int, end: int) -> list[int]:
+    matches = map(ORDERINGS[predicate.operator], strings[start:end], [predicate.values[0]] * (end - start))
+    return list(compress(range(start, end), matches))
+
+
+def find_members(wanted: frozenset[object], strings: Sequence[str], start: int, end: int) -> list[int]:
+    """Return the positions in [start, end) of the strings that are in `wanted`."""
+    if not wanted:
+        return []
+    if kernel.compiled is not None and isinstance(strings, list):
+        return kernel.compiled.find_members(wanted, strings, start, end)
+    return list(compress(range(start, end), map(wanted.__contains__, strings[start:end])))
+
+
+def fill_masks_in_python(
+    nodes: Sequence[tuple[int, int]],
+    operands: Sequence[Operand],
+    timestamps: Sequence[Int64Array],
+    first_ms: int,
+    last_ms: int,
+    joined: BoolArray,
+) -> bytes:
+    """Write the masks of all blocks to `joined`, with False for the rows outside [first_ms, last_ms].
+
+    `operands` is ordered by leaf and then by block. The result has a byte for each block, which is 1 if all its rows in
+    the range match.
+    """
+    joined[:] = False
+    fullness, start = bytearray(), 0
+    for number, times in enumerate(timestamps):
+        first = int(times.searchsorted(first_ms, "left"))
+        rows = slice(first, max(first, int(times.searchsorted(last_ms, "right"))))
+        mask = _evaluate_node(nodes, 0, operands[number :: len(timestamps)], rows)
+        joined[start : start + len(times)][rows] = mask
+        fullness.append(bool(mask.all()))
+        start += len(times)
+    return bytes(fullness)
+
+
+def _evaluate_node(nodes: Sequence[tuple[int, int]], at: int, operands: Sequence[Operand], rows: slice) -> BoolArray:
+    kind, argument = nodes[at]
+    if kind == NodeKind.LEAF:
+        values, is_null, comparison = operands[argument]
+        return _evaluate_leaf(values[rows], None if is_null is None else is_null[rows], comparison)
+    mask = np.full(rows.stop - rows.start, kind == NodeKind.ALL)
+    combine = np.logical_and if kind == NodeKind.ALL else np.logical_or
+    child = at + 1
+    while child < argument:
+        combine(mask, _evaluate_node(nodes, child, operands, rows), out=mask)
+        child = child + 1 if nodes[child][0] == NodeKind.LEAF else nodes[child][1]
+    return mask
+
+
+def _evaluate_leaf(values: NDArray[np.generic], is_null: BoolArray | None, comparison: Comparison) -> BoolArray:
+    cell_type, opcode, is_negated, constants = comparison
+    if opcode == Opcode.NULL:
+        return np.zeros(len(values), np.bool_) if is_null is None else is_null
+    mask: BoolArray
+    if opcode == Opcode.LOOKUP:
+        mask = np.frombuffer(constants + b"\0", np.bool_).take(values.astype(np.uint32), mode="clip")
+    elif opcode == Opcode.MEMBER:
+        mask = np.isin(values, np.frombuffer(constants, DTYPES[cell_type]))
+    else:
+        mask = ORDERINGS[_SIGNS[opcode]](values, np.frombuffer(constants, DTYPES[cell_type])[0])
+    mask = ~mask if is_negated else mask
+    return mask if is_null is None else mask & ~is_null
