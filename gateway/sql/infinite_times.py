@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
+from store.model.blocks import Int64Array
 from store.model.schema import AttributeType, Schema
 from store.runs.reader import RunFile
 from store.runs.timestamp_units import counts_milliseconds
@@ -46,7 +47,14 @@ def to_timestamps(milliseconds: "pa.Array[Any]") -> "pa.Array[Any]":
     try:
         return milliseconds.cast(pa.timestamp("ms", "UTC")).cast(kind)
     except pa.ArrowInvalid:
-        values = np.asarray(milliseconds.fill_null(0), np.int64)
-        microseconds = np.clip(values, -FINITE_MS_MAX, FINITE_MS_MAX) * 1_000
-        microseconds[values > FINITE_MS_MAX], microseconds[values < -FINITE_MS_MAX] = INFINITE_US, -INFINITE_US
+        microseconds = to_microseconds(np.asarray(milliseconds.fill_null(0), np.int64))
         return pa.array(microseconds, mask=np.asarray(milliseconds.is_null())).cast(kind)
+
+
+def to_microseconds(milliseconds: Int64Array) -> Int64Array:
+    """Convert a non-empty array of milliseconds. Values out of range become plus or minus infinity."""
+    microseconds = milliseconds * 1_000
+    if milliseconds.min() < -FINITE_MS_MAX or milliseconds.max() > FINITE_MS_MAX:
+        microseconds[milliseconds > FINITE_MS_MAX] = INFINITE_US
+        microseconds[milliseconds < -FINITE_MS_MAX] = -INFINITE_US
+    return microseconds

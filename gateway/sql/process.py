@@ -24,6 +24,7 @@ from .worker_messages import (
     ACCEPT_FLAG,
     ACCEPTED,
     CONTROL_MESSAGE,
+    EndSession,
     ExecuteStatement,
     NextChunk,
     PullRows,
@@ -50,12 +51,17 @@ EXIT_WAIT_S: Final = 2.0
 """How long to wait for the worker to exit after it has dropped a connection."""
 ACCEPT_POLL_S: Final = 0.1
 """How often to check that the worker still runs while it has not accepted a connection."""
+IDLE_CHANNELS_MAX: Final = 2
+"""How many connections stay open for later statements. Each has a thread in the worker."""
 NO_FILES: Final = Sandbox("", frozenset())
 A = TypeVar("A", bound=SqlResponse)
 
 
 class RowSource(Protocol):
-    """A table whose rows the node reads and streams to the worker, again for every scan."""
+    """A table whose rows the node reads and streams to the worker, again for every scan.
+
+    A batch may omit columns of the schema, which are then null.
+    """
 
     @property
     def schema(self) -> pa.Schema: ...
@@ -71,6 +77,7 @@ class SqlProcess:
         self._lock = Lock()
         self._is_killed = False
         self._count = 0
+        self._idle: list[_Channel] = []
         arguments = [
             str(folder.absolute()),
             str(memory_bytes // MIB),
@@ -123,6 +130,25 @@ class SqlProcess:
                     break
             requests.settimeout(None)
 
+    def take_idle(self) -> _Channel | None:
+        """Return an open connection that no statement uses, or None."""
+        with self._lock:
+            while self._idle:
+                channel = self._idle.pop()
+                if not _poll(channel, timeout_ms=0):  # An idle socket is readable only if the worker has closed it.
+                    return channel
+                channel.close()
+        return None
+
+    def release(self, channel: _Channel) -> None:
+        """End the session of a connection whose requests are all answered, and keep or close it. Does not block."""
+        with self._lock, suppress(OSError):
+            if not self._is_killed and len(self._idle) < IDLE_CHANNELS_MAX:
+                channel.requests.send(EndSession())
+                self._idle.append(channel)
+                return
+        channel.close()
+
     def interrupt(self, number: int) -> None:
         with self._lock, suppress(OSError):
             self._control.send(CONTROL_MESSAGE.pack(True, number))
@@ -144,6 +170,8 @@ class SqlProcess:
         self._process.wait()
         with self._lock:
             self._control.close()
+            while self._idle:
+                self._idle.pop().close()
 
 
 class _Channel(NamedTuple):
@@ -151,6 +179,10 @@ class _Channel(NamedTuple):
     number: int
     requests: FrameChannel[SqlResponse]
     pulls: FrameChannel[PullRows]
+
+    def close(self) -> None:
+        self.requests.close()
+        self.pulls.close()
 
 
 class SqlConnection:
@@ -164,6 +196,9 @@ class SqlConnection:
         self._process = process
         self._sandbox = NO_FILES
         self._channel: _Channel | None = None
+        self._is_finished = False
+        """Whether the last request succeeded and has returned all of its rows."""
+        self._is_interrupted = False
         self._sources: list[RowSource] = []
         self._scans: dict[int, Iterator[pa.RecordBatch]] = {}
 
@@ -201,6 +236,7 @@ class SqlConnection:
 
     def interrupt(self) -> None:
         """Interrupt the running query. A query that is just about to start may miss the interrupt."""
+        self._is_interrupted = True
         if (channel := self._channel) is not None:
             channel.process.interrupt(channel.number)
 
@@ -212,9 +248,13 @@ class SqlConnection:
     def close(self) -> None:
         """Close the connection without blocking. The worker cancels any query that is still running on it."""
         if (channel := self._channel) is not None:
-            channel.process.interrupt(channel.number)
-            channel.requests.close()
-            channel.pulls.close()
+            # An interrupt or a pull request that is still in transit must not reach another statement.
+            if self._is_finished and not self._is_interrupted and not self._sources:
+                self._channel = None
+                channel.process.release(channel)
+            else:
+                channel.process.interrupt(channel.number)
+                channel.close()
         # An unfinished scan of MATCH_RECOGNIZE holds a pattern process, which must not wait for the garbage collector.
         self._scans.clear()
 
@@ -226,34 +266,41 @@ class SqlConnection:
             is_last = chunk.is_all
 
     def _send(self, message: msgspec.Struct, rows: memoryview = EMPTY) -> _Channel:
+        self._is_finished = False
         try:
-            if self._channel is None:
-                process = self._process()
-                # The channel is set before the wait, so that `kill_worker` can end it.
-                with process.connect() as (number, requests, pulls):
-                    self._channel = _Channel(
-                        process,
-                        number,
-                        FrameChannel(requests, cast("type[SqlResponse]", SqlResponse)),
-                        FrameChannel(pulls, PullRows),
-                    )
-                self._channel.requests.send(self._sandbox)
-            self._channel.requests.send(message, rows)
+            channel = self._channel or self._open()
+            channel.requests.send(message, rows)
         except OSError as error:
             raise self._make_lost_error() from error
-        return self._channel
+        return channel
+
+    def _open(self) -> _Channel:
+        process = self._process()
+        self._channel = channel = process.take_idle()
+        if channel is None:
+            # The channel is set before the wait, so that `kill_worker` can end it.
+            with process.connect() as (number, requests, pulls):
+                self._channel = channel = _Channel(
+                    process,
+                    number,
+                    FrameChannel(requests, cast("type[SqlResponse]", SqlResponse)),
+                    FrameChannel(pulls, PullRows),
+                )
+        channel.requests.send(self._sandbox)
+        return channel
 
     def _request(self, message: msgspec.Struct, kind: type[A]) -> tuple[A, memoryview]:
         channel = self._send(message)
         try:
             with suppress(EOFError, ConnectionError):  # If the pull socket closes, the response gives the reason.
-                while self._sources and _wait_for_pull(channel):
+                while self._sources and channel.requests.fileno() not in _poll(channel):
                     self._serve_pull(channel.pulls)
             response, rows = channel.requests.receive()
         except (EOFError, OSError) as error:
             raise self._make_lost_error() from error
         if isinstance(response, SqlFailure):
             raise DuckDbError(SqlFault(response.kind), response.said)
+        self._is_finished = isinstance(response, ScalarResult) or response.is_all
         assert isinstance(response, kind)
         return response, rows
 
@@ -278,12 +325,14 @@ class SqlConnection:
             return
         if batch is None:
             del self._scans[request.scan]
-        pulls.send(ResultChunk(is_all=batch is None), encode_ipc_stream(rows.schema, [] if batch is None else [batch]))
+            pulls.send(ResultChunk(is_all=True), encode_ipc_stream(rows.schema))
+        else:
+            pulls.send(ResultChunk(is_all=False), encode_ipc_stream(batch.schema, [batch]))
 
 
-def _wait_for_pull(channel: _Channel) -> bool:
-    """Block until the worker sends a response or a pull request. Return True if there is no response yet."""
+def _poll(channel: _Channel, timeout_ms: int | None = None) -> set[int]:
+    """Wait until the worker sends a response or a pull request, and return the descriptors that are readable."""
     poll = select.poll()
     poll.register(channel.requests, select.POLLIN)
     poll.register(channel.pulls, select.POLLIN)
-    return channel.requests.fileno() not in {fd for fd, _ in poll.poll()}
+    return {fd for fd, _ in poll.poll(timeout_ms)}

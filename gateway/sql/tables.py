@@ -8,19 +8,26 @@ Columns have the same types as in the files: `_ts` and timestamp attributes are 
 # pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final
+from functools import cached_property
+from typing import TYPE_CHECKING, Final
 
 from store.errors import DamagedRunError
+from store.index.time_index import IndexSnapshot
 from store.limits.open_files import cached_files_max
+from store.model.block_merge import slice_block
+from store.model.blocks import BLOCK_EVENTS, Block
 from store.model.events import ALL_TIME, TimeRange
-from store.model.queries import EventsQuery
+from store.model.queries import Complete, EventsQuery
 from store.model.sources import Source
-from store.query.arrow_results import EventsStream
+from store.query.arrow_results import PAYLOAD_COLUMNS, EventsStream
+from store.query.block_access import scan_unordered
 from store.query.planner import ScanPlan
 from store.runs.format import run_schema
+from store.runs.predicate_pushdown import Conditions
 from store.runs.reader import RunFile
 from store.runs.timestamp_units import with_time_unit
 
+from .block_batches import convert_blocks, encode_strings
 from .infinite_times import has_finite_times, to_sql_column
 from .process import SqlConnection
 from .quoting import quote_literal, quote_name
@@ -32,6 +39,8 @@ COLUMNS: Final = ("_ts", "_partition", "_offset", "_key", "_value", "_headers")
 GLOB: Final = frozenset("*?[")
 """Glob characters. DuckDB would expand a path that contains one, and could read other files."""
 SEPARATE_SCANS_MAX: Final = 32
+ORDERED_EVENTS_MAX: Final = BLOCK_EVENTS
+"""A live source of at most this size is streamed in event order, which is cheap and easier to read."""
 
 
 class TopicTable:
@@ -68,9 +77,12 @@ class TopicTable:
 
     def define(self, connection: SqlConnection, name: str) -> None:
         """Define this table on the connection as a temporary view called `name`."""
+        if not self.files:
+            connection.stream(name, self.streamed)
+            return
         # With Hive partitioning, DuckDB would turn a folder such as `env=test` into a column.
         sources = [f"read_parquet([{', '.join(files)}], hive_partitioning = false)" for files in self._group_scans()]
-        if self.streamed.sources or not sources:
+        if self.streamed.sources:
             streamed = f"{name} (streamed)"
             connection.stream(streamed, self.streamed)
             sources.append(quote_name(streamed))
@@ -87,7 +99,7 @@ class TopicTable:
         paths = [quote_literal(str(run.path.absolute())) for run in self.files]
         # A separate scan keeps its file open for the whole statement, whereas one scan opens its files in turn.
         if self._span == ALL_TIME or len(paths) > min(SEPARATE_SCANS_MAX, cached_files_max() // 8):
-            return [paths] if paths else []
+            return [paths]
         return [[path] for path in paths]
 
     def find_cause(self, message: str) -> Exception | None:
@@ -126,38 +138,61 @@ class StreamedSources:
         span: TimeRange,
     ) -> None:
         """Prepare the scan. `names` maps SQL column names to stored names. Columns not in `projection` are null."""
-        self.schema = with_time_unit(make_nullable_schema(run_schema(scan.schema, is_late=False), names), "us")
         self.sources = sources
         self.error: Exception | None = None
         self._names = names
+        self._needed = {name: stored for name, stored in names.items() if stored in projection}
+        self._needed = self._needed or {"_partition": "_partition"}
+        self._has_payload = any(stored in PAYLOAD_COLUMNS for stored in self._needed.values())
         self._scan = scan
-        self._query = EventsQuery(
-            columns=[name for name in names.values() if name in projection] or ["_partition"], span=span
-        )
+        self._span = span
+
+    @cached_property
+    def schema(self) -> "pa.Schema":
+        return self._make_schema(self._names)
 
     def batches(self) -> "Iterator[pa.RecordBatch]":
+        """Yield the needed columns of all events, in no particular order."""
+        schema = self._make_schema(self._needed)
         try:
-            for source in self.sources:
-                single = ScanPlan(
-                    sources=[source], schema=self._scan.schema, tick=self._scan.tick, counts=self._scan.counts
-                )
-                for batch in EventsStream(single, self._query):
-                    yield self._convert_batch(batch)
+            if self._has_payload:
+                yield from self._read_records(schema)
+            else:
+                yield from convert_blocks(self._read_blocks(), schema, self._needed)
         except Exception as error:
             self.error = error
             raise
 
-    def _convert_batch(self, batch: "pa.RecordBatch") -> "pa.RecordBatch":
+    def _make_schema(self, names: Mapping[str, str]) -> "pa.Schema":
+        schema = with_time_unit(make_nullable_schema(run_schema(self._scan.schema, is_late=False), names), "us")
+        return schema if self._has_payload else encode_strings(schema)
+
+    def _read_blocks(self) -> Iterator[Block]:
+        attributes = [name for name in self._needed.values() if name not in COLUMNS]
+        everything = Conditions((), self._scan.schema)
+        for source in self.sources:
+            if isinstance(source, IndexSnapshot) and source.count > ORDERED_EVENTS_MAX:
+                for blocks in scan_unordered(self._scan, source, self._span, attributes, everything):
+                    yield from (_clip(block, self._span) for block in blocks)
+            else:
+                yield from self._scan.scan(source, self._span, attributes, everything, Complete.NOW)
+
+    def _read_records(self, schema: "pa.Schema") -> "Iterator[pa.RecordBatch]":
         import pyarrow as pa
 
-        present = set(batch.schema.names)
-        columns: list[pa.Array[Any]] = []
-        for field, name in zip(self.schema, self._names.values(), strict=True):
-            if name not in present:
-                columns.append(pa.nulls(len(batch), field.type))
-            else:
-                columns.append(to_sql_column(batch.column(name), field))
-        return pa.RecordBatch.from_arrays(columns, schema=self.schema)
+        query = EventsQuery(columns=list(self._needed.values()), span=self._span)
+        for source in self.sources:
+            single = ScanPlan(
+                sources=[source], schema=self._scan.schema, tick=self._scan.tick, counts=self._scan.counts
+            )
+            for batch in EventsStream(single, query):
+                columns = [to_sql_column(batch.column(self._needed[field.name]), field) for field in schema]
+                yield pa.RecordBatch.from_arrays(columns, schema=schema)
+
+
+def _clip(block: Block, span: TimeRange) -> Block:
+    start, end = block.timestamps.searchsorted((span.first_ms, span.end_ms)).tolist()
+    return slice_block(block, start, end)
 
 
 def deduplicate_names(names: Sequence[str]) -> list[str]:

@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Final, assert_never, cast
+from typing import Any, Final, assert_never, cast
 
 import duckdb
 import pyarrow as pa
@@ -38,6 +38,7 @@ from .worker_messages import (
     CHUNK_BYTES,
     CONTROL_MESSAGE,
     ROW_BYTES_MAX,
+    EndSession,
     ExecuteStatement,
     NextChunk,
     PullRows,
@@ -108,17 +109,19 @@ def _serve(
     request_socket: socket.socket,
     pull_socket: socket.socket,
 ) -> None:
-    """Serve one connection in the sandbox that its first message names, until the node leaves or memory runs out."""
+    """Serve the sessions of one connection, each with a new cursor, until the node leaves or memory runs out."""
     with request_socket, pull_socket, suppress(EOFError, OSError, MemoryError, RuntimeError, duckdb.Error):
         requests = FrameChannel(request_socket, cast("type[SqlWorkerRequest]", SqlWorkerRequest))
-        sandbox, _ = requests.receive()
-        assert isinstance(sandbox, Sandbox)
-        with databases.connect(sandbox) as cursor:
-            connections[number] = cursor
-            try:
-                SqlSession(cursor, requests, pull_socket, partial(databases.close_idle, 0)).serve()
-            finally:
-                del connections[number]
+        is_open = True
+        while is_open:
+            sandbox, _ = requests.receive()
+            assert isinstance(sandbox, Sandbox)
+            with databases.connect(sandbox) as cursor:
+                connections[number] = cursor
+                try:
+                    is_open = SqlSession(cursor, requests, pull_socket, partial(databases.close_idle, 0)).serve()
+                finally:
+                    del connections[number]
 
 
 def interrupt(connection: duckdb.DuckDBPyConnection) -> None:
@@ -131,7 +134,7 @@ class RowTooLargeError(Exception): ...
 
 
 class SqlSession:
-    """Serves the requests of one connection from the node, one at a time."""
+    """Serves the requests of one statement from the node, one at a time."""
 
     def __init__(
         self,
@@ -148,10 +151,14 @@ class SqlSession:
         self._free_memory = free_memory
         self._pending_error: SqlFailure | None = None
 
-    def serve(self) -> None:
+    def serve(self) -> bool:
+        """Serve requests until the session ends, and return whether the connection is still open."""
         with suppress(EOFError, OSError, MemoryError):  # The node disconnected, or a request is too large.
             while True:
                 request, rows = self._requests.receive()
+                if isinstance(request, EndSession):
+                    self._rows = None
+                    return True
                 response, payload = (
                     (self._pending_error, EMPTY) if self._pending_error else self._try_handle(request, rows)
                 )
@@ -161,6 +168,7 @@ class SqlSession:
                 elif isinstance(response, SqlFailure):
                     self._pending_error = response
         self.close()
+        return False
 
     def close(self) -> None:
         self._puller.close()
@@ -178,8 +186,8 @@ class SqlSession:
 
     def _handle(self, request: SqlWorkerRequest, rows: memoryview) -> tuple[SqlResponse, memoryview]:
         match request:
-            case Sandbox():
-                raise ValueError("A connection cannot change its sandbox.")
+            case Sandbox() | EndSession():
+                raise ValueError("A session cannot change its sandbox.")
             case RegisterTable():
                 self._cursor.register(request.name, open_ipc_stream(rows).read_all())
             case RegisterStream():
@@ -281,6 +289,7 @@ class PulledTable:
         self._puller = puller
         self._number = number
         self._schema = schema
+        self._nulls: dict[pa.DataType, pa.Array[Any]] = {}
 
     def __arrow_c_schema__(self) -> object:
         return self._schema.__arrow_c_schema__()
@@ -293,8 +302,25 @@ class PulledTable:
         scan, is_last = self._puller.start_scan(), False
         while not is_last:
             chunk, rows = self._puller.fetch(self._number, scan)
-            yield from open_ipc_stream(rows)
+            yield from map(self._add_missing_columns, open_ipc_stream(rows))
             is_last = chunk.is_all
+
+    def _add_missing_columns(self, batch: pa.RecordBatch) -> pa.RecordBatch:
+        if batch.num_columns == len(self._schema):
+            return batch
+        present = dict(zip(batch.schema.names, batch.columns, strict=True))
+        columns = [
+            present[field.name] if field.name in present else self._make_nulls(field.type, len(batch))
+            for field in self._schema
+        ]
+        return pa.RecordBatch.from_arrays(columns, schema=self._schema)
+
+    def _make_nulls(self, kind: pa.DataType, count: int) -> pa.Array[Any]:
+        """Return an array of nulls that shares its memory with the earlier ones of its type."""
+        nulls = self._nulls.get(kind)
+        if nulls is None or len(nulls) < count:
+            nulls = self._nulls[kind] = pa.nulls(count, kind)
+        return nulls.slice(0, count)
 
 
 def _split_batch(batch: pa.RecordBatch) -> Iterator[pa.RecordBatch]:

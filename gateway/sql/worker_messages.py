@@ -22,7 +22,7 @@ CONTROL_MESSAGE: Final = struct.Struct("!?I")
 
 
 class Sandbox(msgspec.Struct, frozen=True, tag=True):
-    """The first message of a connection, which gets no response: the files that its statement may open.
+    """The first message of a session, which gets no response: the files that its statement may open.
 
     `folders`: the names of topic folders, or None for all of them. Different users never share a restricted database.
     """
@@ -68,7 +68,13 @@ class NextChunk(msgspec.Struct, frozen=True, tag="More"):
     """Requests the next `ResultChunk` of the running query."""
 
 
-SqlWorkerRequest = Sandbox | RegisterTable | RegisterStream | ExecuteStatement | ScalarQuery | StartQuery | NextChunk
+class EndSession(msgspec.Struct, frozen=True, tag=True):
+    """Releases the tables and the sandbox of a connection, without a response. The next message is a `Sandbox`."""
+
+
+SqlWorkerRequest = (
+    Sandbox | RegisterTable | RegisterStream | ExecuteStatement | ScalarQuery | StartQuery | NextChunk | EndSession
+)
 
 
 class ScalarResult(msgspec.Struct, frozen=True, tag="Value"):
@@ -94,7 +100,7 @@ SqlResponse = ScalarResult | ResultChunk | SqlFailure
 class PullRows(msgspec.Struct, frozen=True, tag="Pull"):
     """The worker's request for the next rows in a scan of a streamed table.
 
-    The response is a `ResultChunk` or a `SqlFailure`.
+    The response is a `ResultChunk` or a `SqlFailure`. Columns that the rows of a chunk lack are null.
     """
 
     source: int

@@ -20,10 +20,11 @@ import pytest
 
 from gateway.sql import execution as working
 from gateway.sql.engine import SqlEngine, SqlSettings
-from gateway.sql.errors import SqlEndedError
+from gateway.sql.errors import DuckDbError, SqlEndedError
 from gateway.sql.execution import StatementExecutor
 from gateway.sql.process import SqlConnection
 from gateway.sql.worker import interrupt
+from gateway.sql.worker_messages import Sandbox
 from sharding.errors import TimedOutError
 from store.errors import InvalidQueryError, QueryTooLargeError
 from tests.support.polling import until_true
@@ -264,3 +265,50 @@ def test_closing_a_connection_ends_its_unfinished_scans(connection: SqlConnectio
     assert not ended
     connection.close()
     assert ended
+
+
+def test_columns_that_a_batch_omits_are_null(connection: SqlConnection) -> None:
+    class Narrow:
+        schema = pa.schema({"word": pa.dictionary(pa.int32(), pa.string()), "n": pa.int64(), "x": pa.float64()})
+
+        def batches(self):
+            yield from (pa.record_batch({"n": range(count)}) for count in (2, 5, 1))
+
+    connection.stream("t", Narrow())
+    found = connection.query("SELECT typeof(word) AS kind, count(word) + count(x) AS c, sum(n) AS s FROM t GROUP BY 1")
+    assert found.read_all().to_pylist() == [{"kind": "VARCHAR", "c": 0, "s": 11}]
+
+
+def test_a_reused_connection_keeps_nothing_of_the_earlier_statement(engine: SqlEngine, tmp_path: Path) -> None:
+    (tmp_path / "note").write_text("secret")
+    read = f"SELECT content FROM read_text('{tmp_path}/note')"
+    process = engine.ensure_process()
+    first, second = SqlConnection(engine.ensure_process), SqlConnection(engine.ensure_process)
+    first.use_sandbox(Sandbox("admin", None))
+    first.register("numbers", pa.table({"n": [1]}))
+    assert first.compute(read) == "secret"
+    first.close()
+    assert second.compute("SELECT 1") == 1
+    assert process.take_idle() is None, "the second statement has taken the connection"
+    first.interrupt()
+    first.close()
+    for text, why in ((read, "Permission"), ("SELECT n FROM numbers", "numbers")):
+        with pytest.raises(DuckDbError, match=why):
+            second.compute(text)
+    assert second.compute("SELECT 2") == 2
+    second.close()
+    channel = process.take_idle()
+    assert channel is not None
+    channel.close()
+
+
+def test_an_interrupted_or_unfinished_connection_is_not_reused(shared_engine: SqlEngine) -> None:
+    process = shared_engine.ensure_process()
+    while (channel := process.take_idle()) is not None:
+        channel.close()
+    with closing(SqlConnection(shared_engine.ensure_process)) as connection:
+        assert connection.compute("SELECT 1") == 1
+        connection.interrupt()
+    with closing(SqlConnection(shared_engine.ensure_process)) as connection:
+        assert len(connection.query("FROM range(100000)").read_next_batch()) < 100_000
+    assert process.take_idle() is None
