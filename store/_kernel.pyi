@@ -122,6 +122,11 @@ def append_times(
     data: Buffer, starts: Int64Array, ends: Int64Array, times: Int64Array, new_ends: Int64Array, /
 ) -> bytes: ...
 
+# Concatenate the UTF-8 texts of `strings` at `codes`, skipping nulls, and write Arrow's offsets for the rows.
+def expand_strings(
+    strings: list[str], codes: NDArray[np.int32], is_null: NDArray[np.bool_] | None, offsets: NDArray[np.int32], /
+) -> bytes: ...
+
 # Write to `rows`, in descending order, the last selected row of each key in [start, end) unless `slots` has a later
 # time for it. `slots` is a hash table of 3 * (2^bits + 1) words that may take `room` more keys, and `stamp` is positive
 # and new for each block. Return the number of rows, or -1 if the room does not suffice, and the remaining room.

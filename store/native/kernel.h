@@ -24,6 +24,7 @@ PyObject *kernel_format_rows(PyObject *module, PyObject *args);
 PyObject *kernel_find_points(PyObject *module, PyObject *args);
 PyObject *kernel_convert_points(PyObject *module, PyObject *args);
 PyObject *kernel_append_times(PyObject *module, PyObject *args);
+PyObject *kernel_expand_strings(PyObject *module, PyObject *args);
 PyObject *kernel_newest_rows(PyObject *module, PyObject *args);
 PyObject *kernel_pages(PyObject *module, PyObject *args);
 PyObject *kernel_deltas(PyObject *module, PyObject *args);

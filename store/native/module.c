@@ -7,7 +7,6 @@
  *     row_crcs   compute the CRC-32 of each row's key and value                 store/runs/format.py
  *     join       concatenate byte ranges of a buffer                            store/model/byte_spans.py
  *     split      copy byte ranges of a buffer into a list                       store/model/byte_spans.py
- *     newest_rows  find the rows that may be the newest of their key            store/model/newest_rows.py
  *     pages      locate the pages of a column in a Parquet file                 store/runs/parquet_pages.py
  *     deltas     decode Parquet's delta-encoded integers                        store/runs/parquet_pages.py
  *     sum_up     compute sums, minimum and maximum of column segments           store/model/segment_sums.py
@@ -15,6 +14,9 @@
  * `fill_masks` and `find_members` evaluate query conditions on blocks (store/runs/predicate_masks.py).
  * `find_points`, `convert_points` and `append_times` read InfluxDB line protocol (store/decoding/line_protocol.py).
  * `format_rows` writes Arrow columns as JSON or CSV (gateway/http/python_rows.py).
+ *
+ * `newest_rows` finds the newest row of each key (store/model/newest_rows.py), and `expand_strings` turns dictionary
+ * codes into Arrow strings (store/query/column_arrays.py).
  *
  * These functions only report that input is invalid. The Python twin then reads the same bytes and raises the specific
  * error. `store/kernel.py` chooses between the two, and uses only Python if the extension was not built.
@@ -42,6 +44,7 @@ static PyMethodDef FUNCTIONS[] = {
     {"find_points", kernel_find_points, METH_VARARGS, NULL},
     {"convert_points", kernel_convert_points, METH_VARARGS, NULL},
     {"append_times", kernel_append_times, METH_VARARGS, NULL},
+    {"expand_strings", kernel_expand_strings, METH_VARARGS, NULL},
     {"newest_rows", kernel_newest_rows, METH_VARARGS, NULL},
     {"pages", kernel_pages, METH_VARARGS, NULL},
     {"deltas", kernel_deltas, METH_VARARGS, NULL},

@@ -27,10 +27,11 @@ from ..limits.nonblocking import before_import
 from ..model.blocks import BLOCK_EVENTS, Column
 from ..model.queries import AggregateQuery, EventsQuery
 from ..model.schema import AttributeType
-from ..runs.format import record_schema, str_to_key, string_array
+from ..runs.format import record_schema, str_to_key
 from ..runs.predicate_pushdown import LATE
 from ..runs.schema_evolution import StoredRun
 from .aggregate_executor import AggregateColumn, aggregate
+from .column_arrays import to_arrow_array
 from .event_executor import (
     CURSOR_FORMAT,
     PAYLOAD_COLUMNS,
@@ -107,15 +108,15 @@ class EventsStream:
         for name in self._names:
             match name:
                 case "_ts":
-                    columns.append(pa.array(block.timestamps))
+                    columns.append(to_arrow_array(Column(block.timestamps)))
                 case "_partition":
-                    columns.append(pa.array(block.partitions))
+                    columns.append(to_arrow_array(Column(block.partitions)))
                 case "_offset":
-                    columns.append(pa.array(block.offsets))
+                    columns.append(to_arrow_array(Column(block.offsets)))
                 case _ if name in payload:
                     columns.append(payload[name])
                 case _:
-                    columns.append(_attribute_array(block.columns[name]))
+                    columns.append(to_arrow_array(block.columns[name]))
         return pa.RecordBatch.from_arrays(columns, schema=self.schema)
 
     def _payload(self, rows: EventRows, names: Sequence[str]) -> dict[str, pa.Array]:
@@ -194,7 +195,7 @@ def aggregate_table(scan_plan: ScanPlan, query: AggregateQuery) -> pa.Table:
     import pyarrow as pa
 
     if (latest := try_aggregate_latest(scan_plan, query)) is not None:
-        return pa.table([_attribute_array(column) for column in latest.values()], names=list(latest))
+        return pa.table([to_arrow_array(column) for column in latest.values()], names=list(latest))
     rows = aggregate(scan_plan, query)
     arrays = [_aggregate_array(column) for column in rows.columns]
     names = [column.name for column in rows.columns]
@@ -216,14 +217,6 @@ def _result_type(kind: AttributeType) -> pa.DataType:
             return pa.string()
         case AttributeType.BOOLEAN:
             return pa.bool_()
-
-
-def _attribute_array(column: Column) -> pa.Array:
-    import pyarrow as pa
-
-    if column.dictionary is not None:
-        return string_array(column, column.dictionary, pa.string())
-    return pa.array(column.values, mask=column.is_null, from_pandas=False)
 
 
 def _aggregate_array(column: AggregateColumn) -> pa.Array:

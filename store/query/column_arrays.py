@@ -1,0 +1,56 @@
+"""Builds Arrow arrays from the buffers of columns.
+
+`pa.array` is avoided because it is slower for small arrays, and its first call imports pandas if that is installed.
+"""
+
+# pyarrow's type stubs are incomplete, so these checks are off. This module's own signatures are fully typed.
+# pyright: reportMissingTypeArgument=false, reportUnknownParameterType=false, reportUnknownArgumentType=false
+# pyright: reportUnknownMemberType=false, reportUnknownVariableType=false
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import cache
+from typing import TYPE_CHECKING
+
+import numpy as np
+
+from .. import kernel
+from ..model.blocks import BoolArray, Column, Int32Array
+
+if TYPE_CHECKING:
+    import pyarrow as pa
+
+
+def to_arrow_array(column: Column) -> pa.Array:
+    """Convert a column to an Arrow array, which shares its numbers. A dictionary is expanded to plain strings."""
+    import pyarrow as pa
+
+    values, is_null = column.values, column.is_null
+    validity = None if is_null is None or not is_null.any() else pa.py_buffer(np.packbits(~is_null, bitorder="little"))
+    if column.dictionary is not None:
+        offsets, data = expand_strings(column.dictionary, np.ascontiguousarray(values, np.int32), is_null)
+        return pa.Array.from_buffers(pa.string(), len(values), [validity, pa.py_buffer(offsets), pa.py_buffer(data)])
+    stored = np.packbits(values, bitorder="little") if values.dtype == np.bool_ else np.ascontiguousarray(values)
+    return pa.Array.from_buffers(_get_arrow_type(values.dtype), len(values), [validity, pa.py_buffer(stored)])
+
+
+def expand_strings(dictionary: Sequence[str], codes: Int32Array, is_null: BoolArray | None) -> tuple[Int32Array, bytes]:
+    """Return the offsets and the concatenated UTF-8 texts of a column's strings. A null has an empty text."""
+    offsets = np.zeros(len(codes) + 1, np.int32)
+    if kernel.compiled is not None:
+        strings = dictionary if isinstance(dictionary, list) else list(dictionary)
+        flags = None if is_null is None else np.ascontiguousarray(is_null)
+        return offsets, kernel.compiled.expand_strings(strings, codes, flags, offsets)
+    nulls: list[bool] = [False] * len(codes) if is_null is None else is_null.tolist()
+    texts = [b"" if null else dictionary[code].encode() for code, null in zip(codes.tolist(), nulls, strict=True)]
+    # Assigning a list raises OverflowError if an offset does not fit.
+    offsets[1:] = np.cumsum([len(text) for text in texts], dtype=np.int64).tolist()
+    return offsets, b"".join(texts)
+
+
+@cache
+def _get_arrow_type(dtype: np.dtype[np.generic]) -> pa.DataType:
+    import pyarrow as pa
+
+    return pa.from_numpy_dtype(dtype)
