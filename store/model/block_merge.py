@@ -9,8 +9,8 @@ sequences; the full key is used only if equal timestamps require it.
 Keys are (timestamp, partition, offset) and therefore unique, so a round never waits for events with equal timestamps.
 Memory use is one block per cursor plus the slices of one round, which are parts of those blocks.
 
-Sources can only be read forwards. For descending order, `store.query.event_executor` divides the time range into slices
-from its end, merges each in ascending order and applies `reverse_block`.
+Sources can only be read forwards. For a descending merge, `store.query.event_executor` divides the time range into
+slices from its end, merges each in ascending order and applies `reverse_block`.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
