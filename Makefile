@@ -18,7 +18,12 @@
 # make newest                Run `make demo ONCE=1` in a fresh environment with the newest dependencies.
 # make study                 Measure cost curves and inserts for docs/performance/ (20 minutes). Resumable.
 SHELL := /bin/bash
-PYTHON ?= python3
+# A Python without profile-guided optimization, such as pyenv's default build, needs about a third more CPU. Use the
+# system's build if it has the same minor version as `python3`, can create an environment and can compile the kernel.
+DESCRIBE_PYTHON := import ensurepip, os, sys, sysconfig; \
+	print(sys.version_info[:2], os.path.exists(sysconfig.get_path("include") + "/Python.h"))
+PYTHON ?= $(shell [[ $$(/usr/bin/python3 -c '$(DESCRIBE_PYTHON)' 2>&1) == "$$(python3 -c '$(DESCRIBE_PYTHON)' 2>&1)" \
+	&& -x /usr/bin/python3 ]] && echo /usr/bin/python3 || echo python3)
 VENV := .venv
 BIN := $(VENV)/bin
 STAMPS := .make
