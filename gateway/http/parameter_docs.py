@@ -74,7 +74,10 @@ PARAMETERS: Final[Mapping[str, str]] = {
     "user": "A user name. An empty value selects the default quota for users.",
     "wait": "With after, how long to wait for new events if there are none yet, such as 30s.",
     "watermark": "Advance the watermark to at least this timestamp.",
-    "where": "Filter conditions, such as symbol='ACME' and qty>=5.",
+    "where": (
+        "A filter, such as symbol in ('ACME', 'GLOBEX') and (qty>=5 or price<100). Conditions use = != < <= > >=, `in`"
+        " or `not in`, and are combined with `and`, `or` and parentheses."
+    ),
 }
 DESCRIPTION_OVERRIDES: Final[Mapping[str, Mapping[str, str]]] = {
     # Descriptions for operations in which a parameter has a different meaning.

@@ -19,27 +19,21 @@ from store.model.durations import try_parse_months
 from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN, TimeRange
 from store.model.identifiers import QUOTED, split_at_commas, unquote_name
 from store.model.name_suggestions import find_closest_name
-from store.model.queries import AggregateQuery, Complete, Condition, EventsQuery, Fill, Function, Measure, Order
+from store.model.queries import AggregateQuery, Complete, Condition, EventsQuery, Fill, Filter, Function, Measure, Order
 from store.model.time_zones import load_zone
 from store.runs.predicate_pushdown import TEXT
 
 from .problems import HttpError
+from .where_parser import parse_where
 
 # The input is untrusted, so the quantifiers are possessive, which keeps matching linear in the length of the text.
 _MEASURE = re.compile(rf"\s*+([\w.]++)\s*+(?:\(\s*+({QUOTED}|[^()]*+)\s*+\))?+\s*+")
-_CONDITION = re.compile(rf"\s*({QUOTED}|[\w.\[\]-]+)\s*(<=|>=|!=|==|<>|=|<|>)\s*(?:'((?:[^']|'')*)'|([^\s']+))\s*")
-_NUMBER = re.compile(r"[+-]?(?:\d{1,40}|(?:\d++\.?+\d*+|\.\d++)(?:[eE][+-]?\d{1,4})?)", re.ASCII)
-_AND = re.compile(r"and(?=\s)", re.IGNORECASE)
 _FUNCTION_ALIASES = {"avg": "mean"}
 # The 99th percentile is p99. The 99.9th is p99.9, or p999 as in monitoring tools.
 _PERCENTILE = re.compile(r"p(?:(99)(99?)|(\d{1,2}(?:\.\d{1,9})?))", re.ASCII)
 _FUNCTIONS = (*(function for function in Function if function is not Function.QUANTILE), "median", "p99")
-# The spellings of Python and SQL are accepted too.
-_OPERATORS = {"==": "=", "<>": "!="}
-DOUBLE_QUOTE = '"'
 LIMIT_MAX = 10_000_000
 WAIT_MS_MAX = 60_000
-CONDITIONS_MAX = 32
 TEXT_CHARACTERS_MAX = 8_192
 MEASURES_MAX = 64
 MEASURES_CACHE_SIZE = 128
@@ -268,51 +262,18 @@ def _try_parse_quantile(word: str) -> float | None:
     return float(f"0.{matched[1]}{matched[2]}" if matched[1] else f"{matched[3]}e-2") or None
 
 
-def parse_conditions(parameters: QueryParams) -> list[Condition]:
+def parse_conditions(parameters: QueryParams) -> list[Filter]:
     """Parse the filter parameters into conditions.
 
     They are `where=origin='JFK' and dep_delay>=60`, `key=AA` (short for `_key='AA'`), and `find=`, which searches for
     text anywhere in the record.
     """
-    found = _parse_where(parameters["where"]) if "where" in parameters else []
+    found = parse_where(parameters["where"]) if "where" in parameters else []
     if (key := parameters.get("key")) is not None:
         found.append(Condition("_key", "=", key))
     if (text := parameters.get("find")) is not None:
         found.append(Condition(TEXT, "~", text))
-    if len(found) > CONDITIONS_MAX:
-        raise HttpError(400, f"where: at most {CONDITIONS_MAX} conditions are allowed.")
     return found
-
-
-def _parse_where(text: str) -> list[Condition]:
-    found: list[Condition] = []
-    position = 0
-    while matched := _CONDITION.match(text, position):
-        value = _parse_literal(matched) if matched[4] is not None else matched[3].replace("''", "'")
-        found.append(Condition(unquote_name(matched[1]), _OPERATORS.get(matched[2], matched[2]), value))
-        if matched.end() == len(text):
-            return found
-        joined = _AND.match(text, matched.end())
-        if joined is None or not text[matched.end() - 1].isspace():
-            break
-        position = joined.end()
-    hint = "Use = != < <= > >=, join conditions with `and`, and put names with spaces in double quotes."
-    raise HttpError(400, f"where: {text!r} does not have the form `attribute = value`. {hint}")
-
-
-def _parse_literal(condition: re.Match[str]) -> str | int | float | bool | None:
-    text = condition[4]
-    keywords: dict[str, bool | None] = {"true": True, "false": False, "null": None}
-    if text.lower() in keywords:
-        return keywords[text.lower()]
-    if _NUMBER.fullmatch(text):
-        return int(text) if text.lstrip("+-").isdecimal() else float(text)
-    suggestion = f"{condition[1]}{condition[2]}'{text.strip(DOUBLE_QUOTE)}'"
-    raise HttpError(
-        400,
-        f"where: text values need quotes, as in {suggestion}. In a shell, put {DOUBLE_QUOTE} around the entire"
-        " condition.",
-    )
 
 
 def parse_limit(parameters: QueryParams) -> int | None:

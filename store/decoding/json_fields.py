@@ -21,8 +21,9 @@ value if some path has no steps. Otherwise all its fields are missing, and it is
 `store/native/json_fields.c` implements all of this, and `store.decoding.python_json_fields` is its Python twin.
 """
 
+import weakref
 from array import array
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -31,6 +32,7 @@ from numpy.typing import NDArray
 from .. import kernel
 from ..model.blocks import BoolArray, Column, Int64Array
 from ..model.byte_spans import Spans
+from ..model.dictionaries import IndexedStrings
 from ..model.fields import AttributeType, Field
 from .path_tree import PathNode, Steps, build_path_tree
 from .python_json_fields import CELL_DTYPES, PythonFieldFinder, build_column, timestamp_scale
@@ -134,14 +136,27 @@ class JsonFieldReader:
         return found
 
 
+class _EncodedStrings(IndexedStrings):
+    """The strings of an encoder. The reference is weak, so that columns do not keep a released encoder in memory."""
+
+    __slots__ = ("_encoder",)
+
+    def __init__(self, encoder: "_StringDictionary") -> None:
+        super().__init__()
+        self._encoder = weakref.ref(encoder)
+
+    def get_codes(self) -> Mapping[str, int] | None:
+        return self._encoder()
+
+
 class _StringDictionary(dict[str, int]):
     """A dictionary encoder that maps strings to codes, and assigns the next code to an unknown string."""
 
-    __slots__ = ("strings",)
+    __slots__ = ("__weakref__", "strings")
 
     def __init__(self) -> None:
         super().__init__()
-        self.strings: list[str] = []
+        self.strings = _EncodedStrings(self)
 
     def __missing__(self, word: str) -> int:
         # Append first, so that a MemoryError between the two steps cannot give two strings the same code.

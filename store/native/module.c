@@ -11,7 +11,8 @@
  *     deltas     decode Parquet's delta-encoded integers                        store/runs/parquet_pages.py
  *     sum_up     compute sums, minimum and maximum of column segments           store/model/segment_sums.py
  *
- * `fill_masks` and `find_members` evaluate query conditions on blocks (store/runs/predicate_masks.py).
+ * `fill_masks` evaluates query conditions on blocks (store/runs/predicate_masks.py), and `find_members` searches the
+ * dictionary of a string column (store/model/dictionaries.py).
  * `find_points`, `convert_points` and `append_times` read InfluxDB line protocol (store/decoding/line_protocol.py).
  * `format_rows` writes Arrow columns as JSON or CSV (gateway/http/python_rows.py).
  *

@@ -16,6 +16,7 @@ from numpy.typing import NDArray
 from .. import kernel
 from ..limits.nonblocking import before_long_work
 from ..model.blocks import Block, BoolArray, Column, Int64Array
+from ..model.dictionaries import find_members, get_codes
 from ..model.schema import AttributeType
 from .predicates import IN, IS_NULL, NOT_IN, ORDERINGS, Disjunction, Predicate, Term
 
@@ -178,20 +179,18 @@ class _Translation(NamedTuple):
 class _StringBinder:
     """Translates a predicate on strings into comparisons of codes.
 
-    Dictionaries are append-only, so a translation is kept and extended. A dictionary may be far larger than the part
-    that a query reads. Until enough events have been tested to pay for its translation, only their strings are tested.
+    Dictionaries are append-only, so a translation is kept and extended. The strings of `=` and IN are looked up if the
+    dictionary has a hash table. Otherwise it must be scanned, but it may be far larger than the part that a query
+    reads. Until enough events have been tested to pay for the scan, only their strings are tested.
     """
 
-    __slots__ = ("_find", "_is_negated", "_name", "_translations", "_translations_max")
+    __slots__ = ("_find", "_is_negated", "_name", "_translations", "_translations_max", "_wanted")
 
     def __init__(self, predicate: Predicate) -> None:
         self._name = predicate.name
         self._is_negated = predicate.operator == NOT_IN
-        self._find: Callable[[Sequence[str], int, int], list[int]] = (
-            partial(_find_ordered, predicate)
-            if predicate.operator in ORDERINGS
-            else partial(find_members, frozenset(predicate.values))
-        )
+        self._wanted = None if predicate.operator in ORDERINGS else frozenset(map(str, predicate.values))
+        self._find = partial(_find_ordered, predicate) if self._wanted is None else partial(find_members, self._wanted)
         self._translations: dict[int, _Translation] = {}
         # The dictionaries of a `json` attribute are large, and blocks rarely share them.
         self._translations_max = 1 if predicate.kind is AttributeType.JSON else DICTIONARIES_MAX
@@ -207,13 +206,17 @@ class _StringBinder:
     def _translate(self, columns: Sequence[Column]) -> Comparison:
         """Return the comparison for columns that share a dictionary."""
         dictionary = columns[0].dictionary or ()
-        size, known = len(dictionary), self._translations.get(id(dictionary))
+        index = None if self._wanted is None else get_codes(dictionary)
+        size, known = len(dictionary if index is None else index), self._translations.get(id(dictionary))
         if known is None:
             known = _Translation(dictionary, 0, (), self._compare_codes(()))
             if len(self._translations) >= self._translations_max:
                 self._translations.clear()
         if known.known_count >= size:
             return known.comparison
+        if index is not None:
+            codes = [code for one in self._wanted or () if (code := index.get(one, size)) < size]
+            return self._remember(dictionary, size, sorted(codes))
         event_count = known.event_count + sum([len(column.values) for column in columns])
         if ENTRIES_PER_EVENT * event_count < size - known.known_count:
             self._translations[id(dictionary)] = known._replace(event_count=event_count)
@@ -221,7 +224,9 @@ class _StringBinder:
             return self._compare_codes(
                 [used[at] for at in self._search([dictionary[code] for code in used], 0, len(used))]
             )
-        codes = [*known.codes, *self._search(dictionary, known.known_count, size)]
+        return self._remember(dictionary, size, [*known.codes, *self._search(dictionary, known.known_count, size)])
+
+    def _remember(self, dictionary: Sequence[str], size: int, codes: list[int]) -> Comparison:
         if len(codes) <= COMPARED_CODES_MAX:
             comparison = self._compare_codes(codes)
         else:
@@ -246,15 +251,6 @@ class _StringBinder:
 def _find_ordered(predicate: Predicate, strings: Sequence[str], start: int, end: int) -> list[int]:
     matches = map(ORDERINGS[predicate.operator], strings[start:end], [predicate.values[0]] * (end - start))
     return list(compress(range(start, end), matches))
-
-
-def find_members(wanted: frozenset[object], strings: Sequence[str], start: int, end: int) -> list[int]:
-    """Return the positions in [start, end) of the strings that are in `wanted`."""
-    if not wanted:
-        return []
-    if kernel.compiled is not None and isinstance(strings, list):
-        return kernel.compiled.find_members(wanted, strings, start, end)
-    return list(compress(range(start, end), map(wanted.__contains__, strings[start:end])))
 
 
 def fill_masks_in_python(

@@ -39,7 +39,7 @@ BUILTIN_COLUMNS = frozenset({*WINDOW, "count", "_unsettled", "_key", "_partition
 )
 @click.option("--tz", help="Time zone to align windows to, such as Europe/Berlin. Weeks then start on Monday.")
 @click.option("--by", help="Attributes to group by, comma-separated.")
-@click.option("--where", help="Filter, such as \"origin='JFK' and dep_delay>=60\".")
+@click.option("--where", help="Filter, such as \"origin in ('JFK','LGA') and (dep_delay>=60 or dep_delay=null)\".")
 @click.option("--find", help="Include only records that contain this text (case-insensitive).")
 @click.option(
     "--fill",

@@ -32,7 +32,7 @@ DROP_FIRST_WITH_SCHEMA = (*DROP_FIRST, "_value", "_offset", "_partition")
     help="Start of the range (inclusive): RFC 3339, epoch milliseconds, or a relative time such as now-15m.",
 )
 @click.option("--to", "end", help="End of the range (exclusive), in the same formats as --from.")
-@click.option("--where", help="Filter, such as \"origin='JFK' and dep_delay>=60\".")
+@click.option("--where", help="Filter, such as \"origin in ('JFK','LGA') and (dep_delay>=60 or dep_delay=null)\".")
 @click.option("--find", help="Include only records that contain this text (case-insensitive).")
 @click.option("--key", help="Include only records with this key.")
 @click.option("--columns", help="Columns to show, comma-separated. Default: all.")

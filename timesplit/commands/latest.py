@@ -18,7 +18,7 @@ from .time_options import parse_time_options
     " Default: now.",
 )
 @click.option("--from", "first", help="Ignore events before this time. Default: no limit.")
-@click.option("--where", help="Filter, such as \"origin='JFK' and dep_delay>=60\".")
+@click.option("--where", help="Filter, such as \"origin in ('JFK','LGA') and (dep_delay>=60 or dep_delay=null)\".")
 @click.option("--find", help="Include only records that contain this text (case-insensitive).")
 @click.option("--key", help="Include only records with this key.")
 @click.option("--columns", help="Columns to show, comma-separated. Default: all.")

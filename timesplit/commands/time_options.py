@@ -16,9 +16,13 @@ from store.model.identifiers import QUOTED, unquote_name
 LOCAL: Final = "timesplit.is_local"
 UNITS_PER_MS: Final = {kind.value: kind.cells_per_ms for kind in TIMESTAMPS}
 """The number of units in a millisecond for each column type that is a timestamp."""
+_TEXT: Final = r"'(?:[^']|'')*'"
 _CONDITION: Final = re.compile(
-    rf"(?P<name>{QUOTED}|[\w.\[\]-]+)(?P<operator>\s*[<>=!]+\s*)(?P<value>'(?:[^']|'')*'|[^\s']+)"
+    rf"(?P<name>{QUOTED}|[\w.\[\]-]+)"
+    rf"(?:\s*[<>=!]+\s*(?P<value>{_TEXT}|[^\s'()]+)|\s*(?:\bnot\s+)?\bin\s*\((?P<list>(?:{_TEXT}|[^')])*+)(?=\)))",
+    re.IGNORECASE,
 )
+_LIST_VALUE: Final = re.compile(rf"{_TEXT}|[^\s',]+")
 
 F = TypeVar("F", bound=Callable[..., Any])  # the same bound as click's own decorators
 
@@ -84,12 +88,18 @@ def parse_time_ms(text: str, option: str) -> int:
 def localize_conditions(where: str, types: Mapping[str, str]) -> str:
     """Add the local UTC offset to the times in `--where` that are compared with `_ts` or a timestamp attribute."""
 
+    def localize_value(written: str) -> str:
+        value = written.strip("'")
+        return written if (zoned := _add_local_zone(value)) == value else f"'{zoned}'"
+
     def localize(condition: re.Match[str]) -> str:
-        name, value = unquote_name(condition["name"]), condition["value"].strip("'")
-        is_time = name == "_ts" or types.get(name) in UNITS_PER_MS
-        if not is_time or (zoned := _add_local_zone(value)) == value:
+        name = unquote_name(condition["name"])
+        if name != "_ts" and types.get(name) not in UNITS_PER_MS:
             return condition[0]
-        return f"{condition['name']}{condition['operator']}'{zoned}'"
+        if (value := condition["value"]) is not None:
+            return condition[0].removesuffix(value) + localize_value(value)
+        values = condition["list"]
+        return condition[0].removesuffix(values) + _LIST_VALUE.sub(lambda one: localize_value(one[0]), values)
 
     return _CONDITION.sub(localize, where)
 

@@ -85,7 +85,7 @@ def test_conditions() -> None:
         Condition("origin", "=", "J'FK and x"), Condition("dep_delay", ">=", -60), Condition("ok", "=", True),
         Condition("a", "!=", None), Condition("_key", "=", "AA"),
     ]  # fmt: skip
-    for bad in ("origin", "origin=JFK", "a=1 or b=2", "a===1", "'x'=1"):
+    for bad in ("origin", "origin=JFK", "a=1 xor b=2", "a===1", "'x'=1"):
         with pytest.raises(HttpError, match="where"):
             parse_conditions(QueryParams({"where": bad}))
 
@@ -216,5 +216,5 @@ def test_long_invalid_input_is_rejected_quickly(agg: str) -> None:
     """Guard against backtracking, which would block the node for minutes on this input."""
     with pytest.raises(HttpError, match="agg: "):
         parse_measures(agg)
-    with pytest.raises(HttpError, match="where: text values need quotes"):
+    with pytest.raises(HttpError, match="text values need quotes"):
         parse_conditions(QueryParams({"where": f"a={'1' * 8_000}x"}))

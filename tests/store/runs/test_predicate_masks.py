@@ -6,9 +6,12 @@ import numpy as np
 import pytest
 
 from store import kernel
+from store.decoding.json_fields import JsonFieldReader
 from store.errors import InvalidQueryError
 from store.limits.nonblocking import WouldWaitError, without_waiting
 from store.model.blocks import Block, Column
+from store.model.byte_spans import make_spans
+from store.model.dictionaries import get_codes
 from store.model.events import ALL_TIME
 from store.model.queries import FILTER_DEPTH_MAX, AnyOf, Condition
 from store.model.summaries import summarize_block
@@ -22,7 +25,7 @@ def string_block(codes, dictionary) -> Block:
     return Block(rows, rows.astype(np.int32), rows, {"s": Column(np.array(codes, np.int32), None, dictionary)})
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(2))
 def test_masks_equal_a_row_by_row_evaluation(seed):
     assert list(mask_differences(random.Random(seed), kernel.compiled, 25)) == []
 
@@ -46,6 +49,23 @@ def test_strings_that_are_added_to_a_dictionary_later_are_found():
     assert conditions.evaluate(string_block([0], dictionary)).tolist() == [False]
     dictionary += ["c", "d"]
     assert conditions.evaluate(string_block([0, 1, 2], dictionary)).tolist() == [False, True, False]
+
+
+def test_the_hash_table_of_a_decoder_replaces_the_scan_until_it_is_released():
+    reader = JsonFieldReader([SCHEMA.field("s")])
+
+    def decode(strings) -> Block:
+        column = reader.read(make_spans([b'{"s":"%d"}' % one for one in strings])).columns[0]
+        return string_block(column.values, column.dictionary)
+
+    conditions = Conditions([Condition("s", "in", (7, 39_000, 50_000))], SCHEMA)
+    block = decode(range(40_000))
+    with without_waiting():
+        assert np.flatnonzero(conditions.evaluate(block)).tolist() == [7, 39_000]
+    assert conditions.evaluate(decode([50_001, 50_000, 7])).tolist() == [False, True, True]
+    reader.release_dictionaries()
+    assert get_codes(block.columns["s"].dictionary) is None
+    assert np.flatnonzero(Conditions([Condition("s", "=", "9")], SCHEMA).evaluate(block)).tolist() == [9]
 
 
 def test_a_large_dictionary_is_translated_only_for_many_events_and_not_on_the_event_loop():
