@@ -18,6 +18,7 @@ import numpy as np
 
 from store.model.block_merge import concat_columns, slice_block, slice_column
 from store.model.blocks import BLOCK_EVENTS, Block, Column, Int32Array
+from store.query.column_arrays import to_arrow_array
 from store.runs.timestamp_units import counts_milliseconds
 
 from .infinite_times import to_microseconds
@@ -124,7 +125,9 @@ def _to_array(column: Column, field: pa.Field[Any]) -> pa.Array[Any]:
     import pyarrow as pa
 
     if column.dictionary is not None:
-        strings = pa.array(column.dictionary or [""], pa.string())
-        return pa.DictionaryArray.from_arrays(column.values, strings, mask=column.is_null, safe=False)
+        strings = column.dictionary or [""]
+        dictionary = to_arrow_array(Column(np.arange(len(strings), dtype=np.int32), None, strings))
+        codes = to_arrow_array(Column(column.values, column.is_null))
+        return pa.DictionaryArray.from_arrays(codes, dictionary, safe=False)
     values = to_microseconds(column.values.view(np.int64)) if counts_milliseconds(field) else column.values
-    return pa.array(values, mask=column.is_null, from_pandas=False).view(field.type)
+    return to_arrow_array(Column(values, column.is_null)).view(field.type)
