@@ -1,123 +1,227 @@
-"""Differential tests of random SQL statements over live and historic events against DuckDB."""
+"""Differential tests: generated statements must give the same names, types and values as plain DuckDB.
 
+DuckDB gets the rows that the test produced, in a table of its own, so no code of the store is on its side.
+"""
+
+import json
+import math
 import random
+from collections import Counter
 from pathlib import Path
 
 import duckdb
 import pyarrow as pa
 import pytest
 
+from gateway.sql.service import SqlService
+from gateway.sql.tables import deduplicate_names
+from sharding.api.topics import NewTopic
+from sharding.packs.packer import PackingSettings
 from store.errors import InvalidQueryError
-from store.query import aggregate_executor as aggregation
+from store.model.events import Record
+from store.model.schema import Schema
 from tests.support.fake_clock import FakeClock
-from tests.support.tiers import sampled
-from tests.support.time_node import time_node
+from tests.support.partitions import append_with_retry
+from tests.support.time_node import TimeNode, time_node
 
-from .test_service import START_MS, fill_topic, read_events, run_query, run_sql_service
+from .random_statements import (
+    SCHEMA,
+    SPAN_MS,
+    START_MS,
+    Statement,
+    StatementGenerator,
+    make_attributes,
+    pick_timestamp_ms,
+)
+from .test_service import run_query, run_sql_service
 
-SEED = 5
-COUNTS = sampled([30, 100], quick_count=1)
-MEASURES = (
-    "count(*)", "count(x)", "sum(n)", "sum(x)", "min(n)", "max(x)", "avg(n)", "avg(x)", "stddev(x)", "var_samp(n)",
-    "arg_min(n, _ts)", "max(x) - min(x)", "count(DISTINCT word)", "sum(n) FILTER (WHERE x > 20)",
-    "count(*) FILTER (WHERE n > 1000)", "min(_ts)", "max(_ts)", "max(_partition)",
-)  # fmt: skip
-WINDOWS = (
-    "time_bucket(INTERVAL 1 hour, _ts)",
-    "time_bucket(INTERVAL 1500 seconds, _ts)",
-    "date_trunc('hour', _ts)",
-    "date_trunc('day', _ts)",
-    "date_trunc('quarter', _ts)",
-    "time_bucket(INTERVAL 2 months, _ts)",
-    "time_bucket(INTERVAL 1 day, _ts, 'Europe/Berlin')",
-    "time_bucket(INTERVAL 1 month, _ts, 'Asia/Kolkata')",
-    "word",
+PARTITIONS = 2
+BATCH_EVENTS = 500
+TIME = pa.timestamp("ms", "UTC")
+TYPES = {"long": pa.int64(), "double": pa.float64(), "string": pa.string(), "boolean": pa.bool_(), "timestamp": TIME}
+RECORD_TYPES = {
+    "_ts": TIME,
+    "_partition": pa.int32(),
+    "_offset": pa.int64(),
+    "_key": pa.binary(),
+    "_value": pa.binary(),
+    "_headers": pa.list_(pa.struct({"key": pa.string(), "value": pa.binary()})),
+}
+INVALID = (
+    "SELECT count(*) FROM t WHERE n = 'many'",
+    "SELECT count(*) FROM t WHERE word = 5",
+    "SELECT count(*) FROM t WHERE _ts > 'yesterday noon'",
+    "SELECT count(*) FROM t WHERE _ts > 5",
+    "SELECT sum(word) FROM t",
+    "SELECT host, n, count(*) FROM t GROUP BY host",
+    "SELECT host, count(*) FROM t GROUP BY 3",
+    "SELECT other.n FROM t ORDER BY _ts DESC LIMIT 1",
+    "SELECT n FROM t ORDER BY _ts DESC LIMIT -1",
 )
 
 
-def random_statement(rng: random.Random) -> str:
-    """Generate an aggregate query with optional time bounds and windows, and a deterministic order."""
-    columns = [f"{one} AS m{index}" for index, one in enumerate(rng.sample(MEASURES, rng.randint(1, 3)))]
-    window = rng.choice((None, *WINDOWS))
-    conditions = [
-        f"{rng.choice(('_ts', 't._ts'))} {rng.choice(('>', '>=', '<', '<='))} {random_timestamp(rng)}"
-        for _ in range(rng.randint(0, 2))
-    ]
-    conditions += rng.sample(("n % 3 = 0", "x > 40", "_partition = 1"), rng.choice((0, 0, 1)))
-    where = f" WHERE {' AND '.join(conditions)}" if conditions else ""
-    if window is None:
-        return f"SELECT {', '.join(columns)} FROM t{where}"
-    order = rng.choice(("w", "w DESC", "1"))
-    return f"SELECT {window} AS w, {', '.join(columns)} FROM t{where} GROUP BY w ORDER BY {order}"
+class Comparison:
+    """The topics `t` and `u` in a node, and the same rows in plain DuckDB."""
+
+    def __init__(self, node: TimeNode, sql: SqlService, seed: int) -> None:
+        self.node, self.sql = node, sql
+        self.rng = random.Random(seed)
+        self.schema = dict(SCHEMA)
+        self.rows = {"t": [], "u": []}
+        self.counts = Counter()
+        self.mismatches = []
+        self.plain = duckdb.connect(config={"threads": 1})
+        self.plain.execute("SET TimeZone = 'UTC'")
+        self.plain.execute(
+            "CREATE MACRO date_bin(width, ts) AS time_bucket(width, ts, TIMESTAMPTZ 'epoch'),"
+            " (width, ts, origin) AS time_bucket(width, ts, origin)"
+        )
+
+    async def create(self) -> None:
+        for name in self.rows:
+            schema = Schema.of(self.schema, ["n", "x", "big"])
+            await self.node.node.topic_admin.create_topic(NewTopic(name=name, partitions=PARTITIONS, schema=schema))
+
+    async def produce(self, count: int, first: float, end: float) -> None:
+        """Produce events between two fractions of the time range. A tenth is out of order or, after a seal, late."""
+        for name, rows in self.rows.items():
+            times = sorted(pick_timestamp_ms(self.rng, first, end) for _ in range(count))
+            times = [pick_timestamp_ms(self.rng, 0, end) if self.rng.random() < 0.1 else one for one in times]
+            if name == "u":
+                taken = {row["_ts"] for row in rows}
+                times = [one for one in dict.fromkeys(times) if one not in taken]
+            for start in range(0, len(times), BATCH_EVENTS):
+                for partition in range(PARTITIONS):
+                    await self._append(name, partition, times[start + partition : start + BATCH_EVENTS : PARTITIONS])
+
+    async def _append(self, name: str, partition: int, times: list[int]) -> None:
+        records, rows = [], []
+        for position, timestamp_ms in enumerate(times):
+            attributes = make_attributes(self.rng, timestamp_ms)
+            key = None if attributes["n"] == 0 else attributes["host"].encode()
+            value = json.dumps(attributes, ensure_ascii=False).encode()
+            records.append(Record(position, timestamp_ms, key, value, ()))
+            rows.append(attributes | {"_ts": timestamp_ms, "_key": key, "_value": value, "_headers": []})
+        if records:
+            node = self.node.node
+            topic = node.topics.get(name)
+            done = await append_with_retry(
+                lambda: node.partitions.get(topic, partition), records, self.node.clock.now_ms
+            )
+            self.rows[name] += [
+                row | {"_partition": partition, "_offset": offset} for offset, row in enumerate(rows, done.base_offset)
+            ]
+
+    async def seal(self) -> None:
+        for name in self.rows:
+            await self.node.seal(self.node.node.topics.get(name))
+
+    async def erase(self, key: bytes) -> None:
+        for name, rows in self.rows.items():
+            await self.node.node.erasures.erase(name, key)
+            rows[:] = [row for row in rows if row["_key"] != key]
+
+    async def change_schema(self, **changes: str) -> None:
+        self.schema |= changes
+        for name in self.rows:
+            await self.node.node.topic_admin.set_topic_configs(name, {"schema": json.dumps(self.schema)})
+
+    async def check(self, stage: str, shape_count: int) -> None:
+        """Compare random shapes, each with two sets of literals, so that the second meets a cached plan."""
+        types = RECORD_TYPES | {name: TYPES[kind] for name, kind in self.schema.items()}
+        for name, rows in self.rows.items():
+            self.plain.register("produced", pa.Table.from_pylist(rows, pa.schema(types)))
+            self.plain.execute(f"CREATE OR REPLACE TABLE {name} AS FROM produced")
+        for shape_seed in [self.rng.randrange(1 << 30) for _ in range(shape_count)]:
+            for literal_seed in range(2):
+                generator = StatementGenerator(shape_seed, literal_seed, has_extra="extra" in self.schema)
+                await self.compare(stage, generator.generate())
+
+    async def compare(self, stage: str, statement: Statement) -> None:
+        try:
+            expected = self.plain.sql(statement.text, params=statement.parameters).to_arrow_table()
+        except duckdb.Error as error:
+            expected = error
+        try:
+            found = await run_query(self.sql, statement.text, statement.parameters)
+        except InvalidQueryError as error:
+            found = error
+        if isinstance(expected, Exception) and isinstance(found, Exception):
+            return
+        if isinstance(expected, Exception) or isinstance(found, Exception):
+            difference = f"{found!r:.300} instead of {expected!r:.300}"
+        else:
+            difference = find_difference(found, expected, statement.ordered_by)
+            self.counts.update(valid=1, pushed=found.schema.metadata[b"from_index"] != b"0", with_rows=len(found) > 0)
+        if difference:
+            self.mismatches.append(f"{stage}: {statement.text} {statement.parameters or ''}\n    {difference}")
 
 
-def random_aliased_statement(rng: random.Random) -> str:
-    """Generate a query whose aliases shadow existing names, with expressions that refer to them."""
-    window, names = rng.choice(WINDOWS[:6]), [rng.choice(("w", "n", "x", "_ts", "W")) for _ in range(2)]
-    measure = rng.choice(("count(1)", "sum(n)", "first(x ORDER BY _ts)", "max(n) % 7", "min(n, 2)", "max(t.x) > 50"))
-    group = rng.choice((window, window, "ALL", "1", names[0]))
-    having = rng.choice(("", "", "count(*) > 100", f"{names[1]} > 5", f"{window} > '2023-11-14 23:00'"))
-    order = rng.choice((window, f"{window} DESC", "ALL", "count(*), 1", *names))
-    text = f"SELECT {window} AS {names[0]}, {measure} AS {names[1]} FROM t GROUP BY {group}"
-    text += f" HAVING {having}" if having else ""
-    return rng.choice(
-        (f"{text} ORDER BY {order}", f"SELECT * FROM ({text}) AS q", f"{text} UNION ALL {text} ORDER BY {order}")
-    )
+def list_rows(table: pa.Table) -> list[tuple[object, ...]]:
+    columns = (one.cast(pa.int64()) if pa.types.is_timestamp(one.type) else one for one in table.columns)
+    return list(zip(*(one.to_pylist() for one in columns), strict=True))
 
 
-def sort_rows(table: pa.Table) -> list[tuple[object, ...]]:
-    """Return the rows in a canonical order."""
-    return sorted(zip(*(column.to_pylist() for column in table.columns), strict=True), key=repr)
+def sort_rows(rows: list[tuple[object, ...]]) -> list[tuple[object, ...]]:
+    """Sort rows in a way that rounding errors and the sign of zero do not affect."""
+    return sorted(rows, key=lambda row: [f"{one + 0.0:.6e}" if isinstance(one, float) else repr(one) for one in row])
 
 
-def random_timestamp(rng: random.Random) -> str:
-    """Pick a timestamp within the events' range or slightly outside it."""
-    ms = START_MS + rng.randrange(-1_800_000, 16_000_000)
-    (text,) = duckdb.execute("SELECT strftime(make_timestamp(? * 1000), '%Y-%m-%d %H:%M:%S.%g')", [ms]).fetchall()[0]
-    return rng.choice((f"'{text}'", f"TIMESTAMP '{text}'", f"TIMESTAMPTZ '{text}+00:00'", f"make_timestamptz({ms}000)"))
+def is_close(found: object, expected: object) -> bool:
+    if isinstance(found, float) and isinstance(expected, float):
+        return math.isclose(found, expected, rel_tol=1e-11, abs_tol=1e-12)
+    return found == expected
 
 
-@pytest.mark.parametrize("count", COUNTS)
-async def test_names_resolve_as_in_duckdb(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, count: int) -> None:
-    monkeypatch.setattr(aggregation, "NODE_WINDOW_EVENTS", 1)
-    rng, from_index = random.Random(SEED), 0
-    async with time_node(tmp_path, FakeClock(START_MS + 86_400_000)) as node, run_sql_service(node, tmp_path) as sql:
-        await fill_topic(node)
-        plain = duckdb.connect()
-        plain.execute("SET TimeZone = 'UTC'")
-        plain.register("t", await read_events(node))
-        for _ in range(count):
-            text = random_aliased_statement(rng)
-            try:
-                expected = plain.sql(text).to_arrow_table()
-            except duckdb.BinderException:
-                with pytest.raises(InvalidQueryError):
-                    await run_query(sql, text)
-                continue
-            found = await run_query(sql, text)
-            assert sort_rows(found) == sort_rows(expected), text
-            from_index += found.schema.metadata[b"from_index"] > b"0"
-    assert 0 < from_index < count
+def find_difference(found: pa.Table, expected: pa.Table, ordered_by) -> str | None:
+    names = deduplicate_names(expected.column_names)
+    if (found.column_names, found.schema.types) != (names, expected.schema.types):
+        return f"columns {found.column_names} {found.schema.types} instead of {names} {expected.schema.types}"
+    if len(found) != len(expected):
+        return f"{len(found)} rows instead of {len(expected)}"
+    if found.equals(expected.rename_columns(names)):
+        return None
+    pairs = [(list_rows(found), list_rows(expected))]
+    if ordered_by is not None:
+        pairs = [tuple(map(sort_rows, pairs[0]))]
+        pairs.append((list_rows(found.select(list(ordered_by))), list_rows(expected.select(list(ordered_by)))))
+    for found_rows, expected_rows in pairs:
+        for position, (row, other) in enumerate(zip(found_rows, expected_rows, strict=True)):
+            if row != other and not all(map(is_close, row, other)):
+                return f"row {position} is {row} instead of {other}"
+    return None
 
 
-@pytest.mark.parametrize("count", COUNTS)
+@pytest.mark.parametrize(
+    ("seed", "event_count", "shape_count"),
+    [
+        (1, 300, 6),
+        pytest.param(2, 600, 60, marks=pytest.mark.evidence),
+        pytest.param(3, 20_000, 12, marks=pytest.mark.evidence),
+    ],
+)
 async def test_random_statements_give_the_same_results_as_duckdb(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, count: int
+    tmp_path: Path, seed: int, event_count: int, shape_count: int
 ) -> None:
-    monkeypatch.setattr(aggregation, "NODE_WINDOW_EVENTS", 1)
-    rng, from_index = random.Random(SEED), 0
-    async with time_node(tmp_path, FakeClock(START_MS + 86_400_000)) as node, run_sql_service(node, tmp_path) as sql:
-        await fill_topic(node)
-        plain = duckdb.connect()
-        plain.execute("SET TimeZone = 'UTC'")
-        plain.register("t", await read_events(node))
-        for _ in range(count):
-            text = random_statement(rng)
-            expected, found = plain.sql(text).to_arrow_table(), await run_query(sql, text)
-            assert found.schema.equals(expected.schema), text
-            for name in expected.column_names:
-                values = expected.column(name).to_pylist()
-                is_rounded = found.schema.field(name).type == pa.float64()
-                assert found.column(name).to_pylist() == (pytest.approx(values) if is_rounded else values), text
-            from_index += found.schema.metadata[b"from_index"] > b"0"
-    assert 0 < from_index < count
+    clock = FakeClock(START_MS + SPAN_MS + 3_600_000)
+    packing = PackingSettings(folder=tmp_path / "packs")  # A node without packing cannot erase.
+    async with time_node(tmp_path, clock, packing=packing) as node, run_sql_service(node, tmp_path) as sql:
+        both = Comparison(node, sql, seed)
+        await both.create()
+        await both.produce(event_count, 0, 0.6)
+        await both.check("live", shape_count)
+        for text in INVALID:
+            await both.compare("live", Statement(text, (), ()))
+        await both.seal()
+        await both.check("sealed", shape_count)
+        await both.produce(event_count // 2, 0.6, 1)
+        await both.check("mixed", shape_count)
+        await both.erase(b"h3")
+        await both.check("after an erasure", shape_count)
+        await both.change_schema(extra="long", n="double")
+        await both.check("after a schema change", shape_count)
+    assert not both.mismatches, "\n".join(both.mismatches)
+    counts = both.counts
+    assert counts["valid"] > 0.8 * 5 * 2 * shape_count, counts
+    assert counts["with_rows"] > 0.7 * counts["valid"], counts
+    assert counts["pushed"] < counts["valid"], counts
