@@ -378,6 +378,11 @@ class Group:
 
     # Reads
 
+    @property
+    def can_read_now(self) -> bool:
+        index = self._core.local_read_index if self.lifecycle.is_active else None
+        return index is not None and index <= self._applier.applied
+
     async def read_barrier(self) -> Index:
         self.lifecycle.check_not_stopped()
         read_id = self._reads.next_read_id()

@@ -152,6 +152,11 @@ class RaftGroup(Protocol):
         """
         ...
 
+    @property
+    def can_read_now(self) -> bool:
+        """Whether a linearizable read needs no barrier: this leader is the only voter and has applied all commits."""
+        ...
+
     async def read_barrier(self) -> Index:
         """Wait until this node can serve a linearizable read, and return the read index, which is then applied.
 

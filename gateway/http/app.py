@@ -71,7 +71,7 @@ from .routes.topic_configs import topic_configs_handler
 from .routes.topic_limits import limits_handler
 from .routes.topics import TopicEndpoints
 from .routes.users import UserEndpoints
-from .routing import MultilineMount, TopicRouter
+from .routing import LookupRouter, MultilineMount
 from .settings import HttpSettings
 
 STATIC = Path(__file__).parent / "static"
@@ -238,7 +238,7 @@ def build_app(  # noqa: PLR0913 - all but one are keyword-only
     ]
     app = Starlette(
         routes=[
-            TopicRouter(API, api),
+            LookupRouter(API, api),
             adapt_route(route("POST", "/write", influx.write_v1)),
             adapt_route(route("POST", "/api/v2/write", influx.write_v2)),
             adapt_route(route("GET", "/ping", influx.ping)),

@@ -1,18 +1,57 @@
 """Uvicorn's HTTP protocol, extended with size and time limits for request headers.
 
 It also passes the subject of the client certificate to the application, and sends its own rejections as problem+json
-like the rest of the API.
+like the rest of the API. The head of a response is sent in one write with the start of its body.
 """
 
 import asyncio
 import ssl
-from typing import cast
+from typing import Final, cast
 
 from uvicorn.protocols.http.httptools_impl import STATUS_LINE, HttpToolsProtocol
 
 from ..authentication.distinguished_names import parse_subject
 from ..descriptor_reserve import RESERVE, ListenerKind
 from .problems import problem_response
+
+# Copying a larger body would cost more than a second system call.
+JOINED_BYTES_MAX: Final = 256 << 10
+
+
+class _ResponseWriter:
+    """The part of a transport that Uvicorn uses to send one response.
+
+    Uvicorn writes the head and the body separately, which costs a second system call and wakes the client twice. The
+    first write is therefore held until the second one, or until the next iteration of the event loop.
+    """
+
+    def __init__(self, transport: asyncio.Transport, loop: asyncio.AbstractEventLoop) -> None:
+        self._transport = transport
+        self._loop = loop
+        self._head: bytes | None = None
+
+    def write(self, data: bytes) -> None:
+        if self._head is None:
+            self._head = data
+            self._loop.call_soon(self._flush)
+        elif self._head and len(data) <= JOINED_BYTES_MAX:
+            self._head += data
+            self._flush()
+        else:
+            self._flush()
+            self._transport.write(data)
+
+    def close(self) -> None:
+        self._flush()
+        self._transport.close()
+
+    def is_closing(self) -> bool:
+        return self._transport.is_closing()
+
+    def _flush(self) -> None:
+        head, self._head = self._head, b""
+        if head and not self._transport.is_closing():
+            self._transport.write(head)
 
 
 class BoundedProtocol(HttpToolsProtocol):
@@ -29,6 +68,7 @@ class BoundedProtocol(HttpToolsProtocol):
     """The subject of the client certificate, which the application reads from the ASGI TLS extension."""
     _connections_max = 0
     _head_bytes = 0
+    _is_reading_head = True
     _head_deadline: asyncio.TimerHandle | None = None
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # pyright: ignore[reportIncompatibleMethodOverride] - as uvicorn's own
@@ -51,26 +91,36 @@ class BoundedProtocol(HttpToolsProtocol):
     def data_received(self, data: bytes) -> None:
         self._head_bytes += len(data)
         super().data_received(data)
+        if not self._is_reading_head or self.transport.is_closing():
+            return
         # The limit applies only while the head is incomplete, because the parser buffers it without a limit.
-        if self._head_deadline is not None and self._head_bytes > self.head_bytes_max:
+        if self._head_bytes > self.head_bytes_max:
             self._cancel_head_deadline()
             self.send_400_response(f"The request line and headers are larger than {self.head_bytes_max} bytes.")
+        else:
+            # Most heads arrive in one piece and need no timer.
+            self._start_head_deadline()
 
     def on_message_begin(self) -> None:
         super().on_message_begin()
         if self._certificate_subject:
             self.scope["extensions"] = {"tls": {"client_cert_name": self._certificate_subject}}
-        self._start_head_deadline()
+        if not self._is_reading_head:
+            self._is_reading_head, self._head_bytes = True, 0
 
     def on_headers_complete(self) -> None:
+        self._is_reading_head = False
         self._cancel_head_deadline()
-        limit = self._connections_max
-        is_full = limit and max(len(self.connections), len(self.tasks)) >= limit
-        rejection = problem_response(
-            503, "TOO_MANY_CONNECTIONS", f"The limit of {limit} connections is reached. Retry later."
-        )
-        self.app = rejection if is_full else self.config.loaded_app  # pyright: ignore[reportUnknownMemberType] - uvicorn's
+        limit, previous = self._connections_max, self.cycle
+        if limit and max(len(self.connections), len(self.tasks)) >= limit:
+            text = f"The limit of {limit} connections is reached. Retry later."
+            self.app = problem_response(503, "TOO_MANY_CONNECTIONS", text)
+        else:
+            self.app = self.config.loaded_app  # pyright: ignore[reportUnknownMemberType] - uvicorn's
         super().on_headers_complete()
+        # The response to HEAD has no second write.
+        if self.cycle is not previous and self.scope["method"] != "HEAD":
+            self.cycle.transport = cast("asyncio.Transport", _ResponseWriter(self.transport, self.loop))
 
     def send_400_response(self, msg: str) -> None:
         self._reject(400, "INVALID_REQUEST", msg)
@@ -85,7 +135,6 @@ class BoundedProtocol(HttpToolsProtocol):
 
     def _start_head_deadline(self) -> None:
         if self._head_deadline is None:
-            self._head_bytes = 0
             self._head_deadline = self.loop.call_later(self.head_deadline_s, self.transport.close)
 
     def _cancel_head_deadline(self) -> None:

@@ -74,7 +74,7 @@ def wants_escaped_formulas(request: Request) -> bool:
 def _requested_format(request: Request, default: ResultFormat) -> ResultFormat:
     text = request.query_params.get("format")
     if text is not None:
-        if text not in set(ResultFormat):
+        if text not in MEDIA_TYPES:
             raise HttpError(400, f"format: {text!r} must be one of {', '.join(ResultFormat)}.")
         return ResultFormat(text)
     accepted = find_preferred_type(request.headers.get("accept", ""), _BY_ACCEPT)
@@ -146,6 +146,7 @@ class Rows:
     """A query result to encode.
 
     `cursor` returns the position after the last row that `batches` has yielded, or None if there are no more rows.
+    With `is_usually_small`, the response waits for further small batches, so that it may be sent in one piece.
     """
 
     schema: "pa.Schema"
@@ -153,6 +154,7 @@ class Rows:
     meta: ResultMetadata
     cursor: Callable[[], str | None] = lambda: None
     limit_count: int | None = None
+    is_usually_small: bool = False
 
 
 class Encoder(Protocol):

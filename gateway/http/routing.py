@@ -1,4 +1,4 @@
-"""Routing helpers, including a fast path that finds a topic route with one lookup instead of a linear scan."""
+"""Routing helpers, including a fast path that finds most API routes with one lookup instead of a linear scan."""
 
 import re
 from collections.abc import Iterable, Sequence
@@ -11,27 +11,37 @@ from starlette.types import Receive, Scope, Send
 TOPIC: Final = "{topic}"
 
 
-class TopicRouter(BaseRoute):
-    """Matches routes under /topics/{topic} by dictionary lookup. Other requests fall through to the normal routes."""
+class LookupRouter(BaseRoute):
+    """Matches routes by dictionary lookup if they have no path parameter, or only that of /topics/{topic}.
+
+    Other requests fall through to the normal routes.
+    """
 
     def __init__(self, prefix: str, routes: Sequence[Route]) -> None:
-        self._routes: dict[tuple[str, ...], Route] = {}
+        self._fixed_routes: dict[tuple[str, str], Route] = {}
+        self._topic_routes: dict[tuple[str, ...], Route] = {}
         self._topic_index = f"{prefix}/topics/{TOPIC}".count("/")
         for route in routes:
-            segments = f"{prefix}{route.path}".split("/")
-            if segments[self._topic_index : self._topic_index + 1] == [TOPIC] and "{" not in "".join(
-                segments[self._topic_index + 1 :]
-            ):
+            path = f"{prefix}{route.path}"
+            segments = path.split("/")
+            is_by_topic = segments[self._topic_index : self._topic_index + 1] == [TOPIC]
+            if path.count("{") != (1 if is_by_topic else 0):
+                continue
+            prefixed = Route(path, route.endpoint, methods=list(route.methods or ()))
+            if is_by_topic:
                 del segments[self._topic_index]
-                prefixed = Route(f"{prefix}{route.path}", route.endpoint, methods=list(route.methods or ()))
-                self._routes |= {(method, *segments): prefixed for method in prefixed.methods or ()}
+                self._topic_routes |= {(method, *segments): prefixed for method in prefixed.methods or ()}
+            else:
+                self._fixed_routes |= {(method, path): prefixed for method in prefixed.methods or ()}
 
     def matches(self, scope: Scope) -> tuple[Match, Scope]:
         if scope["type"] != "http" or scope.get("root_path"):
             return Match.NONE, {}
+        if (route := self._fixed_routes.get((scope["method"], scope["path"]))) is not None:
+            return Match.FULL, {"route": route, "endpoint": route.endpoint, "path_params": {}}
         segments: list[str] = scope["path"].split("/")
         topic = segments.pop(self._topic_index) if len(segments) > self._topic_index else ""
-        if not topic or (route := self._routes.get((scope["method"], *segments))) is None:
+        if not topic or (route := self._topic_routes.get((scope["method"], *segments))) is None:
             return Match.NONE, {}
         return Match.FULL, {"route": route, "endpoint": route.endpoint, "path_params": {"topic": topic}}
 

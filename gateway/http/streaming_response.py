@@ -7,7 +7,9 @@ aborts the connection, so a client that sees the end of the body has the complet
 client disconnects or reads nothing for too long.
 """
 
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from time import perf_counter_ns
 from typing import TYPE_CHECKING, TypeVar
@@ -16,6 +18,8 @@ import anyio
 from starlette.requests import Request
 from starlette.responses import Response
 from starlette.types import Message, Receive, Scope, Send
+
+from raft.tasks import start_task
 
 from .admission import AdmissionTicket
 from .metrics import HttpMetrics
@@ -28,8 +32,12 @@ if TYPE_CHECKING:
 # A page up to this size is read completely before it is sent, so that the headers can include its cursor.
 PAGE_ROWS_MAX = 10_000
 PAGE_BYTES_MAX = 8 << 20
-# Results up to this size are encoded on the event loop, which is faster than handing them to a thread.
-SMALL_BYTES_MAX = 4_096
+# A complete result up to this size in Arrow's layout is sent in one piece.
+SMALL_BYTES_MAX = 128 << 10
+# Up to this size, encoding in any format is faster than handing the result to a thread.
+TINY_BYTES_MAX = 4_096
+# A source that has filled a batch probably has more rows, and computes them only on demand.
+FULL_BATCH_ROWS = 8_192
 # This status appears only in logs and metrics, because the client has already disconnected.
 CLIENT_CLOSED_STATUS = 499
 T = TypeVar("T")
@@ -46,8 +54,7 @@ async def start_response(
     read: list[pa.RecordBatch] = []
     recheck = get_request_access(request).recheck
     try:
-        is_page = rows.limit_count is not None and rows.limit_count <= PAGE_ROWS_MAX
-        is_complete = await _read_ahead(rows.batches, read, PAGE_BYTES_MAX if is_page else 0)
+        size_bytes, is_complete = await _read_ahead(rows, read)
         recheck()
         resources.metrics.queries.add(perf_counter_ns() - resources.ticket.started_ns)
         headers = result_headers(rows.meta)
@@ -62,8 +69,9 @@ async def start_response(
         return head_response(headers, MEDIA_TYPES[form])
     all_rows = replace(rows, batches=_chain_batches(read, rows.batches, recheck))
     escapes = wants_escaped_formulas(request)
-    if is_complete and sum(batch.nbytes for batch in read) <= SMALL_BYTES_MAX:
-        body = b"".join([chunk async for chunk in encode(form, all_rows, _run_inline, escapes_formulas=escapes)])
+    if is_complete and size_bytes <= SMALL_BYTES_MAX:
+        encoder = _run_inline if size_bytes <= TINY_BYTES_MAX else encoder
+        body = b"".join([chunk async for chunk in encode(form, all_rows, encoder, escapes_formulas=escapes)])
         await resources.close()
         return Response(body, headers=headers, media_type=MEDIA_TYPES[form])
     return StreamedResponse(
@@ -83,27 +91,33 @@ async def cancel_on_disconnect(
 ) -> Response:
     """Run `work` and return its response. Cancel it if the client disconnects first."""
     response: Response | None = None
-    failure: Exception | None = None
-    async with anyio.create_task_group() as tasks:
-
-        async def watch_for_disconnect() -> None:
-            while (await request.receive())["type"] != "http.disconnect":
-                pass
-            tasks.cancel_scope.cancel()
-
-        tasks.start_soon(watch_for_disconnect)
-        try:
-            response = await work()
-        except Exception as error:  # noqa: BLE001 - raised below, outside the group
-            failure = error
-        tasks.cancel_scope.cancel()
-    if failure is not None:
-        raise failure
+    with _stop_on_disconnect(request.receive):
+        response = await work()
     if response is None:
         resources.metrics.responses_aborted += 1
         await resources.close()
         return Response(status_code=CLIENT_CLOSED_STATUS)
     return response
+
+
+@contextmanager
+def _stop_on_disconnect(receive: Receive) -> Generator[None]:
+    """Cancel the enclosed code if the client disconnects. Code that never waits costs no task."""
+    watchers: list[asyncio.Task[None]] = []
+
+    async def watch() -> None:
+        while (await receive())["type"] != "http.disconnect":
+            pass
+        scope.cancel()
+
+    start = asyncio.get_running_loop().call_soon(lambda: watchers.append(start_task("disconnect watcher", watch())))
+    with anyio.CancelScope() as scope:
+        try:
+            yield
+        finally:
+            start.cancel()
+            for watcher in watchers:
+                watcher.cancel()
 
 
 @dataclass(slots=True)
@@ -146,19 +160,10 @@ class StreamedResponse(Response):
         del scope
         failure: Exception | None = None
         try:
-            async with anyio.create_task_group() as tasks:
-
-                async def watch_for_disconnect() -> None:
-                    while (await receive())["type"] != "http.disconnect":
-                        pass
-                    tasks.cancel_scope.cancel()
-
-                tasks.start_soon(watch_for_disconnect)
-                try:
-                    await self._send(send)
-                except Exception as error:  # noqa: BLE001 - raised below, outside the group
-                    failure = error
-                tasks.cancel_scope.cancel()
+            with _stop_on_disconnect(receive):
+                await self._send(send)
+        except Exception as error:  # noqa: BLE001 - raised below, after the resources are released
+            failure = error
         finally:
             if failure is not None or not self._is_complete:
                 self._resources.metrics.responses_aborted += 1
@@ -174,6 +179,8 @@ class StreamedResponse(Response):
             if chunk:
                 with anyio.fail_after(self._resources.stall_deadline_s):
                     await send({"type": "http.response.body", "body": chunk, "more_body": True})
+                # Small batches are encoded on the event loop, and sending them to a fast client never waits.
+                await asyncio.sleep(0)
         with anyio.fail_after(self._resources.stall_deadline_s):
             await send({"type": "http.response.body", "body": b"", "more_body": False})
         self._is_complete = True
@@ -196,15 +203,17 @@ class MeteredResponse(Response):
         await self._response(scope, receive, send_and_count)
 
 
-async def _read_ahead(batches: AsyncIterator["pa.RecordBatch"], read: list["pa.RecordBatch"], bytes_max: int) -> bool:
-    """Append batches to `read` until their size exceeds `bytes_max`. Return whether the iterator was exhausted."""
-    size = 0
-    async for batch in batches:
+async def _read_ahead(rows: Rows, read: list["pa.RecordBatch"]) -> tuple[int, bool]:
+    """Append the batches to `read` that precede the status. Return their size, and whether they are all batches."""
+    is_page = rows.limit_count is not None and rows.limit_count <= PAGE_ROWS_MAX
+    bytes_max = PAGE_BYTES_MAX if is_page else SMALL_BYTES_MAX if rows.is_usually_small else 0
+    size_bytes = 0
+    async for batch in rows.batches:
         read.append(batch)
-        size += batch.nbytes
-        if size > bytes_max:
-            return False
-    return True
+        size_bytes += batch.nbytes
+        if size_bytes > bytes_max or (not is_page and batch.num_rows >= FULL_BATCH_ROWS):
+            return size_bytes, False
+    return size_bytes, True
 
 
 async def _chain_batches(

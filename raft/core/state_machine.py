@@ -271,6 +271,11 @@ class RaftCore(MemberCore):
         """Raise NotLeaderError or LogBusyError if `propose` would."""
         self._require_accepting_leader()
 
+    @property
+    def local_read_index(self) -> Index | None:
+        """The index at which `read_index` would confirm a read at once, because this leader is the only voter."""
+        return self._state.committed if self.role is Role.LEADER and self._state.configurations.is_sole_voter else None
+
     def read_index(self, context: Hashable) -> None:
         """Start a linearizable read. It appears later in `Ready.reads`, or in `failed_reads` if the leader changes.
 

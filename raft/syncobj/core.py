@@ -210,6 +210,11 @@ class SyncObjCore(MemberCore):
         if self._transfer_to is not None:
             raise LogBusyError(f"Leadership is being transferred to node {self._transfer_to}. Retry shortly.")
 
+    @property
+    def local_read_index(self) -> Index | None:
+        """The index at which `read_index` would confirm a read at once, because this leader is the only voter."""
+        return self._state.committed if self.role is Role.LEADER and self._state.configurations.is_sole_voter else None
+
     def read_index(self, context: Hashable) -> None:
         """Start a linearizable read, which appears in `Ready.reads` once it is confirmed. Raises: NotLeaderError."""
         if self.role is Role.LEADER:

@@ -1,7 +1,7 @@
 """Read barriers for linearizable reads: after one, this replica has applied every write acknowledged before it."""
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from raft.errors import NotLeaderError as RaftNotLeaderError
 from raft.tasks import start_awaited
@@ -47,6 +47,16 @@ async def wait_for_barriers(shards: Iterable[Shard]) -> None:
     for outcome in outcomes:
         if outcome is not None:
             raise outcome
+
+
+def try_skip_barriers(shards: Collection[Shard]) -> bool:
+    """Return whether barriers on these shards would have nothing to wait for, and if so, record them as passed."""
+    if not all(shard.group.can_read_now for shard in shards):
+        return False
+    now_s = asyncio.get_running_loop().time()
+    for shard in shards:
+        shard.caught_up_at_s = now_s
+    return True
 
 
 class ConfirmedRejections:

@@ -3,7 +3,7 @@
 import asyncio
 
 from ..errors import TimedOutError
-from ..shards.read_barriers import wait_for_barriers
+from ..shards.read_barriers import try_skip_barriers, wait_for_barriers
 from .local_topics import LocalTopics, StreamTopic
 
 # The polling interval and the total timeout while partitions are being opened.
@@ -23,7 +23,9 @@ async def catch_up(topics: LocalTopics, topic_id: bytes) -> StreamTopic:
     deadline_s = loop.time() + OPENING_TIMEOUT_S
     while True:
         topic = topics.get(topic_id)
-        await wait_for_barriers(topics.iter_shards(topic))
+        shards = list(topics.iter_shards(topic))
+        if not try_skip_barriers(shards):
+            await wait_for_barriers(shards)
         listed_count = topics.get(topic_id).partition_count
         is_complete = topics.newest_split(topic_id, 0).tick_width <= listed_count == topic.partition_count
         if is_complete and topics.is_opened(topic):

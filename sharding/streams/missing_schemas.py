@@ -31,7 +31,7 @@ from ..errors import SchemaUnavailableError
 from ..topics.configs import SKIP_DENIED
 from .consistency_levels import ReadableSnapshot
 from .local_topics import LocalTopic, LocalTopics
-from .query_snapshots import QuerySnapshot, QuerySnapshots, overlaps
+from .query_snapshots import QuerySnapshot, QuerySnapshots, overlaps, select_overlapping
 
 WAIT_S: Final = 5.0
 POLL_S: Final = 0.1
@@ -159,8 +159,8 @@ class MissingSchemas:
                 return schema_id not in known and not is_skipped(schema_id)
 
             scans += [missing_in_index(source, schema, span, is_missing) for source in view.live]
-        for split in () if local.topic.is_compacted else local.history.splits:
-            if split.manifest.number not in local.history.damaged and overlaps(split.span, span):
+        for split in () if local.topic.is_compacted else select_overlapping(local.history.splits, span):
+            if split.manifest.number not in local.history.damaged:
                 scans += split.missing_schema_scans(view.deleted_ends, schema, span, known, is_skipped)
         registered = self._lookup.registered
         # A schema that is known but cannot be used will never give a value, so those nulls are final.
@@ -207,7 +207,7 @@ class MissingSchemas:
     def _make_lister(self, local: LocalTopic, view: QuerySnapshot, span: TimeRange) -> Callable[[], list[SchemaId]]:
         """Return a function that lists the ids that events of the span may lack, including those met while reading."""
         indexed = [*_find_live_gaps(local, span)]
-        splits = [split for split in view.historic if overlaps(split.span, span)]
+        splits = select_overlapping(view.historic, span)
         can_read = self._lookup.registered.can_read
 
         def list_ids() -> list[SchemaId]:

@@ -233,14 +233,11 @@ class QuerySnapshots:
         history, schema = local.history, local.topic.schema
         # Before data format 7, a topic with runs could become compacted. Its runs still have the superseded values.
         splits = () if local.topic.is_compacted else history.splits
-        damaged = [
-            split.manifest.number
-            for split in splits
-            if split.manifest.number in history.damaged and overlaps(split.span, span)
-        ]
+        numbers = [split.manifest.number for split in select_overlapping(splits, span)] if history.damaged else []
+        damaged = [number for number in numbers if number in history.damaged]
         if damaged and not may_lack:
             raise NotReplicatedHereError(f"split {damaged[0]}", self.topics.other_replicas(local.topic.topic_id))
-        historic = [split for split in splits if split.manifest.number not in damaged]
+        historic = [split for split in splits if split.manifest.number not in damaged] if damaged else splits
         tick = self._find_covered_tick(local, ends, known) if live else known
         runs = [run for split in historic for run in split.visible_runs(deleted_ends, schema)]
         last = history.splits[-1].manifest.number if history.splits else -1
@@ -266,11 +263,8 @@ class QuerySnapshots:
         while True:
             chains = self.topics.shards_and_chains(local.topic)
             erased = {partition: chain.erasures for partition, (_, chain) in enumerate(chains) if chain.erasures}
-            splits = [
-                split
-                for split in local.history.splits
-                if overlaps(split.span, span) and not split.is_searched_for(erased)
-            ]
+            overlapping = select_overlapping(local.history.splits, span)
+            splits = [split for split in overlapping if not split.is_searched_for(erased)]
             if not splits and all(one.erased_offsets is not None for one in live):
                 return
             for partition in live:
@@ -295,6 +289,18 @@ class QuerySnapshots:
 
 def overlaps(left: TimeRange, right: TimeRange) -> bool:
     return max(left.first_ms, right.first_ms) < min(left.end_ms, right.end_ms)
+
+
+def select_overlapping(splits: Sequence[HistoricSplit], span: TimeRange) -> list[HistoricSplit]:
+    """Return the splits that overlap a time range. Every query does this, so it makes no call per split."""
+    first_ms, end_ms = span.first_ms, span.end_ms
+    if first_ms >= end_ms:
+        return []
+    return [
+        split
+        for split in splits
+        if first_ms < (own := split.span).end_ms and own.first_ms < end_ms and own.first_ms < own.end_ms
+    ]
 
 
 def _make_live_sources(

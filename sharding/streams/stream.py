@@ -57,7 +57,7 @@ from .consistency_levels import ConsistencyLevels, ReadableSnapshot
 from .live_indexer import LiveIndexer
 from .local_topics import LocalTopic, LocalTopics
 from .missing_schemas import MissingSchemas
-from .query_snapshots import QuerySnapshot, QuerySnapshots, overlaps
+from .query_snapshots import QuerySnapshot, QuerySnapshots, overlaps, select_overlapping
 from .runs.sealer import Sealer
 from .tick_replay import TickReplay
 from .warning_monitor import WarningMonitor
@@ -291,7 +291,7 @@ class TopicStream:
     ) -> ResultMetadata:
         view, tick = found.view, found.view.tick
         missing = found.list_missing_schemas()
-        touched = [split for split in view.historic if overlaps(split.span, span)]
+        touched = select_overlapping(view.historic, span)
         return ResultMetadata(
             as_of=found.as_of,
             watermark_ms=tick.watermark_ms if tick.number else None,

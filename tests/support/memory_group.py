@@ -119,6 +119,8 @@ class MemoryGroup:
     def pending_count(self) -> int:
         return len(self._pending)
 
+    can_read_now = False
+
     async def read_barrier(self) -> Index:
         if self.role is not Role.LEADER:
             raise NotLeaderError(self.leader_id)

@@ -69,7 +69,7 @@ class SqlEndpoint:
 
         async def respond() -> Response:
             found = await sql_service.query(text, parameters, requester)
-            rows = Rows(schema=found.schema, batches=found.batches, meta=found.meta)
+            rows = Rows(schema=found.schema, batches=found.batches, meta=found.meta, is_usually_small=True)
             return await start_response(request, form, rows, self._in_thread, resources)
 
         try:

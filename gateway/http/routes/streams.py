@@ -116,7 +116,7 @@ class StreamEndpoints:
 
         async def run_query() -> Rows:
             result = await stream.events(query, consistency=consistency)
-            return Rows(schema=result.schema, batches=result.batches, meta=result.meta)
+            return Rows(schema=result.schema, batches=result.batches, meta=result.meta, is_usually_small=True)
 
         return await self._respond(request, ResultFormat.JSONL, run_query)
 
