@@ -209,6 +209,7 @@ async def test_reads_on_every_member_see_what_was_acknowledged(cluster: RaftClus
             index = await cluster.finish(cluster[node].opened.read_barrier())
             assert index >= last
             assert cluster[node].opened.applied >= last
+            assert not cluster[node].opened.can_read_now
             assert cluster[node].bodies == [b"%d" % one for one in range(number + 1)]
 
 

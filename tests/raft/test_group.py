@@ -76,9 +76,21 @@ async def test_a_barrier_waits_for_what_was_committed_before_it(bench: Bench) ->
     assert await asyncio.gather(*barriers[1:]) == [last, last]
 
 
+@on_a_group
+async def test_a_sole_voter_needs_no_barrier_once_it_has_applied_its_commits(bench: Bench) -> None:
+    seen, apply = [], bench.machine.apply
+    bench.machine.apply = lambda *entry: (seen.append(bench.group.can_read_now), apply(*entry))
+    last = bench.group.propose([b"a"]).index
+    await until(lambda: bench.group.applied == last)
+    assert (seen, bench.group.can_read_now) == ([False], True)
+    await bench.group.close()
+    assert not bench.group.can_read_now
+
+
 async def test_proposals_and_reads_are_rejected_until_the_member_is_the_leader() -> None:
     async with open_bench(FaultyDisk(), wait_for_leader=False) as bench:
         assert (bench.group.role, bench.group.leader_id) == (Role.FOLLOWER, None)
+        assert not bench.group.can_read_now
         with pytest.raises(NotLeaderError):
             bench.group.propose([b"a"])
         with pytest.raises(NotLeaderError):

@@ -5,6 +5,7 @@ those of all earlier splits. Until then, the live index keeps its events, so tha
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
 from threading import Lock
@@ -40,6 +41,13 @@ def split_folder(topics_folder: Path, topic_id: bytes, number: int) -> Path:
     return topics_folder / str(UUID(bytes=topic_id)) / str(number)
 
 
+@dataclass(slots=True)
+class _VisibleRuns:
+    deleted_ends: Sequence[int]
+    schema: Schema | None
+    runs: Sequence[Source]
+
+
 class HistoricSplit:
     """One published split whose runs are on this node."""
 
@@ -57,7 +65,7 @@ class HistoricSplit:
         self.last_tick: Tick = manifest.last_tick.tick()
         self._rank_range: RankRange | None = None
         self._schema = manifest.schema
-        self._visible: tuple[Sequence[int], Schema | None, Sequence[Source]] | None = None
+        self._visible: _VisibleRuns | None = None
         # The erasures that were last searched for, and the offsets of the erased events by run and partition.
         self._erased: tuple[ErasuresByPartition, Sequence[Mapping[int, Int64Array]]] = {}, ()
         self._lock = Lock()
@@ -137,8 +145,13 @@ class HistoricSplit:
         """
         if self.manifest.missing_schemas and self._registered.kinds is not self._checked_kinds:
             self._check_schemas()
-        if self._visible is not None and self._visible[:2] == (deleted_ends, schema):
-            return self._visible[2]
+        visible = self._visible
+        if visible is not None and visible.deleted_ends == deleted_ends:
+            # Each change of the topic's record makes a new, equal schema, and comparing it in every query is slow.
+            if visible.schema is not schema and visible.schema == schema:
+                visible.schema = schema
+            if visible.schema is schema:
+                return visible.runs
         if self.manifest.is_below(deleted_ends):
             # A fast path, because a client that tails a topic excludes all its history in every query.
             return ()
@@ -149,7 +162,7 @@ class HistoricSplit:
         if self.has_erased or any(part.intervals and part.intervals[0][0] < end for end, part in parts):
             erased: Sequence[Mapping[int, Int64Array] | None] = self._erased[1] or [None] * len(runs)
             runs = [FilteredSource(run, deleted_ends, found) for run, found in zip(runs, erased, strict=True)]
-        self._visible = deleted_ends, schema, runs
+        self._visible = _VisibleRuns(deleted_ends, schema, runs)
         return runs
 
     def _check_schemas(self) -> None:

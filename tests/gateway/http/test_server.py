@@ -2,9 +2,11 @@
 
 import asyncio
 import json
+import re
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
 from pathlib import Path
+from unittest.mock import Mock
 
 import anyio
 import anyio.lowlevel
@@ -14,6 +16,7 @@ from starlette.responses import PlainTextResponse
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from gateway.authentication.tls import ClientAuth, ReloadingTls, TlsFiles
+from gateway.http import protocol
 from gateway.http.listen_socket import get_socket_address, listen
 from gateway.http.protocol import BoundedProtocol
 from gateway.http.server import HttpServer
@@ -168,3 +171,33 @@ async def test_forwarded_addresses_are_accepted_only_from_trusted_proxies(proxie
     async with run_server(HttpSettings(proxies=proxies), app=echo_client_app) as (host, port):
         request = b"GET / HTTP/1.1\r\nHost: a\r\nX-Forwarded-For: 192.0.2.7\r\nConnection: close\r\n\r\n"
         assert (await exchange(host, port, request)).endswith(f"http {seen} None".encode())
+
+
+async def test_a_head_is_sent_with_its_body_but_does_not_wait_for_it(monkeypatch) -> None:
+    writes, has_head, make_writer = [], anyio.Event(), protocol._ResponseWriter
+
+    def record_writes(transport, loop):
+        recorder = Mock(wraps=transport)
+        writes.append(recorder.write)
+        return make_writer(recorder, loop)
+
+    async def respond(scope: Scope, _receive: Receive, send: Send) -> None:
+        await send({"type": "http.response.start", "status": 200, "headers": [(b"content-length", b"4")]})
+        if scope["path"] == "/slow":
+            await has_head.wait()
+        await send({"type": "http.response.body", "body": b"body"})
+
+    monkeypatch.setattr(protocol, "_ResponseWriter", record_writes)
+    with anyio.fail_after(20):
+        async with run_server(app=respond) as (host, port):
+            reader, writer = await asyncio.open_connection(host, port)
+            writer.write(
+                b"GET /slow HTTP/1.1\r\n\r\nHEAD / HTTP/1.1\r\n\r\n")
+            writer.write(b"GET / HTTP/1.1\r\nConnection: close\r\n\r\n"
+            )
+            await reader.readuntil(b"\r\n\r\n")
+            has_head.set()
+            rest = await reader.read()
+            writer.close()
+    assert re.fullmatch(rb"body(HTTP/1.1 200 OK\r\n([^\r]+\r\n)+\r\n){2}body", rest)
+    assert [write.call_count for write in writes] == [2, 1]

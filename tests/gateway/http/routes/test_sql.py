@@ -1,13 +1,17 @@
-"""SQL over HTTP: a statement is cancelled if its client disconnects before the first row."""
+"""SQL over HTTP: small results in one piece, and cancellation if the client disconnects before the first row."""
 
 import asyncio
 from functools import partial
 from pathlib import Path
 
 import anyio
+import httpx
+import pyarrow as pa
+import pytest
 from starlette.requests import Request
 
 from gateway.authentication.request_auth import RequestIdentity
+from gateway.batched_result import BatchedResult
 from gateway.http.admission import Admission
 from gateway.http.app import build_app
 from gateway.http.metrics import HttpMetrics
@@ -15,6 +19,7 @@ from gateway.http.request_access import RequestAccess
 from gateway.http.routes.sql import SqlEndpoint
 from gateway.http.settings import HttpSettings
 from gateway.http.streaming_response import CLIENT_CLOSED_STATUS
+from sharding.api.streams import ResultMetadata
 from tests.gateway.sql.test_service import REQUESTER, START_MS, run_query, run_sql_service
 from tests.support.asgi import Client
 from tests.support.fake_clock import FakeClock
@@ -82,3 +87,28 @@ async def test_duckdb_is_interrupted_when_the_client_disconnects(tmp_path: Path)
         assert (await asyncio.wait_for(request_task, 60)).status_code == CLIENT_CLOSED_STATUS
         assert counted.queries_running == 0
         assert (await run_query(sql, "SELECT 1 AS a")).to_pylist() == [{"a": 1}]
+
+
+class BatchedSqlService:
+    """A fake SQL service whose result has batches of the sizes in the statement."""
+
+    async def query(self, text, *_):
+        async def make_batches():
+            for count in text.split():
+                yield pa.record_batch({"a": [7] * int(count)})
+
+        meta = ResultMetadata(as_of="", watermark_ms=None, live_splits=0, historic_splits=0, served_by=1, plan={})
+        return BatchedResult(schema=pa.schema({"a": pa.int64()}), batches=make_batches(), meta=meta)
+
+
+@pytest.mark.parametrize(("sizes", "is_whole"), [([1], True), ([700, 3], True), ([8_192], False), ([8_000] * 3, False)])
+async def test_a_small_result_is_sent_in_one_piece_and_a_large_one_is_streamed(sizes, is_whole) -> None:
+    counted, service = HttpMetrics(), BatchedSqlService()
+    app = build_app(
+        FakeNode(), is_ready=bool, render_metrics=bytes, now_ms=int, http_metrics=counted, sql_service=service
+    )
+    async with httpx.AsyncClient(transport=httpx.ASGITransport(app), base_url="http://localhost") as client:
+        response = await client.get("/api/v1/sql", params={"q": " ".join(map(str, sizes))})
+    assert response.json()["rows"] == [{"a": 7}] * sum(sizes)
+    assert response.headers.get("content-length") == (str(len(response.content)) if is_whole else None)
+    assert (counted.queries_running, counted.responses_aborted) == (0, 0)
