@@ -26,7 +26,9 @@ TIMESTAMP_PATTERN: Final = re.compile(
     r"\d{4}-\d\d-\d\d(?:[ T]\d\d:\d\d(?::\d\d(?:\.\d{1,6})?)?(?:Z|[+-]\d\d(?::\d\d)?)?)?", re.ASCII
 )
 _DATE: Final = re.compile(r"\d{4}-\d\d-\d\d", re.ASCII)
-_LOCAL: Final = re.compile(r"\d{4}-\d\d-\d\d(?:[ T]\d\d:\d\d(?::\d\d(?:\.\d{1,6})?)?)?", re.ASCII)
+_LOCAL: Final = re.compile(r"\d{4}-\d\d-\d\d(?:[ T]\d\d:\d\d(?::\d\d(?:\.\d{1,6})?Z?)?)?", re.ASCII)
+_INTERVAL: Final = re.compile(r"(\d{1,9}) ?([a-z]{3,}?)s?", re.ASCII)
+_FROM_EPOCH_US: Final = {"to_timestamp": 1_000_000, "epoch_ms": 1_000}
 _LITERAL_PATTERNS: Final = {
     "DATE": _DATE,
     "TIMESTAMP": _LOCAL,
@@ -39,51 +41,83 @@ _MICROSECOND: Final = timedelta(microseconds=1)
 
 @dataclass(frozen=True, slots=True)
 class StatementInputs:
-    """The external inputs of a statement. `now_us` is None if the value of `now()` is not known yet."""
+    """The external inputs of a statement. `now_us` is None if the value of `now()` is not known yet.
+
+    If the syntax tree is that of a similar statement, `literals` has this statement's literals by their positions.
+    """
 
     now_us: int | None
     parameters: Mapping[str, object] = field(default_factory=dict[str, object])
+    literals: Mapping[int, str] = field(default_factory=dict[int, str])
+
+    def read_literal(self, constant: Json) -> tuple[str, str]:
+        """Return the kind and the text of a literal, or empty strings for any other expression."""
+        literal, location = get_node(constant, "literal"), constant.get("query_location")
+        text = self.literals.get(location) if literal and isinstance(location, int) else None
+        return get_text(literal, "kind"), get_text(literal, "text") if text is None else text
+
+
+NO_INPUTS: Final = StatementInputs(None)
 
 
 def fold_timestamp_us(expression: Json, inputs: StatementInputs) -> int | None:
     """Evaluate a constant timestamp expression to microseconds since the epoch, or return None if unsupported."""
     match expression.get("class"):
         case "CONSTANT":
-            return _parse_literal_us(expression, TIMESTAMP_PATTERN)
+            return _parse_text_us(_read_text(expression, inputs), TIMESTAMP_PATTERN)
         case "PARAMETER":
             value = inputs.parameters.get(get_text(expression, "identifier"))
-            return _to_epoch_us(value) if isinstance(value, datetime) else None
+            if isinstance(value, datetime):
+                return _to_epoch_us(value)
+            return _parse_text_us(_read_text(expression, inputs), TIMESTAMP_PATTERN)
         case "CAST":
-            pattern = _LITERAL_PATTERNS.get(get_text(get_node(expression, "type_expr"), "type_name").upper())
-            return (
-                None
-                if pattern is None or "try_cast" in expression
-                else _parse_literal_us(get_node(expression, "child"), pattern)
-            )
+            pattern, child = _LITERAL_PATTERNS.get(get_cast_type(expression)), get_node(expression, "child")
+            if pattern is None:
+                return None
+            if (text := _read_text(child, inputs)) is not None:
+                return _parse_text_us(text, pattern)
+            return None if pattern is _DATE else fold_timestamp_us(child, inputs)
         case _:
             return _fold_function_us(expression, inputs)
 
 
-def fold_interval_us(expression: Json) -> int | None:
+def fold_interval_us(expression: Json, inputs: StatementInputs = NO_INPUTS) -> int | None:
     """Evaluate a fixed-length interval such as `INTERVAL 5 MINUTES` to microseconds, or return None.
 
     Intervals of months give None, because months have no fixed length.
     """
-    us = _fold_interval(expression, UNITS_US)
+    us = _fold_interval(expression, UNITS_US, inputs)
+    return us if us is not None and us < INTERVAL_US_MAX else None
+
+
+def fold_days(expression: Json) -> int | None:
+    """Evaluate an interval that is written in days or weeks to microseconds, or return None."""
+    us = _fold_interval(expression, {name: UNITS_US[name] for name in ("to_days", "to_weeks")}, NO_INPUTS)
     return us if us is not None and us < INTERVAL_US_MAX else None
 
 
 def fold_months(expression: Json) -> int | None:
     """Evaluate an interval of months, quarters or years to a number of months, or return None."""
-    return _fold_interval(expression, UNITS_MONTHS)
+    return _fold_interval(expression, UNITS_MONTHS, NO_INPUTS)
 
 
-def _fold_interval(expression: Json, units: Mapping[str, int]) -> int | None:
+def _fold_interval(expression: Json, units: Mapping[str, int], inputs: StatementInputs) -> int | None:
+    if get_cast_type(expression) == "INTERVAL" or expression.get("class") == "CONSTANT":
+        found = _INTERVAL.fullmatch((_read_text(get_node(expression, "child") or expression, inputs) or "").lower())
+        unit = None if found is None else units.get(f"to_{found[2]}s")
+        return None if found is None or unit is None else int(found[1]) * unit
     unit, arguments = units.get(get_text(expression, "function_name")), get_arguments(expression)
     if unit is None or len(arguments) != 1:
         return None
-    text = get_text(get_node(_strip_casts(arguments[0]), "literal"), "text")
-    return int(text[:20]) * unit if text.isascii() and text.isdigit() else None
+    _, text = inputs.read_literal(_strip_casts(arguments[0]))
+    return int(text) * unit if text.isascii() and text.isdigit() and len(text) < 20 else None
+
+
+def get_cast_type(expression: Json) -> str:
+    """Return the upper-case type of a cast. It is empty for TRY_CAST, a type with a precision, or anything else."""
+    kind = get_node(expression, "type_expr")
+    is_plain = expression.get("class") == "CAST" and "try_cast" not in expression and "children" not in kind
+    return get_text(kind, "type_name").upper() if is_plain else ""
 
 
 def get_arguments(expression: Json) -> list[Json]:
@@ -106,18 +140,30 @@ def _fold_function_us(expression: Json, inputs: StatementInputs) -> int | None:
     name, arguments = get_text(expression, "function_name"), get_arguments(expression)
     if name == "now" and not arguments:
         return inputs.now_us
-    if name not in {"+", "-"} or len(arguments) != 2 or arguments[0].get("class") == "CONSTANT":
+    if name in _FROM_EPOCH_US and len(arguments) == 1:
+        kind, text = inputs.read_literal(arguments[0])
+        us = int(text) * _FROM_EPOCH_US[name] if kind == "INTEGER" and text.isdigit() and len(text) < 20 else None
+        return us if us is not None and us < INTERVAL_US_MAX else None
+    # The type of text depends on the other operand.
+    if name not in {"+", "-"} or len(arguments) != 2 or any(_read_text(one, inputs) is not None for one in arguments):
         return None
-    instant, length = fold_timestamp_us(arguments[0], inputs), fold_interval_us(arguments[1])
+    instant, length = fold_timestamp_us(arguments[0], inputs), fold_interval_us(arguments[1], inputs)
     if instant is None or length is None:
         return None
     return instant + length if name == "+" else instant - length
 
 
-def _parse_literal_us(constant: Json, pattern: re.Pattern[str]) -> int | None:
-    literal = get_node(constant, "literal")
-    text = get_text(literal, "text")
-    if literal.get("kind") != "STRING" or pattern.fullmatch(text) is None:
+def _read_text(expression: Json, inputs: StatementInputs) -> str | None:
+    """Return the value of a string literal or a string parameter, or None for any other expression."""
+    if expression.get("class") == "PARAMETER":
+        value = inputs.parameters.get(get_text(expression, "identifier"))
+        return value if isinstance(value, str) else None
+    kind, text = inputs.read_literal(expression)
+    return text if kind == "STRING" else None
+
+
+def _parse_text_us(text: str | None, pattern: re.Pattern[str]) -> int | None:
+    if text is None or pattern.fullmatch(text) is None:
         return None
     try:
         timestamp = datetime.fromisoformat(text)

@@ -29,7 +29,7 @@ class CteScope(NamedTuple):
 
     def defines(self, path: Sequence[str]) -> bool:
         """Return whether a table reference in this scope means a CTE."""
-        *qualifiers, name = map(_fold, path)
+        *qualifiers, name = map(fold_name, path)
         if qualifiers not in ([], [RECURRING]):
             return False
         scope: CteScope | None = self
@@ -58,17 +58,17 @@ def _children(node: Json, scope: CteScope) -> Iterator[tuple[object, CteScope]]:
     if ctes := get_nodes(get_node(node, "cte_map"), "map"):
         positions: dict[str, int] = {}
         for position, cte in enumerate(ctes):
-            positions.setdefault(_fold(get_text(cte, "key")), position)
+            positions.setdefault(fold_name(get_text(cte, "key")), position)
             yield cte, CteScope(positions, position, scope)
         scope = CteScope(positions, len(ctes), scope)
     for field, child in node.items():
         if field == "right" and node.get("type") == "RECURSIVE_CTE_NODE":
-            yield child, CteScope({_fold(get_text(node, "cte_name")): 0}, 1, scope, is_recursive_term=True)
+            yield child, CteScope({fold_name(get_text(node, "cte_name")): 0}, 1, scope, is_recursive_term=True)
         elif field != "cte_map" and isinstance(child, dict | list):
             yield cast("object", child), scope
 
 
-def _fold(name: str) -> str:
+def fold_name(name: str) -> str:
     """Convert the ASCII letters of a name to lower case, as DuckDB does to compare names.
 
     `str.lower` would also turn the Kelvin sign into `k`.

@@ -1,4 +1,4 @@
-"""Timesplit's part of the EXPLAIN output: the data sources that were read and the aggregates pushed down."""
+"""Timesplit's part of the EXPLAIN output: the data sources that were read and what was pushed down."""
 
 # pyarrow carries partial types:
 # pyright: reportUnknownMemberType=false
@@ -11,6 +11,8 @@ from store.query.planner import ScanPlan
 
 from .execution import Table
 from .match_recognize_table import MatchTable
+from .pushdown.descriptions import describe_select
+from .pushdown.rewriting import Pushdown
 from .tables import TopicTable
 
 if TYPE_CHECKING:
@@ -21,9 +23,9 @@ def add_scan_summary(
     plan: "pa.RecordBatchReader",
     scans: Mapping[str, ScanPlan],
     tables: Mapping[str, Table],
-    from_index: Sequence[str],
+    pushdown: Pushdown,
 ) -> "pa.RecordBatchReader":
-    """Return DuckDB's EXPLAIN result with an extra first row that describes the scans and index lookups.
+    """Return DuckDB's EXPLAIN result with an extra first row that describes the scans and push-down.
 
     DuckDB's result is read to its end first, so that the scan counters are final.
     """
@@ -35,7 +37,14 @@ def add_scan_summary(
         _describe_sources(name, table, scans[name]) for name, table in tables.items() if isinstance(table, TopicTable)
     ]
     lines += [f"{name}: {table.description}" for name, table in tables.items() if isinstance(table, MatchTable)]
-    lines += [f"{one}, no event read" if not _count_reads(scans) else one for one in from_index]
+    for table in pushdown.tables:
+        name = table.bound.plan.scope.table
+        if table.row_count is None:
+            lines.append(f"{name}: events from the store")
+        else:
+            lines.append(f"{name}: {table.row_count} rows from the index{'' if _count_reads(scans) else ', no event read'}")
+        lines += describe_select(table.bound)
+    lines += [f"{one.table}: not pushed down, because {one.reason}" for one in pushdown.rejections]
     return pa.table(
         {
             "explain_key": ["timesplit", *keys.to_pylist()],

@@ -22,6 +22,7 @@ CHARACTERS_MAX: Final = 16_384
 _MARK: Final = "~moment "
 _MARKED: Final = re.compile(rf"{_MARK}(\d+)~")
 _IN_QUOTES: Final = re.compile(f"'({TIMESTAMP_PATTERN.pattern})'", re.ASCII)
+_LOCATION: Final = re.compile(r', "query_location(?:_length)?": \d+')
 _AS_VALUE: Final = f'{{"kind":"STRING","text":"{_MARK}'
 
 
@@ -38,6 +39,7 @@ class SqlParser:
 
     def __init__(self) -> None:
         self._trees = BytesCache[str, str](CACHE_CHARACTERS)
+        self._texts = BytesCache[str, str](CACHE_CHARACTERS)
         self._names = BytesCache[str, str](CACHE_CHARACTERS)
 
     def get_cached(self, text: str) -> str | None:
@@ -62,8 +64,18 @@ class SqlParser:
                     return cached
         return _evaluate(connection, SERIALIZE, text)
 
+    def get_parsed_text(self, text: str, tree: str) -> str | None:
+        """Return the text to which the positions in a tree from `parse` refer, or None if that is not known."""
+        return _mask_timestamps(text)[0] if self.get_cached(text) == tree else None
+
     def format_sql(self, connection: ScalarEvaluator, tree: Json) -> str:
-        return _evaluate(connection, DESERIALIZE, json.dumps(tree))
+        """Return the text of a statement. Push-down removes the literals that vary, so the text is often cached."""
+        serialized = json.dumps(tree)
+        shape = _LOCATION.sub("", serialized)
+        if (text := self._texts.get(shape)) is None:
+            text = _evaluate(connection, DESERIALIZE, serialized)
+            self._texts.put(shape, text, len(shape) + len(text))
+        return text
 
     def format_expression(self, connection: ScalarEvaluator, expression: Json) -> str:
         """Return an expression as DuckDB formats it, which is also the name of its column if it has no alias."""

@@ -1,6 +1,7 @@
 """The SQL service and query planner: parses, authorizes and plans statements, and returns Arrow batches.
 
-A statement sees only the topics that its requester may read, in snapshots that are taken when it starts.
+A statement sees only the topics that its requester may read, in snapshots that are taken when it starts. If the store
+can compute all of it, DuckDB is not involved. Otherwise DuckDB runs it, on the results of the SELECTs pushed down.
 """
 
 # pyarrow carries partial types:
@@ -9,10 +10,9 @@ A statement sees only the topics that its requester may read, in snapshots that 
 from __future__ import annotations
 
 import time
-from collections import Counter
-from collections.abc import AsyncGenerator, Callable, Container, Generator, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -36,24 +36,23 @@ from ..history.colocation import take_snapshots as readings_of
 from ..history.service import list_used_columns, merge_freshness
 from ..history.worker_pool import HistorySettings, HistoryWorkerPool
 from .constant_times import StatementInputs
+from .direct_queries import build_direct_plan, stream_rows, try_collect_rows
 from .engine import SqlEngine
 from .execution import BatchChunk, StatementExecutor, Table, read_chunk
 from .explain import add_scan_summary
-from .index_only import plan_index_only
 from .information_schema import build_listing, list_readable_topics
 from .json_arguments import decode_json_arguments
 from .match_recognize_parser import MatchClause, extract_match_clauses
 from .match_recognize_table import MatchTable, PlannedMatch, plan_match
 from .parameter_types import ParameterType, create_empty_table, find_cast_parameters, infer_parameter_types
 from .parser import SqlParser
+from .plan_cache import DirectPlan, PlanCache
 from .process import SqlConnection
-from .pushdown_tables import (
-    ConstantEvaluator,
-    build_index_only_result,
-    name_subqueries,
-    push_down_aggregates,
-    substitute_result,
-)
+from .pushdown.binding import bind_plan
+from .pushdown.constants import Constants
+from .pushdown.plans import NotPushableError
+from .pushdown.rewriting import Pushdown, push_down
+from .pushdown.rules import plan_whole_statement
 from .result_schema import (
     Parameters,
     SqlPlan,
@@ -66,13 +65,12 @@ from .result_schema import (
 )
 from .sandboxes import Sandboxes
 from .shadowed_keys import check_statement
-from .statement import LISTINGS, NoTableError, Statement, analyze_statement
-from .syntax_tree import Json, get_nodes, get_text, walk
+from .statement import LISTINGS, NoTableError, Path, Statement, analyze_statement
+from .syntax_tree import Json, get_text, walk
 from .table_names import TableResolver
 from .tables import TopicTable, deduplicate_names
 from .time_pruning import cover_ranges, find_time_ranges
 from .views import ViewTable
-from .worker_messages import BATCH_ROWS
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -90,6 +88,7 @@ class SqlService:
         self._engine = engine
         self._pool = pool or HistoryWorkerPool(HistorySettings())
         self._parser = SqlParser()
+        self._plans = PlanCache()
         self._sandboxes = Sandboxes(node)
         self._limiter = anyio.CapacityLimiter(engine.settings.statements_max)
 
@@ -103,45 +102,23 @@ class SqlService:
         """
         inputs, executor = _make_inputs(parameters), StatementExecutor(self._engine, self._limiter)
         try:
-            text, clauses = extract_match_clauses(text)
-            statement, spans = await self._parse_statement(text, requester, executor, inputs, clauses)
-            matches = self._plan_matches(clauses, requester, inputs)
-            reads_attributes = matches or statement.columns is None or not statement.columns <= RECORD_COLUMNS
-            finality = Finality.IF_PASSED if reads_attributes else Finality.NO_ATTRIBUTES
-            by_topic = await readings_of(self._node, self._merge_spans(statement, spans, matches), finality)
-            topics = _list_topics(statement, matches)
-            executor.use_sandbox(self._sandboxes.authorize(requester, topics))
-            snapshots = {name: by_topic[one] for name, one in statement.tables.items() if one in by_topic}
-            executor.matches = {name: MatchTable(one, by_topic[one.topic], self._pool) for name, one in matches.items()}
-            tables: dict[str, Table] = {
-                name: TopicTable(one.scan_plan, statement.columns, spans[name.lower()])
-                for name, one in snapshots.items()
-            }
-            others = {name: one for name, one in statement.tables.items() if name not in {*snapshots, *matches}}
-            listings = {
-                name: partial(build_listing, one, list_readable_topics(self._node, requester))
-                for name, one in others.items()
-                if one in LISTINGS
-            }
-            tables |= {
-                name: ViewTable(self._node, self._node.topics.get(one))
-                for name, one in others.items()
-                if name not in listings
-            }
-            tables |= executor.matches
-            scans = {name: one.scan_plan for name, one in snapshots.items()}
-            warnings = await _find_warnings(statement, matches, by_topic)
-
-            executor.tables, executor.snapshots = [*tables.values()], [*by_topic.values()]
-            parameters = _keep_nanoseconds(parameters, topics, self._node.topics)
-            bound = _BoundStatement(statement, parameters, scans, tables, listings, inputs)
-            started = await executor.run(lambda connection: _start_query(bound, connection, self._parser))
+            analyzed = None
+            if (found := self._plans.get(text, partial(self._is_current, requester))) is None:
+                analyzed = await self._parse_statement(text, requester, executor, inputs, plans_direct=True)
+                found = await self._plan_directly(text, analyzed, requester, executor)
+            may_push_down = True
+            if found is not None:
+                try:
+                    result = await self._run_in_store(*found, inputs, requester, executor)
+                except NotPushableError:
+                    result, may_push_down = None, False
+                if result is not None:
+                    return result
+            analyzed = analyzed or await self._parse_statement(text, requester, executor, inputs)
+            return await self._run_in_duckdb(analyzed, parameters, inputs, requester, executor, may_push_down=may_push_down)
         except BaseException:
             executor.close()
             raise
-        meta = replace(_merge_metadata(self._node, [*by_topic.values()], started.from_index), warnings=warnings)
-        batches = ResultStream(started, executor, partial(self._check_access, requester, topics))
-        return BatchedResult(schema=started.schema, batches=batches, meta=meta)
 
     async def plan(
         self, text: str, parameters: Parameters | None, requester: Requester | None, *, infer_types: bool = False
@@ -154,10 +131,8 @@ class SqlService:
         """
         executor = StatementExecutor(self._engine, self._limiter)
         try:
-            text, clauses = extract_match_clauses(text)
-            inputs = _make_inputs(())
-            statement, _ = await self._parse_statement(text, requester, executor, StatementInputs(None), clauses)
-            matches = self._plan_matches(clauses, requester, inputs)
+            analyzed = await self._parse_statement(text, requester, executor, StatementInputs(None))
+            statement, matches = analyzed.statement, self._plan_matches(analyzed.clauses, requester, _make_inputs(()))
             topics = _list_topics(statement, matches)
             executor.use_sandbox(self._sandboxes.authorize(requester, topics))
             if parameters is not None:
@@ -200,6 +175,110 @@ class SqlService:
         self._engine.close()
         self._pool.close()
 
+    def _is_current(self, requester: Requester | None, plan: DirectPlan) -> bool:
+        """Return whether a cached plan reads the topic that its table name means to this requester now."""
+        names = TableResolver(self._node, requester)
+        is_same_topic = all(names.resolve(path) == plan.topic for path in plan.paths)
+        return is_same_topic and not (topic := self._node.topics.get(plan.topic)).is_view and plan.has_schema(topic.schema)
+
+    async def _plan_directly(
+        self, text: str, analyzed: _AnalyzedStatement, requester: Requester | None, executor: StatementExecutor
+    ) -> tuple[DirectPlan, Mapping[int, str]] | None:
+        """Complete and cache the plan of a statement that needs no DuckDB, or return None for any other."""
+        if (build := analyzed.build_direct) is None:
+            return None
+
+        def build_and_cache(connection: SqlConnection) -> DirectPlan:
+            plan = build(partial(self._parser.format_expression, connection))
+            if (parsed_text := self._parser.get_parsed_text(text, analyzed.serialized)) is not None:
+                self._plans.put(text, parsed_text, plan)
+            return plan
+
+        executor.use_sandbox(self._sandboxes.authorize(requester))
+        return await executor.run(build_and_cache), {}
+
+    async def _run_in_store(
+        self,
+        plan: DirectPlan,
+        literals: Mapping[int, str],
+        inputs: StatementInputs,
+        requester: Requester | None,
+        executor: StatementExecutor,
+    ) -> BatchedResult | None:
+        """Compute a statement without DuckDB, on the event loop if it is short and otherwise in a thread.
+
+        Return None if the plan does not fit the constants or the snapshot. Raises: NotPushableError if the store has
+        tried the query and cannot compute it.
+        """
+        if plan.parameters != inputs.parameters.keys():
+            return None
+        try:
+            bound = bind_plan(plan.select, Constants(StatementInputs(inputs.now_us, inputs.parameters, literals)))
+        except NotPushableError:
+            return None
+        check_access = partial(self._check_access, requester, [plan.topic])
+        check_access()
+        finality = Finality.IF_PASSED if plan.reads_attributes else Finality.NO_ATTRIBUTES
+        snapshot = (await readings_of(self._node, {plan.topic: bound.query.span}, finality))[plan.topic]
+        if not plan.has_schema((scan := snapshot.scan_plan).schema):
+            return None
+        warnings = await snapshot.find_warnings(plan.attributes)
+        executor.snapshots = [snapshot]
+
+        def start(_: SqlConnection) -> _StartedQuery:
+            batches = stream_rows(bound, scan, plan.schema)
+            return _StartedQuery(plan.schema, batches, 1, read_chunk(batches))
+
+        rows = try_collect_rows(bound, scan, plan.schema)
+        started = await executor.run(start) if rows is None else _StartedQuery(plan.schema, iter(()), 1, rows)
+        meta = _merge_metadata(self._node, [snapshot], started.pushed_count, warnings)
+        return BatchedResult(schema=plan.schema, batches=ResultStream(started, executor, check_access), meta=meta)
+
+    async def _run_in_duckdb(
+        self,
+        analyzed: _AnalyzedStatement,
+        parameters: Parameters,
+        inputs: StatementInputs,
+        requester: Requester | None,
+        executor: StatementExecutor,
+        *,
+        may_push_down: bool,
+    ) -> BatchedResult:
+        statement, spans = analyzed.statement, analyzed.spans
+        matches = self._plan_matches(analyzed.clauses, requester, inputs)
+        reads_attributes = matches or statement.columns is None or not statement.columns <= RECORD_COLUMNS
+        finality = Finality.IF_PASSED if reads_attributes else Finality.NO_ATTRIBUTES
+        by_topic = await readings_of(self._node, self._merge_spans(statement, spans, matches), finality)
+        topics = _list_topics(statement, matches)
+        executor.use_sandbox(self._sandboxes.authorize(requester, topics))
+        snapshots = {name: by_topic[one] for name, one in statement.tables.items() if one in by_topic}
+        executor.matches = {name: MatchTable(one, by_topic[one.topic], self._pool) for name, one in matches.items()}
+        tables: dict[str, Table] = {
+            name: TopicTable(one.scan_plan, statement.columns, spans[name.lower()]) for name, one in snapshots.items()
+        }
+        others = {name: one for name, one in statement.tables.items() if name not in {*snapshots, *matches}}
+        listings = {
+            name: partial(build_listing, one, list_readable_topics(self._node, requester))
+            for name, one in others.items()
+            if one in LISTINGS
+        }
+        tables |= {
+            name: ViewTable(self._node, self._node.topics.get(one))
+            for name, one in others.items()
+            if name not in listings
+        }
+        tables |= executor.matches
+        scans = {name: one.scan_plan for name, one in snapshots.items()}
+        warnings = await _find_warnings(statement, matches, by_topic)
+
+        executor.tables, executor.snapshots = [*tables.values()], [*by_topic.values()]
+        parameters = _keep_nanoseconds(parameters, topics, self._node.topics)
+        bound = _BoundStatement(statement, parameters, scans, tables, listings, inputs, may_push_down)
+        started = await executor.run(lambda connection: _start_query(bound, connection, self._parser, executor))
+        meta = _merge_metadata(self._node, [*by_topic.values()], started.pushed_count, warnings)
+        batches = ResultStream(started, executor, partial(self._check_access, requester, topics))
+        return BatchedResult(schema=started.schema, batches=batches, meta=meta)
+
     def _check_access(self, requester: Requester | None, topics: Sequence[str]) -> None:
         """Raise ForbiddenError unless the requester may read all of these topics."""
         if requester is not None:
@@ -220,40 +299,55 @@ class SqlService:
         requester: Requester | None,
         executor: StatementExecutor,
         inputs: StatementInputs,
-        matches: Container[str],
+        *,
+        plans_direct: bool = False,
     ) -> _AnalyzedStatement:
         """Parse and analyze a statement, on the event loop if its tree is cached and small, otherwise in a thread.
 
-        `matches` has the table names that stand for MATCH_RECOGNIZE clauses. Raises: InvalidQueryError, ForbiddenError.
+        `plans_direct` also checks whether the store can compute all of it. Raises: InvalidQueryError, ForbiddenError.
         """
+        text, clauses = extract_match_clauses(text)
+        analyze = partial(self._analyze, text, requester, inputs, clauses, plans_direct=plans_direct)
         cached = self._parser.get_cached(text)
         if cached is not None and len(cached) <= INLINE_CHARACTERS_MAX:
-            return self._analyze(text, requester, lambda _: cached, inputs, matches)
+            return analyze(lambda _: cached)
         executor.use_sandbox(self._sandboxes.authorize(requester))
-        return await executor.run(
-            lambda connection: self._analyze(
-                text, requester, lambda sql: self._parser.parse(connection, sql), inputs, matches
-            )
-        )
+        return await executor.run(lambda connection: analyze(partial(self._parser.parse, connection)))
 
     def _analyze(
         self,
         text: str,
         requester: Requester | None,
-        parse: Callable[[str], str],
         inputs: StatementInputs,
-        matches: Container[str],
+        clauses: Mapping[str, MatchClause],
+        parse: Callable[[str], str],
+        *,
+        plans_direct: bool,
     ) -> _AnalyzedStatement:
-        names = TableResolver(self._node, requester)
+        names, paths, trees = TableResolver(self._node, requester), list[Path](), list[str]()
+
+        def parse_and_keep(query: str) -> str:
+            trees.append(parse(query))
+            return trees[-1]
+
+        def resolve(path: Path) -> str | None:
+            paths.append(path)
+            return path[0] if path[0] in clauses else names.resolve(path)
+
         with self._hide_missing_topics(requester):
-            statement = analyze_statement(
-                text, parse, lambda path: path[0] if path[0] in matches else names.resolve(path)
-            )
+            statement = analyze_statement(text, parse_and_keep, resolve)
             topics = {
-                name: one for name, one in statement.tables.items() if one not in LISTINGS and name not in matches
+                name: self._node.topics.get(one)
+                for name, one in statement.tables.items()
+                if one not in LISTINGS and name not in clauses
             }
-            check_statement(statement.tree, {name: self._node.topics.get(one).schema for name, one in topics.items()})
-            return _AnalyzedStatement(statement, find_time_ranges(statement.tree, inputs))
+            check_statement(statement.tree, {name: one.schema for name, one in topics.items()})
+        build = None
+        if plans_direct and len(statement.tables) == 1 and not statement.explain_prefix:
+            schemas = {name: one.schema for name, one in topics.items() if not one.is_view}
+            if (select := plan_whole_statement(statement.tree, schemas)) is not None:
+                build = partial(build_direct_plan, statement, select, paths, schemas[select.scope.table])
+        return _AnalyzedStatement(statement, find_time_ranges(statement.tree, inputs), clauses, trees[-1], build)
 
     @contextmanager
     def _hide_missing_topics(self, requester: Requester | None) -> Generator[None]:
@@ -281,10 +375,17 @@ class SqlService:
 
 
 class _AnalyzedStatement(NamedTuple):
-    """An analyzed statement, with the time range that it can read from each table."""
+    """An analyzed statement, with the time range that it can read from each table.
+
+    `serialized` is the tree as it was parsed. If the store can compute the whole statement, `build_direct` completes
+    that plan, given a function that formats expressions.
+    """
 
     statement: Statement
     spans: Mapping[str, TimeRange]
+    clauses: Mapping[str, MatchClause]
+    serialized: str
+    build_direct: Callable[[Callable[[Json], str]], DirectPlan] | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -297,6 +398,7 @@ class _BoundStatement:
     tables: Mapping[str, Table]
     listings: Mapping[str, Callable[[], pa.Table]]
     inputs: StatementInputs
+    may_push_down: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -307,8 +409,8 @@ class _StartedQuery:
     """
 
     schema: pa.Schema
-    reader: pa.RecordBatchReader
-    from_index: Sequence[str]
+    reader: pa.RecordBatchReader | Iterator[pa.RecordBatch]
+    pushed_count: int
     first: BatchChunk
 
 
@@ -354,47 +456,38 @@ def _keep_nanoseconds(parameters: Parameters, names: Sequence[str], topics: Topi
 
 
 def _make_inputs(parameters: Parameters) -> StatementInputs:
-    """Combine the current time with a statement's parameters. Positional ones are named by number, as in DuckDB."""
-    named = parameters if isinstance(parameters, Mapping) else {str(i): one for i, one in enumerate(parameters, 1)}
-    return StatementInputs(time.time_ns() // 1_000, named)
+    return StatementInputs(time.time_ns() // 1_000, _name_parameters(parameters))
 
 
-def _has_exact_parameters(tree: Json, inputs: StatementInputs) -> bool:
-    """Return whether the supplied parameters are exactly those that the statement uses."""
-    (statement,) = get_nodes(tree, "statements")
-    return {get_text(one, "key") for one in get_nodes(statement, "named_param_map")} == set(inputs.parameters)
+def _name_parameters(parameters: Parameters) -> Mapping[str, object]:
+    """Return parameters by name. Positional ones are named by number, as in DuckDB."""
+    return parameters if isinstance(parameters, Mapping) else {str(i): one for i, one in enumerate(parameters, 1)}
 
 
-def _start_query(bound: _BoundStatement, connection: SqlConnection, parser: SqlParser) -> _StartedQuery:
-    """Push down aggregates, define the remaining tables, start the query and read its first rows. Blocks."""
-    statement = bound.statement
-    allow_index_only = not statement.explain_prefix and _has_exact_parameters(statement.tree, bound.inputs)
-    constants = ConstantEvaluator(connection, parser, bound.inputs)
-    results = push_down_aggregates(statement.tree, bound.scans, constants, allow_index_only=allow_index_only)
-    from_index = [one.description for one in results]
-    if len(results) == 1 and allow_index_only:
-        index_only = plan_index_only(statement.tree, results[0].part)
-        if index_only is not None:
-            items = get_nodes(results[0].part.node, "select_list")
-            names = [get_text(item, "alias") or parser.format_expression(connection, item) for item in items]
-            reader = build_index_only_result(results[0], index_only, names).to_reader(BATCH_ROWS)
-            return _StartedQuery(_deduplicate_columns(reader.schema), reader, from_index, read_chunk(reader))
-    if results:
-        name_subqueries(statement.tree, connection, parser)
-    for number, one in enumerate(results):
-        substitute_result(one, number, connection, parser)
+def _start_query(
+    bound: _BoundStatement, connection: SqlConnection, parser: SqlParser, executor: StatementExecutor
+) -> _StartedQuery:
+    """Push down what the store can compute, define the other tables, start the query and read some rows. Blocks."""
+    statement, parameters, pushdown = bound.statement, bound.parameters, Pushdown([], [])
+    # DuckDB reports missing and excess parameters, so it must see the statement as it is.
+    if bound.may_push_down and bound.scans and {*list_parameters(statement)} == bound.inputs.parameters.keys():
+        pushdown = push_down(statement.tree, bound.scans, bound.inputs, connection, parser)
+        executor.tables = [*executor.tables, *pushdown.tables]
+    if pushdown.tables and parameters:
+        used = {get_text(node, "identifier") for node in walk(statement.tree) if node.get("class") == "PARAMETER"}
+        parameters = {name: one for name, one in _name_parameters(parameters).items() if name in used} or ()
     remaining = {get_text(node, "table_name") for node in walk(statement.tree)}
     for name in remaining & bound.tables.keys():
         bound.tables[name].define(connection, name)
     for name, rows in bound.listings.items():
         connection.register(name, rows())
     has_json = decode_json_arguments(statement.tree, partial(parser.format_expression, connection))
-    is_changed = from_index or has_json or statement.text is None
+    is_changed = pushdown.tables or has_json or statement.text is None
     text = parser.format_sql(connection, statement.tree) if is_changed else statement.text
-    reader = connection.query(f"{statement.explain_prefix}{text}", bound.parameters)
+    reader = connection.query(f"{statement.explain_prefix}{text}", parameters)
     if statement.explain_prefix:
-        reader = add_scan_summary(reader, bound.scans, bound.tables, from_index)
-    return _StartedQuery(_deduplicate_columns(reader.schema), reader, from_index, read_chunk(reader))
+        reader = add_scan_summary(reader, bound.scans, bound.tables, pushdown)
+    return _StartedQuery(_deduplicate_columns(reader.schema), reader, len(pushdown.tables), read_chunk(reader))
 
 
 def _deduplicate_columns(schema: pa.Schema) -> pa.Schema:
@@ -442,7 +535,8 @@ async def _stream_batches(
         while True:
             for batch in chunk.batches:
                 check_access()
-                yield pa.RecordBatch.from_arrays(batch.columns, schema=started.schema)
+                is_named = batch.schema == started.schema
+                yield batch if is_named else pa.RecordBatch.from_arrays(batch.columns, schema=started.schema)
             if chunk.is_last:
                 return
             chunk = await executor.run(lambda _: read_chunk(started.reader))
@@ -450,19 +544,20 @@ async def _stream_batches(
         executor.close()
 
 
-def _merge_metadata(node: NodeApi, snapshots: Sequence[StreamSnapshot], from_index: Sequence[str]) -> ResultMetadata:
+def _merge_metadata(node: NodeApi, snapshots: Sequence[StreamSnapshot], pushed_count: int, warnings: Sequence[TopicWarning]) -> ResultMetadata:
     """Combine the result metadata of all topics. `as_of` and the watermark are set only for a single topic."""
     metas = [one.meta() for one in snapshots]
     is_single = len(metas) == 1
-    plan = Counter[str]()
+    plan: dict[str, int] = {}
     for meta in metas:
-        plan.update({name: count for name, count in meta.plan.items() if isinstance(count, int)})
+        plan |= {name: plan.get(name, 0) + count for name, count in meta.plan.items() if isinstance(count, int)}
     return ResultMetadata(
         as_of=metas[0].as_of if is_single else "",
         watermark_ms=metas[0].watermark_ms if is_single else None,
         live_splits=sum(meta.live_splits for meta in metas),
         historic_splits=sum(meta.historic_splits for meta in metas),
         served_by=node.node_id,
-        plan={**plan, "from_index": len(from_index)},
+        plan={**plan, "from_index": pushed_count},
         freshness=merge_freshness(metas),
+        warnings=[*warnings],
     )

@@ -1,13 +1,14 @@
 """Non-blocking mode, which lets small queries run directly on the event loop.
 
 Inside `without_waiting()`, code that would block raises `WouldWaitError`, and the caller retries in a thread. Handing a
-small query to a thread would take as long as the query itself.
+small query to a thread would take as long as the query itself. Inside `cancellable()`, the same checks end a
+query in a thread once its caller has left.
 """
 
 import os
 import sys
 import threading
-from collections.abc import Generator
+from collections.abc import Callable, Generator
 from contextlib import contextmanager
 
 from ..errors import StoreError
@@ -17,8 +18,13 @@ class WouldWaitError(StoreError):
     """The operation would block in non-blocking mode. Retry it in a worker thread."""
 
 
+class QueryCancelledError(StoreError):
+    """The caller of a query in a thread no longer waits for its result."""
+
+
 class _ThreadState(threading.local):
     may_wait = True
+    is_cancelled: Callable[[], bool] | None = None
 
 
 _thread_state = _ThreadState()
@@ -34,10 +40,22 @@ def without_waiting() -> Generator[None]:
         _thread_state.may_wait = True
 
 
+@contextmanager
+def cancellable(is_cancelled: Callable[[], bool]) -> Generator[None]:
+    """Make `before_long_work` on this thread raise QueryCancelledError once `is_cancelled` returns true."""
+    _thread_state.is_cancelled = is_cancelled
+    try:
+        yield
+    finally:
+        _thread_state.is_cancelled = None
+
+
 def before_long_work() -> None:
     """Raise WouldWaitError in non-blocking mode. Call this before file reads or more than 1 ms of computation."""
     if not _thread_state.may_wait:
         raise WouldWaitError("The operation is too slow for the event loop.")
+    if _thread_state.is_cancelled is not None and _thread_state.is_cancelled():
+        raise QueryCancelledError("The query was cancelled.")
 
 
 def before_import(module: str) -> None:

@@ -1,0 +1,83 @@
+"""Statements that the node computes without DuckDB: their planning, and their execution in the store."""
+
+# pyarrow carries partial types:
+# pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from typing import TYPE_CHECKING, Final
+
+from store.errors import DamagedPackError, DamagedRunError
+from store.limits.nonblocking import WouldWaitError, without_waiting
+from store.model.queries import RECORD_COLUMNS
+from store.model.schema import Schema
+from store.query.planner import PlanCounts, ScanPlan
+
+from .execution import BatchChunk
+from .plan_cache import DirectPlan
+from .pushdown.binding import BoundSelect
+from .pushdown.plans import SelectPlan
+from .pushdown.results import finish_rows, list_output_types, query_store
+from .result_schema import list_parameters
+from .statement import Path, Statement
+from .syntax_tree import Json
+from .tables import deduplicate_names
+from .worker_messages import BATCH_ROWS
+
+if TYPE_CHECKING:
+    import pyarrow as pa
+
+INLINE_ROWS_MAX: Final = 4 * BATCH_ROWS
+"""The maximum number of rows that are collected on the event loop."""
+
+
+def build_direct_plan(
+    statement: Statement,
+    select: SelectPlan,
+    paths: Sequence[Path],
+    topic_schema: Schema | None,
+    format_expression: Callable[[Json], str],
+) -> DirectPlan:
+    """Name and type the result of a SELECT that is the whole statement. Blocks."""
+    import pyarrow as pa
+
+    output, columns = select.output, statement.columns
+    assert output is not None
+    names = deduplicate_names([name if isinstance(name, str) else format_expression(name) for name in output.names])
+    attributes = () if topic_schema is None else topic_schema.attributes
+    return DirectPlan(
+        select=select,
+        paths=paths,
+        topic=statement.tables[select.scope.table],
+        topic_schema=topic_schema,
+        schema=pa.schema(zip(names, list_output_types(select.operation, output.fields), strict=True)),
+        parameters=frozenset(list_parameters(statement)),
+        attributes=None if columns is None else frozenset(one for one in attributes if one.lower() in columns),
+        reads_attributes=columns is None or not columns <= RECORD_COLUMNS,
+    )
+
+
+def stream_rows(bound: BoundSelect, scan: ScanPlan, schema: pa.Schema) -> Iterator[pa.RecordBatch]:
+    """Start a statement and return its batches. Blocks. Raises: NotPushableError."""
+    return finish_rows(bound, query_store(bound, scan), schema)
+
+
+def try_collect_rows(bound: BoundSelect, scan: ScanPlan, schema: pa.Schema) -> BatchChunk | None:
+    """Compute a whole result without blocking, or return None if it needs a thread. Raises: NotPushableError."""
+    batches: list[pa.RecordBatch] = []
+    row_count = 0
+    try:
+        with without_waiting():
+            for batch in stream_rows(bound, scan, schema):
+                batches.append(batch)
+                if (row_count := row_count + len(batch)) > INLINE_ROWS_MAX:
+                    break
+            else:
+                return BatchChunk(batches, is_last=True)
+    # The retry in a thread also reports the damage, and redirects to a replica with an intact file.
+    except (WouldWaitError, DamagedRunError, DamagedPackError):
+        pass
+    for name in PlanCounts.__slots__:
+        setattr(scan.counts, name, 0)
+    return None

@@ -1,0 +1,152 @@
+"""Binding of a plan: evaluates its constants and builds the query for the store. Does no I/O of its own."""
+
+import re
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Final, NamedTuple
+
+from store.errors import InvalidQueryError, InvalidTimeError
+from store.model.events import TimeRange
+from store.model.queries import AggregateQuery, AnyOf, Condition, EventsQuery, Function, Measure, Order
+from store.model.schema import AttributeType
+from store.model.time_zones import DAY_MS, load_zone
+
+from ..time_pruning import to_time_range
+from .constants import Constants, Scalar
+from .plans import (
+    TIME,
+    Aggregation,
+    Comparison,
+    Disjunction,
+    NotPushableError,
+    Predicate,
+    SelectPlan,
+    TimeWindow,
+    WindowWidth,
+)
+from .windows import WEEK_MS
+
+ORIGIN_OFFSET_MONTHS: Final = 360
+"""The months between 1970, the store's origin for month windows, and 2000, the origin of `time_bucket`."""
+TIME_US_MAX: Final = 253_402_300_800_000_000
+"""The start of the year 10000. Times beyond it are left to DuckDB, which rounds them or treats them as infinite."""
+_RANGE_OPERATORS: Final = {"between": (">=", "<="), **{one: (one,) for one in ("=", "<", "<=", ">", ">=")}}
+_EQUALITIES: Final = frozenset(("=", "!=", "in", "not in"))
+_PLAIN_KEY: Final = re.compile(r"[ -\[\]-~]*")
+"""Text that converts to a BLOB of the same characters."""
+
+
+class BoundSelect(NamedTuple):
+    """A plan with its query. `limit` and `offset` are the plan's, and apply to the query's rows."""
+
+    plan: SelectPlan
+    query: AggregateQuery | EventsQuery
+    limit: int | None
+    offset: int
+
+
+def bind_plan(plan: SelectPlan, constants: Constants) -> BoundSelect:
+    """Build the store's query for a plan. Raises: NotPushableError."""
+    span, conditions = _bind_filter(plan.scope.predicates, constants)
+    limit = None if plan.limit is None else constants.evaluate_count(plan.limit)
+    offset = 0 if plan.offset is None else constants.evaluate_count(plan.offset)
+    operation = plan.operation
+    if isinstance(operation, Aggregation):
+        measures, by = [*operation.measures] or [Measure(Function.COUNT)], [one.stored for one in operation.by]
+        query = AggregateQuery(span=span, measures=measures, by=by, conditions=conditions)
+        if operation.window is not None:
+            query = _bind_window(query, operation.window, constants)
+    else:
+        query = EventsQuery(
+            span=span,
+            columns=[*dict.fromkeys(one.stored for one in operation.columns)] or [TIME],
+            conditions=conditions,
+            order=operation.order or Order.TIME,
+            limit_count=None if limit is None or operation.newest_by else offset + limit,
+            newest_by=operation.newest_by,
+        )
+    return BoundSelect(plan, query, limit, offset)
+
+
+def _bind_filter(predicates: Sequence[Predicate], constants: Constants) -> tuple[TimeRange, list[Condition | AnyOf]]:
+    """Split a filter into a time range and the remaining conditions."""
+    bounds: list[tuple[str, int]] = []
+    others: list[Predicate] = []
+    for one in predicates:
+        if isinstance(one, Comparison) and one.column.stored == TIME and one.operands and one.operator in _RANGE_OPERATORS:
+            bounds += zip(_RANGE_OPERATORS[one.operator], _evaluate_times_us(one, constants), strict=True)
+        else:
+            others.append(one)
+    return to_time_range(bounds), _bind_predicates(others, constants)
+
+
+def _bind_predicates(predicates: Sequence[Predicate], constants: Constants) -> list[Condition | AnyOf]:
+    conditions: list[Condition | AnyOf] = []
+    for one in predicates:
+        if isinstance(one, Disjunction):
+            conditions.append(AnyOf([_bind_predicates(part, constants) for part in one.alternatives]))
+            continue
+        name, values = one.column.stored, _evaluate_operands(one, constants) if one.operands else []
+        if one.operator == "between":
+            conditions += [Condition(name, ">=", values[0]), Condition(name, "<=", values[1])]
+        elif one.operator == "not between":
+            conditions.append(AnyOf([[Condition(name, "<", values[0])], [Condition(name, ">", values[1])]]))
+        elif one.operator in {"in", "not in"}:
+            conditions.append(Condition(name, one.operator, tuple(values)))
+        else:
+            conditions.append(Condition(name, one.operator, values[0] if values else None))
+    return conditions
+
+
+def _evaluate_operands(comparison: Comparison, constants: Constants) -> Sequence[Scalar]:
+    """Evaluate the constants of a comparison to values of the column's stored type."""
+    column, is_equality = comparison.column, comparison.operator in _EQUALITIES
+    if column.kind in {AttributeType.LONG, AttributeType.DOUBLE}:
+        return constants.evaluate_numbers(comparison.operands, is_double=column.kind is AttributeType.DOUBLE)
+    if column.kind is AttributeType.TIMESTAMP_US:
+        return _evaluate_times_us(comparison, constants)
+    if column.kind is AttributeType.TIMESTAMP:
+        # Any value between two milliseconds compares with the column as the half does.
+        return [us // 1_000 + (0.5 if us % 1_000 else 0) for us in _evaluate_times_us(comparison, constants)]
+    values = [constants.evaluate_scalar(one) for one in comparison.operands]
+    if column.kind is None:
+        is_literal = all(one.get("class") == "CONSTANT" for one in comparison.operands)
+        is_exact = is_equality and is_literal and all(isinstance(v, str) and _PLAIN_KEY.fullmatch(v) for v in values)
+    elif column.kind is AttributeType.BOOLEAN:
+        is_exact = is_equality and all(isinstance(one, bool) for one in values)
+    else:
+        is_exact = column.kind.is_text and all(isinstance(one, str) for one in values)
+    if not is_exact:
+        raise NotPushableError(f"the store does not compare {column.stored} with such a value as DuckDB does")
+    return values
+
+
+def _evaluate_times_us(comparison: Comparison, constants: Constants) -> list[int]:
+    if comparison.unit_us is None:
+        times = [constants.evaluate_timestamp_us(one) for one in comparison.operands]
+    else:
+        numbers = constants.evaluate_numbers(comparison.operands, is_double=True)
+        times = [one * comparison.unit_us for one in numbers if isinstance(one, int)]
+    if len(times) < len(comparison.operands) or not all(abs(us) < TIME_US_MAX for us in times):
+        raise NotPushableError("a time is beyond the year 9999, or is a fraction of an epoch unit")
+    return times
+
+
+def _bind_window(query: AggregateQuery, window: TimeWindow, constants: Constants) -> AggregateQuery:
+    width = window.width
+    if not isinstance(width, WindowWidth):
+        width = constants.evaluate_width(width, has_zone=bool(window.zone))
+    try:
+        zone = load_zone(window.zone) if window.zone else None
+    except (InvalidQueryError, InvalidTimeError) as error:
+        raise NotPushableError("the store does not know the time zone") from error
+    origin = window.origin
+    origin_us = origin * 1_000 if isinstance(origin, int) else constants.evaluate_timestamp_us(origin)
+    if width.months and ORIGIN_OFFSET_MONTHS % width.months == 0 and isinstance(origin, int):
+        return replace(query, every_months=width.months, zone=zone)
+    if width.ms is not None and width.ms > 0 and origin_us % 1_000 == 0 and abs(origin_us) < TIME_US_MAX:
+        if zone is None:
+            return replace(query, every_ms=width.ms, origin_ms=origin_us // 1_000 % width.ms)
+        if width.ms in {DAY_MS, WEEK_MS}:
+            return replace(query, every_ms=width.ms, zone=zone)
+    raise NotPushableError("the store aligns windows of this width differently")

@@ -1,0 +1,134 @@
+"""The plan of a pushed-down SELECT, as values. Constants stay syntax trees until `binding.py` evaluates them."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+from store.model.queries import Measure, Order
+from store.model.schema import AttributeType
+
+from ..syntax_tree import Json
+
+TIME: Final = "_ts"
+
+
+class NotPushableError(Exception):
+    """The store cannot compute a SELECT exactly as DuckDB does. The message gives the reason."""
+
+
+class TopicColumn(NamedTuple):
+    """A column of a topic under the name that a SELECT sees. `kind` is None for `_key`, `_value` and `_headers`."""
+
+    name: str
+    stored: str
+    kind: AttributeType | None
+
+
+class Comparison(NamedTuple):
+    """A test of a column against constants, with the operators of the store, `between` and `not between`.
+
+    Without operands, `=` and `!=` test for null. `unit_us` is set if the operands are numbers that count time since the
+    epoch in that unit.
+    """
+
+    column: TopicColumn
+    operator: str
+    operands: Sequence[Json] = ()
+    unit_us: int | None = None
+
+
+class Disjunction(NamedTuple):
+    alternatives: Sequence[Sequence["Comparison | Disjunction"]]
+
+
+Predicate = Comparison | Disjunction
+
+
+class WindowWidth(NamedTuple):
+    """The width of a time window, either in milliseconds or in months."""
+
+    ms: int | None = None
+    months: int | None = None
+
+
+class TimeWindow(NamedTuple):
+    """Tumbling windows within which an expression of `_ts` is constant.
+
+    `origin` is a time in milliseconds or an expression, and `zone` is empty for UTC. `truncates` means that the
+    expression rounds toward 1970, so that it follows these windows only after that year.
+    """
+
+    width: WindowWidth | Json
+    origin: int | Json
+    zone: str = ""
+    truncates: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Scope:
+    """A topic as a SELECT sees it, possibly through CTEs and subqueries that filter it and rename its columns.
+
+    `table` is the topic's name in the statement, and `alias` qualifies the columns, which are keyed by folded name.
+    """
+
+    table: str
+    alias: str
+    columns: Mapping[str, TopicColumn]
+    predicates: Sequence[Predicate] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Aggregation:
+    """The part of a SELECT that becomes an `AggregateQuery`.
+
+    If `is_partial`, a group of the SELECT may consist of several groups of the store, and DuckDB merges them. The
+    result is valid only if the attributes in `non_null` have no nulls.
+    """
+
+    window: TimeWindow | None
+    by: Sequence[TopicColumn]
+    measures: Mapping[Measure, TopicColumn | None]
+    non_null: Sequence[str]
+    is_partial: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Selection:
+    """The part of a SELECT that becomes an `EventsQuery`. `order` is None if the SELECT does not order by time."""
+
+    columns: Sequence[TopicColumn]
+    order: Order | None = None
+    newest_by: Sequence[str] = ()
+
+
+Field = str | Measure
+"""A column of the store's result: a measure, or the stored name of a column. `_ts` is the start of a window."""
+
+
+class SortKey(NamedTuple):
+    field: Field
+    is_descending: bool
+
+
+class Output(NamedTuple):
+    """The result of a SELECT as columns of the store's result. A name is an expression if DuckDB must format it."""
+
+    fields: Sequence[Field]
+    names: Sequence[str | Json]
+    order: Sequence[SortKey]
+
+
+@dataclass(frozen=True, slots=True)
+class SelectPlan:
+    """A SELECT that the store can compute.
+
+    `output` is None if DuckDB must finish it. `limit` and `offset` are set only if they apply directly to the store's
+    rows, in the order of `output` or of the selection.
+    """
+
+    node: Json
+    scope: Scope
+    operation: Aggregation | Selection
+    output: Output | None
+    limit: Json | None = None
+    offset: Json | None = None

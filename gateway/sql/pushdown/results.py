@@ -1,0 +1,229 @@
+"""Execution of a bound SELECT in the store, with results in DuckDB's types."""
+
+# pyarrow carries partial types:
+# pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from functools import cache
+from itertools import chain, islice
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from store.errors import InvalidQueryError, InvalidTimeError, QueryTooLargeError
+from store.limits.nonblocking import before_import, before_long_work
+from store.model.events import TimeRange
+from store.model.queries import AggregateQuery, EventsQuery, Function, Measure
+from store.model.schema import AttributeType
+from store.query.aggregate_executor import column_names
+from store.query.arrow_results import EventsStream, aggregate_table
+from store.query.edge_windows import aggregate_edge_windows
+from store.query.planner import ScanPlan, data_span, intersect
+
+from ..infinite_times import to_timestamps
+from ..worker_messages import BATCH_ROWS
+from .binding import TIME_US_MAX, BoundSelect
+from .plans import TIME, Aggregation, Field, NotPushableError, Selection, SortKey, TopicColumn
+from .windows import has_same_windows
+
+if TYPE_CHECKING:
+    import pyarrow as pa
+
+SORTED_BYTES_MAX: Final = 64 << 20
+"""The maximum size of the events that the node sorts. DuckDB sorts more, within its own memory limit."""
+
+
+class StoreRows(NamedTuple):
+    """The store's result for a SELECT: its fields, and batches that have one array for each of them."""
+
+    fields: Sequence[Field]
+    types: Sequence[pa.DataType]
+    batches: Iterator[Sequence[pa.Array[Any]]]
+
+
+def query_store(bound: BoundSelect, scan: ScanPlan) -> StoreRows:
+    """Start the query of a SELECT. Events after the first batch are read as they are consumed.
+
+    Raises: NotPushableError if the result would be too large or differ from DuckDB's.
+    """
+    before_import("pyarrow.compute")
+    import pyarrow as pa
+
+    operation, query = bound.plan.operation, bound.query
+    try:
+        if isinstance(operation, Aggregation):
+            assert isinstance(query, AggregateQuery)
+            return _aggregate(bound, operation, query, scan)
+        assert isinstance(query, EventsQuery)
+        return _select(operation, query, scan)
+    except QueryTooLargeError as error:
+        raise NotPushableError("the result is too large for the store") from error
+    except (InvalidQueryError, InvalidTimeError, pa.ArrowInvalid) as error:
+        raise NotPushableError(f"the store rejected the query ({error})") from error
+
+
+def finish_rows(bound: BoundSelect, rows: StoreRows, schema: pa.Schema) -> Iterator[pa.RecordBatch]:
+    """Sort, limit and select the store's rows as the plan's output says. Raises: NotPushableError, but only at once."""
+    output = bound.plan.output
+    assert output is not None
+    batches = rows.batches
+    if output.order and not (isinstance(bound.query, AggregateQuery) and output.order == [SortKey(TIME, False)]):
+        batches = _sort(rows, output.order, None if bound.limit is None else bound.offset + bound.limit)
+    return _cut(batches, [rows.fields.index(field) for field in output.fields], schema, bound.offset, bound.limit)
+
+
+def list_output_types(operation: Aggregation | Selection, fields: Sequence[Field]) -> list[pa.DataType]:
+    """Return DuckDB's types of some fields of an operation's result."""
+    columns = {one.stored: one for one in (operation.by if isinstance(operation, Aggregation) else operation.columns)}
+    columns.setdefault(TIME, TopicColumn(TIME, TIME, AttributeType.TIMESTAMP))
+    measures = operation.measures if isinstance(operation, Aggregation) else {}
+    return [
+        get_column_type(columns[field]) if isinstance(field, str) else _get_measure_type(field, measures[field])
+        for field in fields
+    ]
+
+
+def get_column_type(column: TopicColumn) -> pa.DataType:
+    return _list_types()[column.stored if column.kind is None or column.stored == "_partition" else column.kind]
+
+
+@cache
+def _list_types() -> Mapping[object, pa.DataType]:
+    import pyarrow as pa
+
+    return {
+        "_partition": pa.int32(),
+        "_key": pa.binary(),
+        "_value": pa.binary(),
+        "_headers": pa.list_(pa.field("l", pa.struct([("key", pa.string()), ("value", pa.binary())]))),
+        AttributeType.LONG: pa.int64(),
+        AttributeType.DOUBLE: pa.float64(),
+        AttributeType.BOOLEAN: pa.bool_(),
+        AttributeType.STRING: pa.string(),
+        AttributeType.JSON: pa.string(),
+        AttributeType.TIMESTAMP: pa.timestamp("us", "UTC"),
+        AttributeType.TIMESTAMP_US: pa.timestamp("us", "UTC"),
+        AttributeType.TIMESTAMP_NS: pa.timestamp("ns"),
+    }
+
+
+def _get_measure_type(measure: Measure, column: TopicColumn | None) -> pa.DataType:
+    import pyarrow as pa
+
+    if column is None or measure.function is Function.COUNT:
+        return pa.int64()
+    if measure.function is Function.SUM and column.kind is AttributeType.LONG:
+        return pa.decimal128(38, 0)
+    return pa.float64() if measure.function in {Function.MEAN, Function.STDDEV, Function.VAR} else get_column_type(column)
+
+
+def _aggregate(bound: BoundSelect, aggregation: Aggregation, query: AggregateQuery, scan: ScanPlan) -> StoreRows:
+    names: dict[Field, str] = {one.stored: one.stored for one in aggregation.by}
+    columns: dict[Field, TopicColumn | None] = {one.stored: one for one in aggregation.by}
+    if aggregation.window is None:
+        table = aggregate_table(scan, query)
+    else:
+        inside = intersect(query.span, data_span(scan.sources_in(query.span)))
+        _check_windows(query, inside, truncates=aggregation.window.truncates)
+        table = _aggregate_windows(bound, query, scan)
+        names[TIME], columns[TIME] = "window_start", TopicColumn(TIME, TIME, AttributeType.TIMESTAMP)
+    if aggregation.measures:
+        names.update(zip(query.measures, column_names(query)[-len(query.measures) :], strict=True))
+        columns.update(aggregation.measures.items())
+    for name in aggregation.non_null:
+        if table.column(names[Measure(Function.COUNT)]) != table.column(names[Measure(Function.COUNT, name)]):
+            raise NotPushableError(f"{name} has nulls, which first() and last() do not skip")
+    fields = [*names]
+    types = list_output_types(aggregation, fields)
+    arrays: list[pa.Array[Any]] = []
+    for field, kind in zip(fields, types, strict=True):
+        chunks = table.column(names[field])
+        array = chunks.chunk(0) if chunks.num_chunks == 1 else chunks.combine_chunks()
+        column = columns[field]
+        if column is not None and column.kind is AttributeType.TIMESTAMP and kind == get_column_type(column):
+            array = _scale_milliseconds(array, kind)
+        arrays.append(array if array.type == kind else array.cast(kind))
+    return StoreRows(fields, types, iter([arrays]))
+
+
+def _scale_milliseconds(array: pa.Array[Any], kind: pa.DataType) -> pa.Array[Any]:
+    """Convert milliseconds to timestamps. Raises: ArrowInvalid for those that are infinite in SQL."""
+    import pyarrow as pa
+
+    return array.view(pa.timestamp("ms", "UTC")).cast(kind)
+
+
+def _check_windows(query: AggregateQuery, inside: TimeRange, *, truncates: bool) -> None:
+    """Raise NotPushableError unless DuckDB has the same windows as the store, for events in the range `inside`."""
+    if inside.is_empty:
+        return
+    if inside.first_ms < (0 if truncates else -TIME_US_MAX // 1_000) or inside.end_ms > TIME_US_MAX // 1_000:
+        raise NotPushableError("the events have times for which DuckDB rounds windows differently")
+    if query.zone is not None:
+        before_long_work()
+        if not has_same_windows(query.zone, query.every_ms, inside):
+            raise NotPushableError("the time zone has irregular days")
+
+
+def _aggregate_windows(bound: BoundSelect, query: AggregateQuery, scan: ScanPlan) -> pa.Table:
+    """Aggregate by window. For a LIMIT in the order of the windows, read only the windows that it needs."""
+    order = () if bound.plan.output is None else bound.plan.output.order
+    if bound.limit and order and order[0].field == TIME:
+        return aggregate_edge_windows(scan, query, bound.offset + bound.limit, descending=order[0].is_descending)
+    return aggregate_table(scan, query)
+
+
+def _select(selection: Selection, query: EventsQuery, scan: ScanPlan) -> StoreRows:
+    fields = [*(query.columns or ())]
+    types = list_output_types(selection, fields)
+    in_milliseconds = {TIME, *(one.stored for one in selection.columns if one.kind is AttributeType.TIMESTAMP)}
+
+    def convert(batch: pa.RecordBatch) -> list[pa.Array[Any]]:
+        return [
+            to_timestamps(array) if name in in_milliseconds else array if array.type == kind else array.cast(kind)
+            for name, array, kind in zip(fields, batch.columns, types, strict=True)
+        ]
+
+    batches = map(convert, EventsStream(scan, query) if query.limit_count != 0 else ())
+    return StoreRows(fields, types, chain([*islice(batches, 1)], batches))
+
+
+def _sort(rows: StoreRows, order: Sequence[SortKey], row_count: int | None) -> Iterator[Sequence[pa.Array[Any]]]:
+    """Return the first rows in an order, with nulls last."""
+    import pyarrow as pa
+    import pyarrow.compute as pc
+
+    names = [str(number) for number in range(len(rows.fields))]
+    batches: list[pa.RecordBatch] = []
+    size_bytes = 0
+    for arrays in rows.batches:
+        batches.append(pa.RecordBatch.from_arrays(list(arrays), names))
+        size_bytes += batches[-1].get_total_buffer_size()
+        if size_bytes > SORTED_BYTES_MAX and len(batches) > 1:
+            raise NotPushableError("the result is too large to be sorted in the node")
+    if not batches:
+        return iter(())
+    batch = batches[0] if len(batches) == 1 else pa.concat_batches(batches)
+    if len(batch) > BATCH_ROWS:
+        before_long_work()
+    keys = [(names[rows.fields.index(key.field)], "descending" if key.is_descending else "ascending") for key in order]
+    indices = pc.sort_indices(batch, sort_keys=keys)  # pyright: ignore[reportArgumentType] - the stubs want literals
+    return iter([batch.take(indices[:row_count]).columns])
+
+
+def _cut(
+    batches: Iterator[Sequence[pa.Array[Any]]], positions: Sequence[int], schema: pa.Schema, offset: int, limit: int | None
+) -> Iterator[pa.RecordBatch]:
+    """Yield some columns of the rows that OFFSET and LIMIT keep, in batches of at most BATCH_ROWS."""
+    import pyarrow as pa
+
+    first, end = offset, None if limit is None else offset + limit
+    for arrays in batches:
+        batch = pa.RecordBatch.from_arrays([arrays[position] for position in positions], schema=schema)
+        stop = len(batch) if end is None else min(len(batch), end)
+        for start in range(first, stop, BATCH_ROWS):
+            count = min(BATCH_ROWS, stop - start)
+            yield batch if count == len(batch) else batch.slice(start, count)
+        first = max(0, first - len(batch))
+        if end is not None and (end := end - len(batch)) <= 0:
+            return
