@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
 import anyio
@@ -20,12 +20,14 @@ from raft.tasks import start_awaited
 from sharding.api.streams import StreamSnapshot
 from sharding.errors import TimedOutError
 from store.errors import DamagedPackError, DamagedRunError, InvalidQueryError, QueryTooLargeError
+from store.limits.nonblocking import cancellable
 
 from .column_hints import find_column_hint
 from .engine import SqlEngine
 from .errors import DuckDbError, SqlFault
 from .match_recognize_table import MatchTable
 from .process import SqlConnection
+from .pushdown.rewriting import PushedTable
 from .tables import TopicTable
 from .views import ViewTable
 from .worker_messages import BATCH_ROWS, CHUNK_BYTES, Sandbox
@@ -49,11 +51,12 @@ class StatementExecutor:
     """Runs the steps of one statement on a worker connection, one at a time, each in a thread with a deadline."""
 
     def __init__(self, engine: SqlEngine, limiter: anyio.CapacityLimiter) -> None:
-        self.tables: Sequence[Table] = ()
+        self.tables: Sequence[Table | PushedTable] = ()
         self.snapshots: Sequence[StreamSnapshot] = ()
         self.matches: Mapping[str, MatchTable] = {}
         self._connection = SqlConnection(engine.ensure_process)
         self._limiter = limiter
+        self._is_cancelled = False
         self._thread_limiter = anyio.CapacityLimiter(1)
         self._seconds_max = engine.settings.seconds_max
 
@@ -90,6 +93,7 @@ class StatementExecutor:
                     raise specific from error
             raise
         except BaseException:
+            self._is_cancelled = not task.done()
             with anyio.CancelScope(shield=True):
                 until_s = time.monotonic() + ABANDON_S
                 # Interrupt repeatedly, because DuckDB ignores an interrupt that arrives just before the query starts.
@@ -113,7 +117,8 @@ class StatementExecutor:
     def _translate_errors(self, step: Callable[[SqlConnection], T]) -> Callable[[], T]:
         def run_step() -> T:
             try:
-                return step(self._connection)
+                with cancellable(lambda: self._is_cancelled):
+                    return step(self._connection)
             except DuckDbError as error:
                 message = str(error)
                 for table in self.tables:
@@ -136,7 +141,7 @@ class StatementExecutor:
         return run_step
 
 
-def read_chunk(reader: pa.RecordBatchReader) -> BatchChunk:
+def read_chunk(reader: pa.RecordBatchReader | Iterator[pa.RecordBatch]) -> BatchChunk:
     """Read the next chunk of a result: batches up to the first full one, or up to `CHUNK_BYTES`. Blocks.
 
     A batch that is not full is usually the last one, so reading continues after it to detect the end of the result.

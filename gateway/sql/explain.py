@@ -42,7 +42,9 @@ def add_scan_summary(
         if table.row_count is None:
             lines.append(f"{name}: events from the store")
         else:
-            lines.append(f"{name}: {table.row_count} rows from the index{'' if _count_reads(scans) else ', no event read'}")
+            lines.append(
+                f"{name}: {table.row_count} rows from the index{'' if _count_reads(scans) else ', no event read'}"
+            )
         lines += describe_select(table.bound)
     lines += [f"{one.table}: not pushed down, because {one.reason}" for one in pushdown.rejections]
     return pa.table(

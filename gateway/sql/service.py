@@ -115,7 +115,9 @@ class SqlService:
                 if result is not None:
                     return result
             analyzed = analyzed or await self._parse_statement(text, requester, executor, inputs)
-            return await self._run_in_duckdb(analyzed, parameters, inputs, requester, executor, may_push_down=may_push_down)
+            return await self._run_in_duckdb(
+                analyzed, parameters, inputs, requester, executor, may_push_down=may_push_down
+            )
         except BaseException:
             executor.close()
             raise
@@ -179,7 +181,9 @@ class SqlService:
         """Return whether a cached plan reads the topic that its table name means to this requester now."""
         names = TableResolver(self._node, requester)
         is_same_topic = all(names.resolve(path) == plan.topic for path in plan.paths)
-        return is_same_topic and not (topic := self._node.topics.get(plan.topic)).is_view and plan.has_schema(topic.schema)
+        return (
+            is_same_topic and not (topic := self._node.topics.get(plan.topic)).is_view and plan.has_schema(topic.schema)
+        )
 
     async def _plan_directly(
         self, text: str, analyzed: _AnalyzedStatement, requester: Requester | None, executor: StatementExecutor
@@ -544,7 +548,9 @@ async def _stream_batches(
         executor.close()
 
 
-def _merge_metadata(node: NodeApi, snapshots: Sequence[StreamSnapshot], pushed_count: int, warnings: Sequence[TopicWarning]) -> ResultMetadata:
+def _merge_metadata(
+    node: NodeApi, snapshots: Sequence[StreamSnapshot], pushed_count: int, warnings: Sequence[TopicWarning]
+) -> ResultMetadata:
     """Combine the result metadata of all topics. `as_of` and the watermark are set only for a single topic."""
     metas = [one.meta() for one in snapshots]
     is_single = len(metas) == 1

@@ -73,7 +73,12 @@ def _bind_filter(predicates: Sequence[Predicate], constants: Constants) -> tuple
     bounds: list[tuple[str, int]] = []
     others: list[Predicate] = []
     for one in predicates:
-        if isinstance(one, Comparison) and one.column.stored == TIME and one.operands and one.operator in _RANGE_OPERATORS:
+        if (
+            isinstance(one, Comparison)
+            and one.column.stored == TIME
+            and one.operands
+            and one.operator in _RANGE_OPERATORS
+        ):
             bounds += zip(_RANGE_OPERATORS[one.operator], _evaluate_times_us(one, constants), strict=True)
         else:
             others.append(one)

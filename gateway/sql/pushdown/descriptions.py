@@ -24,7 +24,9 @@ def describe_select(bound: BoundSelect) -> Iterator[str]:
         if plan.operation.order is not None and not query.newest_by:
             parts["order"] = "_ts DESC" if query.order is Order.TIME_DESCENDING else "_ts"
     if plan.output is not None and plan.output.order:
-        parts["order"] = ", ".join(_describe_field(key.field) + " DESC" * key.is_descending for key in plan.output.order)
+        parts["order"] = ", ".join(
+            _describe_field(key.field) + " DESC" * key.is_descending for key in plan.output.order
+        )
     if bound.limit is not None:
         parts["limit"] = f"{bound.limit} OFFSET {bound.offset}" if bound.offset else str(bound.limit)
     yield from (f"  {name}: {text}" for name, text in parts.items() if text)
@@ -62,7 +64,9 @@ def _describe_filter(one: Filter) -> str:
         return f"({' OR '.join(map(_describe_filters, one.alternatives))})"
     if one.value is None:
         return f"{one.attribute} IS {'NULL' if one.operator == '=' else 'NOT NULL'}"
-    value = f"({', '.join(map(_format_value, one.value))})" if isinstance(one.value, tuple) else _format_value(one.value)
+    value = (
+        f"({', '.join(map(_format_value, one.value))})" if isinstance(one.value, tuple) else _format_value(one.value)
+    )
     return f"{one.attribute} {one.operator.upper()} {value}"
 
 

@@ -23,7 +23,7 @@ AGGREGATE_FUNCTIONS: Final = frozenset({
 """DuckDB's aggregate functions and the macros that call one. A test compares this list with DuckDB's catalog."""
 PER_ROW_FUNCTIONS: Final = frozenset({
     "error", "gen_random_uuid", "generate_subscripts", "random", "regexp_split_to_table", "unlist", "unnest", "uuid",
-    "uuidv4", "uuidv7",
+    "uuidv4", "uuidv7", "vector_type",
 })  # fmt: skip
 """Functions that must see every row, because they are volatile or change the number of rows."""
 NON_CONSTANT_CLASSES: Final = frozenset(("COLUMN_REF", "LAMBDA", "POSITIONAL_REFERENCE", "STAR", "SUBQUERY", "WINDOW"))

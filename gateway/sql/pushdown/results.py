@@ -114,7 +114,9 @@ def _get_measure_type(measure: Measure, column: TopicColumn | None) -> pa.DataTy
         return pa.int64()
     if measure.function is Function.SUM and column.kind is AttributeType.LONG:
         return pa.decimal128(38, 0)
-    return pa.float64() if measure.function in {Function.MEAN, Function.STDDEV, Function.VAR} else get_column_type(column)
+    return (
+        pa.float64() if measure.function in {Function.MEAN, Function.STDDEV, Function.VAR} else get_column_type(column)
+    )
 
 
 def _aggregate(bound: BoundSelect, aggregation: Aggregation, query: AggregateQuery, scan: ScanPlan) -> StoreRows:
@@ -212,7 +214,11 @@ def _sort(rows: StoreRows, order: Sequence[SortKey], row_count: int | None) -> I
 
 
 def _cut(
-    batches: Iterator[Sequence[pa.Array[Any]]], positions: Sequence[int], schema: pa.Schema, offset: int, limit: int | None
+    batches: Iterator[Sequence[pa.Array[Any]]],
+    positions: Sequence[int],
+    schema: pa.Schema,
+    offset: int,
+    limit: int | None,
 ) -> Iterator[pa.RecordBatch]:
     """Yield some columns of the rows that OFFSET and LIMIT keep, in batches of at most BATCH_ROWS."""
     import pyarrow as pa

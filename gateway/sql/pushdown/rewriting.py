@@ -151,7 +151,12 @@ def _rewrite(plan: SelectPlan, table: str, names: Mapping[Measure, str], format_
     node, operation = plan.node, plan.operation
     node.pop("where_clause", None)
     alias = plan.scope.alias or "unnamed_subquery"
-    node["from_table"] = {"type": "BASE_TABLE", "table_name": table, "qualified_name": {"path": [table]}, "alias": alias}
+    node["from_table"] = {
+        "type": "BASE_TABLE",
+        "table_name": table,
+        "qualified_name": {"path": [table]},
+        "alias": alias,
+    }
     if not isinstance(operation, Aggregation):
         return
     for item in get_nodes(node, "select_list"):

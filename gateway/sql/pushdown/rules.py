@@ -263,7 +263,9 @@ def _check_groupable(column: TopicColumn) -> TopicColumn:
 
 def _plan_selection(select: _Select, *, is_root: bool) -> SelectPlan:
     windows = [one for one in select.expressions if one["class"] == "WINDOW"]
-    if len(windows) > ("qualify" in select.node) or any(get_function(e) in PER_ROW_FUNCTIONS for e in select.expressions):
+    if len(windows) > ("qualify" in select.node) or any(
+        get_function(e) in PER_ROW_FUNCTIONS for e in select.expressions
+    ):
         raise NotPushableError("a window function or another function needs every row")
     columns = list_named_columns(select.node, select.scope)
     output = select.find_output(select.find_stored)
@@ -328,7 +330,9 @@ def _hides_columns(expression: Json) -> bool:
 
 
 def _is_order_by_all(expression: Json) -> bool:
-    return expression.get("class") == "STAR" and "columns" in expression and not {"expr", "exclude_list"} & {*expression}
+    return (
+        expression.get("class") == "STAR" and "columns" in expression and not {"expr", "exclude_list"} & {*expression}
+    )
 
 
 def _make_position(number: int) -> Json:

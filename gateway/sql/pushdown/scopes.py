@@ -15,7 +15,11 @@ from .filters import read_filter
 from .plans import NotPushableError, Scope, TopicColumn
 
 DEPTH_MAX: Final = 16
-BUILT_IN_TYPES: Final = {"_ts": AttributeType.TIMESTAMP, "_partition": AttributeType.LONG, "_offset": AttributeType.LONG}
+BUILT_IN_TYPES: Final = {
+    "_ts": AttributeType.TIMESTAMP,
+    "_partition": AttributeType.LONG,
+    "_offset": AttributeType.LONG,
+}
 _COMMON_FIELDS: Final = frozenset(("type", "alias", "query_location", "query_location_length"))
 _SOURCE_FIELDS: Final = _COMMON_FIELDS | {"table_name", "qualified_name", "subquery", "column_name_alias"}
 _STAR_FIELDS: Final = _COMMON_FIELDS - {"alias"} | {"class", "relation_name", "exclude_list"}

@@ -50,18 +50,18 @@ FROM_INDEX = (
     "SELECT time_bucket(INTERVAL 1 day, _ts, 'Europe/Berlin') AS w, sum(n) FROM t GROUP BY w ORDER BY w DESC",
     "SELECT time_bucket(INTERVAL '7 days', _ts, 'Europe/Berlin') AS w, sum(n) FROM t GROUP BY w ORDER BY w",
     "SELECT time_bucket(INTERVAL '24 hours', _ts) AS w, sum(n) FROM t GROUP BY w ORDER BY w",
-)
-BY_EVENTS = (
     "SELECT word, count(*), sum(n) FROM t GROUP BY word ORDER BY word",
     "SELECT * FROM t ORDER BY _ts, _partition, _offset LIMIT 20",
+    "SELECT count(*) FROM t WHERE n < 500",
+    "SELECT _value, _headers FROM t ORDER BY _ts, _partition, _offset LIMIT 3",
+    "SELECT t._ts FROM t ORDER BY ALL LIMIT 1",
+)
+BY_EVENTS = (
     "SELECT _key, median(x) FROM t GROUP BY _key ORDER BY _key",
     "SELECT count(*) FROM t AS a JOIN t AS b USING (_partition, _offset) WHERE a._key = b._key",
     f"SELECT {HOUR} AS w, first(n ORDER BY _ts), count(DISTINCT word) FROM t GROUP BY w ORDER BY w",
-    "SELECT count(*) FROM t WHERE n < 500",
     "SELECT sum(n) FILTER (WHERE x > 50) FROM t",
     "SELECT count(*) FROM t NATURAL JOIN t AS other",
-    "SELECT _value, _headers FROM t ORDER BY _ts, _partition, _offset LIMIT 3",
-    "SELECT t._ts FROM t ORDER BY ALL LIMIT 1",
     "SELECT time_bucket(INTERVAL 7 months, _ts) AS w, sum(n) FROM t GROUP BY w",
     "SELECT time_bucket(INTERVAL 1 day, _ts, 'America/Havana') AS w, sum(n) FROM t GROUP BY w ORDER BY w",
     "SELECT time_bucket(INTERVAL 1 week, _ts, 'Pacific/Apia') AS w, sum(n) FROM t GROUP BY w ORDER BY w",
@@ -170,8 +170,8 @@ async def test_times_may_be_parameters(tmp_path: Path) -> None:
         for text, given, index_count in (
             ("SELECT sum(n) AS s FROM t WHERE _ts >= ?", [since], b"1"),
             ("SELECT sum(n) AS s FROM t WHERE _ts >= $since", {"since": since}, b"1"),
-            ("SELECT sum(n) + $2 - $2 AS s FROM t WHERE _ts >= $1", [since, 1], b"0"),
-            ("SELECT max(s) AS s FROM (SELECT sum(n) AS s FROM t WHERE _ts >= $1)", [since], b"0"),
+            ("SELECT sum(n) + $2 - $2 AS s FROM t WHERE _ts >= $1", [since, 1], b"1"),
+            ("SELECT max(s) AS s FROM (SELECT sum(n) AS s FROM t WHERE _ts >= $1)", [since], b"1"),
         ):
             expected = await run_query(sql, "SELECT sum(n) AS s FROM t WHERE _ts >= '2023-11-15'")
             found = await run_query(sql, text, given)
@@ -190,7 +190,7 @@ async def test_attributes_that_are_times_stay_times(tmp_path: Path) -> None:
         await append_with_retry(lambda: node.node.partitions.get(topic, 0), rows, node.clock.now_ms)
         columns = "min(due) AS least, max(due) AS greatest, arg_max(due, _ts) AS last"
         from_index = await run_query(sql, f"SELECT {columns} FROM t")
-        by_events = await run_query(sql, f"SELECT {columns} FROM t WHERE due IS NOT NULL")
+        by_events = await run_query(sql, f"SELECT {columns} FROM t WHERE year(due) > 0")
         assert [one.schema.metadata[b"from_index"] for one in (from_index, by_events)] == [b"1", b"0"]
         assert from_index.replace_schema_metadata() == by_events.replace_schema_metadata()
 
@@ -201,11 +201,11 @@ async def test_explain_reports_what_was_read(tmp_path: Path) -> None:
         for text, own in (
             ("EXPLAIN SELECT avg(n) FROM t", "t: 1 rows from the index"),
             (
-                "explain analyze SELECT count(*) FROM t WHERE n > 5",
+                "explain analyze SELECT count(*) FROM t WHERE n % 2 = 1",
                 "1 files of runs; 2 live sources, 2 blocks with 1200",
             ),
-            ("EXPLAIN SELECT word FROM t WHERE _ts > '2023-11-15 01:00'", "0 files of runs; 2 live sources"),
-            ("EXPLAIN SELECT word FROM t WHERE _ts < '2023-11-14 23:00:00'", "1 files of runs; 0 live sources"),
+            ("EXPLAIN SELECT upper(word) FROM t WHERE _ts > '2023-11-15 01:00'", "0 files of runs; 2 live sources"),
+            ("EXPLAIN SELECT upper(word) FROM t WHERE _ts < '2023-11-14 23:00:00'", "1 files of runs; 0 live sources"),
         ):
             first, plan = (await run_query(sql, text)).to_pylist()
             assert first["explain_key"] == "timesplit"
