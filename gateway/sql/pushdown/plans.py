@@ -69,12 +69,14 @@ class Scope:
     """A topic as a SELECT sees it, possibly through CTEs and subqueries that filter it and rename its columns.
 
     `table` is the topic's name in the statement, and `alias` qualifies the columns, which are keyed by folded name.
+    `inner` has the SELECTs between the topic and this one.
     """
 
     table: str
     alias: str
     columns: Mapping[str, TopicColumn]
     predicates: Sequence[Predicate] = ()
+    inner: Sequence[Json] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from functools import cache
-from itertools import chain, islice
+from itertools import chain, islice, takewhile
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from store.errors import InvalidQueryError, InvalidTimeError, QueryTooLargeError
@@ -34,11 +34,15 @@ SORTED_BYTES_MAX: Final = 64 << 20
 
 
 class StoreRows(NamedTuple):
-    """The store's result for a SELECT: its fields, and batches that have one array for each of them."""
+    """The store's result for a SELECT: its fields, and batches that have one array for each of them.
+
+    The rows are in ascending order of `sorted_by`, as SQL sorts them.
+    """
 
     fields: Sequence[Field]
     types: Sequence[pa.DataType]
     batches: Iterator[Sequence[pa.Array[Any]]]
+    sorted_by: Sequence[Field] = ()
 
 
 def query_store(bound: BoundSelect, scan: ScanPlan) -> StoreRows:
@@ -67,7 +71,7 @@ def finish_rows(bound: BoundSelect, rows: StoreRows, schema: pa.Schema) -> Itera
     output = bound.plan.output
     assert output is not None
     batches = rows.batches
-    if output.order and not (isinstance(bound.query, AggregateQuery) and output.order == [SortKey(TIME, False)]):
+    if output.order and [*output.order] != [SortKey(one, False) for one in rows.sorted_by[: len(output.order)]]:
         batches = _sort(rows, output.order, None if bound.limit is None else bound.offset + bound.limit)
     return _cut(batches, [rows.fields.index(field) for field in output.fields], schema, bound.offset, bound.limit)
 
@@ -145,7 +149,9 @@ def _aggregate(bound: BoundSelect, aggregation: Aggregation, query: AggregateQue
         if column is not None and column.kind is AttributeType.TIMESTAMP and kind == get_column_type(column):
             array = _scale_milliseconds(array, kind)
         arrays.append(array if array.type == kind else array.cast(kind))
-    return StoreRows(fields, types, iter([arrays]))
+    # The store sorts nulls first, and keys as text.
+    by = takewhile(lambda name: name != "_key" and not table.column(name).null_count, query.by)
+    return StoreRows(fields, types, iter([arrays]), [*by] if aggregation.window is None else [TIME, *by])
 
 
 def _scale_milliseconds(array: pa.Array[Any], kind: pa.DataType) -> pa.Array[Any]:

@@ -30,7 +30,7 @@ from .measures import list_parts, read_measure
 from .plans import Aggregation, Field, NotPushableError, SelectPlan
 from .results import StoreRows, get_column_type, query_store
 from .rules import RESULT_CLAUSES, Rejection, list_named_columns, plan_statement
-from .scopes import make_column_ref
+from .scopes import list_items, make_column_ref
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -150,6 +150,8 @@ def _rewrite(plan: SelectPlan, table: str, names: Mapping[Measure, str], format_
     """Change a SELECT in place to read `table`. `names` has the table's column for each measure."""
     node, operation = plan.node, plan.operation
     node.pop("where_clause", None)
+    # A star would expand to other columns in the new table.
+    node["select_list"] = [item.expression for item in list_items(node, plan.scope)]
     alias = plan.scope.alias or "unnamed_subquery"
     node["from_table"] = {
         "type": "BASE_TABLE",

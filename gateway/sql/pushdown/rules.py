@@ -56,18 +56,20 @@ def plan_statement(tree: Json, schemas: Mapping[str, Schema | None]) -> list[Sel
     """Plan each SELECT of a statement that reads a topic. `schemas` has the topics' schemas by their table names."""
     resolver, root, nodes = ScopeResolver(tree, schemas), _get_root(tree), [*walk(tree)]
     repeated = {id(inside) for node in nodes if _is_sorted_by_operand_expression(node) for inside in walk(node)}
-    plans: list[SelectPlan | Rejection] = []
+    plans: list[tuple[Json, SelectPlan | Rejection]] = []
     for node in nodes:
         if node.get("type") != "SELECT_NODE":
             continue
         if (scope := resolver.find_topic(node)) is None:
             reason = "FROM joins or samples it"
-            plans += [Rejection(name, reason) for name in _iter_tables(get_node(node, "from_table")) if name in schemas]
+            tables = _iter_tables(get_node(node, "from_table"))
+            plans += [(node, Rejection(name, reason)) for name in tables if name in schemas]
         elif id(node) in repeated:
-            plans.append(Rejection(scope.table, "the ORDER BY of a set operation repeats an expression"))
+            plans.append((node, Rejection(scope.table, "the ORDER BY of a set operation repeats an expression")))
         else:
-            plans.append(_try_plan(node, scope, is_root=node is root))
-    return plans
+            plans.append((node, _try_plan(node, scope, is_root=node is root)))
+    merged = {id(inner) for _, plan in plans if isinstance(plan, SelectPlan) for inner in plan.scope.inner}
+    return [plan for node, plan in plans if id(node) not in merged]
 
 
 def plan_whole_statement(tree: Json, schemas: Mapping[str, Schema | None]) -> SelectPlan | None:
@@ -271,6 +273,8 @@ def _plan_selection(select: _Select, *, is_root: bool) -> SelectPlan:
     output = select.find_output(select.find_stored)
     if select.distinct_on or "qualify" in select.node:
         newest = Selection(columns, Order.TIME_DESCENDING, _find_newest_by(select))
+        if output is not None:
+            output = output._replace(order=_drop_tie_breakers(output.order, newest.newest_by))
         return select.make_plan(newest, output, has_limit=output is not None)
     keys = select.find_order(select.find_stored)
     order = None if keys is None else _find_event_order(keys)
@@ -281,6 +285,16 @@ def _plan_selection(select: _Select, *, is_root: bool) -> SelectPlan:
     if not is_limited and not (is_root and output is not None and (select.scope.predicates or order)):
         raise NotPushableError("the SELECT has no aggregate or limit, and is not a plain filter of the whole statement")
     return select.make_plan(Selection(columns, order), output and output._replace(order=()), has_limit=True)
+
+
+def _drop_tie_breakers(keys: Sequence[SortKey], unique: Sequence[str]) -> Sequence[SortKey]:
+    """Return the sort keys up to the point where they include a set of columns that identifies a row."""
+    missing = set[Field](unique)
+    for count, key in enumerate(keys, 1):
+        missing.discard(key.field)
+        if not missing:
+            return keys[:count]
+    return keys
 
 
 def _find_event_order(keys: Sequence[SortKey]) -> Order | None:

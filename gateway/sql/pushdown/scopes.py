@@ -79,7 +79,7 @@ class ScopeResolver:
             if (column := find_column(item.expression, scope)) is None:
                 raise NotPushableError
             columns.append(column._replace(name=item.name))
-        return replace(scope, columns=_index_columns(columns))
+        return replace(scope, columns=_index_columns(columns), inner=[*scope.inner, select])
 
 
 def apply_where(select: Json, scope: Scope) -> Scope:

@@ -48,6 +48,7 @@ IN_THE_NODE = (
     "SELECT word, arg_max(x, _ts) FROM t GROUP BY word ORDER BY 1",
     "SELECT word, count(*) FROM t WHERE n > 5000 GROUP BY word",
     "SELECT _key, _partition, due, count(*) FROM t GROUP BY ALL ORDER BY ALL",
+    "SELECT time_bucket('1 hour', _ts) AS h, word, max(x) FROM t WHERE word > '' GROUP BY ALL ORDER BY h, word",
     "SELECT DISTINCT word, ok FROM t ORDER BY word, ok",
     "SELECT _ts, x AS a, x AS b FROM t ORDER BY _ts DESC LIMIT 5 OFFSET 98",
     "SELECT * FROM t WHERE n > 3 ORDER BY _ts, _partition, _offset LIMIT 3",
@@ -81,6 +82,8 @@ FINISHED_BY_DUCKDB = (
     "SELECT n * 2, t.word FROM t ORDER BY _ts DESC LIMIT 4 OFFSET 1",
     "SELECT sum(n) FROM (SELECT DISTINCT ON (word) * FROM t ORDER BY _ts DESC)",
     "SELECT count(*) FROM (SELECT 1 FROM t LIMIT 7)",
+    "SELECT *, count(*) FROM (SELECT word FROM t) GROUP BY ALL HAVING count(*) > 1 ORDER BY ALL",
+    "SELECT * EXCLUDE (n, _value), x + 1 FROM t ORDER BY _ts LIMIT 3",
     "SELECT n FROM t JOIN (SELECT word, max(_ts) AS _ts FROM t GROUP BY word) USING (word, _ts) ORDER BY word",
 )  # fmt: skip
 BY_DUCKDB = (
