@@ -151,6 +151,32 @@ def newest_rows(
 # `store.runs.parquet_pages.DataPage`. Return None if a page is invalid or unsupported.
 def pages(chunk: Buffer, start: int, /) -> list[tuple[int, int, bool, int, int, int, int | None]] | None: ...
 
+# Fold a `store.aggregation.fold.FoldInput` from row `row` of block `block` on. `index` is `GroupIndex.kernel_arguments`.
+# Each attribute has whether it is a double, and its state or None for each `Accumulator`. `columns` are the group
+# columns and then the attributes, each with its values, null masks and code translations by block. Return the number of
+# groups, the block and row at which to continue after making room, and the ties between first or last values.
+def fold_groups(
+    index: tuple[Int64Array, NDArray[np.int32], int, int, int],
+    counts: Int64Array,
+    attributes: tuple[tuple[bool, tuple[Int64Array | None, ...]], ...],
+    first_and_last_ms: tuple[int, int],
+    every_and_origin_ms: tuple[int, int],
+    window_starts: Int64Array | None,
+    timestamps: tuple[Int64Array, ...],
+    masks: tuple[NDArray[np.bool_] | None, ...],
+    numbers: tuple[NDArray[np.int32] | None, ...],
+    columns: tuple[tuple[tuple[NDArray[np.generic] | None, ...], ...], ...],
+    first_serial: int,
+    block: int,
+    row: int,
+    /,
+) -> tuple[int, int, int, bytes]: ...
+
+# Write the group number of each key until the index is full. Return the number of groups and of keys done.
+def number_groups(
+    index: tuple[Int64Array, NDArray[np.int32], int, int, int], keys: Int64Array, numbers: Int64Array, /
+) -> tuple[int, int]: ...
+
 # Fill `values` from Parquet's DELTA_BINARY_PACKED encoding. Return False if the data does not match.
 def deltas(packed: Buffer, values: Int64Array, /) -> bool: ...
 

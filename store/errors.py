@@ -85,6 +85,10 @@ class UnreadablePackError(DamagedPackError):
     """Reading a pack file failed with a disk I/O error."""
 
 
+class DamagedPartialError(StoreError):
+    """An encoded partial aggregate is damaged, or belongs to another query."""
+
+
 class JobError(StoreError):
     """A job in a worker process failed or returned no result."""
 

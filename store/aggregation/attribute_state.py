@@ -1,306 +1,204 @@
-"""Aggregate state of one attribute, as growable columns with one row per group.
+"""The aggregate state of one attribute for all groups of a query."""
 
-Sums of long and timestamp are exact, kept in two int64 columns for the high and low 32 bits. Sums of doubles are (sum,
-error) pairs. First and last values are chosen by the full event key (timestamp, partition, offset), so sources may be
-folded in any order.
-"""
-
-from collections.abc import Sequence
-from typing import Final, NamedTuple
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final
 
 import numpy as np
 from numpy.typing import NDArray
 
-from ..model.blocks import Block, BoolArray, Column, Int64Array
+from ..model.blocks import Block, Column, Int64Array
 from ..model.queries import Function, Measure
-from ..model.schema import SUMMABLE, AttributeType
-from ..model.segment_sums import LOW_BITS, LOW_MASK, Rows, sum_segments
-from ..model.summaries import AttributeSummary, Edge, Value
+from ..model.schema import AttributeType
+from ..model.summaries import AttributeSummary, Edge
+from .accumulators import (
+    ACCUMULATORS,
+    EDGES,
+    REFERENCE,
+    STATE_WORDS,
+    TIMESTAMP,
+    VALUE,
+    Accumulator,
+    finish_double_sums,
+    finish_long_means,
+    from_ranks,
+    merge_states,
+    to_ranks,
+    to_words,
+)
 from .distinct import DistinctCounts
-from .group_segments import GroupSegments
-from .growable_columns import INITIAL_GROUPS, grow_column
+from .event_references import ROW_BITS, EventReferences
+from .growable_columns import grow_column
 from .quantiles import GroupQuantiles
-from .value_buffer import VALUES_MAX
-from .variance import VarianceState
+from .sketches import DistinctSketch, QuantileSketch
+from .string_numbers import StringNumbers
+from .value_buffer import BufferedValues
+from .variance import convert_summaries, finish_variances
 
-# The functions that need the first or last value ("edges"), and therefore event keys.
-EDGE_FUNCTIONS: Final = frozenset((Function.FIRST, Function.LAST, Function.OHLC))
-
-KeyColumns = tuple[Int64Array, Int64Array, Int64Array]
-
-
-class GroupSums(NamedTuple):
-    """One attribute's aggregates with a row per group. First and last strings are codes into `dictionary`."""
-
-    counts: Int64Array
-    high: Int64Array
-    low: Int64Array
-    sums: NDArray[np.float64]
-    errors: NDArray[np.float64]
-    least: NDArray[np.generic]
-    greatest: NDArray[np.generic]
-    first: tuple[KeyColumns, NDArray[np.generic]]
-    last: tuple[KeyColumns, NDArray[np.generic]]
-    dictionary: Sequence[str]
+# The columns of an exported FIRST or LAST state are the timestamp, the partition, the offset and the value.
+EXPORTED_EDGE_WORDS: Final = 4
+_WORD_MASK: Final = (1 << 64) - 1
 
 
-class AttributeGroups:
-    """Aggregates one attribute's non-null values by group. Strings from all sources share one dictionary here."""
+@dataclass(frozen=True, slots=True)
+class AttributeRows:
+    """An attribute's states for some groups, independent of any block. First and last strings index `strings`."""
 
-    def __init__(self, kind: AttributeType, measures: Sequence[Measure] = (), capacity: int = VALUES_MAX) -> None:
-        """Create the state for `measures`. `capacity` limits the values that quantiles or distinct counts buffer."""
+    states: Mapping[Accumulator, Int64Array]
+    strings: Sequence[str] = ()
+    quantiles: BufferedValues[QuantileSketch] | None = None
+    distinct: BufferedValues[DistinctSketch] | None = None
+
+
+class AttributeState:
+    """The accumulators that an attribute's measures need, and its buffers for quantiles and distinct counts."""
+
+    def __init__(
+        self, name: str, kind: AttributeType, measures: Sequence[Measure], capacity: int, *, is_portable: bool
+    ) -> None:
+        """Create the state. `capacity` limits the values that quantiles or distinct counts buffer."""
+        self.name = name
         self.kind = kind
-        self._is_double = kind is AttributeType.DOUBLE
-        dtype = np.dtype(np.float64) if self._is_double else np.dtype(np.int64)
-        self._numbers: dict[str, int] = {}
-        self._dictionary: list[str] = []
-        self.counts = np.zeros(INITIAL_GROUPS, np.int64)
-        self._high, self._low = np.zeros(INITIAL_GROUPS, np.int64), np.zeros(INITIAL_GROUPS, np.int64)
-        self._sums, self._errors = np.zeros(INITIAL_GROUPS, np.float64), np.zeros(INITIAL_GROUPS, np.float64)
-        self._min: NDArray[np.generic] = np.zeros(INITIAL_GROUPS, dtype)
-        self._max: NDArray[np.generic] = np.zeros(INITIAL_GROUPS, dtype)
-        self._first = _Edges(dtype)
-        self._last = _Edges(dtype)
-        functions = {measure.function for measure in measures}
-        self._has_edges = not functions or not functions.isdisjoint(EDGE_FUNCTIONS)
+        self.is_double = kind is AttributeType.DOUBLE
+        used = {Accumulator.NULLS, *(one for measure in measures for one in self._accumulators(measure.function))}
+        self.states = {one: np.zeros((0, STATE_WORDS[one]), np.int64) for one in sorted(used)}
+        self.edges = [one for one in EDGES if one in used]
+        self._strings = StringNumbers() if kind.is_text and self.edges else None
         ranks = {measure.rank for measure in measures if measure.rank is not None}
-        self.deviations = VarianceState(dtype) if functions & {Function.VAR, Function.STDDEV} else None
         self.quantiles = GroupQuantiles(ranks, capacity) if ranks else None
-        self.distinct = DistinctCounts(capacity) if Function.DISTINCT in functions else None
+        has_distinct = any(measure.function is Function.DISTINCT for measure in measures)
+        self.distinct = DistinctCounts(capacity, is_portable=is_portable) if has_distinct else None
 
-    def reserve(self, count: int) -> None:
-        if self.deviations is not None:
-            self.deviations.reserve(count)
-        if count > len(self.counts):
-            self.counts = grow_column(self.counts, count)
-            self._high, self._low = grow_column(self._high, count), grow_column(self._low, count)
-            self._sums, self._errors = grow_column(self._sums, count), grow_column(self._errors, count)
-            self._min, self._max = grow_column(self._min, count), grow_column(self._max, count)
-            self._first.reserve(count)
-            self._last.reserve(count)
+    def reserve(self, capacity: int) -> None:
+        if capacity > len(self.states[Accumulator.NULLS]):
+            self.states = {one: grow_column(state, capacity) for one, state in self.states.items()}
 
-    def fold(self, block: Block, column: Column, segments: GroupSegments) -> None:
-        if column.is_null is not None:
-            if column.is_null.all():
-                return
-            segments = segments.only(~column.is_null)
-        groups, starts, counts = segments.groups, segments.starts, segments.counts
-        is_new = self.counts[groups] == 0
-        self.counts[groups] += counts
+    def buffer_values(self, column: Column, numbers: NDArray[np.int32]) -> None:
+        """Add a column to the buffers, given each row's group or -1 to skip it. Raises QueryTooLargeError."""
+        if self.quantiles is None and self.distinct is None:
+            return
+        rows = np.flatnonzero(numbers >= 0 if column.is_null is None else (numbers >= 0) & ~column.is_null)
+        if self.quantiles is not None:
+            self.quantiles.fold(numbers[rows], column.values[rows])
         if self.distinct is not None:
-            self.distinct.fold(segments.numbers, column, segments.rows)
-        if self.kind in SUMMABLE:
-            values = self._values(column, segments.order)
-            if self.deviations is not None:
-                self.deviations.fold(groups, values, starts)
-            if self.quantiles is not None:
-                self.quantiles.fold(segments.numbers, values)
-            self._add_sums(groups, is_new, sum_segments(values, starts))
-        if self._has_edges:
-            # Only first and last strings are added to the dictionary; there may be as many others as events.
-            for edges, edge, is_first in ((self._first, starts, True), (self._last, starts + counts - 1, False)):
-                rows = edge if segments.order is None else segments.order[edge]
-                edges.fold(groups, is_new, _take_keys(block, rows), self._values(column, rows), is_first=is_first)
+            self.distinct.fold(numbers[rows], column, rows)
 
-    def fold_summary(self, number: int, summary: AttributeSummary) -> None:
-        if summary.count == 0:
+    def number_new_strings(self, references: EventReferences, first_serial: int, size: int) -> None:
+        """Replace the codes of first and last strings by numbers, where they come from the blocks just folded."""
+        if self._strings is None:
             return
-        group = np.array([number])
-        is_new = self.counts[group] == 0
-        self.counts[number] += summary.count
-        if self.deviations is not None:
-            self.deviations.fold_summary(number, summary)
-        if isinstance(summary.min, int | float) and isinstance(summary.max, int | float):
-            least, greatest = (np.array([value], self._min.dtype) for value in (summary.min, summary.max))
-            self._add_bounds(group, is_new, least, greatest)
-        if isinstance(summary.sum, int):
-            self._high[number] += summary.sum >> LOW_BITS
-            self._low[number] += summary.sum & LOW_MASK
-            self._carry(group)
-        else:
-            self._add_doubles(group, np.array([summary.sum]), np.array([summary.sum_error]))
-        if not self._has_edges:
-            return
-        assert summary.first is not None, "values have a first"
-        assert summary.last is not None, "values have a last"
-        for edges, edge, is_first in ((self._first, summary.first, True), (self._last, summary.last, False)):
-            key, value = self._edge(edge)
-            edges.fold(group, is_new, key, value, is_first=is_first)
+        for state in (self.states[one][:size] for one in self.edges):
+            groups = np.flatnonzero(state[:, REFERENCE] >> ROW_BITS >= first_serial)
+            for block, indexes, _ in references.split_by_block(state[groups, REFERENCE]):
+                dictionary, own = block.columns[self.name].dictionary, groups[indexes]
+                assert dictionary is not None, "a string column has a dictionary"
+                state[own, VALUE] = self._strings.number_strings(
+                    map(dictionary.__getitem__, state[own, VALUE].tolist())
+                )
 
-    def get_sums(self, rows: Rows) -> "GroupSums":
-        """Return the aggregates of the groups at these rows."""
-        numbers = self._high[rows], self._low[rows], self._sums[rows], self._errors[rows]
-        edges = self._first.at(rows), self._last.at(rows)
-        return GroupSums(self.counts[rows], *numbers, self._min[rows], self._max[rows], *edges, self._dictionary)
-
-    def merge(self, groups: Int64Array, other: "GroupSums") -> None:
-        """Merge in the aggregates of other values. Each of `groups` must have at least one such value."""
-        assert self.deviations is self.quantiles is self.distinct is None, (
-            "variances, quantiles and distinct counts cannot be merged"
+    def export(self, size: int, references: EventReferences) -> AttributeRows:
+        """Return the states of the first `size` groups. This empties the buffers."""
+        states = {one: state[:size].copy() for one, state in self.states.items()}
+        for one in self.edges:
+            state = states[one]
+            states[one] = np.column_stack(
+                [state[:, TIMESTAMP], *references.locate(state[:, REFERENCE]), state[:, VALUE]]
+            )
+        return AttributeRows(
+            states,
+            () if self._strings is None else self._strings.list_strings(),
+            None if self.quantiles is None else self.quantiles.buffer.drain(),
+            None if self.distinct is None else self.distinct.buffer.drain(),
         )
-        is_new = self.counts[groups] == 0
-        self.counts[groups] += other.counts
-        if self._is_double:
-            self._add_doubles(groups, other.sums, other.errors)
-        else:
-            self._high[groups] += other.high
-            self._low[groups] += other.low
-            self._carry(groups)
-        self._add_bounds(groups, is_new, other.least, other.greatest)
-        if not self._has_edges:
-            return
-        codes = np.array([self._encode_string(word) for word in other.dictionary], self._min.dtype)
-        for edges, (keys, values), is_first in ((self._first, other.first, True), (self._last, other.last, False)):
-            recoded = codes[values.astype(np.intp)] if len(codes) else values
-            edges.fold(groups, is_new, keys, recoded, is_first=is_first)
+
+    def convert_summaries(self, counts: Sequence[int], summaries: Sequence[AttributeSummary]) -> AttributeRows:
+        """Convert the precomputed summaries of a numeric attribute, for groups with these event counts."""
+        dtype = np.float64 if self.is_double else np.int64
+        states: dict[Accumulator, Int64Array] = {}
+        for one in self.states:
+            match one:
+                case Accumulator.NULLS:
+                    state = np.array([[count - own.count] for count, own in zip(counts, summaries, strict=True)])
+                case Accumulator.SUM if self.is_double:
+                    state = np.array([(own.sum, own.sum_error) for own in summaries], np.float64).view(np.int64)
+                case Accumulator.SUM:
+                    words = [(int(own.sum) & _WORD_MASK, int(own.sum) >> 64 & _WORD_MASK) for own in summaries]
+                    state = np.array(words, np.uint64).view(np.int64)
+                case Accumulator.MIN | Accumulator.MAX:
+                    bounds = [own.min if one is Accumulator.MIN else own.max for own in summaries]
+                    ranks = to_ranks(one, np.array([0 if bound is None else bound for bound in bounds], dtype))
+                    state = (ranks * np.array([bound is not None for bound in bounds]))[:, None]
+                case Accumulator.FIRST | Accumulator.LAST:
+                    edges = [own.first if one is Accumulator.FIRST else own.last for own in summaries]
+                    state = _convert_edges(edges, np.dtype(dtype))
+                case Accumulator.VARIANCE:
+                    state = convert_summaries(summaries, is_double=self.is_double)
+            states[one] = state
+        return AttributeRows(states)
+
+    def merge(self, groups: Int64Array, counts: Int64Array, other: AttributeRows, references: EventReferences) -> None:
+        """Merge the states of other events into distinct groups. Raises QueryTooLargeError."""
+        for one, state in self.states.items():
+            if one not in EDGES:
+                state[groups] = merge_states(one, state[groups], other.states[one], is_double=self.is_double)
+                continue
+            has_values = counts > other.states[Accumulator.NULLS][:, 0]
+            timestamps, partitions, offsets, values = other.states[one][has_values].T
+            if self._strings is not None:
+                values = self._strings.number_codes(other.strings, values)
+            serial = references.add([Block(timestamps, partitions.astype(np.int32), offsets)])
+            edges = np.column_stack([timestamps, (serial << ROW_BITS) + np.arange(len(values)), values])
+            references.merge(one, state, groups[has_values], edges)
+        if self.quantiles is not None and other.quantiles is not None:
+            self.quantiles.buffer.merge(groups, other.quantiles)
+        if self.distinct is not None and other.distinct is not None:
+            self.distinct.buffer.merge(groups, other.distinct)
 
     def finalize(self, group_count: int) -> None:
         for aggregator in (self.quantiles, self.distinct):
             if aggregator is not None:
                 aggregator.finalize(group_count)
 
-    def results(self, function: Function, rank: float | None, numbers: Sequence[int]) -> Sequence[Value | None]:
-        """Return an aggregate function's result for each given group: None, or 0 for counts, if it has no values."""
-        rows = np.array(numbers, np.intp)
-        counts: list[int] = self.counts[rows].tolist()
-        found: Sequence[Value | None]
-        match function:
-            case Function.COUNT:
-                return counts
-            case Function.SUM:
-                found = self._totals(rows)
-            case Function.MEAN:
-                return [
-                    total / count if count else None for total, count in zip(self._totals(rows), counts, strict=True)
-                ]
-            case Function.MIN:
-                found = self._min[rows].tolist()
-            case Function.MAX:
-                found = self._max[rows].tolist()
-            case Function.FIRST:
-                found = self._first_or_last(self._first, rows)
-            case Function.LAST:
-                found = self._first_or_last(self._last, rows)
-            case _:
-                found = [self._compute_optional(function, rank, number) for number in numbers]
-        empty_value = 0 if function is Function.DISTINCT else None
-        return (
-            found if all(counts) else [one if count else empty_value for one, count in zip(found, counts, strict=True)]
-        )
-
-    def _totals(self, rows: Rows) -> list[int | float]:
-        """Return the sums of these groups, which are exact for longs."""
-        if self._is_double:
-            return (self._sums[rows] + self._errors[rows]).tolist()
-        high, low = (column[rows].tolist() for column in (self._high, self._low))
-        return [(above << LOW_BITS) + below for above, below in zip(high, low, strict=True)]
-
-    def _first_or_last(self, edges: "_Edges", rows: Rows) -> list[Value]:
-        stored: list[int | float] = edges.values[rows].tolist()
-        if self.kind.is_text:
-            return [self._dictionary[int(one)] if self._dictionary else "" for one in stored]
-        return [bool(one) for one in stored] if self.kind is AttributeType.BOOLEAN else list(stored)
-
-    def _compute_optional(self, function: Function, rank: float | None, number: int) -> Value | None:
-        """Return a group's variance, standard deviation, quantile or distinct count, if the query requested it."""
-        match function:
-            case Function.VAR if self.deviations is not None:
-                return self.deviations.get_variance(number)
-            case Function.STDDEV if self.deviations is not None:
-                return self.deviations.get_stddev(number)
-            case Function.QUANTILE if self.quantiles is not None and rank is not None:
-                return self.quantiles.at(rank, number)
-            case Function.DISTINCT if self.distinct is not None:
-                return self.distinct.count(number)
-            case _:
-                raise AssertionError(f"{function} is a composite function or was not requested")
-
-    def _values(self, column: Column, rows: Rows | None) -> NDArray[np.generic]:
-        """Return a column's values at `rows` (all if None) as numbers, with strings as this object's codes."""
-        if column.dictionary is None:
-            return (column.values if rows is None else column.values[rows]).astype(self._min.dtype, copy=False)
-        codes, inverse = np.unique(column.values if rows is None else column.values[rows], return_inverse=True)
-        used: list[int] = codes.tolist()
-        numbers = [self._encode_string(column.dictionary[code]) for code in used]
-        return np.array(numbers, np.int64)[inverse]
-
-    def _encode_string(self, word: str) -> int:
-        number = self._numbers.setdefault(word, len(self._dictionary))
-        if number == len(self._dictionary):
-            self._dictionary.append(word)
-        return number
-
-    def _edge(self, edge: Edge) -> tuple[KeyColumns, NDArray[np.generic]]:
-        value = edge.value
-        if isinstance(value, str):
-            value = self._encode_string(value)
-        ts, partitions, offsets = (np.array([number], np.int64) for number in edge.key)
-        return (ts, partitions, offsets), np.array([value], self._min.dtype)
-
-    def _add_sums(self, groups: Int64Array, is_new: BoolArray, sums: NDArray[np.void]) -> None:
-        if self._is_double:
-            self._add_doubles(groups, sums["sum"], sums["rest"])
+    def compute(self, function: Function, rank: float | None, event_counts: Int64Array) -> Column:
+        """Return a function's result for each group. A sum of longs has two words per group, the low one first."""
+        size = len(event_counts)
+        counts = event_counts - self.states[Accumulator.NULLS][:size, 0]
+        if function is Function.COUNT:
+            return Column(counts)
+        if self.distinct is not None and function is Function.DISTINCT:
+            return Column(self.distinct.counts[:size])
+        if self.quantiles is not None and rank is not None:
+            values = self.quantiles.results[rank][:size]
         else:
-            self._high[groups] += sums["sum"]
-            self._low[groups] += sums["rest"]
-            self._carry(groups)
-        self._add_bounds(groups, is_new, sums["least"], sums["greatest"])
+            values = self._finish(function, counts)
+        is_null = counts < (2 if function in {Function.VAR, Function.STDDEV} else 1)
+        strings = None if self._strings is None else self._strings.list_strings()
+        return Column(values, is_null if is_null.any() else None, strings)
 
-    def _add_bounds(
-        self, groups: Int64Array, is_new: BoolArray, least: NDArray[np.generic], greatest: NDArray[np.generic]
-    ) -> None:
-        self._min[groups] = np.where(is_new, least, np.minimum(self._min[groups], least))
-        self._max[groups] = np.where(is_new, greatest, np.maximum(self._max[groups], greatest))
+    def _finish(self, function: Function, counts: Int64Array) -> NDArray[np.generic]:
+        (accumulator,) = self._accumulators(function)
+        state = self.states[accumulator][: len(counts)]
+        match accumulator:
+            case Accumulator.SUM if function is Function.SUM:
+                return finish_double_sums(state) if self.is_double else state
+            case Accumulator.SUM:
+                divisors = np.maximum(counts, 1)
+                return finish_double_sums(state) / divisors if self.is_double else finish_long_means(state, divisors)
+            case Accumulator.MIN | Accumulator.MAX:
+                return from_ranks(accumulator, state[:, 0], is_double=self.is_double)
+            case Accumulator.VARIANCE:
+                variances = finish_variances(state)
+                return variances if function is Function.VAR else np.sqrt(variances)
+            case _:
+                return state[:, VALUE].view(np.float64) if self.is_double else state[:, VALUE]
 
-    def _carry(self, groups: Int64Array) -> None:
-        """Carry each sum's low half into its high half, so that it can take 2^31 more values without overflow."""
-        self._high[groups] += self._low[groups] >> LOW_BITS
-        self._low[groups] &= LOW_MASK
-
-    def _add_doubles(self, groups: Int64Array, sums: NDArray[np.float64], errors: NDArray[np.float64]) -> None:
-        before = self._sums[groups]
-        with np.errstate(over="ignore", invalid="ignore"):
-            total = before + sums
-            part = total - before
-            error = (before - (total - part)) + (sums - part) + errors
-        self._sums[groups] = total
-        self._errors[groups] += np.where(np.isfinite(error), error, 0.0)
-
-
-class _Edges:
-    """The first or last value of each group, with its event key."""
-
-    def __init__(self, dtype: np.dtype[np.generic]) -> None:
-        self.values = np.zeros(INITIAL_GROUPS, dtype)
-        self._keys = [np.zeros(INITIAL_GROUPS, np.int64) for _ in range(3)]
-
-    def reserve(self, count: int) -> None:
-        self.values = grow_column(self.values, count)
-        self._keys = [grow_column(column, count) for column in self._keys]
-
-    def at(self, rows: Rows) -> tuple[KeyColumns, NDArray[np.generic]]:
-        ts, partitions, offsets = (column[rows] for column in self._keys)
-        return (ts, partitions, offsets), self.values[rows]
-
-    def fold(
-        self, groups: Int64Array, is_new: BoolArray, keys: KeyColumns, values: NDArray[np.generic], *, is_first: bool
-    ) -> None:
-        current = [column[groups] for column in self._keys]
-        is_less = _is_before(keys, current)
-        # Event keys are unique, so "not before" means "after".
-        wins = is_new | (is_less if is_first else ~is_less)
-        winners = groups[wins]
-        self.values[winners] = values[wins]
-        for column, key in zip(self._keys, keys, strict=True):
-            column[winners] = key[wins]
+    def _accumulators(self, function: Function) -> tuple[Accumulator, ...]:
+        if self.name == "_ts":
+            # The first timestamp is the least, whichever event has it, so there are no ties to break.
+            function = {Function.FIRST: Function.MIN, Function.LAST: Function.MAX}.get(function, function)
+        return ACCUMULATORS[function]
 
 
-def _take_keys(block: Block, rows: Rows) -> KeyColumns:
-    return block.timestamps[rows], block.partitions[rows].astype(np.int64), block.offsets[rows]
-
-
-def _is_before(left: Sequence[Int64Array], right: Sequence[Int64Array]) -> BoolArray:
-    (ts, partition, offset), (other_ts, other_partition, other_offset) = left, right
-    return (ts < other_ts) | (
-        (ts == other_ts) & ((partition < other_partition) | ((partition == other_partition) & (offset < other_offset)))
-    )
+def _convert_edges(edges: Sequence[Edge | None], dtype: np.dtype[np.generic]) -> Int64Array:
+    keys = np.array([(0, 0, 0) if edge is None else tuple(edge.key) for edge in edges], np.int64)
+    return np.column_stack([keys, to_words(np.array([0 if edge is None else edge.value for edge in edges], dtype))])

@@ -1,166 +1,205 @@
-"""Hash aggregation (GROUP BY): the table of groups into which scanned blocks and summaries are folded.
+"""Hash aggregation (GROUP BY): the table into which blocks, summaries and partial aggregates are folded."""
 
-A group's key is its window start (or None), followed by the value of each `by` column.
-"""
-
-from collections.abc import Hashable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
 from typing import Final
 
 import numpy as np
 
-from ..errors import QueryTooLargeError
-from ..model.blocks import Block, Column, Int64Array
+from ..errors import InvalidQueryError
+from ..model.blocks import Block, BoolArray, Column, Int32Array, Int64Array
+from ..model.events import TimeRange
 from ..model.queries import Function, Measure
 from ..model.schema import AttributeType
-from ..model.segment_sums import Rows
-from ..model.summaries import AttributeSummary, Value
-from .attribute_state import AttributeGroups
-from .group_segments import GroupSegments, segment_by_group, window_rows
-from .growable_columns import INITIAL_GROUPS, grow_column
+from ..model.summaries import Summary
+from .attribute_state import AttributeRows, AttributeState
+from .event_references import EventReferences
+from .fold import FoldInput, fold_blocks, get_columns, select_rows
+from .group_index import GroupIndex
+from .string_numbers import StringNumbers
 from .value_buffer import VALUES_MAX
-from .windows import Windows
+from .windows import FixedWindows, Windows
 
 GROUPS_MAX: Final = 1_000_000
 # The functions that need all values of a group at once.
 BUFFERING_FUNCTIONS: Final = frozenset((Function.QUANTILE, Function.DISTINCT))
-GroupKey = tuple[Hashable, ...]
+# Calendar windows are listed for the whole range of some blocks if there are at most this many.
+LISTED_WINDOWS_MAX: Final = 16_384
+
+
+@dataclass(frozen=True, slots=True)
+class Grouping:
+    """The shape of an aggregate query: its windows, and the types of its `by` columns and measured attributes."""
+
+    windows: Windows | None
+    by: Mapping[str, AttributeType]
+    kinds: Mapping[str, AttributeType]
+    measures: Sequence[Measure]
+
+
+@dataclass(frozen=True, slots=True)
+class GroupRows:
+    """Groups with their states, independent of any table or block.
+
+    `keys` are distinct and laid out as in `GroupIndex`. The value of a string is an index into its column's `strings`.
+    """
+
+    keys: Int64Array
+    strings: Mapping[str, Sequence[str]]
+    counts: Int64Array
+    attributes: Mapping[str, AttributeRows]
 
 
 class GroupTable:
-    """A query's groups, numbered in order of appearance, with their counts and per-attribute aggregates."""
+    """A query's groups with their counts and per-attribute aggregates. Events may be added in any order.
 
-    def __init__(self, kinds: Mapping[str, AttributeType], measures: Sequence[Measure] = ()) -> None:
-        """Create a table for `measures`, or for counts, sums and first and last values if there are none.
+    `capacity` is how many events fit between calls of `finalize`, or None if no measure buffers values. Only a portable
+    table may be exported to another process. Every method that adds groups raises QueryTooLargeError.
+    """
 
-        `capacity` is how many events fit between calls of `finalize`, or None if no measure buffers values.
-        """
-        self._numbers: dict[GroupKey, int] = {}
-        self._counts = np.zeros(INITIAL_GROUPS, np.int64)
-        requested = {name: [measure for measure in measures if measure.attribute == name] for name in kinds}
-        buffering = {
-            (measure.attribute, measure.function) for measure in measures if measure.function in BUFFERING_FUNCTIONS
-        }
+    def __init__(self, grouping: Grouping, *, is_portable: bool = False) -> None:
+        self.grouping = grouping
+        measures = grouping.measures
+        buffering = {(one.attribute, one.function) for one in measures if one.function in BUFFERING_FUNCTIONS}
         self.capacity = VALUES_MAX // len(buffering) if buffering else None
         self.attributes = {
-            name: AttributeGroups(kind, requested[name], self.capacity or VALUES_MAX) for name, kind in kinds.items()
+            name: AttributeState(
+                name,
+                kind,
+                [one for one in measures if one.attribute == name],
+                self.capacity or VALUES_MAX,
+                is_portable=is_portable,
+            )
+            for name, kind in grouping.kinds.items()
         }
+        self._index = GroupIndex(len(grouping.by), GROUPS_MAX)
+        self._strings = {name: StringNumbers() for name, kind in grouping.by.items() if kind.is_text}
+        self._references = EventReferences()
+        self.has_edges = any(one.edges for one in self.attributes.values())
+        if grouping.windows is None and not grouping.by:
+            # Such a query has one row even without events.
+            self._index.number_keys(np.zeros((1, 1), np.int64))
+        self._reserve()
 
     def __len__(self) -> int:
-        return len(self._numbers)
+        return self._index.size
 
     @property
-    def keys(self) -> list[GroupKey]:
-        return list(self._numbers)
+    def counts(self) -> Int64Array:
+        return self._index.counts[: len(self)]
 
-    def get_counts(self, numbers: Sequence[int]) -> list[int]:
-        return self._counts[np.array(numbers, np.intp)].tolist()
+    @property
+    def window_starts(self) -> Int64Array:
+        return self._index.keys[: len(self), 0]
 
-    def attribute(self, name: str) -> AttributeGroups:
-        found = self.attributes[name]
-        found.reserve(len(self))
-        return found
+    def list_by_columns(self) -> list[Column]:
+        """Return the value of each `by` column for every group."""
+        keys, columns = self._index.keys[: len(self)], list[Column]()
+        for i, name in enumerate(self.grouping.by):
+            is_null = keys[:, 1 + 2 * i] == 0
+            strings = self._strings[name].list_strings() if name in self._strings else None
+            columns.append(Column(keys[:, 2 + 2 * i], is_null if is_null.any() else None, strings))
+        return columns
 
-    def group_number(self, key: GroupKey) -> int:
-        """Return a group's number, adding the group if it is new. Raises QueryTooLargeError."""
-        return int(self.group_numbers((key,))[0])
+    def fold(
+        self, blocks: Sequence[Block], masks: Sequence[BoolArray | None], span: TimeRange, *, is_resident: bool = False
+    ) -> None:
+        """Add the events in `span` that the masks select. Resident blocks stay in memory during the query anyway.
 
-    def group_numbers(self, keys: Sequence[GroupKey]) -> Int64Array:
-        """Return the numbers of groups with distinct keys, adding the new ones. Raises QueryTooLargeError."""
-        numbers = self._numbers
-        if new := [key for key in keys if key not in numbers]:
-            numbers.update(zip(new, range(len(numbers), len(numbers) + len(new)), strict=True))
-            if len(numbers) > GROUPS_MAX:
-                raise QueryTooLargeError(
-                    f"The query has more than {GROUPS_MAX} groups. Use longer windows or a shorter time range."
-                )
-            if len(numbers) > len(self._counts):
-                self._counts = grow_column(self._counts, len(numbers) - 1)
-        return np.array([numbers[key] for key in keys], np.int64)
-
-    def fold(self, block: Block, segments: GroupSegments) -> None:
-        """Add a block's events, which are in event order, to the aggregates of their groups."""
-        self._counts[segments.groups] += segments.counts
-        for name, groups in self.attributes.items():
-            groups.reserve(len(self))
-            groups.fold(block, block.columns[name], segments)
-
-    def fold_summary(self, number: int, count: int, attributes: Mapping[str, AttributeSummary]) -> None:
-        self._counts[number] += count
-        for name, groups in self.attributes.items():
-            groups.reserve(len(self))
-            groups.fold_summary(number, attributes[name])
-
-    def merge(self, other: "GroupTable") -> None:
-        """Merge in another table without changing it. This supports no variances, quantiles or distinct counts."""
-        if not len(other):
+        Raises InvalidQueryError if a calendar window is outside the supported years.
+        """
+        if not blocks or span.is_empty:
             return
-        numbers = self.group_numbers(other.keys)
-        self._counts[numbers] += other.get_counts(range(len(other)))
-        for name, groups in self.attributes.items():
-            groups.reserve(len(self))
-            rows = np.flatnonzero(other.attributes[name].counts[: len(other)])
-            groups.merge(numbers[rows], other.attributes[name].get_sums(rows))
+        windows = self.grouping.windows
+        if windows is not None and not isinstance(windows, FixedWindows):
+            windows = _list_windows(windows, blocks, masks, span)
+        by = [self._prepare_column(name, blocks, masks, span) for name in self.grouping.by]
+        numbers = None if self.capacity is None else [np.full(len(block), -1, np.int32) for block in blocks]
+        first_serial = self._references.add(blocks, is_resident=is_resident) if self.has_edges else 1
+        attributes = list(self.attributes.values())
+        source = FoldInput(blocks, masks, span, windows, by, numbers, first_serial)
+        fold_blocks(source, self._index, attributes, self._references)
+        for attribute in attributes:
+            attribute.number_new_strings(self._references, first_serial, len(self))
+            if numbers is not None:
+                for column, own in zip(get_columns(blocks, attribute.name), numbers, strict=True):
+                    attribute.buffer_values(column, own)
+        self._release_blocks()
+
+    def fold_summaries(self, summaries: Mapping[int, Summary]) -> None:
+        """Add precomputed summaries by window start (0 without windows). The query must have no `by` columns."""
+        if not summaries:
+            return
+        counts = [one.count for one in summaries.values()]
+        attributes = {
+            name: state.convert_summaries(counts, [one.attributes[name] for one in summaries.values()])
+            for name, state in self.attributes.items()
+        }
+        self.merge(GroupRows(np.array(list(summaries), np.int64)[:, None], {}, np.array(counts, np.int64), attributes))
+
+    def merge(self, other: GroupRows) -> None:
+        """Add the groups of other events, which were exported for the same grouping."""
+        keys = other.keys.copy()
+        for i, name in enumerate(self.grouping.by):
+            if name in self._strings:
+                rows = np.flatnonzero(keys[:, 1 + 2 * i])
+                keys[rows, 2 + 2 * i] = self._strings[name].number_codes(other.strings[name], keys[rows, 2 + 2 * i])
+        groups = self._index.number_keys(keys)
+        self._reserve()
+        self._index.counts[groups] += other.counts
+        for name, attribute in self.attributes.items():
+            attribute.merge(groups, other.counts, other.attributes[name], self._references)
+        self._release_blocks()
+
+    def export(self) -> GroupRows:
+        """Return all groups for `merge`. The table must not have been finalized, and cannot be used afterwards."""
+        keys, strings = self._index.keys[: len(self)].copy(), dict[str, list[str]]()
+        for i, name in enumerate(self.grouping.by):
+            if name in self._strings:
+                known, rows = self._strings[name].list_strings(), np.flatnonzero(keys[:, 1 + 2 * i])
+                used, keys[rows, 2 + 2 * i] = np.unique(keys[rows, 2 + 2 * i], return_inverse=True)
+                strings[name] = [known[number] for number in used.tolist()]
+        attributes = {name: one.export(len(self), self._references) for name, one in self.attributes.items()}
+        return GroupRows(keys, strings, self.counts.copy(), attributes)
 
     def finalize(self) -> None:
         """Finish quantiles and distinct counts for the groups seen so far. Only new groups may follow."""
-        for groups in self.attributes.values():
-            groups.finalize(len(self))
+        for attribute in self.attributes.values():
+            attribute.finalize(len(self))
+
+    def _prepare_column(
+        self, name: str, blocks: Sequence[Block], masks: Sequence[BoolArray | None], span: TimeRange
+    ) -> tuple[list[Column], list[Int32Array] | None]:
+        columns = get_columns(blocks, name)
+
+        def find_codes(number: int) -> Int32Array:
+            column, rows = columns[number], select_rows(blocks[number], masks[number], span)
+            present = rows if column.is_null is None else rows[~column.is_null[rows]]
+            return column.values[present].astype(np.int32, copy=False)
+
+        return columns, self._strings[name].translate(columns, find_codes) if name in self._strings else None
+
+    def _reserve(self) -> None:
+        for attribute in self.attributes.values():
+            attribute.reserve(self._index.capacity)
+
+    def _release_blocks(self) -> None:
+        if self.has_edges:
+            states = [one.states[edge][: len(self)] for one in self.attributes.values() for edge in one.edges]
+            self._references.release_unused(states)
 
 
-class Grouper:
-    """Assigns events to groups by their window and their values in the `by` columns."""
-
-    def __init__(self, groups: GroupTable, windows: Windows | None, by: Sequence[str]) -> None:
-        self._groups = groups
-        self._windows = windows
-        self._by = by
-
-    def segment(self, block: Block) -> GroupSegments:
-        """Arrange a block's events by group, adding new groups. Raises InvalidQueryError or QueryTooLargeError."""
-        if self._by:
-            return segment_by_group(self.group_numbers(block))
-        if self._windows is None:
-            return GroupSegments(np.array([self._groups.group_number((None,))]), np.zeros(1, np.intp), len(block))
-        starts, rows = window_rows(block.timestamps, self._windows)
-        return GroupSegments(self._groups.group_numbers([(start,) for start in starts]), rows, len(block))
-
-    def group_numbers(self, block: Block) -> Int64Array:
-        """Return the group number of each event in a block, adding new groups.
-
-        Raises InvalidQueryError or QueryTooLargeError.
-        """
-        columns = [_to_codes(_by_column(block, name)) for name in self._by]
-        windows: Int64Array | None = None
-        if self._windows is not None:
-            windows = self._windows.window_starts(block.timestamps)
-            columns.insert(0, np.unique(windows, return_inverse=True)[1].astype(np.int64))
-        if not columns:
-            return np.full(len(block), self._groups.group_number((None,)), np.int64)
-        codes = columns[0]
-        for column in columns[1:]:
-            codes = np.unique(codes, return_inverse=True)[1] * (int(column.max()) + 1) + column
-        _, rows, inverse = np.unique(codes, return_index=True, return_inverse=True)
-        starts: list[int] | list[None] = [None] * len(rows) if windows is None else windows[rows].tolist()
-        values = [_values_at(_by_column(block, name), rows) for name in self._by]
-        return self._groups.group_numbers(list(zip(starts, *values, strict=True)))[inverse]
-
-
-def _by_column(block: Block, name: str) -> Column:
-    return Column(block.partitions) if name == "_partition" else block.columns[name]
-
-
-def _to_codes(column: Column) -> Int64Array:
-    """Map a column to small integers that are equal for equal values within the block. Null becomes 0."""
-    values = column.values.astype(np.int64, copy=False)
-    if column.dictionary is None:
-        values = np.unique(values, return_inverse=True)[1].astype(np.int64)
-    return values + 1 if column.is_null is None else np.where(column.is_null, 0, values + 1)
-
-
-def _values_at(column: Column, rows: Rows) -> list[Value | None]:
-    stored: list[int | float | bool] = column.values[rows].tolist()
-    nulls: list[bool] = [False] * len(rows) if column.is_null is None else column.is_null[rows].tolist()
-    dictionary = column.dictionary
-    if dictionary is None:
-        return [None if is_null else value for value, is_null in zip(stored, nulls, strict=True)]
-    return [None if is_null else dictionary[int(code)] for code, is_null in zip(stored, nulls, strict=True)]
+def _list_windows(
+    windows: Windows, blocks: Sequence[Block], masks: Sequence[BoolArray | None], span: TimeRange
+) -> Int64Array:
+    """Return the ascending starts of at least the calendar windows that contain selected events."""
+    first_ms = max(span.first_ms, min(int(block.timestamps[0]) for block in blocks))
+    last_ms = min(span.end_ms - 1, max(int(block.timestamps[-1]) for block in blocks))
+    if 0 <= (last_ms - first_ms) // windows.nominal_ms <= LISTED_WINDOWS_MAX:
+        # An event that the query does not select may be outside the supported years.
+        with suppress(InvalidQueryError):
+            return np.array(windows.between(first_ms, last_ms), np.int64)
+    parts = [block.timestamps[select_rows(block, mask, span)] for block, mask in zip(blocks, masks, strict=True)]
+    timestamps = np.concatenate(parts)
+    return np.unique(windows.window_starts(timestamps)) if len(timestamps) else timestamps

@@ -6,7 +6,7 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
-from ..model.blocks import Int64Array
+from ..model.blocks import Int32Array
 from .growable_columns import grow_column
 from .sketches import QuantileSketch
 from .value_buffer import BufferedValues, ValueBuffer
@@ -15,28 +15,27 @@ MEDIAN: Final = 0.5
 
 
 class GroupQuantiles:
-    """Computes quantiles of one attribute for each group, at the given ranks in (0, 1)."""
+    """Computes quantiles of one attribute for each group, at the given ranks in (0, 1).
+
+    `finalize` writes them to `results`.
+    """
 
     def __init__(self, ranks: Iterable[float], capacity: int) -> None:
-        self._buffer = ValueBuffer(QuantileSketch.of, capacity)
-        self._results = {rank: np.zeros(16, np.float64) for rank in ranks}
+        self.buffer = ValueBuffer(QuantileSketch.of, capacity)
+        self.results = {rank: np.zeros(0, np.float64) for rank in ranks}
 
-    def fold(self, numbers: Int64Array, values: NDArray[np.generic]) -> None:
+    def fold(self, numbers: Int32Array, values: NDArray[np.generic]) -> None:
         """Add values, with the group number of each. Raises QueryTooLargeError."""
-        self._buffer.add(numbers, values.astype(np.float64))
+        self.buffer.add(numbers, values.astype(np.float64))
 
     def finalize(self, group_count: int) -> None:
         """Compute the quantiles of the groups seen so far. No more values may be added to those groups."""
-        buffered = self._buffer.drain()
-        if any(group_count > len(found) for found in self._results.values()):
-            self._results = {rank: grow_column(found, group_count) for rank, found in self._results.items()}
-        for rank, found in self._results.items():
+        buffered = self.buffer.drain()
+        self.results = {rank: grow_column(found, group_count) for rank, found in self.results.items()}
+        for rank, found in self.results.items():
             found[buffered.groups] = _interpolate(buffered, rank)
             for number, sketch in buffered.sketches.items():
                 found[number] = sketch.at(rank)
-
-    def at(self, rank: float, number: int) -> float:
-        return float(self._results[rank][number])
 
 
 def _interpolate(buffered: BufferedValues[QuantileSketch], rank: float) -> NDArray[np.float64]:

@@ -28,6 +28,23 @@ class QuantileSketch:
             from datasketches import kll_doubles_sketch
         return cls(kll_doubles_sketch(detail))
 
+    @classmethod
+    def deserialize(cls, data: bytes) -> Self:
+        """Restore a sketch from `serialize`. Raises ValueError, or QueryTooLargeError without the extra."""
+        with _require_extra():
+            from datasketches import kll_doubles_sketch
+        with _reject_damage():
+            sketch = kll_doubles_sketch.deserialize(data)
+        if sketch.is_empty():
+            raise ValueError("a sketch is empty")
+        return cls(sketch)
+
+    def serialize(self) -> bytes:
+        return self._sketch.serialize()
+
+    def merge(self, other: Self) -> None:
+        self._sketch.merge(other._sketch)
+
     @property
     def size(self) -> int:
         return self._sketch.num_retained
@@ -60,6 +77,26 @@ class DistinctSketch:
             from datasketches import HLL_8, hll_sketch
         return cls(hll_sketch(_register_bits(detail), HLL_8), detail)
 
+    @classmethod
+    def deserialize(cls, data: bytes) -> Self:
+        """Restore a sketch from `serialize`. Raises ValueError, or QueryTooLargeError without the extra."""
+        with _require_extra():
+            from datasketches import hll_sketch
+        with _reject_damage():
+            sketch = hll_sketch.deserialize(data)
+        return cls(sketch, 1 << sketch.lg_config_k - 3)
+
+    def serialize(self) -> bytes:
+        return self._sketch.serialize_compact()
+
+    def merge(self, other: Self) -> None:
+        from datasketches import HLL_8, hll_union
+
+        union = hll_union(_register_bits(self._detail))
+        union.update(self._sketch)
+        union.update(other._sketch)
+        self._sketch = union.get_result(HLL_8)
+
     @property
     def size(self) -> int:
         # A register takes one byte, so the sketch is as large as this many values.
@@ -84,6 +121,15 @@ class DistinctSketch:
 def _register_bits(detail: int) -> int:
     """Return log2 of the register count that uses as much memory as `detail` 8-byte values."""
     return detail.bit_length() + 2
+
+
+@contextmanager
+def _reject_damage() -> Generator[None]:
+    """Turn the errors with which DataSketches rejects serialized bytes into ValueError."""
+    try:
+        yield
+    except (IndexError, RuntimeError) as error:
+        raise ValueError(f"a sketch is invalid: {error}") from error
 
 
 @contextmanager

@@ -31,7 +31,9 @@ class Sketch(Protocol):
         ...
 
     def add(self, values: NDArray[np.generic], /) -> None: ...
+    def merge(self, other: Self, /) -> None: ...
     def coarsen(self, detail: int, /) -> Self: ...
+    def serialize(self) -> bytes: ...
 
 
 S = TypeVar("S", bound=Sketch)
@@ -67,12 +69,23 @@ class ValueBuffer(Generic[S]):
         self._sketched_size = 0
         self._detail = DETAIL_MAX
 
-    def add(self, numbers: Int64Array, values: NDArray[np.generic]) -> None:
+    def add(self, numbers: Int32Array, values: NDArray[np.generic]) -> None:
         """Add values, with the group number of each. Raises QueryTooLargeError."""
-        self._parts.append((numbers.astype(np.int32), values))
+        if len(values):
+            self._parts.append((numbers.astype(np.int32, copy=False), values))
         self._count += len(values)
         if self._count + self._sketched_size > self._capacity:
             self._shrink()
+
+    def merge(self, groups: Int64Array, other: BufferedValues[S]) -> None:
+        """Add the contents of another buffer, whose group `i` is `groups[i]` here. Raises QueryTooLargeError."""
+        for own_number, sketch in other.sketches.items():
+            number = int(groups[own_number])
+            if number not in self._sketches:
+                self._sketches[number] = self._new_sketch(self._detail)
+            self._sketches[number].merge(sketch)
+        self._sketched_size = sum(sketch.size for sketch in self._sketches.values())
+        self.add(np.repeat(groups[other.groups].astype(np.int32), other.counts), other.values)
 
     def drain(self) -> BufferedValues[S]:
         """Return all buffered values and sketches, and empty the buffer."""
@@ -109,7 +122,7 @@ class ValueBuffer(Generic[S]):
         """Move the values that `is_large` marks into their groups' sketches, and return the rest."""
         moved_numbers, moved = numbers[is_large], values[is_large]
         starts = _starts(moved_numbers)
-        for number, part in zip(moved_numbers[starts].tolist(), np.split(moved, starts[1:]), strict=True):
+        for number, part in zip(moved_numbers[starts].tolist(), np.split(moved, starts)[1:], strict=True):
             if number not in self._sketches:
                 self._sketches[number] = self._new_sketch(self._detail)
             self._sketches[number].add(part)
@@ -117,7 +130,7 @@ class ValueBuffer(Generic[S]):
 
     def _sort(self) -> tuple[Int32Array, NDArray[np.generic]]:
         """Return the buffered group numbers and values, sorted by group and then by value."""
-        if not self._parts:
+        if not self._count:
             return np.zeros(0, np.int32), np.zeros(0)
         numbers, values = (np.concatenate(columns) for columns in zip(*self._parts, strict=True))
         if (numbers == numbers[0]).all():

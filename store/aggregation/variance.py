@@ -1,87 +1,69 @@
-"""Numerically stable variance and standard deviation by group.
+"""Numerically stable variance by group.
 
-Each group uses one of its values as a pivot, which is subtracted from all of them. The differences are small, and exact
-for longs, which avoids cancellation for similar prices or nanosecond timestamps. Partial results are combined as in
-Chan, Golub and LeVeque, "Updating formulae and a pairwise algorithm for computing sample variances", 1979.
+A state is a row of four words: the count, a pivot, the mean relative to the pivot, and the sum of squared deviations
+from the mean. The pivot is one of the group's values. The differences from it are small, and exact for longs, which
+avoids cancellation for similar prices or nanosecond timestamps. States are combined as in Chan, Golub and LeVeque,
+"Updating formulae and a pairwise algorithm for computing sample variances", 1979.
 """
 
 import math
+from collections.abc import Sequence
 from typing import Final
 
 import numpy as np
 from numpy.typing import NDArray
 
 from ..model.blocks import Int64Array
+from ..model.segment_sums import LOW_BITS, LOW_MASK, Rows
 from ..model.summaries import AttributeSummary
-from .growable_columns import grow_column
-
-Rows = NDArray[np.intp]
 
 # A sum of squares has a relative error of about 1e-14. If at least this fraction remains after subtracting the mean's
 # share, the remainder has a relative error of about 1e-9.
 REMAINDER_MIN: Final = 1e-5
-LOW_BITS: Final = 32
-LOW_MASK: Final = (1 << LOW_BITS) - 1
+COUNT, PIVOT, MEAN, SQUARES = range(4)
+
+Doubles = NDArray[np.float64]
 
 
-class VarianceState:
-    """The variance state of one attribute for each group."""
+def reduce_variances(values: NDArray[np.generic], starts: Rows) -> Int64Array:
+    """Return the state of each segment of int64 or float64 values."""
+    counts, words = np.diff(starts, append=len(values)), values.view(np.int64)
+    # Values that overflow a double give an infinite or undefined variance.
+    with np.errstate(over="ignore", invalid="ignore"):
+        remainder = _subtract(words, np.repeat(words[starts], counts), is_double=values.dtype == np.float64)
+        means = np.add.reduceat(remainder, starts) / counts
+        remainder -= np.repeat(means, counts)
+        return _pack(counts, words[starts], means, np.add.reduceat(remainder * remainder, starts))
 
-    def __init__(self, dtype: np.dtype[np.generic]) -> None:
-        self._pivots: NDArray[np.generic] = np.zeros(16, dtype)
-        self._counts = np.zeros(16, np.int64)
-        # The mean relative to the pivot, and the sum of squared deviations from the mean.
-        self._means, self._squares = np.zeros(16, np.float64), np.zeros(16, np.float64)
 
-    def reserve(self, count: int) -> None:
-        if count > len(self._counts):
-            self._pivots, self._counts = grow_column(self._pivots, count), grow_column(self._counts, count)
-            self._means, self._squares = grow_column(self._means, count), grow_column(self._squares, count)
+def merge_variances(left: Int64Array, right: Int64Array, *, is_double: bool) -> Int64Array:
+    before, added = left[:, COUNT], right[:, COUNT]
+    first, second = left.view(np.float64), right.view(np.float64)
+    with np.errstate(over="ignore", invalid="ignore"):
+        between = _subtract(right[:, PIVOT], left[:, PIVOT], is_double=is_double) + (second[:, MEAN] - first[:, MEAN])
+        share = added / (before + added)
+        squares = first[:, SQUARES] + second[:, SQUARES] + between * between * (before * share)
+        merged = _pack(before + added, left[:, PIVOT], first[:, MEAN] + between * share, squares)
+    return np.where((before == 0)[:, None], right, np.where((added == 0)[:, None], left, merged))
 
-    def fold(self, groups: Int64Array, values: NDArray[np.generic], starts: Rows) -> None:
-        """Add values that are ordered by group, where those of `groups[i]` begin at `starts[i]`."""
-        counts = np.diff(starts, append=len(values))
-        is_new = self._counts[groups] == 0
-        self._pivots[groups[is_new]] = values[starts[is_new]]
-        # Values that overflow a double give an infinite or undefined variance.
-        with np.errstate(over="ignore", invalid="ignore"):
-            remainder = _differences(values, np.repeat(self._pivots[groups], counts))
-            means = np.add.reduceat(remainder, starts) / counts
-            remainder -= np.repeat(means, counts)
-            self._join(groups, counts, means, np.add.reduceat(remainder * remainder, starts))
 
-    def fold_summary(self, number: int, summary: AttributeSummary) -> None:
-        """Add a precomputed summary to a group. `try_squared_deviations` must succeed for it."""
-        squares = try_squared_deviations(summary)
-        assert squares is not None, "the sums are too imprecise for a variance"
-        if summary.min is None:
-            return
-        if self._counts[number] == 0:
-            self._pivots[number] = summary.min
-        beyond = summary.sum - summary.count * self._pivots[number].item()
-        mean = (beyond + summary.sum_error) / summary.count
-        self._join(np.array([number]), np.array([summary.count]), np.array([mean]), np.array([squares]))
+def finish_variances(states: Int64Array) -> Doubles:
+    """Return the sample variances. They are meaningless for fewer than two values."""
+    return states.view(np.float64)[:, SQUARES] / np.maximum(1, states[:, COUNT] - 1)
 
-    def get_variance(self, number: int) -> float | None:
-        """Return a group's sample variance, or None for fewer than two values, as in SQL."""
-        count = int(self._counts[number])
-        return float(self._squares[number]) / (count - 1) if count > 1 else None
 
-    def get_stddev(self, number: int) -> float | None:
-        """Return a group's sample standard deviation, or None for fewer than two values."""
-        variance = self.get_variance(number)
-        return None if variance is None else math.sqrt(variance)
-
-    def _join(
-        self, groups: Int64Array, counts: Int64Array, means: NDArray[np.float64], squares: NDArray[np.float64]
-    ) -> None:
-        before = self._counts[groups]
-        total = before + counts
-        between = means - self._means[groups]
-        share = counts / total
-        self._counts[groups] = total
-        self._means[groups] += between * share
-        self._squares[groups] += squares + between * between * (before * share)
+def convert_summaries(summaries: Sequence[AttributeSummary], *, is_double: bool) -> Int64Array:
+    """Convert precomputed summaries to states. `try_squared_deviations` must succeed for each."""
+    pivots = [one.min if isinstance(one.min, int | float) else 0 for one in summaries]
+    means = [
+        (one.sum - one.count * pivot + one.sum_error) / max(1, one.count)
+        for one, pivot in zip(summaries, pivots, strict=True)
+    ]
+    squares = [try_squared_deviations(one) for one in summaries]
+    assert None not in squares, "the sums are too imprecise for a variance"
+    words = np.array(pivots, np.float64 if is_double else np.int64).view(np.int64)
+    counts = np.array([one.count for one in summaries], np.int64)
+    return _pack(counts, words, np.array(means, np.float64), np.array(squares, np.float64))
 
 
 def try_squared_deviations(summary: AttributeSummary) -> float | None:
@@ -93,10 +75,13 @@ def try_squared_deviations(summary: AttributeSummary) -> float | None:
     return remainder if remainder >= REMAINDER_MIN * squares and math.isfinite(remainder) else None
 
 
-def _differences(values: NDArray[np.generic], pivots: NDArray[np.generic]) -> NDArray[np.float64]:
+def _pack(counts: Int64Array, pivots: Int64Array, means: Doubles, squares: Doubles) -> Int64Array:
+    return np.column_stack([counts, pivots, means.view(np.int64), squares.view(np.int64)])
+
+
+def _subtract(words: Int64Array, pivots: Int64Array, *, is_double: bool) -> Doubles:
     """Subtract pivots from values. A difference of int64 values may need 65 bits, and is rounded only once."""
-    if values.dtype == np.float64:
-        return values.astype(np.float64, copy=False) - pivots.astype(np.float64, copy=False)
-    longs, other = values.astype(np.int64, copy=False), pivots.astype(np.int64, copy=False)
-    high = ((longs >> LOW_BITS) - (other >> LOW_BITS)).astype(np.float64)
-    return high * float(1 << LOW_BITS) + ((longs & LOW_MASK) - (other & LOW_MASK))
+    if is_double:
+        return words.view(np.float64) - pivots.view(np.float64)
+    high = ((words >> LOW_BITS) - (pivots >> LOW_BITS)).astype(np.float64)
+    return high * float(1 << LOW_BITS) + ((words & LOW_MASK) - (pivots & LOW_MASK))

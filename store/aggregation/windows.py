@@ -9,6 +9,7 @@ from typing import Protocol
 
 from ..errors import InvalidQueryError
 from ..model.blocks import Int64Array
+from ..model.events import TIMESTAMP_MS_MAX
 from ..model.queries import AggregateQuery
 from ..model.time_zones import DAY_MS
 from .calendar_windows import ClockWindows, DateWindows, ZoneClock
@@ -70,6 +71,8 @@ def make_windows(query: AggregateQuery) -> Windows | None:
     assert every_ms is not None
     if every_ms <= 0:
         raise InvalidQueryError(f"The window length must be positive, but is {every_ms} ms.")
+    if every_ms > TIMESTAMP_MS_MAX:
+        raise InvalidQueryError(f"The window length is {every_ms} ms, but the limit is {TIMESTAMP_MS_MAX} ms.")
     if query.zone is None:
         return FixedWindows(every_ms, query.origin_ms)
     if query.origin_ms:

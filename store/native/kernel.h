@@ -29,6 +29,8 @@ PyObject *kernel_newest_rows(PyObject *module, PyObject *args);
 PyObject *kernel_pages(PyObject *module, PyObject *args);
 PyObject *kernel_deltas(PyObject *module, PyObject *args);
 PyObject *kernel_sum_up(PyObject *module, PyObject *args);
+PyObject *kernel_fold_groups(PyObject *module, PyObject *args);
+PyObject *kernel_number_groups(PyObject *module, PyObject *args);
 void prepare_crc(void);
 #pragma GCC visibility pop
 

@@ -19,6 +19,8 @@
  * `newest_rows` finds the newest row of each key (store/model/newest_rows.py), and `expand_strings` turns dictionary
  * codes into Arrow strings (store/query/column_arrays.py).
  *
+ * `fold_groups` and `number_groups` compute grouped window aggregates (store/aggregation/fold.py, group_index.py).
+ *
  * These functions only report that input is invalid. The Python twin then reads the same bytes and raises the specific
  * error. `store/kernel.py` chooses between the two, and uses only Python if the extension was not built.
  *
@@ -50,6 +52,8 @@ static PyMethodDef FUNCTIONS[] = {
     {"pages", kernel_pages, METH_VARARGS, NULL},
     {"deltas", kernel_deltas, METH_VARARGS, NULL},
     {"sum_up", kernel_sum_up, METH_VARARGS, NULL},
+    {"fold_groups", kernel_fold_groups, METH_VARARGS, NULL},
+    {"number_groups", kernel_number_groups, METH_VARARGS, NULL},
     {0},
 };
 

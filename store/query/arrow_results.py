@@ -18,11 +18,11 @@ A record batch has at most BATCH_EVENTS rows and about BATCH_BYTES bytes, estima
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from decimal import Decimal
 from typing import TYPE_CHECKING, Final
 
 import numpy as np
 
+from ..aggregation.result_columns import AggregateColumn
 from ..limits.nonblocking import before_import
 from ..model.blocks import BLOCK_EVENTS, Column
 from ..model.queries import AggregateQuery, EventsQuery
@@ -30,7 +30,7 @@ from ..model.schema import AttributeType
 from ..runs.format import record_schema, str_to_key
 from ..runs.predicate_pushdown import LATE
 from ..runs.schema_evolution import StoredRun
-from .aggregate_executor import AggregateColumn, aggregate
+from .aggregate_executor import AggregateRows, aggregate
 from .column_arrays import to_arrow_array
 from .event_executor import (
     CURSOR_FORMAT,
@@ -196,11 +196,16 @@ def aggregate_table(scan_plan: ScanPlan, query: AggregateQuery) -> pa.Table:
 
     if (latest := try_aggregate_latest(scan_plan, query)) is not None:
         return pa.table([to_arrow_array(column) for column in latest.values()], names=list(latest))
-    rows = aggregate(scan_plan, query)
+    return to_aggregate_table(aggregate(scan_plan, query))
+
+
+def to_aggregate_table(rows: AggregateRows) -> pa.Table:
+    import pyarrow as pa
+
     arrays = [_aggregate_array(column) for column in rows.columns]
     names = [column.name for column in rows.columns]
     if rows.is_unsettled is not None:
-        arrays.append(pa.array([True if mark else None for mark in rows.is_unsettled], pa.bool_()))
+        arrays.append(to_arrow_array(Column(rows.is_unsettled, ~rows.is_unsettled)))
         names.append(UNSETTLED)
     return pa.table(arrays, names=names)
 
@@ -219,14 +224,23 @@ def _result_type(kind: AttributeType) -> pa.DataType:
             return pa.bool_()
 
 
-def _aggregate_array(column: AggregateColumn) -> pa.Array:
+def _aggregate_array(result: AggregateColumn) -> pa.Array:
     import pyarrow as pa
 
-    values = column.values
-    if column.name == KEY:
-        return pa.array([str_to_key(value) if isinstance(value, str) else None for value in values], pa.binary())
-    try:
-        return pa.array(values, _result_type(column.kind))
-    except OverflowError:  # a sum of longs that exceeds 64 bits
-        exact = [None if value is None else Decimal(int(value)) for value in values]
-        return pa.array(exact, pa.decimal128(38, 0))
+    values, is_null, strings = result.column.values, result.column.is_null, result.column.dictionary
+    if result.name == KEY and strings is not None:
+        # A key is arbitrary bytes, which a string array cannot hold.
+        keys = [str_to_key(word) for word in strings]
+        nulls: list[bool] = [False] * len(values) if is_null is None else is_null.tolist()
+        return pa.array(
+            [None if null else keys[code] for code, null in zip(values.tolist(), nulls, strict=True)], pa.binary()
+        )
+    if result.kind is AttributeType.BOOLEAN:
+        values = values.astype(np.bool_)
+    elif values.ndim == 2:
+        words = np.ascontiguousarray(values, np.int64)
+        if (words[:, 1] != words[:, 0] >> 63).any():
+            validity = None if is_null is None else pa.py_buffer(np.packbits(~is_null, bitorder="little"))
+            return pa.Array.from_buffers(pa.decimal128(38, 0), len(words), [validity, pa.py_buffer(words)])
+        values = words[:, 0]
+    return to_arrow_array(Column(values, is_null, strings))

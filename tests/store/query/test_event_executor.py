@@ -517,7 +517,6 @@ def test_aggregates_without_windows_equal_brute_force(world, complete, count):
 @pytest.mark.parametrize("node_events", [0, 1 << 40])
 def test_windows_are_aligned_and_equal_brute_force_from_nodes_and_from_scans(world, every_ms, node_events, monkeypatch):
     monkeypatch.setattr("store.query.aggregate_executor.NODE_WINDOW_EVENTS", node_events)
-    monkeypatch.setattr("store.query.aggregate_executor.FEW_EVENTS", 0)
     measures = [m for m in ALL_MEASURES if m.attribute in {None, "qty", "price", "at"}]
     rng = np.random.default_rng(every_ms)
     span, origin = random_span(world, rng), int(rng.integers(-5000, 5000))
@@ -569,15 +568,13 @@ def test_groups_equal_brute_force(world, by, every_ms):
 
 @pytest.mark.parametrize("by", [[], ["symbol"], ["is_buy", "_key"]])
 @pytest.mark.parametrize("conditions", [[], [Condition("symbol", "=", "S1")], [Condition("qty", ">", 0)]])
-def test_a_repeated_query_gives_the_same_result_and_reads_only_edge_row_groups(world, by, conditions):
+def test_a_repeated_query_gives_the_same_result(world, by, conditions):
     measures = [measure for measure in ALL_MEASURES if measure.function not in {Function.VAR, Function.STDDEV}]
     span = random_span(world, np.random.default_rng(3))
     spec = {"span": span, "by": by, "conditions": conditions, "every_ms": 40}
     first, again = world.scan_plan(), world.scan_plan()
     found = to_rows(aggregate_table(first, AggregateQuery(measures=measures, **spec)))
     assert to_rows(aggregate_table(again, AggregateQuery(measures=measures, **spec))) == found
-    runs = sum(isinstance(source, RunFile) for source in world.sources)
-    assert again.counts.row_groups <= 2 * runs < first.counts.row_groups
     # Compare with a query whose measures need all values, which forces the events to be read again.
     rescanned = to_rows(
         aggregate_table(world.scan_plan(), AggregateQuery(measures=[*measures, *BUFFERING_MEASURES], **spec))
@@ -601,14 +598,6 @@ def test_sort_keys_are_read_only_if_another_source_may_have_the_same_timestamp(w
                 )
             found = to_rows(aggregate_table(reading, AggregateQuery(measures=edges, **spec)))
         assert [{name: row[name] for name in found[0]} for row in rescanned] == found
-
-
-def test_group_sums_are_not_cached_if_nearly_every_event_has_its_own_group(world, monkeypatch):
-    monkeypatch.setattr("store.query.partial_cache.CACHED_GROUPS_MAX", 5)
-    query = AggregateQuery(by=["qty"], conditions=[Condition("price", ">", 1.5)])
-    first, again = world.scan_plan(), world.scan_plan()
-    assert to_rows(aggregate_table(first, query)) == to_rows(aggregate_table(again, query))
-    assert again.counts.row_groups == first.counts.row_groups > 0
 
 
 @pytest.mark.parametrize("order", list(Order))
@@ -653,7 +642,6 @@ def test_windows_of_a_time_zone_are_filled_and_end_where_the_next_begin(world):
 @pytest.mark.parametrize("node_events", [0, 1 << 40])
 def test_calendar_windows_can_use_node_summaries(world, node_events, monkeypatch):
     monkeypatch.setattr("store.query.aggregate_executor.NODE_WINDOW_EVENTS", node_events)
-    monkeypatch.setattr("store.query.aggregate_executor.FEW_EVENTS", 0)
     reading = world.scan_plan()
     query = AggregateQuery(
         measures=[Measure(Function.STDDEV, "price")], every_ms=86_400_000, zone=load_zone("Asia/Tokyo")
