@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from store.encoding.xxh64 import xxh64
 from store.model.events import ALL_TIME
-from store.model.queries import Condition, EventsQuery
+from store.model.queries import AnyOf, Condition, EventsQuery
 from store.model.schema import Schema
 from store.query.arrow_results import events_table
 from store.query.planner import ScanPlan
@@ -91,6 +91,22 @@ def test_every_stored_value_is_found(tmp_path_factory, texts, numbers, doubles, 
             conditions = Conditions([Condition(name, "=", value)], ODD)
             assert run.candidate_groups(ALL_TIME, conditions) == matching_row_groups(run, conditions) == {0}
     run.close()
+
+
+def test_lists_and_disjunctions_keep_the_row_groups_of_their_parts(events, runs) -> None:
+    prices = [one.price for one in events if one.price is not None][::1400]
+    parts = [Condition("price", "=", price) for price in prices]
+    never = [Condition("symbol", ">", "T"), Condition("qty", "!=", None)]
+
+    def kept(*filters) -> set[int]:
+        return set(runs[0].candidate_groups(ALL_TIME, Conditions(filters, SCHEMA)))
+
+    expected = set().union(*map(kept, parts))
+    assert len(prices) <= len(expected) < runs[0].group_count // 2
+    assert kept(Condition("price", "in", tuple(prices))) == expected
+    assert kept(AnyOf([never, *([part, Condition("_ts", "!=", None)] for part in parts)])) == expected
+    assert kept(AnyOf([[parts[0]], [Condition("_late", "=", True)]])) == kept()
+    assert kept(Condition("price", "not in", tuple(prices))) == kept()
 
 
 def test_a_rare_value_is_read_from_few_row_groups(events: list[Trade], runs: tuple[RunFile, RunFile]) -> None:

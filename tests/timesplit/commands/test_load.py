@@ -354,12 +354,11 @@ def test_local_applies_to_files_and_to_times_in_conditions(node, timesplit, tmp_
         time.tzset()
         try:
             timesplit("load", "gate", path, "--time", "time", "--text", "label", "--create", "--local")
-            where = (
-                "--local",
-                "--json",
-                "--where",
-                "_ts='2026-01-05 10:30' and due = 2026-01-05T11:30 and label='2026-01-05'",
+            conditions = (
+                "_ts='2026-01-05 10:30' and (due = 2026-01-05T11:30) and label='2026-01-05' and label in ('2026-01-05')"
+                " and due IN ('2026-01-06', '2026-01-05 11:30') and _ts not in (2026-01-05T09:30,5)"
             )
+            where = ("--local", "--json", "--where", conditions)
             found = [
                 timesplit(*command, *where).out for command in (("events", "gate"), ("latest", "gate", "--by", "label"))
             ]

@@ -80,6 +80,28 @@ def test_inserted_records_are_found_by_time_and_summed(database: timesplit.Datab
     assert some.num_rows == 3
 
 
+def test_filters_with_or_and_in_apply_to_sealed_late_and_live_events(database: timesplit.Database) -> None:
+    def insert(quantities: range, start_ms: int) -> None:
+        rows = [({"symbol": "ABC"[i % 3], "qty": i}, f"k{i}", start_ms + i) for i in quantities]
+        database.insert("either", [timesplit.Record(value, key=key, timestamp=ms) for value, key, ms in rows])
+
+    database.create_topic("either", partitions=2, schema=SCHEMA, indexes=["symbol", "_key"])
+    insert(range(10), T0)
+    database.seal("either", watermark=T0 + 100)
+    insert(range(10, 12), T0)
+    insert(range(12, 20), T0 + 100)
+    for where, expected in {
+        "symbol in ('A', 'Z') and (qty < 4 or qty > 14)": [0, 3, 15, 18],
+        "symbol not in ('A', 'B') and qty != 5 or _key in ('k1', 'k19')": [1, 2, 8, 11, 14, 17, 19],
+        "_late=true or qty in (2, 13)": [2, 10, 11, 13],
+        "(_late=false and qty=10) or (price in (null, 1) and qty=7)": [7],
+    }.items():
+        assert database.events("either", where=where)["qty"].to_pylist() == expected
+        assert database.aggregate("either", "sum(qty)", where=where)["sum(qty)"].to_pylist() == [sum(expected)]
+        latest = database.latest("either", by="symbol", where=where)["qty"].to_pylist()
+        assert set(latest) == set({qty % 3: qty for qty in expected}.values())
+
+
 def test_the_latest_event_of_each_symbol_and_days_of_a_time_zone(database: timesplit.Database) -> None:
     database.create_topic("newest", schema=SCHEMA)
     database.insert("newest", trades(30))
