@@ -1,3 +1,10 @@
+// Builds filter conditions for the API's `where` parameter.
+
+import { quoteName } from "./api.js";
+
+/** Format a record's value as a literal in a condition. */
+export const literal = (value) => (typeof value === "string" ? `'${value.replaceAll("'", "''")}'` : String(value));
+
 /** Empty all quoted texts and names, so that their contents are not taken for syntax. */
 const withoutQuoted = (text) => text.replace(/'(?:[^']|'')*'|"(?:[^"]|"")+"/g, (quoted) => quoted[0].repeat(2));
 
