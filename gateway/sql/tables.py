@@ -8,7 +8,6 @@ Columns have the same types as in the files: `_ts` and timestamp attributes are 
 # pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from functools import cached_property
 from typing import TYPE_CHECKING, Final
 
 from store.errors import DamagedRunError
@@ -147,7 +146,7 @@ class StreamedSources:
         self._scan = scan
         self._span = span
 
-    @cached_property
+    @property
     def schema(self) -> "pa.Schema":
         return self._make_schema(self._names)
 

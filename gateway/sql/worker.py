@@ -319,7 +319,8 @@ class PulledTable:
         """Return an array of nulls that shares its memory with the earlier ones of its type."""
         nulls = self._nulls.get(kind)
         if nulls is None or len(nulls) < count:
-            nulls = self._nulls[kind] = pa.nulls(count, kind)
+            # The type stubs have no overload for an arbitrary type.
+            nulls = self._nulls[kind] = pa.nulls(count, cast("Any", kind))
         return nulls.slice(0, count)
 
 
