@@ -209,8 +209,10 @@ async def _read_ahead(rows: Rows, read: list["pa.RecordBatch"]) -> tuple[int, bo
     bytes_max = PAGE_BYTES_MAX if is_page else SMALL_BYTES_MAX if rows.is_usually_small else 0
     size_bytes = 0
     async for batch in rows.batches:
+        # The size of the whole buffers is an upper bound that is much cheaper to compute than the exact size.
+        is_tiny = not read and batch.get_total_buffer_size() <= TINY_BYTES_MAX
+        size_bytes += batch.get_total_buffer_size() if is_tiny else batch.nbytes
         read.append(batch)
-        size_bytes += batch.nbytes
         if size_bytes > bytes_max or (not is_page and batch.num_rows >= FULL_BATCH_ROWS):
             return size_bytes, False
     return size_bytes, True
