@@ -22,7 +22,7 @@ from .parser import CHARACTERS_MAX
 from .pushdown.filters import iter_comparisons
 from .pushdown.plans import SelectPlan
 from .statement import Path
-from .syntax_tree import get_node, get_text, walk
+from .syntax_tree import Json, get_node, get_text, walk
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -92,7 +92,10 @@ class PlanCache:
         parts = _LITERAL.split(text)
         locations = _locate_variables(parts, parsed_text, plan.select)
         size_bytes = 8 * len(text) + NODE_BYTES
-        self._variables.put(tuple(parts[::2]), frozenset(locations), size_bytes + 64 * len(parts))
+        shape = tuple(parts[::2])
+        if self._variables.get(shape) not in {None, frozenset(locations)}:
+            self._variables.remove_if(lambda other: other == shape)
+        self._variables.put(shape, frozenset(locations), size_bytes + 64 * len(parts))
         select = plan.select
         operands = [[*one.operands] for one in iter_comparisons(select.scope.predicates)]
         size_bytes += NODE_BYTES * (len(select.scope.columns) + sum(1 for _ in walk([select.node, operands])))
@@ -122,9 +125,11 @@ def _locate_variables(parts: Sequence[str], parsed_text: str, select: SelectPlan
     if not parsed_text.isascii() or _LITERAL.split(parsed_text)[::2] != parts[::2]:
         return {}
     operands = [[*one.operands] for one in iter_comparisons(select.scope.predicates)]
+    nodes = [*walk([operands, select.limit, select.offset])]
+    _locate_typed_literals(nodes, {one.end(): one.start() for one in tokens if parsed_text[one.start() - 1] == " "})
     constants = {
         node.get("query_location"): (get_text(literal, "kind"), get_text(literal, "text"))
-        for node in walk([operands, select.limit, select.offset])
+        for node in nodes
         if (literal := get_node(node, "literal"))
     }
     return {
@@ -132,3 +137,14 @@ def _locate_variables(parts: Sequence[str], parsed_text: str, select: SelectPlan
         for number, (token, text) in enumerate(zip(tokens, parts[1::2], strict=True))
         if constants.get(token.start()) == (_get_kind(text), _read_literal(text))
     }
+
+
+def _locate_typed_literals(nodes: Sequence[Json], starts: Mapping[int, int]) -> None:
+    """Add the position that the parser omits for the text in a literal such as `DATE '2026-01-01'`.
+
+    The text is the token that ends where the cast does. `starts` has the start of each token by its end.
+    """
+    for node in nodes:
+        start, length, child = node.get("query_location"), node.get("query_location_length"), get_node(node, "child")
+        if "literal" in child and isinstance(start, int) and isinstance(length, int) and start + length in starts:
+            child.setdefault("query_location", starts[start + length])

@@ -2,8 +2,8 @@
 
 import re
 from collections.abc import Sequence
-from dataclasses import replace
-from typing import Final, NamedTuple
+from datetime import tzinfo
+from typing import Final, NamedTuple, TypedDict
 
 from store.errors import InvalidQueryError, InvalidTimeError
 from store.model.events import TimeRange
@@ -45,6 +45,15 @@ class BoundSelect(NamedTuple):
     offset: int
 
 
+class _Windows(TypedDict, total=False):
+    """The fields of an aggregate query that define its windows."""
+
+    every_ms: int
+    every_months: int
+    origin_ms: int
+    zone: tzinfo | None
+
+
 def bind_plan(plan: SelectPlan, constants: Constants) -> BoundSelect:
     """Build the store's query for a plan. Raises: NotPushableError."""
     span, conditions = _bind_filter(plan.scope.predicates, constants)
@@ -53,9 +62,8 @@ def bind_plan(plan: SelectPlan, constants: Constants) -> BoundSelect:
     operation = plan.operation
     if isinstance(operation, Aggregation):
         measures, by = [*operation.measures] or [Measure(Function.COUNT)], [one.stored for one in operation.by]
-        query = AggregateQuery(span=span, measures=measures, by=by, conditions=conditions)
-        if operation.window is not None:
-            query = _bind_window(query, operation.window, constants)
+        windows = _Windows() if operation.window is None else _bind_window(operation.window, constants)
+        query = AggregateQuery(span=span, measures=measures, by=by, conditions=conditions, **windows)
     else:
         query = EventsQuery(
             span=span,
@@ -137,7 +145,7 @@ def _evaluate_times_us(comparison: Comparison, constants: Constants) -> list[int
     return times
 
 
-def _bind_window(query: AggregateQuery, window: TimeWindow, constants: Constants) -> AggregateQuery:
+def _bind_window(window: TimeWindow, constants: Constants) -> _Windows:
     width = window.width
     if not isinstance(width, WindowWidth):
         width = constants.evaluate_width(width, has_zone=bool(window.zone))
@@ -148,10 +156,10 @@ def _bind_window(query: AggregateQuery, window: TimeWindow, constants: Constants
     origin = window.origin
     origin_us = origin * 1_000 if isinstance(origin, int) else constants.evaluate_timestamp_us(origin)
     if width.months and ORIGIN_OFFSET_MONTHS % width.months == 0 and isinstance(origin, int):
-        return replace(query, every_months=width.months, zone=zone)
+        return _Windows(every_months=width.months, zone=zone)
     if width.ms is not None and width.ms > 0 and origin_us % 1_000 == 0 and abs(origin_us) < TIME_US_MAX:
         if zone is None:
-            return replace(query, every_ms=width.ms, origin_ms=origin_us // 1_000 % width.ms)
+            return _Windows(every_ms=width.ms, origin_ms=origin_us // 1_000 % width.ms)
         if width.ms in {DAY_MS, WEEK_MS}:
-            return replace(query, every_ms=width.ms, zone=zone)
+            return _Windows(every_ms=width.ms, zone=zone)
     raise NotPushableError("the store aligns windows of this width differently")

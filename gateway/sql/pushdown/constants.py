@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from decimal import Decimal
 from typing import Final
 
-from ..constant_times import StatementInputs, fold_days, fold_interval_us, fold_months, fold_timestamp_us, get_cast_type
+from ..constant_times import StatementInputs, fold_timestamp_us, get_cast_type
 from ..syntax_tree import Json, get_node, get_text
 from .plans import NotPushableError, WindowWidth
 
@@ -48,15 +48,8 @@ class Constants:
         return self._compute(TIMESTAMP_SQL, expression) if us is None else us
 
     def evaluate_width(self, expression: Json, *, has_zone: bool) -> WindowWidth:
-        """Evaluate the width of a window.
-
-        In a time zone the store has only calendar windows, whereas DuckDB treats 24 hours as a fixed length.
-        """
-        if (months := fold_months(expression)) is not None:
-            return WindowWidth(months=months)
-        us = fold_days(expression) if has_zone else fold_interval_us(expression)
-        if us is None:
-            us = self._compute(DAYS_WIDTH_SQL if has_zone else WIDTH_SQL, expression)
+        """Evaluate a window width in DuckDB. In a time zone, it must consist of days."""
+        us = self._compute(DAYS_WIDTH_SQL if has_zone else WIDTH_SQL, expression)
         if us % 1_000:
             raise NotPushableError("the window is not a whole number of milliseconds")
         return WindowWidth(us // 1_000)

@@ -15,7 +15,6 @@ from store.limits.nonblocking import before_import, before_long_work
 from store.model.events import TimeRange
 from store.model.queries import AggregateQuery, EventsQuery, Function, Measure
 from store.model.schema import AttributeType
-from store.query.aggregate_executor import column_names
 from store.query.arrow_results import EventsStream, aggregate_table
 from store.query.edge_windows import aggregate_edge_windows
 from store.query.planner import ScanPlan, data_span, intersect
@@ -28,9 +27,19 @@ from .windows import has_same_windows
 
 if TYPE_CHECKING:
     import pyarrow as pa
+    import pyarrow.compute as pc
 
 SORTED_BYTES_MAX: Final = 64 << 20
 """The maximum size of the events that the node sorts. DuckDB sorts more, within its own memory limit."""
+_MILLISECONDS: Final = "milliseconds"
+_TIME_COLUMN: Final = TopicColumn(TIME, TIME, AttributeType.TIMESTAMP)
+
+
+class _ResultColumn(NamedTuple):
+    """DuckDB's type for a column of the store's result, and whether the store gives it in milliseconds."""
+
+    type: pa.DataType
+    counts_milliseconds: bool = False
 
 
 class StoreRows(NamedTuple):
@@ -78,13 +87,21 @@ def finish_rows(bound: BoundSelect, rows: StoreRows, schema: pa.Schema) -> Itera
 
 def list_output_types(operation: Aggregation | Selection, fields: Sequence[Field]) -> list[pa.DataType]:
     """Return DuckDB's types of some fields of an operation's result."""
-    columns = {one.stored: one for one in (operation.by if isinstance(operation, Aggregation) else operation.columns)}
-    columns.setdefault(TIME, TopicColumn(TIME, TIME, AttributeType.TIMESTAMP))
-    measures = operation.measures if isinstance(operation, Aggregation) else {}
+    return [column.type for column in _list_columns(operation, fields)]
+
+
+def _list_columns(operation: Aggregation | Selection, fields: Sequence[Field]) -> list[_ResultColumn]:
+    is_aggregation = isinstance(operation, Aggregation)
+    columns = {one.stored: one for one in (_TIME_COLUMN, *(operation.by if is_aggregation else operation.columns))}
+    measures = operation.measures if is_aggregation else {}
     return [
-        get_column_type(columns[field]) if isinstance(field, str) else _get_measure_type(field, measures[field])
+        _describe_column(columns[field]) if isinstance(field, str) else _describe_measure(field, measures[field])
         for field in fields
     ]
+
+
+def _describe_column(column: TopicColumn) -> _ResultColumn:
+    return _ResultColumn(get_column_type(column), column.kind is AttributeType.TIMESTAMP)
 
 
 def get_column_type(column: TopicColumn) -> pa.DataType:
@@ -96,6 +113,8 @@ def _list_types() -> Mapping[object, pa.DataType]:
     import pyarrow as pa
 
     return {
+        _MILLISECONDS: pa.timestamp("ms", "UTC"),
+        Function.SUM: pa.decimal128(38, 0),
         "_partition": pa.int32(),
         "_key": pa.binary(),
         "_value": pa.binary(),
@@ -111,54 +130,53 @@ def _list_types() -> Mapping[object, pa.DataType]:
     }
 
 
-def _get_measure_type(measure: Measure, column: TopicColumn | None) -> pa.DataType:
-    import pyarrow as pa
-
+def _describe_measure(measure: Measure, column: TopicColumn | None) -> _ResultColumn:
     if column is None or measure.function is Function.COUNT:
-        return pa.int64()
+        return _ResultColumn(_list_types()[AttributeType.LONG])
     if measure.function is Function.SUM and column.kind is AttributeType.LONG:
-        return pa.decimal128(38, 0)
-    return (
-        pa.float64() if measure.function in {Function.MEAN, Function.STDDEV, Function.VAR} else get_column_type(column)
-    )
+        return _ResultColumn(_list_types()[Function.SUM])
+    if measure.function in {Function.MEAN, Function.STDDEV, Function.VAR}:
+        return _ResultColumn(_list_types()[AttributeType.DOUBLE])
+    return _describe_column(column)
 
 
 def _aggregate(bound: BoundSelect, aggregation: Aggregation, query: AggregateQuery, scan: ScanPlan) -> StoreRows:
-    names: dict[Field, str] = {one.stored: one.stored for one in aggregation.by}
-    columns: dict[Field, TopicColumn | None] = {one.stored: one for one in aggregation.by}
     if aggregation.window is None:
         table = aggregate_table(scan, query)
     else:
         inside = intersect(query.span, data_span(scan.sources_in(query.span)))
         _check_windows(query, inside, truncates=aggregation.window.truncates)
         table = _aggregate_windows(bound, query, scan)
-        names[TIME], columns[TIME] = "window_start", TopicColumn(TIME, TIME, AttributeType.TIMESTAMP)
-    if aggregation.measures:
-        names.update(zip(query.measures, column_names(query)[-len(query.measures) :], strict=True))
-        columns.update(aggregation.measures.items())
+    # The table has the start and the end of the window, the groups and the measures.
+    columns = [one.chunk(0) if one.num_chunks == 1 else one.combine_chunks() for one in table.columns]
+    window: list[Field] = [] if aggregation.window is None else [TIME]
+    fields = [*window, *query.by, *aggregation.measures]
+    arrays = dict(zip(fields, [*columns[: len(window)], *columns[2 * len(window) :]], strict=False))
     for name in aggregation.non_null:
-        if table.column(names[Measure(Function.COUNT)]) != table.column(names[Measure(Function.COUNT, name)]):
+        if arrays[Measure(Function.COUNT)] != arrays[Measure(Function.COUNT, name)]:
             raise NotPushableError(f"{name} has nulls, which first() and last() do not skip")
-    fields = [*names]
-    types = list_output_types(aggregation, fields)
-    arrays: list[pa.Array[Any]] = []
-    for field, kind in zip(fields, types, strict=True):
-        chunks = table.column(names[field])
-        array = chunks.chunk(0) if chunks.num_chunks == 1 else chunks.combine_chunks()
-        column = columns[field]
-        if column is not None and column.kind is AttributeType.TIMESTAMP and kind == get_column_type(column):
-            array = _scale_milliseconds(array, kind)
-        arrays.append(array if array.type == kind else array.cast(kind))
     # The store sorts nulls first, and keys as text.
-    by = takewhile(lambda name: name != "_key" and not table.column(name).null_count, query.by)
-    return StoreRows(fields, types, iter([arrays]), [*by] if aggregation.window is None else [TIME, *by])
+    by = takewhile(lambda name: name != "_key" and not arrays[name].null_count, query.by)
+    layout = _list_columns(aggregation, fields)
+    converted = [_convert(array, column) for array, column in zip(arrays.values(), layout, strict=True)]
+    return StoreRows(fields, [one.type for one in layout], iter([converted]), [*window, *by])
 
 
-def _scale_milliseconds(array: pa.Array[Any], kind: pa.DataType) -> pa.Array[Any]:
-    """Convert milliseconds to timestamps. Raises: ArrowInvalid for those that are infinite in SQL."""
-    import pyarrow as pa
+def _convert(array: pa.Array[Any], column: _ResultColumn) -> pa.Array[Any]:
+    """Convert a column of the store to DuckDB's type. Raises: ArrowInvalid for a timestamp that is infinite in SQL."""
+    import pyarrow.compute as pc
 
-    return array.view(pa.timestamp("ms", "UTC")).cast(kind)
+    if column.counts_milliseconds:
+        array = array.view(_list_types()[_MILLISECONDS])
+    return array if array.type == column.type else pc.call_function("cast", [array], _get_cast_options(column.type))
+
+
+@cache
+def _get_cast_options(kind: pa.DataType) -> pc.CastOptions:
+    """Return the options of a checked cast. Building them takes longer than casting a small array."""
+    import pyarrow.compute as pc
+
+    return pc.CastOptions.safe(kind)
 
 
 def _check_windows(query: AggregateQuery, inside: TimeRange, *, truncates: bool) -> None:
@@ -182,18 +200,20 @@ def _aggregate_windows(bound: BoundSelect, query: AggregateQuery, scan: ScanPlan
 
 
 def _select(selection: Selection, query: EventsQuery, scan: ScanPlan) -> StoreRows:
+    import pyarrow as pa
+
     fields = [*(query.columns or ())]
-    types = list_output_types(selection, fields)
-    in_milliseconds = {TIME, *(one.stored for one in selection.columns if one.kind is AttributeType.TIMESTAMP)}
+    layout = _list_columns(selection, fields)
 
     def convert(batch: pa.RecordBatch) -> list[pa.Array[Any]]:
-        return [
-            to_timestamps(array) if name in in_milliseconds else array if array.type == kind else array.cast(kind)
-            for name, array, kind in zip(fields, batch.columns, types, strict=True)
-        ]
+        pairs = [*zip(batch.columns, layout, strict=True)]
+        try:
+            return [_convert(array, column) for array, column in pairs]
+        except pa.ArrowInvalid:
+            return [to_timestamps(array) if one.counts_milliseconds else _convert(array, one) for array, one in pairs]
 
     batches = map(convert, EventsStream(scan, query) if query.limit_count != 0 else ())
-    return StoreRows(fields, types, chain([*islice(batches, 1)], batches))
+    return StoreRows(fields, [one.type for one in layout], chain([*islice(batches, 1)], batches))
 
 
 def _sort(rows: StoreRows, order: Sequence[SortKey], row_count: int | None) -> Iterator[Sequence[pa.Array[Any]]]:

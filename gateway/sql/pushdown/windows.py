@@ -8,7 +8,7 @@ from typing import Final
 from store.model.events import TimeRange
 from store.model.time_zones import DAY_MS, find_transitions, try_year
 
-from ..constant_times import get_arguments, get_cast_type
+from ..constant_times import fold_days, fold_interval_us, fold_months, get_arguments, get_cast_type
 from ..syntax_tree import Json, get_node
 from ..time_pruning import cover_ranges
 from .expressions import (
@@ -123,11 +123,22 @@ def _read_time_bucket(arguments: Sequence[Json]) -> TimeWindow | None:
     width, _, *others = arguments
     if len(others) > 1 or not all(map(is_constant, (width, *others))):
         return None
-    if not others:
-        return TimeWindow(width, MONDAY_MS)
-    if zone := get_string(others[0]):
-        return TimeWindow(width, MONDAY_MS, zone)
-    return TimeWindow(width, others[0]) if get_cast_type(others[0]) else None
+    zone = (get_string(others[0]) or "") if others else ""
+    window = TimeWindow(_fold_width(width, has_zone=bool(zone)) or width, MONDAY_MS, zone)
+    if zone or not others:
+        return window
+    return window._replace(origin=others[0]) if get_cast_type(others[0]) else None
+
+
+def _fold_width(interval: Json, *, has_zone: bool) -> WindowWidth | None:
+    """Evaluate a literal window width, or return None if only DuckDB can.
+
+    In a time zone the store has only calendar windows, whereas DuckDB treats 24 hours as a fixed length.
+    """
+    if (months := fold_months(interval)) is not None:
+        return WindowWidth(months=months)
+    us = fold_days(interval) if has_zone else fold_interval_us(interval)
+    return None if us is None or us % 1_000 else WindowWidth(us // 1_000)
 
 
 def _find_epoch_window(expression: Json, scope: Scope) -> TimeWindow | None:

@@ -234,6 +234,14 @@ async def test_a_topic_that_name_resolution_lets_through_is_still_forbidden(tmp_
                 await setup.service.plan(text, (), BOB)
 
 
+async def test_a_cached_plan_grants_no_access(tmp_path):
+    async with run_setup(tmp_path) as setup:
+        text = "SELECT max(n) AS n FROM payroll"
+        assert len(await run_query(setup.service, text, requester=CAROL)) == 1
+        with pytest.raises(TopicForbiddenError):
+            await run_query(setup.service, text, requester=BOB)
+
+
 async def test_a_result_ends_when_access_is_revoked_while_it_is_read(tmp_path):
     async with run_setup(tmp_path) as setup:
         loop, access = asyncio.get_running_loop(), setup.api.access
