@@ -83,6 +83,23 @@ def fill_masks(
 # Return the positions in [start, end) of the strings that are in `wanted`.
 def find_members(wanted: frozenset[str], strings: list[str], start: int, end: int, /) -> list[int]: ...
 
+# Mix each row's signed integer, which has `width` bytes (2, 4 or 8), into its state.
+def mix(states: NDArray[np.uint64], numbers: NDArray[np.generic], width: int, /) -> None: ...
+
+# Write the results of `TickTable.classify` to `ticks` and `is_late`. `cuts` has `width` offsets for each watermark. The
+# first watermark and its cuts are those of the tick before the table.
+def classify(
+    watermarks: Int64Array,
+    cuts: Int64Array,
+    width: int,
+    timestamps: Int64Array,
+    partitions: NDArray[np.int32],
+    offsets: Int64Array,
+    ticks: Int64Array,
+    is_late: NDArray[np.bool_],
+    /,
+) -> None: ...
+
 # Concatenate the byte ranges data[start:end], skipping nulls (start -1).
 def join(data: Buffer, starts: Int64Array, ends: Int64Array, /) -> bytes: ...
 

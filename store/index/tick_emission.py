@@ -24,6 +24,7 @@ import msgspec
 import numpy as np
 from numpy.typing import NDArray
 
+from .. import kernel
 from ..errors import DamagedIndexError
 from ..model.events import TIMESTAMP_MS_MIN, TimeRange
 from ..model.ticks import LatePolicy, Tick, no_tick
@@ -54,11 +55,12 @@ class TickTable:
     def __init__(self, before: Tick, ticks: Sequence[Tick], partition_count: int) -> None:
         self.before = before
         self.ticks = ticks
-        self._watermarks = np.array([tick.watermark_ms for tick in ticks], np.int64)
+        # Row 0 of both arrays is the tick before.
+        self._watermarks = np.array([tick.watermark_ms for tick in (before, *ticks)], np.int64)
         # A partition that was created after a tick has cut 0 in it.
-        self._cuts = np.zeros((len(ticks), partition_count), np.int64)
-        for row, tick in enumerate(ticks):
-            self._cuts[row, : len(tick.cut)] = tick.cut
+        self._cuts = np.zeros((1 + len(ticks), partition_count), np.int64)
+        for row, tick in enumerate((before, *ticks)):
+            self._cuts[row, : len(tick.cut)] = tick.cut[:partition_count]
 
     def classify(
         self, timestamps: Int64Array, partitions: Int32Array, offsets: Int64Array
@@ -68,13 +70,22 @@ class TickTable:
         The index is -1 if an earlier tick emitted the event, and len(ticks) if no tick has yet. The late flag is
         meaningful only for the indexes in between.
         """
-        by_time = np.searchsorted(self._watermarks, timestamps, "left").astype(np.int64)
+        if kernel.compiled is not None:
+            emitted, is_late = np.empty(len(timestamps), np.int64), np.empty(len(timestamps), np.bool_)
+            events = (
+                np.ascontiguousarray(timestamps, np.int64),
+                np.ascontiguousarray(partitions, np.int32),
+                np.ascontiguousarray(offsets, np.int64),
+            )
+            kernel.compiled.classify(self._watermarks, self._cuts, self._cuts.shape[1], *events, emitted, is_late)
+            return emitted, is_late
+        by_time = np.searchsorted(self._watermarks[1:], timestamps, "left").astype(np.int64)
         by_offset = np.zeros(len(timestamps), np.int64)
         was_cut = np.zeros(len(timestamps), np.bool_)
         for code in np.unique(partitions):
             partition = int(code)
             rows = partitions == partition
-            by_offset[rows] = np.searchsorted(self._cuts[:, partition], offsets[rows], "right")
+            by_offset[rows] = np.searchsorted(self._cuts[1:, partition], offsets[rows], "right")
             was_cut[rows] = offsets[rows] < self.before.cut_offset(partition)
         emitted = np.maximum(by_time, by_offset)
         was_below = timestamps <= self.before.watermark_ms

@@ -29,10 +29,11 @@ from contextlib import ExitStack
 from functools import partial
 from itertools import accumulate
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 
 import msgspec
 import numpy as np
+from numpy.typing import NDArray
 
 from ..decoding.attributes import DECODER_VERSION
 from ..decoding.schema_cache import SchemaCache, SchemaId, sort_schema_ids
@@ -42,6 +43,7 @@ from ..index.tick_emission import Ledger, TickTable
 from ..index.view_ranks import NOT_SHOWN, RankCounter
 from ..limits.open_files import CachedFile
 from ..model.blocks import Block, Int64Array
+from ..model.byte_spans import Spans
 from ..model.schema import Schema
 from ..records.aborted_transactions import AbortedRanges
 from ..records.batches import BatchHeader, Buffer, RecordPositions, check_crc, locate_records, split_batches
@@ -259,10 +261,10 @@ class _Sealer:
         if not len(rows):
             return
         cells = ticks[rows] * self._partition_count + keys.partitions[rows]
-        for kind, chosen in enumerate((~is_late[rows], is_late[rows])):
-            counted = np.bincount(cells[chosen], minlength=self._counts[kind].size)
-            self._counts[kind] += counted.reshape(self._counts[kind].shape)
-        order = rows[np.lexsort((keys.offsets[rows], keys.partitions[rows], keys.timestamps[rows]))]
+        cells += is_late[rows] * self._counts[0].size
+        self._counts += np.bincount(cells, minlength=self._counts.size).reshape(self._counts.shape)
+        # The keys are in (partition, offset) order, which a stable sort keeps for equal timestamps.
+        order = rows[np.argsort(keys.timestamps[rows], kind="stable")]
         batch = pending.batch(keys, order)
         digests = row_digests(batch)
         for kind, chosen in enumerate((~is_late[order], is_late[order])):
@@ -274,6 +276,8 @@ class _Sealer:
 
     def _count_carried(self, keys: Block, ticks: Int64Array) -> None:
         carried = np.flatnonzero(ticks == len(self._ticks))
+        if not len(carried):
+            return
         for partition, cut in enumerate(self._ticks[-1].cut):
             offsets = keys.offsets[carried][keys.partitions[carried] == partition]
             offsets = offsets[offsets < cut]
@@ -330,9 +334,11 @@ class _PendingBatches:
         self.event_count += len(found.offsets)
 
     def keys(self) -> Block:
+        """Number the rows in (partition, offset) order, and return their keys."""
+        self._batches.sort(key=lambda one: (one[0], one[1].base_offset))
         return Block(
             np.concatenate([found.timestamps for _, _, found in self._batches]),
-            self._repeat_per_record([partition for partition, _, _ in self._batches]).astype(np.int32),
+            np.repeat(np.array([partition for partition, _, _ in self._batches], np.int32), self._count_records()),
             np.concatenate([found.offsets for _, _, found in self._batches]),
         )
 
@@ -341,44 +347,34 @@ class _PendingBatches:
         import pyarrow as pa
 
         schema = record_schema(is_late=False)
-        batch_headers = [header for _, header, _ in self._batches]
-        bases = self._repeat_per_record([header.base_sequence for header in batch_headers])
-        deltas = keys.offsets - self._repeat_per_record([header.base_offset for header in batch_headers])
-        sequences = np.where(bases < 0, -1, (bases + deltas) & SEQUENCE_MASK)
-        stored_keys, values = self._payloads(order)
+        sources = np.repeat(np.arange(len(self._batches)), self._count_records()).take(order)
+
+        def spread(field: str, dtype: type[np.signedinteger[Any]]) -> NDArray[np.signedinteger[Any]]:
+            """Return a field of each row's batch header."""
+            return np.array([getattr(header, field) for _, header, _ in self._batches], dtype).take(sources)
+
+        offsets, bases = keys.offsets.take(order), spread("base_sequence", np.int64)
+        sequences = np.where(bases < 0, -1, (bases + offsets - spread("base_offset", np.int64)) & SEQUENCE_MASK)
+        found = [one for _, _, one in self._batches]
+        payload = b"".join([one.payload for one in found])
+        shifts = np.array([0, *accumulate(len(one.payload) for one in found[:-1])], np.int64).take(sources)
         columns = [
-            pa.array(keys.timestamps[order]).cast(schema.field("_ts").type),
-            pa.array(keys.partitions[order]),
-            pa.array(keys.offsets[order]),
-            stored_keys,
-            values,
-            self._headers(cast("pa.ListType", schema.field("_headers").type)).take(pa.array(order, pa.int64())),
-            pa.array(self._repeat_per_record([header.producer_id for header in batch_headers])[order]),
-            pa.array(
-                self._repeat_per_record([header.producer_epoch for header in batch_headers])[order].astype(np.int16)
-            ),
-            pa.array(sequences[order].astype(np.int32)),
-            pa.array(
-                self._repeat_per_record([header.leader_epoch for header in batch_headers])[order].astype(np.int32)
-            ),
-            pa.array(self._repeat_per_record([header.attributes for header in batch_headers])[order].astype(np.int16)),
+            pa.array(keys.timestamps.take(order)).view(schema.field("_ts").type),
+            pa.array(keys.partitions.take(order)),
+            pa.array(offsets),
+            _gather_bytes(payload, [one.key_spans() for one in found], order, shifts),
+            _gather_bytes(payload, [one.value_spans() for one in found], order, shifts),
+            self._headers(cast("pa.ListType", schema.field("_headers").type), order),
+            pa.array(spread("producer_id", np.int64)),
+            pa.array(spread("producer_epoch", np.int16)),
+            pa.array(sequences.astype(np.int32)),
+            pa.array(spread("leader_epoch", np.int32)),
+            pa.array(spread("attributes", np.int16)),
         ]
         return pa.RecordBatch.from_arrays(columns, schema=schema)
 
-    def _payloads(self, order: Rows) -> tuple[pa.Array, pa.Array]:
-        """Return the keys and values of the rows in `order` as Arrow arrays."""
-        found = [one for _, _, one in self._batches]
-        payload = b"".join([one.payload for one in found])
-        bases = self._repeat_per_record([0, *accumulate(len(one.payload) for one in found[:-1])])
-        columns = [(one.key_starts, one.key_ends, one.value_starts, one.value_ends) for one in found]
-        key_starts, key_ends, value_starts, value_ends = map(np.concatenate, zip(*columns, strict=True))
-        return (
-            _extract_ranges(payload, bases, key_starts, key_ends, order),
-            _extract_ranges(payload, bases, value_starts, value_ends, order),
-        )
-
-    def _headers(self, kind: pa.ListType) -> pa.Array:
-        """Build the headers column for all rows. Python objects are created only for the few rows with headers."""
+    def _headers(self, kind: pa.ListType, order: Rows) -> pa.Array:
+        """Build the headers column of the rows in `order`. Only rows with headers need Python objects."""
         import pyarrow as pa
 
         counts = np.zeros(self.event_count + 1, np.int32)
@@ -391,37 +387,33 @@ class _PendingBatches:
                 headers.extend({"key": key, "value": value} for key, value in of_row)
                 counts[first + row] = len(of_row)
             first += len(found.offsets)
-        offsets = pa.array(counts.cumsum(), pa.int32())
-        return pa.ListArray.from_arrays(offsets, pa.array(headers, kind.value_type), type=kind)
+        entries = pa.array(headers, kind.value_type)
+        if not headers:
+            return pa.ListArray.from_arrays(pa.array(counts[: len(order) + 1]), entries, type=kind)
+        lists = pa.ListArray.from_arrays(pa.array(counts.cumsum(), pa.int32()), entries, type=kind)
+        return lists.take(pa.array(order, pa.int64()))
 
-    def _repeat_per_record(self, numbers: Sequence[int]) -> Int64Array:
-        return np.repeat(np.array(numbers, np.int64), [len(found.offsets) for _, _, found in self._batches])
+    def _count_records(self) -> list[int]:
+        return [len(found.offsets) for _, _, found in self._batches]
 
 
-def _extract_ranges(
-    payload: bytes,
-    bases: Int64Array,
-    starts: Int64Array,
-    ends: Int64Array,
-    order: Rows,
-) -> pa.Array:
-    """Copy the ranges [base + start, base + end) of `payload` to an Arrow array in `order`. Start -1 is null.
+def _gather_bytes(payload: bytes, parts: Sequence[Spans], order: Rows, shifts: Int64Array) -> pa.Array:
+    """Copy the rows of `parts` to an Arrow array in `order`.
 
-    The ranges are increasing, so the interleaved starts and ends are valid offsets for a binary array over the payload.
-    Its even elements are the ranges, which `take` copies once.
+    `payload` is the concatenated data of the parts, and `shifts` has the position in it of each ordered row's part.
     """
     import pyarrow as pa
 
     assert len(payload) < 1 << 31, f"{len(payload)} bytes of records exceed the 2^31 limit of a binary array"
-    is_null = starts < 0
-    offsets = np.zeros(2 * len(starts), np.int32)
-    np.add(starts, bases, out=offsets[0::2], where=~is_null, casting="same_kind")
-    np.add(ends, bases, out=offsets[1::2], where=~is_null, casting="same_kind")
-    # A null becomes an empty range at the end of the previous one.
-    np.maximum.accumulate(offsets, out=offsets)
-    buffers = [None, pa.py_buffer(offsets.data), pa.py_buffer(payload)]
-    spans = pa.Array.from_buffers(pa.binary(), len(offsets) - 1, buffers)
-    return spans.take(pa.array(2 * order, pa.int64(), mask=is_null[order]))
+    starts = np.concatenate([part.starts for part in parts]).take(order)
+    ends = np.concatenate([part.ends for part in parts]).take(order)
+    offsets = np.zeros(len(order) + 1, np.int32)
+    np.cumsum(ends - starts, out=offsets[1:])
+    is_present = starts >= 0
+    # A null has start and end -1, and so stays empty wherever it is moved.
+    data = Spans(payload, starts + shifts, ends + shifts).to_bytes()
+    validity = pa.py_buffer(np.packbits(is_present, bitorder="little").data)
+    return pa.Array.from_buffers(pa.binary(), len(order), [validity, pa.py_buffer(offsets.data), pa.py_buffer(data)])
 
 
 class _Coverage:

@@ -73,13 +73,22 @@ static inline bool read_child(Cursor *from, int first, const Walk *walk, int at,
     return read_container(from, first, walk, at, depth);
 }
 
+/* Compare a few bytes, for which a call of `memcmp` costs more than the comparison. */
+static inline bool is_same(const void *left, const void *right, Py_ssize_t size) {
+    const uint8_t *a = left, *b = right;
+    if (size > 16) return memcmp(a, b, (size_t)size) == 0;
+    if (size >= 8) return memcmp(a, b, 8) == 0 && memcmp(a + size - 8, b + size - 8, 8) == 0;
+    if (size >= 4) return memcmp(a, b, 4) == 0 && memcmp(a + size - 4, b + size - 4, 4) == 0;
+    return size == 0 || (a[0] == b[0] && a[size / 2] == b[size / 2] && a[size - 1] == b[size - 1]);
+}
+
 /* Return the node of the named member, or UNWANTED. Member order rarely varies, so `expected` is tried first. */
 static inline int find_member(const Node *nodes, const Node *parent, int expected, Cursor name) {
     Py_ssize_t size = name.end - name.at;
     if (!(parent->name_sizes >> (size & 63) & 1)) return UNWANTED;
     for (int left = parent->elements - parent->members, i = expected; left; left--, i++) {
         if (i == parent->elements) i = parent->members;
-        if (nodes[i].name_bytes == size && memcmp(nodes[i].name, name.at, (size_t)size) == 0) return i;
+        if (nodes[i].name_bytes == size && is_same(nodes[i].name, name.at, size)) return i;
     }
     return UNWANTED;
 }
@@ -137,7 +146,7 @@ static bool read_document(Cursor from, const Plan *plan, const Walk *walk) {
 
 /* -------------------------------------------------------------------------------------------- converting values -- */
 
-enum { KNOWN_WORDS = 256, KNOWN_BYTES_MAX = 32 };
+enum { KNOWN_WORDS_MIN = 64, KNOWN_WORDS_MAX = 8192, KNOWN_BYTES_MAX = 32 };
 
 /* A string already seen in this call, cached so that its code is found without creating a Python string. */
 typedef struct {
@@ -150,6 +159,7 @@ typedef struct {
 typedef struct {
     PyObject *codes, *nulls, *mistyped;
     Word *known;
+    uint32_t known_mask; /* the number of words, a power of two, less one */
 } Column;
 
 typedef enum { FAILED = -1, IS_SET, IS_MISSING, IS_MISTYPED } Outcome; /* failed: a Python exception is set */
@@ -161,8 +171,8 @@ static Outcome find_code(const Column *column, Cursor word, bool is_stable, int6
     if (is_stable && size <= KNOWN_BYTES_MAX) {
         uint32_t hash = 2166136261u; /* FNV-1a */
         for (Py_ssize_t i = 0; i < size; i++) hash = (hash ^ word.at[i]) * 16777619u;
-        known = &column->known[(hash ^ hash >> 16) % KNOWN_WORDS];
-        if (known->at && known->size == size && memcmp(known->at, word.at, (size_t)size) == 0) {
+        known = &column->known[(hash ^ hash >> 16) & column->known_mask];
+        if (known->at && known->size == size && is_same(known->at, word.at, size)) {
             *code = known->code;
             return IS_SET;
         }
@@ -320,9 +330,12 @@ static bool prepare_columns(Extraction *to, PyObject *codes) {
     const Plan *plan = to->plan;
     if (!(to->walk.values = allocate(plan->node_count, sizeof(Value)))) return false;
     if (!(to->columns = allocate(plan->field_count, sizeof(Column)))) return false;
+    uint32_t words = KNOWN_WORDS_MIN;
+    while (words < KNOWN_WORDS_MAX && words < to->rows) words *= 2;
     for (int i = 0; i < plan->field_count; i++) {
+        to->columns[i].known_mask = words - 1;
         if (!(to->columns[i].codes = PyTuple_GetItem(codes, i))) return false;
-        if (plan->fields[i].type == 's' && !(to->columns[i].known = allocate(KNOWN_WORDS, sizeof(Word)))) return false;
+        if (plan->fields[i].type == 's' && !(to->columns[i].known = allocate(words, sizeof(Word)))) return false;
         if (plan->fields[i].type == 'j') to->json_bytes = JSON_BYTES_MAX + JSON_SPARE_BYTES;
     }
     return true;

@@ -5,6 +5,8 @@
  *     retime     replace the timestamps of encoded records                      store/records/retiming.py
  *     extract    decode fields of JSON values, following `plan_fields`          store/decoding/json_fields.py
  *     row_crcs   compute the CRC-32 of each row's key and value                 store/runs/format.py
+ *     mix        mix a column of integers into each row's digest                store/runs/format.py
+ *     classify   find the tick that emits each event                            store/index/tick_emission.py
  *     join       concatenate byte ranges of a buffer                            store/model/byte_spans.py
  *     split      copy byte ranges of a buffer into a list                       store/model/byte_spans.py
  *     pages      locate the pages of a column in a Parquet file                 store/runs/parquet_pages.py
@@ -41,6 +43,8 @@ static PyMethodDef FUNCTIONS[] = {
     {"row_crcs", kernel_row_crcs, METH_VARARGS, NULL},
     {"fill_masks", kernel_fill_masks, METH_VARARGS, NULL},
     {"find_members", kernel_find_members, METH_VARARGS, NULL},
+    {"mix", kernel_mix, METH_VARARGS, NULL},
+    {"classify", kernel_classify, METH_VARARGS, NULL},
     {"join", kernel_join, METH_VARARGS, NULL},
     {"split", kernel_split, METH_VARARGS, NULL},
     {"format_rows", kernel_format_rows, METH_VARARGS, NULL},

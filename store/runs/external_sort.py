@@ -71,14 +71,15 @@ class SortedChunk:
         if self._piece is None or self._piece[0] != start:
             import pyarrow as pa
 
-            reader = self._reader.get(lambda: pa.ipc.open_file(pa.OSFile(str(self._path), "r")))
+            options = pa.ipc.IpcReadOptions(use_threads=False)
+            reader = self._reader.get(lambda: pa.ipc.open_file(pa.OSFile(str(self._path), "r"), options=options))
             self._piece = (start, reader.get_batch(start // self._piece_rows))
         return self._piece[1]
 
     def _write(self, batch: pa.RecordBatch, path: Path) -> None:
         import pyarrow as pa
 
-        options = pa.ipc.IpcWriteOptions(compression="lz4")
+        options = pa.ipc.IpcWriteOptions(compression="lz4", use_threads=False)
         with pa.OSFile(str(path), "wb") as file, pa.ipc.new_file(file, batch.schema, options=options) as writer:
             for start in range(0, batch.num_rows, self._piece_rows):
                 writer.write_batch(batch.slice(start, self._piece_rows))
@@ -101,16 +102,14 @@ def _gather_rows(chunks: Sequence[SortedChunk], ids: Int64Array) -> pa.RecordBat
 
     numbers, rows = ids >> ROW_BITS, ids & ((1 << ROW_BITS) - 1)
     # Each chunk is sorted and consumed forwards, so its rows in a block are one contiguous range.
-    found: Int64Array
-    found, firsts, counts = np.unique(numbers, return_index=True, return_counts=True)
-    parts = [
-        chunks[number].rows(int(rows[first]), int(rows[first]) + event_count)
-        for number, first, event_count in zip(found.tolist(), firsts.tolist(), counts.tolist(), strict=True)
-    ]
-    if len(parts) == 1:
-        return parts[0]
-    bases = counts.cumsum() - counts - rows[firsts]
-    at = rows + bases[found.searchsorted(numbers)]
+    counts = np.bincount(numbers)
+    found: list[int] = np.flatnonzero(counts).tolist()
+    if len(found) == 1:
+        return chunks[found[0]].rows(int(rows[0]), int(rows[0]) + len(rows))
+    firsts = np.full(len(counts), 1 << ROW_BITS, np.int64)
+    np.minimum.at(firsts, numbers, rows)
+    parts = [chunks[number].rows(int(firsts[number]), int(firsts[number] + counts[number])) for number in found]
+    at = rows + (counts.cumsum() - counts - firsts)[numbers]
     # Combine the parts first, because `take` is slow on chunked columns.
     combined = pa.Table.from_batches(parts).combine_chunks().to_batches()[0]
     return combined.take(pa.array(at, pa.int64()))

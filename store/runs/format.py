@@ -19,7 +19,7 @@ zstd-compressed ledger of the split's ticks.
 # pyright: reportUnknownMemberType=false, reportUnknownVariableType=false
 
 import base64
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Final, cast
 from zlib import crc32
 
@@ -240,14 +240,26 @@ def str_to_key(word: str) -> bytes:
 
 def to_int64(array: "pa.Array | pa.ChunkedArray") -> Int64Array:
     """Convert an integer or timestamp Arrow column without nulls to an int64 numpy array."""
+    return _to_integers(array).astype(np.int64, copy=False)
+
+
+def _to_integers(array: "pa.Array | pa.ChunkedArray") -> NDArray[np.generic]:
+    """Expose an integer or timestamp Arrow column as read-only signed integers, of its own width if possible."""
     import pyarrow as pa
 
-    return _numbers(_contiguous(array).cast(pa.int64()), 0).astype(np.int64, copy=False)
+    contiguous = _contiguous(array)
+    kind = contiguous.type
+    is_plain = pa.types.is_signed_integer(kind) or pa.types.is_timestamp(kind)
+    if not is_plain or contiguous.null_count or not len(contiguous):
+        return _numbers(contiguous.cast(pa.int64()), 0)
+    width = kind.bit_width // 8
+    data = memoryview(cast("pa.Buffer", contiguous.buffers()[1])).toreadonly()
+    return np.frombuffer(data, f"i{width}", len(contiguous), contiguous.offset * width)
 
 
 def extract_keys(batch: "pa.RecordBatch | pa.Table") -> Block:
     """Extract the timestamps, partitions and offsets of Arrow rows as a block without attributes."""
-    partitions = to_int64(batch.column("_partition")).astype(np.int32)
+    partitions = _to_integers(batch.column("_partition")).astype(np.int32, copy=False)
     return Block(to_int64(batch.column("_ts")), partitions, to_int64(batch.column("_offset")))
 
 
@@ -280,10 +292,13 @@ def row_digests(batch: "pa.RecordBatch | pa.Table") -> NDArray[np.uint64]:
     key_offsets, key_data, has_no_key = _offsets_and_data(batch.column("_key"))
     value_offsets, value_data, has_no_value = _offsets_and_data(batch.column("_value"))
     crcs = row_crcs(key_offsets, key_data, value_offsets, value_data)
-    lengths = np.where(has_no_key, -1, np.diff(key_offsets)).astype(np.int64)
-    numbers: list[Int64Array] = [to_int64(batch.column(name)) for name in (*KEY_COLUMNS, *BATCH_COLUMNS)]
-    headers = _header_crcs(batch.column("_headers"))
-    return _mix(crcs.astype(np.uint64), [*numbers, lengths, has_no_value.astype(np.int64), headers])
+    lengths = np.diff(key_offsets)
+    lengths[has_no_key] = -1
+    numbers = [_to_integers(batch.column(name)) for name in (*KEY_COLUMNS, *BATCH_COLUMNS)]
+    digests = crcs.astype(np.uint64)
+    for column in (*numbers, lengths, has_no_value.astype(np.int16), _header_crcs(batch.column("_headers"))):
+        mix_numbers(digests, column)
+    return digests
 
 
 def row_crcs(
@@ -337,7 +352,7 @@ def _offsets_and_data(column: "pa.Array | pa.ChunkedArray") -> "tuple[Int32Array
     contiguous = _contiguous(column)
     if isinstance(contiguous, pa.DictionaryArray):
         contiguous = contiguous.dictionary_decode()
-    is_null = np.asarray(contiguous.is_null())
+    is_null = np.asarray(contiguous.is_null()) if contiguous.null_count else np.zeros(len(contiguous), np.bool_)
     # Arrow allows any bytes under a null.
     filled = contiguous.fill_null(b"") if contiguous.null_count else contiguous
     _, offsets, data = filled.buffers()
@@ -356,17 +371,17 @@ def _header_crcs(array: "pa.Array | pa.ChunkedArray") -> Int64Array:
     return crcs
 
 
-def _mix(start: NDArray[np.uint64], numbers: Iterable[Int64Array]) -> NDArray[np.uint64]:
-    """Mix each array of numbers into the per-row state with SplitMix64's finalizer."""
-    state = start.copy()
-    for number in numbers:
-        state ^= number.view(np.uint64)
-        state ^= state >> np.uint64(30)
-        state *= np.uint64(0xBF58476D1CE4E5B9)
-        state ^= state >> np.uint64(27)
-        state *= np.uint64(0x94D049BB133111EB)
-        state ^= state >> np.uint64(31)
-    return state
+def mix_numbers(states: NDArray[np.uint64], numbers: NDArray[np.generic]) -> None:
+    """Mix each row's signed integer of 16, 32 or 64 bits into its state, with SplitMix64's finalizer."""
+    if kernel.compiled is not None:
+        kernel.compiled.mix(states, numbers, numbers.itemsize)
+        return
+    states ^= numbers.astype(np.int64, copy=False).view(np.uint64)
+    states ^= states >> np.uint64(30)
+    states *= np.uint64(0xBF58476D1CE4E5B9)
+    states ^= states >> np.uint64(27)
+    states *= np.uint64(0x94D049BB133111EB)
+    states ^= states >> np.uint64(31)
 
 
 def _contiguous(array: "pa.Array | pa.ChunkedArray") -> "pa.Array":

@@ -131,10 +131,10 @@ class RunWriter:
 
     def append(self, batch: "pa.RecordBatch") -> None:
         """Append sorted events, which must all follow those appended before."""
-        for part in _split_by_size(batch):
+        for part, size_bytes in _split_by_size(batch):
             self._pending.append(part)
             self._pending_count += part.num_rows
-            self._pending_bytes += part.nbytes
+            self._pending_bytes += size_bytes
             while self._pending_count >= ROW_GROUP_EVENTS:
                 self._write(ROW_GROUP_EVENTS)
             if self._pending_bytes >= ROW_GROUP_BYTES_MAX:
@@ -275,18 +275,18 @@ def _key(block: Block, row: int) -> tuple[int, int, int]:
 
 def _group_intervals(keys: Block, group: int) -> Int64Array:
     found: list[Int64Array] = []
-    for partition in np.unique(keys.partitions).tolist():
-        spans = to_intervals(np.sort(keys.offsets[keys.partitions == partition]))
+    for partition in np.flatnonzero(np.bincount(keys.partitions)).tolist():
+        spans = to_intervals(np.sort(keys.offsets.take(np.flatnonzero(keys.partitions == partition))))
         prefix = np.tile(np.array([group, partition], np.int64), (len(spans), 1))
         found.append(np.concatenate([prefix, spans], axis=1))
     return np.concatenate(found)
 
 
-def _split_by_size(batch: "pa.RecordBatch") -> "Iterator[pa.RecordBatch]":
-    """Split a batch into parts of at most ROW_GROUP_BYTES_MAX, so that large rows cannot inflate a row group."""
+def _split_by_size(batch: "pa.RecordBatch") -> "Iterator[tuple[pa.RecordBatch, int]]":
+    """Yield parts of at most ROW_GROUP_BYTES_MAX with their sizes, so that large rows cannot inflate a row group."""
     size = batch.nbytes
     if size <= ROW_GROUP_BYTES_MAX or batch.num_rows == 1:
-        yield batch
+        yield batch, size
         return
     half = batch.num_rows // 2
     yield from _split_by_size(batch.slice(0, half))
