@@ -36,10 +36,11 @@ from store.records.erasures import Erasure
 from store.records.tables import Headers, RecordTable
 
 from ..shards.aborted_transactions import HiddenBatches
+from .index_pacing import DEFERRAL_S_MAX, IndexPacer
 from .views.emission import LiveEmission
 from .views.rank_ranges import RankRange
 
-CHUNK_BYTES = 256 * 1024
+CHUNK_BYTES = 1 << 20
 # Chunks within these limits are decoded on the event loop, in about 1 ms, and larger ones in a thread. The size of a
 # compressed batch is known only after decompression.
 INLINE_RECORDS_MAX = 500
@@ -127,6 +128,10 @@ class LivePartition:
         self.unread: deque[tuple[DecodeFailure, str | None]] = deque(maxlen=FAILURES_MAX)
         # The events that were indexed with null attributes, by the id of the missing schema.
         self.schema_gaps: dict[SchemaId, SchemaGap] = {}
+        # Called when a query begins to wait for records that are not indexed yet.
+        self.on_wait: Callable[[], None] = _do_nothing
+        # Whether its new records were deferred for as long as they may be.
+        self.is_overdue = False
         self._registered = registered
         self._sealed = sealed
         self._first_offset = start_offset
@@ -148,6 +153,10 @@ class LivePartition:
         It is 0 if the runs are ahead of this replica's log.
         """
         return max(0, self.log.stable_offset - self.indexed_offset)
+
+    @property
+    def is_awaited(self) -> bool:
+        return bool(self._waiters)
 
     @property
     def event_count(self) -> int:
@@ -333,6 +342,7 @@ class LivePartition:
             raise self._failure
         future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         heappush(self._waiters, (offset, next(self._waiter_numbers), future))
+        self.on_wait()
         await future
 
     def fail(self, error: Exception) -> None:
@@ -369,6 +379,11 @@ class LiveTopic:
         self._on_log_changed: Callable[[], None] = _do_nothing
         # The partitions that may have new records, so that an append does not cause a check of all partitions.
         self._due: set[int] = set()
+        self.pacer = IndexPacer()
+        self._on_wait: Callable[[], None] = _do_nothing
+        # The partitions whose new records wait for more, and the timer that makes them due again.
+        self._deferred: set[int] = set()
+        self._deferral_end: asyncio.TimerHandle | None = None
         self._emission = None if ledger is None else LiveEmission(ledger)
         self._watchers: list[Callable[[], None]] = []
         self._unwatchers: list[Callable[[], None]] = []
@@ -432,7 +447,9 @@ class LiveTopic:
         for on_change in tuple(self._watchers):
             on_change()
 
-    def watch_logs(self, on_change: Callable[[], None]) -> None:
+    def watch_logs(self, on_change: Callable[[], None], on_wait: Callable[[], None]) -> None:
+        """Call `on_change` when a partition is due, and `on_wait` when a query begins to wait for one."""
+        self._on_wait = on_wait
         self._on_log_changed = on_change
         self._watch(self.partitions)
 
@@ -440,6 +457,33 @@ class LiveTopic:
         """Mark a partition as possibly having new records to index."""
         self._due.add(number)
         self._on_log_changed()
+
+    @property
+    def is_needed_by_views(self) -> bool:
+        """Whether a view consumer is waiting, or a committed tick is not emitted yet."""
+        if self._emission is None:
+            return False
+        return bool(self._watchers) or self._find_tick(self._emission.ledger.last.number + 1) is not None
+
+    @property
+    def has_deferred(self) -> bool:
+        return bool(self._deferred)
+
+    def defer(self, number: int) -> None:
+        """Make a partition due again after at most DEFERRAL_S_MAX, even if its log does not change."""
+        self._deferred.add(number)
+        if self._deferral_end is None:
+            self._deferral_end = asyncio.get_running_loop().call_later(DEFERRAL_S_MAX, self.end_deferral)
+
+    def end_deferral(self) -> None:
+        """Have all deferred partitions indexed now."""
+        if self._deferral_end is not None:
+            self._deferral_end.cancel()
+            self._deferral_end = None
+        deferred, self._deferred = self._deferred, set()
+        for number in deferred:
+            self.partitions[number].is_overdue = True
+            self.mark_due(number)
 
     def take_due(self) -> list[LivePartition]:
         """Return the partitions that may have new records, in order, and unmark them until their logs change."""
@@ -454,6 +498,8 @@ class LiveTopic:
         self._watch(partitions)
 
     def close(self, error: Exception) -> None:
+        self._deferred.clear()
+        self.end_deferral()
         for unwatch in self._unwatchers:
             unwatch()
         for partition in self.partitions:
@@ -463,6 +509,7 @@ class LiveTopic:
 
     def _watch(self, partitions: Sequence[LivePartition]) -> None:
         for partition in partitions:
+            partition.on_wait = self._on_wait
             self._unwatchers.append(partition.log.watch(partial(self.mark_due, partition.partition)))
             self.mark_due(partition.partition)
 

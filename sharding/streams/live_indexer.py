@@ -1,7 +1,7 @@
 """The background task that builds, feeds and restarts the live indexes of a node (see `live_index`).
 
 Indexing happens off the produce path, in slices of at most `SLICE_MS` of event loop time. Large batches are decoded in
-a worker thread.
+a worker thread. While nobody waits for a busy topic, its records are gathered into larger chunks (`index_pacing`).
 """
 
 import asyncio
@@ -179,7 +179,7 @@ class LiveIndexer:
         """Start feeding a live index from its partitions' logs."""
         assert topic.topic_id not in self._live, f"Topic {topic.topic_id.hex()} already has a live index."
         self._live[topic.topic_id] = topic
-        topic.watch_logs(lambda: self._mark_dirty(topic))
+        topic.watch_logs(lambda: self._mark_dirty(topic), lambda: self._on_wait(topic))
 
     def remove(self, topic_id: bytes, error: Exception) -> None:
         if (topic := self._live.pop(topic_id, None)) is not None:
@@ -208,15 +208,31 @@ class LiveIndexer:
             self._dirty[topic] = None
             self._wake.set()
 
+    def _on_wait(self, topic: LiveTopic) -> None:
+        topic.pacer.record_query(self._monotonic())
+        topic.end_deferral()
+
+    def _may_defer(self, topic: LiveTopic, partition: LivePartition) -> bool:
+        is_urgent = partition.is_overdue or partition.is_awaited
+        return (
+            not is_urgent and topic.pacer.may_defer(partition.lag, self._monotonic()) and not topic.is_needed_by_views
+        )
+
     async def _feed(self, topic: LiveTopic) -> None:
         """Index one chunk from each partition that has new records, then emit the ticks that are fully indexed."""
         try:
             started = self._monotonic()
+            if topic.has_deferred and topic.is_needed_by_views:
+                topic.end_deferral()
             for partition in topic.take_due():
                 if partition.log.exists and partition.lag:
+                    if self._may_defer(topic, partition):
+                        topic.defer(partition.partition)
+                        continue
                     await self._index_chunk(topic, partition)
                     if partition.lag:
                         topic.mark_due(partition.partition)
+                partition.is_overdue = False
                 started = await self._yield_if_due(started)
             while topic.emit_next():
                 started = await self._yield_if_due(started)
@@ -245,6 +261,7 @@ class LiveIndexer:
         if events.lacking_schemas and await self._topics.schemas.wait_for_any(events.lacking_schemas):
             events = await anyio.to_thread.run_sync(partition.decode, chunk, limiter=self._limiter)
         topic.counts.add(len(events.offsets), events.faults)
+        topic.pacer.record_chunk(len(events.offsets), self._monotonic())
         partition.insert(events)
 
     async def _yield_if_due(self, started: float) -> float:

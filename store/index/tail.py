@@ -85,7 +85,8 @@ class Tail:
 
 def repeat_partition(partition: int, count: int) -> Int32Array:
     """Return a read-only array that repeats a partition number `count` times, without allocating it."""
-    return np.broadcast_to(np.int32(partition), count)
+    # This is several times faster than `np.broadcast_to`.
+    return np.ndarray((count,), np.int32, np.int32(partition).tobytes(), strides=(0,))
 
 
 def _extend(values: NDArray[Scalar], capacity: int) -> NDArray[Scalar]:

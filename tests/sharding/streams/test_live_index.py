@@ -14,6 +14,7 @@ import pytest
 from sharding.errors import UnknownTopicIdError
 from sharding.shards.commands.ticks import CommitTick as TickCommand
 from sharding.shards.partition_log import DecodedBatchCache, PartitionLog
+from sharding.streams import index_pacing, live_index
 from sharding.streams.live_index import LivePartition, LiveTopic
 from sharding.streams.live_indexer import LiveIndexer
 from sharding.streams.local_topics import to_tick
@@ -273,3 +274,49 @@ async def test_indexing_a_record_does_not_touch_other_partitions() -> None:
             await node.append(7, [2])
             await partitions[7].wait_indexed(1)
     assert touched == {partitions[7].log}
+
+
+@pytest.mark.parametrize("cause", ["query", "tick", "view consumer", "many records", "timer"])
+async def test_a_busy_topic_defers_few_records_until_they_are_needed(cause: str, monkeypatch) -> None:
+    monkeypatch.setattr(live_index, "DEFERRAL_S_MAX", 3_600)
+    node = StreamNode(MemoryDisk())
+    node.add_topic(schema='{"n": "long"}')
+    await node.open_splits()
+    topic = live_topic(node, no_tick(2))
+    monkeypatch.setattr(topic.pacer, "may_defer", lambda lag, _: lag < 5)
+    partition = topic.partitions[1]
+    async with indexing(topic):
+        await node.append(1, [1, 2])
+        await until(lambda: topic.has_deferred)
+        assert partition.lag == 2
+        if cause == "query":
+            await partition.wait_indexed(2)
+        elif cause == "tick":
+            assert await node.shard.submit(TickCommand(TOPIC, 1, 9, (0, 2), int(LatePolicy.SIDE)))
+            await until(lambda: topic.ledger.last.number == 1)
+        elif cause == "view consumer":
+            topic.watch_emitted(lambda: None)
+            await node.append(1, [3])
+        elif cause == "many records":
+            await node.append(1, [3, 4, 5])
+        else:
+            topic.end_deferral()
+            await until(lambda: partition.lag == 0)
+            monkeypatch.setattr(live_index, "DEFERRAL_S_MAX", 0.001)
+            await node.append(1, [3])
+        await until(lambda: partition.lag == 0 and partition.event_count == partition.log.stable_offset)
+
+
+def test_only_a_busy_topic_without_recent_queries_may_defer() -> None:
+    pacer = index_pacing.IndexPacer()
+    for second in range(5):
+        pacer.record_chunk(index_pacing.BUSY_EVENTS_PER_S - 1, second)
+        assert not pacer.may_defer(1, second)
+    pacer.record_chunk(1, 4.5)
+    assert pacer.may_defer(1, 5.5)
+    assert not pacer.may_defer(index_pacing.DEFERRED_EVENTS_MAX, 5.5)
+    assert not pacer.may_defer(1, 6)
+    pacer.record_query(10)
+    pacer.record_chunk(index_pacing.BUSY_EVENTS_PER_S, 11)
+    assert not pacer.may_defer(1, 11)
+    assert pacer.may_defer(1, 10 + index_pacing.QUIET_S)
