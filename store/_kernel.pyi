@@ -100,6 +100,9 @@ def classify(
     /,
 ) -> None: ...
 
+# Sum doubles by a tree of two-sums, and return the rounded sum and the sum of all rounding errors.
+def sum_tree(values: NDArray[np.float64], /) -> tuple[float, float]: ...
+
 # Concatenate the byte ranges data[start:end], skipping nulls (start -1).
 def join(data: Buffer, starts: Int64Array, ends: Int64Array, /) -> bytes: ...
 

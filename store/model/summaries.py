@@ -13,6 +13,7 @@ import msgspec
 import numpy as np
 from numpy.typing import NDArray
 
+from .. import kernel
 from ..errors import DamagedIndexError
 from .events import EventKey
 from .segment_sums import LOW_BITS, sum_segments
@@ -22,6 +23,8 @@ if TYPE_CHECKING:
 
 Value = int | float | str | bool
 
+# numpy may sum more than 8,192 values in pieces, in an order that the C extension does not follow.
+COMPILED_SUM_VALUES_MAX = 16_384
 EXACT_BOUND = 1 << 63
 _SINGLE_SEGMENT = np.zeros(1, np.intp)
 
@@ -159,6 +162,16 @@ def compensated_sum(values: NDArray[np.float64]) -> tuple[float, float]:
 
     It uses a tree of vectorized two-sums at about 2 ns per value; `math.fsum` is ten times slower.
     """
+    if kernel.compiled is not None and len(values) <= COMPILED_SUM_VALUES_MAX:
+        total, error = kernel.compiled.sum_tree(np.require(values, np.float64, "CA"))
+    else:
+        total, error = _sum_tree(values)
+    if not (math.isfinite(total) and math.isfinite(error)):
+        return total, 0.0
+    return two_sum(total, error)
+
+
+def _sum_tree(values: NDArray[np.float64]) -> tuple[float, float]:
     error = 0.0
     # A sum that overflows a double is infinite, which is the intended result and needs no warning.
     with np.errstate(over="ignore", invalid="ignore"):
@@ -169,10 +182,7 @@ def compensated_sum(values: NDArray[np.float64]) -> tuple[float, float]:
             part = total - left
             error += float(((left - (total - part)) + (right - part)).sum())
             values = np.append(total, values[-1]) if len(values) % 2 else total
-    total = float(values[0]) if len(values) else 0.0
-    if not (math.isfinite(total) and math.isfinite(error)):
-        return total, 0.0
-    return two_sum(total, error)
+    return float(values[0]) if len(values) else 0.0, error
 
 
 def two_sum(left: float, right: float) -> tuple[float, float]:

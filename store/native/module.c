@@ -7,6 +7,7 @@
  *     row_crcs   compute the CRC-32 of each row's key and value                 store/runs/format.py
  *     mix        mix a column of integers into each row's digest                store/runs/format.py
  *     classify   find the tick that emits each event                            store/index/tick_emission.py
+ *     sum_tree   sum doubles with their rounding error                          store/model/summaries.py
  *     join       concatenate byte ranges of a buffer                            store/model/byte_spans.py
  *     split      copy byte ranges of a buffer into a list                       store/model/byte_spans.py
  *     pages      locate the pages of a column in a Parquet file                 store/runs/parquet_pages.py
@@ -45,6 +46,7 @@ static PyMethodDef FUNCTIONS[] = {
     {"find_members", kernel_find_members, METH_VARARGS, NULL},
     {"mix", kernel_mix, METH_VARARGS, NULL},
     {"classify", kernel_classify, METH_VARARGS, NULL},
+    {"sum_tree", kernel_sum_tree, METH_O, NULL},
     {"join", kernel_join, METH_VARARGS, NULL},
     {"split", kernel_split, METH_VARARGS, NULL},
     {"format_rows", kernel_format_rows, METH_VARARGS, NULL},

@@ -1,4 +1,4 @@
-/* The per-event arithmetic of sealing: content digests and the assignment of events to ticks. */
+/* The per-event arithmetic of sealing: content digests, the assignment of events to ticks, and the sums of leaves. */
 #include "kernel.h"
 
 /* SplitMix64's finalizer. */
@@ -100,5 +100,52 @@ PyObject *kernel_classify(PyObject *module, PyObject *args) {
     }
     if (is_valid && classify_rows(arrays, height - 1, width, rows)) answer = Py_NewRef(Py_None);
     for (int i = 0; i < ARRAY_COUNT; i++) PyBuffer_Release(&arrays[i]);
+    return answer;
+}
+
+/* Sum doubles in exactly the order of numpy's `sum`: pairwise, down to blocks that have eight accumulators. */
+static double sum_pairwise(const double *at, Py_ssize_t count) {
+    if (count > 128) {
+        Py_ssize_t half = count / 2 - count / 2 % 8;
+        return sum_pairwise(at, half) + sum_pairwise(at + half, count - half);
+    }
+    double sum = 0, r[8];
+    Py_ssize_t i = 0;
+    if (count >= 8) {
+        memcpy(r, at, sizeof r);
+        for (i = 8; i < count - count % 8; i += 8)
+            for (int j = 0; j < 8; j++) r[j] += at[i + j];
+        sum = ((r[0] + r[1]) + (r[2] + r[3])) + ((r[4] + r[5]) + (r[6] + r[7]));
+    }
+    for (; i < count; i++) sum += at[i];
+    return sum;
+}
+
+/* Run files store the result, so it must equal that of the Python twin, `_sum_tree` in `store/model/summaries.py`, bit
+ * for bit. Each level of the tree overwrites the previous one in `totals`. */
+PyObject *kernel_sum_tree(PyObject *module, PyObject *array) {
+    PyObject *answer = NULL;
+    Py_buffer values = {0};
+    double *totals = NULL, error = 0;
+    (void)module;
+    Py_ssize_t count = PyObject_Size(array);
+    if (count >= 0 && get_array(array, &values, PyBUF_SIMPLE, count, 8) && (totals = allocate(count + 1, 8))) {
+        const double *from = values.buf;
+        double *errors = totals + count / 2 + 1;
+        for (; count > 1; from = totals) {
+            Py_ssize_t half = count / 2;
+            for (Py_ssize_t i = 0; i < half; i++) {
+                double left = from[i], right = from[half + i], total = left + right, part = total - left;
+                errors[i] = (left - (total - part)) + (right - part);
+                totals[i] = total;
+            }
+            error += sum_pairwise(errors, half);
+            if (count % 2) totals[half] = from[count - 1];
+            count -= half;
+        }
+        answer = Py_BuildValue("dd", count ? *from : 0.0, error);
+    }
+    PyMem_Free(totals);
+    PyBuffer_Release(&values);
     return answer;
 }

@@ -26,6 +26,7 @@ from tests.fuzz.json_paths import random_document, random_fields
 from tests.fuzz.line_protocol import line_differences
 from tests.fuzz.masks import mask_differences
 from tests.fuzz.result_rows import row_differences
+from tests.fuzz.sealing import sealing_differences
 from tests.support.damage import INTERESTING, damaged
 from tests.support.kernel import plan_member
 from tests.support.packed_deltas import packed, page_header
@@ -85,6 +86,7 @@ def differences(seed: int, compiled: ModuleType) -> Iterator[str]:
         yield from _encoding_differences(rng, compiled)
         yield from _column_differences(rng, compiled)
         _pass_invalid_rows(rng, batch, compiled)
+    yield from sealing_differences(rng, compiled)
     decoders = Decoders(compiled, FLAT_FIELDS)
     values = [_value(rng) for _ in range(100)]
     for _ in range(50):
