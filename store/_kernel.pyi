@@ -200,6 +200,12 @@ def number_groups(
 # Fill `values` from Parquet's DELTA_BINARY_PACKED encoding. Return False if the data does not match.
 def deltas(packed: Buffer, values: Int64Array, /) -> bool: ...
 
+# Fill `values` with `table[code]` from Parquet's RLE_DICTIONARY encoding. Return False if the data does not match.
+def dictionary_codes(packed: Buffer, table: NDArray[np.int32], values: NDArray[np.int32], /) -> bool: ...
+
+# Decode Parquet's PLAIN byte arrays as UTF-8 with `surrogateescape`, or return None if the last one is incomplete.
+def plain_strings(plain: Buffer, /) -> list[str] | None: ...
+
 # Write a row of `store.model.segment_sums` for each segment of an int64 or float64 array. An empty or out-of-bounds
 # segment raises ValueError.
 def sum_up(

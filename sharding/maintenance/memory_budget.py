@@ -126,6 +126,8 @@ class MemoryBudget:
         usual_bytes = sum(cache.configured_bytes_max for cache in self._caches)
         for cache in self._caches:
             cache.resize(memory_rules.compute_cache_share(usual_bytes, self.bytes_max, self.state))
+        if self._time is not None and sum(cache.size_bytes for cache in self._caches) < parts["caches"] / 2:
+            self._time.heap_trimmer.request()
         rejection = "" if self.state < MemoryState.FULL else self._format_rejection()
         for shard in self._shards.values():
             shard.memory_error = rejection

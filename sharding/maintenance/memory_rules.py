@@ -16,7 +16,10 @@ SPLIT_SHARE: Final = 1 / 12
 # Hysteresis: a state is left only when usage is this share of the limit below its threshold, so that writes do not
 # flap.
 HYSTERESIS_SHARE: Final = 1 / 20
+# All caches together get CACHE_SHARE of the limit, or LARGE_CACHE_SHARE of the part above a base if that is more.
 CACHE_SHARE: Final = 1 / 8
+LARGE_CACHE_SHARE: Final = 1 / 4
+LARGE_BASE_BYTES: Final = 1 << 30
 # The largest share of the limit that Python's allocator is assumed to keep for reuse.
 REUSABLE_SHARE: Final = 1 / 16
 # The assumed maximum fill rate. Indexing events of a narrow schema at full speed reaches a twentieth of it.
@@ -107,11 +110,16 @@ def choose_topics_to_seal(
     return chosen
 
 
+def compute_cache_budget(bytes_max: int) -> int:
+    """Return the bytes that all caches together may use while there is no memory pressure."""
+    return int(max(CACHE_SHARE * bytes_max, LARGE_CACHE_SHARE * (bytes_max - LARGE_BASE_BYTES)))
+
+
 def compute_cache_share(caches_bytes: int, bytes_max: int, state: MemoryState) -> float:
     """Return the fraction of their normal size that caches may use. `caches_bytes` is their normal total size."""
     if state >= MemoryState.TIGHT:
         return 0.0
-    usual = min(1.0, CACHE_SHARE * bytes_max / caches_bytes)
+    usual = min(1.0, max(1, compute_cache_budget(bytes_max)) / caches_bytes)
     return usual if state is MemoryState.ROOMY else usual / 4
 
 

@@ -98,6 +98,7 @@ class TimeServices:
         self._node = node
         self._logger = logger
         self._cache = DecodedCache(settings.cache_bytes)
+        self.column_cache = self._cache.columns
         decoded = DecodedBatchCache(settings.decoded_bytes)
         self.caches = self._cache, decoded.cache
         self._topics_folder = settings.sealing.topics_folder

@@ -2,12 +2,14 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 from functools import cached_property
+from typing import Final
 
 import numpy as np
+from numpy.typing import NDArray
 
 from ..model import summaries as aggregates
 from ..model.block_merge import take_rows
-from ..model.blocks import Block, Int32Array, Int64Array
+from ..model.blocks import Block, BoolArray, Int32Array, Int64Array
 from ..model.events import ALL_TIME, Record, TimeRange
 from ..model.sources import Source, get_lateness
 from ..model.summaries import Summary
@@ -21,8 +23,8 @@ class FilteredSource:
         self, source: Source, first_offsets: Sequence[int], erased: Mapping[int, Int64Array] | None = None
     ) -> None:
         """Hide events below `first_offsets` (one per partition) and those at the `erased` offsets (by partition)."""
-        self._source = source
-        self._erased = erased or {}
+        self.unfiltered: Final = source
+        self._erased = {partition: np.sort(offsets) for partition, offsets in (erased or {}).items() if len(offsets)}
         self._first_offsets = np.array(first_offsets, np.int64)
 
     @property
@@ -35,44 +37,76 @@ class FilteredSource:
 
     @property
     def is_historic(self) -> bool:
-        return self._source.is_historic
+        return self.unfiltered.is_historic
 
     @property
     def is_late(self) -> bool | None:
-        return get_lateness(self._source)
+        return get_lateness(self.unfiltered)
 
     def blocks(self, span: TimeRange, attributes: Sequence[str]) -> Iterator[Block]:
-        for block in self._source.blocks(span, attributes):
-            is_visible = block.offsets >= self._first_offsets[block.partitions]
-            for partition, offsets in self._erased.items():
-                is_visible &= (block.partitions != partition) | ~np.isin(block.offsets, offsets)
+        for block in self.unfiltered.blocks(span, attributes):
+            is_visible = self.is_visible(block)
             if is_visible.all():
                 yield block
             elif is_visible.any():
                 yield take_rows(block, is_visible)
+
+    def is_visible(self, block: Block) -> BoolArray:
+        """Return a mask of the events of a block of the unfiltered source that this source has."""
+        is_visible = block.offsets >= self._first_offsets[block.partitions]
+        for partition, offsets in self._erased.items():
+            is_visible &= (block.partitions != partition) | ~np.isin(block.offsets, offsets)
+        return is_visible
+
+    def classify(self, partitions: Int64Array, firsts: Int64Array, lasts: Int64Array) -> tuple[BoolArray, BoolArray]:
+        """Return masks of the partitions' offset ranges [first, last] that are entirely visible and entirely hidden."""
+        first_offsets = self._first_offsets[partitions]
+        is_intact = firsts >= first_offsets
+        for partition, offsets in self._erased.items():
+            has_none = offsets.searchsorted(firsts, "left") == offsets.searchsorted(lasts, "right")
+            is_intact &= (partitions != partition) | has_none
+        return is_intact, lasts < first_offsets
+
+    def classify_leaves(self, snapshot: IndexSnapshot, rows: NDArray[np.intp]) -> tuple[BoolArray, BoolArray]:
+        """Apply `classify` to some leaves of the unfiltered source."""
+        bounds = snapshot.leaves.bounds
+        partitions = np.full(len(rows), snapshot.partition)
+        return self.classify(partitions, bounds["first_offset"][rows], bounds["last_offset"][rows])
 
     def summary(self, span: TimeRange, attributes: Sequence[str]) -> Summary:
         found = (aggregates.summarize_block(block, attributes) for block in self.blocks(span, attributes))
         return aggregates.merge_all(found, attributes)
 
     def records(self, partitions: Int32Array, offsets: Int64Array) -> list[Record]:
-        return self._source.records(partitions, offsets)
+        return self.unfiltered.records(partitions, offsets)
 
     @cached_property
     def _extent(self) -> tuple[int, TimeRange]:
-        count, first_ms, end_ms = 0, 0, 0
-        for block in self.blocks(ALL_TIME, ()):
-            first_ms = first_ms if count else int(block.timestamps[0])
-            end_ms = int(block.timestamps[-1]) + 1
-            count += len(block)
-        return count, TimeRange(first_ms=first_ms, end_ms=end_ms)
+        # The count, the first and the last timestamp of each part.
+        parts: list[tuple[int, int, int]] = []
+        source = self.unfiltered
+        if isinstance(source, IndexSnapshot):
+            leaves = source.leaves
+            is_intact, is_hidden = self.classify_leaves(source, np.arange(leaves.count))
+            if len(intact := leaves.bounds[is_intact]):
+                parts.append((int(intact["count"].sum()), int(intact["first_ms"][0]), int(intact["last_ms"][-1])))
+            touched = [leaves.blocks[row] for row in np.flatnonzero(~(is_intact | is_hidden)).tolist()]
+            blocks = [*touched, *source.recent_blocks(ALL_TIME)]
+            times = (block.timestamps[self.is_visible(block)] for block in blocks)
+        else:
+            times = (block.timestamps for block in self.blocks(ALL_TIME, ()))
+        parts += [(len(one), int(one[0]), int(one[-1])) for one in times if len(one)]
+        if not parts:
+            return 0, TimeRange(first_ms=0, end_ms=0)
+        counts, firsts, lasts = zip(*parts, strict=True)
+        return sum(counts), TimeRange(first_ms=min(firsts), end_ms=max(lasts) + 1)
 
 
 class FromOffsetSource(FilteredSource):
     """The events of a live index snapshot from an offset on, read without scanning the older ones."""
 
     def __init__(self, source: IndexSnapshot, first_offset: int) -> None:
-        super().__init__(source, ())
+        super().__init__(source, [first_offset] * (source.partition + 1))
         self._snapshot = source
         self._first_offset = first_offset
 
@@ -95,10 +129,9 @@ class BeforeOffsetsSource(FilteredSource):
     def is_historic(self) -> bool:
         return False
 
-    def blocks(self, span: TimeRange, attributes: Sequence[str]) -> Iterator[Block]:
-        for block in self._source.blocks(span, attributes):
-            is_visible = block.offsets < self._end_offsets[block.partitions]
-            if is_visible.all():
-                yield block
-            elif is_visible.any():
-                yield take_rows(block, is_visible)
+    def is_visible(self, block: Block) -> BoolArray:
+        return block.offsets < self._end_offsets[block.partitions]
+
+    def classify(self, partitions: Int64Array, firsts: Int64Array, lasts: Int64Array) -> tuple[BoolArray, BoolArray]:
+        end_offsets = self._end_offsets[partitions]
+        return lasts < end_offsets, firsts >= end_offsets

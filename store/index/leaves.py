@@ -7,21 +7,22 @@ complete nodes where they fit, and single leaves at both ends. The root is the r
 The arrays are append-only, so a `LeavesView` of the first n rows never changes.
 """
 
+import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, cast
+from typing import Final, NamedTuple, cast
 
 import numpy as np
 from numpy.typing import NDArray
 
 from ..model.blocks import Block
 from ..model.events import EventKey, TimeRange
+from ..model.segment_sums import sum_segments
 from ..model.summaries import (
     EMPTY_ATTRIBUTE,
     AttributeSummary,
     Edge,
     Value,
-    compensated_sum,
     merge_attribute,
     summarize_column,
     two_sum,
@@ -29,11 +30,28 @@ from ..model.summaries import (
 
 NODE_LEAVES: Final = 64
 ROWS_MIN: Final = 16
+# Up to this many leaves, one pass over their aggregates is faster than combining nodes with the leaves at both ends.
+FLAT_LEAVES_MAX: Final = 1_024
 
 BOUNDS: Final = np.dtype(
     [("count", "i8"), ("first_ms", "i8"), ("last_ms", "i8"), ("first_offset", "i8"), ("last_offset", "i8")]
 )
 Rows = NDArray[np.void]
+_ONE_SEGMENT: Final = np.zeros(1, np.intp)
+
+
+class LeafStrings(NamedTuple):
+    """The dictionaries, by id, of a string attribute in the first `leaf_count` leaves, and whether it has nulls."""
+
+    leaf_count: int
+    dictionaries: Mapping[int, Sequence[str]]
+    has_nulls: bool
+
+    def including(self, blocks: Sequence[Block], name: str) -> "LeafStrings":
+        columns = [block.columns[name] for block in blocks]
+        added = {id(one.dictionary): one.dictionary for one in columns if one.dictionary is not None}
+        has_nulls = self.has_nulls or any(one.is_null is not None and one.is_null.any() for one in columns)
+        return LeafStrings(self.leaf_count + len(blocks), {**self.dictionaries, **added}, has_nulls)
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +63,8 @@ class LeavesView:
     bounds: Rows
     leaves: Mapping[str, Rows]
     nodes: Mapping[str, Rows]
+    # Filled on demand, and shared by all views of the same leaves.
+    known_strings: dict[str, LeafStrings]
 
     @property
     def event_count(self) -> int:
@@ -63,14 +83,21 @@ class LeavesView:
         end = min(limit, int(self.bounds["last_ms"].searchsorted(span.end_ms, "left")))
         return first, max(first, end)
 
+    def strings(self, name: str) -> LeafStrings:
+        """Return the dictionaries of a string attribute in these leaves, and possibly in those appended since."""
+        known = self.known_strings.get(name) or LeafStrings(0, {}, has_nulls=False)
+        if known.leaf_count < self.count:
+            known = self.known_strings[name] = known.including(self.blocks[known.leaf_count : self.count], name)
+        return known
+
     def count_events(self, first: int, end: int) -> int:
         return int(self.bounds["count"][first:end].sum())
 
     def summarize(self, attribute: str, partition: int, first: int, end: int) -> AttributeSummary:
-        """Aggregate an attribute over the leaves [first, end), using nodes where they fit."""
+        """Aggregate an attribute over the leaves [first, end), using nodes if there are many."""
         leaves, nodes = self.leaves[attribute], self.nodes[attribute]
         first_node, end_node = -(-first // NODE_LEAVES), end // NODE_LEAVES
-        if first_node >= end_node:
+        if first_node >= end_node or end - first <= FLAT_LEAVES_MAX:
             return reduce_rows(leaves[first:end], partition)
         parts = (
             reduce_rows(leaves[first : first_node * NODE_LEAVES], partition),
@@ -83,7 +110,7 @@ class LeavesView:
 class Leaves:
     """An append-only sequence of leaf blocks. One thread owns it, but any thread may read its views."""
 
-    __slots__ = ("_blocks", "_bounds", "_count", "_leaves", "_node_count", "_nodes", "_partition")
+    __slots__ = ("_blocks", "_bounds", "_count", "_leaves", "_node_count", "_nodes", "_partition", "_strings")
 
     def __init__(self, partition: int, dtypes: Mapping[str, np.dtype[np.void]], rows: int = ROWS_MIN) -> None:
         """Create an empty sequence. `dtypes` has the `row_dtype` of each attribute to aggregate."""
@@ -91,6 +118,7 @@ class Leaves:
         self._blocks: list[Block] = []
         self._count = 0
         self._node_count = 0
+        self._strings: dict[str, LeafStrings] = {}
         self._bounds = np.zeros(rows, BOUNDS)
         self._leaves: dict[str, Rows] = {name: np.zeros(rows, dtype) for name, dtype in dtypes.items()}
         self._nodes: dict[str, Rows] = {
@@ -112,6 +140,7 @@ class Leaves:
             self._bounds[:count],
             {name: rows[:count] for name, rows in self._leaves.items()},
             {name: rows[:nodes] for name, rows in self._nodes.items()},
+            self._strings,
         )
 
     def append(self, block: Block) -> None:
@@ -182,28 +211,31 @@ def row_dtype(*, is_double: bool) -> np.dtype[np.void]:
 
 def reduce_rows(rows: Rows, partition: int) -> AttributeSummary:
     """Merge rows of aggregates, which must be in event order, into one attribute summary."""
-    present = np.flatnonzero(rows["count"])
-    if not len(present):
+    counts = rows["count"]
+    present_count = np.count_nonzero(counts)
+    if not present_count:
         return EMPTY_ATTRIBUTE
-    if len(present) < len(rows):
-        rows = rows[present]
+    if present_count < len(rows):
+        rows = rows[counts > 0]
     total: int | float
-    if rows.dtype["sum"] == np.float64:
-        total, error = compensated_sum(rows["sum"])
-        if np.isfinite(total):
+    sums = rows["sum"]
+    if sums.dtype == np.float64:
+        total, error, *_ = sum_segments(sums, _ONE_SEGMENT)[0].item()
+        if math.isfinite(total):
             total, error = two_sum(total, error + float(rows["rest"].sum()))
     else:
-        total, error = (int(rows["sum"].sum()) << 32) + int(rows["rest"].sum()), 0.0
-    first, last = rows[0], rows[-1]
+        total, error = (int(sums.sum()) << 32) + int(rows["rest"].sum()), 0.0
+    first_ms, first_offset, first = rows[0].item()[-6:-3]
+    last_ms, last_offset, last = rows[-1].item()[-3:]
     return AttributeSummary(
-        int(rows["count"].sum()),
+        int(counts.sum()),
         total,
         error,
         float(rows["squares"].sum()),
         cast("Value", rows["least"].min().item()),
         cast("Value", rows["greatest"].max().item()),
-        Edge(EventKey(int(first["first_ms"]), partition, int(first["first_offset"])), first["first"].item()),
-        Edge(EventKey(int(last["last_ms"]), partition, int(last["last_offset"])), last["last"].item()),
+        Edge(EventKey(first_ms, partition, first_offset), first),
+        Edge(EventKey(last_ms, partition, last_offset), last),
     )
 
 

@@ -21,8 +21,9 @@ from typing import Final
 
 import numpy as np
 
-from ..model.block_merge import BlockSlice, merge, merge_slices, slice_block, take_rows
-from ..model.blocks import BLOCK_EVENTS, Block, Column, Int32Array, Int64Array
+from ..limits.nonblocking import before_long_work
+from ..model.block_merge import BlockSlice, merge, merge_slices, slice_block, slice_column, take_rows
+from ..model.blocks import BLOCK_EVENTS, Block, Column, Int32Array, Int64Array, StringValues
 from ..model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN, Record, TimeRange
 from ..model.fields import TIMESTAMPS
 from ..model.schema import AttributeType, Schema
@@ -33,8 +34,9 @@ from ..model.summaries import (
     merge_attribute,
     summarize_column,
     summarize_numbers,
+    with_edges,
 )
-from .leaves import Leaves, LeavesView, row_dtype
+from .leaves import LeafStrings, Leaves, LeavesView, row_dtype
 from .tail import Tail, repeat_partition
 
 LATE_RUN_EVENTS_MIN: Final = 2_048
@@ -47,11 +49,13 @@ MERGE_EVENTS_PER_LEAF: Final = 128
 OFFSET_MAX: Final = (1 << 63) - 1
 # The estimated memory of one string in a dictionary, including its list entry.
 STRING_BYTES: Final = 96
+LISTED_STRINGS_MAX: Final = 1 << 17
+# Merging dictionaries with this many strings takes about a millisecond.
+QUICK_STRINGS_MAX: Final = 1 << 14
 
 # The item size of long, timestamp and double columns. Other types have no sums.
 NUMBER_BYTES: Final = 8
 
-Summarizer = Callable[[Block, Column], AttributeSummary]
 RecordReader = Callable[[Int32Array, Int64Array], list[Record]]
 
 _NO_SCHEMA: Final = Schema({}, ())
@@ -68,7 +72,7 @@ _DTYPES: Final[Mapping[AttributeType, np.dtype[np.generic]]] = {
 class IndexSnapshot:
     """An immutable snapshot of a `TimeIndex`. It is a `store.model.sources.Source` that any thread may read."""
 
-    __slots__ = ("_end_offset", "_late", "_leaves", "_partition", "_read_records", "_tail", "count", "span")
+    __slots__ = ("_end_offset", "_late", "_leaves", "_partition", "_read_records", "_recent", "_tail", "count", "span")
 
     def __init__(
         self,
@@ -83,7 +87,8 @@ class IndexSnapshot:
         self._partition = partition
         self._end_offset = end_offset
         self.count = leaves.event_count + len(tail) + sum(map(len, late))
-        self.span = _compute_span(leaves, [run for run in (tail, *late) if len(run)])
+        self._recent = [(run, run.timestamps.item(0), run.timestamps.item(-1)) for run in (tail, *late) if len(run)]
+        self.span = _compute_span(leaves, [(first_ms, last_ms) for _, first_ms, last_ms in self._recent])
         self._leaves = leaves
         self._tail = tail
         self._late = late
@@ -104,12 +109,37 @@ class IndexSnapshot:
         late = [iter((_project(run, attributes),)) for run in self._late_slices(span)]
         return merge((main, *late))
 
-    def stored_blocks(self, span: TimeRange) -> list[Block]:
-        """Return the leaves, tail and late runs whose time bounds overlap `span`, whole and without copying."""
-        first, end = self._leaves.overlapping_rows(span)
-        runs = [run for run in (self._tail, *self._late) if len(run)]
-        runs = [run for run in runs if run.timestamps[0] < span.end_ms and span.first_ms <= run.timestamps[-1]]
-        return [*self._leaves.blocks[first:end], *runs]
+    @property
+    def leaves(self) -> LeavesView:
+        return self._leaves
+
+    def recent_blocks(self, span: TimeRange) -> list[Block]:
+        """Return the blocks outside the leaves, namely the tail and the late runs, whose time bounds overlap `span`."""
+        first_ms, end_ms = span.first_ms, span.end_ms
+        return [run for run, first, last in self._recent if first < end_ms and first_ms <= last]
+
+    def list_values(self, name: str) -> StringValues | None:
+        """Return a superset of a string attribute's values, or None if there are too many or it is no attribute."""
+        if (known := self._find_strings(name)) is None:
+            return None
+        dictionaries = list(known.dictionaries.values())
+        if (count := sum(map(len, dictionaries))) > LISTED_STRINGS_MAX:
+            return None
+        if len(dictionaries) == 1:
+            return StringValues(dictionaries[0], known.has_nulls)
+        if count > QUICK_STRINGS_MAX:
+            before_long_work()
+        return StringValues(list(dict.fromkeys(chain(*dictionaries))), known.has_nulls)
+
+    def find_dictionary(self, name: str) -> Sequence[str] | None:
+        """Return the dictionary of a string attribute if all blocks have the same one."""
+        known = self._find_strings(name)
+        return None if known is None or len(known.dictionaries) != 1 else next(iter(known.dictionaries.values()))
+
+    def _find_strings(self, name: str) -> LeafStrings | None:
+        if name not in self._tail.columns or self._tail.columns[name].values.dtype != np.int32:
+            return None
+        return self._leaves.strings(name).including([run for run, _, _ in self._recent], name)
 
     def scan(
         self, span: TimeRange, first_offset: int, end_offset: int, attributes: Sequence[str] = ()
@@ -126,30 +156,33 @@ class IndexSnapshot:
         return merge(streams)
 
     def summary(self, span: TimeRange, attributes: Sequence[str]) -> Summary:
-        return self._summarize(span, attributes, summarize_column)
+        return self._summarize(span, attributes, has_edges=True)
 
     def sums(self, span: TimeRange, attributes: Sequence[str]) -> Summary:
         """Aggregate `attributes` over `span` like `summary`, but possibly without first and last values."""
-        return self._summarize(span, attributes, _summarize_sums)
+        return self._summarize(span, attributes, has_edges=False)
 
-    def _summarize(self, span: TimeRange, attributes: Sequence[str], summarize: Summarizer) -> Summary:
-        first, end = self._leaves.overlapping_rows(span)
-        covered_first, covered_end = self._leaves.covered_rows(span)
-        leaves = self._leaves.blocks
-        edges = [leaves[row] for row in chain(range(first, covered_first), range(covered_end, end))]
-        parts = [_clip(block, span) for block in (*edges, self._tail)]
-        parts = [part for part in (*parts, *self._late_slices(span)) if len(part)]
-        count = self._leaves.count_events(covered_first, covered_end) + sum(len(part) for part in parts)
+    def _summarize(self, span: TimeRange, attributes: Sequence[str], *, has_edges: bool) -> Summary:
+        leaves = self._leaves
+        first, end = leaves.overlapping_rows(span)
+        parts = [find_rows(block, span) for block in self.recent_blocks(span)]
+        # Only the first and the last of the overlapping leaves can be cut.
+        if first < end and leaves.blocks[first].timestamps[0] < span.first_ms:
+            parts.append(find_rows(leaves.blocks[first], span))
+            first += 1
+        if first < end and leaves.blocks[end - 1].timestamps[-1] >= span.end_ms:
+            end -= 1
+            parts.append(find_rows(leaves.blocks[end], span))
+        count = leaves.count_events(first, end) + sum(part.end - part.start for part in parts)
         found: dict[str, AttributeSummary] = {}
         for name in attributes:
-            if name in self._leaves.leaves:
-                merged = self._leaves.summarize(name, self._partition, covered_first, covered_end)
+            if name in leaves.leaves:
+                merged, scanned = leaves.summarize(name, self._partition, first, end), parts
             else:
-                merged = EMPTY_ATTRIBUTE
-                for row in range(covered_first, covered_end):
-                    merged = merge_attribute(merged, summarize(leaves[row], leaves[row].columns[name]))
-            for part in parts:
-                merged = merge_attribute(merged, summarize(part, part.columns[name]))
+                whole = [BlockSlice(leaf, 0, len(leaf)) for leaf in leaves.blocks[first:end]]
+                merged, scanned = EMPTY_ATTRIBUTE, whole + parts
+            for part in scanned:
+                merged = merge_attribute(merged, _summarize_slice(part, name, has_edges=has_edges))
             found[name] = merged
         return Summary(count, found)
 
@@ -419,12 +452,24 @@ class TimeIndex:
         return Block(merged.timestamps, repeat_partition(self._partition, len(merged)), merged.offsets, merged.columns)
 
 
-def _summarize_sums(block: Block, column: Column) -> AttributeSummary:
-    return summarize_column(block, column) if column.values.dtype.itemsize < NUMBER_BYTES else summarize_numbers(column)
+def _summarize_slice(part: BlockSlice, name: str, *, has_edges: bool) -> AttributeSummary:
+    block, at = part.block, slice(part.start, part.end)
+    column = slice_column(block.columns[name], at)
+    is_number = column.values.dtype.itemsize == NUMBER_BYTES
+    if is_number and not has_edges:
+        return summarize_numbers(column)
+    keys = Block(block.timestamps[at], block.partitions[at], block.offsets[at])
+    return with_edges(summarize_numbers(column), keys, column) if is_number else summarize_column(keys, column)
 
 
-def _compute_span(leaves: LeavesView, runs: Sequence[Block]) -> TimeRange:
-    edges = [(int(run.timestamps[0]), int(run.timestamps[-1])) for run in runs]
+def find_rows(block: Block, span: TimeRange) -> BlockSlice:
+    """Return the part of a block that is in a time range."""
+    start, end = int(block.timestamps.searchsorted(span.first_ms)), int(block.timestamps.searchsorted(span.end_ms))
+    return BlockSlice(block, start, max(start, end))
+
+
+def _compute_span(leaves: LeavesView, edges: list[tuple[int, int]]) -> TimeRange:
+    """Return the time range of the leaves and of other blocks with these first and last timestamps."""
     if leaves.count:
         edges.append((int(leaves.bounds["first_ms"][0]), int(leaves.bounds["last_ms"][-1])))
     if not edges:
@@ -437,8 +482,7 @@ def _clip(block: Block, span: TimeRange) -> Block:
     ts = block.timestamps
     if not len(ts) or (ts[0] >= span.first_ms and ts[-1] < span.end_ms):
         return block
-    start, end = int(ts.searchsorted(span.first_ms, "left")), int(ts.searchsorted(span.end_ms, "left"))
-    return slice_block(block, start, max(start, end))
+    return slice_block(*find_rows(block, span))
 
 
 def _project(block: Block, attributes: Sequence[str]) -> Block:

@@ -6,6 +6,7 @@ change once it has been handed out, because other threads keep reading them whil
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -31,6 +32,13 @@ class Column:
 
     def __len__(self) -> int:
         return len(self.values)
+
+
+class StringValues(NamedTuple):
+    """A superset of the values of a string attribute in a source. `strings` may grow, as a dictionary does."""
+
+    strings: Sequence[str]
+    may_be_null: bool
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,7 +1,7 @@
 """The `Source` protocol, through which queries read events from live indexes, runs and packs."""
 
 from collections.abc import Iterator, Sequence
-from typing import Protocol, runtime_checkable
+from typing import Protocol
 
 from .blocks import Block, Int32Array, Int64Array
 from .events import Record, TimeRange
@@ -38,17 +38,10 @@ class Source(Protocol):
         ...
 
 
-@runtime_checkable
-class LatenessAware(Protocol):
-    """A source that may know that all or none of its events are late, as a run does."""
-
-    @property
-    def is_late(self) -> bool | None: ...
-
-
 def get_lateness(source: Source) -> bool | None:
     """Return whether all (True) or none (False) of a source's events are late.
 
-    Return None if that must be determined per event from the ticks (`store.index.lateness`).
+    A source that knows this, as a run does, has an `is_late` property. Return None if it must be determined per event
+    from the ticks (`store.index.lateness`).
     """
-    return source.is_late if isinstance(source, LatenessAware) else None
+    return getattr(source, "is_late", None)

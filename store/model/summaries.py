@@ -134,9 +134,16 @@ def summarize_column(block: "Block", column: "Column") -> AttributeSummary:
     values = column.values if column.is_null is None else column.values[~column.is_null]
     if not len(values):
         return EMPTY_ATTRIBUTE
+    return with_edges(AttributeSummary(len(values), *_sums(values, column.dictionary)), block, column)
+
+
+def with_edges(summary: AttributeSummary, block: "Block", column: "Column") -> AttributeSummary:
+    """Add the first and last value to the summary of one column of a block."""
+    if not summary.count:
+        return summary
     rows = (0, len(column) - 1) if column.is_null is None else np.flatnonzero(~column.is_null)[[0, -1]].tolist()
-    edges = (Edge(_event_key(block, row), value_at(column, row)) for row in rows)
-    return AttributeSummary(len(values), *_sums(values, column.dictionary), *edges)
+    first, last = (Edge(_event_key(block, row), value_at(column, row)) for row in rows)
+    return msgspec.structs.replace(summary, first=first, last=last)
 
 
 def summarize_numbers(column: "Column") -> AttributeSummary:

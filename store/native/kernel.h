@@ -31,6 +31,8 @@ PyObject *kernel_expand_strings(PyObject *module, PyObject *args);
 PyObject *kernel_newest_rows(PyObject *module, PyObject *args);
 PyObject *kernel_pages(PyObject *module, PyObject *args);
 PyObject *kernel_deltas(PyObject *module, PyObject *args);
+PyObject *kernel_dictionary_codes(PyObject *module, PyObject *args);
+PyObject *kernel_plain_strings(PyObject *module, PyObject *args);
 PyObject *kernel_sum_up(PyObject *module, PyObject *args);
 PyObject *kernel_fold_groups(PyObject *module, PyObject *args);
 PyObject *kernel_number_groups(PyObject *module, PyObject *args);

@@ -12,6 +12,7 @@
  *     split      copy byte ranges of a buffer into a list                       store/model/byte_spans.py
  *     pages      locate the pages of a column in a Parquet file                 store/runs/parquet_pages.py
  *     deltas     decode Parquet's delta-encoded integers                        store/runs/parquet_pages.py
+ *     dictionary_codes, plain_strings   decode a dictionary-encoded column      store/runs/dictionary_pages.py
  *     sum_up     compute sums, minimum and maximum of column segments           store/model/segment_sums.py
  *
  * `fill_masks` evaluates query conditions on blocks (store/runs/predicate_masks.py), and `find_members` searches the
@@ -57,6 +58,8 @@ static PyMethodDef FUNCTIONS[] = {
     {"newest_rows", kernel_newest_rows, METH_VARARGS, NULL},
     {"pages", kernel_pages, METH_VARARGS, NULL},
     {"deltas", kernel_deltas, METH_VARARGS, NULL},
+    {"dictionary_codes", kernel_dictionary_codes, METH_VARARGS, NULL},
+    {"plain_strings", kernel_plain_strings, METH_VARARGS, NULL},
     {"sum_up", kernel_sum_up, METH_VARARGS, NULL},
     {"fold_groups", kernel_fold_groups, METH_VARARGS, NULL},
     {"number_groups", kernel_number_groups, METH_VARARGS, NULL},

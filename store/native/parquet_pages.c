@@ -1,4 +1,5 @@
-/* Locates Parquet pages and decodes delta-encoded integers. The Python twin is `store/runs/parquet_pages.py`. */
+/* Locates Parquet pages and decodes delta-encoded integers and dictionary-encoded columns. The Python twin of `pages` is
+ * in `store/runs/parquet_pages.py`. Without the extension, Arrow decodes the values. */
 #include "kernel.h"
 
 /* Read `width` bits at bit position `place`. Eight bytes past the last of them must be readable. */
@@ -152,5 +153,87 @@ PyObject *kernel_deltas(PyObject *module, PyObject *args) {
     }
     PyBuffer_Release(&values);
     PyBuffer_Release(&packed);
+    return found;
+}
+
+/* Decode RLE_DICTIONARY: a bit width, then runs that repeat one code or hold groups of eight bit-packed codes. Each code
+ * is replaced by its entry in `table`. */
+static bool read_codes(Cursor from, const int32_t *table, size_t table_count, int32_t *to, size_t count) {
+    enum { GROUP = 8, WIDTH_MAX = 32 };
+    int byte = take(&from);
+    if (count && (byte == END || byte > WIDTH_MAX)) return false;
+    size_t width = (size_t)byte;
+    while (count) {
+        int64_t head;
+        if (!read_unsigned(&from, &head) || head < 2) return false;
+        uint64_t length = (uint64_t)head >> 1;
+        if (head & 1) {
+            for (; length && count; length--) {
+                size_t left = (size_t)(from.end - from.at), here = count < GROUP ? count : GROUP;
+                const uint8_t *packed = from.at;
+                uint8_t last[WIDTH_MAX + 8];
+                if (left < width) return false;
+                if (left < width + 8) packed = memcpy(memset(last, 0, sizeof last), from.at, width);
+                for (size_t i = 0; i < here; i++) {
+                    uint64_t code = bits_at(packed, i * width, (unsigned)width);
+                    if (code >= table_count) return false;
+                    to[i] = table[code];
+                }
+                from.at += width, to += here, count -= here;
+            }
+        } else {
+            size_t bytes = (width + 7) / 8, here = length < count ? (size_t)length : count;
+            uint64_t code = 0;
+            if ((size_t)(from.end - from.at) < bytes) return false;
+            for (size_t i = 0; i < bytes; i++) code |= (uint64_t)*from.at++ << 8 * i;
+            if (code >= table_count) return false;
+            int32_t value = table[code];
+            for (size_t i = 0; i < here; i++) to[i] = value;
+            to += here, count -= here;
+        }
+    }
+    return true;
+}
+
+PyObject *kernel_dictionary_codes(PyObject *module, PyObject *args) {
+    Py_buffer packed = {0}, table = {0}, values = {0};
+    PyObject *arrays[2], *found = NULL;
+    (void)module;
+    if (!PyArg_ParseTuple(args, "y*OO:dictionary_codes", &packed, &arrays[0], &arrays[1])) return NULL;
+    Py_ssize_t table_count = PyObject_Size(arrays[0]), count = table_count < 0 ? -1 : PyObject_Size(arrays[1]);
+    if (count >= 0 && get_array(arrays[0], &table, PyBUF_SIMPLE, table_count, sizeof(int32_t)) &&
+        get_array(arrays[1], &values, PyBUF_WRITABLE, count, sizeof(int32_t))) {
+        const uint8_t *start = packed.buf;
+        Cursor from = {start, start + packed.len};
+        found = PyBool_FromLong(read_codes(from, table.buf, (size_t)table_count, values.buf, (size_t)count));
+    }
+    PyBuffer_Release(&values);
+    PyBuffer_Release(&table);
+    PyBuffer_Release(&packed);
+    return found;
+}
+
+/* Decode PLAIN byte arrays, each a 32-bit little-endian length followed by its bytes. */
+PyObject *kernel_plain_strings(PyObject *module, PyObject *args) {
+    Py_buffer plain = {0};
+    (void)module;
+    if (!PyArg_ParseTuple(args, "y*:plain_strings", &plain)) return NULL;
+    const uint8_t *at = plain.buf;
+    size_t left = (size_t)plain.len;
+    PyObject *found = PyList_New(0);
+    while (found && left) {
+        size_t length = 0;
+        for (size_t i = 0; i < 4 && i < left; i++) length |= (size_t)at[i] << 8 * i;
+        if (left < 4 || length > left - 4) {
+            Py_DECREF(found);
+            found = Py_NewRef(Py_None);
+            break;
+        }
+        PyObject *string = PyUnicode_DecodeUTF8((const char *)at + 4, (Py_ssize_t)length, "surrogateescape");
+        if (!string || PyList_Append(found, string)) Py_CLEAR(found);
+        Py_XDECREF(string);
+        at += 4 + length, left -= 4 + length;
+    }
+    PyBuffer_Release(&plain);
     return found;
 }

@@ -5,23 +5,35 @@ each other, are not clipped to the time range, are not filtered by the condition
 columns than were requested. Deleted and erased events are never in them.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
-from heapq import merge
+from heapq import heapify, heappop, heapreplace, merge
+from operator import attrgetter
 from typing import Final, NamedTuple
 
-from ..index.time_index import IndexSnapshot
-from ..model.block_merge import BlockSlice, merge_slices
-from ..model.blocks import Block
+import numpy as np
+from numpy.typing import NDArray
+
+from ..index.filtered_source import FilteredSource
+from ..index.time_index import IndexSnapshot, find_rows
+from ..limits.nonblocking import before_long_work
+from ..model.block_merge import BlockSlice, merge_slices, slice_block, take_rows
+from ..model.blocks import BLOCK_EVENTS, Block, BoolArray, StringValues
 from ..model.events import TimeRange
 from ..model.sources import Source
 from ..runs.predicate_pushdown import Conditions
 from ..runs.reader import RunFile
-from .planner import ScanPlan, add_virtual_columns, has_virtual_columns, intersect, required_columns, time_slices
+from ..runs.schema_evolution import StoredRun
+from .block_pruning import may_match_strings, prune_leaves
+from .planner import ScanPlan, add_virtual_columns, has_virtual_columns, required_columns, time_slices
 
-# The approximate limit on the number of values in one list of blocks, and on its number of events.
+# The approximate limits on the number of values and on the number of events in one list of blocks.
 LIST_VALUES_MAX: Final = 4 << 20
 LIST_EVENTS_MAX: Final = 1 << 20
+# A scan by time may stop early, so it prunes only this many row groups in advance.
+PRUNED_AT_ONCE: Final = 16
+
+Loader = Callable[[Sequence[str]], Block]
 
 
 class PendingBlock(NamedTuple):
@@ -31,14 +43,7 @@ class PendingBlock(NamedTuple):
     last_ms: int
     count: int  # pyright: ignore[reportIncompatibleMethodOverride] - `tuple.count` is not used
     source: Source
-    load: Callable[[Sequence[str]], Block]
-
-
-class StringValues(NamedTuple):
-    """A superset of the values of a string attribute in a source."""
-
-    strings: Sequence[str]
-    may_be_null: bool
+    load: Loader
 
 
 def scan_unordered(
@@ -50,20 +55,94 @@ def scan_unordered(
     """
     if span.is_empty or conditions.excludes(source):
         return
-    plan.counts.live += not source.is_historic
+    counts = plan.counts
+    counts.live += not source.is_historic
     names = required_columns(names, conditions)
-    if isinstance(source, IndexSnapshot) and not has_virtual_columns(names):
-        blocks = iter(source.stored_blocks(span))
-    else:
-        blocks = plan.read_blocks(source, span, names, conditions, None)
     events_max = min(LIST_EVENTS_MAX, LIST_VALUES_MAX // (1 + len(names)))
+    stored, hider = _unwrap(source)
+    if _lacks_strings(plan, stored, span, conditions):
+        return
+    if isinstance(stored, IndexSnapshot):
+        lists = _list_live_blocks(stored, hider, span, names, conditions, events_max)
+    elif isinstance(stored, StoredRun):
+        lists = _collect(_read_row_groups(plan, stored, hider, span, names, conditions), events_max)
+    else:
+        before_long_work()
+        lists = _collect(plan.read_blocks(source, span, names, conditions, None), events_max)
+    for blocks in lists:
+        counts.blocks += len(blocks)
+        counts.events += sum(map(len, map(_get_timestamps, blocks)))
+        yield blocks
+
+
+def scan_by_time(
+    plan: ScanPlan, sources: Sequence[Source], span: TimeRange, conditions: Conditions, *, descending: bool
+) -> Iterator[PendingBlock]:
+    """Lazily yield the blocks of all sources that may match, by descending `last_ms` or ascending `first_ms`.
+
+    A source is not opened before the scan reaches its time range. Of `plan.counts`, only `live` and `skipped` change.
+    """
+    if span.is_empty:
+        return
+    rank = _rank_descending if descending else _rank_ascending
+    # A source's entry has its next block, or None and the best possible rank if it has not been opened.
+    heap: list[tuple[int, int, PendingBlock | None, Iterator[PendingBlock]]] = []
+    for number, source in enumerate(sources):
+        first_ms, end_ms = source.span.first_ms, source.span.end_ms
+        if source.count and first_ms < span.end_ms and span.first_ms < end_ms and not conditions.excludes(source):
+            blocks = _pending_blocks(plan, source, span, conditions, descending=descending)
+            heap.append((1 - end_ms if descending else first_ms, number, None, blocks))
+    heapify(heap)
+    while heap:
+        _, number, block, blocks = heap[0]
+        if block is not None:
+            yield block
+        if (block := next(blocks, None)) is None:
+            heappop(heap)
+        else:
+            heapreplace(heap, (rank(block), number, block, blocks))
+
+
+def list_values(source: Source, name: str) -> StringValues | None:
+    """Return a superset of the values of a string attribute in the source, or None if unknown or too many."""
+    stored, _ = _unwrap(source)
+    return stored.list_values(name) if isinstance(stored, IndexSnapshot | StoredRun) else None
+
+
+_get_timestamps: Callable[[Block], NDArray[np.int64]] = attrgetter("timestamps")
+
+
+def _rank_ascending(block: PendingBlock) -> int:
+    return block.first_ms
+
+
+def _rank_descending(block: PendingBlock) -> int:
+    return -block.last_ms
+
+
+def _unwrap(source: Source) -> tuple[Source, FilteredSource | None]:
+    """Return the source that stores the events, and the wrapper that hides some of them, if there is one."""
+    return (source.unfiltered, source) if isinstance(source, FilteredSource) else (source, None)
+
+
+def _lacks_strings(plan: ScanPlan, stored: Source, span: TimeRange, conditions: Conditions) -> bool:
+    """Return True if the dictionaries in memory show that a source has none of the strings that a query requires."""
+    if not conditions.terms or not isinstance(stored, IndexSnapshot | RunFile):
+        return False
+    if may_match_strings(conditions.terms, stored.find_dictionary):
+        return False
+    if isinstance(stored, RunFile):
+        plan.counts.skipped += len(stored.groups_in(span))
+    return True
+
+
+def _collect(blocks: Iterable[Block], events_max: int) -> Iterator[list[Block]]:
     found: list[Block] = []
     event_count = 0
     for block in blocks:
-        plan.counts.blocks += 1
-        plan.counts.events += len(block)
-        found.append(block)
-        event_count += len(block)
+        if count := len(block.timestamps):
+            found.append(block)
+            event_count += count
         if event_count >= events_max:
             yield found
             found, event_count = [], 0
@@ -71,58 +150,169 @@ def scan_unordered(
         yield found
 
 
-def scan_by_time(
-    plan: ScanPlan, sources: Sequence[Source], span: TimeRange, conditions: Conditions, *, descending: bool
+def _keep_rows(block: Block, names: Sequence[str], is_kept: BoolArray) -> Block:
+    """Return the selected events with at least these of their columns. Nothing is copied if all are selected."""
+    if is_kept.all():
+        return block
+    columns = {name: block.columns[name] for name in names if name in block.columns}
+    return take_rows(Block(block.timestamps, block.partitions, block.offsets, columns), is_kept)
+
+
+# Live indexes.
+
+
+def _select_leaves(
+    snapshot: IndexSnapshot, hider: FilteredSource | None, span: TimeRange, conditions: Conditions
+) -> tuple[Sequence[int], set[int]]:
+    """Return the leaves that may have visible matching events, and those of them that may also have hidden ones."""
+    first, end = snapshot.leaves.overlapping_rows(span)
+    is_kept = prune_leaves(conditions.terms, snapshot.leaves, first, end)
+    if is_kept is None and hider is None:
+        return range(first, end), set()
+    rows = np.arange(first, end) if is_kept is None else np.flatnonzero(is_kept) + first
+    if hider is None:
+        return rows.tolist(), set()
+    is_intact, is_hidden = hider.classify_leaves(snapshot, rows)
+    return rows[~is_hidden].tolist(), {*rows[~(is_intact | is_hidden)].tolist()}
+
+
+def _list_live_blocks(
+    snapshot: IndexSnapshot,
+    hider: FilteredSource | None,
+    span: TimeRange,
+    names: Sequence[str],
+    conditions: Conditions,
+    events_max: int,
+) -> Iterator[list[Block]]:
+    rows, touched = _select_leaves(snapshot, hider, span, conditions)
+    leaves, recent = snapshot.leaves.blocks, snapshot.recent_blocks(span)
+    blocks = [*map(leaves.__getitem__, rows), *recent]
+    if hider is None and not has_virtual_columns(names):
+        length = max(1, events_max // BLOCK_EVENTS)
+        return (blocks[start : start + length] for start in range(0, len(blocks), length))
+
+    def prepare(at: int, block: Block) -> Block:
+        if hider is not None and (at >= len(rows) or rows[at] in touched):
+            block = _keep_rows(block, names, hider.is_visible(block))
+        if has_virtual_columns(names):
+            # Keys are fetched from the log, so only those in the range are wanted.
+            block = add_virtual_columns(snapshot, slice_block(*find_rows(block, span)), names)
+        return block
+
+    return _collect((prepare(at, block) for at, block in enumerate(blocks)), events_max)
+
+
+def _pending_live_blocks(
+    source: Source, snapshot: IndexSnapshot, span: TimeRange, conditions: Conditions, *, descending: bool
 ) -> Iterator[PendingBlock]:
-    """Lazily yield the blocks of all sources that may match, by descending `last_ms` or ascending `first_ms`."""
-    key: Callable[[PendingBlock], int] = (lambda one: -one.last_ms) if descending else (lambda one: one.first_ms)
-    streams = [
-        _pending_blocks(plan, source, span, conditions, key, descending=descending)
-        for source in sources
-        if source.count and not intersect(source.span, span).is_empty and not conditions.excludes(source)
-    ]
-    return merge(*streams, key=key)
+    _, hider = _unwrap(source)
+    rows, touched = _select_leaves(snapshot, hider, span, conditions)
+    leaves = snapshot.leaves.blocks
+
+    def load_visible(block: Block, is_visible: BoolArray, names: Sequence[str]) -> Block:
+        return add_virtual_columns(snapshot, _keep_rows(block, names, is_visible), names)
+
+    def describe(block: Block, *, is_intact: bool) -> PendingBlock | None:
+        if hider is None or is_intact:
+            return _describe(source, block.timestamps, partial(add_virtual_columns, snapshot, block))
+        is_visible = hider.is_visible(block)
+        return _describe(source, block.timestamps[is_visible], partial(load_visible, block, is_visible))
+
+    rank = _rank_descending if descending else _rank_ascending
+    main = (describe(leaves[row], is_intact=row not in touched) for row in (rows[::-1] if descending else rows))
+    recent = (describe(block, is_intact=False) for block in snapshot.recent_blocks(span))
+    return merge(filter(None, main), sorted(filter(None, recent), key=rank), key=rank)
 
 
-def list_values(source: Source, name: str) -> StringValues | None:
-    """Return a superset of the values of a string attribute in the source, or None if unknown or too many."""
-    if not isinstance(source, IndexSnapshot):
-        return None
-    columns = [block.columns.get(name) for block in source.stored_blocks(source.span)]
-    strings: dict[str, None] = {}
-    dictionaries = {id(one.dictionary): one.dictionary for one in columns if one is not None and one.dictionary}
-    for dictionary in dictionaries.values():
-        strings |= dict.fromkeys(dictionary)
-    if any(one is None for one in columns):
-        return None
-    return StringValues(list(strings), any(one is not None and one.is_null is not None for one in columns))
+def _describe(source: Source, timestamps: NDArray[np.int64], load: Loader) -> PendingBlock | None:
+    count = len(timestamps)
+    return PendingBlock(timestamps.item(0), timestamps.item(-1), count, source, load) if count else None
+
+
+# Runs.
+
+
+def _select_row_groups(run: StoredRun, hider: FilteredSource | None, span: TimeRange) -> tuple[Sequence[int], set[int]]:
+    """Return the row groups in `span` that may have visible events, and those that may have hidden ones."""
+    groups = run.groups_in(span)
+    if hider is None or not groups:
+        return groups, set()
+    numbers, partitions, firsts, ends = run.intervals().T
+    is_intact, is_hidden = hider.classify(partitions, firsts, ends - 1)
+    visible = {*numbers[~is_hidden].tolist()}
+    return [group for group in groups if group in visible], {*numbers[~is_intact].tolist()}
+
+
+def _prune(plan: ScanPlan, run: StoredRun, groups: Sequence[int], conditions: Conditions) -> Sequence[int]:
+    kept = run.prune(groups, conditions)
+    plan.counts.skipped += len(groups) - len(kept)
+    return kept
+
+
+def _read_row_groups(
+    plan: ScanPlan,
+    run: StoredRun,
+    hider: FilteredSource | None,
+    span: TimeRange,
+    names: Sequence[str],
+    conditions: Conditions,
+) -> Iterator[Block]:
+    groups, touched = _select_row_groups(run, hider, span)
+    required = conditions if conditions.equalities else None
+    for group in _prune(plan, run, groups, conditions):
+        plan.counts.row_groups += 1
+        block = run.read_row_group(group, names, required)
+        yield _keep_rows(block, names, hider.is_visible(block)) if hider is not None and group in touched else block
+
+
+def _pending_row_groups(
+    plan: ScanPlan, source: Source, run: StoredRun, span: TimeRange, conditions: Conditions, *, descending: bool
+) -> Iterator[PendingBlock]:
+    _, hider = _unwrap(source)
+    groups, touched = _select_row_groups(run, hider, span)
+    groups = groups[::-1] if descending else groups
+
+    def load_visible(group: int, is_visible: BoolArray, names: Sequence[str]) -> Block:
+        return _keep_rows(run.read_row_group(group, names), names, is_visible)
+
+    for start in range(0, len(groups), PRUNED_AT_ONCE):
+        for group in sorted(_prune(plan, run, groups[start : start + PRUNED_AT_ONCE], conditions), reverse=descending):
+            if hider is None or group not in touched:
+                yield PendingBlock(*run.group_extent(group), source, partial(run.read_row_group, group))
+                continue
+            keys = run.read_row_group(group, ())
+            is_visible = hider.is_visible(keys)
+            if found := _describe(source, keys.timestamps[is_visible], partial(load_visible, group, is_visible)):
+                yield found
+
+
+# Any source.
 
 
 def _pending_blocks(
-    plan: ScanPlan,
-    source: Source,
-    span: TimeRange,
-    conditions: Conditions,
-    key: Callable[[PendingBlock], int],
-    *,
-    descending: bool,
+    plan: ScanPlan, source: Source, span: TimeRange, conditions: Conditions, *, descending: bool
 ) -> Iterator[PendingBlock]:
-    def pending(block: Block, load: Callable[[Sequence[str]], Block]) -> PendingBlock:
-        return PendingBlock(int(block.timestamps[0]), int(block.timestamps[-1]), len(block), source, load)
+    plan.counts.live += not source.is_historic
+    stored, _ = _unwrap(source)
+    if _lacks_strings(plan, stored, span, conditions):
+        return
+    if isinstance(stored, IndexSnapshot):
+        yield from _pending_live_blocks(source, stored, span, conditions, descending=descending)
+    elif isinstance(stored, StoredRun):
+        yield from _pending_row_groups(plan, source, stored, span, conditions, descending=descending)
+    else:
+        yield from _pending_slices(plan, source, span, descending=descending)
 
-    def load_slice(part: TimeRange, names: Sequence[str]) -> Block:
+
+def _pending_slices(plan: ScanPlan, source: Source, span: TimeRange, *, descending: bool) -> Iterator[PendingBlock]:
+    """Yield one block per time slice of a source that can only be read forwards, such as packs."""
+
+    def load(part: TimeRange, names: Sequence[str]) -> Block:
         blocks = plan.read_blocks(source, part, names, Conditions((), None), None)
         return merge_slices([BlockSlice(block, 0, len(block)) for block in blocks])
 
-    plan.counts.live += not source.is_historic
-    if isinstance(source, IndexSnapshot):
-        blocks = source.stored_blocks(span)
-        yield from sorted((pending(one, partial(add_virtual_columns, source, one)) for one in blocks), key=key)
-    elif isinstance(source, RunFile):
-        for group in sorted(source.candidate_groups(span, conditions), reverse=descending):
-            yield PendingBlock(*source.group_extent(group), source, partial(source.read_row_group, group))
-    else:
-        for part in time_slices(source, span, descending=descending):
-            if blocks := list(source.blocks(part, ())):
-                first_ms, last_ms = int(blocks[0].timestamps[0]), int(blocks[-1].timestamps[-1])
-                yield PendingBlock(first_ms, last_ms, sum(map(len, blocks)), source, partial(load_slice, part))
+    before_long_work()
+    for part in time_slices(source, span, descending=descending):
+        if blocks := list(source.blocks(part, ())):
+            first_ms, last_ms = blocks[0].timestamps.item(0), blocks[-1].timestamps.item(-1)
+            yield PendingBlock(first_ms, last_ms, sum(map(len, blocks)), source, partial(load, part))

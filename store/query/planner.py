@@ -6,13 +6,14 @@ A `ScanPlan` is fixed when the query begins, and consists of disjoint sources an
 
 from collections.abc import Container, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Final, Protocol, runtime_checkable
+from typing import Final, Protocol, cast
 
 import numpy as np
 from numpy.typing import NDArray
 
 from ..index.lateness import NOTHING_LATE, LatenessClassifier
 from ..index.time_index import OFFSET_MAX, IndexSnapshot
+from ..limits.nonblocking import before_long_work
 from ..model.block_merge import take_rows
 from ..model.blocks import BLOCK_EVENTS, Block, BoolArray, Column, Int32Array
 from ..model.events import TimeRange
@@ -33,7 +34,6 @@ KEY_FETCH_EVENTS: Final = 1024
 TEXT_FETCH_EVENTS: Final = 8192
 
 
-@runtime_checkable
 class PartitionScan(Protocol):
     """A single-partition source, such as `IndexSnapshot`, that can scan an offset range without reading the rest."""
 
@@ -45,7 +45,6 @@ class PartitionScan(Protocol):
     ) -> Iterator[Block]: ...
 
 
-@runtime_checkable
 class EstimatingSource(Protocol):
     """A source, such as `PackSource`, that estimates counts because it would have to read events to count them."""
 
@@ -134,8 +133,10 @@ class ScanPlan:
         below = intersect(span, TimeRange(end_ms=self.tick.watermark_ms + 1))
         if below.is_empty:
             return
-        if isinstance(source, PartitionScan):
-            blocks = source.scan(below, self.tick.cut_offset(source.partition), OFFSET_MAX)
+        # `isinstance` with a protocol takes tens of microseconds.
+        if hasattr(source, "scan"):
+            partition = cast("PartitionScan", source)
+            blocks = partition.scan(below, self.tick.cut_offset(partition.partition), OFFSET_MAX)
         else:
             blocks = source.blocks(below, ())
         for block in blocks:
@@ -252,7 +253,9 @@ def data_span(sources: Sequence[Source]) -> TimeRange:
 def count_in(sources: Sequence[Source], span: TimeRange) -> int:
     """Estimate the number of the sources' events in a time range. The result is 0 only if there are none."""
     return sum(
-        source.estimate(span) if isinstance(source, EstimatingSource) else source.summary(span, ()).count
+        cast("EstimatingSource", source).estimate(span)
+        if hasattr(source, "estimate")
+        else source.summary(span, ()).count
         for source in sources
     )
 
@@ -313,6 +316,7 @@ def search_text(source: Source, block: Block, rows: NDArray[np.intp], search: Te
 
 
 def _keys(source: Source, partitions: Int32Array, offsets: np.ndarray[tuple[int], np.dtype[np.int64]]) -> Column:
+    before_long_work()
     code_by_key: dict[str, int] = {}
     codes = np.zeros(len(offsets), np.int32)
     is_null = np.zeros(len(offsets), np.bool_)

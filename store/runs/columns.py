@@ -1,7 +1,8 @@
-"""Decodes the columns of a run file, through a size-bounded cache that all runs of a process share.
+"""Decodes the columns of a run file, through size-bounded caches that all runs of a process share.
 
-Arrow reads entire columns of a row group. Numeric columns can also be read page by page when only a few events are
-needed.
+Entire columns of a row group are kept in a scan-resistant cache. Numeric columns can also be read page by page when
+only a few events are needed. Those pages and the record payloads have an LRU cache of their own, so that a consumer
+of old records does not displace the columns of queries. A run's entries are dropped when its reader is released.
 """
 
 # pyarrow's type stubs are incomplete, so these checks are off. This module's own signatures are fully typed.
@@ -10,12 +11,14 @@ needed.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cached_property, partial
 from itertools import count
 from pathlib import Path
 from threading import Lock
 from typing import TYPE_CHECKING, TypeVar, cast
+from weakref import WeakValueDictionary, finalize
 
 import numpy as np
 from numpy.typing import NDArray
@@ -24,18 +27,27 @@ from ..errors import DamagedRunError, InvalidQueryError
 from ..limits.lru_cache import BytesCache
 from ..limits.nonblocking import before_long_work
 from ..limits.open_files import CachedFile, CachedHandle
+from ..limits.scan_resistant_cache import ScanResistantCache
 from ..model.block_merge import slice_column
-from ..model.blocks import Block, BoolArray, Column, Int32Array, Int64Array
+from ..model.blocks import Block, BoolArray, Column, Int32Array, Int64Array, StringValues
 from ..model.events import EventKey
+from .dictionary_pages import DictionaryPageReader
 from .format import arrow_to_column
 from .parquet_pages import DataPage, NumericPageReader
+from .shared_dictionary import SharedDictionary, measure_strings
 from .timestamp_units import in_milliseconds
 
 if TYPE_CHECKING:
     import pyarrow as pa
     import pyarrow.parquet as pq
 
-CACHE_BYTES_MAX = 64 << 20
+CACHE_BYTES_MAX = 96 << 20
+# The LRU cache takes two thirds of the capacity, but no more than this.
+RECENT_BYTES_MAX = 64 << 20
+# The estimated memory of a cache entry without its data.
+ENTRY_BYTES = 512
+# The row group number under which a column's `StringValues` are cached.
+WHOLE_RUN = -1
 # The estimated size of a column chunk's page list, about a hundredth of its data.
 PAGES_BYTES = 1_024
 # The record key, which can be read like a string attribute.
@@ -50,11 +62,39 @@ T = TypeVar("T")
 _IDS = count()
 
 
-class DecodedCache(BytesCache[ColumnKey, object]):
-    """An LRU cache of the decoded columns of runs."""
+class DecodedCache:
+    """The caches of decoded run data: `columns` for entire columns of row groups, and `recent` for everything else."""
 
     def __init__(self, bytes_max: int = CACHE_BYTES_MAX) -> None:
-        super().__init__(bytes_max)
+        self.configured_bytes_max = bytes_max
+        recent_bytes = min(RECENT_BYTES_MAX, bytes_max * 2 // 3)
+        self.recent = BytesCache[ColumnKey, object](recent_bytes)
+        self.columns = ScanResistantCache[ColumnKey, Column | StringValues](bytes_max - recent_bytes)
+        self._released: deque[int] = deque()
+        self._lock = Lock()
+
+    @property
+    def size_bytes(self) -> int:
+        self.remove_released()
+        return self.recent.size_bytes + self.columns.size_bytes
+
+    def resize(self, share: float) -> None:
+        """Set the capacity to a fraction of the configured size, and evict any excess immediately."""
+        self.remove_released()
+        self.recent.resize(share)
+        self.columns.resize(share)
+
+    def release(self, run_id: int) -> None:
+        """Mark a run's entries for removal. This takes no lock, because a finalizer may interrupt a lock's holder."""
+        self._released.append(run_id)
+
+    def remove_released(self) -> None:
+        if not self._released:
+            return
+        with self._lock:
+            run_ids = {self._released.popleft() for _ in range(len(self._released))}
+        self.recent.remove_if(lambda key: key[0] in run_ids)
+        self.columns.remove_if(lambda key: key[0] in run_ids)
 
 
 class RunBlock(Block):
@@ -70,9 +110,12 @@ class RunBlock(Block):
         at: slice | NDArray[np.intp],
     ) -> None:
         """Create a block. `read_positions` reads the row group's partitions and offsets; `at` selects the rows."""
-        for name, value in (("timestamps", timestamps), ("columns", columns), ("_places", read_positions), ("_at", at)):
-            object.__setattr__(self, name, value)
-        object.__setattr__(self, "_found", None)
+        assign = object.__setattr__
+        assign(self, "timestamps", timestamps)
+        assign(self, "columns", columns)
+        assign(self, "_places", read_positions)
+        assign(self, "_at", at)
+        assign(self, "_found", None)
 
     @property
     def partitions(self) -> Int32Array:  # pyright: ignore[reportIncompatibleVariableOverride] - never assigned
@@ -108,6 +151,12 @@ class RunColumns:
         self._lock = Lock()
         self._reader: CachedHandle[pq.ParquetFile] = CachedHandle()
         self._page_file = CachedFile(path)
+        # A shared dictionary lives as long as a cached column or a query refers to it.
+        self._dictionaries = WeakValueDictionary[str, SharedDictionary]()
+        self._dictionaries_lock = Lock()
+        # The string columns with too many values for a shared dictionary.
+        self._unshared: set[str] = set()
+        finalize(self, cache.release, self._id).atexit = False
 
     @cached_property
     def file(self) -> pq.ParquetFile:
@@ -146,42 +195,59 @@ class RunColumns:
         except (OSError, pa.ArrowException) as error:
             raise DamagedRunError(f"Cannot read row group {group} of {self._path.name}: {error}") from error
 
-    def decode(self, group: int, names: Sequence[str], *, should_cache: bool) -> Mapping[str, Column]:
-        """Return decoded columns of a row group, from the cache if present. `should_cache` stores the others."""
-        found = {name: self._cache.get((self._id, group, name)) for name in dict.fromkeys(names)}
-        missing = [name for name, value in found.items() if value is None]
-        # The page decoder reads numeric columns faster than Arrow.
-        read = {name: column for name in missing if (column := self._pages.read_all(group, name))}
-        if left := [name for name in missing if name not in read]:
-            table = self.read(group, left)
-            read |= {name: arrow_to_column(table.column(name)) for name in left}
-        if should_cache:
-            for name, column in read.items():
-                self._cache.put((self._id, group, name), column, column.values.nbytes)
-        return cast("dict[str, Column]", found | read)
+    def decode(self, group: int, names: Sequence[str]) -> list[Column]:
+        """Return entire columns of a row group, through the cache. Raises InvalidQueryError or DamagedRunError."""
+        run_id = self._id
+        found = cast("list[Column | None]", self._cache.columns.get_many([(run_id, group, name) for name in names]))
+        return [self._load(group, names[at]) if one is None else one for at, one in enumerate(found)]
 
-    def times(self, group: int, *, should_cache: bool) -> Int64Array:
-        return cast("Int64Array", self.decode(group, [TIMES], should_cache=should_cache)[TIMES].values)
+    def is_cached(self, group: int, name: str) -> bool:
+        return (self._id, group, name) in self._cache.columns
+
+    def list_values(self, name: str) -> StringValues | None:
+        """Return the strings of a column from its dictionary pages, or None if it has too many or is not text."""
+        key = (self._id, WHOLE_RUN, name)
+        if name in self._unshared or not self._dictionary_pages.is_text(name):
+            return None
+        if (found := self._cache.columns.get_many([key])[0]) is not None:
+            return cast("StringValues", found)
+        before_long_work()
+        shared, groups = self._shared_dictionary(name), range(self.file.metadata.num_row_groups)
+        for group in groups:
+            if group in shared.groups:
+                continue
+            if (chunk := self._dictionary_pages.read_chunk(group, name)) is None:
+                self._load(group, name)
+            else:
+                self._translate(group, name, chunk.read_strings())
+            if group not in shared.groups:
+                return None
+        values = StringValues(shared, any(self._dictionary_pages.may_have_nulls(group, name) for group in groups))
+        self._cache.columns.put(key, values, ENTRY_BYTES, shared)
+        return values
+
+    def find_dictionary(self, name: str) -> Sequence[str] | None:
+        """Return a column's shared dictionary if it is in memory and has the strings of all row groups."""
+        shared = self._dictionaries.get(name)
+        return shared if shared is not None and len(shared.groups) == self.file.metadata.num_row_groups else None
 
     def row_at(self, group: int, ms: int) -> int:
         """Return the first row of a row group with a timestamp at or after `ms`. There must be one."""
-        pages = self._list_pages(group, TIMES)
-        for page in pages:
+        for page in self._pages_to_read(group, TIMES):
             if page.greatest is None or page.greatest >= ms:
                 row = int(self._page(group, TIMES, page).values.searchsorted(ms))
                 if row < page.end - page.first:
                     return page.first + row
-        return int(self.times(group, should_cache=True).searchsorted(ms))
+        return int(self.decode(group, [TIMES])[0].values.searchsorted(ms))
 
-    def positions(self, group: int, *, should_cache: bool) -> tuple[Int32Array, Int64Array]:
+    def positions(self, group: int) -> tuple[Int32Array, Int64Array]:
         """Return the partitions and offsets of a row group's events."""
-        found = self.decode(group, POSITION_COLUMNS, should_cache=should_cache)
-        partitions, offsets = (found[name].values for name in POSITION_COLUMNS)
-        return partitions.astype(np.int32, copy=False), cast("Int64Array", offsets)
+        partitions, offsets = self.decode(group, POSITION_COLUMNS)
+        return partitions.values.astype(np.int32, copy=False), cast("Int64Array", offsets.values)
 
     def event_key(self, group: int, row: int) -> EventKey:
         """Return the timestamp, partition and offset of one row of a row group."""
-        partitions = self.decode(group, POSITION_COLUMNS[:1], should_cache=True)[POSITION_COLUMNS[0]].values
+        partitions = self.decode(group, POSITION_COLUMNS[:1])[0].values
         time, offset = (
             next(self.read_range(group, name, row, row + 1))[1].values[0] for name in (TIMES, POSITION_COLUMNS[1])
         )
@@ -194,9 +260,9 @@ class RunColumns:
         """
         if first >= end:
             return
-        pages = self._list_pages(group, name)
+        pages = self._pages_to_read(group, name)
         if not pages:
-            yield first, slice_column(self.decode(group, [name], should_cache=True)[name], slice(first, end))
+            yield first, slice_column(self.decode(group, [name])[0], slice(first, end))
         for page in pages:
             if page.first < end and first < page.end:
                 start = max(first, page.first)
@@ -216,21 +282,73 @@ class RunColumns:
     def cached(self, group: int, cache_key: str, size: int | Callable[[T], int], read: Callable[[], T]) -> T:
         """Return the value cached for a row group under `cache_key`, or call `read` and cache its result."""
         key = (self._id, group, cache_key)
-        if (value := cast("T | None", self._cache.get(key))) is None:
+        if (value := cast("T | None", self._cache.recent.get(key))) is None:
             value = read()
-            self._cache.put(key, value, size if isinstance(size, int) else size(value))
+            self._cache.recent.put(key, value, size if isinstance(size, int) else size(value))
         return value
 
     def close(self) -> None:
         """Close the file and remove its entries from the cache."""
-        self._cache.remove_if(lambda key: key[0] == self._id)
+        self._cache.release(self._id)
+        self._cache.remove_released()
         self._reader.release()
         self._page_file.release()
+
+    def _load(self, group: int, name: str) -> Column:
+        """Decode an entire column of a row group and add it to the cache."""
+        before_long_work()
+        # The page decoders are faster than Arrow.
+        column = (
+            self._pages.read_all(group, name) or self._read_coded(group, name) or self._read_with_arrow(group, name)
+        )
+        column.values.setflags(write=False)
+        size_bytes = ENTRY_BYTES + column.values.nbytes + (0 if column.is_null is None else column.is_null.nbytes)
+        shared = column.dictionary if isinstance(column.dictionary, SharedDictionary) else None
+        if shared is None and column.dictionary is not None:
+            size_bytes += measure_strings(column.dictionary)
+        self._cache.remove_released()
+        self._cache.columns.put((self._id, group, name), column, size_bytes, shared)
+        return column
+
+    def _read_coded(self, group: int, name: str) -> Column | None:
+        if (chunk := self._dictionary_pages.read_chunk(group, name)) is None:
+            return None
+        if not chunk.is_text:
+            return Column(*chunk.read_rows(chunk.read_integers()))
+        table, dictionary = self._translate(group, name, chunk.read_strings())
+        return Column(*chunk.read_rows(table), dictionary)
+
+    def _read_with_arrow(self, group: int, name: str) -> Column:
+        column = arrow_to_column(self.read(group, [name]).column(name))
+        if column.dictionary is None:
+            return column
+        table, dictionary = self._translate(group, name, column.dictionary)
+        codes = table[cast("Int32Array", column.values)] if len(table) else np.zeros(len(column), np.int32)
+        if column.is_null is not None:
+            codes[column.is_null] = 0
+        return Column(codes, column.is_null, dictionary)
+
+    def _translate(self, group: int, name: str, strings: Sequence[str]) -> tuple[Int32Array, Sequence[str]]:
+        """Return the new code of each string of a row group, and the dictionary, which is shared if possible."""
+        if name not in self._unshared:
+            shared = self._shared_dictionary(name)
+            if (table := shared.translate(strings)) is not None:
+                shared.groups.add(group)
+                return table, shared
+            self._unshared.add(name)
+        return np.arange(len(strings), dtype=np.int32), strings
+
+    def _shared_dictionary(self, name: str) -> SharedDictionary:
+        with self._dictionaries_lock:
+            return self._dictionaries.setdefault(name, SharedDictionary())
 
     def _page(self, group: int, name: str, page: DataPage) -> Column:
         return self.cached(group, f"{name}@{page.first}", page.plain_bytes, partial(self._pages.read, name, page))
 
-    def _list_pages(self, group: int, name: str) -> Sequence[DataPage]:
+    def _pages_to_read(self, group: int, name: str) -> Sequence[DataPage]:
+        """List a column's pages, or none if the entire column should be used instead."""
+        if self.is_cached(group, name):
+            return ()
         # Cached, because listing the pages requires reading their headers.
         return self.cached(group, f"@{name}", PAGES_BYTES, partial(self._pages.pages, group, name))
 
@@ -238,6 +356,11 @@ class RunColumns:
     def _pages(self) -> NumericPageReader:
         before_long_work()
         return NumericPageReader(self._page_file, self.file.metadata)
+
+    @cached_property
+    def _dictionary_pages(self) -> DictionaryPageReader:
+        before_long_work()
+        return DictionaryPageReader(self._page_file, self.file.metadata)
 
     def _open_reader(self) -> pq.ParquetFile:
         """Open the file so that keys and strings stay dictionary-encoded, as they are stored."""

@@ -31,6 +31,7 @@ PAGE_MAX: Final = 1 << 26
 DATA_PAGE: Final = 0
 PLAIN, DELTAS = 0, 5
 TYPES: Final = frozenset(("INT64", "DOUBLE"))
+DECODE_ERRORS: Final = (cramjam.DecompressionError, CorruptBatchError, IndexError, ValueError)
 
 
 Plain = np.ndarray[tuple[int], np.dtype[np.uint8]]
@@ -107,19 +108,18 @@ class NumericPageReader:
         packed = [memoryview(data)[page.start - start :][: page.packed_bytes] for page in pages]
         values, nulls, at = np.empty(pages[-1].end - first, np.int64), list[tuple[slice, BoolArray]](), 0
         try:
-            # Concatenated zstd frames form one stream, which saves the setup cost for each page.
-            plain = _decompress(b"".join(packed), sum(page.plain_bytes for page in pages))
+            plain = decompress_pages(packed, sum(page.plain_bytes for page in pages))
             for page in pages:
                 rows = slice(page.first - first, page.end - first)
                 is_null = _read_page(plain[at : at + page.plain_bytes], page.has_deltas, level > 0, values[rows])
                 if is_null is not None:
                     nulls.append((rows, is_null))
                 at += page.plain_bytes
-        except (cramjam.DecompressionError, CorruptBatchError, IndexError, ValueError) as error:
+        except DECODE_ERRORS as error:
             raise DamagedRunError(f"Cannot decode a page of column {name}: {error}") from error
         if name in self._in_microseconds:
             values //= US_PER_MS
-        mask = np.zeros(len(values), np.bool_)
+        mask = np.zeros(len(values) if nulls else 0, np.bool_)
         for rows, is_null in nulls:
             mask[rows] = is_null
         return Column(values.view(np.float64) if is_double else values, mask if nulls else None)
@@ -138,7 +138,7 @@ def list_pages(chunk: bytes, start: int) -> Sequence[DataPage]:
     """
     found, at, rows = list[DataPage](), 0, 0
     while at < len(chunk):
-        head, at = _parse_header(chunk, at)
+        head, at = parse_header(chunk, at)
         kind, plain_bytes, packed_bytes, data = (head.get(number) for number in (1, 2, 3, 5))
         count, encoding = (data.get(1), data.get(2)) if isinstance(data, dict) else (None, None)
         if kind != DATA_PAGE or encoding not in {PLAIN, DELTAS}:
@@ -163,20 +163,25 @@ def _greatest(data: dict[int, Field]) -> int | None:
     return int.from_bytes(stored, "little", signed=True) if isinstance(stored, bytes) else None
 
 
-def _decompress(packed: bytes, size: int) -> Plain:
+def decompress_pages(packed: Sequence[memoryview], size: int) -> Plain:
+    """Decompress pages into one array. Concatenated zstd frames form one stream, which saves setup costs."""
     plain = np.empty(size, np.uint8)
-    if (found := cramjam.zstd.decompress_into(packed, plain.data)) != size:
+    if (found := cramjam.zstd.decompress_into(b"".join(packed), plain.data)) != size:
         raise ValueError(f"it decompresses to {found} bytes instead of {size}")
     return plain
 
 
+def split_levels(plain: Plain, count: int, *, has_levels: bool) -> tuple[BoolArray | None, Plain]:
+    """Split a decompressed data page into its null mask, which is None if not needed, and its encoded values."""
+    if not has_levels:
+        return None, plain
+    levels_end = 4 + int.from_bytes(plain.data[:4], "little")
+    return _nulls(plain[4:levels_end].tobytes(), count), plain[levels_end:]
+
+
 def _read_page(plain: Plain, has_deltas: bool, has_levels: bool, values: Int64Array) -> BoolArray | None:
     """Decode a decompressed page into `values`, with 0 for nulls. Return the null mask, or None if not needed."""
-    is_null = None
-    if has_levels:
-        levels_end = 4 + int(plain[:4].view("<i4")[0])
-        is_null = _nulls(plain[4:levels_end].tobytes(), len(values))
-        plain = plain[levels_end:]
+    is_null, plain = split_levels(plain, len(values), has_levels=has_levels)
     if is_null is None:
         _read_values(plain, has_deltas, values)
         return None
@@ -220,7 +225,7 @@ def _nulls(levels: bytes, count: int) -> BoolArray | None:
 # A page header is a struct in Thrift's compact protocol.
 
 
-def _parse_header(data: bytes, at: int) -> tuple[dict[int, Field], int]:
+def parse_header(data: bytes, at: int) -> tuple[dict[int, Field], int]:
     """Parse a page header, and return its fields by number and its end position. Raises DamagedRunError."""
     try:
         return _struct(data, at)

@@ -5,7 +5,7 @@ comes from the manifest. Otherwise the footer is read once. Row groups entirely 
 aggregates (`store.runs.segment_tree`), and for the one or two that the range cuts, only the pages at the cut are
 decoded.
 
-Those pages and record payloads are cached (`store.runs.columns`). A scan of entire row groups does not fill the cache.
+Decoded columns, pages and record payloads are cached (`store.runs.columns`).
 """
 
 # pyarrow's type stubs are incomplete, so these checks are off. This module's own signatures are fully typed.
@@ -14,7 +14,7 @@ Those pages and record payloads are cached (`store.runs.columns`). A scan of ent
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
 from functools import cached_property, partial, reduce
@@ -31,7 +31,7 @@ from ..limits.nonblocking import before_long_work
 from ..limits.read_limit import charge_read
 from ..model import summaries as aggregates
 from ..model.block_merge import is_sorted, slice_column
-from ..model.blocks import Block, Column, Int32Array, Int64Array
+from ..model.blocks import Block, Column, Int32Array, Int64Array, StringValues
 from ..model.events import Record, TimeRange
 from ..model.fields import AttributeType
 from ..model.summaries import EMPTY_ATTRIBUTE, AttributeSummary, Edge, Summary, merge_attribute
@@ -45,7 +45,6 @@ from .format import (
     LEDGER_KEY,
     RECORD_COLUMNS,
     RunFooter,
-    arrow_to_column,
     compute_digest,
     decode_metadata,
     extract_keys,
@@ -54,7 +53,7 @@ from .format import (
 )
 from .gaps import GAPS_KEY, ErasedGaps
 from .manifest import RunDescription, RunKind, SplitManifest
-from .row_group_pruning import RowGroupPruner, has_text
+from .row_group_pruning import RowGroupPruner
 from .run_records import RunRecords
 from .segment_tree import SegmentTree
 from .timestamp_units import in_milliseconds
@@ -73,7 +72,6 @@ LEAVES_BYTES = 4_096
 # The estimated memory of one attribute in a summary.
 SUMMARY_BYTES = 512
 
-NOT_READ: Mapping[str, Column] = {}
 NO_EVENTS = Block(np.empty(0, np.int64), np.empty(0, np.int32), np.empty(0, np.int64))
 
 T = TypeVar("T")
@@ -191,14 +189,10 @@ class RunFile:
 
     def covered(self, span: TimeRange) -> tuple[int, int, list[int]]:
         """Return the range (first, end) of row groups entirely inside `span`, and the at most two that it cuts."""
-        if span.is_empty or self.count == 0:
+        if not (groups := self.groups_in(span)):
             return 0, 0, []
         firsts, lasts = self._bounds
-        # The row groups that overlap the range: last >= first_ms and first < end_ms.
-        start = int(lasts.searchsorted(span.first_ms, "left"))
-        end = int(firsts.searchsorted(span.end_ms, "left"))
-        if start >= end:
-            return 0, 0, []
+        start, end = groups.start, groups.stop
         edges: list[int] = []
         # Many row groups may share the timestamp at a bound, but at most one straddles each bound.
         if firsts[start] < span.first_ms:
@@ -227,7 +221,7 @@ class RunFile:
             if groups is not None and group not in groups:
                 continue
             if group in edges:
-                block = self._block(group, attributes, should_cache=True, span=span)
+                block = self._clipped_block(group, attributes, span)
                 if len(block):
                     yield block
             else:
@@ -235,29 +229,45 @@ class RunFile:
 
     def read_row_group(self, group: int, attributes: Sequence[str], conditions: Conditions | None = None) -> Block:
         """Read an entire row group as a block. It may be empty if no event meets the conditions."""
-        if (texts := self._read_string_columns(group, conditions)) is None:
+        if conditions is not None and self._lacks_string(group, attributes, conditions):
             return NO_EVENTS
-        return self._block(group, attributes, should_cache=False, known=texts)
+        times, columns = self._read_columns(group, attributes)
+        return RunBlock(times, columns, partial(self._columns.positions, group), slice(0, len(times)))
+
+    def list_values(self, name: str) -> StringValues | None:
+        """Return the values of a string attribute or `_key`, or None if there are too many. Raises DamagedRunError."""
+        return self._columns.list_values(name)
+
+    def find_dictionary(self, name: str) -> Sequence[str] | None:
+        """Return all strings of a column if they are known without reading the file."""
+        return self._columns.find_dictionary(name)
 
     def cached(self, group: int, cache_key: str, size: Callable[[T], int], read: Callable[[], T]) -> T:
         """Return the value cached for a row group under `cache_key`, or call `read` and cache its result."""
         return self._columns.cached(group, cache_key, size, read)
 
-    def _read_string_columns(self, group: int, conditions: Conditions | None) -> dict[str, Column] | None:
-        """Read the columns of string equality conditions, or return None if a row group lacks a required string."""
-        texts: dict[str, Column] = {}
-        for name, value in () if conditions is None else conditions.equalities:
-            if isinstance(value, str):
-                column = self._columns.read(group, [name]).column(name)
-                if not has_text(column, value):
-                    return None
-                texts[name] = arrow_to_column(column)
-        return texts
+    def _lacks_string(self, group: int, attributes: Sequence[str], conditions: Conditions) -> bool:
+        """Return True if a row group lacks a required string, which saves decoding its other columns."""
+        required = [(name, value) for name, value in conditions.equalities if isinstance(value, str)]
+        if not required or all(self._columns.is_cached(group, name) for name in (TIMES, *attributes)):
+            return False
+        columns = self._columns.decode(group, [name for name, _ in required])
+        return not all(_may_contain(column, value) for column, (_, value) in zip(columns, required, strict=True))
+
+    def groups_in(self, span: TimeRange) -> range:
+        """Return the row groups whose time bounds overlap `span`."""
+        if span.is_empty or self.count == 0:
+            return range(0)
+        firsts, lasts = self._bounds
+        return range(int(lasts.searchsorted(span.first_ms, "left")), int(firsts.searchsorted(span.end_ms, "left")))
 
     def candidate_groups(self, span: TimeRange, conditions: Conditions) -> AbstractSet[int]:
         """Return the row groups that may have matching events in `span`. Raises DamagedRunError."""
-        first, end, edges = self.covered(span)
-        return {*self._filters.prune([*range(first, end), *edges], self._group_summaries, conditions)}
+        return {*self.prune(self.groups_in(span), conditions)}
+
+    def prune(self, groups: Sequence[int], conditions: Conditions) -> Sequence[int]:
+        """Return those of the row groups that may have matching events. Raises DamagedRunError."""
+        return self._filters.prune(groups, self._group_summaries, conditions) if conditions and groups else groups
 
     def summary(self, span: TimeRange, attributes: Sequence[str]) -> Summary:
         return self._summarize(span, attributes, has_edges=True)
@@ -301,7 +311,7 @@ class RunFile:
 
     def _summarize_edge_by_scan(self, group: int, span: TimeRange, attributes: Sequence[str]) -> Summary:
         """Aggregate the part of a row group inside `span` by decoding its columns. This works for every type."""
-        return aggregates.summarize_block(self._block(group, attributes, should_cache=True, span=span), attributes)
+        return aggregates.summarize_block(self._clipped_block(group, attributes, span), attributes)
 
     def _summarize_edge(self, group: int, span: TimeRange, attributes: Sequence[str], *, has_edges: bool) -> Summary:
         """Aggregate numeric attributes over the part of a row group inside `span`, from leaves and edge pages."""
@@ -436,10 +446,12 @@ class RunFile:
 
     @cached_property
     def _group_summaries(self) -> list[Summary]:
+        before_long_work()
         return [aggregates.Summary.unpack(group.summary) for group in self._footer.groups]
 
     @cached_property
     def _filters(self) -> RowGroupPruner:
+        before_long_work()
         return RowGroupPruner(self._path, self._columns.file.metadata)
 
     def _tree(self, attribute: str) -> SegmentTree:
@@ -455,31 +467,24 @@ class RunFile:
         starts = self._starts
         return int((self.count if end == len(starts) else starts[end]) - starts[first]) if first < end else 0
 
-    def _block(
-        self,
-        group: int,
-        attributes: Sequence[str],
-        *,
-        should_cache: bool,
-        span: TimeRange | None = None,
-        known: Mapping[str, Column] = NOT_READ,
-    ) -> RunBlock:
-        """Read a row group's events, clipped to `span` if given. `known` has columns that were already read."""
+    def _read_columns(self, group: int, attributes: Sequence[str]) -> tuple[Int64Array, dict[str, Column]]:
         # The row number is not stored in the file.
-        stored = [name for name in dict.fromkeys(attributes) if name != ROW_NUMBER]
-        missing = [name for name in stored if name not in known]
-        found = {**known, **self._columns.decode(group, [TIMES, *missing], should_cache=should_cache)}
-        times = cast("Int64Array", found[TIMES].values)
-        columns = {name: found[name] for name in stored}
-        if ROW_NUMBER in attributes:
+        stored = [name for name in attributes if name != ROW_NUMBER]
+        times, *found = self._columns.decode(group, [TIMES, *stored])
+        columns = dict(zip(stored, found, strict=True))
+        if len(stored) < len(attributes):
             start = int(self._starts[group])
             columns[ROW_NUMBER] = Column(np.arange(start, start + len(times), dtype=np.int64))
-        at = slice(0, len(times)) if span is None else slice(*_rows_in(times, span))
+        return cast("Int64Array", times.values), columns
+
+    def _clipped_block(self, group: int, attributes: Sequence[str], span: TimeRange) -> RunBlock:
+        times, columns = self._read_columns(group, attributes)
+        at = slice(*_rows_in(times, span))
         columns = {name: slice_column(column, at) for name, column in columns.items()}
-        return RunBlock(times[at], columns, partial(self._columns.positions, group, should_cache=should_cache), at)
+        return RunBlock(times[at], columns, partial(self._columns.positions, group), at)
 
     def _rows_in_group(self, group: int, partition: int, offsets: Int64Array) -> Int64Array:
-        partitions, stored = self._columns.positions(group, should_cache=True)
+        partitions, stored = self._columns.positions(group)
         rows = np.flatnonzero(partitions == partition)
         order = np.argsort(stored[rows], kind="stable")
         return rows[order[stored[rows][order].searchsorted(offsets)]]
@@ -541,6 +546,14 @@ def _read_footer(file: pq.ParquetFile, path: Path) -> RunFooter:
 
 def _covers(span: TimeRange, inner: TimeRange) -> bool:
     return span.first_ms <= inner.first_ms and inner.end_ms <= span.end_ms
+
+
+def _may_contain(column: Column, text: str) -> bool:
+    try:
+        code = (column.dictionary or ()).index(text)
+    except ValueError:
+        return False
+    return bool((column.values == code).any())
 
 
 def _rows_in(timestamps: Int64Array, span: TimeRange) -> tuple[int, int]:

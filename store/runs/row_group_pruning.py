@@ -32,7 +32,6 @@ from .predicates import IN, Disjunction, Predicate, Term
 from .timestamp_units import US_PER_MS, microsecond_columns
 
 if TYPE_CHECKING:
-    import pyarrow as pa
     import pyarrow.parquet as pq
 
 BLOCK_BYTES: Final = 32
@@ -184,17 +183,6 @@ def try_encode_text(text: str) -> bytes | None:
         return str_to_key(text)
     except UnicodeEncodeError:
         return None
-
-
-def has_text(column: pa.ChunkedArray, text: str) -> bool:
-    """Return whether the dictionary of a dictionary-encoded string or key column contains the text."""
-    import pyarrow as pa
-    import pyarrow.compute as pc
-
-    if (stored := try_encode_text(text)) is None:
-        return False
-    dictionaries = [cast("pa.DictionaryArray", chunk).dictionary.cast(pa.binary()) for chunk in column.chunks]
-    return any(pc.index(one, pa.scalar(stored, pa.binary())).as_py() >= 0 for one in dictionaries)
 
 
 def _make_probe(digest: int) -> BloomProbe:

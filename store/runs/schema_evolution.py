@@ -17,8 +17,9 @@ import numpy as np
 
 from ..decoding.attributes import AttributeDecoder
 from ..decoding.schema_cache import NO_SCHEMAS, SchemaCache, SchemaId
+from ..limits.nonblocking import before_long_work
 from ..model import summaries as aggregates
-from ..model.blocks import Block, Int32Array, Int64Array
+from ..model.blocks import Block, Int32Array, Int64Array, StringValues
 from ..model.events import Record, TimeRange
 from ..model.schema import Schema
 from ..model.summaries import Summary
@@ -60,6 +61,15 @@ class EvolvedRun:
     def plan(self, span: TimeRange) -> tuple[int, int]:
         return self._run.plan(span)
 
+    def groups_in(self, span: TimeRange) -> range:
+        return self._run.groups_in(span)
+
+    def group_extent(self, group: int) -> tuple[int, int, int]:
+        return self._run.group_extent(group)
+
+    def intervals(self) -> Int64Array:
+        return self._run.intervals()
+
     def blocks(
         self,
         span: TimeRange,
@@ -75,14 +85,32 @@ class EvolvedRun:
         decoder = AttributeDecoder(missing, self._registered)
         stored = [name for name in attributes if name not in missing.attributes]
         for block in self._run.blocks(span, [*stored, ROW_NUMBER], groups, conditions):
-            if not len(block):
-                yield block
-                continue
-            rows = block.columns[ROW_NUMBER].values.astype(np.int64, copy=False)
-            columns = decoder.decode_parts(self._run.record_parts(rows)).columns
-            if decoder.missing_schemas:
-                self.missing_schemas = frozenset(decoder.missing_schemas)
-            yield Block(block.timestamps, block.partitions, block.offsets, {**block.columns, **columns})
+            yield self._add_decoded(block, decoder)
+
+    def read_row_group(self, group: int, attributes: Sequence[str], conditions: Conditions | None = None) -> Block:
+        missing = self._missing.only(attributes)
+        conditions = None if conditions is None else conditions.without(self._missing.attributes)
+        if missing is None:
+            return self._run.read_row_group(group, attributes, conditions)
+        before_long_work()
+        stored = [name for name in attributes if name not in missing.attributes]
+        block = self._run.read_row_group(group, [*stored, ROW_NUMBER], conditions)
+        return self._add_decoded(block, AttributeDecoder(missing, self._registered))
+
+    def _add_decoded(self, block: Block, decoder: AttributeDecoder) -> Block:
+        if not len(block):
+            return block
+        rows = block.columns[ROW_NUMBER].values.astype(np.int64, copy=False)
+        columns = decoder.decode_parts(self._run.record_parts(rows)).columns
+        if decoder.missing_schemas:
+            self.missing_schemas = frozenset(decoder.missing_schemas)
+        return Block(block.timestamps, block.partitions, block.offsets, {**block.columns, **columns})
+
+    def list_values(self, name: str) -> StringValues | None:
+        return None if name in self._missing.attributes else self._run.list_values(name)
+
+    def prune(self, groups: Sequence[int], conditions: Conditions) -> Sequence[int]:
+        return self._run.prune(groups, conditions.without(self._missing.attributes))
 
     def candidate_groups(self, span: TimeRange, conditions: Conditions) -> AbstractSet[int]:
         """Return the row groups that may match, ignoring conditions on attributes that are new or were redefined."""

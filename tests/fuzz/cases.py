@@ -21,6 +21,7 @@ from store.model.segment_sums import sum_segments
 from store.records import batches
 from store.records.retiming import PRODUCED_HEADER, retime_batch
 from store.runs.parquet_pages import list_pages
+from tests.fuzz.dictionary_pages import dictionary_differences
 from tests.fuzz.gathered_rows import gather_differences
 from tests.fuzz.json_paths import random_document, random_fields
 from tests.fuzz.line_protocol import line_differences
@@ -99,6 +100,7 @@ def differences(seed: int, compiled: ModuleType) -> Iterator[str]:
         broken = [_damaged_value(rng, document) for document in rng.choices(documents, k=20)]
         yield from Decoders(compiled, random_fields(rng)).differences([*intact, *broken])
     yield from line_differences(rng, compiled, _copy_exact)
+    yield from dictionary_differences(rng, compiled, _copy_exact)
     yield from row_differences(rng, compiled)
     yield from gather_differences(rng, compiled)
     yield from mask_differences(rng, compiled)

@@ -39,15 +39,19 @@ from sharding.maintenance.disk_budget import DiskSettings
 from sharding.maintenance.disk_rules import limit_space
 from sharding.maintenance.disk_usage import measure_space
 from sharding.maintenance.memory_budget import MemorySettings, node_bytes
+from sharding.maintenance.memory_rules import compute_cache_budget
 from sharding.maintenance.scrub import ScrubSettings
 from sharding.node import Node, NodeParts, NodeSettings
 from sharding.packs.packer import PackingSettings
 from sharding.shards.decompression_budget import DecompressionBudget
+from sharding.shards.partition_log import DECODED_BYTES_MAX
 from sharding.shards.shard import ShardSettings
 from sharding.streams.runs.sealer import SealingSettings
 from sharding.streams.time_services import TimeServices, TimeSettings
 from sharding.transactions.transaction_coordinator import TransactionCoordinator
 from store.decoding.schema_cache import SchemaCache
+from store.packs.directory import CACHE_BYTES_MAX as PACK_CACHE_BYTES_MAX
+from store.runs.columns import CACHE_BYTES_MAX as RUN_CACHE_BYTES_MIN
 
 from ..config.memory import inflation_bytes_max
 from ..config.release import RELEASE
@@ -257,6 +261,12 @@ def _memory_settings(settings: Settings, *, is_embedded: bool) -> MemorySettings
     return MemorySettings(bytes_max=bytes_max, measure=node_bytes if not is_embedded and can_measure_memory() else None)
 
 
+def _run_cache_bytes(settings: Settings) -> int:
+    """Return the size of the caches of decoded run data, which get the part of the budget that the others leave."""
+    left_bytes = compute_cache_budget(settings.memory_bytes_max) - DECODED_BYTES_MAX - PACK_CACHE_BYTES_MAX
+    return max(RUN_CACHE_BYTES_MIN, left_bytes)
+
+
 def _scrub_settings(settings: Settings, directory: DataDirectory) -> ScrubSettings:
     folder = Path(directory.path)
     return ScrubSettings(packs=folder / "packs", progress=folder / "scrub.json", days=settings.scrub_days)
@@ -275,6 +285,7 @@ def _wire_time(
     time_settings = TimeSettings(
         sealing=sealing,
         threads=settings.query_threads,
+        cache_bytes=_run_cache_bytes(settings),
         registry=registry,
         built_in=BuiltInSchemas(built_in),
         registered=SchemaCache(folder),

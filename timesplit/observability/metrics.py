@@ -227,7 +227,21 @@ def collect_disk_metrics(node: Node) -> Iterable[MetricSample]:
     yield MetricSample(name="expired_bytes", help="Bytes deleted by retention.", value=expired_bytes, is_counter=True)
 
 
+def _collect_column_cache_metrics(node: Node) -> Iterable[MetricSample]:
+    if node.time is None:
+        return
+    cache = node.time.column_cache
+    for name, text, value, is_counter in (
+        ("hits", "Columns of row groups that queries found in the column cache.", cache.hit_count, True),
+        ("misses", "Columns of row groups that had to be decoded from Parquet files.", cache.miss_count, True),
+        ("bytes", "Memory used by the column cache.", cache.size_bytes, False),
+        ("max_bytes", "Current capacity of the column cache.", cache.bytes_max, False),
+    ):
+        yield MetricSample(name=f"column_cache_{name}", help=text, value=value, is_counter=is_counter)
+
+
 def collect_memory_metrics(node: Node) -> Iterable[MetricSample]:
+    yield from _collect_column_cache_metrics(node)
     if (memory := node.maintenance.memory) is None:
         return
     for part, size in memory.measure_components().items():

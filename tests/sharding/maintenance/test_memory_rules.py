@@ -16,6 +16,7 @@ from sharding.maintenance.memory_rules import (
     MemoryState,
     UnsealedSize,
     choose_topics_to_seal,
+    compute_cache_budget,
     compute_cache_share,
     compute_memory_state,
     compute_pause_s,
@@ -158,3 +159,7 @@ def test_overload_stays_below_the_limit_and_rejections_end(
         assert node.closed, "Records are rejected, but no seal will free memory."
         node.closed.popleft()
     assert node.state < MemoryState.FULL
+
+
+def test_a_large_node_gives_a_larger_share_to_its_caches() -> None:
+    assert [compute_cache_budget(gib << 30) >> 20 for gib in (1, 2, 4, 17)] == [128, 256, 768, 4_096]

@@ -48,6 +48,7 @@ def small_blocks() -> Iterable[None]:
         patch.setattr(time_index_module, "LOOSE_BLOCKS_MAX", 2)
         patch.setattr(time_index_module, "MERGE_LEAVES", 1)
         patch.setattr(leaves_module, "NODE_LEAVES", 2)
+        patch.setattr(leaves_module, "FLAT_LEAVES_MAX", 2)
         patch.setattr(leaves_module, "ROWS_MIN", 1)
         yield
 
