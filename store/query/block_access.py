@@ -68,7 +68,7 @@ def scan_unordered(
         lists = _collect(_read_row_groups(plan, stored, hider, span, names, conditions), events_max)
     else:
         before_long_work()
-        lists = _collect(plan.read_blocks(source, span, names, conditions, None), events_max)
+        lists = _collect(plan.read_blocks(source, span, names, conditions), events_max)
     for blocks in lists:
         counts.blocks += len(blocks)
         counts.events += sum(map(len, map(_get_timestamps, blocks)))
@@ -308,7 +308,7 @@ def _pending_slices(plan: ScanPlan, source: Source, span: TimeRange, *, descendi
     """Yield one block per time slice of a source that can only be read forwards, such as packs."""
 
     def load(part: TimeRange, names: Sequence[str]) -> Block:
-        blocks = plan.read_blocks(source, part, names, Conditions((), None), None)
+        blocks = plan.read_blocks(source, part, names, Conditions((), None))
         return merge_slices([BlockSlice(block, 0, len(block)) for block in blocks])
 
     before_long_work()

@@ -4,7 +4,7 @@ A `ScanPlan` is fixed when the query begins, and consists of disjoint sources an
 (final) if that tick or an earlier one has emitted it. All events of historic sources are settled.
 """
 
-from collections.abc import Container, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final, Protocol, cast
 
@@ -24,7 +24,7 @@ from ..model.summaries import Summary
 from ..model.ticks import Tick
 from ..runs.format import key_to_str
 from ..runs.predicate_pushdown import KEY, Conditions
-from ..runs.reader import ROW_NUMBER, RunFile
+from ..runs.reader import ROW_NUMBER
 from ..runs.schema_evolution import StoredRun
 from ..runs.text_search import COLUMNS, TextSearch
 
@@ -150,26 +150,19 @@ class ScanPlan:
         attributes: Sequence[str],
         conditions: Conditions,
         complete: Complete,
-        groups: Container[int] | None = None,
     ) -> Iterator[Block]:
         """Yield the matching events of one source in event order, as non-empty blocks.
 
-        `groups` restricts a run to those row groups. Blocks have the columns in `attributes` and those that the
-        conditions use. `_key` is a string column, and `_row` is the row number for runs and 0 otherwise.
+        Blocks have the columns in `attributes` and those that the conditions use. `_key` is a string column,
+        and `_row` is the row number for runs and 0 otherwise.
         """
         if conditions.excludes(source):
             return
         self.counts.live += not source.is_historic
         is_final = complete is Complete.NOW or source.is_historic
-        for block in self.read_blocks(source, span, required_columns(attributes, conditions), conditions, groups):
+        for block in self.read_blocks(source, span, required_columns(attributes, conditions), conditions):
             if matching := self._filter_block(source, block, conditions, is_final=is_final):
                 yield matching
-
-    def row_group(self, run: RunFile, group: int, attributes: Sequence[str], conditions: Conditions) -> Block | None:
-        """Return the matching events of an entire row group as one block, or None if there are none."""
-        self.counts.row_groups += 1
-        block = run.read_row_group(group, required_columns(attributes, conditions), conditions)
-        return self._filter_block(run, block, conditions, is_final=True) if len(block) else None
 
     def _filter_block(self, source: Source, block: Block, conditions: Conditions, *, is_final: bool) -> Block | None:
         self.counts.blocks += 1
@@ -205,17 +198,12 @@ class ScanPlan:
         return source.summary(span, attributes)
 
     def read_blocks(
-        self,
-        source: Source,
-        span: TimeRange,
-        names: Sequence[str],
-        conditions: Conditions,
-        groups: Container[int] | None,
+        self, source: Source, span: TimeRange, names: Sequence[str], conditions: Conditions
     ) -> Iterator[Block]:
         """Yield a source's events in `span` in event order. The conditions prune blocks, but do not filter them."""
         if isinstance(source, StoredRun):
-            if conditions and groups is None:
-                groups = source.candidate_groups(span, conditions)
+            groups = source.candidate_groups(span, conditions) if conditions else None
+            if groups is not None:
                 self.counts.skipped += sum(source.plan(span)) - len(groups)
             for block in source.blocks(span, names, groups, conditions):
                 self.counts.row_groups += 1

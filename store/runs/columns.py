@@ -127,8 +127,9 @@ class RunBlock(Block):
 
     def select(self, rows: NDArray[np.intp] | BoolArray, columns: Mapping[str, Column]) -> RunBlock:
         at: slice | NDArray[np.intp] = self._at
-        own_rows = np.arange(at.start, at.stop) if isinstance(at, slice) else at
-        return RunBlock(self.timestamps[rows], columns, self._places, own_rows[rows])
+        chosen = np.flatnonzero(rows) if rows.dtype == np.bool_ else cast("NDArray[np.intp]", rows)
+        in_group = chosen + at.start if isinstance(at, slice) else at[chosen]
+        return RunBlock(self.timestamps[chosen], columns, self._places, in_group)
 
     def _read(self) -> tuple[Int32Array, Int64Array]:
         found: tuple[Int32Array, Int64Array] | None = self._found

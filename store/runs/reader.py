@@ -19,7 +19,7 @@ from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
 from functools import cached_property, partial, reduce
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar, cast
+from typing import TYPE_CHECKING, cast
 
 import msgspec
 import numpy as np
@@ -74,7 +74,6 @@ SUMMARY_BYTES = 512
 
 NO_EVENTS = Block(np.empty(0, np.int64), np.empty(0, np.int32), np.empty(0, np.int64))
 
-T = TypeVar("T")
 EdgeSummarizer = Callable[[int, TimeRange, Sequence[str]], "Summary"]
 
 
@@ -241,10 +240,6 @@ class RunFile:
     def find_dictionary(self, name: str) -> Sequence[str] | None:
         """Return all strings of a column if they are known without reading the file."""
         return self._columns.find_dictionary(name)
-
-    def cached(self, group: int, cache_key: str, size: Callable[[T], int], read: Callable[[], T]) -> T:
-        """Return the value cached for a row group under `cache_key`, or call `read` and cache its result."""
-        return self._columns.cached(group, cache_key, size, read)
 
     def _lacks_string(self, group: int, attributes: Sequence[str], conditions: Conditions) -> bool:
         """Return True if a row group lacks a required string, which saves decoding its other columns."""
