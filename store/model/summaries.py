@@ -6,7 +6,7 @@ and dot product"). First and last follow event order: (timestamp, partition, off
 """
 
 import math
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
@@ -76,13 +76,14 @@ class Summary(msgspec.Struct, frozen=True):
         return msgspec.to_builtins(_PackedSummary(self.count, rows))
 
     @staticmethod
-    def unpack(packed: object) -> "Summary":
-        """Deserialize the output of `pack`. Raises DamagedIndexError for anything else."""
+    def unpack(packed: object, attributes: Container[str] | None = None) -> "Summary":
+        """Deserialize the output of `pack`, or only some attributes. Raises DamagedIndexError for anything else."""
         try:
             rows = msgspec.convert(packed, _PackedSummary)
         except msgspec.ValidationError as error:
             raise DamagedIndexError(f"Cannot decode a stored summary: {error}") from error
-        return Summary(rows.count, {row.name: _unpack_attribute(row) for row in rows.attributes})
+        wanted = [row for row in rows.attributes if attributes is None or row.name in attributes]
+        return Summary(rows.count, {row.name: _unpack_attribute(row) for row in wanted})
 
 
 def empty(attributes: Iterable[str]) -> Summary:

@@ -19,7 +19,7 @@ zstd-compressed ledger of the split's ticks.
 # pyright: reportUnknownMemberType=false, reportUnknownVariableType=false
 
 import base64
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, cast
 from zlib import crc32
 
@@ -107,9 +107,14 @@ def pack_leaves(leaves: Sequence[Summary]) -> msgspec.Raw:
     return msgspec.Raw(msgspec.msgpack.encode([leaf.pack() for leaf in leaves]))
 
 
-def unpack_leaves(group: FooterGroup) -> list[Summary]:
-    """Decode a row group's leaf summaries. Runs from older releases have none. Raises DamagedIndexError."""
-    return [Summary.unpack(leaf) for leaf in msgspec.msgpack.decode(group.leaves, type=list[object])]
+def split_leaves(group: FooterGroup) -> list[msgspec.Raw]:
+    """Return a row group's leaf summaries, still encoded. Runs from older releases have none."""
+    return msgspec.msgpack.decode(group.leaves, type=list[msgspec.Raw])
+
+
+def unpack_leaf(leaf: msgspec.Raw, attributes: Container[str]) -> Summary:
+    """Decode these attributes of a leaf summary. Raises DamagedIndexError."""
+    return Summary.unpack(msgspec.msgpack.decode(leaf), attributes)
 
 
 def encode_metadata(data: bytes) -> str:

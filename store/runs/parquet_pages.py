@@ -72,7 +72,7 @@ class NumericPageReader:
         pages = self._chunk(group, name)[1]
         if name not in self._in_microseconds:
             return pages
-        return [one if one.greatest is None else one._replace(greatest=one.greatest // US_PER_MS) for one in pages]
+        return [one if one.greatest is None else DataPage(*one[:-1], one.greatest // US_PER_MS) for one in pages]
 
     def read(self, name: str, page: DataPage) -> Column:
         """Read and decode one page of a column. Raises DamagedRunError."""

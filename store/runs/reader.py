@@ -48,8 +48,9 @@ from .format import (
     compute_digest,
     decode_metadata,
     extract_keys,
+    split_leaves,
     to_record_table,
-    unpack_leaves,
+    unpack_leaf,
 )
 from .gaps import GAPS_KEY, ErasedGaps
 from .manifest import RunDescription, RunKind, SplitManifest
@@ -67,8 +68,6 @@ if TYPE_CHECKING:
 
 # A virtual column that `RunFile.blocks` provides: the row number in the file, as int64.
 ROW_NUMBER = "_row"
-# The estimated memory of one row group's leaf summaries.
-LEAVES_BYTES = 4_096
 # The estimated memory of one attribute in a summary.
 SUMMARY_BYTES = 512
 
@@ -313,16 +312,17 @@ class RunFile:
         known = self._footer.groups[group]
         first = 0 if known.first[0] >= span.first_ms else self._columns.row_at(group, span.first_ms)
         end = known.row_count if known.last[0] < span.end_ms else self._columns.row_at(group, span.end_ms)
-        leaves = self._leaves(group)
+        leaves = split_leaves(known)
         # Find the leaves entirely inside the range. The last leaf of a row group may be short.
         leaf_end = len(leaves) if end == known.row_count else min(end // LEAF_EVENTS, len(leaves))
         inner = range(-(-first // LEAF_EVENTS), leaf_end)
         rest = [(first, end)]
         if inner:
             rest = [(first, inner.start * LEAF_EVENTS), (min(inner.stop * LEAF_EVENTS, end), end)]
+        summaries = [unpack_leaf(leaves[leaf], attributes) for leaf in inner]
         found = dict[str, AttributeSummary]()
         for name in attributes:
-            parts = [leaves[leaf].attributes[name] for leaf in inner]
+            parts = [summary.attributes[name] for summary in summaries]
             for start, stop in rest:
                 for row, column in self._columns.read_range(group, name, start, stop):
                     part = aggregates.summarize_numbers(column)
@@ -339,9 +339,6 @@ class RunFile:
             Edge(self._columns.event_key(group, start + row), aggregates.value_at(column, row)) for row in rows
         )
         return msgspec.structs.replace(summary, first=first, last=last)
-
-    def _leaves(self, group: int) -> Sequence[Summary]:
-        return self._columns.cached(group, "leaves", LEAVES_BYTES, lambda: unpack_leaves(self._footer.groups[group]))
 
     def records(self, partitions: Int32Array, offsets: Int64Array) -> list[Record]:
         return table_to_records(self.table(partitions, offsets))
