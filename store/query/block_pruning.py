@@ -27,7 +27,7 @@ def may_match_strings(terms: Sequence[Term], list_strings: Callable[[str], Seque
                 return False
         elif term.operator == IN and term.kind.is_text and (strings := list_strings(term.name)) is not None:
             count = len(strings)
-            if count <= SEARCHED_STRINGS_MAX and not find_members(frozenset(term.values), strings, 0, count):
+            if count <= SEARCHED_STRINGS_MAX and not find_members(frozenset(map(str, term.values)), strings, 0, count):
                 return False
     return True
 
