@@ -24,6 +24,8 @@ enum { BITS_MAX = 40, NO_ROOM = -1 };
 static inline Py_ssize_t search_rows(Search *search, bool is_wide, bool has_flags) {
     const Search own = *search;
     const uint64_t last = ((uint64_t)1 << own.bits) - 1;
+    /* Most keys are newer than the entire block, so their rows' times need not be loaded. */
+    const int64_t last_ms = own.start < own.end ? own.times[own.end - 1] : 0;
     Py_ssize_t count = 0;
     for (Py_ssize_t row = own.end - 1; row >= own.start; row--) {
         if (has_flags && own.mask && !own.mask[row]) continue;
@@ -37,7 +39,7 @@ static inline Py_ssize_t search_rows(Search *search, bool is_wide, bool has_flag
         }
         if (!slot->stamp) {
             if (search->room-- <= 0) return NO_ROOM;
-        } else if (own.times[row] < slot->newest_ms || slot->stamp == own.stamp)
+        } else if (slot->newest_ms > last_ms || slot->stamp == own.stamp || own.times[row] < slot->newest_ms)
             continue;
         *slot = (Slot){key, own.times[row], own.stamp};
         own.rows[count++] = row;

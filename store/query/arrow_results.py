@@ -17,7 +17,8 @@ A record batch has at most BATCH_EVENTS rows and about BATCH_BYTES bytes, estima
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from functools import cache
 from typing import TYPE_CHECKING, Final
 
 import numpy as np
@@ -166,19 +167,22 @@ def _estimate_batch_events(rows: EventRows) -> int:
 def events_schema(scan_plan: ScanPlan, names: Sequence[str]) -> pa.Schema:
     import pyarrow as pa
 
+    fixed = _get_built_in_fields()
+    kinds = {} if scan_plan.schema is None else scan_plan.schema.attributes
+    return pa.schema([fixed[name] if name in fixed else pa.field(name, _result_type(kinds[name])) for name in names])
+
+
+@cache
+def _get_built_in_fields() -> Mapping[str, pa.Field]:
+    import pyarrow as pa
+
     stored = record_schema(is_late=False)
-    fixed = {
+    return {
         "_ts": pa.field("_ts", pa.int64(), nullable=False),
-        "_partition": stored.field("_partition"),
-        "_offset": stored.field("_offset"),
-        **{name: stored.field(name) for name in PAYLOAD_COLUMNS},
+        **{name: stored.field(name) for name in ("_partition", "_offset", *PAYLOAD_COLUMNS)},
         UNSETTLED: pa.field(UNSETTLED, pa.bool_()),
         LATE: pa.field(LATE, pa.bool_(), nullable=False),
     }
-    attributes = {} if scan_plan.schema is None else scan_plan.schema.attributes
-    own = {name: pa.field(name, _result_type(kind)) for name, kind in attributes.items()}
-    known = {**own, **fixed}
-    return pa.schema([known[name] for name in names])
 
 
 def events_table(scan_plan: ScanPlan, query: EventsQuery) -> pa.Table:

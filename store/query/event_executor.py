@@ -35,7 +35,7 @@ from ..runs.reader import ROW_NUMBER
 from .latest_per_group import LatestSearch
 from .ordered_scan import OrderedScan, count_below, count_to
 from .planner import ScanPlan, count_in, data_span, intersect
-from .row_selection import SOURCE_NUMBER, RowSelector
+from .row_selection import SOURCE_NUMBER, RowSelector, has_stored_blocks
 
 ARRIVAL_EVENTS_MAX: Final = 2_000_000
 SLICE_EVENTS: Final = BLOCK_EVENTS
@@ -158,7 +158,9 @@ class _EventScan:
     def by_time(self, span: TimeRange, after: EventKey | None) -> Iterator[Block]:
         query, conditions = self._query, self._conditions
         descending = query.order is Order.TIME_DESCENDING
-        reads_records = conditions.search is not None or KEY in conditions.names or not self._scan_plan.has_summaries
+        reads_records = (
+            conditions.search is not None or KEY in conditions.names or not has_stored_blocks(self._scan_plan)
+        )
         if (conditions or query.limit_count is not None) and not reads_records:
             selector = RowSelector(self._scan_plan, conditions, query.complete)
             remaining = _remaining_span(span, after, descending=descending)

@@ -28,10 +28,10 @@ from ..model.newest_rows import NewestRowFinder
 from ..model.queries import AggregateQuery, Complete, Condition, Fill, Filter, Function, iter_conditions
 from ..model.schema import AttributeType
 from ..model.sources import Source
-from ..runs.predicate_pushdown import KEY, Conditions, column_type
+from ..runs.predicate_pushdown import KEY, TEXT, Conditions, column_type
 from .block_access import PendingBlock, list_values, scan_by_time
 from .planner import ScanPlan, intersect
-from .row_selection import KEY_WORK, MatchedBlock, RowSelector, Selection
+from .row_selection import KEY_WORK, MatchedBlock, RowSelector, Selection, has_stored_blocks
 
 TIME: Final = "_ts"
 PARTITION: Final = "_partition"
@@ -67,7 +67,8 @@ class LatestSearch:
         """Prepare the search. Raises InvalidQueryError."""
         self._scan_plan = scan_plan
         self._by = list(dict.fromkeys(by))
-        self._selector = RowSelector(scan_plan, Conditions(filters, scan_plan.schema), complete)
+        stored = [name for name in self._by if name != PARTITION]
+        self._selector = RowSelector(scan_plan, Conditions(filters, scan_plan.schema), complete, stored)
         own = [one for one in filters if all(leaf.attribute in by for leaf in iter_conditions([one]))]
         self._group_conditions = Conditions(own, scan_plan.schema) if own else None
         self._numbers: defaultdict[Hashable, int] = defaultdict(count().__next__)
@@ -117,8 +118,7 @@ class LatestSearch:
         if scan.next_block is not None:
             if scan.floor_ms > span.first_ms:
                 span = TimeRange(first_ms=scan.floor_ms, end_ms=span.end_ms)
-            names = [name for name in self._by if name != PARTITION]
-            self._search(self._selector.match([scan.next_block], span, names)[0])
+            self._search(self._selector.match([scan.next_block], span)[0])
         scan.next_block = next(scan.blocks, None)
         return True
 
@@ -226,10 +226,11 @@ def try_aggregate_latest(scan_plan: ScanPlan, query: AggregateQuery) -> dict[str
     """
     if not _is_latest_query(scan_plan, query):
         return None
+    search = LatestSearch(scan_plan, query.by, query.conditions, query.complete)
     span = scan_plan.effective_span(query.span, query.complete)
     attributes = [name for one in query.measures if (name := one.attribute) is not None and name != TIME]
     names = list(dict.fromkeys([*query.by, *attributes]))
-    block = LatestSearch(scan_plan, query.by, query.conditions, query.complete).find(span, names)
+    block = search.find(span, names)
     if block is None:
         found = {name: _make_nulls(scan_plan, name, 0 if query.by else 1) for name in (*names, TIME)}
     else:
@@ -258,13 +259,13 @@ def _is_latest_query(scan_plan: ScanPlan, query: AggregateQuery) -> bool:
     # The general executor reports a query without measures or with duplicate columns.
     if not 0 < len({measure_names(one)[0] for one in query.measures}.difference(query.by)) == len(query.measures):
         return False
-    # Other sources must be decoded again for each attribute with nulls, as must the records for `_key` and `_text`.
+    # Packs would have to be decoded again for each attribute with nulls, as would the records for `_key` and `_text`.
     named = {leaf.attribute for leaf in iter_conditions(query.conditions)}
-    if not scan_plan.has_summaries or named & {KEY, "_text"}:
+    if not has_stored_blocks(scan_plan) or named & {KEY, TEXT}:
         return False
     if not query.by:
         # Without conditions, the precomputed aggregates are cheaper if an attribute has been null for long.
-        return bool(query.conditions)
+        return bool(query.conditions) or all(one.attribute == TIME for one in query.measures)
     return len(query.by) == 1 and attributes.get(query.by[0]) is AttributeType.STRING
 
 
@@ -356,16 +357,18 @@ def _pack_keys(columns: Sequence[Column], row_count: int) -> tuple[Column, Hasha
     widths: list[int] = []
     is_comparable = True
     for column in columns:
-        values = column.values.astype(np.int64)
-        # Widths are rounded up so that most blocks share a layout. Code 0 is for null.
-        width = -(-(int(values.max()) + 1).bit_length() // 4) * 4
-        if int(values.min()) < 0 or bit_count + width > PACKED_BITS_MAX:
+        values, dictionary = column.values, column.dictionary
+        least, end = (0, len(dictionary)) if dictionary is not None else (int(values.min()), int(values.max()) + 1)
+        # Widths are rounded up so that most blocks share a layout. The highest code is for null.
+        width = -(-max(1, end).bit_length() // 4) * 4
+        if least < 0 or bit_count + width > PACKED_BITS_MAX:
             keys, values = (np.unique(one, return_inverse=True)[1].astype(np.int64) for one in (keys, values))
             bit_count = width = row_count.bit_length()
             is_comparable = False
-        values += 1 if column.is_null is None else ~column.is_null
         keys <<= width
         keys |= values
+        if column.is_null is not None:
+            keys[column.is_null] |= (1 << width) - 1
         bit_count += width
         widths.append(width)
     return Column(keys), tuple(widths) if is_comparable else None

@@ -9,6 +9,8 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
+from ..index.filtered_source import FilteredSource
+from ..index.time_index import IndexSnapshot
 from ..limits.nonblocking import before_long_work
 from ..model.block_merge import is_sorted
 from ..model.blocks import Block, BoolArray, Column, Int64Array
@@ -24,9 +26,11 @@ from .planner import ScanPlan, required_columns, search_text
 SOURCE_NUMBER: Final = "_source"
 # The work that a query may do on the event loop, and the costs of its steps, in events scanned (1 to 2 ns each).
 INLINE_WORK_MAX: Final = 1 << 20
+SOURCE_WORK: Final = 8_192
 BLOCK_WORK: Final = 4_096
 CELL_WORK: Final = 4
 KEY_WORK: Final = 24
+EVENTS_PER_PRUNING_WORK: Final = 64
 
 Rows = Int64Array | range
 
@@ -58,32 +62,41 @@ class Selection(NamedTuple):
 class RowSelector:
     """Filters and gathers the blocks of one query. Raises WouldWaitError once that is too long for the event loop."""
 
-    def __init__(self, scan_plan: ScanPlan, conditions: Conditions, complete: Complete) -> None:
+    def __init__(
+        self, scan_plan: ScanPlan, conditions: Conditions, complete: Complete, names: Sequence[str] = ()
+    ) -> None:
+        """Create a selector whose deciding columns are those of the conditions and those in `names`."""
         self.scan_plan = scan_plan
         self.conditions = conditions
         self._is_settled_only = complete is Complete.WATERMARK
         self._has_row_filter = self._is_settled_only or conditions.uses_lateness or conditions.search is not None
         self._source_numbers = {id(source): number for number, source in enumerate(scan_plan.sources)}
-        self._work = 0
+        self._names = required_columns(names, conditions)
+        self._has_conditions = bool(conditions)
+        reads_records = KEY in self._names or conditions.search is not None
+        self._work = INLINE_WORK_MAX if reads_records or conditions.uses_lateness or not scan_plan.has_summaries else 0
+        self.charge(SOURCE_WORK * len(scan_plan.sources))
+        if self._has_conditions:
+            # Blocks that the conditions rule out are never loaded, but each must be checked.
+            self.charge(sum(source.count for source in scan_plan.sources) // EVENTS_PER_PRUNING_WORK)
 
     def charge(self, work: int) -> None:
         self._work += work
         if self._work > INLINE_WORK_MAX:
             before_long_work()
 
-    def match(self, pending: Sequence[PendingBlock], span: TimeRange, names: Sequence[str] = ()) -> list[MatchedBlock]:
-        """Load blocks with the columns in `names` and those of the conditions, and find their matching rows."""
-        names = required_columns(names, self.conditions)
-        event_count = sum(one.count for one in pending)
-        self.charge(BLOCK_WORK * len(pending) + event_count * len(names))
-        if KEY in names or self.conditions.search is not None or self.conditions.uses_lateness:
-            before_long_work()
-        counts = self.scan_plan.counts
-        counts.row_groups += sum(one.source.is_historic for one in pending)
+    def match(self, pending: Sequence[PendingBlock], span: TimeRange) -> list[MatchedBlock]:
+        """Load blocks with the deciding columns, and find their matching rows."""
+        names, counts = self._names, self.scan_plan.counts
         counts.blocks += len(pending)
-        counts.events += event_count
+        for one in pending:
+            counts.row_groups += one.source.is_historic
+            counts.events += one.count
+            self._work += BLOCK_WORK + one.count * len(names)
+        if self._work > INLINE_WORK_MAX:
+            before_long_work()
         blocks = [one.load(names) for one in pending]
-        masks = self.conditions.masks(blocks, span) if self.conditions else [None] * len(blocks)
+        masks = self.conditions.masks(blocks, span) if self._has_conditions else [None] * len(blocks)
         found: list[MatchedBlock] = []
         for one, block, mask in zip(pending, blocks, masks, strict=True):
             start = 0 if one.first_ms >= span.first_ms else int(block.timestamps.searchsorted(span.first_ms))
@@ -172,6 +185,12 @@ class _Part(NamedTuple):
     partitions: np.ndarray[tuple[int, ...], np.dtype[np.int32]]
     offsets: Int64Array
     columns: Sequence[_Cells]
+
+
+def has_stored_blocks(scan_plan: ScanPlan) -> bool:
+    """Return whether all sources store their columns, so that loading a block twice is cheap. Packs do not."""
+    stored = (source.unfiltered if isinstance(source, FilteredSource) else source for source in scan_plan.sources)
+    return all(isinstance(source, (IndexSnapshot, StoredRun)) for source in stored)
 
 
 def to_index(rows: Rows) -> Int64Array | slice:
