@@ -40,8 +40,17 @@ FILTERS = [
     ),
     ([Condition("_key", "=", "k3")], lambda event: event.key == b"k3"),
 ]
-GROUPINGS = [["symbol"], ["symbol"], ["is_buy"], ["qty"], ["symbol", "is_buy"], ["qty", "at", "_partition"], ["_key"]]
-SEEDS = sampled(range(12), quick_count=2)
+GROUPINGS = [
+    ["symbol"],
+    ["symbol"],
+    ["symbol", "is_buy"],
+    ["is_buy"],
+    ["qty"],
+    ["qty", "is_buy"],
+    ["qty", "at", "_partition"],
+    ["_key"],
+]
+SEEDS = sampled(range(12), quick_count=1)
 
 
 @pytest.fixture(scope="module")
@@ -136,6 +145,20 @@ def test_edge_windows_are_the_whole_windows_at_one_end_of_the_result(world, layo
         assert min(len(first), len(last)) >= min(count, len(whole))
         assert first == [row for row in whole if row[0] <= first[-1][0]]
         assert last == [row for row in whole if row[0] >= last[0][0]]
+
+
+@pytest.mark.parametrize("values", [(-1, 0, 1), (0, 15, 16), (0, 1, (1 << 63) - 1)])
+def test_null_is_a_group_of_its_own_among_several_columns(values):
+    schema, times = Schema.of({"a": "long", "b": "long"}, []), np.arange(16)
+    cells, is_null = np.array([*values, 0]), np.array([False, False, False, True])
+    index = TimeIndex(0, schema)
+    index.insert(
+        times,
+        times,
+        {"a": Column(cells[times // 4], is_null[times // 4]), "b": Column(cells[times % 4], is_null[times % 4])},
+    )
+    query = EventsQuery(columns=["_ts"], order=Order.TIME_DESCENDING, newest_by=["a", "b"])
+    assert len(events_table(ScanPlan(sources=[index.snapshot()], schema=schema), query)) == 16
 
 
 # --- how much is read
