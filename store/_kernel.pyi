@@ -171,7 +171,7 @@ def newest_rows(
 # `store.runs.parquet_pages.DataPage`. Return None if a page is invalid or unsupported.
 def pages(chunk: Buffer, start: int, /) -> list[tuple[int, int, bool, int, int, int, int | None]] | None: ...
 
-# Fold a `store.aggregation.fold.FoldInput` from row `row` of block `block` on. `index` is `GroupIndex.kernel_arguments`.
+# Fold a `store.aggregation.fold.FoldInput` from row `row` of block `block` on. `index` is from `GroupIndex`.
 # Each attribute has whether it is a double, and its state or None for each `Accumulator`. `columns` are the group
 # columns and then the attributes, each with its values, null masks and code translations by block. Return the number of
 # groups, the block and row at which to continue after making room, and the ties between first or last values.

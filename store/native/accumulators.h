@@ -14,6 +14,7 @@
 
 /* Independent partial sums, which let the compiler use vector instructions without reordering additions. */
 enum { LANES = 8 };
+enum { CHUNK_ROWS = 1024 };
 #define SIGN_BIT (UINT64_C(1) << 63)
 #define INFINITY_BITS INT64_C(0x7FF0000000000000)
 
@@ -36,6 +37,41 @@ static inline double to_double(int64_t bits) {
     return value;
 }
 
+/* Request the memory of the next chunk. The hardware prefetcher loses track when the loops alternate between columns. */
+static inline void prefetch_next(const void *values, size_t item_bytes) {
+    __builtin_prefetch((const void *)((uintptr_t)values + CHUNK_ROWS * item_bytes), 0, 2);
+}
+
+/* Run a statement with the `group` and `value` of each of `count` rows. Eight groups are loaded before any store,
+ * because on hosts that disable speculative store bypass a load waits for the addresses of all earlier stores. */
+#define FOR_EACH_ROW(...)                                                                        \
+    do {                                                                                         \
+        int row = 0;                                                                             \
+        for (; row + 8 <= count; row += 8) {                                                     \
+            int64_t own_groups[8];                                                               \
+            prefetch_next(values + row, sizeof *values);                                         \
+            _Pragma("GCC unroll 8") for (int i = 0; i < 8; i++) own_groups[i] = groups[row + i]; \
+            _Pragma("GCC unroll 8") for (int i = 0; i < 8; i++) {                                \
+                int64_t group = own_groups[i], value = values[row + i];                          \
+                __VA_ARGS__;                                                                     \
+            }                                                                                    \
+        }                                                                                        \
+        for (; row < count; row++) {                                                             \
+            int64_t group = groups[row], value = values[row];                                    \
+            __VA_ARGS__;                                                                         \
+        }                                                                                        \
+    } while (0)
+
+static void scatter_count(uint64_t *counts, const int32_t *groups, int count) {
+    int row = 0;
+    for (; row + 8 <= count; row += 8) {
+        int32_t own_groups[8];
+        for (int i = 0; i < 8; i++) own_groups[i] = groups[row + i];
+        for (int i = 0; i < 8; i++) counts[own_groups[i]]++;
+    }
+    for (; row < count; row++) counts[groups[row]]++;
+}
+
 /* Add a value, and collect the rounding error (Knuth's two-sum). */
 static inline void add_double(double *sum, double *error, double value) {
     double before = *sum, after = before + value, part = after - before;
@@ -48,10 +84,12 @@ VECTORIZED static void reduce_double_sum(DoubleSum *state, const int64_t *values
     int done = 0;
     if (count >= 4 * LANES) {
         double sums[LANES] = {0}, errors[LANES] = {0};
-        for (; done + LANES <= count; done += LANES)
+        for (; done + LANES <= count; done += LANES) {
+            prefetch_next(values + done, sizeof *values);
 #pragma GCC unroll 1
             for (int lane = 0; lane < LANES; lane++)
                 add_double(&sums[lane], &errors[lane], to_double(values[done + lane]));
+        }
         for (int lane = 0; lane < LANES; lane++) {
             add_double(&total.sum, &total.error, sums[lane]);
             total.error += errors[lane];
@@ -63,8 +101,8 @@ VECTORIZED static void reduce_double_sum(DoubleSum *state, const int64_t *values
     *state = total;
 }
 
-static void scatter_double_sum(DoubleSum *states, const int32_t *groups, const int64_t *values, int count) {
-    for (int i = 0; i < count; i++) add_double(&states[groups[i]].sum, &states[groups[i]].error, to_double(values[i]));
+VECTORIZED static void scatter_double_sum(DoubleSum *states, const int32_t *groups, const int64_t *values, int count) {
+    FOR_EACH_ROW(add_double(&states[group].sum, &states[group].error, to_double(value)));
 }
 
 static inline void add_long(LongSum *state, uint64_t low, uint64_t high) {
@@ -85,27 +123,51 @@ VECTORIZED static void reduce_long_sum(LongSum *state, const int64_t *values, in
 }
 
 static void scatter_long_sum(LongSum *states, const int32_t *groups, const int64_t *values, int count) {
-    for (int i = 0; i < count; i++) add_long(&states[groups[i]], (uint64_t)values[i], (uint64_t)(values[i] >> 63));
+    FOR_EACH_ROW(add_long(&states[group], (uint64_t)value, (uint64_t)(value >> 63)));
 }
 
 /* Map the bits of a double to an integer with the same order. NaN is greater than every number, as in SQL. */
 static inline int64_t order_double(int64_t bits) {
-    return (bits & INT64_MAX) > INFINITY_BITS ? INT64_MAX : bits < 0 ? bits ^ INT64_MAX : bits;
+    return (bits & INT64_MAX) > INFINITY_BITS ? INT64_MAX : bits ^ (bits >> 63 & INT64_MAX);
 }
+
+static inline int64_t lesser(int64_t a, int64_t b) { return a < b ? a : b; }
+
+static inline int64_t greater(int64_t a, int64_t b) { return a > b ? a : b; }
 
 static inline void raise_to(uint64_t *state, uint64_t rank) { *state = rank > *state ? rank : *state; }
 
+VECTORIZED static void find_range(const int64_t *values, Py_ssize_t count, int64_t *min, int64_t *max) {
+    int64_t least = INT64_MAX, greatest = INT64_MIN;
+    Py_ssize_t done = 0;
+    if (count >= 4 * LANES) {
+        int64_t lows[LANES], highs[LANES];
+        for (int lane = 0; lane < LANES; lane++) lows[lane] = INT64_MAX, highs[lane] = INT64_MIN;
+        for (; done + LANES <= count; done += LANES) {
+            prefetch_next(values + done, sizeof *values);
+#pragma GCC unroll 1
+            for (int lane = 0; lane < LANES; lane++) {
+                int64_t value = values[done + lane];
+                lows[lane] = lesser(lows[lane], value), highs[lane] = greater(highs[lane], value);
+            }
+        }
+        for (int lane = 0; lane < LANES; lane++)
+            least = lesser(least, lows[lane]), greatest = greater(greatest, highs[lane]);
+    }
+    for (; done < count; done++) least = lesser(least, values[done]), greatest = greater(greatest, values[done]);
+    *min = least, *max = greatest;
+}
+
 /* Update the minimum and the maximum. Either state may be NULL. */
 VECTORIZED static void reduce_bounds(uint64_t *min, uint64_t *max, const int64_t *values, int count, bool is_double) {
-    int64_t least = INT64_MAX, greatest = INT64_MIN;
-    for (int i = 0; i < count; i++) least = values[i] < least ? values[i] : least,
-                                    greatest = values[i] > greatest ? values[i] : greatest;
+    int64_t least, greatest;
+    find_range(values, count, &least, &greatest);
     /* The bits of doubles already have the right order unless one is negative or NaN. */
     if (is_double && (least < 0 || greatest > INFINITY_BITS)) {
         least = INT64_MAX, greatest = INT64_MIN;
         for (int i = 0; i < count; i++) {
             int64_t value = order_double(values[i]);
-            least = value < least ? value : least, greatest = value > greatest ? value : greatest;
+            least = lesser(least, value), greatest = greater(greatest, value);
         }
     }
     if (min) raise_to(min, (uint64_t)least ^ ~SIGN_BIT);
@@ -115,8 +177,7 @@ VECTORIZED static void reduce_bounds(uint64_t *min, uint64_t *max, const int64_t
 /* `flip` is SIGN_BIT for the maximum, and its complement for the minimum. */
 static void scatter_bound(uint64_t *states, const int32_t *groups, const int64_t *values, int count, bool is_double,
                           uint64_t flip) {
-    for (int i = 0; i < count; i++)
-        raise_to(&states[groups[i]], (uint64_t)(is_double ? order_double(values[i]) : values[i]) ^ flip);
+    FOR_EACH_ROW(raise_to(&states[group], (uint64_t)(is_double ? order_double(value) : value) ^ flip));
 }
 
 /* Subtract a pivot. A difference of longs may need 65 bits, and is rounded only once. */
@@ -148,9 +209,9 @@ static void reduce_variance(Variance *state, const int64_t *values, int count, b
 
 static void scatter_variance(Variance *states, const int32_t *groups, const int64_t *values, int count,
                              bool is_double) {
-    for (int i = 0; i < count; i++) {
-        Variance *state = &states[groups[i]];
-        if (!state->count) state->pivot = values[i];
-        join_variance(state, 1, subtract_pivot(values[i], state->pivot, is_double), 0);
-    }
+    FOR_EACH_ROW({
+        Variance *state = &states[group];
+        if (!state->count) state->pivot = value;
+        join_variance(state, 1, subtract_pivot(value, state->pivot, is_double), 0);
+    });
 }

@@ -10,7 +10,8 @@
 
 #include "accumulators.h"
 
-enum { CHUNK_ROWS = 1024, DENSE_CELLS_MAX = 1 << 18, TIES_MAX = 1 << 16 };
+/* A chunk has at most CHUNK_ROWS selected rows, out of at most CHUNK_EXTENT consecutive ones. */
+enum { CHUNK_EXTENT = 1 << 15, DENSE_CELLS_MAX = 1 << 18, TIES_MAX = 1 << 16 };
 /* A call with fewer values than this takes about a millisecond at most, and keeps the GIL. */
 enum { TURN_VALUES = 1 << 19 };
 enum { NULLS, SUM, MINIMUM, MAXIMUM, FIRST, LAST, VARIANCE, ACCUMULATORS };
@@ -26,12 +27,14 @@ typedef struct {
     uint64_t seed;
 } Index;
 
-/* One column of one block. `codes` translates the dictionary codes of a group column. */
+/* One column of one block. For a group column, `codes` translates dictionary codes, and `value_count` values from
+ * `least` on have a place in the dense array. */
 typedef struct {
     const void *values;
     const uint8_t *is_null;
     const int32_t *codes;
     Py_ssize_t item_bytes, code_count;
+    int64_t least, value_count;
 } Column;
 
 typedef struct {
@@ -147,9 +150,24 @@ static int32_t hash_row(Fold *fold, const Block *block, Py_ssize_t row) {
     return find_group(&fold->index, fold->key, &fold->status);
 }
 
-/* Return how many values a group column can have, including null, or 0 if that is unknown. */
-static inline Py_ssize_t count_values(const Column *column) {
-    return column->codes && column->item_bytes == 4 ? column->code_count + 1 : column->item_bytes == 1 ? 3 : 0;
+/* Set the range of values that a group column has in the dense array. It includes the previous block's range if it can,
+ * so that the cells stay valid. Return false if the range is too large. */
+static bool measure_column(Column *column, const Column *previous, Py_ssize_t start, Py_ssize_t end) {
+    int64_t least = INT64_MAX, greatest = INT64_MIN;
+    column->least = 0, column->value_count = column->codes ? column->code_count : 2;
+    if (column->codes) return column->item_bytes == 4 && column->code_count < DENSE_CELLS_MAX;
+    if (column->item_bytes == 1) return true;
+    if (column->item_bytes == 8) find_range((const int64_t *)column->values + start, end - start, &least, &greatest);
+    for (Py_ssize_t row = start; column->item_bytes == 4 && row < end; row++)
+        least = lesser(least, read_value(column, row)), greatest = greater(greatest, read_value(column, row));
+    if ((uint64_t)greatest - (uint64_t)least >= DENSE_CELLS_MAX) return false;
+    if (previous && previous->value_count) {
+        int64_t low = lesser(least, previous->least);
+        int64_t high = greater(greatest, previous->least + (previous->value_count - 1));
+        if ((uint64_t)high - (uint64_t)low < 2 * (uint64_t)(greatest - least) + 64) least = low, greatest = high;
+    }
+    column->least = least, column->value_count = greatest - least + 1;
+    return true;
 }
 
 static void forget_cells(Fold *fold) {
@@ -159,14 +177,16 @@ static void forget_cells(Fold *fold) {
 }
 
 /* Decide whether a block's groups are looked up in the dense array, which is indexed by the block's own codes. */
-static void prepare_cells(Fold *fold, const Block *block, const Block *previous) {
+static void prepare_cells(Fold *fold, const Block *block, const Block *previous, Py_ssize_t end) {
     int64_t needed = 1;
-    bool is_same = previous != NULL;
-    for (Py_ssize_t i = 0; i < fold->by_count; i++) {
-        const Column *column = &block->columns[i];
-        Py_ssize_t count = count_values(column);
-        needed = count <= DENSE_CELLS_MAX && needed * count <= DENSE_CELLS_MAX ? needed * count : 0;
-        is_same = is_same && column->codes == previous->columns[i].codes && count == count_values(&previous->columns[i]);
+    bool is_same = previous && fold->is_dense;
+    for (Py_ssize_t i = 0; needed && i < fold->by_count; i++) {
+        Column *column = &block->columns[i];
+        const Column *before = previous && fold->is_dense ? &previous->columns[i] : NULL;
+        needed = measure_column(column, before, fold->row, end) ? needed * (column->value_count + 1) : 0;
+        if (needed > DENSE_CELLS_MAX) needed = 0;
+        is_same = is_same && column->codes == before->codes && column->least == before->least &&
+                  column->value_count == before->value_count;
     }
     if (!is_same) forget_cells(fold);
     if (needed > fold->cell_count) {
@@ -183,11 +203,12 @@ VECTORIZED static bool find_cells(const Fold *fold, const Block *block, Chunk ch
     memset(cells, 0, (size_t)chunk.count * sizeof *cells);
     for (Py_ssize_t by = 0; by < fold->by_count; by++) {
         const Column *column = &block->columns[by];
-        uint32_t radix = (uint32_t)count_values(column), null = radix - 1;
+        uint32_t null = (uint32_t)column->value_count, radix = null + 1;
         if (column->item_bytes == 4 && !column->is_null && !chunk.rows) {
             const uint32_t *codes = (const uint32_t *)column->values + chunk.start;
+            for (int i = 0; i < chunk.count; i += 16) prefetch_next(codes + i, sizeof *codes);
             for (int i = 0; i < chunk.count; i++) {
-                uint32_t code = codes[i];
+                uint32_t code = codes[i] - (uint32_t)column->least;
                 is_bad |= code >= null, cells[i] = cells[i] * radix + code;
             }
             continue;
@@ -195,7 +216,7 @@ VECTORIZED static bool find_cells(const Fold *fold, const Block *block, Chunk ch
         for (int i = 0; i < chunk.count; i++) {
             Py_ssize_t row = row_at(&chunk, i);
             bool is_null = column->is_null && column->is_null[row];
-            uint32_t code = (uint32_t)read_value(column, row);
+            uint32_t code = (uint32_t)read_value(column, row) - (uint32_t)column->least;
             is_bad |= !is_null && code >= null, cells[i] = cells[i] * radix + (is_null ? null : code);
         }
     }
@@ -213,15 +234,13 @@ static bool find_groups(Fold *fold, const Block *block, const Chunk *chunk, int3
     uint32_t at[CHUNK_ROWS], stamp = fold->stamp;
     Cell *cells = fold->cells;
     if (!find_cells(fold, block, *chunk, at)) return fold->status = BAD_CODE, false;
-    for (int i = 0; i < count; i++) {
-        Cell cell = cells[at[i]];
-        if (cell.stamp != stamp) {
-            if ((cell.group = hash_row(fold, block, row_at(chunk, i))) < 0) return false;
-            cells[at[i]] = (Cell){stamp, cell.group};
-        }
-        groups[i] = cell.group;
+    for (int i = 0;; i++) {
+        /* The inner loop has no call, so its variables stay in registers. */
+        for (; i < count && cells[at[i]].stamp == stamp; i++) groups[i] = cells[at[i]].group;
+        if (i == count) return true;
+        if ((groups[i] = hash_row(fold, block, row_at(chunk, i))) < 0) return false;
+        cells[at[i]] = (Cell){stamp, groups[i]};
     }
-    return true;
 }
 
 /* Attributes */
@@ -240,18 +259,20 @@ static void add_tie(Fold *fold, Tie tie) {
 }
 
 /* Update the first or last values. Within a block, the row number decides between equal timestamps. */
-static inline void fold_edges(Fold *fold, const Block *block, Py_ssize_t attribute, int accumulator, Chunk chunk) {
+static inline __attribute__((always_inline)) void
+fold_edges(Fold *fold, const Block *block, Py_ssize_t attribute, int accumulator, Chunk chunk) {
     Edge *edges = fold->attributes[attribute].states[accumulator];
     const Column column = block->columns[fold->by_count + attribute];
     const int64_t *timestamps = block->timestamps, serial = block->serial;
     bool is_first = accumulator == FIRST;
-    int end = chunk.groups || !is_first ? chunk.count : 1;
-    for (int i = chunk.groups ? 0 : end - 1; i < end; i++) {
+    /* LAST goes backwards, so that both accumulators store only once per group and chunk. */
+    for (int step = 0; step < (chunk.groups ? chunk.count : 1); step++) {
+        int i = is_first ? step : chunk.count - 1 - step;
         int32_t group = chunk.groups ? chunk.groups[i] : chunk.group;
         Py_ssize_t row = row_at(&chunk, i);
         Edge *edge = &edges[group];
         if (edge->reference >> 32 == serial) {
-            if (is_first) continue;
+            if (is_first || (edge->reference & UINT32_MAX) > row) continue;
         } else if (edge->reference) {
             if (is_first ? timestamps[row] > edge->timestamp : timestamps[row] < edge->timestamp) continue;
             if (timestamps[row] == edge->timestamp) add_tie(fold, (Tie){attribute, accumulator, group, *edge});
@@ -321,6 +342,12 @@ static void fold_attribute(Fold *fold, const Block *block, Py_ssize_t number, Ch
 
 /* Rows and windows */
 
+#if __BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__
+#define BYTES_TO_BITS UINT64_C(0x0102040810204080)
+#else
+#define BYTES_TO_BITS UINT64_C(0x8040201008040201)
+#endif
+
 static inline uint64_t read_word(const uint8_t *bytes) {
     uint64_t word;
     memcpy(&word, bytes, sizeof word);
@@ -337,14 +364,18 @@ static inline Py_ssize_t skip_unselected(const uint8_t *mask, Py_ssize_t row, Py
     return row;
 }
 
-/* List the rows that a mask selects, and return their number. */
-static int select_rows(const uint8_t *mask, int count, uint16_t *restrict rows) {
+/* List the rows that a mask selects, and return their number. `size` is reduced if the chunk is full before its end. */
+static int select_rows(const uint8_t *mask, int *size, uint16_t *restrict rows) {
     int selected = 0, row = 0;
-    for (; row + 8 <= count; row += 8) {
-        if (!read_word(mask + row)) continue;
-        for (int i = row; i < row + 8; i++) rows[selected] = (uint16_t)i, selected += mask[i] != 0;
+    for (; row + 64 <= *size && selected + 64 <= CHUNK_ROWS; row += 64) {
+        /* The product collects the lowest bits of eight bytes in its top byte. */
+        uint64_t bits = 0;
+        for (int i = 0; i < 64; i += 8)
+            bits |= (read_word(mask + row + i) & UINT64_C(0x0101010101010101)) * BYTES_TO_BITS >> 56 << i;
+        for (; bits; bits &= bits - 1) rows[selected++] = (uint16_t)(row + __builtin_ctzll(bits));
     }
-    for (; row < count; row++) rows[selected] = (uint16_t)row, selected += mask[row] != 0;
+    if (selected + 64 > CHUNK_ROWS) *size = row;
+    for (; row < *size; row++) rows[selected] = (uint16_t)row, selected += mask[row] != 0;
     return selected;
 }
 
@@ -357,8 +388,13 @@ VECTORIZED static int count_selected(const uint8_t *mask, int count) {
 /* Return the first index in [low, high) whose value is greater than `bound`, or `high`. */
 static inline Py_ssize_t find_after(const int64_t *sorted, Py_ssize_t low, Py_ssize_t high, int64_t bound) {
     if (low == high || sorted[high - 1] <= bound) return high;
-    /* Short windows end within the cache line. */
-    if (low + 8 < high && sorted[low + 8] > bound) high = low + 8;
+    /* Each probe is a cache miss, so begin where evenly spaced values would have the bound, and gallop from there. */
+    double share = ((double)bound - (double)sorted[low]) / ((double)sorted[high - 1] - (double)sorted[low]);
+    Py_ssize_t probe = low + (share > 0 && share < 1 ? (Py_ssize_t)(share * (double)(high - 1 - low)) : 0);
+    for (Py_ssize_t step = 4; low <= probe && probe < high; step *= 4) {
+        if (sorted[probe] <= bound) low = probe + 1, probe += step;
+        else high = probe, probe -= step;
+    }
     while (low < high) {
         Py_ssize_t middle = low + (high - low) / 2;
         if (sorted[middle] <= bound) low = middle + 1;
@@ -394,17 +430,17 @@ static void fold_window(Fold *fold, const Block *block, Py_ssize_t end) {
     int32_t group = fold->by_count ? 0 : find_group(&fold->index, fold->key, &fold->status);
     uint64_t *counts = (uint64_t *)fold->counts;
     while (fold->row < end && fold->status == DONE) {
-        int size = end - fold->row < CHUNK_ROWS ? (int)(end - fold->row) : CHUNK_ROWS;
+        int size = (int)lesser(end - fold->row, block->mask ? CHUNK_EXTENT : CHUNK_ROWS);
         Chunk chunk = {fold->row, NULL, NULL, group, size};
         if (block->mask) {
             const uint8_t *mask = block->mask + chunk.start;
-            chunk.count = fold->needs_rows ? select_rows(mask, size, rows) : count_selected(mask, size);
+            chunk.count = fold->needs_rows ? select_rows(mask, &size, rows) : count_selected(mask, size);
             if (chunk.count < size) chunk.rows = rows;
         }
         if (fold->by_count) {
             if (!find_groups(fold, block, &chunk, groups)) return;
             chunk.groups = groups;
-            for (int i = 0; i < chunk.count; i++) counts[groups[i]]++;
+            scatter_count(counts, groups, chunk.count);
         } else {
             counts[group] += (uint64_t)chunk.count;
         }
@@ -424,7 +460,8 @@ static void fold_blocks(Fold *fold) {
         Py_ssize_t end = find_after(timestamps, 0, block->rows, fold->last_ms);
         if (fold->row < end && timestamps[fold->row] < fold->first_ms)
             fold->row = find_after(timestamps, fold->row, end, (int64_t)((uint64_t)fold->first_ms - 1));
-        if (fold->by_count) prepare_cells(fold, block, previous);
+        if (fold->row >= end) continue;
+        if (fold->by_count) prepare_cells(fold, block, previous, end);
         previous = block;
         while ((fold->row = block->mask ? skip_unselected(block->mask, fold->row, end) : fold->row) < end) {
             int64_t last_ms = enter_window(fold, timestamps[fold->row]);

@@ -32,7 +32,7 @@ from ..aggregation.windows import FixedWindows, Windows, make_windows
 from ..errors import InvalidQueryError
 from ..index.time_index import IndexSnapshot
 from ..limits.nonblocking import before_long_work
-from ..model.blocks import BLOCK_EVENTS, BoolArray, Int64Array
+from ..model.blocks import BLOCK_EVENTS, Block, BoolArray, Int64Array
 from ..model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN, TimeRange
 from ..model.queries import AggregateQuery, Complete, Fill, Function
 from ..model.schema import SUMMABLE, AttributeType, Schema
@@ -44,6 +44,7 @@ from .planner import ScanPlan, count_in, data_span, intersect
 
 # The summary of a window costs about as much as scanning this many events that are in memory.
 NODE_WINDOW_EVENTS: Final = 8 * BLOCK_EVENTS
+BATCH_EVENTS: Final = 32 * BLOCK_EVENTS
 # The work that may run on the event loop, in values scanned. A value takes about a nanosecond.
 INLINE_VALUES_MAX: Final = 2_500_000
 # The cost of one attribute's summary over a range, and of one cell of the result, in values scanned.
@@ -69,11 +70,6 @@ def aggregate(scan_plan: ScanPlan, query: AggregateQuery) -> AggregateRows:
         reader.fold_range(part)
         table.finalize()
     return build_result(query, table, reader.coverage)
-
-
-def can_use_precomputed(scan_plan: ScanPlan, query: AggregateQuery) -> bool:
-    """Return whether the attributes of a query have precomputed summaries that apply. Raises InvalidQueryError."""
-    return SourceReader(scan_plan, query, GroupTable(plan_grouping(query, scan_plan.schema))).has_summaries
 
 
 def column_names(query: AggregateQuery) -> list[str]:
@@ -118,7 +114,8 @@ class SourceReader:
     query: AggregateQuery
     table: GroupTable
     span: TimeRange = field(init=False)
-    has_summaries: bool = field(init=False)
+    _has_summaries: bool = field(init=False)
+    _values_per_event: int = field(init=False)
     _conditions: Conditions = field(init=False)
     _late_windows: set[int] = field(default_factory=set[int])
     _work_values: float = 0
@@ -133,7 +130,8 @@ class SourceReader:
         self.span = plan.effective_span(query.span, query.complete)
         known = () if plan.schema is None else plan.schema.aggregates
         is_plain = not self._conditions and not query.by and self.table.capacity is None
-        self.has_summaries = is_plain and all(name in known for name in grouping.kinds)
+        self._has_summaries = is_plain and all(name in known for name in grouping.kinds)
+        self._values_per_event = self._weigh_event()
 
     @property
     def coverage(self) -> Coverage:
@@ -163,13 +161,17 @@ class SourceReader:
 
     def fold_range(self, span: TimeRange) -> None:
         """Fold the events of a time range. Raises InvalidQueryError or QueryTooLargeError."""
-        parts = [(source, self._visible_range(source, span)) for source in self.scan_plan.sources_in(span)]
-        work = [(source, part, self._prefers_summaries(source, part)) for source, part in parts if not part.is_empty]
+        work = [
+            (source, visible, part, self._prefers_summaries(source, part))
+            for source in self.scan_plan.sources_in(span)
+            if not (part := intersect(visible := self._visible_range(source, span), source.span)).is_empty
+        ]
         # Leaving the event loop now avoids doing a part of the work twice.
-        if sum([self._estimate_work(*one) for one in work]) > INLINE_VALUES_MAX:
+        if sum([self._estimate_work(source, part, prefers) for source, _, part, prefers in work]) > INLINE_VALUES_MAX:
             before_long_work()
         summarized: dict[int, list[tuple[Source, TimeRange]]] = {}
-        for source, part, prefers_summaries in work:
+        scanned: dict[TimeRange, list[Source]] = {}
+        for source, visible, part, prefers_summaries in work:
             has_unsettled = self._record_unsettled(source, part) and self.query.complete is Complete.WATERMARK
             if has_unsettled or self._conditions.uses_lateness or self._conditions.search is not None:
                 self._fold_filtered(source, part)
@@ -177,13 +179,14 @@ class SourceReader:
                 for start, window in self._split_into_windows(part):
                     summarized.setdefault(start, []).append((source, window))
             else:
-                self._fold_scan(source, part)
+                scanned.setdefault(visible, []).append(source)
+        for visible, sources in scanned.items():
+            self._fold_scan(sources, visible)
         summaries = {start: self._summarize(own) for start, own in summarized.items()}
         self.table.fold_summaries({start: one for start, one in summaries.items() if one is not None})
 
     def _visible_range(self, source: Source, span: TimeRange) -> TimeRange:
-        """Clip a time range to a source, and to the watermark if it is live and the query wants only final events."""
-        span = intersect(span, source.span)
+        """Clip a time range to the watermark if the source is live and the query wants only final events."""
         if source.is_historic or self.query.complete is Complete.NOW:
             return span
         if self.scan_plan.tick is None:
@@ -191,8 +194,8 @@ class SourceReader:
         return intersect(span, TimeRange(end_ms=self.scan_plan.tick.watermark_ms + 1))
 
     def _prefers_summaries(self, source: Source, span: TimeRange) -> bool:
-        if not self.has_summaries or self.table.grouping.windows is None:
-            return self.has_summaries
+        if not self._has_summaries or self.table.grouping.windows is None:
+            return self._has_summaries
         return _estimate_events(source, span) >= NODE_WINDOW_EVENTS * self._estimate_windows(span)
 
     def _estimate_windows(self, span: TimeRange) -> int:
@@ -205,11 +208,10 @@ class SourceReader:
         attribute_count = max(1, len(self.table.attributes)) * (1 + self.table.has_edges)
         return SUMMARY_VALUES * attribute_count * self._estimate_windows(span)
 
-    @property
-    def _values_per_event(self) -> int:
-        """The work for one event. Grouping makes every accumulator slower, and the Python twin is slow throughout."""
+    def _weigh_event(self) -> int:
+        """Estimate the work per event. Grouping makes each accumulator slower, and the Python twin is slow anyway."""
         accumulators = sum([max(1, len(one.states) - 1) for one in self.table.attributes.values()])
-        by_values = sum([1 if kind.is_text else 6 for kind in self.table.grouping.by.values()])
+        by_values = sum([1 if kind.is_text else 4 for kind in self.table.grouping.by.values()])
         values = len(self._conditions.names) + (by_values + 2 * accumulators if by_values else accumulators)
         return max(1, values) * (50 if kernel.compiled is None else 1)
 
@@ -233,8 +235,8 @@ class SourceReader:
             if measure.function not in VARIANCE_FUNCTIONS or measure.attribute is None:
                 continue
             if try_squared_deviations(summary.attributes[measure.attribute]) is None:
-                for part in parts:
-                    self._fold_scan(*part)
+                for source, span in parts:
+                    self._fold_scan([source], span)
                 return None
         return summary
 
@@ -243,17 +245,32 @@ class SourceReader:
         names = dict.fromkeys([*self.table.attributes, *self.query.by])
         return [name for name in names if name not in {"_ts", "_partition"}]
 
-    def _fold_scan(self, source: Source, span: TimeRange) -> None:
-        conditions, names, values_per_event = self._conditions, self._stored_names, self._values_per_event
-        if KEY in names or KEY in conditions.names:
+    def _fold_scan(self, sources: Sequence[Source], span: TimeRange) -> None:
+        """Fold sources by scanning their columns. Short lists of blocks are combined, even from different sources."""
+        names = self._stored_names
+        has_keys = KEY in names or KEY in self._conditions.names
+        if has_keys:
             before_long_work()
-        for blocks in scan_unordered(self.scan_plan, source, span, names, conditions):
-            # The estimate assumes evenly distributed events, so the actual work is checked too.
-            self._work_values += values_per_event * sum([len(block.timestamps) for block in blocks])
-            if self._work_values > 2 * INLINE_VALUES_MAX:
-                before_long_work()
-            masks = conditions.masks(blocks, span) if conditions else [None] * len(blocks)
-            self.table.fold(blocks, masks, span, is_resident=isinstance(source, IndexSnapshot) and KEY not in names)
+        pending: list[Block] = []
+        event_count, is_resident = 0, True
+        for source in sources:
+            for blocks in scan_unordered(self.scan_plan, source, span, names, self._conditions):
+                pending += blocks
+                event_count += sum([len(block.timestamps) for block in blocks])
+                is_resident &= isinstance(source, IndexSnapshot) and not has_keys
+                if event_count >= BATCH_EVENTS:
+                    self._fold_blocks(pending, span, event_count, is_resident=is_resident)
+                    pending, event_count, is_resident = [], 0, True
+        if pending:
+            self._fold_blocks(pending, span, event_count, is_resident=is_resident)
+
+    def _fold_blocks(self, blocks: Sequence[Block], span: TimeRange, event_count: int, *, is_resident: bool) -> None:
+        # The estimate assumes evenly distributed events, so the actual work is checked too.
+        self._work_values += self._values_per_event * event_count
+        if self._work_values > 2 * INLINE_VALUES_MAX:
+            before_long_work()
+        masks = self._conditions.masks(blocks, span) if self._conditions else [None] * len(blocks)
+        self.table.fold(blocks, masks, span, is_resident=is_resident)
 
     def _fold_filtered(self, source: Source, span: TimeRange) -> None:
         """Fold the events of a source whose filter needs more than columns: ticks, lateness or the full records."""

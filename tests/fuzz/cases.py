@@ -23,6 +23,7 @@ from store.records.retiming import PRODUCED_HEADER, retime_batch
 from store.runs.parquet_pages import list_pages
 from tests.fuzz.dictionary_pages import dictionary_differences
 from tests.fuzz.gathered_rows import gather_differences
+from tests.fuzz.group_folds import fold_differences, pass_invalid_arguments
 from tests.fuzz.json_paths import random_document, random_fields
 from tests.fuzz.line_protocol import line_differences
 from tests.fuzz.masks import mask_differences
@@ -88,6 +89,8 @@ def differences(seed: int, compiled: ModuleType) -> Iterator[str]:
         yield from _column_differences(rng, compiled)
         _pass_invalid_rows(rng, batch, compiled)
     yield from sealing_differences(rng, compiled)
+    yield from fold_differences(rng, compiled)
+    pass_invalid_arguments(rng, compiled)
     decoders = Decoders(compiled, FLAT_FIELDS)
     values = [_value(rng) for _ in range(100)]
     for _ in range(50):

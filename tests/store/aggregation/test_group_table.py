@@ -1,105 +1,140 @@
-"""Grouped aggregation equals brute force for any blocks and source order, from events or from summaries."""
+"""Grouped aggregation equals brute force for any blocks and order, in C and in Python."""
 
 import math
+import random
 
 import numpy as np
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
-from store.aggregation.group_table import Grouper, GroupTable
-from store.aggregation.windows import FixedWindows
+from store import kernel
+from store.aggregation.group_table import GroupTable
+from store.aggregation.partial_aggregate import Coverage
+from store.errors import InvalidQueryError, QueryTooLargeError
 from store.model.blocks import Block, Column
-from store.model.queries import Function
-from store.model.schema import AttributeType
-from store.model.summaries import summarize_block
-
-KINDS = {"n": AttributeType.LONG, "x": AttributeType.DOUBLE, "w": AttributeType.STRING}
-STRINGS = ["a", "b", "c", ""]
-
-events_strategy = st.lists(
-    st.tuples(
-        st.integers(-20, 20),
-        st.none() | st.integers(-(1 << 63), (1 << 63) - 1),
-        st.none() | st.floats(-1e6, 1e6),
-        st.none() | st.sampled_from(STRINGS),
-    ),
-    min_size=1,
-    max_size=60,
-)
+from store.model.events import ALL_TIME, TIMESTAMP_MS_MAX
+from store.model.queries import AggregateQuery, Complete, Function, Measure
+from store.model.time_zones import load_zone
+from store.query.aggregate_executor import build_result, plan_grouping
+from store.query.arrow_results import to_aggregate_table
+from tests.fuzz.group_folds import SCHEMA, fold_differences, pass_invalid_arguments
+from tests.support.kernel import built_kernel
 
 
-def make_block(rows, strings) -> Block:
-    ts, offsets = (np.array([row[i] for row in rows], np.int64) for i in (0, 4))
-    columns = {}
-    for name, i, dtype in (("n", 1, np.int64), ("x", 2, np.float64), ("w", 3, np.int32)):
-        values = [None if row[i] is None else (strings.index(row[i]) if name == "w" else row[i]) for row in rows]
-        is_null = np.array([value is None for value in values])
-        numbers = np.array([0 if value is None else value for value in values], dtype)
-        columns[name] = Column(numbers, is_null if is_null.any() else None, strings if name == "w" else None)
-    return Block(ts, np.zeros(len(rows), np.int32), offsets, columns)
+@pytest.fixture(params=["C", "Python"])
+def each_implementation(request, monkeypatch):
+    monkeypatch.setattr(kernel, "compiled", built_kernel() if request.param == "C" else None)
 
 
-@given(
-    events=events_strategy,
-    every=st.none() | st.integers(1, 15),
-    origin=st.integers(-40, 40),
-    by=st.sampled_from([[], ["w"], ["n", "w"]]),
-    parts=st.integers(1, 4),
-    data=st.data(),
-)
-def test_groups_equal_brute_force(events, every, origin, by, parts, data):
-    rows = sorted([(*row, i) for i, row in enumerate(events)], key=lambda row: (row[0], row[4]))
-    groups = GroupTable(KINDS)
-    windows = None if every is None else FixedWindows(every, origin)
-    grouping = Grouper(groups, windows, by)
-    owner = data.draw(st.lists(st.integers(0, parts - 1), min_size=len(rows), max_size=len(rows)))
-    for part in data.draw(st.permutations(range(parts))):
-        mine = [row for row, who in zip(rows, owner, strict=True) if who == part]
-        if not mine:
-            continue
-        block = make_block(mine, data.draw(st.permutations(STRINGS)))
-        if not by and every is None and data.draw(st.booleans()):
-            summary = summarize_block(block, list(KINDS))
-            groups.fold_summary(groups.group_number((None,)), summary.count, summary.attributes)
-        elif data.draw(st.booleans()):
-            elsewhere = GroupTable(KINDS)
-            elsewhere.fold(block, Grouper(elsewhere, windows, by).segment(block))
-            groups.merge(elsewhere)
-        else:
-            groups.fold(block, grouping.segment(block))
-    expected: dict[tuple, list] = {}
-    for row in rows:
-        start = None if every is None else (row[0] - origin) // every * every + origin
-        expected.setdefault((start, *(row[{"n": 1, "w": 3}[name]] for name in by)), []).append(row)
-    assert set(groups.keys) == set(expected)
-    numbers = range(len(groups.keys))
-    assert groups.get_counts(numbers) == [len(expected[key]) for key in groups.keys]
-    for name, i in (("n", 1), ("x", 2), ("w", 3)):
-        values = [[row[i] for row in expected[key] if row[i] is not None] for key in groups.keys]
-
-        def cells(function: Function, name: str = name) -> list[object]:
-            return list(groups.attribute(name).results(function, None, numbers))
-
-        assert cells(Function.COUNT) == list(map(len, values))
-        assert cells(Function.FIRST) == [some[0] if some else None for some in values]
-        assert cells(Function.LAST) == [some[-1] if some else None for some in values]
-        if name == "w":
-            continue
-        assert cells(Function.MIN) == [min(some, default=None) for some in values]
-        assert cells(Function.MAX) == [max(some, default=None) for some in values]
-        sums = [math.fsum(some) if name == "x" else sum(some) for some in values]
-        means = [total / max(1, len(some)) for some, total in zip(values, sums, strict=True)]
-        for function, expected_cells in ((Function.SUM, sums), (Function.MEAN, means)):
-            found = cells(function)
-            assert [one is None for one in found] == [not some for some in values]
-            assert [one or 0 for one in found] == pytest.approx(expected_cells, rel=1e-9, abs=1e-15)
+def make_block(timestamps, partition=0, **columns) -> Block:
+    size = len(timestamps)
+    own = {name: one if isinstance(one, Column) else Column(np.array(one)) for name, one in columns.items()}
+    return Block(np.array(timestamps, np.int64), np.full(size, partition, np.int32), np.arange(size), own)
 
 
+def fold(blocks, *measures, masks=None, **spec) -> dict[str, list]:
+    measures = [Measure(Function(one.split()[0]), *one.split()[1:]) for one in measures]
+    query = AggregateQuery(measures=measures, complete=Complete.WATERMARK, **spec)
+    table = GroupTable(plan_grouping(query, SCHEMA))
+    table.fold(blocks, masks or [None] * len(blocks), ALL_TIME)
+    return to_aggregate_table(build_result(query, table, Coverage(ALL_TIME, ALL_TIME, 0, frozenset()))).to_pydict()
+
+
+@pytest.mark.parametrize("seeds", [range(25), pytest.param(range(25, 300), marks=pytest.mark.evidence)])
+def test_groups_equal_brute_force(seeds):
+    for seed in seeds:
+        assert list(fold_differences(random.Random(seed), kernel.compiled)) == [], f"seed {seed}"
+
+
+def test_the_kernel_survives_invalid_arguments(monkeypatch):
+    for seed in range(8):
+        pass_invalid_arguments(random.Random(seed), built_kernel())
+    monkeypatch.setattr(kernel, "compiled", built_kernel())
+    with pytest.raises(ValueError, match="not in its dictionary"):
+        fold([make_block([1], s=Column(np.array([2], np.int32), None, ["a", "b"]))], "count", by=["s"])
+
+
+@pytest.mark.usefixtures("each_implementation")
 def test_sums_of_doubles_survive_cancellation_between_blocks():
-    groups = GroupTable({"x": AttributeType.DOUBLE})
-    grouping = Grouper(groups, None, [])
-    for i, value in enumerate([1e17, 1.0, -1e17, 1e-3]):
-        block = Block(np.array([i]), np.zeros(1, np.int32), np.array([i]), {"x": Column(np.array([value]))})
-        groups.fold(block, grouping.segment(block))
-    assert groups.attribute("x").results(Function.SUM, None, [0]) == [1.001]
+    blocks = [make_block([i], x=[value]) for i, value in enumerate([1e17, 1.0, -1e17, 1e-3])]
+    assert fold(blocks, "sum x") == {"sum(x)": [1.001]}
+
+
+@pytest.mark.parametrize("by", [[], ["b"]])
+def test_sums_of_doubles_are_correctly_rounded_in_any_order(by, monkeypatch):
+    monkeypatch.setattr(kernel, "compiled", built_kernel())
+    rng = np.random.default_rng(1)
+    values = rng.normal(size=20_000) * 10.0 ** rng.integers(-3, 9, 20_000)
+    for count in (1, 7, 300):
+        parts = np.array_split(rng.permutation(values), count)
+        blocks = [make_block(range(len(part)), x=part, b=np.ones(len(part), np.bool_)) for part in parts]
+        assert fold(blocks, "sum x", by=by)["sum(x)"] == [math.fsum(values)]
+
+
+@pytest.mark.usefixtures("each_implementation")
+@pytest.mark.parametrize("by", [[], ["b"]])
+@pytest.mark.parametrize(
+    ("values", "expected"),
+    [
+        ([1e308] * 40, [math.inf, 1e308, 1e308]),
+        ([1e308, -1e308] * 20, [0.0, -1e308, 1e308]),
+        ([-math.inf, *[1.0] * 40], [-math.inf, -math.inf, 1.0]),
+        ([-math.nan, math.inf, *[1.0] * 40], [math.nan, 1.0, math.nan]),
+        ([0.0, -0.0], [0.0, -0.0, 0.0]),
+    ],
+)
+def test_overflow_is_infinite_and_nan_is_the_greatest_value(values, expected, by):
+    block = make_block(range(len(values)), x=values, b=[True] * len(values))
+    found = fold([block], "sum x", "min x", "max x", by=by)
+    assert repr([found[f"{name}(x)"][0] for name in ("sum", "min", "max")]) == repr(expected)
+
+
+@pytest.mark.usefixtures("each_implementation")
+def test_positions_are_read_only_to_break_a_tie_between_blocks():
+    def without_positions(timestamps, values) -> Block:
+        return Block(np.array(timestamps), None, None, {"x": Column(np.array(values))})
+
+    blocks = [without_positions([2, 2], [1.0, 2.0]), without_positions([1, 1, 2, 3, 3], [3.0, 4.0, 5.0, 6.0, 7.0])]
+    assert fold(blocks, "first x", "last x") == {"first(x)": [3.0], "last(x)": [7.0]}
+
+
+def test_more_ties_than_one_call_reports_are_all_broken():
+    size = 40_000
+    blocks = [make_block([5] * size, one, g=np.arange(size), n=np.full(size, one)) for one in (1, 2, 0)]
+    found = fold(blocks, "first n", "last n", by=["g"])
+    assert found == {"g": list(range(size)), "first(n)": [0] * size, "last(n)": [2] * size}
+
+
+@pytest.mark.usefixtures("each_implementation")
+def test_only_the_used_strings_of_a_large_dictionary_are_read():
+    class Million:
+        def __len__(self):
+            return 1_000_000
+
+        def __getitem__(self, code):
+            assert code in {7, 999_999}
+            return f"w{code}"
+
+    block = make_block([1, 2, 3], s=Column(np.array([999_999, 5, 7], np.int32), None, Million()))
+    found = fold([block], "last s", masks=[np.array([True, False, True])], by=["s"])
+    assert found == {"s": ["w7", "w999999"], "last(s)": ["w7", "w999999"]}
+
+
+@pytest.mark.usefixtures("each_implementation")
+def test_the_limit_on_groups_is_exact(monkeypatch):
+    monkeypatch.setattr("store.aggregation.group_table.GROUPS_MAX", 1024)
+    assert fold([make_block(range(1024))], "count", every_ms=1)["count"] == [1] * 1024
+    with pytest.raises(QueryTooLargeError, match="1024 groups"):
+        fold([make_block(range(1025))], "count", every_ms=1)
+
+
+@pytest.mark.usefixtures("each_implementation")
+def test_windows_work_at_the_end_of_time():
+    last_ms = TIMESTAMP_MS_MAX - 1
+    found = fold([make_block([0, last_ms])], "count", every_ms=1000)
+    assert found["window_end"] == [1000, last_ms // 1000 * 1000 + 1000]
+    spec = {"every_ms": 3_600_000, "zone": load_zone("Asia/Tokyo")}
+    assert fold([make_block([0, last_ms])], "count", masks=[np.array([True, False])], **spec)["count"] == [1]
+    with pytest.raises(InvalidQueryError, match="supported years"):
+        fold([make_block([0, last_ms])], "count", **spec)
+    with pytest.raises(InvalidQueryError, match=str(1 << 63)):
+        fold([], "count", every_ms=1 << 63)

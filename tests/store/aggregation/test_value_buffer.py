@@ -29,7 +29,7 @@ def test_quantiles_are_exact_within_the_memory_limit() -> None:
     found = feed(GroupQuantiles(RANKS, 9_000), values, groups)
     for group in range(40):
         for rank in RANKS:
-            assert found.at(rank, group) == pytest.approx(np.quantile(values[groups == group], rank), rel=1e-12)
+            assert found.results[rank][group] == pytest.approx(np.quantile(values[groups == group], rank), rel=1e-12)
 
 
 def test_above_the_limit_large_groups_are_within_a_thousandth_and_small_ones_exact() -> None:
@@ -37,15 +37,15 @@ def test_above_the_limit_large_groups_are_within_a_thousandth_and_small_ones_exa
     values, groups = rng.lognormal(size=300_000), np.where(rng.random(300_000) < 0.001, 1, 0)
     found = feed(GroupQuantiles(RANKS, 100_000), values, groups)
     for rank in RANKS:
-        assert rank_error(values[groups == 0], found.at(rank, 0), rank) < 0.001
-        assert found.at(rank, 1) == pytest.approx(np.quantile(values[groups == 1], rank), rel=1e-12)
+        assert rank_error(values[groups == 0], found.results[rank][0], rank) < 0.001
+        assert found.results[rank][1] == pytest.approx(np.quantile(values[groups == 1], rank), rel=1e-12)
 
 
 def test_many_large_groups_are_within_one_percent_and_too_many_are_rejected() -> None:
     rng = np.random.default_rng(3)
     values, groups = rng.normal(size=200_000), rng.integers(0, 40, 200_000)
     found = feed(GroupQuantiles(RANKS, 80_000), values, groups)
-    errors = [rank_error(values[groups == group], found.at(0.5, group), 0.5) for group in range(40)]
+    errors = [rank_error(values[groups == group], found.results[0.5][group], 0.5) for group in range(40)]
     assert 0 < max(errors) < 0.015
     with pytest.raises(QueryTooLargeError, match=r"too many groups.*shorter windows"):
         feed(GroupQuantiles(RANKS, 10_000), values, groups)
@@ -62,7 +62,7 @@ def test_distinct_values_of_every_type() -> None:
     for group, column in ((0, columns[0]), (0, columns[1]), (1, columns[2]), (2, columns[3])):
         found.fold(np.full(5, group), column, np.arange(5))
     found.finalize(4)
-    assert [found.count(group) for group in range(4)] == [3, 3, 2, 0]
+    assert found.counts.tolist() == [3, 3, 2, 0]
 
 
 def test_large_distinct_counts_are_within_a_few_percent() -> None:
@@ -71,7 +71,7 @@ def test_large_distinct_counts_are_within_a_few_percent() -> None:
     for part in np.split(values, 20):
         found.fold(np.zeros(len(part), np.int64), Column(part), np.arange(len(part)))
     found.finalize(1)
-    assert found.count(0) == pytest.approx(100_000, rel=0.02)
+    assert found.counts[0] == pytest.approx(100_000, rel=0.02)
 
 
 def test_the_error_names_the_sketches_extra_if_it_is_not_installed(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -8,9 +8,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from store.aggregation.variance import VarianceState, try_squared_deviations
+from store.aggregation.variance import convert_summaries, finish_variances, merge_variances, try_squared_deviations
 from store.model.blocks import Block, Column
 from store.model.summaries import summarize_column
+from tests.store.aggregation.test_group_table import fold, make_block
 from tests.support.tiers import example_count
 
 numbers = st.one_of(
@@ -26,29 +27,28 @@ numbers = st.one_of(
 def test_variance_is_precise_for_close_values_far_from_zero(asked, cut) -> None:
     kind, base, steps = asked
     values = np.array([base + step for step in steps], kind)
-    found = VarianceState(np.dtype(kind))
-    for part in (values[:cut], values[cut:]):
-        if len(part):
-            found.fold(np.array([3]), part, np.array([0]))
+    name = "x" if kind is np.float64 else "n"
+    parts = [part for part in (values[:cut], values[cut:]) if len(part)]
+    blocks = [make_block(range(len(part)), b=[True] * len(part), **{name: part}) for part in parts]
+    found = fold(blocks, f"var {name}", f"stddev {name}", by=["b"] * (cut % 2))
     expected = float(variance([value.item() for value in values]))
-    assert found.get_variance(3) == pytest.approx(expected, rel=1e-9, abs=1e-15)
-    assert found.get_stddev(3) == pytest.approx(math.sqrt(expected), rel=1e-9, abs=1e-15)
+    assert found[f"var({name})"] == pytest.approx([expected], rel=1e-9, abs=1e-15)
+    assert found[f"stddev({name})"] == pytest.approx([math.sqrt(expected)], rel=1e-9, abs=1e-15)
 
 
 def test_variance_covers_the_full_int64_range() -> None:
-    found = VarianceState(np.dtype(np.int64))
-    found.fold(np.array([0]), np.array([-(1 << 63), (1 << 63) - 1]), np.array([0]))
-    assert found.get_stddev(0) == pytest.approx(2**64 / math.sqrt(2))
+    found = fold([make_block([0, 1], n=[-(1 << 63), (1 << 63) - 1])], "stddev n")
+    assert found["stddev(n)"] == pytest.approx([2**64 / math.sqrt(2)])
 
 
 def test_summaries_are_used_only_if_their_sums_are_precise_enough() -> None:
     rng = np.random.default_rng(1)
     near_zero, far_away = rng.normal(100, 30, 500), rng.normal(1e6, 0.01, 500)
-    found = VarianceState(np.dtype(np.float64))
+    found = np.zeros((1, 4), np.int64)
     for values, is_precise in ((near_zero, True), (far_away, False), (np.full(9, 0.1), True)):
         positions = np.arange(len(values))
         summary = summarize_column(Block(positions, positions.astype(np.int32), positions), Column(values))
         assert (try_squared_deviations(summary) is not None) == is_precise
         if is_precise:
-            found.fold_summary(0, summary)
-    assert found.get_variance(0) == pytest.approx(np.var([*near_zero, *[0.1] * 9], ddof=1), rel=1e-9)
+            found = merge_variances(found, convert_summaries([summary], is_double=True), is_double=True)
+    assert finish_variances(found)[0] == pytest.approx(np.var([*near_zero, *[0.1] * 9], ddof=1), rel=1e-9)

@@ -1,0 +1,109 @@
+"""Partial aggregates: any division of the sources merges to the same result, and decoding rejects damage."""
+
+import random
+from dataclasses import replace
+from zlib import crc32
+
+import numpy as np
+import pytest
+
+from store.aggregation.distinct import DistinctCounts
+from store.aggregation.partial_aggregate import CRC_BYTES, encode_partial
+from store.errors import DamagedPartialError, InvalidQueryError
+from store.model.blocks import Column
+from store.model.queries import AggregateQuery, Complete, Condition, Fill, Function, Measure
+from store.query.arrow_results import aggregate_table, to_aggregate_table
+from store.query.partial_executor import aggregate_partial, decode_partial, finish_partials, merge_partials
+from tests.store.history import SCHEMA
+from tests.store.query.test_event_executor import ALL_MEASURES, BUFFERING_MEASURES, world  # noqa: F401
+from tests.support.damage import damaged
+
+MEASURES = list(dict.fromkeys([*ALL_MEASURES, *BUFFERING_MEASURES, Measure(Function.MAX, "_ts")]))
+SUMMARIZED = [one for one in ALL_MEASURES if one.attribute in {None, "qty", "price"}]
+QUERIES = [
+    AggregateQuery(measures=MEASURES),
+    AggregateQuery(measures=SUMMARIZED, complete=Complete.WATERMARK),
+    AggregateQuery(measures=MEASURES, by=["symbol", "is_buy"], every_ms=2000, fill=Fill.PREVIOUS),
+    AggregateQuery(measures=SUMMARIZED, by=["_key"], conditions=[Condition("qty", ">", 0)]),
+    AggregateQuery(measures=SUMMARIZED, every_ms=70, fill=Fill.ZERO, complete=Complete.WATERMARK),
+]
+
+
+def through_bytes(query, partial):
+    return decode_partial(query, SCHEMA, encode_partial(partial))
+
+
+def finish(query, partials):
+    return to_aggregate_table(finish_partials(query, SCHEMA, partials))
+
+
+def divide(world, query, rng, count):  # noqa: F811
+    owners = [rng.randrange(count) for _ in world.sources]
+    parts = [[one for one, owner in zip(world.sources, owners, strict=True) if owner == part] for part in range(count)]
+    return [through_bytes(query, aggregate_partial(replace(world.scan_plan(), sources=own), query)) for own in parts]
+
+
+@pytest.mark.parametrize("query", QUERIES)
+def test_any_division_of_the_sources_merges_to_the_same_result(world, query):  # noqa: F811
+    expected = aggregate_table(world.scan_plan(), query)
+    assert expected.num_rows
+    for count in (2, 9):
+        first, *others = divide(world, query, random.Random(count), count)
+        found = finish(query, [through_bytes(query, merge_partials(query, SCHEMA, others)), first])
+        assert found.schema == expected.schema
+        for name, values in expected.to_pydict().items():
+            # Without the kernel, sums of doubles are not always correctly rounded.
+            is_rounded = name.startswith(("var", "stddev", "sum(price", "mean(price"))
+            close = [pytest.approx(one, rel=1e-9) if is_rounded and one is not None else one for one in values]
+            assert found[name].to_pylist() == close, name
+
+
+def test_sketches_are_sent_and_merged(world, monkeypatch):  # noqa: F811
+    query = AggregateQuery(
+        measures=[Measure(Function.QUANTILE, "price", "p50", 0.5), Measure(Function.DISTINCT, "price")]
+    )
+    prices = np.array([event.price for event in world.events if event.price is not None])
+    monkeypatch.setattr("store.aggregation.group_table.VALUES_MAX", 2 * 1600)
+    partials = divide(world, query, random.Random(1), 2)
+    assert any(one.groups.attributes["price"].quantiles.sketches for one in partials)
+    assert any(one.groups.attributes["price"].distinct.sketches for one in partials)
+    (row,) = finish(query, partials).to_pylist()
+    # The sketch is randomized, and this is many times its error.
+    assert (prices <= row["p50(price)"]).mean() == pytest.approx(0.5, abs=0.1)
+    assert row["distinct(price)"] == pytest.approx(len(set(prices)), rel=0.1)
+
+
+def test_strings_have_the_same_fingerprint_in_every_process():
+    counts = DistinctCounts(10, is_portable=True)
+    counts.fold(np.zeros(1, np.int32), Column(np.zeros(1, np.int32), None, ["a"]), np.arange(1))
+    assert counts.buffer.drain().values.tolist() == [4_681_665_781_835_383_343]
+
+
+def test_partials_of_another_query_are_rejected(world):  # noqa: F811
+    query, other = AggregateQuery(every_ms=1000), AggregateQuery(every_ms=500)
+    partial = aggregate_partial(world.scan_plan(), query)
+    with pytest.raises(DamagedPartialError, match="another query"):
+        through_bytes(other, partial)
+    for partials in ([partial], []):
+        with pytest.raises(InvalidQueryError, match=f"{len(partials)} partial"):
+            finish(other, partials)
+
+
+@pytest.mark.parametrize("count", [150, pytest.param(3000, marks=pytest.mark.evidence)])
+def test_damaged_bytes_are_rejected_or_still_give_a_valid_table(world, count):  # noqa: F811
+    measures = [Measure(Function.LAST, "symbol"), Measure(Function.VAR, "qty"), Measure(Function.DISTINCT, "is_buy")]
+    query = AggregateQuery(measures=measures, by=["symbol", "is_buy"], every_ms=1_000_000)
+    data, rng = encode_partial(aggregate_partial(world.scan_plan(), query)), random.Random(1)
+    rejected = 0
+    for _ in range(count):
+        if (body := damaged(rng, data[CRC_BYTES:], 0)) == data[CRC_BYTES:]:
+            continue
+        with pytest.raises(DamagedPartialError, match="checksum"):
+            decode_partial(query, SCHEMA, data[:CRC_BYTES] + body)
+        try:
+            partial = decode_partial(query, SCHEMA, crc32(body).to_bytes(CRC_BYTES) + body)
+        except DamagedPartialError:
+            rejected += 1
+        else:
+            finish(query, [partial, partial]).validate(full=True)
+    assert count // 2 < rejected < count
