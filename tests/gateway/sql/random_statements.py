@@ -53,11 +53,21 @@ WINDOWS = (
     "date_trunc('day', _ts AT TIME ZONE 'Europe/Berlin')",
     "date_bin(interval '1800 second', _ts, timestamp '1970-01-01T00:00:00Z')",
     "date_bin(INTERVAL 7 hours, _ts)",
+    "to_timestamp(floor(epoch(_ts) / 3600) * 3600)",
+    "epoch_ms(_ts) // 1800000 * 1800000",
+    "_ts::DATE",
+    "hour(_ts)",
+    "extract(dow FROM _ts)",
+    "epoch_ms(date_trunc('hour', _ts))",
 )
-GROUPS = ("word", "word", "host", "host", "host", "flag", "n", "big", "level", "_partition", "_key", "sent", "n % 3")
+GROUPS = (
+    "word", "word", "host", "host", "host", "flag", "n", "big", "level", "_partition", "_key", "sent", "n % 3",
+    "lower(word)", "coalesce(label, host)",
+)  # fmt: skip
 EXACT_MEASURES = (
     "count(*)", "count()", "count(1)", "count(x)", "count(word)", "sum(n)", "sum(x)", "sum(big)", "min(n)", "max(n)",
     "min(x)", "max(x)", "min(big)", "max(big)", "min(_ts)", "max(_ts)", "max(sent)", "max(x) - min(x)", "sum(n) + 1",
+    "coalesce(sum(big), 0)", "count(flag)", "min(sent)",
 )  # fmt: skip
 ROUNDED_MEASURES = ("avg(n)", "avg(x)", "mean(level)", "avg(big)", "stddev(x)", "var_samp(n)", "sum(x) / count(*)")
 RARE_MEASURES = (
@@ -194,7 +204,7 @@ class StatementGenerator:
         choose = self._shape.choice
         column = choose(("n", "x", "word", "host") * 3 + self._columns + self._extra)
         name, negation = self._name(column), choose(("", "", "NOT "))
-        match choose(("compare",) * 6 + ("mirror", "between", "in", "in", "null", "other")):
+        match choose(("compare", "compare", "compare", "in") * 3 + ("mirror", "between", "null", "epoch", "other")):
             case "compare":
                 return f"{name} {choose(COMPARISONS)} {self._value(column)}"
             case "mirror":
@@ -205,10 +215,15 @@ class StatementGenerator:
                 return f"{name} {negation}IN ({', '.join(self._value(column) for _ in range(choose((1, 2, 3, 6))))})"
             case "null":
                 return f"{name} IS {negation}NULL"
+            case "epoch":
+                function, unit_ms = choose((("epoch", 1_000), ("epoch_ms", 1)))
+                bound = pick_timestamp_ms(self._literals, 0, 1) // unit_ms
+                return f"{function}(_ts) {choose(COMPARISONS)} {self._constant(bound, str(bound))}"
             case _:
                 return choose((
                     f"({name} IS {negation}DISTINCT FROM {self._value(column)})", "flag", "flag IS NOT TRUE", "1 = 1",
-                    "false", "n > x", "n % 3 = 0", "word LIKE 'a%'", "word > 5", "word COLLATE NOCASE = 'a'",
+                    "NOT flag", "_ts < now() - INTERVAL 1 day", "false",
+                    "n > x", "n % 3 = 0", "word LIKE 'a%'", "word > 5", "word COLLATE NOCASE = 'a'",
                     "n NOT IN (1, NULL)", "host IN (SELECT host FROM u WHERE n = 20 AND x > 8)",
                 ))  # fmt: skip
 
@@ -233,7 +248,7 @@ class StatementGenerator:
             inner = f"SELECT {choose(('*', '*', ', '.join(self._columns), swapped, renamed))} FROM {table} AS {name}"
             inner += f" WHERE {terms.pop()}" if terms else ""
             inner += choose(("", "", "", " ORDER BY _ts DESC, _partition, _offset LIMIT 200"))
-            table = f"({inner}) AS {name}"
+            table = f"({choose((inner, inner, f'WITH c AS ({inner}) SELECT * FROM c'))}) AS {name}"
         elif self._alias:
             table += f" AS {name}"
         return f"FROM {table}" + (f" WHERE {' AND '.join(terms)}" if terms else "")
@@ -260,7 +275,7 @@ class StatementGenerator:
 
     def _aggregate(self) -> tuple[str, Sequence[int] | None]:
         choose = self._shape.choice
-        keys = [choose(WINDOWS)] if self._happens(0.5) else []
+        keys = self._shape.sample(WINDOWS, choose((0, 1) * 8 + (2,)))
         keys += dict.fromkeys(choose(GROUPS + self._extra) for _ in range(choose((0, 0, 0, 1, 1, 2, 3))))
         self._shape.shuffle(keys)
         measures = [self._measure() for _ in range(choose((1, 1, 2, 3, 4)))]
@@ -275,10 +290,11 @@ class StatementGenerator:
         text = f"SELECT {', '.join(selected)} {self._source()}"
         if keys:
             listed = ", ".join(map(refer, range(len(keys))))
-            hidden = "" if self._happens(0.95) else ", host"
-            text += f" GROUP BY {'ALL' if self._happens(0.3) else listed + hidden}"
+            grouping = choose((*["ALL"] * 6, *[listed] * 12, f"{listed}, host", f"ROLLUP ({listed})"))
+            has_unique_keys = grouping in {"ALL", listed}
+            text += f" GROUP BY {grouping}"
         if self._happens(0.2):
-            measure = choose(("count(*)", "sum(n)", "max(x)", "min(n)", "count(x)"))
+            measure = choose(("count(*)", "sum(n)", "max(x)", "min(n)", "count(x)", "sum(big)", "sum(x)"))
             text += f" HAVING {measure} {choose(COMPARISONS)} {self._value('n')}"
         if is_named and self._happens(0.2):
             return choose((
@@ -297,7 +313,7 @@ class StatementGenerator:
         elif measures[0] in EXACT_MEASURES and self._happens(0.3):
             order = [len(keys), *order]
         text += f" ORDER BY {', '.join(refer(at) + self._direction() for at in order)}"
-        is_total = len(order) >= len(keys) and not hidden
+        is_total = len(order) >= len(keys) and has_unique_keys
         return text + (self._limit() if is_total and self._happens(0.4) else ""), order
 
     def _shadowing(self) -> tuple[str, Sequence[int] | None]:
@@ -314,7 +330,7 @@ class StatementGenerator:
         return (f"{text} ORDER BY {order}", positions) if self._happens(0.7) else (f"FROM ({text}) AS q", ())
 
     def _select_list(self, columns: Sequence[str]) -> str:
-        if len(columns) > len(BY_TIME) + 2 and self._happens(0.25):
+        if {*columns} >= {*self._columns} and self._happens(0.25):
             return self._shape.choice(("*", "*", "* EXCLUDE (_value, _headers)"))
         chosen = self._shape.sample(columns, self._shape.randint(1, 3))
         extras = ("level * 2 AS twice", "level AS x", "label AS _ts2", "_ts AS time", "7")
@@ -337,7 +353,7 @@ class StatementGenerator:
 
     def _latest(self) -> tuple[str, Sequence[int] | None]:
         choose = self._shape.choice
-        groups = self._shape.sample(("host", "word", "flag", "_partition", "_key", "n"), choose((1, 1, 1, 2)))
+        groups = self._shape.sample(("host", "word", "flag", "_partition", "_key", "n", "big"), choose((1, 1, 2, 3)))
         keys, order = ", ".join(groups), f"_ts{choose((' DESC', ' DESC', ' DESC', ''))}"
         selected = self._select_list([*dict.fromkeys((*groups, *self._edge_columns()))])
         rank = f"row_number() OVER (PARTITION BY {keys} ORDER BY {order})"

@@ -58,6 +58,10 @@ INVALID = (
     "SELECT other.n FROM t ORDER BY _ts DESC LIMIT 1",
     "SELECT n FROM t ORDER BY _ts DESC LIMIT -1",
 )
+REGRESSIONS = (
+    # Null must stay a group of its own in a column with negative values.
+    "SELECT DISTINCT ON (big, flag) big, flag, _ts FROM t ORDER BY _ts DESC",
+)
 
 
 class Comparison:
@@ -117,6 +121,8 @@ class Comparison:
             await self.node.seal(self.node.node.topics.get(name))
 
     async def erase(self, key: bytes) -> None:
+        """Erase a key's records, which then stay in the log and the runs, so that every query has to hide them."""
+        await self.node.node.maintenance.eraser.close()
         for name, rows in self.rows.items():
             await self.node.node.erasures.erase(name, key)
             rows[:] = [row for row in rows if row["_key"] != key]
@@ -196,8 +202,8 @@ def find_difference(found: pa.Table, expected: pa.Table, ordered_by) -> str | No
     ("seed", "event_count", "shape_count"),
     [
         (1, 300, 6),
-        pytest.param(2, 600, 60, marks=pytest.mark.evidence),
-        pytest.param(3, 20_000, 12, marks=pytest.mark.evidence),
+        pytest.param(2, 600, 50, marks=pytest.mark.evidence),
+        pytest.param(3, 18_000, 8, marks=pytest.mark.evidence),
     ],
 )
 async def test_random_statements_give_the_same_results_as_duckdb(
@@ -210,10 +216,10 @@ async def test_random_statements_give_the_same_results_as_duckdb(
         await both.create()
         await both.produce(event_count, 0, 0.6)
         await both.check("live", shape_count)
-        for text in INVALID:
-            await both.compare("live", Statement(text, (), ()))
         await both.seal()
         await both.check("sealed", shape_count)
+        for text in (*INVALID, *REGRESSIONS):
+            await both.compare("sealed", Statement(text, (), ()))
         await both.produce(event_count // 2, 0.6, 1)
         await both.check("mixed", shape_count)
         await both.erase(b"h3")
@@ -224,4 +230,4 @@ async def test_random_statements_give_the_same_results_as_duckdb(
     counts = both.counts
     assert counts["valid"] > 0.8 * 5 * 2 * shape_count, counts
     assert counts["with_rows"] > 0.7 * counts["valid"], counts
-    assert counts["pushed"] < counts["valid"], counts
+    assert 0.3 * counts["valid"] < counts["pushed"] < counts["valid"], counts
