@@ -110,8 +110,8 @@ def join(data: Buffer, starts: Int64Array, ends: Int64Array, /) -> bytes: ...
 def split(data: Buffer, starts: Int64Array, ends: Int64Array, /) -> list[bytes | None]: ...
 
 # Format rows in a `RowStyle`. `gateway.http.text_rows` describes the columns. Return None if the text would exceed
-# `bytes_max`, or the numbers of the columns that have a value which only Python formats. The GIL is released if
-# `bytes_max` is above 1 MiB.
+# `bytes_max`, or the numbers of the columns that have a value which only Python formats. The GIL is released
+# unless there are few values and `bytes_max` is at most 1 MiB.
 def format_rows(
     columns: tuple[tuple[object, ...], ...], row_count: int, style: int, bytes_max: int, /
 ) -> bytes | list[int] | None: ...

@@ -21,6 +21,8 @@ enum {
     DAY_MIN = -719162,
     DAY_MAX = 2932896,
     GUESS_BYTES_MAX = 16 << 20,
+    /* Fewer values take less time than waiting for the GIL would. */
+    SHORT_VALUES_END = 4096,
 };
 
 typedef enum { DONE, DECLINED, TOO_LARGE, NO_MEMORY, OUT_OF_BOUNDS } Outcome;
@@ -374,8 +376,9 @@ static PyObject *format_columns(ResultColumn *columns, Py_ssize_t column_count, 
     uint8_t *start = malloc(size);
     if (!start) return PyErr_NoMemory();
     Output out = {start, start, start + size, bytes_max};
-    /* Only the event loop passes a small limit, and it would have to wait to get the GIL back. */
-    PyThreadState *state = bytes_max > TURN_BYTES ? PyEval_SaveThread() : NULL;
+    /* Another thread may be computing the next batch meanwhile. */
+    bool is_short = rows < SHORT_VALUES_END / column_count && bytes_max <= TURN_BYTES;
+    PyThreadState *state = is_short ? NULL : PyEval_SaveThread();
     Outcome outcome = write_rows(&out, columns, column_count, rows, style);
     if (state) PyEval_RestoreThread(state);
     PyObject *result = outcome == DONE        ? make_result(&out, columns, column_count)
