@@ -83,6 +83,8 @@ def _serve() -> int:
             except EOFError:
                 return ORPHAN
             is_ready = exit_code == DONE and _release_memory()
+            # Only modules and their constants are left, so later collections can skip them.
+            gc.freeze()
             write_frames(results, msgspec.msgpack.encode(result), READY if is_ready else RETIRED)
             if not is_ready:
                 return exit_code

@@ -397,6 +397,11 @@ class LiveTopic:
         return sum(partition.lag for partition in self.partitions)
 
     @property
+    def backlog(self) -> int:
+        """The lag without the records that the indexer has deferred on purpose."""
+        return sum(partition.lag for partition in self.partitions if partition.partition not in self._deferred)
+
+    @property
     def ledger(self) -> Ledger | None:
         """The ledger of emitted ticks, or None if the topic has no views."""
         return None if self._emission is None else self._emission.ledger
@@ -474,6 +479,10 @@ class LiveTopic:
         self._deferred.add(number)
         if self._deferral_end is None:
             self._deferral_end = asyncio.get_running_loop().call_later(DEFERRAL_S_MAX, self.end_deferral)
+
+    def begin_chunk(self, number: int) -> None:
+        """Note that a partition is being indexed, and so is not deferred any longer."""
+        self._deferred.discard(number)
 
     def end_deferral(self) -> None:
         """Have all deferred partitions indexed now."""

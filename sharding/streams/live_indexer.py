@@ -254,6 +254,7 @@ class LiveIndexer:
                 self._schedule_rebuild(local)
 
     async def _index_chunk(self, topic: LiveTopic, partition: LivePartition) -> None:
+        topic.begin_chunk(partition.partition)
         chunk = await partition.next_chunk()
         events = partition.try_decode_inline(chunk)
         if events is None:

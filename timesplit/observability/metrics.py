@@ -133,7 +133,7 @@ def collect_stream_metrics(node: Node) -> Iterable[MetricSample]:
             continue
         if local_topic.live_index is not None:
             live = local_topic.live_index.partitions
-            lag = sum(partition.lag for partition in live)
+            lag = local_topic.live_index.backlog
             not_json = sum(partition.not_json_count for partition in live)
             events = sum(partition.event_count for partition in live)
             yield MetricSample(name="live_events", help="Events in the live index.", value=events, labels=labels)

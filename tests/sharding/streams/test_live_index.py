@@ -288,7 +288,7 @@ async def test_a_busy_topic_defers_few_records_until_they_are_needed(cause: str,
     async with indexing(topic):
         await node.append(1, [1, 2])
         await until(lambda: topic.has_deferred)
-        assert partition.lag == 2
+        assert (topic.lag, topic.backlog) == (2, 0)
         if cause == "query":
             await partition.wait_indexed(2)
         elif cause == "tick":
