@@ -389,7 +389,7 @@ class _PendingBatches:
             first += len(found.offsets)
         entries = pa.array(headers, kind.value_type)
         if not headers:
-            return pa.ListArray.from_arrays(pa.array(counts[: len(order) + 1]), entries, type=kind)
+            return pa.ListArray.from_arrays(pa.array(counts[: len(order) + 1], pa.int32()), entries, type=kind)
         lists = pa.ListArray.from_arrays(pa.array(counts.cumsum(), pa.int32()), entries, type=kind)
         return lists.take(pa.array(order, pa.int64()))
 

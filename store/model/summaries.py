@@ -171,7 +171,7 @@ def compensated_sum(values: NDArray[np.float64]) -> tuple[float, float]:
     It uses a tree of vectorized two-sums at about 2 ns per value; `math.fsum` is ten times slower.
     """
     if kernel.compiled is not None and len(values) <= COMPILED_SUM_VALUES_MAX:
-        total, error = kernel.compiled.sum_tree(np.require(values, np.float64, "CA"))
+        total, error = kernel.compiled.sum_tree(np.require(values, np.float64, ("C", "A")))
     else:
         total, error = _sum_tree(values)
     if not (math.isfinite(total) and math.isfinite(error)):
