@@ -170,7 +170,7 @@ def list_rows(table: pa.Table) -> list[tuple[object, ...]]:
 
 def sort_rows(rows: list[tuple[object, ...]]) -> list[tuple[object, ...]]:
     """Sort rows in a way that rounding errors and the sign of zero do not affect."""
-    return sorted(rows, key=lambda row: [f"{one + 0.0:.6e}" if isinstance(one, float) else repr(one) for one in row])
+    return sorted(rows, key=lambda row: [f"{one + 0.0:.10e}" if isinstance(one, float) else repr(one) for one in row])
 
 
 def is_close(found: object, expected: object) -> bool:
