@@ -20,36 +20,50 @@ typedef struct {
 
 enum { BITS_MAX = 40, NO_ROOM = -1 };
 
-/* Write the rows in descending order and return their number. The compiler specializes this for constant flags. */
-static inline Py_ssize_t search_rows(Search *search, bool is_wide, bool has_flags) {
-    const Search own = *search;
-    const uint64_t last = ((uint64_t)1 << own.bits) - 1;
-    /* Most keys are newer than the entire block, so their rows' times need not be loaded. */
-    const int64_t last_ms = own.start < own.end ? own.times[own.end - 1] : 0;
+static inline int64_t get_key(const void *keys, bool is_wide, Py_ssize_t row) {
+    return is_wide ? ((const int64_t *)keys)[row] : ((const int32_t *)keys)[row];
+}
+
+/* Fibonacci hashing spreads consecutive dictionary codes almost without collisions. */
+static inline uint64_t hash_key(const Search *search, int64_t key) {
+    return (((uint64_t)key ^ search->seed) * 0x9E3779B97F4A7C15u) >> (64 - search->bits);
+}
+
+/* Go back from `row` while keys are in their first slot with a time after `last_ms`, as nearly all are in a long scan.
+ * Return the row at which that ends. */
+static inline Py_ssize_t skip_rows(const Search *search, bool is_wide, Py_ssize_t row, int64_t last_ms) {
+    for (; row >= search->start; row--) {
+        int64_t key = get_key(search->keys, is_wide, row);
+        const Slot *slot = &search->slots[hash_key(search, key)];
+        if (slot->key != key || slot->newest_ms <= last_ms || !slot->stamp) break;
+    }
+    return row;
+}
+
+/* Write the rows in descending order and return their number. */
+static Py_ssize_t search_rows(Search *search, bool is_wide) {
+    const uint64_t last = ((uint64_t)1 << search->bits) - 1;
+    const int64_t last_ms = search->start < search->end ? search->times[search->end - 1] : 0;
+    const uint8_t *mask = search->mask, *is_null = search->is_null;
     Py_ssize_t count = 0;
-    for (Py_ssize_t row = own.end - 1; row >= own.start; row--) {
-        if (has_flags && own.mask && !own.mask[row]) continue;
-        int64_t key = is_wide ? ((const int64_t *)own.keys)[row] : ((const int32_t *)own.keys)[row];
-        Slot *slot = &own.slots[last + 1];
-        if (!(has_flags && own.is_null && own.is_null[row])) {
-            /* Fibonacci hashing spreads consecutive dictionary codes almost without collisions. */
-            uint64_t first = (((uint64_t)key ^ own.seed) * 0x9E3779B97F4A7C15u) >> (64 - own.bits), at = first;
-            while (slot = &own.slots[at], slot->key != key && slot->stamp)
+    for (Py_ssize_t row = search->end - 1; row >= search->start; row--) {
+        if (!is_null) row = is_wide ? skip_rows(search, true, row, last_ms) : skip_rows(search, false, row, last_ms);
+        if (row < search->start || (mask && !mask[row])) continue;
+        int64_t key = get_key(search->keys, is_wide, row);
+        Slot *slot = &search->slots[last + 1];
+        if (!is_null || !is_null[row]) {
+            uint64_t first = hash_key(search, key), at = first;
+            while (slot = &search->slots[at], slot->key != key && slot->stamp)
                 if ((at = (at + 1) & last) == first) return NO_ROOM;
         }
         if (!slot->stamp) {
             if (search->room-- <= 0) return NO_ROOM;
-        } else if (slot->newest_ms > last_ms || slot->stamp == own.stamp || own.times[row] < slot->newest_ms)
+        } else if (slot->stamp == search->stamp || search->times[row] < slot->newest_ms)
             continue;
-        *slot = (Slot){key, own.times[row], own.stamp};
-        own.rows[count++] = row;
+        *slot = (Slot){key, search->times[row], search->stamp};
+        search->rows[count++] = row;
     }
     return count;
-}
-
-static Py_ssize_t search_any_rows(Search *search, bool is_wide) {
-    if (search->mask || search->is_null) return search_rows(search, is_wide, true);
-    return is_wide ? search_rows(search, true, false) : search_rows(search, false, false);
 }
 
 static bool get_flags(PyObject *object, Py_buffer *view, Py_ssize_t count) {
@@ -86,7 +100,7 @@ PyObject *kernel_newest_rows(PyObject *module, PyObject *args) {
         search.slots = views[SLOTS].buf, search.rows = views[ROWS].buf;
         search.seed = seed, search.stamp = stamp;
         PyThreadState *thread = views[ROWS].len > TURN_BYTES ? PyEval_SaveThread() : NULL;
-        Py_ssize_t found = search_any_rows(&search, is_wide);
+        Py_ssize_t found = search_rows(&search, is_wide);
         if (thread) PyEval_RestoreThread(thread);
         result = Py_BuildValue("nn", found, search.room);
     }
