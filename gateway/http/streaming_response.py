@@ -93,7 +93,7 @@ async def cancel_on_disconnect(
     response: Response | None = None
     with _stop_on_disconnect(request.receive):
         response = await work()
-    if response is None:
+    if response is None:  # pyright: ignore[reportUnnecessaryComparison] - a disconnect cancels the assignment
         resources.metrics.responses_aborted += 1
         await resources.close()
         return Response(status_code=CLIENT_CLOSED_STATUS)
