@@ -474,7 +474,7 @@ def _start_query(
     """Push down what the store can compute, define the other tables, start the query and read some rows. Blocks."""
     statement, parameters, pushdown = bound.statement, bound.parameters, Pushdown([], [])
     # DuckDB reports missing and excess parameters, so it must see the statement as it is.
-    if bound.may_push_down and bound.scans and {*list_parameters(statement)} == bound.inputs.parameters.keys():
+    if bound.may_push_down and bound.scans and {*list_parameters(statement)} == {*bound.inputs.parameters}:
         pushdown = push_down(statement.tree, bound.scans, bound.inputs, connection, parser)
         executor.tables = [*executor.tables, *pushdown.tables]
     if pushdown.tables and parameters:

@@ -99,7 +99,7 @@ def _bind_predicates(predicates: Sequence[Predicate], constants: Constants) -> l
         if isinstance(one, Disjunction):
             conditions.append(AnyOf([_bind_predicates(part, constants) for part in one.alternatives]))
             continue
-        name, values = one.column.stored, _evaluate_operands(one, constants) if one.operands else []
+        name, values = one.column.stored, _evaluate_operands(one, constants) if one.operands else list[Scalar]()
         if one.operator == "between":
             conditions += [Condition(name, ">=", values[0]), Condition(name, "<=", values[1])]
         elif one.operator == "not between":

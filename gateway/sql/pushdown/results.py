@@ -8,14 +8,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from functools import cache
 from itertools import chain, islice, takewhile
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 from store.errors import InvalidQueryError, InvalidTimeError, QueryTooLargeError
 from store.limits.nonblocking import before_import, before_long_work
 from store.model.events import TimeRange
 from store.model.queries import AggregateQuery, EventsQuery, Function, Measure
 from store.model.schema import AttributeType
-from store.query.arrow_results import EventsStream, aggregate_table
+from store.query.arrow_results import BATCH_BYTES, EventsStream, aggregate_table
 from store.query.edge_windows import aggregate_edge_windows
 from store.query.planner import ScanPlan, data_span, intersect
 
@@ -148,7 +148,7 @@ def _aggregate(bound: BoundSelect, aggregation: Aggregation, query: AggregateQue
         _check_windows(query, inside, truncates=aggregation.window.truncates)
         table = _aggregate_windows(bound, query, scan)
     # The table has the start and the end of the window, the groups and the measures.
-    columns = [one.chunk(0) if one.num_chunks == 1 else one.combine_chunks() for one in table.columns]
+    columns = [_to_array(one) for one in table.columns]
     window: list[Field] = [] if aggregation.window is None else [TIME]
     fields = [*window, *query.by, *aggregation.measures]
     arrays = dict(zip(fields, [*columns[: len(window)], *columns[2 * len(window) :]], strict=False))
@@ -160,6 +160,10 @@ def _aggregate(bound: BoundSelect, aggregation: Aggregation, query: AggregateQue
     layout = _list_columns(aggregation, fields)
     converted = [_convert(array, column) for array, column in zip(arrays.values(), layout, strict=True)]
     return StoreRows(fields, [one.type for one in layout], iter([converted]), [*window, *by])
+
+
+def _to_array(column: pa.ChunkedArray[Any]) -> pa.Array[Any]:
+    return column.chunks[0] if column.num_chunks == 1 else column.combine_chunks()
 
 
 def _convert(array: pa.Array[Any], column: _ResultColumn) -> pa.Array[Any]:
@@ -229,14 +233,15 @@ def _sort(rows: StoreRows, order: Sequence[SortKey], row_count: int | None) -> I
         size_bytes += batches[-1].get_total_buffer_size()
         if size_bytes > SORTED_BYTES_MAX and len(batches) > 1:
             raise NotPushableError("the result is too large to be sorted in the node")
-    if not batches:
+    if not any(map(len, batches)):
         return iter(())
-    batch = batches[0] if len(batches) == 1 else pa.concat_batches(batches)
+    batch = batches[0] if len(batches) == 1 else pa.Table.from_batches(batches).combine_chunks().to_batches()[0]
     if len(batch) > BATCH_ROWS:
         before_long_work()
     keys = [(names[rows.fields.index(key.field)], "descending" if key.is_descending else "ascending") for key in order]
-    indices = pc.sort_indices(batch, sort_keys=keys)  # pyright: ignore[reportArgumentType] - the stubs want literals
-    return iter([batch.take(indices[:row_count]).columns])
+    indices = pc.call_function("sort_indices", [batch], pc.SortOptions(cast("Any", keys)))[:row_count]
+    step = max(1, len(batch) * BATCH_BYTES // max(1, size_bytes))
+    return (batch.take(indices[start : start + step]).columns for start in range(0, len(indices), step))
 
 
 def _cut(

@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, cast
 
+from store.limits.nonblocking import before_long_work
 from store.model.queries import Function, Measure
 from store.model.schema import AttributeType
 from store.query.planner import ScanPlan
@@ -92,7 +93,7 @@ class PushedTable:
             for arrays in rows.batches:
                 found = dict(zip(rows.fields, arrays, strict=True))
                 columns = [
-                    found[field] if field in found else pa.nulls(len(arrays[0]), kind)
+                    found[field] if field in found else pa.nulls(len(arrays[0])).cast(kind)
                     for field, kind in zip(self._fields, self.schema.types, strict=True)
                 ]
                 yield pa.RecordBatch.from_arrays(columns, schema=self.schema)
@@ -121,20 +122,24 @@ def push_down(
             return None
 
     outcome, constants = Pushdown([], []), Constants(inputs, compute)
-    for plan in plan_statement(tree, {name: scan.schema for name, scan in scans.items()}):
+    plans = plan_statement(tree, {name: scan.schema for name, scan in scans.items()})
+    if any(isinstance(plan, SelectPlan) for plan in plans):
+        _name_subqueries(tree, lambda item: parser.format_sql(connection, make_select(item)).removeprefix("SELECT "))
+    for number, plan in enumerate(plans):
         if isinstance(plan, Rejection):
             outcome.rejections.append(plan)
             continue
+        before_long_work()
         try:
-            outcome.tables.append(PushedTable(bind_plan(plan, constants), scans[plan.scope.table]))
+            table = PushedTable(bind_plan(plan, constants), scans[plan.scope.table])
         except NotPushableError as error:
             outcome.rejections.append(Rejection(plan.scope.table, str(error)))
-    if outcome.tables:
-        _name_subqueries(tree, lambda item: parser.format_sql(connection, make_select(item)).removeprefix("SELECT "))
-    for number, table in enumerate(outcome.tables):
-        name = f"{table.bound.plan.scope.table} (pushed down {number})"
+            continue
+        # Groups go to the worker at once, so that the node holds those of only one SELECT at a time.
+        name = f"{plan.scope.table} (pushed down {number})"
         table.define(connection, name)
-        _rewrite(table.bound.plan, name, table.measure_names, format_expression)
+        _rewrite(plan, name, table.measure_names, format_expression)
+        outcome.tables.append(table)
     return outcome
 
 

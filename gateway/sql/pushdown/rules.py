@@ -4,7 +4,7 @@ A SELECT qualifies if it reads one topic and the store can evaluate its whole WH
 
 - An aggregation, if it has aggregates, GROUP BY or DISTINCT. The store groups by the columns and the time window that
   the grouping expressions depend on.
-- The newest event of each group, for DISTINCT ON or QUALIFY `row_number()` in descending order of `_ts`.
+- The newest event of each group, for DISTINCT ON or `row_number() = 1` in descending order of `_ts`.
 - The first events in order of `_ts`, or in any order, for LIMIT.
 - A stream of events, if the SELECT is the whole statement and only picks columns.
 
@@ -34,9 +34,11 @@ from .plans import (
     TimeWindow,
     TopicColumn,
 )
-from .scopes import ScopeResolver, SelectItem, apply_where, list_items
+from .scopes import ScopeResolver, SelectItem, apply_where, list_items, make_column_ref
 from .windows import START_FUNCTIONS, find_common_window, find_window, identifies_window
 
+SELECTS_MAX: Final = 256
+"""The number of SELECTs in a statement that are planned. Each may repeat the work for a large CTE."""
 EVENT_ORDER: Final = (TIME, "_partition", "_offset")
 RESULT_CLAUSES: Final = ("select_list", "having", "qualify", "modifiers")
 """The parts of a SELECT that are evaluated after grouping."""
@@ -57,9 +59,9 @@ def plan_statement(tree: Json, schemas: Mapping[str, Schema | None]) -> list[Sel
     resolver, root, nodes = ScopeResolver(tree, schemas), _get_root(tree), [*walk(tree)]
     repeated = {id(inside) for node in nodes if _is_sorted_by_operand_expression(node) for inside in walk(node)}
     plans: list[tuple[Json, SelectPlan | Rejection]] = []
-    for node in nodes:
-        if node.get("type") != "SELECT_NODE":
-            continue
+    selects = [node for node in nodes if node.get("type") == "SELECT_NODE"][:SELECTS_MAX]
+    ranks = {id(inner): _list_ranks(node) for node in selects if (inner := resolver.find_private_input(node))}
+    for node in selects:
         if (scope := resolver.find_topic(node)) is None:
             reason = "FROM joins or samples it"
             tables = _iter_tables(get_node(node, "from_table"))
@@ -67,7 +69,7 @@ def plan_statement(tree: Json, schemas: Mapping[str, Schema | None]) -> list[Sel
         elif id(node) in repeated:
             plans.append((node, Rejection(scope.table, "the ORDER BY of a set operation repeats an expression")))
         else:
-            plans.append((node, _try_plan(node, scope, is_root=node is root)))
+            plans.append((node, _try_plan(node, scope, ranks.get(id(node), ()), is_root=node is root)))
     merged = {id(inner) for _, plan in plans if isinstance(plan, SelectPlan) for inner in plan.scope.inner}
     return [plan for node, plan in plans if id(node) not in merged]
 
@@ -76,7 +78,7 @@ def plan_whole_statement(tree: Json, schemas: Mapping[str, Schema | None]) -> Se
     """Return the plan of a statement that the node can compute without DuckDB, or None for any other statement."""
     root = _get_root(tree)
     scope = ScopeResolver(tree, schemas).find_topic(root) if root.get("type") == "SELECT_NODE" else None
-    plan = None if scope is None else _try_plan(root, scope, is_root=True)
+    plan = None if scope is None else _try_plan(root, scope, (), is_root=True)
     return plan if isinstance(plan, SelectPlan) and plan.output is not None else None
 
 
@@ -93,10 +95,11 @@ def list_named_columns(node: Json, scope: Scope) -> list[TopicColumn]:
     return [column for name, column in scope.columns.items() if name in names]
 
 
-def _try_plan(node: Json, scope: Scope, *, is_root: bool) -> SelectPlan | Rejection:
+def _try_plan(node: Json, scope: Scope, ranks: Sequence[str], *, is_root: bool) -> SelectPlan | Rejection:
+    """Plan a SELECT. Its only reader keeps just the rows in which the result columns named in `ranks` are 1."""
     try:
         select = _Select(node, apply_where(node, scope))
-        return _plan_aggregation(select) if select.is_grouped else _plan_selection(select, is_root=is_root)
+        return _plan_aggregation(select) if select.is_grouped else _plan_selection(select, ranks, is_root=is_root)
     except NotPushableError as error:
         return Rejection(scope.table, str(error))
     except RecursionError:
@@ -263,16 +266,15 @@ def _check_groupable(column: TopicColumn) -> TopicColumn:
     return column
 
 
-def _plan_selection(select: _Select, *, is_root: bool) -> SelectPlan:
+def _plan_selection(select: _Select, ranks: Sequence[str], *, is_root: bool) -> SelectPlan:
     windows = [one for one in select.expressions if one["class"] == "WINDOW"]
-    if len(windows) > ("qualify" in select.node) or any(
-        get_function(e) in PER_ROW_FUNCTIONS for e in select.expressions
-    ):
+    row_number = _find_row_number(select, ranks)
+    if len(windows) > bool(row_number) or any(get_function(one) in PER_ROW_FUNCTIONS for one in select.expressions):
         raise NotPushableError("a window function or another function needs every row")
     columns = list_named_columns(select.node, select.scope)
     output = select.find_output(select.find_stored)
-    if select.distinct_on or "qualify" in select.node:
-        newest = Selection(columns, Order.TIME_DESCENDING, _find_newest_by(select))
+    if select.distinct_on or row_number:
+        newest = Selection(columns, Order.TIME_DESCENDING, _find_newest_by(select, row_number))
         if output is not None:
             output = output._replace(order=_drop_tie_breakers(output.order, newest.newest_by))
         return select.make_plan(newest, output, has_limit=output is not None)
@@ -304,28 +306,52 @@ def _find_event_order(keys: Sequence[SortKey]) -> Order | None:
     return Order.TIME_DESCENDING if keys[0].is_descending else Order.TIME
 
 
-def _find_newest_by(select: _Select) -> list[str]:
-    """Return the columns for whose values DISTINCT ON or QUALIFY keeps the newest event."""
-    if qualify := get_node(select.node, "qualify"):
-        window = get_node(qualify, "left")
-        is_first = qualify.get("type") in {"COMPARE_EQUAL", "COMPARE_LESSTHANOREQUALTO"}
-        is_first = is_first and get_integer(get_node(qualify, "right")) == 1
-        is_plain = window.get("type") == "WINDOW_ROW_NUMBER" and not _WINDOW_MODIFIERS & window.keys()
-        if select.distinct_on or not is_first or not is_plain:
-            raise NotPushableError("QUALIFY is not row_number() = 1")
-        groups, orders = get_nodes(window, "partitions"), get_nodes(window, "orders")
+def _list_ranks(select: Json) -> list[str]:
+    """Return the names of the input columns that the WHERE of a SELECT requires to be 1."""
+    where, source = get_node(select, "where_clause"), get_node(select, "from_table")
+    conditions = get_nodes(where, "children") if where.get("type") == "CONJUNCTION_AND" else [where]
+    paths = [get_strings(_find_rank(one), "column_names") for one in conditions]
+    return [path[-1] for path in paths if path and path[:-1] in ([], [source.get("alias") or source.get("table_name")])]
+
+
+def _find_rank(condition: Json) -> Json:
+    """Return `rank` for the condition `rank = 1` or `rank <= 1`, or else an empty node."""
+    is_first = get_integer(get_node(condition, "right")) == 1
+    is_first = is_first and condition.get("type") in {"COMPARE_EQUAL", "COMPARE_LESSTHANOREQUALTO"}
+    return get_node(condition, "left") if is_first else {}
+
+
+def _find_row_number(select: _Select, ranks: Sequence[str]) -> Json:
+    """Return the call of `row_number()` that must be 1 for a row to matter, or an empty node if there is none."""
+    qualify = get_node(select.node, "qualify")
+    # With a LIMIT, the other rows would displace some of the first ones.
+    candidates = [_find_rank(qualify)] if qualify else [] if select.limit else [*map(make_column_ref, ranks)]
+    for candidate in candidates:
+        call = select.resolve(candidate, prefers_alias=not qualify)
+        is_plain = call.get("type") == "WINDOW_ROW_NUMBER" and not _WINDOW_MODIFIERS & call.keys()
+        if is_plain and not select.distinct_on:
+            return call
+    if qualify:
+        raise NotPushableError("QUALIFY is not row_number() = 1")
+    return {}
+
+
+def _find_newest_by(select: _Select, row_number: Json) -> list[str]:
+    """Return the columns for whose values DISTINCT ON or `row_number()` keeps the newest event."""
+    if row_number:
+        groups, orders = get_nodes(row_number, "partitions"), get_nodes(row_number, "orders")
         sorted_by = [get_node(order, "expression") for order in orders]
         for one in (*groups, *sorted_by):
             is_shadowed = select.find_stored(select.resolve(one, prefers_alias=True)) != select.find_stored(one)
             if is_shadowed:
-                raise NotPushableError("QUALIFY refers to an alias")
+                raise NotPushableError("row_number() refers to an alias")
     else:
         groups, orders = [select.resolve(one, prefers_alias=True) for one in select.distinct_on], select.orders
         sorted_by = [select.resolve(get_node(order, "expression"), prefers_alias=True) for order in orders]
     columns = [column for one in groups if (column := find_column(one, select.scope)) is not None]
     # Different timestamps can be the same value in SQL, namely infinity.
     if not groups or len(columns) < len(groups) or any(one.kind is AttributeType.TIMESTAMP for one in columns):
-        raise NotPushableError("the groups of DISTINCT ON or QUALIFY are not plain columns")
+        raise NotPushableError("the groups of DISTINCT ON or row_number() are not plain columns")
     by = [*dict.fromkeys(_check_groupable(column).stored for column in columns)]
     keys = [
         SortKey(stored, order.get("type") == "DESCENDING")
@@ -333,7 +359,7 @@ def _find_newest_by(select: _Select) -> list[str]:
         if (stored := select.find_stored(one) or "") not in by
     ]
     if _find_event_order(keys) is not Order.TIME_DESCENDING:
-        raise NotPushableError("DISTINCT ON or QUALIFY does not keep the newest event")
+        raise NotPushableError("DISTINCT ON or row_number() does not keep the newest event")
     return by
 
 

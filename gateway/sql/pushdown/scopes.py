@@ -44,7 +44,20 @@ class ScopeResolver:
         counts = Counter(names := [fold_name(get_text(entry, "key")) for entry in ctes])
         self._ctes = {name: get_node(one, "value") for name, one in zip(names, ctes, strict=True) if counts[name] == 1}
         references = table_references(tree) if ctes else ()
-        self._cte_references = {id(node) for node, scope in references if scope.defines([get_text(node, "table_name")])}
+        uses = [node for node, scope in references if scope.defines([get_text(node, "table_name")])]
+        self._cte_references = {*map(id, uses)}
+        self._use_counts = Counter(fold_name(get_text(node, "table_name")) for node in uses)
+
+    def find_private_input(self, select: Json) -> Json:
+        """Return the subquery or CTE that a SELECT reads, if nothing else reads it and no column is renamed."""
+        source = get_node(select, "from_table")
+        if "sample" in select or not source.keys() <= _SOURCE_FIELDS - {"column_name_alias"}:
+            return {}
+        name = fold_name(get_text(source, "table_name"))
+        if id(source) in self._cte_references and self._use_counts[name] == 1:
+            cte = self._ctes.get(name, {})
+            return {} if "aliases" in cte else get_node(cte, "query_node")
+        return get_node(get_node(source, "subquery"), "node")
 
     def find_topic(self, select: Json) -> Scope | None:
         """Return the topic that a SELECT reads, without applying its WHERE, or None if it reads anything else."""

@@ -23,6 +23,7 @@ from tests.support.time_node import time_node
 ATTRIBUTES = {
     "n": "long", "x": "double", "big": "long", "whole": "long", "Word": "string", "ok": "boolean", "due": "timestamp",
 }  # fmt: skip
+RANKED = "SELECT word, whole, row_number() OVER (PARTITION BY word ORDER BY _ts DESC) AS rn FROM t"
 HOUR = "date_trunc('hour', _ts)"
 FILTERS = (
     "5 < n", "n <= 20.5", "n = 2.0", "n != 1.5", "n > -1e1", "n >= '7'", "x >= 3", "x < 2.25::DOUBLE", "x = 0.1",
@@ -82,6 +83,9 @@ FINISHED_BY_DUCKDB = (
     "SELECT n * 2, t.word FROM t ORDER BY _ts DESC LIMIT 4 OFFSET 1",
     "SELECT sum(n) FROM (SELECT DISTINCT ON (word) * FROM t ORDER BY _ts DESC)",
     "SELECT count(*) FROM (SELECT 1 FROM t LIMIT 7)",
+    f"SELECT * FROM ({RANKED}) WHERE rn = 1 ORDER BY word",
+    f"WITH a AS ({RANKED} WHERE ok) SELECT * FROM a WHERE whole > 92 AND a.rn <= 1 ORDER BY word",
+    f"{RANKED} QUALIFY rn = 1 ORDER BY word",
     "SELECT *, count(*) FROM (SELECT word FROM t) GROUP BY ALL HAVING count(*) > 1 ORDER BY ALL",
     "SELECT * EXCLUDE (n, _value), x + 1 FROM t ORDER BY _ts LIMIT 3",
     "SELECT n FROM t JOIN (SELECT word, max(_ts) AS _ts FROM t GROUP BY word) USING (word, _ts) ORDER BY word",
@@ -106,6 +110,10 @@ BY_DUCKDB = (
     "SELECT count(*), whole.sum() FROM t",
     "SELECT count(*) FROM t WHERE n > 5000 GROUP BY 'a' || 'b'",
     "SELECT word > 'a', round(stddev(n), 6) FROM t GROUP BY 1 ORDER BY 1",
+    f"SELECT count(*) FROM ({RANKED}) WHERE rn = 1 OR whole = 5",
+    f"SELECT count(*) FROM ({RANKED} ORDER BY _ts LIMIT 9) WHERE rn = 1",
+    f"WITH a AS ({RANKED}) SELECT count(*), (SELECT count(*) FROM a) FROM a WHERE rn = 1",
+    f"SELECT count(*) FROM ({RANKED}) AS a(x, rn, y) WHERE rn = 1",
     "SELECT #2 FROM t ORDER BY ALL LIMIT 4",
     "SELECT -whole AS _ts FROM t ORDER BY _ts LIMIT 3",
     "SELECT count(*) OVER () FROM t ORDER BY _ts LIMIT 3",
