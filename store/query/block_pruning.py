@@ -10,10 +10,10 @@ import numpy as np
 
 from ..index.leaves import LeavesView
 from ..model.blocks import BoolArray
-from ..runs.predicate_masks import find_members
+from ..model.dictionaries import find_members, get_codes
 from ..runs.predicates import IN, IS_NULL, NOT_IN, ORDERINGS, Predicate, Term
 
-# A longer dictionary is not searched, because that could cost more than the scan that it saves.
+# A longer dictionary without a hash table is not searched, because that could cost more than the scan that it saves.
 SEARCHED_STRINGS_MAX: Final = 16_384
 # With fewer leaves than this, filtering them costs less than pruning.
 PRUNED_LEAVES_MIN: Final = 4
@@ -25,11 +25,17 @@ def may_match_strings(terms: Sequence[Term], list_strings: Callable[[str], Seque
         if not isinstance(term, Predicate):
             if not any(may_match_strings(one, list_strings) for one in term.alternatives):
                 return False
-        elif term.operator == IN and term.kind.is_text and (strings := list_strings(term.name)) is not None:
-            count = len(strings)
-            if count <= SEARCHED_STRINGS_MAX and not find_members(frozenset(map(str, term.values)), strings, 0, count):
+        elif term.operator == IN and term.kind.is_text:
+            strings = list_strings(term.name)
+            if strings is not None and not _may_contain(strings, frozenset(map(str, term.values))):
                 return False
     return True
+
+
+def _may_contain(strings: Sequence[str], wanted: frozenset[str]) -> bool:
+    if (codes := get_codes(strings)) is not None:
+        return any(codes.get(one) is not None for one in wanted)
+    return len(strings) > SEARCHED_STRINGS_MAX or bool(find_members(wanted, strings, 0, len(strings)))
 
 
 def prune_leaves(terms: Sequence[Term], leaves: LeavesView, first: int, end: int) -> BoolArray | None:

@@ -4,13 +4,14 @@ Parquet stores a dictionary per row group. Translating their codes into one appe
 its strings and groups once per run instead of once per row group.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from threading import Lock
 from typing import Final
 
 import numpy as np
 
 from ..model.blocks import Int32Array
+from ..model.dictionaries import IndexedStrings
 
 STRINGS_MAX: Final = 1 << 16
 DICTIONARY_BYTES_MAX: Final = 16 << 20
@@ -18,7 +19,7 @@ DICTIONARY_BYTES_MAX: Final = 16 << 20
 STRING_BYTES: Final = 144
 
 
-class SharedDictionary(list[str]):
+class SharedDictionary(IndexedStrings):
     """An append-only list of distinct strings. Any thread may read it and call `translate`.
 
     `groups` has the row groups whose strings are all in the list.
@@ -30,6 +31,9 @@ class SharedDictionary(list[str]):
         self.groups: set[int] = set()
         self._codes: dict[str, int] = {}
         self._lock = Lock()
+
+    def get_codes(self) -> Mapping[str, int]:
+        return self._codes
 
     def translate(self, strings: Sequence[str]) -> Int32Array | None:
         """Return the code of each string, adding new ones. Return None if they would exceed the size limits."""

@@ -1,0 +1,39 @@
+"""The metrics of the column cache follow queries on sealed events and the removal of their runs."""
+
+import gc
+
+from store.model.queries import AggregateQuery, Function, Measure
+from tests.support.fake_clock import FakeClock
+from tests.support.time_node import time_node
+from timesplit.observability.metrics import collect_memory_metrics
+
+
+async def test_a_repeated_query_hits_the_cache_until_its_run_is_dropped(tmp_path):
+    async with time_node(tmp_path, FakeClock()) as served:
+        topic = await served.create(partitions=1)
+        await served.append(topic, 0, range(100))
+        await served.settle(topic)
+        await served.seal(topic)
+        history = served.services.topics.by_id[topic.topic_id.bytes].history
+        await served.until(lambda: history.splits, what="the run is open")
+
+        def read(name):
+            return next(one.value for one in collect_memory_metrics(served.node) if one.name == f"column_cache_{name}")
+
+        async def query():
+            found = AggregateQuery(by=["word"], measures=[Measure(Function.SUM, "x")])
+            return (await served.node.streams.get("t").aggregate(found)).table
+
+        first = await query()
+        hits, misses = read("hits"), read("misses")
+        assert misses >= 3
+        assert 0 < read("bytes") < read("max_bytes")
+        assert await query() == first
+        assert read("misses") == misses
+        assert read("hits") >= hits + 3
+
+        await served.node.shard_access.drop_runs(topic.topic_id, 1)
+        await served.until(lambda: not history.splits, what="the run has expired")
+        gc.collect()
+        await served.until(lambda: served.services.caches[0].size_bytes == 0, what="the cache is empty")
+        assert read("bytes") == 0
