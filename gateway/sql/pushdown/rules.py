@@ -193,6 +193,8 @@ def _plan_aggregation(select: _Select) -> SelectPlan:
         or len(windows) > 1
         or (window is not None and not any(identifies_window(key, scope) for key in keys))
     )
+    if any(is_aggregate(one) for outer in select.expressions if outer["class"] == "LAMBDA" for one in walk(outer)):
+        raise NotPushableError("an aggregate is inside a lambda, whose parameter may hide a column")
     measures: dict[Measure, TopicColumn | None] = {}
     non_null = set[str]()
     for call in select.calls:

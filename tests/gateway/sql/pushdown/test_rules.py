@@ -139,6 +139,8 @@ REJECTED = (
     "SELECT count(*) FROM t WHERE n = 3000000000::INTEGER",
     "SELECT n FROM t ORDER BY _ts LIMIT -1",
     "SELECT n FROM t ORDER BY 2 LIMIT 1",
+    "SELECT count(*) FROM t WHERE _ts > '2023-10-29 02:00'::VARCHAR",
+    "SELECT list_transform([1], lambda n: n + max(n)) FROM t",
 )
 
 
@@ -168,10 +170,10 @@ async def open_duckdb(node):
     return plain
 
 
-@pytest.mark.parametrize("step", sampled([4, 1], quick_count=1))
+@pytest.mark.parametrize("step", sampled([3, 1], quick_count=1))
 async def test_statements_are_pushed_down_where_the_result_is_that_of_duckdb(tmp_path, monkeypatch, step):
     cases = [
-        *((text, (), True) for text in (*IN_THE_NODE, *FINISHED_BY_DUCKDB[::step])),
+        *((text, (), True) for text in (*IN_THE_NODE, *FINISHED_BY_DUCKDB)[::step]),
         *((text, (), False) for text in BY_DUCKDB[::step]),
         *WITH_PARAMETERS,
     ]
