@@ -397,8 +397,8 @@ PyObject *kernel_format_rows(PyObject *module, PyObject *args) {
     if (!PyArg_ParseTuple(args, "O!nin:format_rows", &PyTuple_Type, &tuples, &rows, &style, &bytes_max)) return NULL;
     Py_ssize_t column_count = PyTuple_Size(tuples), parsed = 0;
     if (!column_count || rows < 0 || style < JSON_LINES || style > SPREADSHEET_CSV || bytes_max < 0)
-        return PyErr_Format(PyExc_ValueError, "cannot format %zd rows of %zd columns in style %d within %zd bytes", rows,
-                            column_count, style, bytes_max);
+        return PyErr_Format(PyExc_ValueError, "cannot format %zd rows of %zd columns in style %d within %zd bytes",
+                            rows, column_count, style, bytes_max);
     ResultColumn *columns = allocate(column_count, sizeof *columns);
     if (!columns) return NULL;
     while (parsed < column_count && get_column(PyTuple_GetItem(tuples, parsed), rows, &columns[parsed])) parsed++;

@@ -191,10 +191,8 @@ async def test_a_head_is_sent_with_its_body_but_does_not_wait_for_it(monkeypatch
     with anyio.fail_after(20):
         async with run_server(app=respond) as (host, port):
             reader, writer = await asyncio.open_connection(host, port)
-            writer.write(
-                b"GET /slow HTTP/1.1\r\n\r\nHEAD / HTTP/1.1\r\n\r\n")
-            writer.write(b"GET / HTTP/1.1\r\nConnection: close\r\n\r\n"
-            )
+            writer.write(b"GET /slow HTTP/1.1\r\n\r\nHEAD / HTTP/1.1\r\n\r\n")
+            writer.write(b"GET / HTTP/1.1\r\nConnection: close\r\n\r\n")
             await reader.readuntil(b"\r\n\r\n")
             has_head.set()
             rest = await reader.read()
