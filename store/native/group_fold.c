@@ -234,13 +234,22 @@ static bool find_groups(Fold *fold, const Block *block, const Chunk *chunk, int3
     uint32_t at[CHUNK_ROWS], stamp = fold->stamp;
     Cell *cells = fold->cells;
     if (!find_cells(fold, block, *chunk, at)) return fold->status = BAD_CODE, false;
-    for (int i = 0;; i++) {
-        /* The inner loop has no call, so its variables stay in registers. */
-        for (; i < count && cells[at[i]].stamp == stamp; i++) groups[i] = cells[at[i]].group;
-        if (i == count) return true;
-        if ((groups[i] = hash_row(fold, block, row_at(chunk, i))) < 0) return false;
-        cells[at[i]] = (Cell){stamp, groups[i]};
+    for (int i = 0; i < count;) {
+        /* As in FOR_EACH_ROW, eight cells are loaded before any store. */
+        for (; i + 8 <= count; i += 8) {
+            Cell found[8];
+            uint32_t stale = 0;
+            for (int j = 0; j < 8; j++) found[j] = cells[at[i + j]], stale |= found[j].stamp ^ stamp;
+            if (stale) break;
+            for (int j = 0; j < 8; j++) groups[i + j] = found[j].group;
+        }
+        for (int end = (int)lesser(i + 8, count); i < end; i++) {
+            Cell *cell = &cells[at[i]];
+            if (cell->stamp != stamp) *cell = (Cell){stamp, hash_row(fold, block, row_at(chunk, i))};
+            if ((groups[i] = cell->group) < 0) return false;
+        }
     }
+    return true;
 }
 
 /* Attributes */

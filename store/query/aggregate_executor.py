@@ -44,6 +44,10 @@ from .planner import ScanPlan, count_in, data_span, intersect
 
 # The summary of a window costs about as much as scanning this many events that are in memory.
 NODE_WINDOW_EVENTS: Final = 8 * BLOCK_EVENTS
+# History with more events in the range is unlikely to stay cached, so summaries pay off for smaller windows.
+CACHED_EVENTS_MAX: Final = 1 << 23
+UNCACHED_SCAN_FACTOR: Final = 4
+# Lists of blocks are combined until they have this many events.
 BATCH_EVENTS: Final = 32 * BLOCK_EVENTS
 # The work that may run on the event loop, in values scanned. A value takes about a nanosecond.
 INLINE_VALUES_MAX: Final = 2_500_000
@@ -118,7 +122,7 @@ class SourceReader:
     _values_per_event: int = field(init=False)
     _conditions: Conditions = field(init=False)
     _late_windows: set[int] = field(default_factory=set[int])
-    _work_values: float = 0
+    _work_values: int = 0
 
     def __post_init__(self) -> None:
         plan, query, grouping = self.scan_plan, self.query, self.table.grouping
@@ -161,11 +165,13 @@ class SourceReader:
 
     def fold_range(self, span: TimeRange) -> None:
         """Fold the events of a time range. Raises InvalidQueryError or QueryTooLargeError."""
-        work = [
-            (source, visible, part, self._prefers_summaries(source, part))
+        parts = [
+            (source, visible, part)
             for source in self.scan_plan.sources_in(span)
             if not (part := intersect(visible := self._visible_range(source, span), source.span)).is_empty
         ]
+        is_cold = sum([_estimate_events(one, part) for one, _, part in parts if one.is_historic]) > CACHED_EVENTS_MAX
+        work = [(one, visible, part, self._prefers_summaries(one, part, is_cold)) for one, visible, part in parts]
         # Leaving the event loop now avoids doing a part of the work twice.
         if sum([self._estimate_work(source, part, prefers) for source, _, part, prefers in work]) > INLINE_VALUES_MAX:
             before_long_work()
@@ -193,10 +199,11 @@ class SourceReader:
             return TimeRange(first_ms=span.first_ms, end_ms=span.first_ms)
         return intersect(span, TimeRange(end_ms=self.scan_plan.tick.watermark_ms + 1))
 
-    def _prefers_summaries(self, source: Source, span: TimeRange) -> bool:
+    def _prefers_summaries(self, source: Source, span: TimeRange, is_cold: bool) -> bool:
         if not self._has_summaries or self.table.grouping.windows is None:
             return self._has_summaries
-        return _estimate_events(source, span) >= NODE_WINDOW_EVENTS * self._estimate_windows(span)
+        factor = UNCACHED_SCAN_FACTOR if is_cold and source.is_historic else 1
+        return factor * _estimate_events(source, span) >= NODE_WINDOW_EVENTS * self._estimate_windows(span)
 
     def _estimate_windows(self, span: TimeRange) -> int:
         windows = self.table.grouping.windows
@@ -228,6 +235,7 @@ class SourceReader:
     def _summarize(self, parts: Sequence[tuple[Source, TimeRange]]) -> Summary | None:
         """Merge the summaries of one window. Return None if it is empty, or has been scanned for a precise variance."""
         names, has_edges = list(self.table.attributes), self.table.has_edges
+        self._add_work(SUMMARY_VALUES * len(parts))
         summary = reduce(merge, [self.scan_plan.summary(*part, names, has_edges=has_edges) for part in parts])
         if not summary.count:
             return None
@@ -265,12 +273,15 @@ class SourceReader:
             self._fold_blocks(pending, span, event_count, is_resident=is_resident)
 
     def _fold_blocks(self, blocks: Sequence[Block], span: TimeRange, event_count: int, *, is_resident: bool) -> None:
-        # The estimate assumes evenly distributed events, so the actual work is checked too.
-        self._work_values += self._values_per_event * event_count
-        if self._work_values > 2 * INLINE_VALUES_MAX:
-            before_long_work()
+        self._add_work(self._values_per_event * event_count)
         masks = self._conditions.masks(blocks, span) if self._conditions else [None] * len(blocks)
         self.table.fold(blocks, masks, span, is_resident=is_resident)
+
+    def _add_work(self, value_count: int) -> None:
+        """Check the actual work, since the estimate assumes even spacing. A long query can be cancelled here."""
+        self._work_values += value_count
+        if self._work_values > 2 * INLINE_VALUES_MAX:
+            before_long_work()
 
     def _fold_filtered(self, source: Source, span: TimeRange) -> None:
         """Fold the events of a source whose filter needs more than columns: ticks, lateness or the full records."""
