@@ -104,7 +104,8 @@ def merge_states(accumulator: Accumulator, left: Int64Array, right: Int64Array, 
 
 
 def finish_double_sums(states: Int64Array) -> NDArray[np.float64]:
-    sums, errors = states.view(np.float64).T
+    doubles = states.view(np.float64)
+    sums, errors = doubles[:, 0], doubles[:, 1]
     # A sum that overflows is infinite, and its error is undefined.
     with np.errstate(over="ignore", invalid="ignore"):
         return np.where(np.isfinite(errors), sums + errors, sums)

@@ -201,7 +201,7 @@ def _unpack_groups(packed: _Packed, grouping: Grouping) -> GroupRows:
 
 def _check_keys(keys: Int64Array, strings: Mapping[str, Sequence[str]], grouping: Grouping) -> None:
     texts = {name for name, kind in grouping.by.items() if kind.is_text}
-    _require(strings.keys() == texts, "it has other group columns than the query")
+    _require(set(strings) == texts, "it has other group columns than the query")
     _require(all(len(set(own)) == len(own) for own in strings.values()), "a string occurs twice")
     starts = keys[:, 0]
     if grouping.windows is None or not len(keys):

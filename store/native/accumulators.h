@@ -37,7 +37,7 @@ static inline double to_double(int64_t bits) {
     return value;
 }
 
-/* Request the memory of the next chunk. The hardware prefetcher loses track when the loops alternate between columns. */
+/* Prefetch the next chunk, because the hardware loses track when the loops alternate between columns. */
 static inline void prefetch_next(const void *values, size_t item_bytes) {
     __builtin_prefetch((const void *)((uintptr_t)values + CHUNK_ROWS * item_bytes), 0, 2);
 }

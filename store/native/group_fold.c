@@ -536,9 +536,10 @@ static bool read_attribute(Held *held, PyObject *arguments, Py_ssize_t capacity,
     PyObject *states;
     if (!PyTuple_Check(arguments)) return reject("an attribute is not a tuple");
     if (!PyArg_ParseTuple(arguments, "pO!", &attribute->is_double, &PyTuple_Type, &states)) return false;
-    for (int i = 0; i < ACCUMULATORS; i++)
-        if (!hold(held, PyTuple_GetItem(states, i), PyBUF_WRITABLE, 8, &attribute->states[i], capacity * STATE_WORDS[i]))
-            return false;
+    for (int i = 0; i < ACCUMULATORS; i++) {
+        PyObject *state = PyTuple_GetItem(states, i);
+        if (!hold(held, state, PyBUF_WRITABLE, 8, &attribute->states[i], capacity * STATE_WORDS[i])) return false;
+    }
     return attribute->states[NULLS] || reject("an attribute has no count of nulls");
 }
 
@@ -646,7 +647,8 @@ PyObject *kernel_number_groups(PyObject *module, PyObject *args) {
     Py_ssize_t words, count, done = 0;
     Status status = DONE;
     (void)module;
-    if (!PyArg_ParseTuple(args, "O!OO:number_groups", &PyTuple_Type, &arguments, &key_array, &number_array)) return NULL;
+    if (!PyArg_ParseTuple(args, "O!OO:number_groups", &PyTuple_Type, &arguments, &key_array, &number_array))
+        return NULL;
     if ((held.views = allocate(4, sizeof(Py_buffer))) && read_index(&held, arguments, &index) &&
         hold_any(&held, key_array, PyBUF_SIMPLE, 8, &keys, &words) &&
         hold_any(&held, number_array, PyBUF_WRITABLE, 8, &numbers, &count) &&

@@ -244,7 +244,7 @@ def _aggregate_array(result: AggregateColumn) -> pa.Array:
     elif values.ndim == 2:
         words = np.ascontiguousarray(values, np.int64)
         if (words[:, 1] != words[:, 0] >> 63).any():
-            validity = None if is_null is None else pa.py_buffer(np.packbits(~is_null, bitorder="little"))
-            return pa.Array.from_buffers(pa.decimal128(38, 0), len(words), [validity, pa.py_buffer(words)])
+            validity = None if is_null is None else pa.py_buffer(np.packbits(~is_null, bitorder="little").data)
+            return pa.Array.from_buffers(pa.decimal128(38, 0), len(words), [validity, pa.py_buffer(words.data)])
         values = words[:, 0]
     return to_arrow_array(Column(values, is_null, strings))
