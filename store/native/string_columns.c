@@ -1,4 +1,4 @@
-/* Expands a dictionary-encoded column to Arrow's string layout. The Python twin is in `store/query/column_arrays.py`. */
+/* Expands dictionary codes to Arrow's string layout. The Python twin is in `store/query/column_arrays.py`. */
 #include "kernel.h"
 
 /* Write each row's end offset and the address of its UTF-8 text. Return false with an exception set on failure. */

@@ -27,11 +27,12 @@ def to_arrow_array(column: Column) -> pa.Array:
     import pyarrow as pa
 
     values, is_null = column.values, column.is_null
-    validity = None if is_null is None or not is_null.any() else pa.py_buffer(np.packbits(~is_null, bitorder="little"))
+    validity = None if is_null is None or not is_null.any() else pa.py_buffer(_pack_bits(~is_null))
     if column.dictionary is not None:
         offsets, data = expand_strings(column.dictionary, np.ascontiguousarray(values, np.int32), is_null)
-        return pa.Array.from_buffers(pa.string(), len(values), [validity, pa.py_buffer(offsets), pa.py_buffer(data)])
-    stored = np.packbits(values, bitorder="little") if values.dtype == np.bool_ else np.ascontiguousarray(values)
+        buffers = [validity, pa.py_buffer(offsets.data), pa.py_buffer(data)]
+        return pa.Array.from_buffers(pa.string(), len(values), buffers)
+    stored = _pack_bits(values.view(np.bool_)) if values.dtype == np.bool_ else np.ascontiguousarray(values).data
     return pa.Array.from_buffers(_get_arrow_type(values.dtype), len(values), [validity, pa.py_buffer(stored)])
 
 
@@ -43,10 +44,15 @@ def expand_strings(dictionary: Sequence[str], codes: Int32Array, is_null: BoolAr
         flags = None if is_null is None else np.ascontiguousarray(is_null)
         return offsets, kernel.compiled.expand_strings(strings, codes, flags, offsets)
     nulls: list[bool] = [False] * len(codes) if is_null is None else is_null.tolist()
-    texts = [b"" if null else dictionary[code].encode() for code, null in zip(codes.tolist(), nulls, strict=True)]
+    listed: list[int] = codes.tolist()
+    texts = [b"" if null else dictionary[code].encode() for code, null in zip(listed, nulls, strict=True)]
     # Assigning a list raises OverflowError if an offset does not fit.
     offsets[1:] = np.cumsum([len(text) for text in texts], dtype=np.int64).tolist()
     return offsets, b"".join(texts)
+
+
+def _pack_bits(flags: BoolArray) -> memoryview:
+    return np.packbits(flags, bitorder="little").data
 
 
 @cache

@@ -14,7 +14,7 @@ from collections.abc import Container, Hashable, Iterator, Sequence
 from dataclasses import dataclass
 from heapq import heapify, heappop, heapreplace
 from itertools import count
-from typing import Final
+from typing import Final, cast
 
 import numpy as np
 
@@ -106,7 +106,7 @@ class LatestSearch:
     def _has_enough(self, limit: int | None, unread_ms: int) -> bool:
         if limit is None or self._found_count < limit:
             return False
-        return np.count_nonzero(self._latest[TIME_MS] > unread_ms) >= limit
+        return int(np.count_nonzero(self._latest[TIME_MS] > unread_ms)) >= limit
 
     def _advance(self, scan: _SourceScan, unread_ms: int, span: TimeRange) -> bool:
         """Search a source's next block and look up the one after it. Return False if the source is finished."""
@@ -251,7 +251,7 @@ def try_aggregate_latest(scan_plan: ScanPlan, query: AggregateQuery) -> dict[str
 def _is_latest_query(scan_plan: ScanPlan, query: AggregateQuery) -> bool:
     if (query.every_ms, query.every_months, query.zone, query.fill) != (None, None, None, Fill.NONE):
         return False
-    attributes = {} if scan_plan.schema is None else scan_plan.schema.attributes
+    attributes = dict[str, AttributeType]() if scan_plan.schema is None else scan_plan.schema.attributes
     for one in query.measures:
         is_last = one.function is Function.LAST and one.attribute in attributes
         if not is_last and not (one.attribute == TIME and one.function in {Function.LAST, Function.MAX}):
@@ -357,7 +357,7 @@ def _pack_keys(columns: Sequence[Column], row_count: int) -> tuple[Column, Hasha
     widths: list[int] = []
     is_comparable = True
     for column in columns:
-        values, dictionary = column.values, column.dictionary
+        values, dictionary = cast("Int64Array", column.values), column.dictionary
         least, end = (0, len(dictionary)) if dictionary is not None else (int(values.min()), int(values.max()) + 1)
         # Widths are rounded up so that most blocks share a layout. The highest code is for null.
         width = -(-max(1, end).bit_length() // 4) * 4

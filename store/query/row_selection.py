@@ -8,12 +8,13 @@ from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 import numpy as np
+from numpy.typing import NDArray
 
 from ..index.filtered_source import FilteredSource
 from ..index.time_index import IndexSnapshot
 from ..limits.nonblocking import before_long_work
 from ..model.block_merge import is_sorted
-from ..model.blocks import Block, BoolArray, Column, Int64Array
+from ..model.blocks import Block, BoolArray, Column, Int32Array, Int64Array
 from ..model.events import TimeRange
 from ..model.queries import Complete
 from ..model.sources import Source
@@ -174,7 +175,7 @@ class RowSelector:
 
 
 # The values, null flags and dictionary of a column. Creating a `Column` for each would cost more than the copy.
-_Cells = tuple[np.ndarray[tuple[int, ...], np.dtype[np.generic]], BoolArray | None, Sequence[str] | None]
+_Cells = tuple[NDArray[np.generic], BoolArray | None, Sequence[str] | None]
 
 
 class _Part(NamedTuple):
@@ -182,7 +183,7 @@ class _Part(NamedTuple):
 
     rank: tuple[int, int, int, int]
     times: Int64Array
-    partitions: np.ndarray[tuple[int, ...], np.dtype[np.int32]]
+    partitions: Int32Array
     offsets: Int64Array
     columns: Sequence[_Cells]
 
@@ -210,8 +211,8 @@ def _concat_in_order(parts: Sequence[_Cells], counts: Sequence[int], order: Int6
 
 
 def _join_dictionaries(
-    codes: Int64Array, is_null: BoolArray | None, dictionaries: Sequence[Sequence[str]], counts: Sequence[int]
-) -> tuple[Int64Array, list[str]]:
+    codes: Int32Array, is_null: BoolArray | None, dictionaries: Sequence[Sequence[str]], counts: Sequence[int]
+) -> tuple[Int32Array, list[str]]:
     """Translate the concatenated codes of several parts to one dictionary, in time proportional to the rows."""
     distinct = {id(one): one for one in dictionaries}
     strings: list[str] = []
