@@ -92,7 +92,6 @@ class RowSelector:
         counts.blocks += len(pending)
         for one in pending:
             counts.row_groups += one.source.is_historic
-            counts.events += one.count
             self._work += BLOCK_WORK + one.count * len(names)
         if self._work > INLINE_WORK_MAX:
             before_long_work()
@@ -103,6 +102,7 @@ class RowSelector:
             start = 0 if one.first_ms >= span.first_ms else int(block.timestamps.searchsorted(span.first_ms))
             end = one.count if one.last_ms < span.end_ms else int(block.timestamps.searchsorted(span.end_ms))
             matched = MatchedBlock(one, block, start, max(start, end), mask)
+            counts.events += matched.end - start
             found.append(self._filter_rows(matched) if self._has_row_filter else matched)
         return found
 
