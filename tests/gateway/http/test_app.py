@@ -518,7 +518,7 @@ BAD = [
     ("events", "from=1&from=2", "2 times"),
     ("events", "columns=a,a", "columns"),
     ("events", "where=a~1", "where"),
-    ("events", "where=a=1 or b=2", "where"),
+    ("events", "where=a=1 or", "where"),
     ("events", "where=a='x", "where"),
     ("events", "where=" + "a" * 9000, "characters"),
     ("events", "every=1m", "every"),

@@ -18,7 +18,7 @@ from tests.sharding.streams.test_streams import CONFIGS, Workload
 from tests.support.fake_clock import FakeClock
 from tests.support.time_node import TimeNode, time_node
 
-# Keys that lie between the existing ones. Each query uses a new key, because results are cached.
+# Keys that lie between the existing ones. Each query uses a new one.
 ABSENT_KEYS = (f"k5 or so, {number}" for number in count())
 
 
@@ -44,7 +44,8 @@ async def test_runs_get_an_index_while_events_arrive(tmp_path: Path) -> None:
         assert topic.schema.indexes == ("_key", "word")
         assert node.services.topics.by_id[topic.topic_id.bytes].live is live, "The live index must not be rebuilt."
         assert [split.has_schema for split in node.node.streams.get("t").splits()] == [False, False, False, True]
-        assert await count_row_groups(node) == (read, 0)
+        # The first lookup has cached the runs' keys, so this one may skip row groups even without an index.
+        assert sum(await count_row_groups(node)) == read
         await append_and_seal(node, topic, story, 1)
         assert [split.has_schema for split in node.node.streams.get("t").splits()] == [
             False,
