@@ -28,7 +28,10 @@ GHOSTS_MIN: Final = 1_024
 
 
 class SharedPart(Protocol):
-    """Memory that several entries refer to, such as a dictionary. It may grow, and counts once while any is cached."""
+    """Memory that several entries refer to, such as a dictionary. It may grow, and counts once while any is cached.
+
+    It belongs to probation unless an entry of the main list refers to it.
+    """
 
     @property
     def size_bytes(self) -> int: ...
@@ -54,8 +57,8 @@ class ScanResistantCache(Generic[K, V]):
         self._main: OrderedDict[K, _Entry[V]] = OrderedDict()
         self._probation: OrderedDict[K, _Entry[V]] = OrderedDict()
         self._ghosts: OrderedDict[K, int] = OrderedDict()
-        # The number of entries and the counted bytes of each shared part, by its id.
-        self._shared: dict[int, tuple[int, int]] = {}
+        # For each shared part, by its id: its numbers of entries in the main list and in probation, and its bytes.
+        self._shared: dict[int, tuple[int, int, int]] = {}
         self._size_bytes = self._probation_bytes = 0
         self._clock = 0
         self._lock = Lock()
@@ -87,17 +90,22 @@ class ScanResistantCache(Generic[K, V]):
         return found
 
     def put(self, key: K, value: V, size_bytes: int, shared: SharedPart | None = None) -> None:
-        """Add a value that was loaded after a miss. A value larger than half the capacity is not cached."""
+        """Add a value that was loaded after a miss. It is not cached if it needs more than half the capacity."""
         with self._lock:
             self.miss_count += 1
-            if size_bytes > self.bytes_max // 2 or key in self:
+            if size_bytes + (0 if shared is None else shared.size_bytes) > self.bytes_max // 2 or key in self:
                 return
             self._clock += 1
             entry = _Entry(value, size_bytes, shared, self._clock)
-            self._count(entry, 1)
+            self._count(entry, probation=1)
             self._probation[key] = entry
-            self._probation_bytes += size_bytes
             self._try_promote(key, entry, self._ghosts.pop(key, 0))
+            self._evict()
+
+    def recount(self, shared: SharedPart) -> None:
+        """Account for the growth of a shared part, if a cached entry refers to it."""
+        with self._lock:
+            self._count_shared(shared, 0, 0)
             self._evict()
 
     def resize(self, share: float) -> None:
@@ -110,47 +118,54 @@ class ScanResistantCache(Generic[K, V]):
         """Remove all entries whose key matches the predicate, such as those of a closed or replaced file."""
         with self._lock:
             for key in [key for key in self._main if is_gone(key)]:
-                self._count(self._main.pop(key), -1)
+                self._count(self._main.pop(key), main=-1)
             for key in [key for key in self._probation if is_gone(key)]:
-                self._remove_from_probation(key)
+                self._count(self._probation.pop(key), probation=-1)
 
     def _try_promote(self, key: K, entry: _Entry[V], previous_use: int) -> bool:
         """Move an entry from probation to the main list, replacing only entries not used since `previous_use`."""
         main_bytes_max = (1 - PROBATION_SHARE) * self.bytes_max
-        while self._size_bytes - self._probation_bytes + entry.size_bytes > main_bytes_max:
+        while self._size_bytes - self._probation_bytes + self._measure_promotion(entry) > main_bytes_max:
             if not self._main or next(iter(self._main.values())).used_at >= previous_use:
                 return False
-            self._count(self._main.popitem(last=False)[1], -1)
+            self._count(self._main.popitem(last=False)[1], main=-1)
         self._main[key] = self._probation.pop(key)
-        self._probation_bytes -= entry.size_bytes
+        self._count(entry, main=1, probation=-1)
         return True
+
+    def _measure_promotion(self, entry: _Entry[V]) -> int:
+        """Return the bytes that an entry of probation would add to the main list."""
+        main_count, _, shared_bytes = self._shared.get(id(entry.shared), (0, 0, 0))
+        return entry.size_bytes + (0 if main_count else shared_bytes)
 
     def _evict(self) -> None:
         while self._size_bytes > self.bytes_max:
             is_over_share = self._probation_bytes > PROBATION_SHARE * self.bytes_max
             if self._main and not is_over_share:
-                self._count(self._main.popitem(last=False)[1], -1)
+                self._count(self._main.popitem(last=False)[1], main=-1)
                 continue
             key, entry = next(iter(self._probation.items()))
             if entry.hit_count < PROMOTION_HITS or not self._try_promote(key, entry, entry.used_at):
-                self._remove_from_probation(key)
+                self._count(self._probation.pop(key), probation=-1)
                 self._ghosts[key] = entry.used_at
         while len(self._ghosts) > max(GHOSTS_MIN, self.bytes_max // BYTES_PER_GHOST):
             self._ghosts.popitem(last=False)
 
-    def _remove_from_probation(self, key: K) -> None:
-        entry = self._probation.pop(key)
-        self._probation_bytes -= entry.size_bytes
-        self._count(entry, -1)
+    def _count(self, entry: _Entry[V], *, main: int = 0, probation: int = 0) -> None:
+        """Account for an entry that joins (1) or leaves (-1) the main list and probation."""
+        self._size_bytes += (main + probation) * entry.size_bytes
+        self._probation_bytes += probation * entry.size_bytes
+        if entry.shared is not None:
+            self._count_shared(entry.shared, main, probation)
 
-    def _count(self, entry: _Entry[V], sign: int) -> None:
-        """Add (1) or subtract (-1) the memory of an entry, and of its shared part if no other entry refers to it."""
-        self._size_bytes += sign * entry.size_bytes
-        if (shared := entry.shared) is None:
-            return
-        entry_count, counted_bytes = self._shared.pop(id(shared), (0, 0))
-        self._size_bytes -= counted_bytes
-        if entry_count + sign:
-            counted_bytes = shared.size_bytes if sign > 0 else counted_bytes
-            self._shared[id(shared)] = entry_count + sign, counted_bytes
-            self._size_bytes += counted_bytes
+    def _count_shared(self, shared: SharedPart, main: int, probation: int) -> None:
+        main_count, probation_count, size_bytes = self._shared.pop(id(shared), (0, 0, 0))
+        self._size_bytes -= size_bytes
+        self._probation_bytes -= 0 if main_count else size_bytes
+        main_count, probation_count = main_count + main, probation_count + probation
+        if main_count or probation_count:
+            # No eviction follows a removal, so a removal must not increase the size.
+            size_bytes = size_bytes if main + probation < 0 else shared.size_bytes
+            self._shared[id(shared)] = main_count, probation_count, size_bytes
+            self._size_bytes += size_bytes
+            self._probation_bytes += 0 if main_count else size_bytes

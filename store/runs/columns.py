@@ -335,6 +335,7 @@ class RunColumns:
             shared = self._shared_dictionary(name)
             if (table := shared.translate(strings)) is not None:
                 shared.groups.add(group)
+                self._cache.columns.recount(shared)
                 return table, shared
             self._unshared.add(name)
         return np.arange(len(strings), dtype=np.int32), strings

@@ -15,8 +15,8 @@ from ..model.dictionaries import IndexedStrings
 
 STRINGS_MAX: Final = 1 << 16
 DICTIONARY_BYTES_MAX: Final = 16 << 20
-# The estimated memory of a string without its characters: the object, its list entry and its entry in the index.
-STRING_BYTES: Final = 144
+# The estimated memory of a string besides its object: its list entry, its code and its entry in the index.
+STRING_BYTES: Final = 96
 
 
 class SharedDictionary(IndexedStrings):
@@ -57,4 +57,4 @@ class SharedDictionary(IndexedStrings):
 
 def measure_strings(strings: Sequence[str]) -> int:
     """Estimate the memory of a dictionary in bytes."""
-    return STRING_BYTES * len(strings) + sum(map(len, strings))
+    return STRING_BYTES * len(strings) + sum(map(str.__sizeof__, strings))

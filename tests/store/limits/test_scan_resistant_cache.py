@@ -68,9 +68,17 @@ def test_a_shared_part_counts_once_and_only_while_an_entry_refers_to_it():
     assert cache.size_bytes == 0
 
 
+def test_a_scan_with_large_shared_parts_does_not_displace_the_working_set():
+    cache = make_cache(100)
+    use(cache, range(80))
+    for key in range(1_000, 1_100):
+        cache.put(key, "codes", 1, SimpleNamespace(size_bytes=(100, 400, 2_000)[key % 3]))
+    assert use(cache, range(80)) == 80
+
+
 def test_the_size_is_exact_and_within_the_capacity_under_any_operations():
     rng, cache = random.Random(3), ScanResistantCache(1_000)
-    parts = [None, *(SimpleNamespace(size_bytes=size) for size in (50, 200, 1_200))]
+    parts = [None, *(SimpleNamespace(size_bytes=size) for size in (50, 200, 480))]
     sizes = {key: rng.choice((1, 20, 90, 400, 600)) for key in range(60)}
     for _ in range(3_000):
         key, action = rng.randrange(60), rng.random()
@@ -83,6 +91,8 @@ def test_the_size_is_exact_and_within_the_capacity_under_any_operations():
         kept = [key for key in sizes if key in cache]
         shared_bytes = sum(parts[number].size_bytes for number in {key % 4 for key in kept} - {0})
         assert cache.size_bytes == sum(sizes[key] for key in kept) + shared_bytes <= cache.bytes_max
+    cache.resize(0)
+    assert cache.size_bytes == cache._probation_bytes == 0
 
 
 def test_the_history_of_evicted_keys_is_bounded():
