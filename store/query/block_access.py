@@ -32,6 +32,8 @@ LIST_VALUES_MAX: Final = 4 << 20
 LIST_EVENTS_MAX: Final = 1 << 20
 # A scan by time may stop early, so it prunes only this many row groups in advance.
 PRUNED_AT_ONCE: Final = 16
+# Pruned row groups never reach the caller, which therefore cannot bound their cost on the event loop.
+QUICK_SKIPS_MAX: Final = 256
 
 Loader = Callable[[Sequence[str]], Block]
 
@@ -246,6 +248,8 @@ def _select_row_groups(run: StoredRun, hider: FilteredSource | None, span: TimeR
 def _prune(plan: ScanPlan, run: StoredRun, groups: Sequence[int], conditions: Conditions) -> Sequence[int]:
     kept = run.prune(groups, conditions)
     plan.counts.skipped += len(groups) - len(kept)
+    if plan.counts.skipped > QUICK_SKIPS_MAX:
+        before_long_work()
     return kept
 
 

@@ -1,4 +1,4 @@
-"""Finds erased records in runs by checking each distinct key in the key column's dictionary."""
+"""Finds erased records in runs by checking each distinct key of a row group."""
 
 from collections.abc import Iterator, Mapping, Sequence
 
@@ -20,15 +20,18 @@ def match_erasures(
 ) -> Iterator[tuple[int, Erasure, BoolArray]]:
     """Yield (partition, erasure, mask of its events) for each erasure that matches any of these events."""
     codes: dict[bytes, list[int]] = {}
+    # A dictionary that the row groups of a run share may have far more keys than these events.
+    present = keys.values if keys.is_null is None else keys.values[~keys.is_null]
+    used: list[int] = np.flatnonzero(np.bincount(present.astype(np.intp))).tolist()
+    strings = keys.dictionary or ()
+    stored = {code: str_to_key(strings[code]) for code in used}
     for partition, erasures in erased.items():
         in_partition = partitions == partition
         if not in_partition.any():
             continue
         for erasure in erasures:
             if (found := codes.get(erasure.digest)) is None:
-                found = codes[erasure.digest] = [
-                    code for code, word in enumerate(keys.dictionary or ()) if erasure.matches_key(str_to_key(word))
-                ]
+                found = codes[erasure.digest] = [code for code, key in stored.items() if erasure.matches_key(key)]
             if found:
                 mask = in_partition & (offsets < erasure.end_offset) & np.isin(keys.values, found)
                 if keys.is_null is not None:

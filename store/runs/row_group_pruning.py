@@ -45,6 +45,8 @@ HEADER_BYTES_MAX: Final = 1 + 5 + len(KNOWN_KIND)
 PROBED_VALUES_MAX: Final = 256
 # This many Bloom filter lookups take about a millisecond.
 QUICK_PROBES_MAX: Final = 256
+# A query may probe many small runs, so a longer list is never quick.
+QUICK_VALUES_MAX: Final = 16
 
 
 class BloomFilter(NamedTuple):
@@ -114,7 +116,7 @@ class RowGroupPruner:
         name = predicate.name
         if name in EVENT_KEY_COLUMNS or name not in self._column_indexes or not (filters := self._bloom_filters(name)):
             return groups
-        if len(groups) * len(predicate.values) > QUICK_PROBES_MAX:
+        if len(predicate.values) > QUICK_VALUES_MAX or len(groups) * len(predicate.values) > QUICK_PROBES_MAX:
             before_long_work()
         values = [one * US_PER_MS for one in predicate.values] if name in self._in_microseconds else predicate.values
         probes = [probe for value in values for probe in make_probes(value)]

@@ -2,6 +2,7 @@
 
 import gc
 import random
+import sys
 
 import numpy as np
 import pytest
@@ -12,6 +13,7 @@ from store.index.filtered_source import BeforeOffsetsSource, FilteredSource, Fro
 from store.index.time_index import TimeIndex
 from store.limits.nonblocking import WouldWaitError, without_waiting
 from store.model.block_merge import is_sorted, take_rows
+from store.model.blocks import Column
 from store.model.byte_spans import make_spans
 from store.model.events import ALL_TIME, TimeRange
 from store.model.queries import AnyOf, Complete, Condition
@@ -19,8 +21,10 @@ from store.model.schema import Schema
 from store.query import block_access
 from store.query.block_access import list_values, scan_by_time, scan_unordered
 from store.query.planner import ScanPlan
+from store.records.erasures import SALT_BYTES, Erasure
 from store.runs import shared_dictionary, writer
 from store.runs.columns import DecodedCache
+from store.runs.erased_lookup import match_erasures
 from store.runs.manifest import RunKind
 from store.runs.predicate_pushdown import Conditions
 from store.runs.reader import RunFile
@@ -210,6 +214,30 @@ def test_a_scan_runs_without_waiting_once_its_columns_are_cached(run):
         with pytest.raises(WouldWaitError):
             read_blocks(fresh, ["qty"])
     assert cache.columns.miss_count == miss_count
+
+
+def test_a_dictionary_that_grows_until_it_is_given_up_is_counted(run, monkeypatch):
+    monkeypatch.setattr(shared_dictionary, "STRINGS_MAX", 22)
+    cache = DecodedCache()
+    fresh = reopen(run, cache)
+    strings = fresh.read_row_group(0, ["symbol"]).columns["symbol"].dictionary
+    cache_bytes, dictionary_bytes = cache.size_bytes, strings.size_bytes
+    assert list_values(fresh, "symbol") is None
+    assert cache.size_bytes - cache_bytes == strings.size_bytes - dictionary_bytes > 0
+
+
+def test_strings_are_measured_in_bytes():
+    text = "\U0001f600" * 1_000
+    assert shared_dictionary.measure_strings([text]) > sys.getsizeof(text)
+
+
+def test_an_erasure_is_compared_only_with_the_keys_of_the_row_group(monkeypatch):
+    compared, matches_key = [], Erasure.matches_key
+    monkeypatch.setattr(Erasure, "matches_key", lambda self, key: compared.append(key) or matches_key(self, key))
+    keys = Column(np.array([3, 0, 1, 3], np.int32), np.array([False, True, False, False]), ["a", "b", "c", "d"])
+    erased = {0: [Erasure.of(b"d", bytes(SALT_BYTES), 9)]}
+    ((_, _, mask),) = match_erasures(np.zeros(4, np.int32), np.arange(4), keys, erased)
+    assert (mask.tolist(), compared) == ([True, False, False, True], [b"b", b"d"])
 
 
 def test_the_cache_counts_masks_and_dictionaries_and_drops_a_released_run(run):
