@@ -25,11 +25,12 @@ from gateway.history.query_specs import END_MS, CepQuery, PatternSpec, StepWante
 from gateway.history.service import CepQueryService, merge_attributes
 from gateway.history.worker_pool import HistorySettings, HistoryWorkerPool
 from gateway.http.parameters import parse_measures
+from gateway.http.where_parser import parse_where
 from sharding.api.topics import Topic
 from sharding.errors import TimedOutError
 from store.errors import InvalidQueryError, QueryTooLargeError
 from store.model.events import ALL_TIME, TimeRange
-from store.model.queries import Complete, Condition, EventsQuery
+from store.model.queries import Complete, EventsQuery
 from store.model.schema import AttributeType, Schema
 from tests.support.fake_clock import FakeClock
 from tests.support.polling import until_true
@@ -228,8 +229,12 @@ async def test_only_the_selected_events_are_examined(tmp_path: Path, pool: Histo
         history = CepQueryService(node.node, pool)
         await fill(node)
         span = TimeRange(first_ms=START_MS + 3_000_000, end_ms=START_MS + 9_000_000)
-        conditions = [Condition("word", "=", "w1"), Condition("x", "<", 80)]
-        events = await read_events(node, ["t"], EventsQuery(span=span, conditions=conditions))
+        conditions = parse_where("word in ('w1', 'none') and x < 80 or word not in ('w1') and x > 50")
+        events = [
+            one
+            for one in await read_events(node, ["t"], EventsQuery(span=span))
+            if (one.attributes["x"] < 80 if one.attributes["word"] == "w1" else one.attributes["x"] > 50)
+        ]
         definition, pattern = PATTERNS[0]
         found = await query_rows(
             history, ["t"], make_pattern_spec(definition), EventSelection(span=span, conditions=conditions)

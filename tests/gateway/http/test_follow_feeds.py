@@ -9,6 +9,7 @@ import pytest
 from gateway.http import follow_feeds as news
 from gateway.http.follow_feeds import ChangedWindowFeed, EventFeed, FinalWindowFeed, FollowCursor, FollowFeed
 from gateway.http.problems import HttpError
+from gateway.http.where_parser import parse_where
 from sharding.api.consistency import Consistency
 from store.model.events import TimeRange
 from store.model.queries import AggregateQuery, Complete, EventsQuery, Function, Measure, Order
@@ -67,6 +68,30 @@ async def test_each_event_is_delivered_once_and_a_resumed_reader_gets_the_rest(
             received.clear()
             await drain(EventFeed(stream, EventsQuery(order=order), Consistency(), FollowCursor.parse(cursor)), show)
             assert sorted(all_events[:count] + received) == sorted(story.events)
+
+
+async def test_a_filter_with_or_and_in_holds_across_cursors_seals_and_new_events(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(news, "ROWS_MAX", 11)
+    monkeypatch.setattr(news, "FIRST_ROWS_MAX", 5)
+    conditions = parse_where("word in ('w1', 'none') and x < 50 or _partition not in (1, 7) and (x > 80 or x < 10)")
+    story, rows, counts = Workload(21), list[dict](), list[dict]()
+    async with time_node(tmp_path, FakeClock()) as node:
+        topic = await node.create(**CONFIGS)
+        stream = node.node.streams.get("t")
+        events = EventFeed(stream, EventsQuery(conditions=conditions), Consistency(), None)
+        totals = ChangedWindowFeed(stream, AggregateQuery(conditions=conditions), Consistency(), None)
+        for turn in range(3):
+            await story.append(node, topic, 8)
+            if turn == 1:
+                await node.seal(topic)
+            await drain(events, rows.append)
+            await drain(totals, counts.append)
+    expected = [(ts, p, at) for ts, p, at in story.events if (ts % 100 < 50 if p == 1 else not 10 <= ts % 100 < 80)]
+    assert 2 * news.ROWS_MAX < len(expected) < len(story.events)
+    assert sorted((row["_ts"], row["_partition"], row["_offset"]) for row in rows) == sorted(expected)
+    assert counts[-1]["count"] == len(expected)
 
 
 async def test_each_window_is_delivered_once_when_it_is_final(tmp_path: Path) -> None:
