@@ -124,7 +124,7 @@ async def test_windows_reach_the_query_service_with_their_aggregates() -> None:
         ({"topic": "t", "windows": {"tumbling": "1m"}, "skip": "to_next"}, "`skip` requires `pattern`"),
         ({"topic": "t", "windows": {"tumbling": "1m"}, "agg": "most"}, "agg: 'most'"),
         ({"topic": "t", "windows": {"tumbling": "1m"}, "from": "1h"}, "Did you mean now-1h"),
-        ({"topic": "t", "windows": {"tumbling": "1m"}, "where": "n"}, "where: 'n'"),
+        ({"topic": "t", "windows": {"tumbling": "1m"}, "where": "n"}, "where: at character 2"),
         ({"topic": "t", "patern": []}, "unknown field `patern`"),
         ({"topic": "t", "pattern": [{"step": "a", "wher": "n > 1"}]}, "unknown field `wher`"),
         (b"{", "truncated"),
