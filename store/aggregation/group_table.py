@@ -13,6 +13,7 @@ from ..model.events import TimeRange
 from ..model.queries import Function, Measure
 from ..model.schema import AttributeType
 from ..model.summaries import Summary
+from .accumulators import STATE_WORDS
 from .attribute_state import AttributeRows, AttributeState
 from .event_references import EventReferences
 from .fold import FoldInput, fold_blocks, get_columns, select_rows
@@ -55,10 +56,11 @@ class GroupTable:
     """A query's groups with their counts and per-attribute aggregates. Events may be added in any order.
 
     `capacity` is how many events fit between calls of `finalize`, or None if no measure buffers values. Only a portable
-    table may be exported to another process. Every method that adds groups raises QueryTooLargeError.
+    table may be exported to another process. Every method that adds groups raises QueryTooLargeError if there
+    are more than GROUPS_MAX, or if their keys and accumulators take more than `bytes_max`.
     """
 
-    def __init__(self, grouping: Grouping, *, is_portable: bool = False) -> None:
+    def __init__(self, grouping: Grouping, *, is_portable: bool = False, bytes_max: int | None = None) -> None:
         self.grouping = grouping
         measures = grouping.measures
         buffering = {(one.attribute, one.function) for one in measures if one.function in BUFFERING_FUNCTIONS}
@@ -73,7 +75,11 @@ class GroupTable:
             )
             for name, kind in grouping.kinds.items()
         }
-        self._index = GroupIndex(len(grouping.by), GROUPS_MAX)
+        groups_max = GROUPS_MAX
+        if bytes_max is not None:
+            state_words = sum([STATE_WORDS[one] for attribute in self.attributes.values() for one in attribute.states])
+            groups_max = min(groups_max, max(1, bytes_max // (8 * (2 + 2 * len(grouping.by) + state_words))))
+        self._index = GroupIndex(len(grouping.by), groups_max)
         self._strings = {name: StringNumbers() for name, kind in grouping.by.items() if kind.is_text}
         self._references = EventReferences()
         self.has_edges = any(one.edges for one in self.attributes.values())

@@ -68,7 +68,7 @@ class AggregateRows:
 
 def aggregate(scan_plan: ScanPlan, query: AggregateQuery) -> AggregateRows:
     """Execute an aggregate query over the plan's sources. Raises InvalidQueryError or QueryTooLargeError."""
-    table = GroupTable(plan_grouping(query, scan_plan.schema))
+    table = GroupTable(plan_grouping(query, scan_plan.schema), bytes_max=scan_plan.group_bytes_max)
     reader = SourceReader(scan_plan, query, table)
     for part in reader.split_range(reader.span):
         reader.fold_range(part)

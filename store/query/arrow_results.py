@@ -17,14 +17,14 @@ A record batch has at most BATCH_EVENTS rows and about BATCH_BYTES bytes, estima
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cache
 from typing import TYPE_CHECKING, Final
 
 import numpy as np
 
 from ..aggregation.result_columns import AggregateColumn
-from ..limits.nonblocking import before_import
+from ..limits.nonblocking import before_import, before_long_work
 from ..model.blocks import BLOCK_EVENTS, Column
 from ..model.queries import AggregateQuery, EventsQuery
 from ..model.schema import AttributeType
@@ -199,8 +199,26 @@ def aggregate_table(scan_plan: ScanPlan, query: AggregateQuery) -> pa.Table:
     import pyarrow as pa
 
     if (latest := try_aggregate_latest(scan_plan, query)) is not None:
+        _check_strings(scan_plan, latest.values())
         return pa.table([to_arrow_array(column) for column in latest.values()], names=list(latest))
-    return to_aggregate_table(aggregate(scan_plan, query))
+    rows = aggregate(scan_plan, query)
+    _check_strings(scan_plan, [one.column for one in rows.columns])
+    return to_aggregate_table(rows)
+
+
+def _check_strings(scan_plan: ScanPlan, columns: Iterable[Column]) -> None:
+    """Check the size of a result's strings before each row gets its own copy. Raises QueryTooLargeError."""
+    size_bytes = 0
+    for column in columns:
+        if strings := column.dictionary:
+            codes = column.values if column.is_null is None else column.values[~column.is_null]
+            if len(strings) <= len(codes):
+                size_bytes += int(np.fromiter(map(len, strings), np.int64, len(strings))[codes].sum())
+            else:
+                size_bytes += sum(map(len, map(strings.__getitem__, codes.tolist())))
+    scan_plan.check_group_bytes(size_bytes)
+    if size_bytes > BATCH_BYTES:
+        before_long_work()
 
 
 def to_aggregate_table(rows: AggregateRows) -> pa.Table:

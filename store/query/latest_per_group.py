@@ -101,6 +101,7 @@ class LatestSearch:
                 del scans[heappop(heap)[1]]
         if not self._found_count or limit == 0:
             return None
+        plan.check_group_bytes(8 * (len(names) + len(NO_EVENT)) * min(self._found_count, limit or self._found_count))
         return self._selector.gather(self._select(names, limit), names, descending=True, limit=limit)
 
     def _has_enough(self, limit: int | None, unread_ms: int) -> bool:

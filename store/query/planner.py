@@ -11,6 +11,7 @@ from typing import Final, Protocol, cast
 import numpy as np
 from numpy.typing import NDArray
 
+from ..errors import QueryTooLargeError
 from ..index.lateness import NOTHING_LATE, LatenessClassifier
 from ..index.time_index import OFFSET_MAX, IndexSnapshot
 from ..limits.nonblocking import before_long_work
@@ -79,18 +80,30 @@ class PlanCounts:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ScanPlan:
-    """The sources that a query reads, with their schema and latest tick. Without a tick only history is settled."""
+    """The sources that a query reads, with their schema and latest tick. Without a tick only history is settled.
+
+    `group_bytes_max` limits the memory of the query's groups, in addition to the limit on their number.
+    """
 
     sources: Sequence[Source]
     schema: Schema | None = None
     tick: Tick | None = None
     lateness: LatenessClassifier = NOTHING_LATE
     counts: PlanCounts = field(default_factory=PlanCounts)
+    group_bytes_max: int | None = None
 
     @property
     def has_summaries(self) -> bool:
         """Whether every source knows its exact count and has precomputed aggregates."""
         return all(isinstance(source, StoredRun | IndexSnapshot) for source in self.sources)
+
+    def check_group_bytes(self, size_bytes: int) -> None:
+        """Raise QueryTooLargeError if the query's groups may not take this much memory."""
+        if self.group_bytes_max is not None and size_bytes > self.group_bytes_max:
+            raise QueryTooLargeError(
+                f"The query's groups need {size_bytes} bytes, but the limit is {self.group_bytes_max}. Request fewer"
+                " columns or a shorter time range."
+            )
 
     def sources_in(self, span: TimeRange) -> list[Source]:
         first_ms, end_ms = span.first_ms, span.end_ms

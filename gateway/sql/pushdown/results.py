@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from functools import cache
 from itertools import chain, islice, takewhile
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
@@ -31,6 +32,8 @@ if TYPE_CHECKING:
 
 SORTED_BYTES_MAX: Final = 64 << 20
 """The maximum size of the events that the node sorts. DuckDB sorts more, within its own memory limit."""
+GROUP_BYTES_MAX: Final = 64 << 20
+"""The maximum size of the groups that the node holds for a SELECT. DuckDB computes larger ones."""
 _MILLISECONDS: Final = "milliseconds"
 _TIME_COLUMN: Final = TopicColumn(TIME, TIME, AttributeType.TIMESTAMP)
 
@@ -63,6 +66,7 @@ def query_store(bound: BoundSelect, scan: ScanPlan) -> StoreRows:
     import pyarrow as pa
 
     operation, query = bound.plan.operation, bound.query
+    scan = replace(scan, group_bytes_max=GROUP_BYTES_MAX)
     try:
         if isinstance(operation, Aggregation):
             assert isinstance(query, AggregateQuery)
