@@ -31,6 +31,7 @@ QUICK_PYTHON_BYTES_MAX: Final = 4_096
 """The size of the Arrow data that Python may format."""
 _UNITS_PER_S: Final = {"s": 1, "ms": 10**3, "us": 10**6, "ns": 10**9}
 _DECIMAL_SCALE_MAX: Final = 38
+_DOUBLE_BYTES: Final = 8
 # In this range of magnitudes, Python and orjson write the same text. Outside it, their exponents differ.
 _PLAIN_FLOAT_MIN: Final = 1e-4
 _PLAIN_FLOAT_END: Final = 1e16
@@ -83,14 +84,17 @@ def try_format_rows_quickly(batch: "pa.RecordBatch", style: RowStyle) -> bytes |
     """Format all rows of a batch, or return None if that would take too long for the event loop."""
     if batch.num_columns > QUICK_COLUMNS_MAX or batch.num_rows * batch.num_columns > QUICK_VALUES_MAX:
         return None
-    return _format(batch, style, QUICK_BYTES_MAX, QUICK_PYTHON_BYTES_MAX)
+    # Python searches all text for spreadsheets once more, in `escape_inner_formulas`.
+    bytes_max = QUICK_PYTHON_BYTES_MAX if style is RowStyle.SPREADSHEET_CSV else QUICK_BYTES_MAX
+    return _format(batch, style, bytes_max, QUICK_PYTHON_BYTES_MAX)
 
 
 def _format(batch: "pa.RecordBatch", style: RowStyle, bytes_max: int, python_bytes_max: int) -> bytes | None:
     if not batch.num_rows or not batch.num_columns:
         return b""
     names, arrays = batch.schema.names, batch.columns
-    described = [_describe_column(array, style) for array in arrays]
+    python_floats_max = python_bytes_max // (_DOUBLE_BYTES * len(arrays))
+    described = [_describe_column(array, style, python_floats_max) for array in arrays]
     if kernel.compiled is None or not _prepare_names(names, described):
         return format_rows_in_python(batch, style) if batch.nbytes <= python_bytes_max else None
     labels = [orjson.dumps(name) + b":" if style.is_json else b"" for name in names]
@@ -119,8 +123,8 @@ def _prepare_names(names: list[str], columns: list[_Column | None]) -> bool:
     return len(set(names)) == len(names)
 
 
-def _describe_column(array: "pa.Array[Any]", style: RowStyle) -> _Column | None:
-    """Describe an array to the kernel, or return None if the kernel does not know its type."""
+def _describe_column(array: "pa.Array[Any]", style: RowStyle, python_floats_max: int) -> _Column | None:
+    """Describe an array to the kernel, or return None if Python must format it."""
     layout = _find_layout(array.type)
     if layout is None:
         return _describe_dictionary(array)
@@ -130,7 +134,8 @@ def _describe_column(array: "pa.Array[Any]", style: RowStyle) -> _Column | None:
         return kind, array.offset, validity, None, 0, unit, values, text[0]
     if kind is _Kind.NUMBERS:
         numbers = np.frombuffer(cast("bytes", values), f"f{width}", len(array), array.offset * width)
-        return kind, array.offset, validity, None, 0, 0, None, _format_floats(numbers, style)
+        digits = _format_floats(numbers, style, python_floats_max)
+        return None if digits is None else (kind, array.offset, validity, None, 0, 0, None, digits)
     return kind, array.offset, validity, values, width, unit, None, None
 
 
@@ -156,8 +161,8 @@ def _describe_cells(cells: list[bytes]) -> _Column:
     return _Kind.CELLS, 0, None, None, 0, offsets.itemsize, offsets, b"".join(cells)
 
 
-def _format_floats(numbers: "np.ndarray[Any, Any]", style: RowStyle) -> memoryview:
-    """Format numbers as doubles, separated by commas."""
+def _format_floats(numbers: "np.ndarray[Any, Any]", style: RowStyle, python_floats_max: int) -> memoryview | None:
+    """Format numbers as doubles, separated by commas. Return None if more than `python_floats_max` need Python."""
     if numbers.dtype != np.float64 or not numbers.flags.aligned:
         with np.errstate(invalid="ignore"):  # a signalling NaN
             numbers = numbers.astype(np.float64)
@@ -168,7 +173,10 @@ def _format_floats(numbers: "np.ndarray[Any, Any]", style: RowStyle) -> memoryvi
     is_plain = ((sizes >= _PLAIN_FLOAT_MIN) & (sizes < _PLAIN_FLOAT_END)) | (sizes == 0)
     if is_plain.all():
         return text
-    cells, rows = bytes(text).split(b","), np.flatnonzero(~is_plain)
+    rows = np.flatnonzero(~is_plain)
+    if len(rows) > python_floats_max:
+        return None
+    cells = bytes(text).split(b",")
     for row, number in zip(rows.tolist(), numbers[rows].tolist(), strict=True):
         cells[row] = repr(number).encode()
     return memoryview(b",".join(cells))

@@ -72,6 +72,18 @@ def test_the_event_loop_formats_neither_many_values_nor_long_text_nor_much_in_py
 
 
 @pytest.mark.usefixtures("_with_kernel")
+@pytest.mark.parametrize(
+    ("value", "style"), [(1e-7, RowStyle.CSV), (float("nan"), RowStyle.CSV), ("a;=1;=2", RowStyle.SPREADSHEET_CSV)]
+)
+def test_the_event_loop_rewrites_only_a_few_floats_and_formulas(value, style):
+    batch = pa.record_batch({"a": [value] * 2_000})
+    row = format_rows_in_python(batch.slice(0, 1), style)
+    assert try_format_rows_quickly(batch, style) is None
+    assert try_format_rows_quickly(batch.slice(0, 2), style) == row * 2
+    assert format_rows(batch, style) == row * 2_000
+
+
+@pytest.mark.usefixtures("_with_kernel")
 def test_all_powers_of_two_and_ten_have_the_digits_of_python():
     powers = [*(2.0**exponent for exponent in range(-1074, 1024)), *(float(f"1e{one}") for one in range(-323, 309))]
     batch = pa.record_batch({"x": powers})
