@@ -91,7 +91,14 @@ class BoundedProtocol(HttpToolsProtocol):
     def data_received(self, data: bytes) -> None:
         self._head_bytes += len(data)
         super().data_received(data)
-        if not self._is_reading_head or self.transport.is_closing():
+        if self.transport.is_closing():
+            return
+        if not self._is_reading_head:
+            if self.cycle.response_complete:
+                # Uvicorn stops its idle timer for any bytes, also for a blank line or the rest of a rejected body.
+                self.timeout_keep_alive_task = self.loop.call_later(
+                    self.timeout_keep_alive, self.timeout_keep_alive_handler
+                )
             return
         # The limit applies only while the head is incomplete, because the parser buffers it without a limit.
         if self._head_bytes > self.head_bytes_max:

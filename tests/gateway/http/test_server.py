@@ -136,6 +136,27 @@ async def test_a_connection_is_closed_if_its_headers_do_not_arrive(
         assert response.count(b"HTTP/1.1 200") == sent.count(b"\r\n\r\n")
 
 
+@pytest.mark.parametrize(("headers", "later"), [(b"", b"\r\n"), (b"Content-Length: 2\r\n", b"ab")])
+async def test_an_idle_connection_is_closed_even_if_bytes_follow_the_response(
+    headers: bytes, later: bytes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    receive_data = BoundedProtocol.data_received
+
+    def shorten_keep_alive(self: BoundedProtocol, data: bytes) -> None:
+        self.timeout_keep_alive = 0 if later.endswith(data) else 3_600
+        receive_data(self, data)
+
+    monkeypatch.setattr(BoundedProtocol, "data_received", shorten_keep_alive)
+    with anyio.fail_after(20):
+        async with run_server(app=PlainTextResponse("done")) as (host, port):
+            reader, writer = await asyncio.open_connection(host, port)
+            writer.write(b"POST / HTTP/1.1\r\n%b\r\n" % headers)
+            await reader.readuntil(b"done")
+            writer.write(later)
+            assert await reader.read() == b""
+            writer.close()
+
+
 async def test_shutdown_does_not_wait_for_an_endless_response() -> None:
     async with run_server(HttpSettings(close_deadline_s=1)) as (host, port):
         _, writer = await asyncio.open_connection(host, port)
