@@ -9,7 +9,7 @@ client disconnects or reads nothing for too long.
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator, Mapping
-from contextlib import contextmanager
+from contextlib import aclosing, contextmanager
 from dataclasses import dataclass, replace
 from time import perf_counter_ns
 from typing import TYPE_CHECKING, TypeVar
@@ -34,7 +34,10 @@ PAGE_ROWS_MAX = 10_000
 PAGE_BYTES_MAX = 8 << 20
 # A complete result up to this size in Arrow's layout is sent in one piece.
 SMALL_BYTES_MAX = 128 << 10
-# Up to this size, encoding in any format is faster than handing the result to a thread.
+# Dictionaries and long column names can make the body far larger than that. A body above this size is streamed, so
+# that it keeps its query slot and the stall deadline.
+WHOLE_BODY_BYTES_MAX = 1 << 20
+# Up to this size, encoding as Parquet is faster than handing the result to a thread. Other formats decide per batch.
 TINY_BYTES_MAX = 4_096
 # A source that has filled a batch probably has more rows, and computes them only on demand.
 FULL_BATCH_ROWS = 8_192
@@ -69,14 +72,19 @@ async def start_response(
         return head_response(headers, MEDIA_TYPES[form])
     all_rows = replace(rows, batches=_chain_batches(read, rows.batches, recheck))
     escapes = wants_escaped_formulas(request)
-    if is_complete and size_bytes <= SMALL_BYTES_MAX:
-        encoder = _run_inline if size_bytes <= TINY_BYTES_MAX else encoder
-        body = b"".join([chunk async for chunk in encode(form, all_rows, encoder, escapes_formulas=escapes)])
-        await resources.close()
-        return Response(body, headers=headers, media_type=MEDIA_TYPES[form])
-    return StreamedResponse(
-        encode(form, all_rows, encoder, escapes_formulas=escapes), headers, MEDIA_TYPES[form], resources
-    )
+    if form is ResultFormat.PARQUET and is_complete and size_bytes <= TINY_BYTES_MAX:
+        encoder = _run_inline
+    chunks = encode(form, all_rows, encoder, escapes_formulas=escapes)
+    if not is_complete or size_bytes > SMALL_BYTES_MAX:
+        return StreamedResponse(chunks, headers, MEDIA_TYPES[form], resources)
+    encoded: list[bytes] = []
+    body_bytes = 0
+    async for chunk in chunks:
+        encoded.append(chunk)
+        if (body_bytes := body_bytes + len(chunk)) > WHOLE_BODY_BYTES_MAX:
+            return StreamedResponse(_chain_chunks(encoded, chunks), headers, MEDIA_TYPES[form], resources)
+    await resources.close()
+    return Response(b"".join(encoded), headers=headers, media_type=MEDIA_TYPES[form])
 
 
 def head_response(headers: Mapping[str, str], media_type: str) -> Response:
@@ -227,6 +235,14 @@ async def _chain_batches(
     async for batch in batches:
         recheck()
         yield batch
+
+
+async def _chain_chunks(encoded: list[bytes], chunks: AsyncGenerator[bytes]) -> AsyncGenerator[bytes]:
+    async with aclosing(chunks):
+        for chunk in encoded:
+            yield chunk
+        async for chunk in chunks:
+            yield chunk
 
 
 async def _run_inline(work: Callable[[], T], /) -> T:

@@ -112,3 +112,30 @@ async def test_a_small_result_is_sent_in_one_piece_and_a_large_one_is_streamed(s
     assert response.json()["rows"] == [{"a": 7}] * sum(sizes)
     assert response.headers.get("content-length") == (str(len(response.content)) if is_whole else None)
     assert (counted.queries_running, counted.responses_aborted) == (0, 0)
+
+
+async def test_a_small_result_with_a_large_body_keeps_its_query_slot_until_it_is_sent() -> None:
+    class RepeatingSqlService(BatchedSqlService):
+        async def query(self, text, *_):
+            found = await super().query(text)
+            batches = (batch.rename_columns(["a" * 2_000]) async for batch in found.batches)
+            return BatchedResult(schema=pa.schema({"a" * 2_000: pa.int64()}), batches=batches, meta=found.meta)
+
+    counted, running = HttpMetrics(), []
+    app = build_app(
+        FakeNode(),
+        is_ready=bool,
+        render_metrics=bytes,
+        now_ms=int,
+        http_metrics=counted,
+        sql_service=RepeatingSqlService(),
+    )
+
+    async def observe(scope, receive, send) -> None:
+        await app(scope, receive, lambda message: running.append(counted.queries_running) or send(message))
+
+    async with httpx.AsyncClient(transport=httpx.ASGITransport(observe), base_url="http://localhost") as client:
+        response = await client.get("/api/v1/sql", params={"q": "600 5"})
+    assert response.json()["rows"] == [{"a" * 2_000: 7}] * 605
+    assert set(running) == {1}
+    assert (counted.queries_running, counted.responses_aborted) == (0, 0)
