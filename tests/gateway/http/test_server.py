@@ -147,14 +147,13 @@ async def test_an_idle_connection_is_closed_even_if_bytes_follow_the_response(
         receive_data(self, data)
 
     monkeypatch.setattr(BoundedProtocol, "data_received", shorten_keep_alive)
-    with anyio.fail_after(20):
-        async with run_server(app=PlainTextResponse("done")) as (host, port):
-            reader, writer = await asyncio.open_connection(host, port)
-            writer.write(b"POST / HTTP/1.1\r\n%b\r\n" % headers)
-            await reader.readuntil(b"done")
-            writer.write(later)
-            assert await reader.read() == b""
-            writer.close()
+    async with run_server(app=PlainTextResponse("done")) as (host, port):
+        reader, writer = await asyncio.open_connection(host, port)
+        writer.write(b"POST / HTTP/1.1\r\n%b\r\n" % headers)
+        await reader.readuntil(b"done")
+        writer.write(later)
+        assert await asyncio.wait_for(reader.read(), 20) == b""
+        writer.close()
 
 
 async def test_shutdown_does_not_wait_for_an_endless_response() -> None:
