@@ -213,7 +213,7 @@ def _check_strings(scan_plan: ScanPlan, columns: Iterable[Column]) -> None:
         if strings := column.dictionary:
             codes = column.values if column.is_null is None else column.values[~column.is_null]
             if len(strings) <= len(codes):
-                size_bytes += int(np.fromiter(map(len, strings), np.int64, len(strings))[codes].sum())
+                size_bytes += int(np.fromiter(map(len, strings), np.int64, len(strings))[codes.astype(np.intp)].sum())
             else:
                 size_bytes += sum(map(len, map(strings.__getitem__, codes.tolist())))
     scan_plan.check_group_bytes(size_bytes)
