@@ -128,7 +128,7 @@ def _strip_casts(value: Json) -> Json:
     """Remove the casts and the `trunc` call that DuckDB's parser puts around the number in an interval."""
     while True:
         arguments = get_arguments(value)
-        if value.get("class") == "CAST":
+        if get_cast_type(value) in {"DOUBLE", "BIGINT", "INTEGER"}:
             value = get_node(value, "child")
         elif get_text(value, "function_name") == "trunc" and len(arguments) == 1:
             value = arguments[0]

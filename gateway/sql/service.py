@@ -45,7 +45,7 @@ from .json_arguments import decode_json_arguments
 from .match_recognize_parser import MatchClause, extract_match_clauses
 from .match_recognize_table import MatchTable, PlannedMatch, plan_match
 from .parameter_types import ParameterType, create_empty_table, find_cast_parameters, infer_parameter_types
-from .parser import SqlParser
+from .parser import CHARACTERS_MAX, SqlParser
 from .plan_cache import DirectPlan, PlanCache
 from .process import SqlConnection
 from .pushdown.binding import bind_plan
@@ -104,7 +104,9 @@ class SqlService:
         try:
             analyzed = None
             if (found := self._plans.get(text, partial(self._is_current, requester))) is None:
-                analyzed = await self._parse_statement(text, requester, executor, inputs, plans_direct=True)
+                # A direct plan is bound on the event loop, which takes too long for a very long IN list.
+                is_short = len(text) <= CHARACTERS_MAX
+                analyzed = await self._parse_statement(text, requester, executor, inputs, plans_direct=is_short)
                 found = await self._plan_directly(text, analyzed, requester, executor)
             may_push_down = True
             if found is not None:

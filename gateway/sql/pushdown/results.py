@@ -265,6 +265,7 @@ def _cut(
         for start in range(first, stop, BATCH_ROWS):
             count = min(BATCH_ROWS, stop - start)
             yield batch if count == len(batch) else batch.slice(start, count)
-        first = max(0, first - len(batch))
+        if first := max(0, first - len(batch)):
+            before_long_work()  # A large OFFSET yields nothing for a long time, and must remain cancellable.
         if end is not None and (end := end - len(batch)) <= 0:
             return

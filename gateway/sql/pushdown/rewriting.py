@@ -20,7 +20,7 @@ from store.model.schema import AttributeType
 from store.query.planner import ScanPlan
 
 from ..constant_times import StatementInputs
-from ..errors import DuckDbError
+from ..errors import DuckDbError, SqlFault
 from ..parser import SqlParser, make_select
 from ..process import SqlConnection
 from ..syntax_tree import Json, get_nodes, walk
@@ -116,9 +116,12 @@ def push_down(
     format_expression = partial(parser.format_expression, connection)
 
     def compute(template: str, expression: Json) -> int | None:
+        before_long_work()
         try:
             return cast("int | None", connection.compute(template.format(format_expression(expression))))
-        except DuckDbError:
+        except DuckDbError as error:
+            if error.fault is not SqlFault.STATEMENT:
+                raise
             return None
 
     outcome, constants = Pushdown([], []), Constants(inputs, compute)

@@ -11,7 +11,9 @@ A SELECT qualifies if it reads one topic and the store can evaluate its whole WH
 Names resolve as in DuckDB: a column takes precedence over an alias, except as a whole item of ORDER BY or DISTINCT ON.
 """
 
+from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import pairwise
 from typing import Final, NamedTuple
 
 from store.model.queries import Function, Measure, Order
@@ -34,14 +36,15 @@ from .plans import (
     TimeWindow,
     TopicColumn,
 )
-from .scopes import ScopeResolver, SelectItem, apply_where, list_items, make_column_ref
+from .scopes import REPEATS_MAX, ScopeResolver, SelectItem, apply_where, list_items, make_column_ref
 from .windows import START_FUNCTIONS, find_common_window, find_window, identifies_window
 
 SELECTS_MAX: Final = 256
-"""The number of SELECTs in a statement that are planned. Each may repeat the work for a large CTE."""
+"""The number of SELECTs in a statement that are planned."""
 EVENT_ORDER: Final = (TIME, "_partition", "_offset")
 RESULT_CLAUSES: Final = ("select_list", "having", "qualify", "modifiers")
 """The parts of a SELECT that are evaluated after grouping."""
+_MODIFIER_POSITIONS: Final = {"DISTINCT_MODIFIER": 0, "ORDER_MODIFIER": 1, "LIMIT_MODIFIER": 2}
 _WINDOW_MODIFIERS: Final = frozenset(
     ("arguments", "arg_orders", "distinct", "end_expr", "filter_expr", "ignore_nulls", "schema", "start_expr")
 )
@@ -60,12 +63,15 @@ def plan_statement(tree: Json, schemas: Mapping[str, Schema | None]) -> list[Sel
     repeated = {id(inside) for node in nodes if _is_sorted_by_operand_expression(node) for inside in walk(node)}
     plans: list[tuple[Json, SelectPlan | Rejection]] = []
     selects = [node for node in nodes if node.get("type") == "SELECT_NODE"][:SELECTS_MAX]
+    can_format = all(map(_has_plain_modifiers, nodes))
     ranks = {id(inner): _list_ranks(node) for node in selects if (inner := resolver.find_private_input(node))}
     for node in selects:
         if (scope := resolver.find_topic(node)) is None:
             reason = "FROM joins or samples it"
             tables = _iter_tables(get_node(node, "from_table"))
             plans += [(node, Rejection(name, reason)) for name in tables if name in schemas]
+        elif not can_format:
+            plans.append((node, Rejection(scope.table, "a clause follows a LIMIT in parentheses")))
         elif id(node) in repeated:
             plans.append((node, Rejection(scope.table, "the ORDER BY of a set operation repeats an expression")))
         else:
@@ -128,11 +134,14 @@ class _Select:
         self.groups_by_all = node.get("aggregate_handling") == "FORCE_AGGREGATES"
         self.aggregates = bool(self.calls) or self.groups_by_all or bool({"group_sets", "having"} & node.keys())
         self.is_grouped = self.aggregates or self.is_distinct
-        known = {"LIMIT_MODIFIER", "DISTINCT_MODIFIER", "ORDER_MODIFIER"}
-        if "sample" in node or len(modifiers.keys() & known) < len(get_nodes(node, "modifiers")):
+        if "sample" in node or not _has_plain_modifiers(node):
             raise NotPushableError("the SELECT has a sample or a repeated clause")
         if any(map(_hides_columns, self.expressions)):
             raise NotPushableError("an expression has a subquery, a star, a column position or a method call")
+        referenced = [self.resolve(get_node(one, "expression"), prefers_alias=True) for one in self.orders]
+        referenced += [self.resolve(one, prefers_alias=False) for one in get_nodes(node, "group_expressions")]
+        if _has_many_repeats([*map(id, referenced)]):
+            raise NotPushableError("ORDER BY or GROUP BY repeats a result column")
 
     @property
     def has_plain_limit(self) -> bool:
@@ -173,7 +182,8 @@ class _Select:
         order = self.find_order(find_field)
         if order is None or len(fields) < len(self.items) or not self.has_plain_limit:
             return None
-        if any(key.field == "_headers" for key in order):
+        # The worker limits the size of rows and batches, which copies of a large value could exceed.
+        if any(key.field == "_headers" for key in order) or _has_many_repeats(fields):
             return None
         return Output(fields, [item.name or item.expression for item in self.items], order)
 
@@ -368,13 +378,27 @@ def _find_newest_by(select: _Select, row_number: Json) -> list[str]:
 def _hides_columns(expression: Json) -> bool:
     """Return whether an expression can use columns without naming them as such."""
     # In method syntax, such as `symbol.upper()`, the column parses as the function's schema.
-    return expression["class"] in {"SUBQUERY", "STAR", "POSITIONAL_REFERENCE"} or "schema" in expression
+    if expression["class"] in {"SUBQUERY", "STAR", "POSITIONAL_REFERENCE"} or "schema" in expression:
+        return True
+    # DuckDB gives this name and a number to a subquery that has no alias.
+    return any(fold_name(name).startswith("unnamed_subquery") for name in get_strings(expression, "column_names"))
+
+
+def _has_many_repeats(values: Sequence[object]) -> bool:
+    return max(Counter(values).values(), default=0) > REPEATS_MAX
+
+
+def _has_plain_modifiers(node: Json) -> bool:
+    """Return whether DISTINCT, ORDER BY and LIMIT occur at most once and in that order.
+
+    DuckDB formats any other node without its parentheses, so `(SELECT … LIMIT 4) OFFSET 2` would change its meaning.
+    """
+    positions = [_MODIFIER_POSITIONS.get(str(one.get("type")), -2) for one in get_nodes(node, "modifiers")]
+    return all(before < after for before, after in pairwise([-1, *positions]))
 
 
 def _is_order_by_all(expression: Json) -> bool:
-    return (
-        expression.get("class") == "STAR" and "columns" in expression and not {"expr", "exclude_list"} & {*expression}
-    )
+    return expression == {"class": "STAR", "type": "STAR", "columns": True}
 
 
 def _make_position(number: int) -> Json:

@@ -15,6 +15,10 @@ from .filters import read_filter
 from .plans import NotPushableError, Scope, TopicColumn
 
 DEPTH_MAX: Final = 16
+REPEATS_MAX: Final = 4
+"""How often a SELECT may repeat a star, a result column or a reference to one. Each repetition multiplies its cost."""
+REREAD_NODES_MAX: Final = 1 << 16
+"""The total size of the CTEs and subqueries that planning reads again for further SELECTs, in nodes and columns."""
 BUILT_IN_TYPES: Final = {
     "_ts": AttributeType.TIMESTAMP,
     "_partition": AttributeType.LONG,
@@ -47,6 +51,8 @@ class ScopeResolver:
         uses = [node for node, scope in references if scope.defines([get_text(node, "table_name")])]
         self._cte_references = {*map(id, uses)}
         self._use_counts = Counter(fold_name(get_text(node, "table_name")) for node in uses)
+        self._sizes: dict[int, int] = {}
+        self._reread_nodes_left = REREAD_NODES_MAX
 
     def find_private_input(self, select: Json) -> Json:
         """Return the subquery or CTE that a SELECT reads, if nothing else reads it and no column is renamed."""
@@ -86,13 +92,25 @@ class ScopeResolver:
         is_plain = select.get("aggregate_handling") == "STANDARD_HANDLING" and select.keys() <= _PROJECTION_FIELDS
         if select.get("type") != "SELECT_NODE" or not is_plain:
             raise NotPushableError
-        scope = apply_where(select, self._resolve(get_node(select, "from_table"), depth_left - 1))
+        scope = self._resolve(get_node(select, "from_table"), depth_left - 1)
+        self._count_read(select, scope)
+        scope = apply_where(select, scope)
         columns: list[TopicColumn] = []
         for item in list_items(select, scope):
             if (column := find_column(item.expression, scope)) is None:
                 raise NotPushableError
             columns.append(column._replace(name=item.name))
         return replace(scope, columns=_index_columns(columns), inner=[*scope.inner, select])
+
+    def _count_read(self, select: Json, scope: Scope) -> None:
+        """Raise NotPushableError once too much has been read again, because each reader gets its own copy."""
+        if (size := self._sizes.get(id(select))) is None:
+            clauses = [select.get("select_list"), select.get("where_clause")]
+            self._sizes[id(select)] = len(scope.columns) + sum(1 for _ in walk(clauses))
+        elif size > self._reread_nodes_left:
+            raise NotPushableError
+        else:
+            self._reread_nodes_left -= size
 
 
 def apply_where(select: Json, scope: Scope) -> Scope:
@@ -103,6 +121,8 @@ def apply_where(select: Json, scope: Scope) -> Scope:
 
 def list_items(select: Json, scope: Scope) -> list[SelectItem]:
     """Return the result columns of a SELECT, with stars expanded. Raises: NotPushableError."""
+    if sum(item.get("class") == "STAR" for item in get_nodes(select, "select_list")) > REPEATS_MAX:
+        raise NotPushableError("the select list has too many stars")
     items: list[SelectItem] = []
     for item in get_nodes(select, "select_list"):
         if item.get("class") == "STAR":

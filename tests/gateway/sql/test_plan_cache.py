@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from gateway.sql import direct_queries
+from gateway.sql import direct_queries, service
 from gateway.sql.plan_cache import PlanCache
 from gateway.sql.pushdown import results
 from sharding.api.topics import NewTopic
@@ -62,6 +62,7 @@ async def test_a_cached_plan_follows_literals_names_and_schemas(tmp_path, monkey
             for literal in literals:
                 await check(template.format(literal))
         await check_fallback(sql, check, monkeypatch)
+        await check_long_statement(check, monkeypatch)
         await check_explain(sql)
         await check_names_and_schemas(sql, node)
         await check_bound(sql)
@@ -77,6 +78,12 @@ async def check_fallback(sql, check, monkeypatch):
         for text in ("SELECT count(1) FROM t", "SELECT count(*) + 1 FROM t"):
             await check(text)
             assert (await run_query(sql, text)).schema.metadata[b"from_index"] == b"0"
+
+
+async def check_long_statement(check, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.delattr(service, "bind_plan")  # The service binds on the event loop.
+        await check(f"SELECT count(*) FROM t WHERE n IN (1, 2{' ' * service.CHARACTERS_MAX})")
 
 
 async def check_explain(sql):

@@ -61,6 +61,12 @@ INVALID = (
 REGRESSIONS = (
     # Null must stay a group of its own in a column with negative values.
     "SELECT DISTINCT ON (big, flag) big, flag, _ts FROM t ORDER BY _ts DESC",
+    # DuckDB formats these without their parentheses.
+    "(SELECT host, c + 1 FROM (SELECT host, count(*) c FROM t GROUP BY host) ORDER BY host LIMIT 3) OFFSET 2",
+    "(SELECT count(*) + 1 AS c FROM t LIMIT 1) ORDER BY c",
+    "SELECT count(*) FROM t WHERE _ts > TIMESTAMP '2023-10-29' + INTERVAL (9::BOOLEAN::INT) HOUR",
+    "SELECT unnamed_subquery FROM (SELECT n, _ts FROM u) ORDER BY _ts LIMIT 1",
+    "SELECT DISTINCT host FROM t WHERE host IN ('h1', 'h2') ORDER BY COLUMNS(* REPLACE (host = 'h1' AS host)) LIMIT 1",
 )
 
 

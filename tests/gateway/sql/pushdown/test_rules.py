@@ -8,10 +8,15 @@ import duckdb
 import pyarrow as pa
 import pytest
 
+from gateway.sql.parser import SERIALIZE
+from gateway.sql.pushdown import results, scopes
 from gateway.sql.pushdown.expressions import AGGREGATE_FUNCTIONS, PER_ROW_FUNCTIONS
+from gateway.sql.pushdown.plans import SelectPlan
+from gateway.sql.pushdown.rules import plan_statement
 from gateway.sql.statement import FORBIDDEN_FUNCTIONS
 from sharding.api.topics import NewTopic
 from store.errors import InvalidQueryError
+from store.limits.nonblocking import QueryCancelledError, cancellable
 from store.model.events import Record
 from store.model.schema import Schema
 from tests.gateway.sql.test_service import START_MS, read_events, run_query, run_sql_service
@@ -198,6 +203,28 @@ async def test_statements_are_pushed_down_where_the_result_is_that_of_duckdb(tmp
                 plain.sql(text).fetchall()
             with pytest.raises(InvalidQueryError, match=str(raised.value).partition(":")[0]):
                 await run_query(sql, text)
+
+
+def test_repetition_does_not_multiply_the_work_of_the_node(monkeypatch):
+    def plan(text):
+        tree = json.loads(plain.execute(SERIALIZE, [text]).fetchall()[0][0])
+        return [one for one in plan_statement(tree, {"t": Schema.of(ATTRIBUTES)}) if isinstance(one, SelectPlan)]
+
+    with duckdb.connect(config={"threads": 1}) as plain:
+        assert not plan("SELECT *, *, *, *, * FROM t LIMIT 1")
+        assert not plan("SELECT DISTINCT n IN (1, 2) FROM t ORDER BY 1, 1, 1, 1, 1")
+        assert plan("SELECT _value, _value FROM t LIMIT 1")[0].output is not None
+        assert plan(f"SELECT {'_value, ' * 5} FROM t LIMIT 1")[0].output is None
+        text = f"WITH a AS (FROM t WHERE n IN {(*range(50),)}) " + " UNION ALL ".join(["SELECT max(x) FROM a"] * 10)
+        assert len(plan(text)) == 10
+        monkeypatch.setattr(scopes, "REREAD_NODES_MAX", 300)
+        assert len(plan(text)) == 3
+
+
+def test_skipping_rows_for_an_offset_can_be_cancelled():
+    batches = results._cut(iter([[pa.nulls(10)]] * 3), [0], pa.schema({"a": pa.null()}), 25, 1)
+    with cancellable(lambda: True), pytest.raises(QueryCancelledError):
+        next(batches)
 
 
 def test_every_aggregate_and_volatile_function_of_duckdb_is_known():
