@@ -9,6 +9,8 @@ from typing import Final
 
 DEFERRED_EVENTS_MAX: Final = 8_192
 DEFERRAL_S_MAX: Final = 0.1
+DEFERRED_WAIT_S_MAX: Final = 0.25
+"""How long an eventual read waits for deferred records."""
 BUSY_EVENTS_PER_S: Final = 10_000
 QUIET_S: Final = 2.0
 """Nothing is deferred for this long after a query has waited."""

@@ -12,6 +12,7 @@ import asyncio
 import itertools
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from heapq import heappop, heappush
@@ -36,7 +37,7 @@ from store.records.erasures import Erasure
 from store.records.tables import Headers, RecordTable
 
 from ..shards.aborted_transactions import HiddenBatches
-from .index_pacing import DEFERRAL_S_MAX, IndexPacer
+from .index_pacing import DEFERRAL_S_MAX, DEFERRED_WAIT_S_MAX, IndexPacer
 from .views.emission import LiveEmission
 from .views.rank_ranges import RankRange
 
@@ -493,6 +494,19 @@ class LiveTopic:
         for number in deferred:
             self.partitions[number].is_overdue = True
             self.mark_due(number)
+
+    async def index_deferred(self) -> None:
+        """Have the deferred records indexed for a query that otherwise does not wait for the index.
+
+        The wait is short and bounded, because indexing may be paused. The caller notices if the index has stopped.
+        """
+        ends = {number: self.partitions[number].log.stable_offset for number in self._deferred}
+        self._on_wait()
+        if ends:
+            with suppress(Exception):
+                async with asyncio.timeout(DEFERRED_WAIT_S_MAX):
+                    for number, end in ends.items():
+                        await self.partitions[number].wait_indexed(end)
 
     def take_due(self) -> list[LivePartition]:
         """Return the partitions that may have new records, in order, and unmark them until their logs change."""

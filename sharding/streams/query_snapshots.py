@@ -89,12 +89,14 @@ class QuerySnapshots:
         return await self._retry(local, lambda: self._try_take_applied(local, span, after))
 
     async def take_local(self, local: LocalTopic, span: TimeRange, after: Sequence[int] | None = None) -> QuerySnapshot:
-        """Take a snapshot of what is readable now, without waiting for the leader or the index.
+        """Take a snapshot of what is readable now, without waiting for the leader or the index's backlog.
 
         It contains at least the undamaged runs on this node.
         """
         with suppress(NotLeaderError, NotReplicatedHereError):
             live = self.indexes.get(local.topic.topic_id) if local.topic.is_live else None
+            if live is not None:
+                await live.index_deferred()
             await self._find_erased(local, span, () if live is None else live.partitions)
             if live is None:
                 return self._capture_scanned(local, span, local.history.sealed, after, may_lack=True)

@@ -138,7 +138,10 @@ def collect_stream_metrics(node: Node) -> Iterable[MetricSample]:
             events = sum(partition.event_count for partition in live)
             yield MetricSample(name="live_events", help="Events in the live index.", value=events, labels=labels)
             yield MetricSample(
-                name="live_lag_records", help="Committed records that are not indexed yet.", value=lag, labels=labels
+                name="live_lag_records",
+                help="Committed records that are not indexed yet, except for those deferred for up to 100 ms.",
+                value=lag,
+                labels=labels,
             )
             yield MetricSample(
                 name="values_not_json",

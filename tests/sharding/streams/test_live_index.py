@@ -276,7 +276,7 @@ async def test_indexing_a_record_does_not_touch_other_partitions() -> None:
     assert touched == {partitions[7].log}
 
 
-@pytest.mark.parametrize("cause", ["query", "tick", "view consumer", "many records", "timer"])
+@pytest.mark.parametrize("cause", ["query", "eventual read", "tick", "view consumer", "many records", "timer"])
 async def test_a_busy_topic_defers_few_records_until_they_are_needed(cause: str, monkeypatch) -> None:
     monkeypatch.setattr(live_index, "DEFERRAL_S_MAX", 3_600)
     node = StreamNode(MemoryDisk())
@@ -291,6 +291,10 @@ async def test_a_busy_topic_defers_few_records_until_they_are_needed(cause: str,
         assert (topic.lag, topic.backlog) == (2, 0)
         if cause == "query":
             await partition.wait_indexed(2)
+        elif cause == "eventual read":
+            monkeypatch.setattr(live_index, "DEFERRED_WAIT_S_MAX", 3_600)
+            await topic.index_deferred()
+            assert partition.event_count == 2
         elif cause == "tick":
             assert await node.shard.submit(TickCommand(TOPIC, 1, 9, (0, 2), int(LatePolicy.SIDE)))
             await until(lambda: topic.ledger.last.number == 1)
