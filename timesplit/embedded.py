@@ -41,6 +41,7 @@ from sharding.api.consistency import LINEARIZABLE, Consistency
 from sharding.api.streams import SplitDescription, StreamApi, WatermarkDescription
 from sharding.api.topics import NewTopic, Topic
 from sharding.node import Node
+from sharding.runtime.subprocess_jobs import stop_idle_workers
 from sharding.services.alter_topic import TopicChanges, alter_topic
 from sharding.services.inserts import Inserts, Outcome
 from sharding.services.stream_access import open_stream
@@ -233,7 +234,11 @@ class _Core:
         """Stop the node. Raises RecordsLostError if buffered records could not be committed."""
         self.sql_service.close()
         before = self.node.buffers.state().lost_records
-        await self.assembly.close()
+        try:
+            await self.assembly.close()
+        finally:
+            # The host program continues, and a closed database must leave it no child process.
+            stop_idle_workers()
         if lost_count := self.node.buffers.state().lost_records - before:
             raise RecordsLostError(
                 f"The database was closed, but {lost_count} buffered records could not be committed and are lost."

@@ -9,6 +9,8 @@ from pathlib import Path
 import pytest
 
 import timesplit
+from sharding.runtime.subprocess_jobs import stop_idle_workers
+from tests.sharding.runtime.test_subprocess_jobs import list_workers
 from tests.support.server_process import NodeProcess
 from timesplit.config.settings import Settings
 from timesplit.errors import ClosedError, DataDirectoryError
@@ -48,6 +50,16 @@ def test_a_directory_is_locked_until_its_database_is_closed(tmp_path: Path) -> N
     with pytest.raises(ClosedError):
         database.topics()
     timesplit.open(tmp_path / "data").close()
+
+
+def test_a_closed_database_leaves_no_job_worker(tmp_path: Path) -> None:
+    stop_idle_workers()
+    others = list_workers()
+    with timesplit.open(tmp_path / "data", settings=SMALL) as database:
+        database.create_topic("t", partitions=1, schema={"n": "long"})
+        database.insert("t", [{"n": 1}])
+        assert database.seal("t") is not None
+    assert list_workers() <= others
 
 
 def test_embedded_then_served_then_embedded_keeps_everything(tmp_path: Path) -> None:
