@@ -32,7 +32,7 @@ from ..runs.format import record_schema, str_to_key
 from ..runs.predicate_pushdown import LATE
 from ..runs.schema_evolution import StoredRun
 from .aggregate_executor import AggregateRows, aggregate
-from .column_arrays import to_arrow_array
+from .column_arrays import to_arrow_array, to_binary_array
 from .event_executor import (
     CURSOR_FORMAT,
     PAYLOAD_COLUMNS,
@@ -254,8 +254,8 @@ def _aggregate_array(result: AggregateColumn) -> pa.Array:
         # A key is arbitrary bytes, which a string array cannot hold.
         keys = [str_to_key(word) for word in strings]
         nulls: list[bool] = [False] * len(values) if is_null is None else is_null.tolist()
-        return pa.array(
-            [None if null else keys[code] for code, null in zip(values.tolist(), nulls, strict=True)], pa.binary()
+        return to_binary_array(
+            [None if null else keys[code] for code, null in zip(values.tolist(), nulls, strict=True)]
         )
     if result.kind is AttributeType.BOOLEAN:
         values = values.astype(np.bool_)

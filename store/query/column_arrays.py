@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import cache
+from itertools import accumulate
 from typing import TYPE_CHECKING
 
 import numpy as np
@@ -34,6 +35,16 @@ def to_arrow_array(column: Column) -> pa.Array:
         return pa.Array.from_buffers(pa.string(), len(values), buffers)
     stored = _pack_bits(values.view(np.bool_)) if values.dtype == np.bool_ else np.ascontiguousarray(values).data
     return pa.Array.from_buffers(_get_arrow_type(values.dtype), len(values), [validity, pa.py_buffer(stored)])
+
+
+def to_binary_array(values: Sequence[bytes | None]) -> pa.Array:
+    """Copy byte strings to an Arrow array. Raises OverflowError if they have 2 GiB or more."""
+    import pyarrow as pa
+
+    offsets = np.array([0, *accumulate(len(value or b"") for value in values)], np.int32)
+    validity = _pack_bits(np.array([value is not None for value in values], np.bool_))
+    buffers = [validity, offsets.data, b"".join(filter(None, values))]
+    return pa.Array.from_buffers(pa.binary(), len(values), [pa.py_buffer(one) for one in buffers])
 
 
 def expand_strings(dictionary: Sequence[str], codes: Int32Array, is_null: BoolArray | None) -> tuple[Int32Array, bytes]:
