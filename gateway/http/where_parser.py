@@ -25,6 +25,7 @@ _WORD_END: Final = r"(?![\w.\[\]-])"
 _SPACE: Final = re.compile(r"\s*+")
 _NAME: Final = re.compile(rf"{QUOTED}|[\w.\[\]-]++")
 _OPERATOR: Final = re.compile(rf"<=|>=|!=|==|<>|=|<|>|(?:not\s++)?in{_WORD_END}", re.IGNORECASE)
+_SQL_OPERATOR: Final = re.compile(rf"(?:not\s++)?(is|between|i?like){_WORD_END}", re.IGNORECASE)
 _VALUE: Final = re.compile(r"'(?:[^']|'')*+'|[^\s'(),]++")
 _NUMBER: Final = re.compile(r"[+-]?(?:\d{1,40}|(?:\d++\.?+\d*+|\.\d++)(?:[eE][+-]?\d{1,4})?)", re.ASCII)
 _AND: Final = re.compile(rf"and{_WORD_END}", re.IGNORECASE)
@@ -83,11 +84,7 @@ class _WhereParser:
                 self._position, f"at most {CONDITIONS_MAX} conditions are allowed. A list with `in` counts as one."
             )
         name = self._expect(_NAME, "a condition of the form `attribute = value`")
-        advice = (
-            "To negate a condition, use != or `not in`."
-            if name.lower() == "not"
-            else "Put a name that contains spaces in double quotes."
-        )
+        advice = self._suggest_operator(name)
         written = self._expect(_OPERATOR, f"one of = != < <= > >=, `in` or `not in` after {name}", advice)
         if not written[0].isalpha():
             value = self._parse_value(f"{name}{written}", "")
@@ -101,6 +98,23 @@ class _WhereParser:
             values.append(self._parse_value(f"{name} {operator} (", ")"))
         self._expect(_CLOSE, "`,` or the `)` that ends the list")
         return Condition(unquote_name(name), operator, tuple(values))
+
+    def _suggest_operator(self, name: str) -> str:
+        """Return the advice to give if no operator follows a name."""
+        if name.lower() == "not":
+            return "To negate a condition, use != or `not in`."
+        if any(token.match(self._text, self._position) for token in (_END, _CLOSE, _AND, _OR)):
+            return f"To test a boolean, write {name} = true."
+        keyword = _SQL_OPERATOR.match(self._text, self._position)
+        match keyword[1].lower() if keyword else "":
+            case "is":
+                return f"Write {name} = null or {name} != null, and for a boolean {name} = true."
+            case "between":
+                return f"Write two comparisons, as in {name} >= 1 and {name} <= 9."
+            case "like" | "ilike":
+                return "Use SQL to match a pattern, or `find` to search for text."
+            case _:
+                return "Put a name that contains spaces in double quotes."
 
     def _parse_value(self, before: str, after: str) -> Constant:
         """Parse a value. `before` and `after` surround it in the example that an error message gives."""

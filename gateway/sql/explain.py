@@ -3,7 +3,7 @@
 # pyarrow carries partial types:
 # pyright: reportUnknownMemberType=false
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -24,18 +24,24 @@ def add_scan_summary(
     scans: Mapping[str, ScanPlan],
     tables: Mapping[str, Table],
     pushdown: Pushdown,
+    scanned: Collection[str],
 ) -> "pa.RecordBatchReader":
     """Return DuckDB's EXPLAIN result with an extra first row that describes the scans and push-down.
 
-    DuckDB's result is read to its end first, so that the scan counters are final.
+    DuckDB's result is read to its end first, so that the scan counters are final. `scanned` names the tables that
+    remain in the statement after push-down.
     """
     import pyarrow as pa
 
     keys, texts = plan.read_all().columns
     paths = [one.path.absolute() for table in tables.values() if isinstance(table, TopicTable) for one in table.files]
-    lines = [
-        _describe_sources(name, table, scans[name]) for name, table in tables.items() if isinstance(table, TopicTable)
-    ]
+    pushed = {table.bound.plan.scope.table for table in pushdown.tables}
+    lines: list[str] = []
+    for name, table in tables.items():
+        if isinstance(table, TopicTable):
+            parts = [_describe_duckdb_scan(table)] if name in scanned else []
+            parts += [_describe_store_reads(scans[name])] if name in pushed else []
+            lines.append(f"{name}: {'; '.join(parts) or 'not read'}")
     lines += [f"{name}: {table.description}" for name, table in tables.items() if isinstance(table, MatchTable)]
     for table in pushdown.tables:
         name = table.bound.plan.scope.table
@@ -69,11 +75,19 @@ def _redact_paths(text: str, paths: Sequence[Path]) -> str:
     return text
 
 
-def _describe_sources(name: str, table: TopicTable, scan: ScanPlan) -> str:
+def _describe_duckdb_scan(table: TopicTable) -> str:
+    return (
+        f"DuckDB scans the events itself, from {len(table.files)} Parquet files"
+        f" and {len(table.streamed.sources)} sources that the node streams to it"
+    )
+
+
+def _describe_store_reads(scan: ScanPlan) -> str:
     counts = scan.counts
-    read = f"{counts.blocks} blocks with {counts.events} events read of these"
-    nodes = f"{counts.roots} roots and {counts.nodes} nodes of the index, {counts.row_groups} row groups at their edges"
-    return f"{name}: {len(table.files)} files of runs; {len(table.streamed.sources)} live sources, {read}; {nodes}"
+    return (
+        f"the store read {counts.events} events and {counts.row_groups} row groups,"
+        f" and used {counts.roots + counts.nodes + counts.windows} precomputed summaries"
+    )
 
 
 def _count_reads(scans: Mapping[str, ScanPlan]) -> int:

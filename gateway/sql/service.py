@@ -492,7 +492,7 @@ def _start_query(
     text = parser.format_sql(connection, statement.tree) if is_changed else statement.text
     reader = connection.query(f"{statement.explain_prefix}{text}", parameters)
     if statement.explain_prefix:
-        reader = add_scan_summary(reader, bound.scans, bound.tables, pushdown)
+        reader = add_scan_summary(reader, bound.scans, bound.tables, pushdown, remaining)
     return _StartedQuery(_deduplicate_columns(reader.schema), reader, len(pushdown.tables), read_chunk(reader))
 
 

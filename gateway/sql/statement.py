@@ -47,6 +47,8 @@ _HINTS: Final = (
         re.compile(r"\bLATEST\s+(ON|BY)\b", re.IGNORECASE),
         "for LATEST ON write SELECT DISTINCT ON (symbol) * FROM … ORDER BY symbol, _ts DESC",
     ),
+    (re.compile(r"\$__[A-Za-z]"), "Grafana must expand macros such as $__timeFilter before it sends the statement"),
+    (re.compile(r"[=<>(,]\s*+:[A-Za-z_]"), "write a parameter as $name or ?, not as :name"),
 )
 """Hints that are added to a syntax error if the statement uses another database's syntax."""
 _EPOCH: Final = {

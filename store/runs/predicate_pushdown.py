@@ -63,6 +63,8 @@ class Conditions:
         for one in conditions:
             if not isinstance(one, Condition) or one.attribute != TEXT or isinstance(one.value, tuple):
                 terms += _compile_filter(one, schema, 0)
+            elif one.operator not in {"~", "="}:
+                raise InvalidQueryError(f"{TEXT} cannot be compared by {one.operator}. Search for a text with `find`.")
             elif self.search is None:
                 self.search = TextSearch(str(one.value))
         self._set_terms(terms)
@@ -217,6 +219,14 @@ def _convert(name: str, kind: AttributeType, sign: str, value: Value) -> Value:
             unit = TimeUnit.ms if name == "_ts" else kind.time_unit
             if unit is not None and isinstance(value, str):
                 value = value if (parsed := parse_timestamp(value, unit.per_second)) is None else parsed
+                try:
+                    return _number(name, value)
+                except InvalidQueryError:
+                    advice = " For a relative time such as now-1h, use `from` and `to`." if name == "_ts" else ""
+                    raise InvalidQueryError(
+                        f"Cannot compare {name}, which is a time, with {value!r}. Use an ISO 8601 time such as"
+                        f" '2026-01-05T10:00:00Z', or a number of {unit.name} since 1970.{advice}"
+                    ) from None
             return _number(name, value)
 
 

@@ -13,16 +13,24 @@ from ..constant_times import get_arguments, get_cast_type
 from ..cte_scopes import fold_name
 from ..syntax_tree import Json, get_node, get_nodes, get_strings, get_text
 from ..time_pruning import MIRRORED, OPERATORS
-from .expressions import find_column, get_integer, is_constant, make_call, replace_expressions
+from .expressions import (
+    find_column,
+    get_function,
+    get_integer,
+    is_constant,
+    iter_expressions,
+    make_call,
+    replace_expressions,
+)
 from .plans import Comparison, Disjunction, NotPushableError, Predicate, Scope, TopicColumn
 from .windows import find_epoch_unit_us
 
 NEGATED: Final = {
     "=": "!=", "!=": "=", "<": ">=", ">=": "<", ">": "<=", "<=": ">", "in": "not in", "between": "not between",
 }  # fmt: skip
+NAMES_MAX: Final = 4
 _OPERATORS: Final = {**OPERATORS, "COMPARE_NOTEQUAL": "!="}
 _TRUE: Final[Json] = {"class": "CONSTANT", "type": "VALUE_CONSTANT", "literal": {"kind": "BOOLEAN", "text": "true"}}
-_UNSUPPORTED: Final = "WHERE has a condition that is not a comparison of a column with constants"
 
 
 def read_filter(condition: Json, scope: Scope, *, is_negated: bool = False) -> list[Predicate]:
@@ -35,7 +43,7 @@ def read_filter(condition: Json, scope: Scope, *, is_negated: bool = False) -> l
         if (kind == "CONJUNCTION_AND") != is_negated:
             return [predicate for part in parts for predicate in part]
         if not all(parts):
-            raise NotPushableError(_UNSUPPORTED)
+            raise _make_rejection(condition)
         return [Disjunction(parts)]
     if not is_negated and _is_tautology(condition):
         return []
@@ -69,7 +77,7 @@ def _read_test(condition: Json, scope: Scope) -> Comparison:
     if kind in {"OPERATOR_IS_NULL", "OPERATOR_IS_NOT_NULL"}:
         return _compare(children[0], "=" if kind == "OPERATOR_IS_NULL" else "!=", [], scope)
     if _find_boolean(condition, scope) is None:
-        raise NotPushableError(_UNSUPPORTED)
+        raise _make_rejection(condition)
     return _compare(condition, "=", [_TRUE], scope)
 
 
@@ -86,10 +94,22 @@ def _compare(subject: Json, operator: str, operands: Sequence[Json], scope: Scop
     column = find_column(subject, scope) or _find_boolean(subject, scope)
     constants = [_name_current_time(one, scope) for one in operands]
     if column is None or not all(map(is_constant, constants)):
-        raise NotPushableError(_UNSUPPORTED)
+        raise _make_rejection([subject, *operands])
     if column.kind is None and column.stored != "_key":
         raise NotPushableError(f"the store cannot filter by {column.stored}")
     return Comparison(column, operator, constants, unit_us)
+
+
+def _make_rejection(condition: Json | list[Json]) -> NotPushableError:
+    """Return the error for an unsupported condition, which names its first columns and functions."""
+    names: dict[str, None] = {}
+    for node in iter_expressions(condition):
+        if column := ".".join(get_strings(node, "column_names")):
+            names[column] = None
+        elif (function := get_function(node)).isidentifier():
+            names[f"{function}()"] = None
+    subject = f" on {', '.join([*names][:NAMES_MAX])}" if names else ""
+    return NotPushableError(f"WHERE has a condition{subject} that is not a comparison of a plain column with constants")
 
 
 def _find_boolean(expression: Json, scope: Scope) -> TopicColumn | None:

@@ -63,3 +63,20 @@ def test_a_filter_may_reach_each_limit_but_not_exceed_it(limit, build):
     for count in (limit + 1, 100_000):
         with pytest.raises(HttpError, match=f"at most {limit} "):
             parse_where(build(count))
+
+
+@pytest.mark.parametrize(
+    ("text", "advice"),
+    [
+        ("a IS NULL", "a = null"),
+        ("a not between 1 and 2", "two comparisons"),
+        ("a like 'x%'", "SQL"),
+        ("a", "a = true"),
+        ("(a) or b = 1", "a = true"),
+        ("a and b = 1", "a = true"),
+        ("a island = 1", "double quotes"),
+    ],
+)
+def test_an_sql_condition_is_rejected_with_its_equivalent(text, advice):
+    with pytest.raises(HttpError, match=advice):
+        parse_where(text)

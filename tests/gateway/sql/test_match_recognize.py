@@ -117,6 +117,8 @@ async def test_a_syntax_error_includes_a_hint(tmp_path: Path) -> None:
         for text, fragment in (
             ("SELECT _ts, avg(x) FROM t SAMPLE BY 1h", "time_bucket"),
             ("SELECT * FROM t latest on _ts PARTITION BY word", "DISTINCT ON"),
+            ("SELECT * FROM t WHERE origin=:o", "write a parameter as"),
+            ("SELECT * FROM t WHERE $__timeFilter(_ts)", "Grafana"),
             ("SELECT * FROM my-topic", "contains a dash"),
         ):
             with pytest.raises(InvalidQueryError, match=fragment):

@@ -200,12 +200,11 @@ async def test_explain_reports_what_was_read(tmp_path: Path) -> None:
         await fill_topic(node)
         for text, own in (
             ("EXPLAIN SELECT avg(n) FROM t", "t: 1 rows from the index"),
-            (
-                "explain analyze SELECT count(*) FROM t WHERE n % 2 = 1",
-                "1 files of runs; 2 live sources, 2 blocks with 1200",
-            ),
-            ("EXPLAIN SELECT upper(word) FROM t WHERE _ts > '2023-11-15 01:00'", "0 files of runs; 2 live sources"),
-            ("EXPLAIN SELECT upper(word) FROM t WHERE _ts < '2023-11-14 23:00:00'", "1 files of runs; 0 live sources"),
+            ("EXPLAIN SELECT count(*) FROM t WHERE n > 1", "t: the store read "),
+            ("explain analyze SELECT count(*) FROM t WHERE n % 2 = 1", "itself, from 1 Parquet files and 2 sources"),
+            ("EXPLAIN SELECT count(*) FROM t WHERE abs(n) = 1", "a condition on abs(), n that"),
+            ("EXPLAIN SELECT upper(word) FROM t WHERE _ts > '2023-11-15 01:00'", "0 Parquet files and 2 sources"),
+            ("EXPLAIN SELECT upper(word) FROM t WHERE _ts < '2023-11-14 23:00:00'", "1 Parquet files and 0 sources"),
         ):
             first, plan = (await run_query(sql, text)).to_pylist()
             assert first["explain_key"] == "timesplit"

@@ -104,6 +104,8 @@ def test_disjunctions_are_evaluated_up_to_the_depth_limit():
         (Condition("n", "=", (1,)), "one value"),
         (Condition("n", "in", (1, "x")), "'x'"),
         (AnyOf([[Condition("_text", "=", "x")]]), "find"),
+        (Condition("_text", "!=", "x"), "find"),
+        (Condition("_ts", ">", "now-1h"), "ISO 8601.*`from`"),
         (AnyOf([[], [Condition("nope", "=", 1)]]), "nope"),
     ],
 )
