@@ -74,7 +74,7 @@ def fold_blocks(
         (source.span.first_ms, source.span.end_ms - 1),
         (windows.nominal_ms, windows.origin_ms % windows.nominal_ms) if isinstance(windows, FixedWindows) else (0, 0),
         windows if isinstance(windows, np.ndarray) else None,
-        tuple([np.ascontiguousarray(block.timestamps) for block in blocks]),
+        tuple(map(np.ascontiguousarray, [block.timestamps for block in blocks])),
         _make_contiguous(source.masks),
         absent if source.numbers is None else tuple(source.numbers),
         columns,
@@ -94,7 +94,7 @@ def fold_blocks(
 
 
 def _split_columns(columns: Sequence[Column]) -> tuple[tuple[NDArray[np.generic], ...], tuple[BoolArray | None, ...]]:
-    values = tuple([np.ascontiguousarray(column.values) for column in columns])
+    values = tuple(map(np.ascontiguousarray, [column.values for column in columns]))
     return values, _make_contiguous([column.is_null for column in columns])
 
 

@@ -83,6 +83,7 @@ class GroupTable:
         self._strings = {name: StringNumbers() for name, kind in grouping.by.items() if kind.is_text}
         self._references = EventReferences()
         self.has_edges = any(one.edges for one in self.attributes.values())
+        self.is_count_only = grouping.windows is None and not grouping.by and not self.attributes
         if grouping.windows is None and not grouping.by:
             # Such a query has one row even without events.
             self._index.number_keys(np.zeros((1, 1), np.int64))
@@ -132,6 +133,10 @@ class GroupTable:
                 for column, own in zip(get_columns(blocks, attribute.name), numbers, strict=True):
                     attribute.buffer_values(column, own)
         self._release_blocks()
+
+    def add_count(self, event_count: int) -> None:
+        """Add events to a table that `is_count_only`."""
+        self._index.counts[0] += event_count
 
     def fold_summaries(self, summaries: Mapping[int, Summary]) -> None:
         """Add precomputed summaries by window start (0 without windows). The query must have no `by` columns."""

@@ -13,6 +13,7 @@ over more than the capacity keeps hitting the part that is in the main list, whe
 
 from collections import OrderedDict
 from collections.abc import Callable, Iterable
+from itertools import filterfalse
 from threading import Lock
 from typing import Final, Generic, Protocol, TypeVar
 
@@ -70,6 +71,10 @@ class ScanResistantCache(Generic[K, V]):
     def __contains__(self, key: K) -> bool:
         """Return whether a key is cached, without counting that as a use."""
         return key in self._main or key in self._probation
+
+    def contains_all(self, keys: Iterable[K]) -> bool:
+        """Return whether all keys are cached, without counting that as a use."""
+        return all(map(self._probation.__contains__, filterfalse(self._main.__contains__, keys)))
 
     def get_many(self, keys: Iterable[K]) -> list[V | None]:
         found: list[V | None] = []

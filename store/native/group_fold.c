@@ -11,7 +11,7 @@
 #include "accumulators.h"
 
 /* A chunk has at most CHUNK_ROWS selected rows, out of at most CHUNK_EXTENT consecutive ones. */
-enum { CHUNK_EXTENT = 1 << 15, DENSE_CELLS_MAX = 1 << 18, TIES_MAX = 1 << 16 };
+enum { CHUNK_EXTENT = 1 << 15, DENSE_CELLS_MAX = 1 << 18, TIES_MAX = 1 << 16, PREFETCHED_ROWS_MAX = 32 };
 /* A call with fewer values than this takes about a millisecond at most, and keeps the GIL. */
 enum { TURN_VALUES = 1 << 19 };
 enum { NULLS, SUM, MINIMUM, MAXIMUM, FIRST, LAST, VARIANCE, ACCUMULATORS };
@@ -432,6 +432,15 @@ static int64_t enter_window(Fold *fold, int64_t timestamp) {
     return last;
 }
 
+/* Request the scattered values of all attributes at once, so that their cache misses overlap. */
+static inline void prefetch_rows(const Fold *fold, const Block *block, const Chunk *chunk) {
+    for (Py_ssize_t number = 0; number < fold->attribute_count; number++) {
+        const Column *column = &block->columns[fold->by_count + number];
+        for (int i = 0; i < chunk->count; i++)
+            __builtin_prefetch((const char *)column->values + row_at(chunk, i) * column->item_bytes);
+    }
+}
+
 /* Fold the rows up to `end`, which are in the current window. A chunk is folded either entirely or not at all. */
 static void fold_window(Fold *fold, const Block *block, Py_ssize_t end) {
     uint16_t rows[CHUNK_ROWS];
@@ -445,6 +454,7 @@ static void fold_window(Fold *fold, const Block *block, Py_ssize_t end) {
             const uint8_t *mask = block->mask + chunk.start;
             chunk.count = fold->needs_rows ? select_rows(mask, &size, rows) : count_selected(mask, size);
             if (chunk.count < size) chunk.rows = rows;
+            if (fold->needs_rows && chunk.count <= PREFETCHED_ROWS_MAX) prefetch_rows(fold, block, &chunk);
         }
         if (fold->by_count) {
             if (!find_groups(fold, block, &chunk, groups)) return;

@@ -1,7 +1,7 @@
 /* Evaluates query conditions on blocks. The Python twin is `store/runs/predicate_masks.py`.
  *
- * Rows are evaluated in chunks whose masks stay in the first-level cache. A conjunction skips its remaining terms for a
- * chunk in which no row is left, and so does a disjunction once all rows match. Their columns are then not even read.
+ * Rows are evaluated in chunks whose masks stay in the first-level cache. Each further term of a conjunction or a
+ * disjunction is evaluated only from the first to the last undecided row of a chunk. The rest of its column is not read.
  */
 #include "kernel.h"
 
@@ -25,6 +25,11 @@ typedef struct {
     Py_buffer values, nulls, constants;
     Py_ssize_t cell_type, opcode, is_negated;
 } Operand;
+
+/* The rows of a block that are in the time range, and those of them that match. */
+typedef struct {
+    Py_ssize_t inside_count, match_count;
+} Tally;
 
 #define INLINE static inline __attribute__((always_inline))
 #define FOR_ROWS for (size_t i = 0; i < count; i++)
@@ -129,6 +134,15 @@ static Py_ssize_t subtree_end(const Call *call, Py_ssize_t at) {
     return call->nodes[at].kind == LEAF ? at + 1 : call->nodes[at].argument;
 }
 
+/* Return the length of a mask up to its last undecided row. It must have one. */
+static size_t trim_decided(const uint8_t *mask, size_t count, uint8_t undecided) {
+    const uint64_t decided = undecided ? 0 : UINT64_C(0x0101010101010101);
+    while (count > sizeof decided && !memcmp(mask + count - sizeof decided, &decided, sizeof decided))
+        count -= sizeof decided;
+    while (mask[count - 1] != undecided) count--;
+    return count;
+}
+
 /* Evaluate a subtree for one chunk of a block. `scratch` has room for one chunk for each level below it. */
 static void evaluate_node(const Call *call, Py_ssize_t at, Py_ssize_t block, size_t first, size_t count,
                           uint8_t *mask, uint8_t *scratch) {
@@ -142,7 +156,10 @@ static void evaluate_node(const Call *call, Py_ssize_t at, Py_ssize_t block, siz
         return;
     }
     evaluate_node(call, at, block, first, count, mask, scratch);
-    while ((at = subtree_end(call, at)) < node.argument && memchr(mask, node.kind == ALL, count)) {
+    uint8_t undecided = node.kind == ALL, *start;
+    while ((at = subtree_end(call, at)) < node.argument && (start = memchr(mask, undecided, count))) {
+        first += (size_t)(start - mask), count -= (size_t)(start - mask), mask = start;
+        count = trim_decided(mask, count, undecided);
         evaluate_node(call, at, block, first, count, scratch, scratch + CHUNK_ROWS);
         if (node.kind == ALL) FOR_ROWS mask[i] &= scratch[i];
         else FOR_ROWS mask[i] |= scratch[i];
@@ -163,20 +180,32 @@ static size_t count_before(const int64_t *times, size_t count, int64_t bound, bo
     return low;
 }
 
-static void fill_all(const Call *call, int64_t first_ms, int64_t last_ms, uint8_t *scratch, char *fullness) {
+/* Count the ones in a chunk's mask, a word at a time. No byte of the sum overflows, since a chunk has 128 words. */
+static size_t count_ones(const uint8_t *mask, size_t count) {
+    const uint64_t even_bytes = UINT64_C(0x00FF00FF00FF00FF);
+    uint64_t sums = 0, word;
+    size_t rest = 0;
+    for (size_t i = 0; i < count / 8; i++) memcpy(&word, mask + 8 * i, 8), sums += word;
+    for (size_t i = count & ~(size_t)7; i < count; i++) rest += mask[i];
+    return rest + (size_t)(((sums & even_bytes) + (sums >> 8 & even_bytes)) * UINT64_C(0x0001000100010001) >> 48);
+}
+
+static void fill_all(const Call *call, int64_t first_ms, int64_t last_ms, uint8_t *scratch, Tally *tallies) {
     uint8_t *mask = call->joined.buf;
     for (Py_ssize_t block = 0; block < call->block_count; block++) {
         size_t size = (size_t)call->timestamps[block].len / sizeof(int64_t);
         size_t first = count_before(call->timestamps[block].buf, size, first_ms, false);
         size_t end = count_before(call->timestamps[block].buf, size, last_ms, true);
-        fullness[block] = 1;
         if (!size) continue;
         end = end < first ? first : end;
         memset(mask, 0, first);
         memset(mask + end, 0, size - end);
-        for (size_t row = first; row < end; row += CHUNK_ROWS)
-            evaluate_node(call, 0, block, row, end - row < CHUNK_ROWS ? end - row : CHUNK_ROWS, mask + row, scratch);
-        fullness[block] = !memchr(mask + first, 0, end - first);
+        tallies[block].inside_count = (Py_ssize_t)(end - first);
+        for (size_t row = first; row < end; row += CHUNK_ROWS) {
+            size_t count = end - row < CHUNK_ROWS ? end - row : CHUNK_ROWS;
+            evaluate_node(call, 0, block, row, count, mask + row, scratch);
+            tallies[block].match_count += (Py_ssize_t)count_ones(mask + row, count);
+        }
         mask += size;
     }
 }
@@ -272,21 +301,32 @@ static bool read_operands(PyObject *list, Call *call) {
     return true;
 }
 
-/* Validate the tree and evaluate it. Return the bytes that say which blocks match entirely. */
+static PyObject *list_tallies(const Tally *tallies, Py_ssize_t count) {
+    PyObject *list = PyList_New(count);
+    for (Py_ssize_t at = 0; list && at < count; at++) {
+        PyObject *pair = Py_BuildValue("nn", tallies[at].inside_count, tallies[at].match_count);
+        if (!pair || PyList_SetItem(list, at, pair)) Py_CLEAR(list);
+    }
+    return list;
+}
+
+/* Validate the tree and evaluate it. Return the tally of each block. */
 static PyObject *run_call(const Call *call, int64_t first_ms, int64_t last_ms) {
     int depth = measure_depth(call, 0, call->node_count, 0);
     if (!depth) return PyErr_Format(PyExc_ValueError, "the nodes are not a tree of at most %d levels", DEPTH_MAX);
     uint8_t *scratch = allocate(depth, CHUNK_ROWS);
-    PyObject *fullness = scratch ? PyBytes_FromStringAndSize(NULL, call->block_count) : NULL;
-    if (fullness) {
-        char *flags = PyBytes_AsString(fullness);
+    Tally *tallies = scratch ? allocate(call->block_count, sizeof(Tally)) : NULL;
+    PyObject *result = NULL;
+    if (tallies) {
         bool is_long = call->joined.len > TURN_BYTES / (Py_ssize_t)sizeof(int64_t) / call->node_count;
         PyThreadState *thread = is_long ? PyEval_SaveThread() : NULL;
-        fill_all(call, first_ms, last_ms, scratch, flags);
+        fill_all(call, first_ms, last_ms, scratch, tallies);
         if (thread) PyEval_RestoreThread(thread);
+        result = list_tallies(tallies, call->block_count);
     }
+    PyMem_Free(tallies);
     PyMem_Free(scratch);
-    return fullness;
+    return result;
 }
 
 static void release_call(Call *call) {

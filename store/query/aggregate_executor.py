@@ -9,6 +9,7 @@ variance. Under `complete=watermark`, a live source is also scanned if it has la
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial, reduce
+from itertools import compress
 from typing import Final
 
 import numpy as np
@@ -39,6 +40,7 @@ from ..model.schema import SUMMABLE, AttributeType, Schema
 from ..model.sources import Source
 from ..model.summaries import Summary, merge
 from ..runs.predicate_pushdown import KEY, Conditions, column_type, validate_group_by
+from ..runs.predicates import is_string_lookup
 from .block_access import scan_unordered
 from .planner import ScanPlan, count_in, data_span, intersect
 
@@ -54,6 +56,8 @@ INLINE_VALUES_MAX: Final = 2_500_000
 # The cost of one attribute's summary over a range, and of one cell of the result, in values scanned.
 SUMMARY_VALUES: Final = 150_000
 CELL_VALUES: Final = 25
+# Folding an event whose neighbors do not match misses the CPU's caches, and costs as much as this many adjacent ones.
+SCATTERED_EVENT_COST: Final = 32
 VARIANCE_FUNCTIONS: Final = frozenset((Function.STDDEV, Function.VAR))
 TIMESTAMP_FUNCTIONS: Final = frozenset((Function.MIN, Function.MAX, Function.FIRST, Function.LAST))
 
@@ -121,6 +125,9 @@ class SourceReader:
     _has_summaries: bool = field(init=False)
     _values_per_event: int = field(init=False)
     _conditions: Conditions = field(init=False)
+    # Whether the conditions look up a string. The estimate then assumes that few events match, until a batch disagrees.
+    _is_selective: bool = field(init=False)
+    _estimated_events: float = 0
     _late_windows: set[int] = field(default_factory=set[int])
     _work_values: int = 0
 
@@ -136,6 +143,7 @@ class SourceReader:
         is_plain = not self._conditions and not query.by and self.table.capacity is None
         self._has_summaries = is_plain and all(name in known for name in grouping.kinds)
         self._values_per_event = self._weigh_event()
+        self._is_selective = kernel.compiled is not None and any(map(is_string_lookup, self._conditions.terms))
 
     @property
     def coverage(self) -> Coverage:
@@ -170,6 +178,8 @@ class SourceReader:
             for source in self.scan_plan.sources_in(span)
             if not (part := intersect(visible := self._visible_range(source, span), source.span)).is_empty
         ]
+        if self._is_selective:
+            self._estimated_events = sum([_estimate_events(one, part) for one, _, part in parts])
         is_cold = sum([_estimate_events(one, part) for one, _, part in parts if one.is_historic]) > CACHED_EVENTS_MAX
         work = [(one, visible, part, self._prefers_summaries(one, part, is_cold)) for one, visible, part in parts]
         # Leaving the event loop now avoids doing a part of the work twice.
@@ -211,7 +221,7 @@ class SourceReader:
 
     def _estimate_work(self, source: Source, span: TimeRange, uses_summaries: bool) -> float:
         if not uses_summaries:
-            return _estimate_events(source, span) * self._values_per_event
+            return _estimate_events(source, span) * (1 if self._is_selective else self._values_per_event)
         attribute_count = max(1, len(self.table.attributes)) * (1 + self.table.has_edges)
         return SUMMARY_VALUES * attribute_count * self._estimate_windows(span)
 
@@ -264,7 +274,7 @@ class SourceReader:
         for source in sources:
             for blocks in scan_unordered(self.scan_plan, source, span, names, self._conditions):
                 pending += blocks
-                event_count += sum([len(block.timestamps) for block in blocks])
+                event_count += sum(map(len, [block.timestamps for block in blocks]))
                 is_resident &= isinstance(source, IndexSnapshot) and not has_keys
                 if event_count >= BATCH_EVENTS:
                     self._fold_blocks(pending, span, event_count, is_resident=is_resident)
@@ -273,9 +283,20 @@ class SourceReader:
             self._fold_blocks(pending, span, event_count, is_resident=is_resident)
 
     def _fold_blocks(self, blocks: Sequence[Block], span: TimeRange, event_count: int, *, is_resident: bool) -> None:
-        self._add_work(self._values_per_event * event_count)
-        masks = self._conditions.masks(blocks, span) if self._conditions else [None] * len(blocks)
-        self.table.fold(blocks, masks, span, is_resident=is_resident)
+        self._add_work(event_count * (1 if self._is_selective else self._values_per_event))
+        if not self._conditions:
+            self.table.fold(blocks, [None] * len(blocks), span, is_resident=is_resident)
+            return
+        masks, counts = self._conditions.match(blocks, span)
+        if self._is_selective:
+            value_count = self._values_per_event * min(event_count, SCATTERED_EVENT_COST * sum(counts))
+            self._add_work(value_count)
+            if self._estimated_events * (1 + value_count / event_count) > 2 * INLINE_VALUES_MAX:
+                before_long_work()
+        if self.table.is_count_only:
+            self.table.add_count(sum(counts))
+        else:
+            self.table.fold([*compress(blocks, counts)], [*compress(masks, counts)], span, is_resident=is_resident)
 
     def _add_work(self, value_count: int) -> None:
         """Check the actual work, since the estimate assumes even spacing. A long query can be cancelled here."""

@@ -119,7 +119,8 @@ class LatestSearch:
         if scan.next_block is not None:
             if scan.floor_ms > span.first_ms:
                 span = TimeRange(first_ms=scan.floor_ms, end_ms=span.end_ms)
-            self._search(self._selector.match([scan.next_block], span)[0])
+            for matched in self._selector.match([scan.next_block], span):
+                self._search(matched)
         scan.next_block = next(scan.blocks, None)
         return True
 

@@ -18,6 +18,8 @@ from .block_access import PendingBlock, scan_by_time
 from .row_selection import MatchedBlock, Rows, RowSelector, Selection, to_index
 
 OUTPUT_EVENTS: Final = 4 * BLOCK_EVENTS
+# A scan without a limit has rounds of this size from the start, so a long one leaves the event loop before it filters.
+UNLIMITED_ROUND_EVENTS: Final = 1 << 19
 # Each round filters about as many events as all earlier ones together, up to this number.
 ROUND_EVENTS_MAX: Final = 1 << 18
 # When the buffered blocks have more events than this, the rows that are certain are returned, however few they are.
@@ -75,8 +77,9 @@ class OrderedScan:
         while self._next is not None and self._is_within(self._next, bound_ms):
             if sum(one.pending.count for one in self._buffer) > BUFFERED_EVENTS_MAX:
                 return self._next.last_ms + 1 if self._descending else self._next.first_ms - 1
+            round_events = UNLIMITED_ROUND_EVENTS if limit is None else min(self._scanned_count, ROUND_EVENTS_MAX)
             pending: list[PendingBlock] = []
-            end_count = self._scanned_count + min(self._scanned_count, ROUND_EVENTS_MAX)
+            end_count = self._scanned_count + round_events
             while self._next is not None and self._is_within(self._next, bound_ms) and self._scanned_count <= end_count:
                 pending.append(self._next)
                 self._scanned_count += self._next.count

@@ -87,7 +87,7 @@ class RowSelector:
             before_long_work()
 
     def match(self, pending: Sequence[PendingBlock], span: TimeRange) -> list[MatchedBlock]:
-        """Load blocks with the deciding columns, and find their matching rows."""
+        """Load blocks with the deciding columns, and find their matching rows. Blocks without any may be left out."""
         names, counts = self._names, self.scan_plan.counts
         counts.blocks += len(pending)
         for one in pending:
@@ -96,14 +96,18 @@ class RowSelector:
         if self._work > INLINE_WORK_MAX:
             before_long_work()
         blocks = [one.load(names) for one in pending]
-        masks = self.conditions.masks(blocks, span) if self._has_conditions else [None] * len(blocks)
+        masks, match_counts = (
+            self.conditions.match(blocks, span) if self.conditions.terms else ([None] * len(blocks), [1] * len(blocks))
+        )
         found: list[MatchedBlock] = []
-        for one, block, mask in zip(pending, blocks, masks, strict=True):
+        for one, block, mask, has_matches in zip(pending, blocks, masks, match_counts, strict=True):
             start = 0 if one.first_ms >= span.first_ms else int(block.timestamps.searchsorted(span.first_ms))
             end = one.count if one.last_ms < span.end_ms else int(block.timestamps.searchsorted(span.end_ms))
-            matched = MatchedBlock(one, block, start, max(start, end), mask)
-            counts.events += matched.end - start
-            found.append(self._filter_rows(matched) if self._has_row_filter else matched)
+            if start < end:
+                counts.events += end - start
+                if has_matches:
+                    matched = MatchedBlock(one, block, start, end, mask)
+                    found.append(self._filter_rows(matched) if self._has_row_filter else matched)
         return found
 
     def load(self, pending: PendingBlock, names: Sequence[str]) -> Block:

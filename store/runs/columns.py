@@ -202,8 +202,9 @@ class RunColumns:
         found = cast("list[Column | None]", self._cache.columns.get_many([(run_id, group, name) for name in names]))
         return [self._load(group, names[at]) if one is None else one for at, one in enumerate(found)]
 
-    def is_cached(self, group: int, name: str) -> bool:
-        return (self._id, group, name) in self._cache.columns
+    def are_cached(self, group: int, names: Sequence[str]) -> bool:
+        run_id = self._id
+        return self._cache.columns.contains_all([(run_id, group, name) for name in names])
 
     def list_values(self, name: str) -> StringValues | None:
         """Return the strings of a column from its dictionary pages, or None if it has too many or is not text."""
@@ -349,7 +350,7 @@ class RunColumns:
 
     def _pages_to_read(self, group: int, name: str) -> Sequence[DataPage]:
         """List a column's pages, or none if the entire column should be used instead."""
-        if self.is_cached(group, name):
+        if self.are_cached(group, [name]):
             return ()
         # Cached, because listing the pages requires reading their headers.
         return self.cached(group, f"@{name}", PAGES_BYTES, partial(self._pages.pages, group, name))

@@ -4,10 +4,11 @@ The tree of terms is flattened into nodes in prefix order. Each predicate become
 constants of the same type. A predicate on strings becomes a comparison of codes, once for each dictionary.
 """
 
+from collections import defaultdict
 from collections.abc import Callable, Sequence
 from enum import IntEnum
 from functools import partial
-from itertools import compress
+from itertools import accumulate, compress
 from typing import Final, NamedTuple, TypeAlias
 
 import numpy as np
@@ -18,7 +19,7 @@ from ..limits.nonblocking import before_long_work
 from ..model.blocks import Block, BoolArray, Column, Int64Array
 from ..model.dictionaries import find_members, get_codes
 from ..model.schema import AttributeType
-from .predicates import IN, IS_NULL, NOT_IN, ORDERINGS, Disjunction, Predicate, Term
+from .predicates import IN, IS_NULL, NOT_IN, ORDERINGS, Disjunction, Predicate, Term, is_string_lookup
 
 INT64_MIN: Final = -(1 << 63)
 INT64_MAX: Final = (1 << 63) - 1
@@ -84,6 +85,13 @@ _OPCODES: Final = {
 _EVENT_KEY_FIELDS: Final = {"_ts": "timestamps", "_partition": "partitions", "_offset": "offsets"}
 
 
+class Matches(NamedTuple):
+    """For each block, a mask or None if all its rows in a time range match, and the number of those that match."""
+
+    masks: list[BoolArray | None]
+    counts: list[int]
+
+
 class MaskEvaluator:
     """Evaluates the conjunction of some terms. It is thread-safe."""
 
@@ -99,36 +107,41 @@ class MaskEvaluator:
         self._fill([block], [block.timestamps], INT64_MIN, INT64_MAX, mask)
         return mask
 
-    def masks(self, blocks: Sequence[Block], first_ms: int, end_ms: int) -> list[BoolArray | None]:
-        """Return a mask for each block, or None if all its rows in [first_ms, end_ms) match."""
+    def match(self, blocks: Sequence[Block], first_ms: int, end_ms: int) -> Matches:
+        """Evaluate the rows of the blocks that are in [first_ms, end_ms)."""
         first_ms, last_ms = max(first_ms, INT64_MIN), min(end_ms - 1, INT64_MAX)
         if first_ms > last_ms:
-            return [None] * len(blocks)
-        found: list[BoolArray | None] = []
+            return Matches([None] * len(blocks), [0] * len(blocks))
+        masks: list[BoolArray | None] = []
+        counts: list[int] = []
         step = 1 + OPERANDS_MAX // (1 + len(self._binders))
         for first in range(0, len(blocks), step):
             part = blocks[first : first + step]
             timestamps = [block.timestamps for block in part]
             sizes = list(map(len, timestamps))
-            joined, end = np.empty(sum(sizes), np.bool_), 0
-            for size, is_full in zip(sizes, self._fill(part, timestamps, first_ms, last_ms, joined), strict=True):
-                end += size
-                found.append(None if is_full else joined[end - size : end])
-        return found
+            joined = np.empty(sum(sizes), np.bool_)
+            tallies = self._fill(part, timestamps, first_ms, last_ms, joined)
+            masks += [
+                None if match_count == inside_count else joined[end - size : end]
+                for size, end, (inside_count, match_count) in zip(sizes, accumulate(sizes), tallies, strict=True)
+            ]
+            counts += [match_count for _, match_count in tallies]
+        return Matches(masks, counts)
 
     def _fill(
         self, blocks: Sequence[Block], timestamps: list[Int64Array], first_ms: int, last_ms: int, joined: BoolArray
-    ) -> bytes:
+    ) -> list[tuple[int, int]]:
         operands = [one for bind in self._binders for one in bind(blocks)]
         arguments = self._nodes, operands, timestamps, first_ms, last_ms, joined
-        if kernel.compiled is not None and (fullness := kernel.compiled.fill_masks(*arguments)) is not None:
-            return fullness
+        if kernel.compiled is not None and (tallies := kernel.compiled.fill_masks(*arguments)) is not None:
+            return tallies
         return fill_masks_in_python(*arguments)
 
     def _add_conjunction(self, terms: Sequence[Term]) -> None:
         start = len(self._nodes)
         self._nodes.append((NodeKind.ALL, 0))
-        for term in terms:
+        # Later terms are evaluated only where rows are left, so the likely most selective ones come first.
+        for term in sorted(terms, key=is_string_lookup, reverse=True):
             if isinstance(term, Disjunction):
                 self._add_disjunction(term)
             else:
@@ -197,11 +210,12 @@ class _StringBinder:
 
     def __call__(self, blocks: Sequence[Block]) -> list[Operand]:
         columns = [block.columns[self._name] for block in blocks]
-        sharing: dict[int, list[Column]] = {}
-        for column in columns:
-            sharing.setdefault(id(column.dictionary), []).append(column)
+        keys = list(map(id, [column.dictionary for column in columns]))
+        sharing: defaultdict[int, list[Column]] = defaultdict(list)
+        for key, column in zip(keys, columns, strict=True):
+            sharing[key].append(column)
         comparisons = {key: self._translate(group) for key, group in sharing.items()}
-        return [(column.values, column.is_null, comparisons[id(column.dictionary)]) for column in columns]
+        return [(column.values, column.is_null, comparisons[key]) for key, column in zip(keys, columns, strict=True)]
 
     def _translate(self, columns: Sequence[Column]) -> Comparison:
         """Return the comparison for columns that share a dictionary."""
@@ -260,22 +274,22 @@ def fill_masks_in_python(
     first_ms: int,
     last_ms: int,
     joined: BoolArray,
-) -> bytes:
+) -> list[tuple[int, int]]:
     """Write the masks of all blocks to `joined`, with False for the rows outside [first_ms, last_ms].
 
-    `operands` is ordered by leaf and then by block. The result has a byte for each block, which is 1 if all its rows in
-    the range match.
+    `operands` is ordered by leaf and then by block. The result has two numbers for each block: its rows in the range,
+    and those of them that match.
     """
     joined[:] = False
-    fullness, start = bytearray(), 0
+    tallies, start = list[tuple[int, int]](), 0
     for number, times in enumerate(timestamps):
         first = int(times.searchsorted(first_ms, "left"))
         rows = slice(first, max(first, int(times.searchsorted(last_ms, "right"))))
         mask = _evaluate_node(nodes, 0, operands[number :: len(timestamps)], rows)
         joined[start : start + len(times)][rows] = mask
-        fullness.append(bool(mask.all()))
+        tallies.append((len(mask), int(np.count_nonzero(mask))))
         start += len(times)
-    return bytes(fullness)
+    return tallies
 
 
 def _evaluate_node(nodes: Sequence[tuple[int, int]], at: int, operands: Sequence[Operand], rows: slice) -> BoolArray:

@@ -18,7 +18,7 @@ from ..model.schema import JSON_ADVICE, AttributeType, Schema
 from ..model.sources import Source, get_lateness
 from ..model.summaries import AttributeSummary, Summary, Value
 from ..model.timestamps import parse_timestamp
-from .predicate_masks import MaskEvaluator
+from .predicate_masks import MaskEvaluator, Matches
 from .predicates import (
     IN,
     IS_NULL,
@@ -114,7 +114,11 @@ class Conditions:
 
     def masks(self, blocks: Sequence[Block], span: TimeRange) -> list[BoolArray | None]:
         """Return a mask for each block, or None if all its rows in `span` match. Other rows are unspecified."""
-        return self._evaluator.masks(blocks, span.first_ms, span.end_ms) if self.terms else [None] * len(blocks)
+        return self.match(blocks, span).masks if self.terms else [None] * len(blocks)
+
+    def match(self, blocks: Sequence[Block], span: TimeRange) -> Matches:
+        """Return the result of `masks`, and the number of each block's matching rows in `span`."""
+        return self._evaluator.match(blocks, span.first_ms, span.end_ms)
 
     def evaluate_late(self, block: Block, is_late: BoolArray) -> BoolArray:
         """Evaluate the terms that involve `_late`, given the mask of a block's late events."""

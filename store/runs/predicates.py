@@ -60,6 +60,11 @@ class Disjunction(NamedTuple):
 Term: TypeAlias = Predicate | Disjunction
 
 
+def is_string_lookup(term: Term) -> bool:
+    """Return whether a term is `=` or IN on a string, which usually selects few events."""
+    return isinstance(term, Predicate) and term.operator == IN and term.kind.is_text
+
+
 def iter_predicates(terms: Sequence[Term]) -> Iterator[Predicate]:
     for term in terms:
         if isinstance(term, Predicate):

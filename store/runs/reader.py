@@ -243,9 +243,9 @@ class RunFile:
 
     def _lacks_string(self, group: int, attributes: Sequence[str], conditions: Conditions) -> bool:
         """Return True if a row group lacks a required string, which saves decoding its other columns."""
-        required = [(name, value) for name, value in conditions.equalities if isinstance(value, str)]
-        if not required or all(self._columns.is_cached(group, name) for name in (TIMES, *attributes)):
+        if self._columns.are_cached(group, (TIMES, *attributes)):
             return False
+        required = [(name, value) for name, value in conditions.equalities if isinstance(value, str)]
         columns = self._columns.decode(group, [name for name, _ in required])
         return not all(_may_contain(column, value) for column, (_, value) in zip(columns, required, strict=True))
 

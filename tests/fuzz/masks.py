@@ -51,11 +51,12 @@ def mask_differences(rng: random.Random, compiled: ModuleType | None, query_coun
                 patch.setattr(kernel, "compiled", module)
                 conditions = Conditions(filters, SCHEMA)
                 whole = [conditions.evaluate(block).tolist() for block in blocks]
-                masks = conditions.masks(blocks, span)
+                masks, counts = conditions.match(blocks, span)
             is_equal = whole == expected
-            for block, mask, wanted in zip(blocks, masks, expected, strict=True):
+            for block, mask, count, wanted in zip(blocks, masks, counts, expected, strict=True):
                 inside = (block.timestamps >= span.first_ms) & (block.timestamps < span.end_ms)
                 part = np.array(wanted, np.bool_)[inside]
+                is_equal &= count == np.count_nonzero(part)
                 is_equal &= bool(part.all()) if mask is None else np.array_equal(mask[inside], part) and not part.all()
             if not is_equal:
                 yield f"masks {'in Python' if module is None else 'in C'}: {filters} in {span}"

@@ -21,6 +21,14 @@ def use(cache, keys):
     return cache.hit_count - before
 
 
+def test_a_check_for_several_keys_sees_both_lists_and_is_not_a_use():
+    cache = make_cache(16)
+    use(cache, range(16))
+    assert cache.contains_all(range(16))
+    assert not cache.contains_all([0, 16, 15])
+    assert cache.hit_count == 0
+
+
 def test_a_working_set_that_fits_is_cached_after_its_first_use():
     cache = make_cache(100)
     assert [use(cache, range(100)) for _ in range(2)] == [0, 100]

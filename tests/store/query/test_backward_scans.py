@@ -15,13 +15,14 @@ from store.model.events import ALL_TIME, TimeRange
 from store.model.queries import AggregateQuery, AnyOf, Complete, Condition, EventsQuery, Function, Measure, Order
 from store.model.schema import Schema
 from store.model.time_zones import load_zone
-from store.query import ordered_scan
+from store.query import aggregate_executor, ordered_scan
 from store.query.arrow_results import EventsStream, aggregate_table, events_table
 from store.query.edge_windows import aggregate_edge_windows
 from store.query.planner import ScanPlan
 from store.runs.schema_evolution import adapt_run
 from tests.store.history import SCHEMA
 from tests.store.query.test_event_executor import NAMES, PARTITIONS, SORT_COLUMNS, live_sources, random_span, world
+from tests.support.kernel import built_kernel
 from tests.support.tiers import sampled
 
 __all__ = ["world"]
@@ -97,6 +98,7 @@ def test_pages_in_time_order_equal_brute_force(world, layouts, seed, monkeypatch
     for rng, plan, arguments, matching in random_cases(world, layouts, seed):
         monkeypatch.setattr(ordered_scan, "OUTPUT_EVENTS", rng.choice((40, 10_000)))
         monkeypatch.setattr(ordered_scan, "BUFFERED_EVENTS_MAX", rng.choice((200, 1_000, 1 << 21)))
+        monkeypatch.setattr(ordered_scan, "UNLIMITED_ROUND_EVENTS", ordered_scan.BUFFERED_EVENTS_MAX // 4)
         order = rng.choice((Order.TIME, Order.TIME_DESCENDING))
         query = EventsQuery(columns=[*SORT_COLUMNS, *NAMES, "_value"], order=order, **arguments)
         left = matching if order is Order.TIME else matching[::-1]
@@ -209,6 +211,18 @@ def test_only_short_scans_run_without_waiting(long_index):
         ):
             with pytest.raises(WouldWaitError):
                 events_table(plan, long)
+
+
+def test_a_string_lookup_is_aggregated_without_waiting_only_if_few_events_match(long_index, monkeypatch):
+    monkeypatch.setattr(kernel, "compiled", built_kernel())
+    monkeypatch.setattr(aggregate_executor, "INLINE_VALUES_MAX", long_index.count)
+    plan = ScanPlan(sources=[long_index], schema=HOSTS)
+    measures = [Measure(Function.COUNT), Measure(Function.MAX, "load")]
+    query = AggregateQuery(measures=measures, conditions=[Condition("host", "=", "old")])
+    with without_waiting():
+        assert get_rows(aggregate_table(plan, query)) == [(1, 0, True)]
+        with pytest.raises(WouldWaitError):
+            aggregate_table(plan, replace(query, conditions=[Condition("host", "=", "a")]))
 
 
 def test_edge_windows_leave_the_rest_of_the_range_unread(long_index):
