@@ -24,7 +24,7 @@ from sharding.api.partitions import AppendResult, FetchResult, PartitionsApi
 from sharding.api.topics import Topic, TopicAdminApi, TopicsApi
 from sharding.cluster.insert_forwarding import NOT_STARTED_CODES
 from sharding.cluster.shard_access import ShardAccess
-from sharding.errors import NotLeaderError, ShardingError, TimedOutError, UnknownTopicError
+from sharding.errors import NotLeaderError, ShardingError, TimedOutError
 from sharding.runtime.rpc import CallKind, NodePeers
 from sharding.topics.batch_validation import validate_produced_batch
 from sharding.topics.schemas_topic import REGISTRY_MIN_FORMAT, SCHEMAS_TOPIC, is_managed
@@ -96,10 +96,7 @@ class SchemasLog:
     @property
     def topic(self) -> Topic | None:
         """`_schemas` in this node's catalog, or None if it does not exist."""
-        try:
-            return self._node.topics.get(SCHEMAS_TOPIC)
-        except UnknownTopicError:
-            return None
+        return self._node.topics.find(SCHEMAS_TOPIC)
 
     @property
     def managed_topic(self) -> Topic | None:

@@ -76,6 +76,10 @@ class TopicsApi(Protocol):
         """Return the topic or view with this name. Raises UnknownTopicError."""
         ...
 
+    def find(self, name: str) -> Topic | None:
+        """Return the topic with this name, or None for a view or an unknown name."""
+        ...
+
     def get_by_id(self, topic_id: UUID) -> Topic: ...
 
 

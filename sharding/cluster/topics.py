@@ -40,6 +40,11 @@ class TopicCache:
                 return self._get_view(topic, found[1])
         raise UnknownTopicError(f"Topic {name!r} does not exist.")
 
+    def find(self, name: str) -> Topic | None:
+        """Return the topic with this name, or None for a view or an unknown name."""
+        record = self._catalog.find_topic(name)
+        return None if record is None else self._get_topic(record)
+
     def get_by_id(self, topic_id: UUID) -> Topic:
         """Return the topic or view with this id. Raises: UnknownTopicIdError."""
         record = self._catalog.topics.get(topic_id.bytes)

@@ -94,7 +94,7 @@ class OpenTransactions:
 
     def stable_end(self, committed_offset: int) -> int:
         """Return the first offset of the oldest open transaction, or `committed_offset` if none has records."""
-        oldest = self.oldest
+        oldest = self.oldest if self._open else None
         return committed_offset if oldest is None else oldest.first_offset
 
     def begin(self, transaction: OpenTransaction) -> None:

@@ -24,10 +24,12 @@ async def catch_up(topics: LocalTopics, topic_id: bytes) -> StreamTopic:
     while True:
         topic = topics.get(topic_id)
         shards = list(topics.iter_shards(topic))
+        listed = topic
         if not try_skip_barriers(shards):
             await wait_for_barriers(shards)
-        listed_count = topics.get(topic_id).partition_count
-        is_complete = topics.newest_split(topic_id, 0).tick_width <= listed_count == topic.partition_count
+            listed = topics.get(topic_id)
+        _, first_chain = topics.shard_and_chain(listed, 0)
+        is_complete = first_chain.newest.tick_width <= listed.partition_count == topic.partition_count
         if is_complete and topics.is_opened(topic):
             return topic
         if loop.time() >= deadline_s:

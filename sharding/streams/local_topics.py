@@ -226,7 +226,8 @@ class LocalTopics:
         return [topic for _, topic in self._parsed.values()]
 
     def find(self, topic_id: bytes) -> StreamTopic | None:
-        self._parse()
+        if self._parsed_as_of != self._node.catalog.change_count:
+            self._parse()
         found = self._parsed.get(topic_id)
         return None if found is None else found[1]
 
@@ -321,7 +322,7 @@ class LocalTopics:
 
     def newest_split_number(self, topic: StreamTopic) -> int:
         """Return the number of the topic's newest split on this node. Raises the same errors as `open_chains`."""
-        return max(chain.newest.number for chain in self.open_chains(topic))
+        return max([chain.newest.number for chain in self.open_chains(topic)])
 
     def target_split_number(self, topic: StreamTopic) -> int:
         """Return the number of the split that is open, or about to be opened, according to the catalog."""

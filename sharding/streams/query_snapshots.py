@@ -314,7 +314,7 @@ def _make_live_sources(
     """
     history, found = local.history, list[Source]()
     for index, (end, snapshot) in enumerate(zip(deleted_ends, live.snapshots(), strict=True)):
-        has_deleted = end > (history.find_first_live(index) or 0)
+        has_deleted = end > 0 and end > (history.find_first_live(index) or 0)
         erased = live.partitions[index].erased_offsets
         if erased is not None and len(erased):
             found.append(FilteredSource(snapshot, deleted_ends, {index: erased}))

@@ -267,7 +267,9 @@ def _is_optional(before: Faults, after: Faults, added_count: int) -> bool:
 
 def _get_counts(local: LocalTopic) -> ValueCounts | None:
     live = local.live_index
-    return None if live is None or live.schema != local.topic.schema else live.counts
+    if live is None or (live.schema is not local.topic.schema and live.schema != local.topic.schema):
+        return None
+    return live.counts
 
 
 def _list_sources(schema: Schema, columns: Collection[str] | None) -> set[str]:

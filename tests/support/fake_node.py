@@ -466,6 +466,9 @@ class FakeTopics(FakeService):
             raise UnknownTopicError(name)
         return found
 
+    def find(self, name: str) -> Topic | None:
+        return next((topic for topic in self.all() if topic.name == name), None)
+
     def get_by_id(self, topic_id: uuid.UUID) -> Topic:
         for topic in self._node.topics_by_name.values():
             if topic.topic_id == topic_id:
