@@ -14,11 +14,10 @@ from store.model.queries import RECORD_COLUMNS
 from store.model.schema import Schema
 from store.query.planner import PlanCounts, ScanPlan
 
-from .execution import BatchChunk
 from .plan_cache import DirectPlan
 from .pushdown.binding import BoundSelect
 from .pushdown.plans import SelectPlan
-from .pushdown.results import finish_rows, list_output_types, query_store
+from .pushdown.results import build_layout, finish_rows, query_store
 from .result_schema import list_parameters
 from .statement import Path, Statement
 from .syntax_tree import Json
@@ -46,35 +45,37 @@ def build_direct_plan(
     assert output is not None
     names = deduplicate_names([name if isinstance(name, str) else format_expression(name) for name in output.names])
     attributes = () if topic_schema is None else topic_schema.attributes
+    layout = build_layout(select)
     return DirectPlan(
         select=select,
+        layout=layout,
         paths=paths,
         topic=statement.tables[select.scope.table],
         topic_schema=topic_schema,
-        schema=pa.schema(zip(names, list_output_types(select.operation, output.fields), strict=True)),
+        schema=pa.schema(zip(names, [layout.types[at] for at in layout.output_positions], strict=True)),
         parameters=frozenset(list_parameters(statement)),
         attributes=None if columns is None else frozenset(one for one in attributes if one.lower() in columns),
         reads_attributes=columns is None or not columns <= RECORD_COLUMNS,
     )
 
 
-def stream_rows(bound: BoundSelect, scan: ScanPlan, schema: pa.Schema) -> Iterator[pa.RecordBatch]:
+def stream_rows(plan: DirectPlan, bound: BoundSelect, scan: ScanPlan) -> Iterator[pa.RecordBatch]:
     """Start a statement and return its batches. Blocks. Raises: NotPushableError."""
-    return finish_rows(bound, query_store(bound, scan), schema)
+    return finish_rows(bound, query_store(bound, scan, plan.layout), plan.layout.output_positions, plan.schema)
 
 
-def try_collect_rows(bound: BoundSelect, scan: ScanPlan, schema: pa.Schema) -> BatchChunk | None:
+def try_collect_rows(plan: DirectPlan, bound: BoundSelect, scan: ScanPlan) -> list[pa.RecordBatch] | None:
     """Compute a whole result without blocking, or return None if it needs a thread. Raises: NotPushableError."""
     batches: list[pa.RecordBatch] = []
     row_count = 0
     try:
         with without_waiting():
-            for batch in stream_rows(bound, scan, schema):
+            for batch in stream_rows(plan, bound, scan):
                 batches.append(batch)
                 if (row_count := row_count + len(batch)) > INLINE_ROWS_MAX:
                     break
             else:
-                return BatchChunk(batches, is_last=True)
+                return batches
     # The retry in a thread also reports the damage, and redirects to a replica with an intact file.
     except (WouldWaitError, DamagedRunError, DamagedPackError):
         pass

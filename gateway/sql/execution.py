@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import cached_property
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
 import anyio
@@ -57,8 +58,11 @@ class StatementExecutor:
         self._connection = SqlConnection(engine.ensure_process)
         self._limiter = limiter
         self._is_cancelled = False
-        self._thread_limiter = anyio.CapacityLimiter(1)
         self._seconds_max = engine.settings.seconds_max
+
+    @cached_property
+    def _thread_limiter(self) -> anyio.CapacityLimiter:
+        return anyio.CapacityLimiter(1)
 
     def use_sandbox(self, sandbox: Sandbox) -> None:
         """Run the following steps in this sandbox. Without one, they can open no file."""

@@ -21,6 +21,7 @@ from store.model.schema import Schema
 from .parser import CHARACTERS_MAX
 from .pushdown.filters import iter_comparisons
 from .pushdown.plans import SelectPlan
+from .pushdown.results import ResultLayout
 from .statement import Path
 from .syntax_tree import Json, get_node, get_text, walk
 
@@ -42,6 +43,7 @@ class DirectPlan:
     """
 
     select: SelectPlan
+    layout: ResultLayout
     paths: Sequence[Path]
     topic: str
     topic_schema: Schema | None

@@ -12,7 +12,7 @@ from __future__ import annotations
 import time
 from collections.abc import AsyncGenerator, Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -182,10 +182,9 @@ class SqlService:
     def _is_current(self, requester: Requester | None, plan: DirectPlan) -> bool:
         """Return whether a cached plan reads the topic that its table name means to this requester now."""
         names = TableResolver(self._node, requester)
-        is_same_topic = all(names.resolve(path) == plan.topic for path in plan.paths)
-        return (
-            is_same_topic and not (topic := self._node.topics.get(plan.topic)).is_view and plan.has_schema(topic.schema)
-        )
+        if {*map(names.resolve, plan.paths)} - {plan.topic}:
+            return False
+        return (topic := self._node.topics.find(plan.topic)) is not None and plan.has_schema(topic.schema)
 
     async def _plan_directly(
         self, text: str, analyzed: _AnalyzedStatement, requester: Requester | None, executor: StatementExecutor
@@ -232,13 +231,16 @@ class SqlService:
         executor.snapshots = [snapshot]
 
         def start(_: SqlConnection) -> _StartedQuery:
-            batches = stream_rows(bound, scan, plan.schema)
+            batches = stream_rows(plan, bound, scan)
             return _StartedQuery(plan.schema, batches, 1, read_chunk(batches))
 
-        rows = try_collect_rows(bound, scan, plan.schema)
-        started = await executor.run(start) if rows is None else _StartedQuery(plan.schema, iter(()), 1, rows)
-        meta = _merge_metadata(self._node, [snapshot], started.pushed_count, warnings)
-        return BatchedResult(schema=plan.schema, batches=ResultStream(started, executor, check_access), meta=meta)
+        if (rows := try_collect_rows(plan, bound, scan)) is None:
+            batches = ResultStream(await executor.run(start), executor, check_access)
+        else:
+            executor.close()
+            batches = _yield_batches(rows, check_access)
+        meta = _merge_metadata(self._node, [snapshot], 1, warnings)
+        return BatchedResult(schema=plan.schema, batches=batches, meta=meta)
 
     async def _run_in_duckdb(
         self,
@@ -531,6 +533,14 @@ class ResultStream(AsyncGenerator["pa.RecordBatch", None]):
         self._executor.close()
 
 
+async def _yield_batches(
+    batches: Sequence[pa.RecordBatch], check_access: Callable[[], None]
+) -> AsyncGenerator[pa.RecordBatch]:
+    for batch in batches:
+        check_access()
+        yield batch
+
+
 async def _stream_batches(
     started: _StartedQuery, executor: StatementExecutor, check_access: Callable[[], None]
 ) -> AsyncGenerator[pa.RecordBatch]:
@@ -555,13 +565,15 @@ def _merge_metadata(
 ) -> ResultMetadata:
     """Combine the result metadata of all topics. `as_of` and the watermark are set only for a single topic."""
     metas = [one.meta() for one in snapshots]
-    is_single = len(metas) == 1
+    if len(metas) == 1:
+        [meta] = metas
+        return replace(meta, plan={**meta.plan, "from_index": pushed_count}, warnings=[*warnings])
     plan: dict[str, int] = {}
     for meta in metas:
         plan |= {name: plan.get(name, 0) + count for name, count in meta.plan.items() if isinstance(count, int)}
     return ResultMetadata(
-        as_of=metas[0].as_of if is_single else "",
-        watermark_ms=metas[0].watermark_ms if is_single else None,
+        as_of="",
+        watermark_ms=None,
         live_splits=sum(meta.live_splits for meta in metas),
         historic_splits=sum(meta.historic_splits for meta in metas),
         served_by=node.node_id,

@@ -26,6 +26,8 @@ class TableResolver:
 
         The name may be qualified with the catalog and schema, as it is in generated SQL.
         """
+        if len(path) == 1:
+            return self._find_exact(path[0]) or self._find_ignoring_case(path[0])
         names = [
             ".".join(path[len(prefix) :])
             for prefix in PREFIXES

@@ -67,7 +67,7 @@ def bind_plan(plan: SelectPlan, constants: Constants) -> BoundSelect:
     else:
         query = EventsQuery(
             span=span,
-            columns=[*dict.fromkeys(one.stored for one in operation.columns)] or [TIME],
+            columns=operation.stored_names,
             conditions=conditions,
             order=operation.order or Order.TIME,
             limit_count=None if limit is None or operation.newest_by else offset + limit,

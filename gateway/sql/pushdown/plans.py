@@ -102,6 +102,11 @@ class Selection:
     order: Order | None = None
     newest_by: Sequence[str] = ()
 
+    @property
+    def stored_names(self) -> list[str]:
+        """The columns to request from the store, which needs at least one."""
+        return [*dict.fromkeys([one.stored for one in self.columns])] or [TIME]
+
 
 Field = str | Measure
 """A column of the store's result: a measure, or the stored name of a column. `_ts` is the start of a window."""

@@ -23,7 +23,7 @@ from store.query.planner import ScanPlan, data_span, intersect
 from ..infinite_times import to_timestamps
 from ..worker_messages import BATCH_ROWS
 from .binding import TIME_US_MAX, BoundSelect
-from .plans import TIME, Aggregation, Field, NotPushableError, Selection, SortKey, TopicColumn
+from .plans import TIME, Aggregation, Field, NotPushableError, Selection, SelectPlan, SortKey, TopicColumn
 from .windows import has_same_windows
 
 if TYPE_CHECKING:
@@ -45,6 +45,18 @@ class _ResultColumn(NamedTuple):
     counts_milliseconds: bool = False
 
 
+class ResultLayout(NamedTuple):
+    """The fields that the store returns for a SELECT, whatever its constants are, with their types in DuckDB.
+
+    `output_positions` locates the fields of the plan's output among them, and is empty if DuckDB finishes the SELECT.
+    """
+
+    fields: Sequence[Field]
+    columns: Sequence[_ResultColumn]
+    types: Sequence[pa.DataType]
+    output_positions: Sequence[int]
+
+
 class StoreRows(NamedTuple):
     """The store's result for a SELECT: its fields, and batches that have one array for each of them.
 
@@ -57,41 +69,54 @@ class StoreRows(NamedTuple):
     sorted_by: Sequence[Field] = ()
 
 
-def query_store(bound: BoundSelect, scan: ScanPlan) -> StoreRows:
+def build_layout(plan: SelectPlan) -> ResultLayout:
+    operation = plan.operation
+    fields: list[Field]
+    if isinstance(operation, Aggregation):
+        window = [] if operation.window is None else [TIME]
+        fields = [*window, *(one.stored for one in operation.by), *operation.measures]
+    else:
+        fields = [*operation.stored_names]
+    columns = _list_columns(operation, fields)
+    positions = {field: position for position, field in enumerate(fields)}
+    output = [] if plan.output is None else [positions[field] for field in plan.output.fields]
+    return ResultLayout(fields, columns, [one.type for one in columns], output)
+
+
+def query_store(bound: BoundSelect, scan: ScanPlan, layout: ResultLayout | None = None) -> StoreRows:
     """Start the query of a SELECT. Events after the first batch are read as they are consumed.
+
+    A caller that runs a plan repeatedly passes its `layout`.
 
     Raises: NotPushableError if the result would be too large or differ from DuckDB's.
     """
     before_import("pyarrow.compute")
     import pyarrow as pa
 
-    operation, query = bound.plan.operation, bound.query
+    operation, query, layout = bound.plan.operation, bound.query, layout or build_layout(bound.plan)
     scan = replace(scan, group_bytes_max=GROUP_BYTES_MAX)
     try:
         if isinstance(operation, Aggregation):
             assert isinstance(query, AggregateQuery)
-            return _aggregate(bound, operation, query, scan)
+            return _aggregate(bound, operation, layout, query, scan)
         assert isinstance(query, EventsQuery)
-        return _select(operation, query, scan)
+        return _select(layout, query, scan)
     except QueryTooLargeError as error:
         raise NotPushableError("the result is too large for the store") from error
     except (InvalidQueryError, InvalidTimeError, pa.ArrowInvalid) as error:
         raise NotPushableError(f"the store rejected the query ({error})") from error
 
 
-def finish_rows(bound: BoundSelect, rows: StoreRows, schema: pa.Schema) -> Iterator[pa.RecordBatch]:
+def finish_rows(
+    bound: BoundSelect, rows: StoreRows, positions: Sequence[int], schema: pa.Schema
+) -> Iterator[pa.RecordBatch]:
     """Sort, limit and select the store's rows as the plan's output says. Raises: NotPushableError, but only at once."""
     output = bound.plan.output
     assert output is not None
     batches = rows.batches
     if output.order and [*output.order] != [SortKey(one, False) for one in rows.sorted_by[: len(output.order)]]:
         batches = _sort(rows, output.order, None if bound.limit is None else bound.offset + bound.limit)
-    return _cut(batches, [rows.fields.index(field) for field in output.fields], schema, bound.offset, bound.limit)
-
-
-def list_output_types(operation: Aggregation | Selection, fields: Sequence[Field]) -> list[pa.DataType]:
-    """Return DuckDB's types of some fields of an operation's result."""
-    return [column.type for column in _list_columns(operation, fields)]
+    return _cut(batches, positions, schema, bound.offset, bound.limit)
 
 
 def _list_columns(operation: Aggregation | Selection, fields: Sequence[Field]) -> list[_ResultColumn]:
@@ -144,7 +169,9 @@ def _describe_measure(measure: Measure, column: TopicColumn | None) -> _ResultCo
     return _describe_column(column)
 
 
-def _aggregate(bound: BoundSelect, aggregation: Aggregation, query: AggregateQuery, scan: ScanPlan) -> StoreRows:
+def _aggregate(
+    bound: BoundSelect, aggregation: Aggregation, layout: ResultLayout, query: AggregateQuery, scan: ScanPlan
+) -> StoreRows:
     if aggregation.window is None:
         table = aggregate_table(scan, query)
     else:
@@ -154,16 +181,14 @@ def _aggregate(bound: BoundSelect, aggregation: Aggregation, query: AggregateQue
     # The table has the start and the end of the window, the groups and the measures.
     columns = [_to_array(one) for one in table.columns]
     window: list[Field] = [] if aggregation.window is None else [TIME]
-    fields = [*window, *query.by, *aggregation.measures]
-    arrays = dict(zip(fields, [*columns[: len(window)], *columns[2 * len(window) :]], strict=False))
+    fields, arrays = layout.fields, [*columns[: len(window)], *columns[2 * len(window) :]]
     for name in aggregation.non_null:
-        if arrays[Measure(Function.COUNT)] != arrays[Measure(Function.COUNT, name)]:
+        if arrays[fields.index(Measure(Function.COUNT))] != arrays[fields.index(Measure(Function.COUNT, name))]:
             raise NotPushableError(f"{name} has nulls, which first() and last() do not skip")
     # The store sorts nulls first, and keys as text.
-    by = takewhile(lambda name: name != "_key" and not arrays[name].null_count, query.by)
-    layout = _list_columns(aggregation, fields)
-    converted = [_convert(array, column) for array, column in zip(arrays.values(), layout, strict=True)]
-    return StoreRows(fields, [one.type for one in layout], iter([converted]), [*window, *by])
+    by = takewhile(lambda name: name != "_key" and not arrays[fields.index(name)].null_count, query.by)
+    converted = [*map(_convert, arrays, layout.columns)]
+    return StoreRows(fields, layout.types, iter([converted]), [*window, *by])
 
 
 def _to_array(column: pa.ChunkedArray[Any]) -> pa.Array[Any]:
@@ -172,11 +197,13 @@ def _to_array(column: pa.ChunkedArray[Any]) -> pa.Array[Any]:
 
 def _convert(array: pa.Array[Any], column: _ResultColumn) -> pa.Array[Any]:
     """Convert a column of the store to DuckDB's type. Raises: ArrowInvalid for a timestamp that is infinite in SQL."""
-    import pyarrow.compute as pc
-
     if column.counts_milliseconds:
         array = array.view(_list_types()[_MILLISECONDS])
-    return array if array.type == column.type else pc.call_function("cast", [array], _get_cast_options(column.type))
+    elif array.type == column.type:
+        return array
+    import pyarrow.compute as pc
+
+    return pc.call_function("cast", [array], _get_cast_options(column.type))
 
 
 @cache
@@ -207,21 +234,18 @@ def _aggregate_windows(bound: BoundSelect, query: AggregateQuery, scan: ScanPlan
     return aggregate_table(scan, query)
 
 
-def _select(selection: Selection, query: EventsQuery, scan: ScanPlan) -> StoreRows:
+def _select(layout: ResultLayout, query: EventsQuery, scan: ScanPlan) -> StoreRows:
     import pyarrow as pa
 
-    fields = [*(query.columns or ())]
-    layout = _list_columns(selection, fields)
-
     def convert(batch: pa.RecordBatch) -> list[pa.Array[Any]]:
-        pairs = [*zip(batch.columns, layout, strict=True)]
+        pairs = [*zip(batch.columns, layout.columns, strict=True)]
         try:
             return [_convert(array, column) for array, column in pairs]
         except pa.ArrowInvalid:
             return [to_timestamps(array) if one.counts_milliseconds else _convert(array, one) for array, one in pairs]
 
     batches = map(convert, EventsStream(scan, query) if query.limit_count != 0 else ())
-    return StoreRows(fields, [one.type for one in layout], chain([*islice(batches, 1)], batches))
+    return StoreRows(layout.fields, layout.types, chain([*islice(batches, 1)], batches))
 
 
 def _sort(rows: StoreRows, order: Sequence[SortKey], row_count: int | None) -> Iterator[Sequence[pa.Array[Any]]]:
