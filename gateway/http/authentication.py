@@ -30,7 +30,7 @@ class HttpAuthenticator:
 
     async def authenticate(self, request: Request) -> RequestAccess:
         """Identify the requester, who is anonymous without credentials. Raises: HttpError 401, 429, 503."""
-        host = "" if request.client is None else request.client.host
+        host = "" if (client := request.client) is None else client.host
         try:
             return RequestAccess(self._access, await self._identify(request, host), host, self._wall_ms)
         except AuthenticationError as error:
@@ -47,10 +47,12 @@ class HttpAuthenticator:
         return proof.principal, create_session(proof.principal.name, proof.credential, expires_ms)
 
     async def _identify(self, request: Request, host: str) -> RequestIdentity:
+        names = dict[bytes, bytes](request.scope["headers"]).keys()
         # An Authorization header that this node has no way to verify is ignored, because it may be meant for a proxy.
-        if (identity := await self._logins.verify_header(request.headers.get("authorization", ""), host)) is not None:
+        header = request.headers["authorization"] if b"authorization" in names else ""
+        if header and (identity := await self._logins.verify_header(header, host)) is not None:
             return identity
-        session = request.cookies.get(self.cookie)
+        session = request.cookies.get(self.cookie) if b"cookie" in names else None
         if session is not None and (identity := self._logins.verify_session(session, CONSOLE_PURPOSE)) is not None:
             return identity
         # `protocol.BoundedProtocol` stores the subject of the client certificate here.

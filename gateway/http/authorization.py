@@ -247,6 +247,9 @@ class RouteGuard:
         if key is QuotaKey.PRODUCER_BYTE_RATE:
             throttle.charge(requester, key, request.state.body_bytes)
             return response
+        if type(response) is Response:
+            throttle.charge(requester, key, len(response.body))
+            return response
         return MeteredResponse(response, lambda count: throttle.charge(requester, key, count))
 
 

@@ -8,7 +8,7 @@ origin. A node that trusts all local clients therefore rejects browser requests 
 use any host name.
 """
 
-from collections.abc import Callable, MutableMapping
+from collections.abc import Callable, Mapping, MutableMapping
 from http import HTTPStatus
 from ipaddress import ip_address
 from typing import Any
@@ -51,19 +51,21 @@ class RequestMiddleware:
             if message["type"] == "http.response.start":
                 self._metrics.requests[message["status"]] += 1
                 headers = [*message.get("headers", ()), *BROWSER_HEADERS]
-                if not any(name == b"cache-control" for name, _ in headers):
+                if b"cache-control" not in dict(headers):
                     headers.append((b"cache-control", _default_cache_control(scope["path"])))
                 message["headers"] = headers
                 if message["status"] == HTTPStatus.UNAUTHORIZED:
                     message["headers"].append((b"www-authenticate", _auth_challenge(scope)))
             await send(message)
 
-        if _is_cross_origin_write(scope):
+        # The first of several headers with the same name counts.
+        sent: dict[bytes, bytes] = dict(reversed(scope["headers"]))
+        if scope["method"] not in SAFE_METHODS and _is_cross_origin(sent):
             rejection = problem_response(
                 403, "FORBIDDEN", "Cross-origin requests may not modify anything on this node."
             )
             await rejection(scope, receive, send_with_headers)
-        elif self._trusts_machine() and _is_browser(scope) and not _is_local_host(host := _host(scope)):
+        elif _is_browser(sent) and self._trusts_machine() and not _is_local_host(host := _host(sent)):
             text = (
                 f"This node does not serve browsers under the host name {host!r}. Use localhost, or list your local"
                 " proxy in the http_proxies setting."
@@ -90,21 +92,18 @@ def _auth_challenge(scope: MutableMapping[str, Any]) -> bytes:  # starlette's ow
     return b"Session" if is_console else b'Basic realm="timesplit", charset="UTF-8"'
 
 
-def _is_cross_origin_write(scope: MutableMapping[str, Any]) -> bool:  # starlette's own type of a scope
-    if scope["method"] in SAFE_METHODS:
-        return False
-    origin = Headers(scope=scope).get("origin")
-    return origin is not None and urlsplit(origin).netloc != _host(scope)
+def _is_cross_origin(headers: Mapping[bytes, bytes]) -> bool:
+    origin = headers.get(b"origin")
+    return origin is not None and urlsplit(origin.decode("latin-1")).netloc != _host(headers)
 
 
-def _is_browser(scope: MutableMapping[str, Any]) -> bool:
+def _is_browser(headers: Mapping[bytes, bytes]) -> bool:
     """Return whether a request comes from a browser, judging by its Origin and User-Agent headers."""
-    headers = Headers(scope=scope)
-    return "origin" in headers or headers.get("user-agent", "").startswith("Mozilla/")
+    return b"origin" in headers or headers.get(b"user-agent", b"").startswith(b"Mozilla/")
 
 
-def _host(scope: MutableMapping[str, Any]) -> str:
-    return Headers(scope=scope).get("host", "")
+def _host(headers: Mapping[bytes, bytes]) -> str:
+    return headers.get(b"host", b"").decode("latin-1")
 
 
 def _is_local_host(host: str) -> bool:

@@ -1,7 +1,6 @@
 """Authorization of a request that outlasts its first check: a long poll, a followed stream or a large result."""
 
 from collections.abc import Callable
-from typing import cast
 
 from starlette.requests import Request
 
@@ -48,4 +47,4 @@ class RequestAccess:
 
 def get_request_access(request: Request) -> RequestAccess:
     """Return the `RequestAccess` that `authorization.RouteGuard` attaches to every request that is not open to all."""
-    return cast("RequestAccess", request.state.access)
+    return request.scope["state"]["access"]

@@ -60,9 +60,11 @@ _BY_ACCEPT = {media.split(";")[0]: form for form, media in MEDIA_TYPES.items()}
 def negotiate_format(request: Request, default: ResultFormat) -> ResultFormat:
     """Choose the response format from `format=`, then the Accept header, then the default."""
     form = _requested_format(request, default)
-    if (formulas := request.query_params.get("formulas", "keep")) not in FORMULAS:
+    if "formulas" not in request.query_params:
+        return form
+    if (formulas := request.query_params["formulas"]) not in FORMULAS:
         raise HttpError(400, f"formulas: {formulas!r} must be one of {', '.join(FORMULAS)}.")
-    if wants_escaped_formulas(request) and form is not ResultFormat.CSV:
+    if formulas == "escape" and form is not ResultFormat.CSV:
         raise HttpError(400, f"formulas=escape applies only to CSV, but the format is {form}. Add format=csv.")
     return form
 
@@ -163,34 +165,34 @@ class Encoder(Protocol):
     def __call__(self, work: Callable[[], T], /) -> Awaitable[T]: ...
 
 
-async def encode(
+def encode(
     form: ResultFormat, rows: Rows, encoder: Encoder, *, escapes_formulas: bool = False
 ) -> AsyncGenerator[bytes]:
     """Encode a result as one chunk per batch, so that memory use does not grow with the size of the result."""
     match form:
         case ResultFormat.JSONL:
-            async for batch in rows.batches:
-                yield await encode_text(batch, RowStyle.JSON_LINES, encoder)
+            return _encode_lines(rows, RowStyle.JSON_LINES, encoder)
         case ResultFormat.CSV:
-            style = RowStyle.SPREADSHEET_CSV if escapes_formulas else RowStyle.CSV
-            yield format_csv([rows.schema.names], style)
-            async for batch in rows.batches:
-                yield await encode_text(batch, style, encoder)
+            return _encode_lines(rows, RowStyle.SPREADSHEET_CSV if escapes_formulas else RowStyle.CSV, encoder)
         case ResultFormat.JSON:
-            async for chunk in _encode_json(rows, encoder):
-                yield chunk
+            return _encode_json(rows, encoder)
         case ResultFormat.ARROW:
-            async for chunk in _encode_arrow(rows, encoder):
-                yield chunk
+            return _encode_arrow(rows, encoder)
         case ResultFormat.PARQUET:
-            async for chunk in _encode_parquet(rows, encoder):
-                yield chunk
+            return _encode_parquet(rows, encoder)
 
 
 async def encode_text(batch: "pa.RecordBatch", style: RowStyle, encoder: Encoder) -> bytes:
     """Encode a batch as JSON or CSV, on the event loop if that is quick."""
     text = try_format_rows_quickly(batch, style)
     return await encoder(lambda: format_rows(batch, style)) if text is None else text
+
+
+async def _encode_lines(rows: Rows, style: RowStyle, encoder: Encoder) -> AsyncGenerator[bytes]:
+    if not style.is_json:
+        yield format_csv([rows.schema.names], style)
+    async for batch in rows.batches:
+        yield await encode_text(batch, style, encoder)
 
 
 async def _encode_json(rows: Rows, encoder: Encoder) -> AsyncGenerator[bytes]:

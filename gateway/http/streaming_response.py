@@ -71,7 +71,7 @@ async def start_response(
         await resources.close()
         return head_response(headers, MEDIA_TYPES[form])
     all_rows = replace(rows, batches=_chain_batches(read, rows.batches, recheck))
-    escapes = wants_escaped_formulas(request)
+    escapes = form is ResultFormat.CSV and wants_escaped_formulas(request)
     if form is ResultFormat.PARQUET and is_complete and size_bytes <= TINY_BYTES_MAX:
         encoder = _run_inline
     chunks = encode(form, all_rows, encoder, escapes_formulas=escapes)

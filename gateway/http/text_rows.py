@@ -97,7 +97,7 @@ def _format(batch: "pa.RecordBatch", style: RowStyle, bytes_max: int, python_byt
     described = [_describe_column(array, style, python_floats_max) for array in arrays]
     if kernel.compiled is None or not _prepare_names(names, described):
         return format_rows_in_python(batch, style) if batch.nbytes <= python_bytes_max else None
-    labels = [orjson.dumps(name) + b":" if style.is_json else b"" for name in names]
+    labels = [orjson.dumps(name) + b":" for name in names] if style.is_json else [b""] * len(names)
     declined = [number for number, column in enumerate(described) if column is None]
     # The kernel reports all columns that it declines at once, so there are at most two rounds.
     while True:
