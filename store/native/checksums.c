@@ -35,45 +35,66 @@ static uint32_t extend_by_table(uint32_t crc, Cursor from) {
 }
 
 #if HAS_CARRYLESS
-#define CAN_FOLD __builtin_cpu_supports("pclmul")
+#define CAN_FOLD (__builtin_cpu_supports("pclmul") && __builtin_cpu_supports("sse4.1"))
+#define CARRYLESS __attribute__((target("pclmul,sse4.1")))
 
 /* Fold a 128-bit remainder forward by the distance that the constants encode, and XOR it with the data there. */
-__attribute__((target("pclmul"))) static inline __m128i fold(__m128i rest, __m128i by, __m128i onto) {
+CARRYLESS static inline __m128i fold(__m128i rest, __m128i by, __m128i onto) {
     __m128i low = _mm_clmulepi64_si128(rest, by, 0x00), high = _mm_clmulepi64_si128(rest, by, 0x11);
     return _mm_xor_si128(_mm_xor_si128(low, high), onto);
 }
 
 static inline __m128i load(const uint8_t *at) { return _mm_loadu_si128((const __m128i *)at); }
 
-/* Process 16-byte blocks, at least 64 bytes, by carry-less multiplication: four remainders in parallel, then one whose
- * 16 bytes have the same CRC as all the input. Source: Gopal and others, "Fast CRC Computation for Generic Polynomials
- * Using PCLMULQDQ Instruction", Intel 2009. The constants are x^n modulo the polynomial, reflected. */
-__attribute__((target("pclmul"))) static uint32_t extend_by_folding(uint32_t crc, Cursor *from) {
+/* Reduce a 128-bit remainder to 64 and to 32 bits by folding, and then to the CRC by Barrett's method. */
+CARRYLESS static inline uint32_t reduce(__m128i rest, __m128i by_128) {
+    const __m128i by_64 = _mm_set_epi64x(0, 0x163CD6124), barrett = _mm_set_epi64x(0x1F7011641, 0x1DB710641);
+    const __m128i low_32 = _mm_set_epi32(0, 0, 0, -1);
+    rest = _mm_xor_si128(_mm_srli_si128(rest, 8), _mm_clmulepi64_si128(rest, by_128, 0x10));
+    rest = _mm_xor_si128(_mm_srli_si128(rest, 4), _mm_clmulepi64_si128(_mm_and_si128(rest, low_32), by_64, 0x00));
+    __m128i quotient = _mm_and_si128(_mm_clmulepi64_si128(_mm_and_si128(rest, low_32), barrett, 0x10), low_32);
+    return (uint32_t)_mm_extract_epi32(_mm_xor_si128(rest, _mm_clmulepi64_si128(quotient, barrett, 0x00)), 1);
+}
+
+/* Append the last `count` bytes before `end`, fewer than 16, to a remainder. The 16 bytes before `end` are input. */
+CARRYLESS static inline __m128i fold_tail(__m128i rest, __m128i by_128, const uint8_t *end, int count) {
+    /* A shuffle index with its top bit set yields zero, so `up` and `down` shift by whole bytes. */
+    const __m128i places = _mm_setr_epi8(0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15);
+    __m128i up = _mm_add_epi8(places, _mm_set1_epi8((char)(count - 16))), down = _mm_xor_si128(up, _mm_set1_epi8(-128));
+    __m128i last = _mm_blendv_epi8(load(end - 16), _mm_shuffle_epi8(rest, down), up);
+    return fold(_mm_shuffle_epi8(rest, up), by_128, last);
+}
+
+/* Process at least 16 bytes by carry-less multiplication, with four remainders in parallel if there are 64. Source:
+ * Gopal and others, "Fast CRC Computation for Generic Polynomials Using PCLMULQDQ Instruction", Intel 2009. The
+ * constants are x^n modulo the polynomial, reflected. */
+CARRYLESS static uint32_t extend_by_folding(uint32_t crc, Cursor from) {
     const __m128i by_512 = _mm_set_epi64x(0x1C6E41596, 0x154442BD4), by_128 = _mm_set_epi64x(0x0CCAA009E, 0x1751997D0);
-    __m128i rest[4];
-    for (int i = 0; i < 4; i++) rest[i] = load(from->at + 16 * i);
-    rest[0] = _mm_xor_si128(rest[0], _mm_cvtsi32_si128((int)crc));
-    for (from->at += 64; from->end - from->at >= 64; from->at += 64)
-        for (int i = 0; i < 4; i++) rest[i] = fold(rest[i], by_512, load(from->at + 16 * i));
-    for (int i = 1; i < 4; i++) rest[0] = fold(rest[0], by_128, rest[i]);
-    for (; from->end - from->at >= 16; from->at += 16) rest[0] = fold(rest[0], by_128, load(from->at));
-    uint8_t last[16];
-    _mm_storeu_si128((__m128i *)last, rest[0]);
-    return extend_by_table(0, (Cursor){last, last + 16});
+    __m128i rest = _mm_xor_si128(load(from.at), _mm_cvtsi32_si128((int)crc));
+    if (from.end - from.at >= 64) {
+        __m128i lanes[4] = {rest, load(from.at + 16), load(from.at + 32), load(from.at + 48)};
+        for (from.at += 64; from.end - from.at >= 64; from.at += 64)
+            for (int i = 0; i < 4; i++) lanes[i] = fold(lanes[i], by_512, load(from.at + 16 * i));
+        rest = lanes[0];
+        for (int i = 1; i < 4; i++) rest = fold(rest, by_128, lanes[i]);
+    } else {
+        from.at += 16;
+    }
+    for (; from.end - from.at >= 16; from.at += 16) rest = fold(rest, by_128, load(from.at));
+    return reduce(fold_tail(rest, by_128, from.end, (int)(from.end - from.at)), by_128);
 }
 #else
 #define CAN_FOLD false
-static uint32_t extend_by_folding(uint32_t crc, Cursor *from) { return (void)from, crc; }
+static uint32_t extend_by_folding(uint32_t crc, Cursor from) { return (void)from, crc; }
 #endif
 
-enum { FOLDED_BYTES_MIN = 256 }; /* below this, the table is as fast */
+enum { FOLDED_BYTES_MIN = 16 };
 static bool is_folding;
 
 /* Extend a CRC as zlib does: `crc` covers the preceding bytes, and is 0 at the start. */
 static uint32_t extend_crc(uint32_t crc, Cursor from) {
-    crc = ~crc;
-    if (is_folding && from.end - from.at >= FOLDED_BYTES_MIN) crc = extend_by_folding(crc, &from);
-    return ~extend_by_table(crc, from);
+    bool is_long = from.end - from.at >= FOLDED_BYTES_MIN;
+    return ~(is_folding && is_long ? extend_by_folding(~crc, from) : extend_by_table(~crc, from));
 }
 
 void prepare_crc(void) {

@@ -84,7 +84,7 @@ def test_a_row_crc_covers_key_and_value(compiled: ModuleType) -> None:
 
 def test_a_row_crc_equals_zlib_at_every_length(compiled: ModuleType) -> None:
     data = bytes(number * number % 251 for number in range(1500))
-    values = [data[start:end] for start in (0, 1, 7) for end in (*range(240, 420), 1023, 1024, 1025, 1500)]
+    values = [data[start:end] for start in (0, 1, 7) for end in (*range(7, 420), 1023, 1024, 1025, 1500)]
     crcs = np.empty(len(values), np.uint32)
     compiled.row_crcs(*make_spans([b"key"] * len(values)), *make_spans(values), crcs)
     assert crcs.tolist() == [crc32(value, crc32(b"key")) for value in values]
