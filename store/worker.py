@@ -31,7 +31,7 @@ from oscompat.processes import exit_with_parent
 
 from .errors import JobError
 from .jobs.base import JobResult, read_frame, write_frames
-from .limits.heap import trim_heap
+from .limits.heap import keep_freed_memory, trim_heap
 from .limits.open_files import raise_open_files_limit
 
 if TYPE_CHECKING:
@@ -51,8 +51,11 @@ def main(name: str, parent: int | None = None, nice: int = NICE) -> int:
         return ORPHAN
     os.nice(nice)
     raise_open_files_limit()
+    keep_freed_memory()
     # No job uses linear algebra, and OpenBLAS would start a spinning thread for each core when numpy is imported.
     os.environ["OPENBLAS_NUM_THREADS"] = "1"
+    # Arrow then shares freed memory with numpy, where its own allocator would fault in more pages.
+    os.environ.setdefault("ARROW_DEFAULT_MEMORY_POOL", "system")
     sys.meta_path.insert(0, _PandasBlocker())
     if name == SERVE:
         return _serve()

@@ -1,4 +1,4 @@
-"""Returns freed memory to the operating system.
+"""Controls when freed memory returns to the operating system.
 
 The C allocator keeps freed memory for reuse, which can be several hundred megabytes after a burst of events. glibc
 releases it on `malloc_trim`. Other allocators release it by themselves, or not at all.
@@ -6,6 +6,27 @@ releases it on `malloc_trim`. Other allocators release it by themselves, or not 
 
 import ctypes
 import sys
+from typing import Final
+
+# The parameter numbers of glibc's `mallopt`.
+M_TRIM_THRESHOLD: Final = -1
+M_MMAP_THRESHOLD: Final = -3
+REUSED_BLOCK_BYTES_MAX: Final = 32 << 20
+KEPT_BYTES_MAX: Final = 64 << 20
+
+
+def keep_freed_memory() -> None:
+    """Make glibc reuse large blocks until `trim_heap` is called, instead of faulting in new pages for each of them.
+
+    These are the highest values that glibc's own adaptive thresholds can reach.
+    """
+    try:
+        libc = ctypes.CDLL(None)
+        set_option, _ = libc.mallopt, libc.malloc_trim
+    except (AttributeError, OSError, TypeError):  # Not glibc.
+        return
+    set_option(M_MMAP_THRESHOLD, REUSED_BLOCK_BYTES_MAX)
+    set_option(M_TRIM_THRESHOLD, KEPT_BYTES_MAX)
 
 
 def trim_heap() -> bool:
