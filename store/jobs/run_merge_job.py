@@ -228,7 +228,7 @@ def _sort_rows(batches: Iterator[pa.RecordBatch], scratch: Path) -> Iterator[pa.
         is_in_memory = buffered_bytes + batch.nbytes <= BUFFERED_BYTES_MAX
         buffered_bytes += batch.nbytes if is_in_memory else 0
         chunks.append(SortedChunk(batch, number, None if is_in_memory else scratch / f"{number}.arrow"))
-    return (batch for _, batch in merge_chunks(chunks))
+    return merge_chunks(chunks)
 
 
 def _part(inputs: Sequence[SplitManifest], partition: int) -> PartitionPart:

@@ -7,13 +7,17 @@
 3. Write fresh events to the main run, and late ones with their ranks to a late run.
 4. Read both runs back. Their counts and digests must match step 1.
 
+For fresh events, steps 1 to 3 overlap. The log is read in tick order, and an event beyond a tick's cut is late if it is
+not above that tick's watermark. So once the log has been read up to a cut, the fresh events up to the watermark are
+complete and can be written. A split whose watermark advances steadily therefore spills nothing.
+
 The digests give an end-to-end check of spilling, merging, late classification and Parquet encoding: step 1 computes
 them from the log for the runs' footers, and step 4 from the files. In addition, every offset from a partition's
 `first_offsets` to the last tick's cut must be in exactly one batch, so that a missing or repeated slice fails the job
 instead of losing or duplicating events.
 
 Memory: CHUNK_BYTES_MAX or CHUNK_EVENTS_MAX of records being decoded (plus the batch that crosses the limit, at most
-`records.batches.INFLATED_BYTES_MAX`), HELD_BYTES_MAX of sorted chunks, one piece per overlapping chunk, and two row
+`records.batches.INFLATED_BYTES_MAX`), BUFFERED_BYTES_MAX of sorted chunks, one piece per overlapping chunk, and two row
 groups being written. A retry after a crash at any point overwrites the earlier output with the same bytes.
 """
 
@@ -24,9 +28,8 @@ groups being written. A retry after a crash at any point overwrites the earlier 
 from __future__ import annotations
 
 import shutil
+from bisect import bisect_right
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack
-from functools import partial
 from itertools import accumulate
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, cast
@@ -45,10 +48,11 @@ from ..limits.open_files import CachedFile
 from ..model.blocks import Block, Int64Array
 from ..model.byte_spans import Spans
 from ..model.schema import Schema
+from ..model.ticks import Tick, no_tick
 from ..records.aborted_transactions import AbortedRanges
 from ..records.batches import BatchHeader, Buffer, RecordPositions, check_crc, locate_records, split_batches
 from ..runs.external_sort import SortedChunk, merge_chunks
-from ..runs.format import LEDGER_KEY, record_schema, row_digests
+from ..runs.format import LEDGER_KEY, compute_digest, extract_keys, record_schema
 from ..runs.manifest import FORMAT, PartitionPart, RunDescription, RunKind, SplitManifest, TickValue, TotalsValue
 from ..runs.reader import RunFile
 from ..runs.writer import DIGEST_MASK, RunWriter, make_folder
@@ -180,8 +184,7 @@ class _Sealer:
         self._table = TickTable(job.boundary.tick(), ticks, self._partition_count)
         self._registered = SchemaCache(None if job.schemas_folder is None else Path(job.schemas_folder))
         self._missing_schemas: set[SchemaId] = set()
-        self._chunks: list[SortedChunk] = []
-        self._buffered_bytes = 0
+        self._chunks: tuple[list[SortedChunk], list[SortedChunk]] = [], []  # fresh, late
         self._unreadable_count = 0
         self._digests = [0, 0]  # fresh, late
         self._counts = np.zeros((2, len(ticks), self._partition_count), np.int64)  # fresh, late
@@ -189,9 +192,6 @@ class _Sealer:
         self._carried_count = [0] * self._partition_count
 
     def manifest(self) -> SplitManifest:
-        self._read_log()
-        for tick, fresh, late in zip(self._ticks, *self._counts.tolist(), strict=True):
-            self._ledger.append(tick, late, fresh)
         runs = self._write_runs()
         opened = [RunFile(Path(self._job.folder) / run.name, run) for run in runs]
         self._verify(opened)
@@ -216,15 +216,11 @@ class _Sealer:
             reads_lines=job.schema is not None and job.reads_lines,
         )
 
-    def _read_log(self) -> None:
+    def _read_log(self, main: RunWriter) -> None:
+        """Read all slices, append their fresh events to `main`, and leave the late ones in chunks."""
         seen = _Coverage(self._partition_count)
         pending = _PendingBatches()
-        for partition, header, batch in _batches(self._job.slices):
-            if not 0 <= partition < self._partition_count:
-                raise MergeError(
-                    f"The seal job has a slice of partition {partition}, but the topic has {self._partition_count}"
-                    " partitions."
-                )
+        for passed, partition, header, batch in _batches(self._job.slices, [self._job.boundary.tick(), *self._ticks]):
             seen.add(partition, header)
             if self._has_events(partition, header):
                 try:
@@ -235,8 +231,14 @@ class _Sealer:
             if pending.size_bytes >= CHUNK_BYTES_MAX or pending.event_count >= CHUNK_EVENTS_MAX:
                 self._add_chunk(pending)
                 pending = _PendingBatches()
+                seen.check(self._job.first_offsets, passed)
+                for fresh in merge_chunks(self._chunks[0], passed.watermark_ms):
+                    main.append(fresh)
         self._add_chunk(pending)
-        seen.check(self._job.first_offsets, self._ticks[-1].cut)
+        del pending
+        seen.check(self._job.first_offsets, self._ticks[-1])
+        for fresh in merge_chunks(self._chunks[0]):
+            main.append(fresh)
 
     def _has_events(self, partition: int, header: BatchHeader) -> bool:
         """Return whether a batch may have events of this split. The header's timestamps are not trusted."""
@@ -248,7 +250,7 @@ class _Sealer:
         )
 
     def _add_chunk(self, pending: _PendingBatches) -> None:
-        """Sort the decoded events that the split's ticks emit into a chunk, and count them and the carried ones."""
+        """Sort the decoded events that the split's ticks emit into chunks, and count them and the carried ones."""
         if not pending.event_count:
             return
         keys = pending.keys()
@@ -265,14 +267,20 @@ class _Sealer:
         self._counts += np.bincount(cells, minlength=self._counts.size).reshape(self._counts.shape)
         # The keys are in (partition, offset) order, which a stable sort keeps for equal timestamps.
         order = rows[np.argsort(keys.timestamps[rows], kind="stable")]
-        batch = pending.batch(keys, order)
-        digests = row_digests(batch)
-        for kind, chosen in enumerate((~is_late[order], is_late[order])):
-            self._digests[kind] = (self._digests[kind] + int(digests[chosen].sum(dtype=np.uint64))) & DIGEST_MASK
-        is_in_memory = self._buffered_bytes + batch.nbytes <= BUFFERED_BYTES_MAX
-        self._buffered_bytes += batch.nbytes if is_in_memory else 0
-        spill = None if is_in_memory else self._scratch / f"{len(self._chunks)}.arrow"
-        self._chunks.append(SortedChunk(batch, len(self._chunks), spill))
+        is_late = is_late[order]
+        for kind, chosen in enumerate((order[~is_late], order[is_late])):
+            if len(chosen):
+                self._keep(kind, pending.batch(keys, chosen))
+
+    def _keep(self, kind: int, batch: pa.RecordBatch) -> None:
+        """Add a sorted batch of fresh (0) or late (1) events to their digest and their chunks."""
+        self._digests[kind] = (self._digests[kind] + compute_digest(batch)) & DIGEST_MASK
+        buffered_bytes = sum(chunk.memory_bytes for chunks in self._chunks for chunk in chunks)
+        number = len(self._chunks[kind])
+        spill = (
+            None if buffered_bytes + batch.nbytes <= BUFFERED_BYTES_MAX else self._scratch / f"{kind}-{number}.arrow"
+        )
+        self._chunks[kind].append(SortedChunk(batch, number, spill))
 
     def _count_carried(self, keys: Block, ticks: Int64Array) -> None:
         carried = np.flatnonzero(ticks == len(self._ticks))
@@ -286,30 +294,38 @@ class _Sealer:
                 self._carried_count[partition] += len(offsets)
 
     def _write_runs(self) -> list[RunDescription]:
-        folder, schema = Path(self._job.folder), self._job.schema
         # Remove a late run that an earlier attempt with different input may have left.
-        (folder / self._job.late_name).unlink(missing_ok=True)
-        writer = partial(RunWriter, registered=self._registered, use_microseconds=self._job.use_microseconds)
-        with ExitStack() as stack:
-            main = stack.enter_context(writer(folder / self._job.main_name, RunKind.MAIN, schema))
-            late: RunWriter | None = None
-            if self._counts[1].any():
-                late = stack.enter_context(writer(folder / self._job.late_name, RunKind.LATE, schema))
-            ranks = RankCounter(self._ledger)
-            for block, batch in merge_chunks(self._chunks):
-                ticks, is_late = self._table.classify(block.timestamps, block.partitions, block.offsets)
-                if not is_late.any():
-                    main.append(batch)
-                    continue
-                assert late is not None, "late events were counted"
-                rows = np.flatnonzero(is_late)
-                late.append(_with_ranks(self._ledger, ranks, _keys(block, rows), ticks[rows], _take(batch, rows)))
-                main.append(_take(batch, np.flatnonzero(~is_late)))
+        (Path(self._job.folder) / self._job.late_name).unlink(missing_ok=True)
+        with self._open_run(self._job.main_name, RunKind.MAIN) as main:
+            self._read_log(main)
+            for tick, fresh, late in zip(self._ticks, *self._counts.tolist(), strict=True):
+                self._ledger.append(tick, late, fresh)
             runs = [main.finish(self._digests[0], {LEDGER_KEY: self._ledger.pack()})]
-            if late is not None:
-                runs.append(late.finish(self._digests[1]))
-            self._missing_schemas = main.missing_schemas | (set() if late is None else late.missing_schemas)
-            return runs
+            self._missing_schemas |= main.missing_schemas
+        if self._chunks[1]:
+            runs.append(self._write_late_run())
+        return runs
+
+    def _write_late_run(self) -> RunDescription:
+        ranks = RankCounter(self._ledger)
+        with self._open_run(self._job.late_name, RunKind.LATE) as late:
+            for batch in merge_chunks(self._chunks[1]):
+                keys = extract_keys(batch)
+                ticks, _ = self._table.classify(keys.timestamps, keys.partitions, keys.offsets)
+                late.append(_with_ranks(self._ledger, ranks, keys, ticks, batch))
+            description = late.finish(self._digests[1])
+            self._missing_schemas |= late.missing_schemas
+            return description
+
+    def _open_run(self, name: str, kind: RunKind) -> RunWriter:
+        job = self._job
+        return RunWriter(
+            Path(job.folder) / name,
+            kind,
+            job.schema,
+            registered=self._registered,
+            use_microseconds=job.use_microseconds,
+        )
 
     def _verify(self, runs: Sequence[RunFile]) -> None:
         """Verify the written runs against the counts and digests that were computed from the log."""
@@ -351,10 +367,17 @@ class _PendingBatches:
 
         def spread(field: str, dtype: type[np.signedinteger[Any]]) -> NDArray[np.signedinteger[Any]]:
             """Return a field of each row's batch header."""
-            return np.array([getattr(header, field) for _, header, _ in self._batches], dtype).take(sources)
+            values = [getattr(header, field) for _, header, _ in self._batches]
+            if min(values) == max(values):
+                return np.full(len(order), values[0], dtype)
+            return np.array(values, dtype).take(sources)
 
-        offsets, bases = keys.offsets.take(order), spread("base_sequence", np.int64)
-        sequences = np.where(bases < 0, -1, (bases + offsets - spread("base_offset", np.int64)) & SEQUENCE_MASK)
+        offsets = keys.offsets.take(order)
+        if all(header.base_sequence < 0 for _, header, _ in self._batches):
+            sequences = np.full(len(order), -1, np.int32)
+        else:
+            bases = spread("base_sequence", np.int64)
+            sequences = np.where(bases < 0, -1, (bases + offsets - spread("base_offset", np.int64)) & SEQUENCE_MASK)
         found = [one for _, _, one in self._batches]
         payload = b"".join([one.payload for one in found])
         shifts = np.array([0, *accumulate(len(one.payload) for one in found[:-1])], np.int64).take(sources)
@@ -367,7 +390,7 @@ class _PendingBatches:
             self._headers(cast("pa.ListType", schema.field("_headers").type), order),
             pa.array(spread("producer_id", np.int64)),
             pa.array(spread("producer_epoch", np.int16)),
-            pa.array(sequences.astype(np.int32)),
+            pa.array(sequences.astype(np.int32, copy=False)),
             pa.array(spread("leader_epoch", np.int32)),
             pa.array(spread("attributes", np.int16)),
         ]
@@ -379,14 +402,18 @@ class _PendingBatches:
 
         counts = np.zeros(self.event_count + 1, np.int32)
         headers: list[dict[str, object]] = []
-        first = 1
-        for _, _, found in self._batches:
-            # A record without headers ends with a one-byte header count.
-            for row in np.flatnonzero(found.record_ends - found.headers_starts > 1).tolist():
-                of_row = found.headers(row)
-                headers.extend({"key": key, "value": value} for key, value in of_row)
-                counts[first + row] = len(of_row)
-            first += len(found.offsets)
+        # A record without headers ends with a one-byte header count.
+        ends = np.concatenate([found.record_ends for _, _, found in self._batches])
+        starts = np.concatenate([found.headers_starts for _, _, found in self._batches])
+        is_wanted = np.zeros(self.event_count, np.bool_)
+        is_wanted[order] = True
+        rows: list[int] = np.flatnonzero((ends - starts > 1) & is_wanted).tolist()
+        firsts = [0, *accumulate(self._count_records())]
+        for row in rows:
+            source = bisect_right(firsts, row) - 1
+            of_row = self._batches[source][2].headers(row - firsts[source])
+            headers.extend({"key": key, "value": value} for key, value in of_row)
+            counts[1 + row] = len(of_row)
         entries = pa.array(headers, kind.value_type)
         if not headers:
             return pa.ListArray.from_arrays(pa.array(counts[: len(order) + 1], pa.int32()), entries, type=kind)
@@ -423,15 +450,18 @@ class _Coverage:
         self._spans: list[list[tuple[int, int]]] = [[] for _ in range(partition_count)]
 
     def add(self, partition: int, header: BatchHeader) -> None:
-        self._spans[partition].append((header.base_offset, header.last_offset + 1))
+        spans, first = self._spans[partition], header.base_offset
+        if spans and spans[-1][1] == first:
+            first = spans.pop()[0]
+        spans.append((first, header.last_offset + 1))
 
-    def check(self, first_offsets: Sequence[int], cut: Sequence[int]) -> None:
+    def check(self, first_offsets: Sequence[int], tick: Tick) -> None:
         """Raise MergeError unless each offset in [first, cut) of every partition is in exactly one batch."""
-        for partition, (first, end) in enumerate(zip(first_offsets, cut, strict=True)):
-            spans = sorted(self._spans[partition])
+        for partition, first in enumerate(first_offsets):
+            spans, end = sorted(self._spans[partition]), tick.cut_offset(partition)
             reached = min(spans[0][0], first) if spans else first
             for start, after in spans:
-                if start != reached and reached < end:
+                if start != reached and min(start, reached) < end:
                     problem = "are missing" if start > reached else "occur twice"
                     raise MergeError(f"In partition {partition}, offsets from {min(start, reached)} {problem}.")
                 reached = after
@@ -439,13 +469,36 @@ class _Coverage:
                 raise MergeError(f"In partition {partition}, offsets from {reached} to {end} are missing.")
 
 
-def _batches(slices: Sequence[LogSlice]) -> Iterator[tuple[int, BatchHeader, memoryview]]:
-    """Yield (partition, header, batch) for all slices in file order, verifying each batch's CRC.
+def _sort_slices(slices: Sequence[LogSlice], ticks: Sequence[Tick]) -> list[tuple[Tick, LogSlice]]:
+    """Sort slices into about the order of their arrival. `ticks` begin with the boundary. Raises MergeError.
+
+    Each comes with a tick whose cut is covered by the earlier slices.
+    """
+    cuts = [[tick.cut_offset(partition) for tick in ticks] for partition in range(len(ticks[-1].cut))]
+
+    def locate(part: LogSlice) -> tuple[int, float]:
+        """Return the last tick before the slice, or -1, and how far the slice is on the way to the next tick."""
+        if not 0 <= part.partition < len(cuts):
+            raise MergeError(
+                f"The seal job has a slice of partition {part.partition}, but the topic has {len(cuts)} partitions."
+            )
+        offsets = cuts[part.partition]
+        at = bisect_right(offsets, part.base_offset) - 1
+        if not 0 <= at < len(offsets) - 1:
+            return at, part.base_offset
+        return at, (part.base_offset - offsets[at]) / (offsets[at + 1] - offsets[at])
+
+    start = no_tick(len(cuts))
+    return [(start if (at := locate(part)[0]) < 0 else ticks[at], part) for part in sorted(slices, key=locate)]
+
+
+def _batches(slices: Sequence[LogSlice], ticks: Sequence[Tick]) -> Iterator[tuple[Tick, int, BatchHeader, memoryview]]:
+    """Yield (tick, partition, header, batch) as `_sort_slices` orders them, verifying each batch's CRC.
 
     Raises MergeError, CorruptBatchError or OSError.
     """
     files = {path: CachedFile(Path(path)) for path in {part.path for part in slices}}
-    for part in sorted(slices, key=lambda part: (part.path, part.position)):
+    for passed, part in _sort_slices(slices, ticks):
         data = memoryview(_read(files[part.path], part))
         for position, header in split_batches(data):
             batch = data[position : position + header.length_bytes]
@@ -456,7 +509,7 @@ def _batches(slices: Sequence[LogSlice]) -> Iterator[tuple[int, BatchHeader, mem
                     f" of {part.base_offset}."
                 )
             if header.last_offset >= part.from_offset:
-                yield part.partition, header, batch
+                yield passed, part.partition, header, batch
 
 
 def _read(file: CachedFile, part: LogSlice) -> Buffer:
@@ -479,16 +532,6 @@ def _with_ranks(
     numbers = np.array([tick.number for tick in ledger.ticks], np.int64)[ticks]
     shown = [pa.array(column, mask=column == NOT_SHOWN) for column in ranks]
     return pa.RecordBatch.from_arrays([*batch.columns, pa.array(numbers), *shown], schema=schema)
-
-
-def _keys(block: Block, rows: Rows) -> Block:
-    return Block(block.timestamps[rows], block.partitions[rows], block.offsets[rows])
-
-
-def _take(batch: pa.RecordBatch, rows: Rows) -> pa.RecordBatch:
-    import pyarrow as pa
-
-    return batch.take(pa.array(rows, pa.int64()))
 
 
 def partition_parts(

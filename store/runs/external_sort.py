@@ -3,7 +3,7 @@
 A chunk is a sorted batch of records (columns of `format.record_schema`), divided into pieces of at most PIECE_EVENTS
 rows and about PIECE_BYTES bytes. The first chunks stay in memory, up to a limit. Later ones go to scratch files (Arrow
 IPC with lz4) and are read one piece at a time. The merge holds one piece for each chunk that overlaps others in time;
-chunks that do not overlap share a cursor.
+chunks that do not overlap share a cursor. A merge may stop at a timestamp, and a later one continues from there.
 """
 
 # pyarrow's type stubs are incomplete, so these checks are off. This module's own signatures are fully typed.
@@ -41,6 +41,8 @@ class SortedChunk:
         self._number = number
         self._path = spill
         self._row_count = batch.num_rows
+        self._next_row = 0
+        self.memory_bytes = batch.nbytes if spill is None else 0
         self._piece_rows = max(1, min(PIECE_EVENTS, PIECE_BYTES * batch.num_rows // max(1, batch.nbytes)))
         self._in_memory: pa.RecordBatch | None = batch if spill is None else None
         self._piece: tuple[int, pa.RecordBatch] | None = None
@@ -49,14 +51,30 @@ class SortedChunk:
         if spill is not None:
             self._write(batch, spill)
 
-    def blocks(self) -> Iterator[Block]:
-        """Yield the chunk's events, with a column of row ids that combine the chunk number and the row."""
-        for start in range(0, self._row_count, self._piece_rows):
-            keys = extract_keys(self._piece_at(start))
-            first = (self._number << ROW_BITS) | start
-            ids = Column(np.arange(first, first + len(keys), dtype=np.int64))
-            yield Block(keys.timestamps, keys.partitions, keys.offsets, {ROW_ID: ids})
+    @property
+    def is_consumed(self) -> bool:
+        return self._next_row == self._row_count
+
+    def blocks(self, last_ms: int | None) -> Iterator[Block]:
+        """Consume the events up to `last_ms`, or all, with a column of row ids that combine chunk number and row.
+
+        Afterwards `span` covers only the remaining events.
+        """
+        while not self.is_consumed:
+            skipped = self._next_row % self._piece_rows
+            keys = extract_keys(self._piece_at(self._next_row - skipped))
+            end = len(keys) if last_ms is None else int(keys.timestamps.searchsorted(last_ms, "right"))
+            if end > skipped:
+                first = (self._number << ROW_BITS) | self._next_row
+                ids = Column(np.arange(first, first + end - skipped, dtype=np.int64))
+                at = slice(skipped, end)
+                yield Block(keys.timestamps[at], keys.partitions[at], keys.offsets[at], {ROW_ID: ids})
+                self._next_row += end - skipped
+            if end < len(keys):
+                self.span = TimeRange(first_ms=int(keys.timestamps[max(end, skipped)]), end_ms=self.span.end_ms)
+                return
         self._in_memory = self._piece = None
+        self.memory_bytes = 0
         self._reader.release()
 
     def rows(self, first: int, end: int) -> pa.RecordBatch:
@@ -85,16 +103,20 @@ class SortedChunk:
                 writer.write_batch(batch.slice(start, self._piece_rows))
 
 
-def merge_chunks(chunks: Sequence[SortedChunk]) -> Iterator[tuple[Block, pa.RecordBatch]]:
-    """Merge sorted chunks in event order, yielding each block of event keys with its full records."""
-    cursors = [_read_chain([chunks[i] for i in chain]) for chain in group_into_chains([chunk.span for chunk in chunks])]
-    for block in merge(cursors):
-        yield block, _gather_rows(chunks, np.asarray(block.columns[ROW_ID].values, np.int64))
+def merge_chunks(chunks: Sequence[SortedChunk], last_ms: int | None = None) -> Iterator[pa.RecordBatch]:
+    """Consume the events of sorted chunks up to `last_ms`, or all of them, and yield them in event order.
+
+    Each chunk's index must be its number.
+    """
+    due = [chunk for chunk in chunks if not chunk.is_consumed and (last_ms is None or chunk.span.first_ms <= last_ms)]
+    chains = group_into_chains([chunk.span for chunk in due])
+    for block in merge(_read_chain([due[i] for i in chain], last_ms) for chain in chains):
+        yield _gather_rows(chunks, np.asarray(block.columns[ROW_ID].values, np.int64))
 
 
-def _read_chain(chunks: Sequence[SortedChunk]) -> Iterator[Block]:
+def _read_chain(chunks: Sequence[SortedChunk], last_ms: int | None) -> Iterator[Block]:
     for chunk in chunks:
-        yield from chunk.blocks()
+        yield from chunk.blocks(last_ms)
 
 
 def _gather_rows(chunks: Sequence[SortedChunk], ids: Int64Array) -> pa.RecordBatch:

@@ -439,12 +439,13 @@ def test_a_retry_after_a_crash_leaves_one_valid_result(job, tmp_path, monkeypatc
 
 def test_a_result_that_differs_from_the_log_is_rejected_and_removed(job, tmp_path, monkeypatch):
     mine = msgspec.structs.replace(job, folder=str(tmp_path / "split"))
-    original = merge_job._take
+    original = chunks._gather_rows
 
-    def corrupting(batch, rows):
-        return original(batch, rows if len(rows) < 2 else np.append(rows[:-2], [rows[-1], rows[-1]]))
+    def corrupting(sources, rows):
+        batch, last = original(sources, rows), len(rows) - 1
+        return batch.take([*range(last - 1), last, last]) if last else batch
 
-    monkeypatch.setattr(merge_job, "_take", corrupting)
+    monkeypatch.setattr(chunks, "_gather_rows", corrupting)
     with pytest.raises((MergeError, AssertionError)):
         run(mine)
     assert list((tmp_path / "split").iterdir()) == []
@@ -462,7 +463,7 @@ def test_a_wrong_digest_is_detected(job, tmp_path, monkeypatch):
     assert list((tmp_path / "split").iterdir()) == []
 
 
-@pytest.mark.parametrize(("owner", "name"), [(chunks.SortedChunk, "rows"), (merge_job, "_take")])
+@pytest.mark.parametrize(("owner", "name"), [(chunks.SortedChunk, "rows"), (merge_job, "_with_ranks")])
 def test_values_swapped_between_the_log_and_the_file_are_detected(job, tmp_path, monkeypatch, owner, name):
     original = getattr(owner, name)
 

@@ -115,7 +115,7 @@ SHA256 = {
     "rich, no schema": ["5c71274e0fb9adf3", "1530a40d195da4a5"],
     "plain": ["ad59a5a4e2e7988c"],
     "no payload": ["4433c6049b88d28c"],
-    "large": ["4af5422f49e1ef5e", "ec2365e6a03f3aea"],
+    "large": ["cce076193aa1d934", "5c5f1fb0ac62d980"],
 }
 
 
@@ -136,3 +136,30 @@ def test_run_files_match_their_pinned_digests(tmp_path, small_limits, name):
     """These are the files of data format 6, which a cluster writes until its last node is upgraded."""
     manifest = run(msgspec.structs.replace(make_job(tmp_path, *STREAMS[name]), use_microseconds=False))
     assert [one.sha256[:16] for one in manifest.runs] == SHA256[name]
+
+
+def test_a_split_whose_watermark_advances_is_sealed_without_spilling(tmp_path, monkeypatch):
+    job = make_job(tmp_path, plain, [Compression.NONE], SCHEMA, 400)
+    stepwise = [TickValue.of(Tick(i, 4999 + 20 * i, (20 * i,) * PARTITION_COUNT)) for i in range(1, 21)]
+    spills = []
+    write = chunks.SortedChunk._write
+    monkeypatch.setattr(chunks.SortedChunk, "_write", lambda *args: (spills.append(args[2]), write(*args)))
+    monkeypatch.setattr(merge_job, "CHUNK_EVENTS_MAX", 100)
+    monkeypatch.setattr(merge_job, "BUFFERED_BYTES_MAX", 40_000)
+
+    at_once = run(msgspec.structs.replace(job, ticks=[msgspec.structs.replace(stepwise[-1], number=1)]))
+    assert spills
+    spills.clear()
+    streamed = run(msgspec.structs.replace(job, ticks=stepwise))
+    assert not spills
+    assert [(one.row_count, one.digest) for one in streamed.runs] == [(800, at_once.runs[0].digest)]
+
+
+@pytest.mark.parametrize("buffered_bytes", [0, 30_000])
+def test_the_files_do_not_depend_on_which_chunks_are_spilled(tmp_path, monkeypatch, buffered_bytes):
+    job = make_job(tmp_path, rich, [Compression.NONE], SCHEMA, 400)
+    in_one_chunk = run(job)
+    monkeypatch.setattr(merge_job, "CHUNK_EVENTS_MAX", 100)
+    monkeypatch.setattr(merge_job, "BUFFERED_BYTES_MAX", buffered_bytes)
+    monkeypatch.setattr(chunks, "PIECE_EVENTS", 32)
+    assert run(job) == in_one_chunk
