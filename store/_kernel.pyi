@@ -150,6 +150,7 @@ def expand_strings(
 # Write to `rows`, in descending order, the last selected row of each key in [start, end) unless `slots` has a later
 # time for it. `slots` is a hash table of 3 * (2^bits + 1) words that may take `room` more keys, and `stamp` is positive
 # and new for each block. Return the number of rows, or -1 if the room does not suffice, and the remaining room.
+# The search ends early once it has found `keys_max` rows.
 def newest_rows(
     times: Int64Array,
     keys: NDArray[np.generic],
@@ -164,8 +165,33 @@ def newest_rows(
     stamp: int,
     room: int,
     rows: Int64Array,
+    keys_max: int = ...,
     /,
 ) -> tuple[int, int]: ...
+
+# Store each row's event for its group in a `LatestEvents.table`, unless that has a later one. Return the number of
+# events stored, and the number of groups that had none.
+def keep_latest(
+    table: Int64Array,
+    groups: Int64Array,
+    rows: Int64Array,
+    times: Int64Array,
+    partitions: NDArray[np.int32],
+    offsets: Int64Array,
+    block_number: int,
+    /,
+) -> tuple[int, int]: ...
+
+# Return the least of `limit_ms` and the timestamps of these groups in a `LatestEvents.table`.
+def find_oldest(table: Int64Array, groups: Int64Array, limit_ms: int, /) -> int: ...
+
+# Fill the outputs with the first rows of the merged parts, which are `store.model.merged_rows.MergeInput`.
+def merge_rows(
+    parts: tuple[tuple[Int64Array | None, int, int, tuple[NDArray[np.generic] | int, ...]], ...],
+    descending: bool,
+    outputs: tuple[NDArray[np.generic], ...],
+    /,
+) -> None: ...
 
 # List the pages of a column chunk at file position `start`, each with the fields of
 # `store.runs.parquet_pages.DataPage`. Return None if a page is invalid or unsupported.

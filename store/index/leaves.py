@@ -8,6 +8,7 @@ The arrays are append-only, so a `LeavesView` of the first n rows never changes.
 """
 
 import math
+from bisect import bisect_left
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple, cast
@@ -48,10 +49,24 @@ class LeafStrings(NamedTuple):
     has_nulls: bool
 
     def including(self, blocks: Sequence[Block], name: str) -> "LeafStrings":
-        columns = [block.columns[name] for block in blocks]
-        added = {id(one.dictionary): one.dictionary for one in columns if one.dictionary is not None}
-        has_nulls = self.has_nulls or any(one.is_null is not None and one.is_null.any() for one in columns)
-        return LeafStrings(self.leaf_count + len(blocks), {**self.dictionaries, **added}, has_nulls)
+        dictionaries, has_nulls = dict(self.dictionaries), self.has_nulls
+        for block in blocks:
+            column = block.columns[name]
+            if column.dictionary is not None:
+                dictionaries[id(column.dictionary)] = column.dictionary
+            has_nulls = has_nulls or (column.is_null is not None and bool(np.count_nonzero(column.is_null)))
+        return LeafStrings(self.leaf_count + len(blocks), dictionaries, has_nulls)
+
+
+class LeafExtents(NamedTuple):
+    """Each leaf's first and last timestamp, and the number of events before each leaf and after the last.
+
+    They repeat `bounds` as append-only lists, because a lookup in a list costs a fraction of a numpy call.
+    """
+
+    firsts_ms: list[int]
+    lasts_ms: list[int]
+    starts: list[int]
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,23 +80,16 @@ class LeavesView:
     nodes: Mapping[str, Rows]
     # Filled on demand, and shared by all views of the same leaves.
     known_strings: dict[str, LeafStrings]
+    extents: LeafExtents
 
     @property
     def event_count(self) -> int:
-        return int(self.bounds["count"].sum())
+        return self.extents.starts[self.count]
 
     def overlapping_rows(self, span: TimeRange) -> tuple[int, int]:
         """Return the range [first, end) of the leaves whose time bounds overlap `span`."""
-        first = int(self.bounds["last_ms"].searchsorted(span.first_ms, "left"))
-        end = int(self.bounds["first_ms"].searchsorted(span.end_ms, "left"))
-        return first, max(first, end)
-
-    def covered_rows(self, span: TimeRange) -> tuple[int, int]:
-        """Return the range [first, end) of the leaves entirely inside `span`. At most one at each end is cut."""
-        _, limit = self.overlapping_rows(span)
-        first = min(limit, int(self.bounds["first_ms"].searchsorted(span.first_ms, "left")))
-        end = min(limit, int(self.bounds["last_ms"].searchsorted(span.end_ms, "left")))
-        return first, max(first, end)
+        first = bisect_left(self.extents.lasts_ms, span.first_ms, 0, self.count)
+        return first, bisect_left(self.extents.firsts_ms, span.end_ms, first, self.count)
 
     def strings(self, name: str) -> LeafStrings:
         """Return the dictionaries of a string attribute in these leaves, and possibly in those appended since."""
@@ -91,7 +99,7 @@ class LeavesView:
         return known
 
     def count_events(self, first: int, end: int) -> int:
-        return int(self.bounds["count"][first:end].sum())
+        return self.extents.starts[end] - self.extents.starts[first]
 
     def summarize(self, attribute: str, partition: int, first: int, end: int) -> AttributeSummary:
         """Aggregate an attribute over the leaves [first, end), using nodes if there are many."""
@@ -110,7 +118,7 @@ class LeavesView:
 class Leaves:
     """An append-only sequence of leaf blocks. One thread owns it, but any thread may read its views."""
 
-    __slots__ = ("_blocks", "_bounds", "_count", "_leaves", "_node_count", "_nodes", "_partition", "_strings")
+    __slots__ = ("_blocks", "_bounds", "_count", "_extents", "_leaves", "_node_count", "_nodes", "_partition", "_strings")
 
     def __init__(self, partition: int, dtypes: Mapping[str, np.dtype[np.void]], rows: int = ROWS_MIN) -> None:
         """Create an empty sequence. `dtypes` has the `row_dtype` of each attribute to aggregate."""
@@ -120,6 +128,7 @@ class Leaves:
         self._node_count = 0
         self._strings: dict[str, LeafStrings] = {}
         self._bounds = np.zeros(rows, BOUNDS)
+        self._extents = LeafExtents([], [], [0])
         self._leaves: dict[str, Rows] = {name: np.zeros(rows, dtype) for name, dtype in dtypes.items()}
         self._nodes: dict[str, Rows] = {
             name: np.zeros(rows // NODE_LEAVES + 1, dtype) for name, dtype in dtypes.items()
@@ -141,6 +150,7 @@ class Leaves:
             {name: rows[:count] for name, rows in self._leaves.items()},
             {name: rows[:nodes] for name, rows in self._nodes.items()},
             self._strings,
+            self._extents,
         )
 
     def append(self, block: Block) -> None:
@@ -154,6 +164,7 @@ class Leaves:
         self._reserve(row + 1)
         self._blocks.append(block)
         self._bounds[row] = (len(block), ts[0], ts[-1], offsets.min(), offsets.max())
+        self._add_extents(self._bounds[row : row + 1])
         for name, rows in self._leaves.items():
             rows[row] = _to_row(summarize_column(block, block.columns[name]), rows.dtype)
         self._count = row + 1
@@ -167,6 +178,7 @@ class Leaves:
         self._blocks += view.blocks[first:end]
         self._count = row + end - first
         self._bounds[row : self._count] = view.bounds[first:end]
+        self._add_extents(view.bounds[first:end])
         for name, rows in self._leaves.items():
             rows[row : self._count] = view.leaves[name][first:end]
         first_node, end_node = -(-first // NODE_LEAVES), end // NODE_LEAVES
@@ -177,6 +189,12 @@ class Leaves:
                 rows[first_node:end_node] = view.nodes[name][first_node:end_node]
             self._node_count = end_node
         self._complete_nodes(self._count // NODE_LEAVES)
+
+    def _add_extents(self, bounds: Rows) -> None:
+        firsts_ms, lasts_ms, starts = self._extents
+        firsts_ms += bounds["first_ms"].tolist()
+        lasts_ms += bounds["last_ms"].tolist()
+        starts += (bounds["count"].cumsum() + starts[-1]).tolist()
 
     def _reserve(self, count: int) -> None:
         while count > len(self._bounds):

@@ -6,7 +6,8 @@ from typing import Final
 import numpy as np
 
 from .. import kernel
-from .blocks import BoolArray, Column, Int64Array
+from .blocks import Block, BoolArray, Column, Int64Array
+from .events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN
 
 TABLE_BITS_MIN: Final = 9
 TABLE_BITS_MAX: Final = 19
@@ -14,6 +15,10 @@ TABLE_BITS_STEP: Final = 3
 SLOT_WORDS: Final = 3
 # Keys can be values from records, so the hash is seeded to keep producers from choosing keys that collide.
 HASH_SEED: Final = secrets.randbits(64)
+# The columns of `LatestEvents.table`. BLOCK is -1 until the group has an event.
+TIME_MS, PARTITION, OFFSET, BLOCK, ROW = range(5)
+NO_EVENT: Final = np.array([[TIMESTAMP_MS_MIN, -1, -1, -1, 0]], np.int64)
+_NO_EVENTS: Final = NO_EVENT.repeat(256, axis=0)
 
 
 class NewestRowFinder:
@@ -40,10 +45,12 @@ class NewestRowFinder:
         is_null = None if keys.is_null is None else np.ascontiguousarray(keys.is_null)
         block = times, values, values.dtype == np.int64, is_null, mask, start, end
         rows = np.empty(end - start, np.int64)
+        # A block's last few rows often have every string of its dictionary.
+        keys_max = len(rows) if keys.dictionary is None else len(keys.dictionary) + (is_null is not None)
         self._stamp += 1
         while True:
             table = self._slots, self._bits, HASH_SEED, self._stamp, self._room
-            count, self._room = compiled.newest_rows(*block, *table, rows)
+            count, self._room = compiled.newest_rows(*block, *table, rows, keys_max)
             if count >= 0:
                 return rows[:count][::-1].copy()
             # Whatever the limit, the table must grow until it can hold the keys of this one block.
@@ -72,3 +79,41 @@ class NewestRowFinder:
                 self._newest_ms[key] = time_ms
                 found.append(row)
         return np.array(sorted(found), np.int64)
+
+
+class LatestEvents:
+    """The key and the location of the latest event of each group. `table` has a row per group number."""
+
+    __slots__ = ("found_count", "table")
+
+    def __init__(self) -> None:
+        self.table = _NO_EVENTS.copy()
+        self.found_count = 0
+
+    def reserve(self, group_count: int) -> None:
+        if group_count > len(self.table):
+            self.table = np.concatenate([self.table, NO_EVENT.repeat(group_count, axis=0)])
+
+    def update(self, groups: Int64Array, block: Block, rows: Int64Array, block_number: int) -> bool:
+        """Store each row's event for its group if it is later than the known one, and return whether any was.
+
+        The groups must be distinct.
+        """
+        keys = block.timestamps, block.partitions, block.offsets
+        if kernel.compiled is not None:
+            kept_count, added_count = kernel.compiled.keep_latest(self.table, groups, rows, *keys, block_number)
+            self.found_count += added_count
+            return kept_count > 0
+        events = np.column_stack([*(one[rows] for one in keys), np.full(len(rows), block_number), rows])
+        known, is_later = self.table[groups], np.zeros(len(rows), np.bool_)
+        for at in (OFFSET, PARTITION, TIME_MS):
+            is_later = np.where(events[:, at] == known[:, at], is_later, events[:, at] > known[:, at])
+        self.table[groups[is_later]] = events[is_later]
+        self.found_count += int(np.count_nonzero(known[is_later, BLOCK] < 0))
+        return bool(is_later.any())
+
+    def find_oldest_ms(self, groups: Int64Array) -> int:
+        """Return the least timestamp of these groups' events, which is the least possible if one has no event."""
+        if kernel.compiled is not None:
+            return kernel.compiled.find_oldest(self.table, groups, TIMESTAMP_MS_MAX)
+        return int(self.table[groups, TIME_MS].min(initial=TIMESTAMP_MS_MAX))

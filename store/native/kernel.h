@@ -29,6 +29,9 @@ PyObject *kernel_convert_points(PyObject *module, PyObject *args);
 PyObject *kernel_append_times(PyObject *module, PyObject *args);
 PyObject *kernel_expand_strings(PyObject *module, PyObject *args);
 PyObject *kernel_newest_rows(PyObject *module, PyObject *args);
+PyObject *kernel_keep_latest(PyObject *module, PyObject *args);
+PyObject *kernel_find_oldest(PyObject *module, PyObject *args);
+PyObject *kernel_merge_rows(PyObject *module, PyObject *args);
 PyObject *kernel_pages(PyObject *module, PyObject *args);
 PyObject *kernel_deltas(PyObject *module, PyObject *args);
 PyObject *kernel_dictionary_codes(PyObject *module, PyObject *args);
@@ -91,6 +94,24 @@ static inline bool get_array(PyObject *object, Py_buffer *view, int flags, Py_ss
     if (is_aligned && view->len % item_bytes == 0 && view->len / item_bytes == count) return true;
     PyErr_Format(PyExc_ValueError, "%zd bytes, not %zd aligned items of %zd", view->len, count, item_bytes);
     return false;
+}
+
+/* Get a buffer like `get_array`, but with any stride and alignment. Read it with `read_integer`. */
+static inline bool get_strided(PyObject *object, Py_buffer *view, Py_ssize_t count, Py_ssize_t item_bytes) {
+    if (PyObject_GetBuffer(object, view, PyBUF_STRIDES)) return false;
+    if (view->ndim == 1 && view->strides && view->shape[0] == count && view->itemsize == item_bytes) return true;
+    PyErr_Format(PyExc_ValueError, "%zd bytes, not %zd items of %zd", view->len, count, item_bytes);
+    return false;
+}
+
+/* Read an item of 8, 4 or 1 bytes from a buffer of `get_strided`. */
+static inline int64_t read_integer(const Py_buffer *view, int64_t row) {
+    const int8_t *at = (const int8_t *)view->buf + row * view->strides[0];
+    int64_t wide;
+    int32_t narrow;
+    if (view->itemsize == 8) return memcpy(&wide, at, 8), wide;
+    if (view->itemsize == 4) return memcpy(&narrow, at, 4), narrow;
+    return *at;
 }
 
 /* `store.model.byte_spans.Spans`: one byte range of a buffer per row. */

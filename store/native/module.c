@@ -20,8 +20,10 @@
  * `find_points`, `convert_points` and `append_times` read InfluxDB line protocol (store/decoding/line_protocol.py).
  * `format_rows` writes Arrow columns as JSON or CSV (gateway/http/python_rows.py).
  *
- * `newest_rows` finds the newest row of each key (store/model/newest_rows.py), and `expand_strings` turns dictionary
- * codes into Arrow strings (store/query/column_arrays.py).
+ * `newest_rows` finds the newest row of each key, and `keep_latest` and `find_oldest` maintain the latest event of each
+ * group (store/model/newest_rows.py). `merge_rows` copies rows of several blocks in event order
+ * (store/model/merged_rows.py). `expand_strings` turns dictionary codes into Arrow strings
+ * (store/query/column_arrays.py).
  *
  * `fold_groups` and `number_groups` compute grouped window aggregates (store/aggregation/fold.py, group_index.py).
  *
@@ -56,6 +58,9 @@ static PyMethodDef FUNCTIONS[] = {
     {"append_times", kernel_append_times, METH_VARARGS, NULL},
     {"expand_strings", kernel_expand_strings, METH_VARARGS, NULL},
     {"newest_rows", kernel_newest_rows, METH_VARARGS, NULL},
+    {"keep_latest", kernel_keep_latest, METH_VARARGS, NULL},
+    {"find_oldest", kernel_find_oldest, METH_VARARGS, NULL},
+    {"merge_rows", kernel_merge_rows, METH_VARARGS, NULL},
     {"pages", kernel_pages, METH_VARARGS, NULL},
     {"deltas", kernel_deltas, METH_VARARGS, NULL},
     {"dictionary_codes", kernel_dictionary_codes, METH_VARARGS, NULL},

@@ -15,7 +15,7 @@ typedef struct {
     int bits;
     uint64_t seed;
     int64_t stamp;
-    Py_ssize_t start, end, room;
+    Py_ssize_t start, end, room, keys_max;
 } Search;
 
 enum { BITS_MAX = 40, NO_ROOM = -1 };
@@ -46,7 +46,7 @@ static Py_ssize_t search_rows(Search *search, bool is_wide) {
     const int64_t last_ms = search->start < search->end ? search->times[search->end - 1] : 0;
     const uint8_t *mask = search->mask, *is_null = search->is_null;
     Py_ssize_t count = 0;
-    for (Py_ssize_t row = search->end - 1; row >= search->start; row--) {
+    for (Py_ssize_t row = search->end - 1; row >= search->start && count < search->keys_max; row--) {
         if (!is_null) row = is_wide ? skip_rows(search, true, row, last_ms) : skip_rows(search, false, row, last_ms);
         if (row < search->start || (mask && !mask[row])) continue;
         int64_t key = get_key(search->keys, is_wide, row);
@@ -74,14 +74,14 @@ PyObject *kernel_newest_rows(PyObject *module, PyObject *args) {
     enum { TIMES, KEYS, IS_NULL, MASK, SLOTS, ROWS, ARRAYS };
     PyObject *arrays[ARRAYS], *result = NULL;
     Py_buffer views[ARRAYS] = {{0}};
-    Search search;
+    Search search = {.keys_max = PY_SSIZE_T_MAX};
     int is_wide;
     long long stamp;
     unsigned long long seed;
     (void)module;
-    if (!PyArg_ParseTuple(args, "OOpOOnnOiKLnO:newest_rows", &arrays[TIMES], &arrays[KEYS], &is_wide, &arrays[IS_NULL],
-                          &arrays[MASK], &search.start, &search.end, &arrays[SLOTS], &search.bits, &seed, &stamp,
-                          &search.room, &arrays[ROWS]))
+    if (!PyArg_ParseTuple(args, "OOpOOnnOiKLnO|n:newest_rows", &arrays[TIMES], &arrays[KEYS], &is_wide,
+                          &arrays[IS_NULL], &arrays[MASK], &search.start, &search.end, &arrays[SLOTS], &search.bits,
+                          &seed, &stamp, &search.room, &arrays[ROWS], &search.keys_max))
         return NULL;
     Py_ssize_t count = PyObject_Size(arrays[TIMES]);
     if (count < 0) return NULL;
@@ -106,4 +106,78 @@ PyObject *kernel_newest_rows(PyObject *module, PyObject *args) {
     }
     for (int i = 0; i < ARRAYS; i++) PyBuffer_Release(&views[i]);
     return result;
+}
+
+/* A row of `LatestEvents.table`. */
+typedef struct {
+    int64_t time_ms, partition, offset, block, row;
+} Event;
+
+enum { EVENT_WORDS = sizeof(Event) / 8 };
+
+/* Get an array of `count` indexes, each of which must be below `end`. */
+static bool get_indexes(PyObject *object, Py_buffer *view, Py_ssize_t count, Py_ssize_t end) {
+    if (!get_strided(object, view, count, 8)) return false;
+    for (Py_ssize_t i = 0; i < count; i++)
+        if ((uint64_t)read_integer(view, i) >= (uint64_t)end)
+            return PyErr_Format(PyExc_ValueError, "index %zd is not in the range from 0 to %zd", i, end), false;
+    return true;
+}
+
+/* Get the table of events and some of its groups. Return the number of those, or -1 with an exception set. */
+static Py_ssize_t get_groups(PyObject *table, Py_buffer *table_view, PyObject *groups, Py_buffer *groups_view) {
+    Py_ssize_t size = PyObject_Size(table), count = size < 0 ? -1 : PyObject_Size(groups);
+    bool is_valid = count >= 0 && get_array(table, table_view, PyBUF_WRITABLE, size * EVENT_WORDS, 8) &&
+                    get_indexes(groups, groups_view, count, size);
+    return is_valid ? count : -1;
+}
+
+static inline bool is_later(const Event *event, const Event *known) {
+    if (event->time_ms != known->time_ms) return event->time_ms > known->time_ms;
+    return event->partition != known->partition ? event->partition > known->partition : event->offset > known->offset;
+}
+
+PyObject *kernel_keep_latest(PyObject *module, PyObject *args) {
+    enum { TABLE, GROUPS, ROWS, TIMES, PARTITIONS, OFFSETS, ARRAYS };
+    PyObject *arrays[ARRAYS], *result = NULL;
+    Py_buffer views[ARRAYS] = {{0}};
+    Py_ssize_t block, length, kept = 0, added = 0;
+    (void)module;
+    if (!PyArg_ParseTuple(args, "OOOOOOn:keep_latest", &arrays[TABLE], &arrays[GROUPS], &arrays[ROWS], &arrays[TIMES],
+                          &arrays[PARTITIONS], &arrays[OFFSETS], &block))
+        return NULL;
+    Py_ssize_t count = get_groups(arrays[TABLE], &views[TABLE], arrays[GROUPS], &views[GROUPS]);
+    if (count >= 0 && (length = PyObject_Size(arrays[TIMES])) >= 0 &&
+        get_indexes(arrays[ROWS], &views[ROWS], count, length) && get_strided(arrays[TIMES], &views[TIMES], length, 8) &&
+        get_strided(arrays[PARTITIONS], &views[PARTITIONS], length, 4) &&
+        get_strided(arrays[OFFSETS], &views[OFFSETS], length, 8)) {
+        for (Py_ssize_t i = 0; i < count; i++) {
+            int64_t row = read_integer(&views[ROWS], i);
+            Event *known = (Event *)views[TABLE].buf + read_integer(&views[GROUPS], i);
+            Event event = {read_integer(&views[TIMES], row), read_integer(&views[PARTITIONS], row),
+                           read_integer(&views[OFFSETS], row), block, row};
+            if (!is_later(&event, known)) continue;
+            kept++, added += known->block < 0;
+            *known = event;
+        }
+        result = Py_BuildValue("nn", kept, added);
+    }
+    for (int i = 0; i < ARRAYS; i++) PyBuffer_Release(&views[i]);
+    return result;
+}
+
+PyObject *kernel_find_oldest(PyObject *module, PyObject *args) {
+    PyObject *table, *groups;
+    Py_buffer events = {0}, numbers = {0};
+    long long oldest_ms;
+    (void)module;
+    if (!PyArg_ParseTuple(args, "OOL:find_oldest", &table, &groups, &oldest_ms)) return NULL;
+    Py_ssize_t count = get_groups(table, &events, groups, &numbers);
+    for (Py_ssize_t i = 0; i < count; i++) {
+        int64_t time_ms = ((const Event *)events.buf)[read_integer(&numbers, i)].time_ms;
+        if (time_ms < oldest_ms) oldest_ms = time_ms;
+    }
+    PyBuffer_Release(&numbers);
+    PyBuffer_Release(&events);
+    return count < 0 ? NULL : PyLong_FromLongLong(oldest_ms);
 }

@@ -7,7 +7,7 @@ columns than were requested. Deleted and erased events are never in them.
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
-from heapq import heapify, heappop, heapreplace, merge
+from heapq import heapify, heappop, heapreplace
 from operator import attrgetter
 from typing import Final, NamedTuple
 
@@ -90,10 +90,10 @@ def scan_by_time(
     # A source's entry has its next block, or None and the best possible rank if it has not been opened.
     heap: list[tuple[int, int, PendingBlock | None, Iterator[PendingBlock]]] = []
     for number, source in enumerate(sources):
-        first_ms, end_ms = source.span.first_ms, source.span.end_ms
-        if source.count and first_ms < span.end_ms and span.first_ms < end_ms and not conditions.excludes(source):
-            blocks = _pending_blocks(plan, source, span, conditions, descending=descending)
-            heap.append((1 - end_ms if descending else first_ms, number, None, blocks))
+        own = source.span
+        if source.count and own.first_ms < span.end_ms and span.first_ms < own.end_ms:
+            blocks = scan_source_by_time(plan, source, span, conditions, descending=descending)
+            heap.append((1 - own.end_ms if descending else own.first_ms, number, None, blocks))
     heapify(heap)
     while heap:
         _, number, block, blocks = heap[0]
@@ -221,9 +221,14 @@ def _pending_live_blocks(
         return _describe(source, block.timestamps[is_visible], partial(load_visible, block, is_visible))
 
     rank = _rank_descending if descending else _rank_ascending
-    main = (describe(leaves[row], is_intact=row not in touched) for row in (rows[::-1] if descending else rows))
-    recent = (describe(block, is_intact=False) for block in snapshot.recent_blocks(span))
-    return merge(filter(None, main), sorted(filter(None, recent), key=rank), key=rank)
+    recent = [found for block in snapshot.recent_blocks(span) if (found := describe(block, is_intact=False))]
+    recent.sort(key=rank, reverse=True)
+    for row in reversed(rows) if descending else rows:
+        if leaf := describe(leaves[row], is_intact=row not in touched):
+            while recent and rank(recent[-1]) < rank(leaf):
+                yield recent.pop()
+            yield leaf
+    yield from reversed(recent)
 
 
 def _describe(source: Source, timestamps: NDArray[np.int64], load: Loader) -> PendingBlock | None:
@@ -293,9 +298,12 @@ def _pending_row_groups(
 # Any source.
 
 
-def _pending_blocks(
+def scan_source_by_time(
     plan: ScanPlan, source: Source, span: TimeRange, conditions: Conditions, *, descending: bool
 ) -> Iterator[PendingBlock]:
+    """Lazily yield the blocks of one source like `scan_by_time`. Its time range must overlap `span`."""
+    if conditions.excludes(source):
+        return
     plan.counts.live += not source.is_historic
     stored, _ = _unwrap(source)
     if _lacks_strings(plan, stored, span, conditions):

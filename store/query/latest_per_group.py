@@ -23,13 +23,13 @@ from ..aggregation.result_columns import measure_names
 from ..errors import QueryTooLargeError
 from ..limits.nonblocking import before_long_work
 from ..model.blocks import Block, Column, Int64Array
-from ..model.events import ALL_TIME, TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN, TimeRange
-from ..model.newest_rows import NewestRowFinder
+from ..model.events import ALL_TIME, TIMESTAMP_MS_MIN, TimeRange
+from ..model.newest_rows import BLOCK, NO_EVENT, ROW, TIME_MS, LatestEvents, NewestRowFinder
 from ..model.queries import AggregateQuery, Complete, Condition, Fill, Filter, Function, iter_conditions
 from ..model.schema import AttributeType
 from ..model.sources import Source
 from ..runs.predicate_pushdown import KEY, TEXT, Conditions, column_type
-from .block_access import PendingBlock, list_values, scan_by_time
+from .block_access import PendingBlock, list_values, scan_source_by_time
 from .planner import ScanPlan, intersect
 from .row_selection import KEY_WORK, MatchedBlock, RowSelector, Selection, has_stored_blocks
 
@@ -38,11 +38,9 @@ PARTITION: Final = "_partition"
 UNSETTLED: Final = "_unsettled"
 FINDERS_MAX: Final = 8
 PACKED_BITS_MAX: Final = 63
+ROW_BITS: Final = 32
 # Listing a run's values may read the entire column, so it is skipped if the time range covers less of the run.
 LISTED_SHARE_MIN: Final = 1 / 8
-# The rows of `LatestSearch._latest`, which has a column per group. BLOCK is -1 until the group has an event.
-TIME_MS, EVENT_PARTITION, OFFSET, BLOCK, ROW = range(5)
-NO_EVENT: Final = np.array([[TIMESTAMP_MS_MIN], [-1], [-1], [-1], [0]], np.int64)
 
 
 @dataclass(slots=True)
@@ -72,8 +70,7 @@ class LatestSearch:
         own = [one for one in filters if all(leaf.attribute in by for leaf in iter_conditions([one]))]
         self._group_conditions = Conditions(own, scan_plan.schema) if own else None
         self._numbers: defaultdict[Hashable, int] = defaultdict(count().__next__)
-        self._latest = NO_EVENT.repeat(256, axis=1)
-        self._found_count = 0
+        self._latest = LatestEvents()
         self._blocks: list[PendingBlock] = []
         # Each entry keeps its dictionaries alive, because their ids are part of its key.
         self._finders: dict[Hashable, tuple[NewestRowFinder, object]] = {}
@@ -90,29 +87,29 @@ class LatestSearch:
         heap = [(1 - source.span.end_ms, number) for number, source in enumerate(sources)]
         heapify(heap)
         scans: dict[int, _SourceScan] = {}
-        while heap and not self._has_enough(limit, -heap[0][0]):
+        while heap and (limit is None or not self._has_enough(limit, -heap[0][0])):
             number = heap[0][1]
             if (scan := scans.get(number)) is None:
-                blocks = scan_by_time(plan, sources[number : number + 1], span, conditions, descending=True)
+                blocks = scan_source_by_time(plan, sources[number], span, conditions, descending=True)
                 scan = scans[number] = _SourceScan(blocks, self._list_groups(sources[number], span, only))
             if self._advance(scan, -heap[0][0], span) and scan.next_block is not None:
                 heapreplace(heap, (-scan.next_block.last_ms, number))
             else:
                 del scans[heappop(heap)[1]]
-        if not self._found_count or limit == 0:
+        if not (found_count := self._latest.found_count) or limit == 0:
             return None
-        plan.check_group_bytes(8 * (len(names) + len(NO_EVENT)) * min(self._found_count, limit or self._found_count))
+        plan.check_group_bytes(8 * (len(names) + NO_EVENT.size) * min(found_count, limit or found_count))
         return self._selector.gather(self._select(names, limit), names, descending=True, limit=limit)
 
-    def _has_enough(self, limit: int | None, unread_ms: int) -> bool:
-        if limit is None or self._found_count < limit:
+    def _has_enough(self, limit: int, unread_ms: int) -> bool:
+        if self._latest.found_count < limit:
             return False
-        return int(np.count_nonzero(self._latest[TIME_MS] > unread_ms)) >= limit
+        return int(np.count_nonzero(self._latest.table[:, TIME_MS] > unread_ms)) >= limit
 
     def _advance(self, scan: _SourceScan, unread_ms: int, span: TimeRange) -> bool:
         """Search a source's next block and look up the one after it. Return False if the source is finished."""
         if scan.groups is not None and scan.block_count < len(self._blocks):
-            scan.floor_ms = int(self._latest[TIME_MS][scan.groups].min(initial=TIMESTAMP_MS_MAX))
+            scan.floor_ms = self._latest.find_oldest_ms(scan.groups)
             scan.block_count = len(self._blocks)
         if unread_ms < scan.floor_ms:
             return False
@@ -137,38 +134,18 @@ class LatestSearch:
             return
         values = [_list_values_at(column, rows) for column in columns]
         groups = self._number(values[0] if len(values) == 1 else list(zip(*values, strict=True)) or [()])
-        times, known_ms = block.timestamps[rows], self._latest[TIME_MS][groups]
-        if not (is_later := times > known_ms).all():
-            if (is_tied := times == known_ms).any():
-                partitions, known = block.partitions[rows], self._latest[:, groups]
-                is_after = (partitions == known[EVENT_PARTITION]) & (block.offsets[rows] > known[OFFSET])
-                is_later |= is_tied & (is_after | (partitions > known[EVENT_PARTITION]))
-            rows, groups, times = rows[is_later], groups[is_later], times[is_later]
-        if len(rows):
-            self._record(pending, block, rows, groups, times)
-
-    def _record(
-        self, pending: PendingBlock, block: Block, rows: Int64Array, groups: Int64Array, times: Int64Array
-    ) -> None:
-        latest = self._latest
-        self._found_count += int(np.count_nonzero(latest[BLOCK][groups] < 0))
-        if self._found_count > group_table.GROUPS_MAX:
+        if self._latest.update(groups, block, rows, len(self._blocks)):
+            self._blocks.append(pending)
+        if self._latest.found_count > group_table.GROUPS_MAX:
             raise QueryTooLargeError(
                 f"The query has more than {group_table.GROUPS_MAX} groups. Set a limit or use a shorter time range."
             )
-        latest[TIME_MS][groups] = times
-        latest[EVENT_PARTITION][groups] = block.partitions[rows]
-        latest[OFFSET][groups] = block.offsets[rows]
-        latest[BLOCK][groups] = len(self._blocks)
-        latest[ROW][groups] = rows
-        self._blocks.append(pending)
 
     def _number(self, keys: Sequence[Hashable]) -> Int64Array:
         """Return the numbers of groups, adding the new ones."""
         self._selector.charge(KEY_WORK * len(keys))
         numbers = np.fromiter(map(self._numbers.__getitem__, keys), np.int64, len(keys))
-        if len(self._numbers) > self._latest.shape[1]:
-            self._latest = np.concatenate([self._latest, NO_EVENT.repeat(len(self._numbers), axis=1)], axis=1)
+        self._latest.reserve(len(self._numbers))
         return numbers
 
     def _get_finder(self, columns: Sequence[Column], layout: Hashable | None) -> NewestRowFinder:
@@ -194,9 +171,10 @@ class LatestSearch:
         name = self._by[0]
         if len(self._by) > 1 or name == KEY or column_type(name, self._scan_plan.schema) is not AttributeType.STRING:
             return None
-        whole, inside = source.span, intersect(source.span, span)
-        if source.is_historic and inside.end_ms - inside.first_ms < (whole.end_ms - whole.first_ms) * LISTED_SHARE_MIN:
-            return None
+        if source.is_historic:
+            whole, inside = source.span, intersect(source.span, span)
+            if inside.end_ms - inside.first_ms < (whole.end_ms - whole.first_ms) * LISTED_SHARE_MIN:
+                return None
         if len(self._numbers) > group_table.GROUPS_MAX or (values := list_values(source, name)) is None:
             return None
         self._selector.charge(len(values.strings))
@@ -207,14 +185,16 @@ class LatestSearch:
 
     def _select(self, names: Sequence[str], limit: int | None) -> Iterator[Selection]:
         """Load the blocks that hold the latest events, one at a time."""
-        latest = self._latest
-        is_wanted = latest[BLOCK] >= 0
-        if limit is not None and limit < np.count_nonzero(is_wanted):
-            is_wanted &= latest[TIME_MS] >= np.partition(latest[TIME_MS], -limit)[-limit]
-        blocks, rows = latest[BLOCK][is_wanted], latest[ROW][is_wanted]
-        order = (blocks * (int(rows.max()) + 1) + rows).argsort()
-        rows, start = rows[order], 0
-        for pending, row_count in zip(self._blocks, np.bincount(blocks).tolist(), strict=False):
+        events = self._latest.table[: len(self._numbers)]
+        if self._latest.found_count < len(events):
+            events = events[events[:, BLOCK] >= 0]
+        if limit is not None and limit < len(events):
+            events = events[events[:, TIME_MS] >= np.partition(events[:, TIME_MS], -limit)[-limit]]
+        rows = events[:, BLOCK] << ROW_BITS | events[:, ROW]
+        rows.sort()
+        rows &= (1 << ROW_BITS) - 1
+        start = 0
+        for pending, row_count in zip(self._blocks, np.bincount(events[:, BLOCK]).tolist(), strict=False):
             if row_count:
                 yield Selection(pending.source, self._selector.load(pending, names), rows[start : start + row_count])
                 start += row_count
@@ -318,9 +298,9 @@ def _list_keys(block: Block, by: Sequence[str]) -> Sequence[Hashable]:
 
 def _sort_keys(keys: Sequence[Hashable]) -> list[int]:
     """Return the indexes of distinct keys in the order of the keys, with null first."""
-    strings = {key: row for row, key in enumerate(keys) if isinstance(key, str)}
-    others = [row for row, key in enumerate(keys) if key not in strings] if len(strings) < len(keys) else []
-    return [*others, *map(strings.__getitem__, sorted(strings))]
+    strings, rows = cast("Sequence[str]", keys), list(range(len(keys)))
+    nulls = [rows.pop(keys.index(None))] if None in keys else []
+    return nulls + sorted(rows, key=strings.__getitem__)
 
 
 def _take(column: Column, rows: Int64Array) -> Column:

@@ -22,6 +22,8 @@ OUTPUT_EVENTS: Final = 4 * BLOCK_EVENTS
 UNLIMITED_ROUND_EVENTS: Final = 1 << 19
 # Each round filters about as many events as all earlier ones together, up to this number.
 ROUND_EVENTS_MAX: Final = 1 << 18
+# Once there is a bound, filtering this many events costs less than another round.
+BOUNDED_ROUND_EVENTS_MIN: Final = 4 * BLOCK_EVENTS
 # When the buffered blocks have more events than this, the rows that are certain are returned, however few they are.
 BUFFERED_EVENTS_MAX: Final = 1 << 21
 
@@ -66,7 +68,7 @@ class OrderedScan:
             if not (certain := self._take_certain(bound_ms)):
                 return False
             block = self._selector.gather(self._load(certain), self._names, descending=self._descending, limit=limit)
-            self.after = EventKey(int(block.timestamps[-1]), int(block.partitions[-1]), int(block.offsets[-1]))
+            self.after = EventKey(block.timestamps.item(-1), block.partitions.item(-1), block.offsets.item(-1))
             limit = None if limit is None else limit - len(block)
             yield block
         return True
@@ -75,11 +77,11 @@ class OrderedScan:
         """Read blocks until `wanted` rows are certain, and return the time up to which they are, or None for all."""
         bound_ms = self._find_bound(wanted)
         while self._next is not None and self._is_within(self._next, bound_ms):
-            if sum(one.pending.count for one in self._buffer) > BUFFERED_EVENTS_MAX:
+            if sum([one.pending.count for one in self._buffer]) > BUFFERED_EVENTS_MAX:
                 return self._next.last_ms + 1 if self._descending else self._next.first_ms - 1
             round_events = UNLIMITED_ROUND_EVENTS if limit is None else min(self._scanned_count, ROUND_EVENTS_MAX)
             pending: list[PendingBlock] = []
-            end_count = self._scanned_count + round_events
+            end_count = max(self._scanned_count + round_events, 0 if bound_ms is None else BOUNDED_ROUND_EVENTS_MIN)
             while self._next is not None and self._is_within(self._next, bound_ms) and self._scanned_count <= end_count:
                 pending.append(self._next)
                 self._scanned_count += self._next.count
@@ -107,14 +109,16 @@ class OrderedScan:
 
     def _find_bound(self, wanted: int) -> int | None:
         """Return the time of the buffered row number `wanted` in the scan's order, or None if there are fewer rows."""
-        if sum(len(one.times) for one in self._buffer) < wanted:
-            return None
         nearest = slice(-wanted, None) if self._descending else slice(wanted)
-        times = np.concatenate([one.times[nearest] for one in self._buffer])
-        at = len(times) - wanted if self._descending else wanted - 1
-        if len(self._buffer) > 1:
-            times.partition(at)
-        return int(times[at])
+        parts = [one.times[nearest] for one in self._buffer]
+        if (count := sum(map(len, parts))) < wanted:
+            return None
+        at = count - wanted if self._descending else wanted - 1
+        if len(parts) == 1:
+            return parts[0].item(at)
+        times = np.concatenate(parts)
+        times.partition(at)
+        return times.item(at)
 
     def _take_certain(self, bound_ms: int | None) -> list[tuple[_Candidates, Rows]]:
         """Remove the rows up to and including a time from the buffer, and return them."""
@@ -123,10 +127,10 @@ class OrderedScan:
             if bound_ms is None:
                 taken, left = slice(None), slice(0)
             elif self._descending:
-                cut = int(one.times.searchsorted(bound_ms, "left")) if bound_ms <= int(one.times[-1]) else len(one.rows)
+                cut = int(one.times.searchsorted(bound_ms, "left")) if bound_ms <= one.times.item(-1) else len(one.rows)
                 taken, left = slice(cut, None), slice(cut)
             else:
-                cut = int(one.times.searchsorted(bound_ms, "right")) if bound_ms >= int(one.times[0]) else 0
+                cut = int(one.times.searchsorted(bound_ms, "right")) if bound_ms >= one.times.item(0) else 0
                 taken, left = slice(cut), slice(cut, None)
             if len(rows := one.rows[taken]):
                 certain.append((one, rows))

@@ -5,17 +5,18 @@ blocks that have such rows, and only those rows are copied.
 """
 
 from collections.abc import Iterable, Sequence
-from typing import Final, NamedTuple
+from operator import getitem
+from typing import Any, Final, NamedTuple, cast
 
 import numpy as np
-from numpy.typing import NDArray
+from numpy.typing import DTypeLike
 
 from ..index.filtered_source import FilteredSource
 from ..index.time_index import IndexSnapshot
 from ..limits.nonblocking import before_long_work
-from ..model.block_merge import is_sorted
 from ..model.blocks import Block, BoolArray, Column, Int32Array, Int64Array
 from ..model.events import TimeRange
+from ..model.merged_rows import Cells, MergeInput, merge_rows
 from ..model.queries import Complete
 from ..model.sources import Source
 from ..runs.predicate_pushdown import KEY, Conditions
@@ -32,6 +33,8 @@ BLOCK_WORK: Final = 4_096
 CELL_WORK: Final = 4
 KEY_WORK: Final = 24
 EVENTS_PER_PRUNING_WORK: Final = 64
+# `gather` keeps entire blocks up to this many values. It copies the selected rows of further blocks and releases them.
+HELD_CELLS_MAX: Final = 1 << 20
 
 Rows = Int64Array | range
 
@@ -122,44 +125,29 @@ class RowSelector:
     ) -> Block:
         """Copy the first `limit` rows of at least one selection into one block, with a column of source numbers.
 
-        Each block is released before the next one is taken from `selections`.
+        Beyond HELD_CELLS_MAX, each block is released before the next one is taken from `selections`.
         """
-        parts = sorted((self._cut(one, names) for one in selections), key=lambda part: part.rank)
-        times = np.concatenate([part.times for part in parts])
-        partitions = np.concatenate([part.partitions for part in parts])
-        offsets = np.concatenate([part.offsets for part in parts])
-        # The parts are ranked so that a stable sort by time usually orders equal timestamps too.
-        order = times.argsort(kind="stable")
-        keys = Block(times[order], partitions[order], offsets[order])
-        if not is_sorted(keys):
-            order = np.lexsort((offsets, partitions, times))
-            keys = Block(times[order], partitions[order], offsets[order])
-        wanted = slice(None, None, -1 if descending else 1)
-        order = np.ascontiguousarray(order[wanted][:limit])
-        counts = [len(part.times) for part in parts]
-        columns = {
-            name: _concat_in_order([part.columns[at] for part in parts], counts, order) for at, name in enumerate(names)
-        }
-        columns[SOURCE_NUMBER] = Column(np.array([part.rank[0] for part in parts], np.int32).repeat(counts)[order])
-        times, partitions, offsets = keys.timestamps[wanted], keys.partitions[wanted], keys.offsets[wanted]
-        return Block(times[:limit], partitions[:limit], offsets[:limit], columns)
-
-    def _cut(self, selection: Selection, names: Sequence[str]) -> "_Part":
-        source, block, rows = selection
-        self.charge(CELL_WORK * len(rows) * (len(names) + 4))
-        at = to_index(rows)
-        columns: list[_Cells] = []
-        for name in names:
-            if name == ROW_NUMBER and not isinstance(source, StoredRun):
-                columns.append((np.zeros(len(rows), np.int64), None, None))
-            else:
-                column = block.columns[name]
-                columns.append(
-                    (column.values[at], None if column.is_null is None else column.is_null[at], column.dictionary)
-                )
-        times, partitions, offsets = block.timestamps[at], block.partitions[at], block.offsets[at]
-        rank = self._source_numbers[id(source)], int(times[0]), int(partitions[0]), int(offsets[0])
-        return _Part(rank, times, partitions, offsets, columns)
+        parts: list[MergeInput] = []
+        # For each part, the dictionary of each column.
+        dictionaries: list[list[Sequence[str] | None]] = []
+        count = held_cells = 0
+        for source, block, rows in selections:
+            self.charge(CELL_WORK * len(rows) * (len(names) + 4))
+            cells: list[Cells] = [block.timestamps, block.partitions, block.offsets, self._source_numbers[id(source)]]
+            dictionaries.append([])
+            for name in names:
+                if name == ROW_NUMBER and not isinstance(source, StoredRun):
+                    cells += 0, 0
+                    dictionaries[-1].append(None)
+                else:
+                    column = block.columns[name]
+                    cells += column.values, 0 if column.is_null is None else column.is_null
+                    dictionaries[-1].append(column.dictionary)
+            cells.append(len(parts))
+            held_cells += len(block.timestamps) * (len(names) + 3)
+            parts.append(_make_input(cells, rows, may_hold=held_cells <= HELD_CELLS_MAX))
+            count += len(rows)
+        return _merge_parts(parts, names, dictionaries, count if limit is None else min(count, limit), descending)
 
     def _filter_rows(self, matched: MatchedBlock) -> MatchedBlock:
         """Apply the filters that `Conditions.masks` skips: the watermark, `_late` and `_text`."""
@@ -178,20 +166,6 @@ class RowSelector:
         return MatchedBlock(pending, block, start, end, mask)
 
 
-# The values, null flags and dictionary of a column. Creating a `Column` for each would cost more than the copy.
-_Cells = tuple[NDArray[np.generic], BoolArray | None, Sequence[str] | None]
-
-
-class _Part(NamedTuple):
-    """The selected rows of one block. `rank` is the source's number and the key of the first row."""
-
-    rank: tuple[int, int, int, int]
-    times: Int64Array
-    partitions: Int32Array
-    offsets: Int64Array
-    columns: Sequence[_Cells]
-
-
 def has_stored_blocks(scan_plan: ScanPlan) -> bool:
     """Return whether all sources store their columns, so that loading a block twice is cheap. Packs do not."""
     stored = (source.unfiltered if isinstance(source, FilteredSource) else source for source in scan_plan.sources)
@@ -202,22 +176,43 @@ def to_index(rows: Rows) -> Int64Array | slice:
     return slice(rows.start, rows.stop) if isinstance(rows, range) else rows
 
 
-def _concat_in_order(parts: Sequence[_Cells], counts: Sequence[int], order: Int64Array) -> Column:
-    """Concatenate the parts of a column and take the rows in `order`. A new dictionary may have duplicate strings."""
-    arrays, flags, dictionaries = zip(*parts, strict=True)
-    values, is_null, dictionary = np.concatenate(arrays), None, dictionaries[0]
-    if any(one is not None for one in flags):
-        filled = [np.zeros(count, np.bool_) if one is None else one for one, count in zip(flags, counts, strict=True)]
-        is_null = np.concatenate(filled)
-    if dictionary is not None and any(one is not dictionary for one in dictionaries):
-        values, dictionary = _join_dictionaries(values, is_null, dictionaries, counts)
-    return Column(values[order], None if is_null is None else is_null[order], dictionary)
+def _make_input(cells: Sequence[Cells], rows: Rows, *, may_hold: bool) -> MergeInput:
+    if not may_hold:
+        at = to_index(rows)
+        return MergeInput(None, 0, len(rows), tuple([one if isinstance(one, int) else one[at] for one in cells]))
+    if isinstance(rows, range):
+        return MergeInput(None, rows.start, rows.stop, tuple(cells))
+    return MergeInput(rows, 0, len(rows), tuple(cells))
+
+
+def _merge_parts(
+    parts: Sequence[MergeInput],
+    names: Sequence[str],
+    dictionaries: Sequence[Sequence[Sequence[str] | None]],
+    count: int,
+    descending: bool,
+) -> Block:
+    """Merge parts that have the keys, the source's number, each name's values and null flags, and their own number."""
+    dtypes: list[DTypeLike] = [np.int64, np.int32, np.int64, np.int32]
+    for values in parts[0].columns[len(dtypes) : -1 : 2]:
+        dtypes += np.int64 if isinstance(values, int) else values.dtype, np.bool_
+    merged = cast("Sequence[Any]", merge_rows(parts, [*dtypes, np.int32], count, descending=descending))
+    times, partitions, offsets, sources, *cells, part_numbers = merged
+    columns = {SOURCE_NUMBER: Column(sources)}
+    for name, values, flags, own in zip(names, cells[::2], cells[1::2], zip(*dictionaries, strict=True), strict=True):
+        is_null, dictionary = flags if np.count_nonzero(flags) else None, own[0]
+        if dictionary is not None and len({*map(id, own)}) > 1:
+            codes, dictionary = _join_dictionaries(values, is_null, own, part_numbers)
+            columns[name] = Column(codes, is_null, dictionary)
+        else:
+            columns[name] = Column(values, is_null, dictionary)
+    return Block(times, partitions, offsets, columns)
 
 
 def _join_dictionaries(
-    codes: Int32Array, is_null: BoolArray | None, dictionaries: Sequence[Sequence[str]], counts: Sequence[int]
+    codes: Int32Array, is_null: BoolArray | None, dictionaries: Sequence[Sequence[str]], part_numbers: Int32Array
 ) -> tuple[Int32Array, list[str]]:
-    """Translate the concatenated codes of several parts to one dictionary, in time proportional to the rows."""
+    """Translate the codes of several parts to one dictionary of at most a string per row. It may have duplicates."""
     distinct = {id(one): one for one in dictionaries}
     strings: list[str] = []
     if sum(map(len, distinct.values())) <= len(codes):
@@ -225,12 +220,11 @@ def _join_dictionaries(
         for key, dictionary in distinct.items():
             bases[key] = len(strings)
             strings += dictionary
-        codes = codes + np.array([bases[id(one)] for one in dictionaries], np.int32).repeat(counts)
+        codes = codes + np.array([bases[id(one)] for one in dictionaries], np.int32).take(part_numbers)
     else:
-        listed: list[int] = codes.tolist()
-        for dictionary, count in zip(dictionaries, counts, strict=True):
-            # A column of only nulls may have an empty dictionary.
-            strings += map((dictionary or [""]).__getitem__, listed[len(strings) : len(strings) + count])
+        # A column of only nulls may have an empty dictionary.
+        filled = [one or [""] for one in dictionaries]
+        strings += map(getitem, map(filled.__getitem__, part_numbers.tolist()), codes.tolist())
         codes = np.arange(len(codes), dtype=np.int32)
     if is_null is not None:
         codes[is_null] = 0
