@@ -11,14 +11,15 @@ import math
 from bisect import bisect_left
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, NamedTuple, cast
+from typing import Final, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 
+from .. import kernel
 from ..model.blocks import Block
 from ..model.events import EventKey, TimeRange
-from ..model.segment_sums import sum_segments
+from ..model.segment_sums import LOW_BITS, Sums, sum_column
 from ..model.summaries import (
     EMPTY_ATTRIBUTE,
     AttributeSummary,
@@ -38,7 +39,6 @@ BOUNDS: Final = np.dtype(
     [("count", "i8"), ("first_ms", "i8"), ("last_ms", "i8"), ("first_offset", "i8"), ("last_offset", "i8")]
 )
 Rows = NDArray[np.void]
-_ONE_SEGMENT: Final = np.zeros(1, np.intp)
 
 
 class LeafStrings(NamedTuple):
@@ -118,7 +118,17 @@ class LeavesView:
 class Leaves:
     """An append-only sequence of leaf blocks. One thread owns it, but any thread may read its views."""
 
-    __slots__ = ("_blocks", "_bounds", "_count", "_extents", "_leaves", "_node_count", "_nodes", "_partition", "_strings")
+    __slots__ = (
+        "_blocks",
+        "_bounds",
+        "_count",
+        "_extents",
+        "_leaves",
+        "_node_count",
+        "_nodes",
+        "_partition",
+        "_strings",
+    )
 
     def __init__(self, partition: int, dtypes: Mapping[str, np.dtype[np.void]], rows: int = ROWS_MIN) -> None:
         """Create an empty sequence. `dtypes` has the `row_dtype` of each attribute to aggregate."""
@@ -229,32 +239,41 @@ def row_dtype(*, is_double: bool) -> np.dtype[np.void]:
 
 def reduce_rows(rows: Rows, partition: int) -> AttributeSummary:
     """Merge rows of aggregates, which must be in event order, into one attribute summary."""
-    counts = rows["count"]
-    present_count = np.count_nonzero(counts)
-    if not present_count:
+    is_double = rows.dtype["sum"].kind == "f"
+    merged = _sum_leaves(rows, is_double) if kernel.compiled is None else kernel.compiled.sum_leaves(rows, is_double)
+    if merged is None:
         return EMPTY_ATTRIBUTE
-    if present_count < len(rows):
-        rows = rows[counts > 0]
-    total: int | float
-    sums = rows["sum"]
-    if sums.dtype == np.float64:
-        total, error, *_ = sum_segments(sums, _ONE_SEGMENT)[0].item()
-        if math.isfinite(total):
-            total, error = two_sum(total, error + float(rows["rest"].sum()))
-    else:
-        total, error = (int(sums.sum()) << 32) + int(rows["rest"].sum()), 0.0
-    first_ms, first_offset, first = rows[0].item()[-6:-3]
-    last_ms, last_offset, last = rows[-1].item()[-3:]
+    count, first_row, last_row, (total, rest, squares, least, greatest) = merged
+    if isinstance(total, int):
+        total, rest = (total << LOW_BITS) + rest, 0.0
+    elif math.isfinite(total):
+        total, rest = two_sum(total, rest)
+    first_ms, first_offset, first = rows.item(first_row)[-6:-3]
+    last_ms, last_offset, last = rows.item(last_row)[-3:]
     return AttributeSummary(
-        int(counts.sum()),
+        count,
         total,
-        error,
-        float(rows["squares"].sum()),
-        cast("Value", rows["least"].min().item()),
-        cast("Value", rows["greatest"].max().item()),
+        rest,
+        squares,
+        least,
+        greatest,
         Edge(EventKey(first_ms, partition, first_offset), first),
         Edge(EventKey(last_ms, partition, last_offset), last),
     )
+
+
+def _sum_leaves(rows: Rows, is_double: bool) -> tuple[int, int, int, Sums] | None:
+    """Return the count, the first and last row with values, and the sums. This is the twin of C's `sum_leaves`."""
+    present: list[int] = np.flatnonzero(rows["count"]).tolist()
+    if not present:
+        return None
+    rows = rows[present]
+    with np.errstate(over="ignore"):
+        total, rest = sum_column(rows["sum"])[:2] if is_double else (int(rows["sum"].sum()), 0)
+        if math.isfinite(total):
+            rest += rows["rest"].sum().item()
+        sums = total, rest, float(rows["squares"].sum()), rows["least"].min().item(), rows["greatest"].max().item()
+    return int(rows["count"].sum()), present[0], present[-1], sums
 
 
 def _to_row(summary: AttributeSummary, dtype: np.dtype[np.void]) -> tuple[Value, ...]:

@@ -167,13 +167,13 @@ class IndexSnapshot:
         first, end = leaves.overlapping_rows(span)
         parts = [find_rows(block, span) for block in self.recent_blocks(span)]
         # Only the first and the last of the overlapping leaves can be cut.
-        if first < end and leaves.blocks[first].timestamps[0] < span.first_ms:
+        if first < end and leaves.extents.firsts_ms[first] < span.first_ms:
             parts.append(find_rows(leaves.blocks[first], span))
             first += 1
-        if first < end and leaves.blocks[end - 1].timestamps[-1] >= span.end_ms:
+        if first < end and leaves.extents.lasts_ms[end - 1] >= span.end_ms:
             end -= 1
             parts.append(find_rows(leaves.blocks[end], span))
-        count = leaves.count_events(first, end) + sum(part.end - part.start for part in parts)
+        count = leaves.count_events(first, end) + sum([part.end - part.start for part in parts])
         found: dict[str, AttributeSummary] = {}
         for name in attributes:
             if name in leaves.leaves:
@@ -464,7 +464,12 @@ def _summarize_slice(part: BlockSlice, name: str, *, has_edges: bool) -> Attribu
 
 def find_rows(block: Block, span: TimeRange) -> BlockSlice:
     """Return the part of a block that is in a time range."""
-    start, end = int(block.timestamps.searchsorted(span.first_ms)), int(block.timestamps.searchsorted(span.end_ms))
+    times = block.timestamps
+    start, end = 0, len(times)
+    if end and times.item(0) < span.first_ms:
+        start = int(times.searchsorted(span.first_ms))
+    if end and times.item(-1) >= span.end_ms:
+        end = int(times.searchsorted(span.end_ms))
     return BlockSlice(block, start, max(start, end))
 
 

@@ -12,6 +12,8 @@ LOW_MASK: Final = (1 << LOW_BITS) - 1
 
 Rows = NDArray[np.intp]
 Numbers = NDArray[np.generic]
+# A row of DOUBLES or LONGS as Python numbers.
+Sums = tuple[float, float, float, float, float]
 
 
 def _row_dtype(kind: str) -> np.dtype[np.void]:
@@ -46,3 +48,10 @@ def sum_segments(values: Numbers, starts: Rows) -> NDArray[np.void]:
             rows["rest"] = np.add.reduceat(longs & LOW_MASK, starts)
     rows["least"], rows["greatest"] = np.minimum.reduceat(values, starts), np.maximum.reduceat(values, starts)
     return rows
+
+
+def sum_column(values: Numbers) -> Sums:
+    """Aggregate an entire int64 or float64 column, which is not empty."""
+    if kernel.compiled is not None:
+        return kernel.compiled.sum_column(np.ascontiguousarray(values), values.dtype.kind == "f")
+    return sum_segments(values, np.zeros(1, np.intp))[0].item()

@@ -16,7 +16,7 @@ from numpy.typing import NDArray
 from .. import kernel
 from ..errors import DamagedIndexError
 from .events import EventKey
-from .segment_sums import LOW_BITS, sum_segments
+from .segment_sums import LOW_BITS, sum_column
 
 if TYPE_CHECKING:
     from .blocks import Block, Column
@@ -26,7 +26,6 @@ Value = int | float | str | bool
 # numpy may sum more than 8,192 values in pieces, in an order that the C extension does not follow.
 COMPILED_SUM_VALUES_MAX = 16_384
 EXACT_BOUND = 1 << 63
-_SINGLE_SEGMENT = np.zeros(1, np.intp)
 
 
 class Edge(NamedTuple):
@@ -152,10 +151,10 @@ def summarize_numbers(column: "Column") -> AttributeSummary:
     values = column.values if column.is_null is None else column.values[~column.is_null]
     if not len(values):
         return EMPTY_ATTRIBUTE
-    total, rest, *others = sum_segments(values, _SINGLE_SEGMENT)[0].item()
-    if values.dtype == np.float64:
-        return AttributeSummary(len(values), total, rest, *others)
-    return AttributeSummary(len(values), (total << LOW_BITS) + rest, 0.0, *others)
+    total, rest, *others = sum_column(values)
+    if isinstance(total, int):
+        return AttributeSummary(len(values), (total << LOW_BITS) + rest, 0.0, *others)
+    return AttributeSummary(len(values), total, rest, *others)
 
 
 def exact_sum(values: NDArray[np.int64], least: int, greatest: int) -> int:

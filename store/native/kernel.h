@@ -37,9 +37,12 @@ PyObject *kernel_deltas(PyObject *module, PyObject *args);
 PyObject *kernel_dictionary_codes(PyObject *module, PyObject *args);
 PyObject *kernel_plain_strings(PyObject *module, PyObject *args);
 PyObject *kernel_sum_up(PyObject *module, PyObject *args);
+PyObject *kernel_sum_column(PyObject *module, PyObject *args);
+PyObject *kernel_sum_leaves(PyObject *module, PyObject *args);
 PyObject *kernel_fold_groups(PyObject *module, PyObject *args);
 PyObject *kernel_number_groups(PyObject *module, PyObject *args);
 void prepare_crc(void);
+double sum_pairwise(const double *at, Py_ssize_t count);
 #pragma GCC visibility pop
 
 typedef struct {

@@ -126,8 +126,11 @@ static bool merge_parts(Merge *merge, PyObject *parts, PyObject *outputs) {
     PyThreadState *thread = merge->count > TURN_BYTES / 8 ? PyEval_SaveThread() : NULL;
     find_targets(merge);
     if (thread) PyEval_RestoreThread(thread);
-    for (Py_ssize_t column = 0; column < column_count; column++)
+    for (Py_ssize_t column = 0, copied = 0; column < column_count; column++) {
         if (!fill_output(merge, column, PyTuple_GetItem(outputs, column))) return false;
+        /* Let other threads run between the columns of a large result. */
+        if ((copied += merge->count) > TURN_BYTES) copied = 0, PyEval_RestoreThread(PyEval_SaveThread());
+    }
     return true;
 }
 

@@ -14,6 +14,8 @@
  *     deltas     decode Parquet's delta-encoded integers                        store/runs/parquet_pages.py
  *     dictionary_codes, plain_strings   decode a dictionary-encoded column      store/runs/dictionary_pages.py
  *     sum_up     compute sums, minimum and maximum of column segments           store/model/segment_sums.py
+ *     sum_column the same for an entire column                                  store/model/segment_sums.py
+ *     sum_leaves merge the aggregates of leaves of the time index               store/index/leaves.py
  *
  * `fill_masks` evaluates query conditions on blocks (store/runs/predicate_masks.py), and `find_members` searches the
  * dictionary of a string column (store/model/dictionaries.py).
@@ -66,6 +68,8 @@ static PyMethodDef FUNCTIONS[] = {
     {"dictionary_codes", kernel_dictionary_codes, METH_VARARGS, NULL},
     {"plain_strings", kernel_plain_strings, METH_VARARGS, NULL},
     {"sum_up", kernel_sum_up, METH_VARARGS, NULL},
+    {"sum_column", kernel_sum_column, METH_VARARGS, NULL},
+    {"sum_leaves", kernel_sum_leaves, METH_VARARGS, NULL},
     {"fold_groups", kernel_fold_groups, METH_VARARGS, NULL},
     {"number_groups", kernel_number_groups, METH_VARARGS, NULL},
     {0},

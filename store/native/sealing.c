@@ -104,7 +104,7 @@ PyObject *kernel_classify(PyObject *module, PyObject *args) {
 }
 
 /* Sum doubles in exactly the order of numpy's `sum`: pairwise, down to blocks that have eight accumulators. */
-static double sum_pairwise(const double *at, Py_ssize_t count) {
+double sum_pairwise(const double *at, Py_ssize_t count) {
     if (count > 128) {
         Py_ssize_t half = count / 2 - count / 2 % 8;
         return sum_pairwise(at, half) + sum_pairwise(at + half, count - half);

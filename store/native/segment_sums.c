@@ -80,3 +80,90 @@ PyObject *kernel_sum_up(PyObject *module, PyObject *args) {
     PyBuffer_Release(&values);
     return answer;
 }
+
+static PyObject *build_doubles(DoubleSums sums) {
+    return Py_BuildValue("ddddd", sums.sum, sums.rest, sums.squares, sums.least, sums.greatest);
+}
+
+static PyObject *build_longs(LongSums sums) {
+    return Py_BuildValue("LLdLL", (long long)sums.high, (long long)sums.low, sums.squares, (long long)sums.least,
+                         (long long)sums.greatest);
+}
+
+PyObject *kernel_sum_column(PyObject *module, PyObject *args) {
+    PyObject *array, *result = NULL;
+    Py_buffer values = {0};
+    int is_double;
+    (void)module;
+    if (!PyArg_ParseTuple(args, "Op:sum_column", &array, &is_double)) return NULL;
+    Py_ssize_t count = PyObject_Size(array);
+    if (!count) return PyErr_Format(PyExc_ValueError, "the column is empty");
+    if (count > 0 && get_array(array, &values, PyBUF_SIMPLE, count, 8))
+        result = is_double ? build_doubles(sum_doubles(values.buf, (double *)values.buf + count))
+                           : build_longs(sum_longs(values.buf, (int64_t *)values.buf + count));
+    PyBuffer_Release(&values);
+    return result;
+}
+
+/* A row of `store.index.leaves.row_dtype`. */
+typedef struct {
+    int64_t count;
+    union {
+        DoubleSums doubles;
+        LongSums longs;
+    };
+    int64_t edges[6];
+} Leaf;
+
+/* Merge the leaves that have values, in the twin's order of additions. `scratch` has room for three doubles a leaf. */
+static PyObject *merge_leaves(const Leaf *leaves, Py_ssize_t size, bool is_double, double *scratch) {
+    double *sums = scratch, *rests = sums + size, *squares = rests + size;
+    Py_ssize_t used = 0, first = 0, last = 0;
+    uint64_t count = 0, high = 0, low = 0;
+    Leaf merged = {0};
+    for (Py_ssize_t i = 0; i < size; i++) {
+        const Leaf *leaf = &leaves[i];
+        if (!leaf->count) continue;
+        if (!used) first = i, merged = *leaf;
+        last = i, count += (uint64_t)leaf->count;
+        if (is_double) {
+            DoubleSums own = leaf->doubles;
+            sums[used] = own.sum, rests[used] = own.rest;
+            if (own.least < merged.doubles.least || isnan(own.least)) merged.doubles.least = own.least;
+            if (own.greatest > merged.doubles.greatest || isnan(own.greatest)) merged.doubles.greatest = own.greatest;
+        } else {
+            LongSums own = leaf->longs;
+            high += (uint64_t)own.high, low += (uint64_t)own.low;
+            if (own.least < merged.longs.least) merged.longs.least = own.least;
+            if (own.greatest > merged.longs.greatest) merged.longs.greatest = own.greatest;
+        }
+        squares[used++] = is_double ? leaf->doubles.squares : leaf->longs.squares;
+    }
+    if (!used) return Py_NewRef(Py_None);
+    if (is_double) {
+        DoubleSums total = sum_doubles(sums, sums + used);
+        merged.doubles.sum = total.sum, merged.doubles.squares = sum_pairwise(squares, used);
+        merged.doubles.rest = isfinite(total.sum) ? total.rest + sum_pairwise(rests, used) : total.rest;
+    } else {
+        merged.longs.high = (int64_t)high, merged.longs.low = (int64_t)low;
+        merged.longs.squares = sum_pairwise(squares, used);
+    }
+    PyObject *totals = is_double ? build_doubles(merged.doubles) : build_longs(merged.longs);
+    return totals ? Py_BuildValue("LnnN", (long long)count, first, last, totals) : NULL;
+}
+
+PyObject *kernel_sum_leaves(PyObject *module, PyObject *args) {
+    PyObject *array, *result = NULL;
+    Py_buffer leaves = {0};
+    double *scratch = NULL;
+    int is_double;
+    (void)module;
+    if (!PyArg_ParseTuple(args, "Op:sum_leaves", &array, &is_double)) return NULL;
+    Py_ssize_t size = PyObject_Size(array);
+    if (size >= 0 && get_array(array, &leaves, PyBUF_SIMPLE, size * (Py_ssize_t)(sizeof(Leaf) / 8), 8) &&
+        (scratch = allocate(size, 3 * sizeof *scratch)))
+        result = merge_leaves(leaves.buf, size, is_double, scratch);
+    PyMem_Free(scratch);
+    PyBuffer_Release(&leaves);
+    return result;
+}

@@ -43,6 +43,7 @@ from ..runs.predicate_pushdown import KEY, Conditions, column_type, validate_gro
 from ..runs.predicates import is_string_lookup
 from .block_access import scan_unordered
 from .planner import ScanPlan, count_in, data_span, intersect
+from .range_totals import try_compute_totals
 
 # The summary of a window costs about as much as scanning this many events that are in memory.
 NODE_WINDOW_EVENTS: Final = 8 * BLOCK_EVENTS
@@ -72,7 +73,13 @@ class AggregateRows:
 
 def aggregate(scan_plan: ScanPlan, query: AggregateQuery) -> AggregateRows:
     """Execute an aggregate query over the plan's sources. Raises InvalidQueryError or QueryTooLargeError."""
-    table = GroupTable(plan_grouping(query, scan_plan.schema), bytes_max=scan_plan.group_bytes_max)
+    grouping = plan_grouping(query, scan_plan.schema)
+    summaries_max = INLINE_VALUES_MAX // SUMMARY_VALUES
+    if grouping.windows is None and (totals := try_compute_totals(scan_plan, query, grouping.kinds, summaries_max)):
+        settled_ms = TIMESTAMP_MS_MIN if scan_plan.tick is None else scan_plan.tick.watermark_ms
+        is_unsettled = totals.has_late_events or query.span.end_ms - 1 > settled_ms
+        return AggregateRows(totals.columns, np.array([is_unsettled]) if query.complete is Complete.NOW else None)
+    table = GroupTable(grouping, bytes_max=scan_plan.group_bytes_max)
     reader = SourceReader(scan_plan, query, table)
     for part in reader.split_range(reader.span):
         reader.fold_range(part)

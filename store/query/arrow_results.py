@@ -18,7 +18,7 @@ A record batch has at most BATCH_EVENTS rows and about BATCH_BYTES bytes, estima
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from functools import cache
+from functools import cache, lru_cache
 from typing import TYPE_CHECKING, Final
 
 import numpy as np
@@ -32,7 +32,7 @@ from ..runs.format import record_schema, str_to_key
 from ..runs.predicate_pushdown import LATE
 from ..runs.schema_evolution import StoredRun
 from .aggregate_executor import AggregateRows, aggregate
-from .column_arrays import to_arrow_array, to_binary_array
+from .column_arrays import to_arrow_array, to_binary_array, to_flag_array
 from .event_executor import (
     CURSOR_FORMAT,
     PAYLOAD_COLUMNS,
@@ -52,6 +52,9 @@ BATCH_EVENTS: Final = 4 * BLOCK_EVENTS
 BATCH_BYTES: Final = 4 << 20
 FIRST_BATCH_EVENTS: Final = 256
 SAMPLE_EVENTS: Final = 32
+SCHEMAS_MAX: Final = 64
+# A table of the lengths of a dictionary's strings pays off if there are this many rows per string.
+SIZE_TABLE_ROWS_PER_STRING: Final = 2
 
 
 class EventsStream:
@@ -93,7 +96,7 @@ class EventsStream:
                 start += len(part)
                 self.row_count += len(part)
                 block = part.block
-                self._last_key = int(block.timestamps[-1]), int(block.partitions[-1]), int(block.offsets[-1])
+                self._last_key = block.timestamps.item(-1), block.partitions.item(-1), block.offsets.item(-1)
                 yield batch
                 if self.is_truncated:
                     return
@@ -165,11 +168,17 @@ def _estimate_batch_events(rows: EventRows) -> int:
 
 
 def events_schema(scan_plan: ScanPlan, names: Sequence[str]) -> pa.Schema:
+    kinds = {} if scan_plan.schema is None else scan_plan.schema.attributes
+    return _make_events_schema(tuple([(name, kinds.get(name)) for name in names]))
+
+
+@lru_cache(SCHEMAS_MAX)
+def _make_events_schema(columns: tuple[tuple[str, AttributeType | None], ...]) -> pa.Schema:
+    """Build the schema for names and attribute types. The type is None for a built-in column."""
     import pyarrow as pa
 
     fixed = _get_built_in_fields()
-    kinds = {} if scan_plan.schema is None else scan_plan.schema.attributes
-    return pa.schema([fixed[name] if name in fixed else pa.field(name, _result_type(kinds[name])) for name in names])
+    return pa.schema([fixed[name] if kind is None else pa.field(name, _result_type(kind)) for name, kind in columns])
 
 
 @cache
@@ -200,7 +209,7 @@ def aggregate_table(scan_plan: ScanPlan, query: AggregateQuery) -> pa.Table:
 
     if (latest := try_aggregate_latest(scan_plan, query)) is not None:
         _check_strings(scan_plan, latest.values())
-        return pa.table([to_arrow_array(column) for column in latest.values()], names=list(latest))
+        return pa.Table.from_arrays([to_arrow_array(column) for column in latest.values()], names=list(latest))
     rows = aggregate(scan_plan, query)
     _check_strings(scan_plan, [one.column for one in rows.columns])
     return to_aggregate_table(rows)
@@ -212,7 +221,7 @@ def _check_strings(scan_plan: ScanPlan, columns: Iterable[Column]) -> None:
     for column in columns:
         if strings := column.dictionary:
             codes = column.values if column.is_null is None else column.values[~column.is_null]
-            if len(strings) <= len(codes):
+            if len(strings) * SIZE_TABLE_ROWS_PER_STRING <= len(codes):
                 size_bytes += int(np.fromiter(map(len, strings), np.int64, len(strings))[codes.astype(np.intp)].sum())
             else:
                 size_bytes += sum(map(len, map(strings.__getitem__, codes.tolist())))
@@ -227,9 +236,9 @@ def to_aggregate_table(rows: AggregateRows) -> pa.Table:
     arrays = [_aggregate_array(column) for column in rows.columns]
     names = [column.name for column in rows.columns]
     if rows.is_unsettled is not None:
-        arrays.append(to_arrow_array(Column(rows.is_unsettled, ~rows.is_unsettled)))
+        arrays.append(to_flag_array(rows.is_unsettled))
         names.append(UNSETTLED)
-    return pa.table(arrays, names=names)
+    return pa.Table.from_arrays(arrays, names=names)
 
 
 def _result_type(kind: AttributeType) -> pa.DataType:

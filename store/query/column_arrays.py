@@ -28,13 +28,21 @@ def to_arrow_array(column: Column) -> pa.Array:
     import pyarrow as pa
 
     values, is_null = column.values, column.is_null
-    validity = None if is_null is None or not is_null.any() else pa.py_buffer(_pack_bits(~is_null))
+    validity = None if is_null is None or not np.count_nonzero(is_null) else pa.py_buffer(_pack_bits(~is_null))
     if column.dictionary is not None:
         offsets, data = expand_strings(column.dictionary, np.ascontiguousarray(values, np.int32), is_null)
         buffers = [validity, pa.py_buffer(offsets.data), pa.py_buffer(data)]
         return pa.Array.from_buffers(pa.string(), len(values), buffers)
-    stored = _pack_bits(values.view(np.bool_)) if values.dtype == np.bool_ else np.ascontiguousarray(values).data
+    stored = _pack_bits(values.view(np.bool_)) if values.dtype.kind == "b" else np.ascontiguousarray(values).data
     return pa.Array.from_buffers(_get_arrow_type(values.dtype), len(values), [validity, pa.py_buffer(stored)])
+
+
+def to_flag_array(flags: BoolArray) -> pa.Array:
+    """Convert flags to an Arrow array that is true where they are set, and null elsewhere."""
+    import pyarrow as pa
+
+    bits = pa.py_buffer(_pack_bits(flags))
+    return pa.Array.from_buffers(_get_arrow_type(flags.dtype), len(flags), [bits, bits])
 
 
 def to_binary_array(values: Sequence[bytes | None]) -> pa.Array:

@@ -36,16 +36,16 @@ def try_compute_totals(
     Return None if summaries do not suffice, or if more than `summaries_max` of single attributes would be read.
     """
     known = () if plan.schema is None else plan.schema.aggregates
-    if query.by or query.conditions or not all([one.function in FUNCTIONS for one in query.measures]):
+    if query.by or query.conditions or not all(one.function in FUNCTIONS for one in query.measures):
         return None
-    if not plan.has_summaries or not all([name in known for name in kinds]):
+    if not plan.has_summaries or not all(name in known for name in kinds):
         return None
     span, tick = plan.effective_span(query.span, query.complete), plan.tick
     sources = plan.sources_in(span)
     if len(sources) * max(1, len(kinds)) > summaries_max:
         return None
     live = [source for source in sources if not source.is_historic]
-    has_late_events = tick is not None and any([next(plan.unsettled_below(one, span), None) for one in live])
+    has_late_events = tick is not None and any(next(plan.unsettled_below(one, span), None) for one in live)
     is_filtered = live and query.complete is Complete.WATERMARK
     if is_filtered and (tick is None or has_late_events or span.end_ms > tick.watermark_ms + 1):
         return None

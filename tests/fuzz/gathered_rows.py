@@ -1,13 +1,16 @@
-"""Seeded fuzz cases for scans that stop early: the newest rows of keys, and strings expanded from a dictionary."""
+"""Seeded fuzz cases for scans that stop early: newest rows, merged rows, expanded strings and sums of leaves."""
 
 from contextlib import suppress
+from copy import copy
 
 import numpy as np
 import pytest
 
 from store import kernel
-from store.model.blocks import Column
-from store.model.newest_rows import NewestRowFinder
+from store.index.leaves import reduce_rows, row_dtype
+from store.model.blocks import Block, Column
+from store.model.merged_rows import MergeInput, merge_rows
+from store.model.newest_rows import LatestEvents, NewestRowFinder
 from store.query.column_arrays import expand_strings
 
 STRINGS = ["", "a", "é€😀", "\x00", "x" * 70]
@@ -36,6 +39,64 @@ def gather_differences(rng, compiled):
             if found[0] != found[1]:
                 yield f"rows {start} to {end} of {times}, {column}, mask {mask}, codes {codes}: {found}"
             _pass_invalid_arguments(rng, compiled, times, column, codes)
+        yield from _merge_differences(rng, numbers, compiled, patch)
+
+
+def _merge_differences(rng, numbers, compiled, patch):
+    blocks = [_make_block(rng, numbers, number) for number in range(rng.choice((1, 2, 9)))]
+    parts = [_select_rows(rng, numbers, block) for block in blocks]
+    dtypes = [np.int64, np.int32, np.int64, np.float64, np.bool_]
+    count, descending = rng.randint(0, sum(part.end - part.start for part in parts)), rng.random() < 0.5
+    groups = [numbers.permutation(40)[: len(block)] for block in blocks]
+    is_double = rng.random() < 0.5
+    leaves = np.zeros(rng.choice((0, 1, 7, 300)), row_dtype(is_double=is_double))
+    for name in leaves.dtype.names:
+        leaves[name] = numbers.integers(-1000, 1000, len(leaves))
+    leaves["count"], leaves["squares"] = numbers.integers(0, 3, len(leaves)), numbers.random(len(leaves))
+    found = []
+    for implementation in (compiled, None):
+        patch.setattr(kernel, "compiled", implementation)
+        latest = LatestEvents()
+        kept = [latest.update(own, block, np.arange(len(own)), 3) for own, block in zip(groups, blocks, strict=True)]
+        merged = [one.tolist() for one in merge_rows(parts, dtypes, count, descending=descending)]
+        oldest = [latest.find_oldest_ms(own) for own in (groups[0], groups[0][:0], np.arange(40))]
+        found.append((merged, kept, oldest, latest.found_count, latest.table.tolist(), reduce_rows(leaves, 2)))
+    if found[0] != found[1]:
+        yield f"{count} rows of {parts}, groups {groups}, leaves {leaves}: {found}"
+    outputs, (rows, start, end, columns) = tuple(np.empty(count, dtype) for dtype in dtypes), parts[0]
+    wrong = (None, -1, 0, 99, 1 << 70, b"abc", (), (1, 2, 3), groups[0] - 9, groups[0] + 300, groups[0][1:], EXTREMES)
+    for function, valid in (
+        (compiled.merge_rows, [tuple(parts), descending, outputs]),
+        (lambda *part: compiled.merge_rows((part, *parts), descending, outputs), parts[0]),
+        (lambda *own: compiled.merge_rows(((rows, start, end, own), *parts), descending, outputs), columns),
+        (lambda *own: compiled.merge_rows(tuple(parts), descending, own), outputs),
+        (compiled.keep_latest, [LatestEvents().table, groups[0], np.arange(len(groups[0])), *columns[:3], 0]),
+        (compiled.find_oldest, [LatestEvents().table, groups[0], 0]),
+        (compiled.sum_leaves, [leaves, is_double]),
+        (compiled.sum_column, [groups[0], is_double]),
+    ):
+        for at in range(len(valid)):
+            # An array in the place of an output is overwritten.
+            value = copy(rng.choice(wrong))
+            with suppress(ValueError, TypeError, OverflowError, BufferError):
+                function(*valid[:at], value, *valid[at + 1 :])
+
+
+def _make_block(rng, numbers, number):
+    """Return a block whose timestamps and partition tie with other blocks, and whose offsets are its own."""
+    count = rng.choice((1, 2, 30))
+    times = np.sort(numbers.choice(rng.choice((EXTREMES, np.arange(4))), count))
+    return Block(times, np.broadcast_to(np.int32(number % 3), count), np.arange(count) * 9 + number)
+
+
+def _select_rows(rng, numbers, block):
+    count = len(block)
+    doubles, flags = numbers.random(2 * count)[::2], rng.choice((0, 1, numbers.random(count) < 0.5))
+    columns = block.timestamps, block.partitions, block.offsets, doubles, flags
+    if rng.random() < 0.5:
+        return MergeInput(None, start := rng.randrange(count), rng.randint(start + 1, count), columns)
+    rows = np.unique(numbers.integers(0, count, 9))
+    return MergeInput(rows, 0, len(rows), columns)
 
 
 def _pass_invalid_arguments(rng, compiled, times, column, codes):

@@ -15,7 +15,7 @@ from store.model.events import ALL_TIME, TimeRange
 from store.model.queries import AggregateQuery, AnyOf, Complete, Condition, EventsQuery, Function, Measure, Order
 from store.model.schema import Schema
 from store.model.time_zones import load_zone
-from store.query import aggregate_executor, ordered_scan
+from store.query import aggregate_executor, ordered_scan, row_selection
 from store.query.arrow_results import EventsStream, aggregate_table, events_table
 from store.query.edge_windows import aggregate_edge_windows
 from store.query.planner import ScanPlan
@@ -99,6 +99,7 @@ def test_pages_in_time_order_equal_brute_force(world, layouts, seed, monkeypatch
         monkeypatch.setattr(ordered_scan, "OUTPUT_EVENTS", rng.choice((40, 10_000)))
         monkeypatch.setattr(ordered_scan, "BUFFERED_EVENTS_MAX", rng.choice((200, 1_000, 1 << 21)))
         monkeypatch.setattr(ordered_scan, "UNLIMITED_ROUND_EVENTS", ordered_scan.BUFFERED_EVENTS_MAX // 4)
+        monkeypatch.setattr(row_selection, "HELD_CELLS_MAX", 0 if len(matching) % 2 else 1 << 20)
         order = rng.choice((Order.TIME, Order.TIME_DESCENDING))
         query = EventsQuery(columns=[*SORT_COLUMNS, *NAMES, "_value"], order=order, **arguments)
         left = matching if order is Order.TIME else matching[::-1]
