@@ -13,6 +13,7 @@ TABLE_BITS_MIN: Final = 9
 TABLE_BITS_MAX: Final = 19
 TABLE_BITS_STEP: Final = 3
 SLOT_WORDS: Final = 3
+WORD_BYTES: Final = 8
 # Keys can be values from records, so the hash is seeded to keep producers from choosing keys that collide.
 HASH_SEED: Final = secrets.randbits(64)
 # The columns of `LatestEvents.table`. BLOCK is -1 until the group has an event.
@@ -43,7 +44,7 @@ class NewestRowFinder:
             return self._find_in_python(times, keys, mask, start, end)
         times, values = np.ascontiguousarray(times), np.ascontiguousarray(keys.values)
         is_null = None if keys.is_null is None else np.ascontiguousarray(keys.is_null)
-        block = times, values, values.dtype == np.int64, is_null, mask, start, end
+        block = times, values, values.itemsize == WORD_BYTES, is_null, mask, start, end
         rows = np.empty(end - start, np.int64)
         # A block's last few rows often have every string of its dictionary.
         keys_max = len(rows) if keys.dictionary is None else len(keys.dictionary) + (is_null is not None)

@@ -209,7 +209,11 @@ def aggregate_table(scan_plan: ScanPlan, query: AggregateQuery) -> pa.Table:
 
     if (latest := try_aggregate_latest(scan_plan, query)) is not None:
         _check_strings(scan_plan, latest.values())
-        return pa.Table.from_arrays([to_arrow_array(column) for column in latest.values()], names=list(latest))
+        arrays = [
+            to_flag_array(column.values.view(np.bool_)) if name == UNSETTLED else to_arrow_array(column)
+            for name, column in latest.items()
+        ]
+        return pa.Table.from_arrays(arrays, names=list(latest))
     rows = aggregate(scan_plan, query)
     _check_strings(scan_plan, [one.column for one in rows.columns])
     return to_aggregate_table(rows)

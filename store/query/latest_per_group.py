@@ -22,7 +22,7 @@ from ..aggregation import group_table
 from ..aggregation.result_columns import measure_names
 from ..errors import QueryTooLargeError
 from ..limits.nonblocking import before_long_work
-from ..model.blocks import Block, Column, Int64Array
+from ..model.blocks import Block, Column, Int32Array, Int64Array
 from ..model.events import ALL_TIME, TIMESTAMP_MS_MIN, TimeRange
 from ..model.newest_rows import BLOCK, NO_EVENT, ROW, TIME_MS, LatestEvents, NewestRowFinder
 from ..model.queries import AggregateQuery, Complete, Condition, Fill, Filter, Function, iter_conditions
@@ -48,11 +48,12 @@ class _SourceScan:
     """The progress in one source. `groups` are those that it can contain, or None if they are unknown.
 
     Events before `floor_ms` cannot be the latest of these groups. It was computed when the search had `block_count`
-    blocks with candidates.
+    blocks with candidates. If `dictionary` is set, `groups` begins with the group of each of its codes.
     """
 
     blocks: Iterator[PendingBlock]
-    groups: Int64Array | None
+    groups: Int64Array | None = None
+    dictionary: Sequence[str] | None = None
     next_block: PendingBlock | None = None
     floor_ms: int = TIMESTAMP_MS_MIN
     block_count: int = -1
@@ -91,7 +92,7 @@ class LatestSearch:
             number = heap[0][1]
             if (scan := scans.get(number)) is None:
                 blocks = scan_source_by_time(plan, sources[number], span, conditions, descending=True)
-                scan = scans[number] = _SourceScan(blocks, self._list_groups(sources[number], span, only))
+                scan = scans[number] = _SourceScan(blocks, *self._list_groups(sources[number], span, only))
             if self._advance(scan, -heap[0][0], span) and scan.next_block is not None:
                 heapreplace(heap, (-scan.next_block.last_ms, number))
             else:
@@ -117,11 +118,11 @@ class LatestSearch:
             if scan.floor_ms > span.first_ms:
                 span = TimeRange(first_ms=scan.floor_ms, end_ms=span.end_ms)
             for matched in self._selector.match([scan.next_block], span):
-                self._search(matched)
+                self._search(scan, matched)
         scan.next_block = next(scan.blocks, None)
         return True
 
-    def _search(self, matched: MatchedBlock) -> None:
+    def _search(self, scan: _SourceScan, matched: MatchedBlock) -> None:
         pending, block, start, end, mask = matched
         if mask is not None and not mask[start:end].any():
             return
@@ -132,8 +133,11 @@ class LatestSearch:
         rows = self._get_finder(columns, layout).find(block.timestamps, keys, mask, start, end)
         if not len(rows):
             return
-        values = [_list_values_at(column, rows) for column in columns]
-        groups = self._number(values[0] if len(values) == 1 else list(zip(*values, strict=True)) or [()])
+        if scan.groups is not None and scan.dictionary and scan.dictionary is keys.dictionary and keys.is_null is None:
+            groups = scan.groups.take(cast("Int32Array", keys.values).take(rows))
+        else:
+            values = [_list_values_at(column, rows) for column in columns]
+            groups = self._number(values[0] if len(values) == 1 else list(zip(*values, strict=True)) or [()])
         if self._latest.update(groups, block, rows, len(self._blocks)):
             self._blocks.append(pending)
         if self._latest.found_count > group_table.GROUPS_MAX:
@@ -162,26 +166,30 @@ class LatestSearch:
         self._finders[key] = found
         return found[0]
 
-    def _list_groups(self, source: Source, span: TimeRange, only: Container[Hashable] | None) -> Int64Array | None:
-        """Return a superset of the groups of a source's matching events, or None if they are unknown."""
+    def _list_groups(
+        self, source: Source, span: TimeRange, only: Container[Hashable] | None
+    ) -> tuple[Int64Array | None, Sequence[str] | None]:
+        """Return a superset of the groups of a source's matching events, and a dictionary, as in `_SourceScan`."""
         fixed = {} if self._group_conditions is None else dict(self._group_conditions.equalities)
         if all(name in fixed for name in self._by):
             key = tuple(fixed[name] for name in self._by)
-            return self._number(key if len(key) == 1 else [key])
+            return self._number(key if len(key) == 1 else [key]), None
         name = self._by[0]
         if len(self._by) > 1 or name == KEY or column_type(name, self._scan_plan.schema) is not AttributeType.STRING:
-            return None
+            return None, None
         if source.is_historic:
             whole, inside = source.span, intersect(source.span, span)
             if inside.end_ms - inside.first_ms < (whole.end_ms - whole.first_ms) * LISTED_SHARE_MIN:
-                return None
+                return None, None
         if len(self._numbers) > group_table.GROUPS_MAX or (values := list_values(source, name)) is None:
-            return None
+            return None, None
         self._selector.charge(len(values.strings))
         keys: list[str | None] = [*values.strings, None] if values.may_be_null else [*values.strings]
+        if self._group_conditions is None and only is None:
+            return self._number(keys), values.strings
         if self._group_conditions is not None and keys:
             keys = _filter_strings(self._group_conditions, name, keys)
-        return self._number(keys if only is None else [key for key in keys if key in only])
+        return self._number(keys if only is None else [key for key in keys if key in only]), None
 
     def _select(self, names: Sequence[str], limit: int | None) -> Iterator[Selection]:
         """Load the blocks that hold the latest events, one at a time."""
@@ -204,7 +212,8 @@ def try_aggregate_latest(scan_plan: ScanPlan, query: AggregateQuery) -> dict[str
     """Compute the columns of an aggregate query by a backward search, or return None if that cannot stop early.
 
     It can if the query has no windows, at most one `by` column, which is a string attribute, and only LAST measures
-    or the MAX of `_ts`. Raises InvalidQueryError or QueryTooLargeError.
+    or the MAX of `_ts`. `_unsettled` is false, not null, for settled rows.
+    Raises InvalidQueryError or QueryTooLargeError.
     """
     if not _is_latest_query(scan_plan, query):
         return None
@@ -225,8 +234,8 @@ def try_aggregate_latest(scan_plan: ScanPlan, query: AggregateQuery) -> dict[str
     columns = {name: found[name] for name in query.by}
     columns |= {measure_names(one)[0]: found[one.attribute or TIME] for one in query.measures}
     if query.complete is Complete.NOW:
-        is_unsettled = np.full(len(found[TIME]), _is_unsettled(scan_plan, span))
-        columns[UNSETTLED] = Column(is_unsettled, ~is_unsettled)
+        flag = np.ones if _is_unsettled(scan_plan, span) else np.zeros
+        columns[UNSETTLED] = Column(flag(len(found[TIME]), np.bool_))
     return columns
 
 
@@ -334,7 +343,7 @@ def _pack_keys(columns: Sequence[Column], row_count: int) -> tuple[Column, Hasha
     """
     if len(columns) == 1:
         only = columns[0]
-        return (Column(only.values.astype(np.int32), only.is_null) if only.values.dtype == np.bool_ else only), ()
+        return (Column(only.values.astype(np.int32), only.is_null) if only.values.dtype.kind == "b" else only), ()
     keys, bit_count = np.zeros(row_count, np.int64), 0
     widths: list[int] = []
     is_comparable = True
