@@ -268,9 +268,11 @@ class TimeIndex:
         """The estimated memory used by the events."""
         width = 16 + sum(dtype.itemsize for dtype in self._attributes.values())
         strings = [name for name, dtype in self._attributes.items() if dtype == np.int32]
-        columns = (block.columns[name] for name in strings for block in (*self._leaves.blocks, *self._late_runs))
+        leaves = self._leaves.view()
         dictionary_sizes = {
-            id(column.dictionary): len(column.dictionary) for column in columns if column.dictionary is not None
+            key: len(dictionary)
+            for name in strings
+            for key, dictionary in leaves.strings(name).including(self._late_runs, name).dictionaries.items()
         }
         return self._count * width + sum(dictionary_sizes.values()) * STRING_BYTES
 
