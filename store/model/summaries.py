@@ -151,10 +151,10 @@ def summarize_numbers(column: "Column") -> AttributeSummary:
     values = column.values if column.is_null is None else column.values[~column.is_null]
     if not len(values):
         return EMPTY_ATTRIBUTE
-    total, rest, *others = sum_column(values)
+    total, rest, squares, least, greatest = sum_column(values)
     if isinstance(total, int):
-        return AttributeSummary(len(values), (total << LOW_BITS) + rest, 0.0, *others)
-    return AttributeSummary(len(values), total, rest, *others)
+        return AttributeSummary(len(values), (total << LOW_BITS) + rest, 0.0, squares, least, greatest)
+    return AttributeSummary(len(values), total, rest, squares, least, greatest)
 
 
 def exact_sum(values: NDArray[np.int64], least: int, greatest: int) -> int:

@@ -148,7 +148,8 @@ PyObject *kernel_keep_latest(PyObject *module, PyObject *args) {
         return NULL;
     Py_ssize_t count = get_groups(arrays[TABLE], &views[TABLE], arrays[GROUPS], &views[GROUPS]);
     if (count >= 0 && (length = PyObject_Size(arrays[TIMES])) >= 0 &&
-        get_indexes(arrays[ROWS], &views[ROWS], count, length) && get_strided(arrays[TIMES], &views[TIMES], length, 8) &&
+        get_indexes(arrays[ROWS], &views[ROWS], count, length) &&
+        get_strided(arrays[TIMES], &views[TIMES], length, 8) &&
         get_strided(arrays[PARTITIONS], &views[PARTITIONS], length, 4) &&
         get_strided(arrays[OFFSETS], &views[OFFSETS], length, 8)) {
         for (Py_ssize_t i = 0; i < count; i++) {

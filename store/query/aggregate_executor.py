@@ -4,6 +4,8 @@ A source's precomputed summaries (the "nodes" of its index) are used if the quer
 measured attributes are pre-aggregated, no measure needs all values at once, and there are no windows or they average at
 least NODE_WINDOW_EVENTS events. Everything else is a column scan, including windows whose sums are too imprecise for a
 variance. Under `complete=watermark`, a live source is also scanned if it has late events that no tick has emitted yet.
+
+A simple query with a single row needs no table (`range_totals`).
 """
 
 from collections.abc import Iterator, Sequence

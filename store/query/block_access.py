@@ -108,7 +108,7 @@ def scan_by_time(
 def list_values(source: Source, name: str) -> StringValues | None:
     """Return a superset of the values of a string attribute in the source, or None if unknown or too many."""
     stored, _ = _unwrap(source)
-    return stored.list_values(name) if isinstance(stored, (IndexSnapshot, StoredRun)) else None
+    return stored.list_values(name) if isinstance(stored, IndexSnapshot | StoredRun) else None
 
 
 _get_timestamps: Callable[[Block], NDArray[np.int64]] = attrgetter("timestamps")

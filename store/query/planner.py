@@ -33,7 +33,8 @@ from ..runs.text_search import COLUMNS, TextSearch
 KEY_FETCH_EVENTS: Final = 1024
 # The number of records fetched at once for a text search.
 TEXT_FETCH_EVENTS: Final = 8192
-_SUMMARIZED: Final = IndexSnapshot | StoredRun
+
+SummarizedSource = IndexSnapshot | StoredRun
 
 
 class PartitionScan(Protocol):
@@ -96,7 +97,7 @@ class ScanPlan:
     @property
     def has_summaries(self) -> bool:
         """Whether every source knows its exact count and has precomputed aggregates."""
-        return all(isinstance(source, _SUMMARIZED) for source in self.sources)
+        return all(isinstance(source, SummarizedSource) for source in self.sources)
 
     def check_group_bytes(self, size_bytes: int) -> None:
         """Raise QueryTooLargeError if the query's groups may not take this much memory."""
@@ -207,7 +208,7 @@ class ScanPlan:
                 self.counts.nodes += whole
                 self.counts.row_groups += cut
         self.counts.live += not source.is_historic
-        if not has_edges and isinstance(source, _SUMMARIZED):
+        if not has_edges and isinstance(source, SummarizedSource):
             return source.sums(span, attributes)
         return source.summary(span, attributes)
 

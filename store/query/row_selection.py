@@ -5,7 +5,6 @@ blocks that have such rows, and only those rows are copied.
 """
 
 from collections.abc import Iterable, Sequence
-from operator import getitem
 from typing import Any, Final, NamedTuple, cast
 
 import numpy as np
@@ -224,7 +223,9 @@ def _join_dictionaries(
     else:
         # A column of only nulls may have an empty dictionary.
         filled = [one or [""] for one in dictionaries]
-        strings += map(getitem, map(filled.__getitem__, part_numbers.tolist()), codes.tolist())
+        numbers: list[int] = part_numbers.tolist()
+        listed: list[int] = codes.tolist()
+        strings = [filled[number][code] for number, code in zip(numbers, listed, strict=True)]
         codes = np.arange(len(codes), dtype=np.int32)
     if is_null is not None:
         codes[is_null] = 0

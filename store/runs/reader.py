@@ -14,6 +14,7 @@ Decoded columns, pages and record payloads are cached (`store.runs.columns`).
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Callable, Container, Iterator, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
@@ -254,7 +255,7 @@ class RunFile:
         if span.is_empty or self.count == 0:
             return range(0)
         firsts, lasts = self._bounds
-        return range(int(lasts.searchsorted(span.first_ms, "left")), int(firsts.searchsorted(span.end_ms, "left")))
+        return range(bisect_left(lasts, span.first_ms), bisect_left(firsts, span.end_ms))
 
     def candidate_groups(self, span: TimeRange, conditions: Conditions) -> AbstractSet[int]:
         """Return the row groups that may have matching events in `span`. Raises DamagedRunError."""
@@ -427,11 +428,10 @@ class RunFile:
         return counts.cumsum() - counts
 
     @cached_property
-    def _bounds(self) -> tuple[Int64Array, Int64Array]:
+    def _bounds(self) -> tuple[list[int], list[int]]:
         """The first and the last timestamp of each row group."""
-        first = np.array([group.first[0] for group in self._footer.groups], np.int64)
-        last = np.array([group.last[0] for group in self._footer.groups], np.int64)
-        return first, last
+        groups = self._footer.groups
+        return [group.first[0] for group in groups], [group.last[0] for group in groups]
 
     @cached_property
     def _intervals(self) -> Int64Array:
