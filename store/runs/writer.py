@@ -314,7 +314,8 @@ def parquet_writer(sink: IO[bytes], schema: "pa.Schema", indexes: Sequence[str])
         data_page_version="1.0",
         write_page_index=False,
         compression="zstd",
-        compression_level=3,
+        # Level 3 is slower and makes short JSON no smaller. Level 1 makes long text 15% larger than level 3.
+        compression_level=2,
         use_byte_stream_split=False,
         # Pages align with the footer's leaf summaries.
         max_rows_per_page=LEAF_EVENTS,

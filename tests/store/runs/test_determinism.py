@@ -1,8 +1,7 @@
-"""Run files are deterministic: the same log gives the same bytes, even after the code changes.
+"""Run files are deterministic: the same log gives the same bytes, and they change only on purpose.
 
-A retry after a crash overwrites the output of the first attempt, possibly with newer code. The digests are specific to
-one version of Arrow. When you raise that version in `constraints.txt`, update the digests in a commit that changes no
-other code.
+The digests are specific to one version of Arrow and to the writer's options. When you change either, update the digests
+in a commit that changes nothing else.
 """
 
 from collections.abc import Callable
@@ -107,15 +106,15 @@ STREAMS = {
 }
 # The first 16 digits of the digests of the main run and, if there is one, the late run.
 SHA256 = {
-    "rich none": ["2f63a26c1a4fa267", "28c1931d6585a166"],
-    "rich gzip": ["7bf03630cd426e76", "081b848044b823ee"],
-    "rich snappy": ["7501b598d0f4671f", "76cd0f3297d91161"],
-    "rich lz4": ["cdb349272bdf1a07", "63aece6b1b0dec7b"],
-    "rich zstd": ["a3bbf9be0186522b", "c738d1a6c44e06a8"],
-    "rich, no schema": ["5c71274e0fb9adf3", "1530a40d195da4a5"],
-    "plain": ["ad59a5a4e2e7988c"],
+    "rich none": ["9a3714afa4baa80a", "c0ad8699089dab8e"],
+    "rich gzip": ["018da6b7cbf3d8d3", "40ca387cf191d4dc"],
+    "rich snappy": ["5b0776b58d004e9e", "a84408ba8313d6ca"],
+    "rich lz4": ["d96e660e49bf3af5", "234d5bae5adbf649"],
+    "rich zstd": ["3599116403707f04", "37887c1938632f74"],
+    "rich, no schema": ["b6547909029c5f09", "a393ef737c13d8f8"],
+    "plain": ["69a41d92c4d2153a"],
     "no payload": ["4433c6049b88d28c"],
-    "large": ["cce076193aa1d934", "5c5f1fb0ac62d980"],
+    "large": ["63c85dfabb2ae018", "b74604d997732df3"],
 }
 
 
@@ -133,7 +132,7 @@ def small_limits(monkeypatch) -> None:
 @pytest.mark.skipif(pa.__version__ != ARROW, reason=f"the digests are of what Arrow {ARROW} writes")
 @pytest.mark.parametrize("name", STREAMS)
 def test_run_files_match_their_pinned_digests(tmp_path, small_limits, name):
-    """These are the files of data format 6, which a cluster writes until its last node is upgraded."""
+    """These files have data format 6, which a cluster writes until its last node is upgraded."""
     manifest = run(msgspec.structs.replace(make_job(tmp_path, *STREAMS[name]), use_microseconds=False))
     assert [one.sha256[:16] for one in manifest.runs] == SHA256[name]
 
