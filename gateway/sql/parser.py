@@ -7,18 +7,21 @@ ACLs, which are checked for every statement.
 import json
 import re
 from collections.abc import Sequence
+from itertools import pairwise
 from typing import Final, Protocol
 
+from store.errors import InvalidQueryError
 from store.limits.lru_cache import BytesCache
 
 from .constant_times import TIMESTAMP_PATTERN
-from .syntax_tree import Json, to_canonical_json
+from .syntax_tree import Json, get_nodes, get_text, to_canonical_json, walk
 
 SERIALIZE: Final = "SELECT json_serialize_sql(?, skip_default := true, skip_empty := true, skip_null := true)"
 DESERIALIZE: Final = "SELECT json_deserialize_sql(?::JSON)"
 CACHE_CHARACTERS: Final = 1 << 20
 CHARACTERS_MAX: Final = 16_384
 """The maximum length of a statement whose tree is cached."""
+_MODIFIER_POSITIONS: Final = {"DISTINCT_MODIFIER": 0, "ORDER_MODIFIER": 1, "LIMIT_MODIFIER": 2}
 _MARK: Final = "~moment "
 _MARKED: Final = re.compile(rf"{_MARK}(\d+)~")
 _IN_QUOTES: Final = re.compile(f"'({TIMESTAMP_PATTERN.pattern})'", re.ASCII)
@@ -90,6 +93,31 @@ def make_select(expression: Json) -> Json:
     """Return the syntax tree of `SELECT expression`, without a FROM clause."""
     node: Json = {"type": "SELECT_NODE", "cte_map": {}, "select_list": [expression], "from_table": {"type": "EMPTY"}}
     return {"error": False, "statements": [{"node": node | {"aggregate_handling": "STANDARD_HANDLING"}}]}
+
+
+def list_misplaced_modifiers(node: Json) -> list[tuple[Json, Json]]:
+    """Return the adjacent DISTINCT, ORDER BY and LIMIT clauses of a node that are repeated or out of that order.
+
+    They come from parentheses, as in `(SELECT … LIMIT 4) OFFSET 2`, which DuckDB leaves out when it formats the node.
+    """
+
+    def locate(modifier: Json) -> int:
+        return _MODIFIER_POSITIONS.get(get_text(modifier, "type"), len(_MODIFIER_POSITIONS))
+
+    return [pair for pair in pairwise(get_nodes(node, "modifiers")) if locate(pair[0]) >= locate(pair[1])]
+
+
+def check_formattable(tree: Json) -> None:
+    """Raise InvalidQueryError if the formatted text of a statement would be invalid or have another meaning."""
+    for node in walk(tree):
+        for inner, outer in list_misplaced_modifiers(node):
+            # `(… OFFSET 2) LIMIT 4` means the same without its parentheses.
+            if inner.keys() != {"type", "offset"} or outer.keys() != {"type", "limit"}:
+                raise InvalidQueryError(
+                    "ORDER BY, LIMIT or OFFSET cannot follow parentheses that end with such a clause in a statement"
+                    " that the node rewrites, for example for date_bin, a qualified table name or a JSON function."
+                    " Use a subquery, as in SELECT * FROM (SELECT ... LIMIT 4) OFFSET 2."
+                )
 
 
 def _mask_timestamps(text: str) -> tuple[str, list[str]]:

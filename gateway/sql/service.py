@@ -45,7 +45,7 @@ from .json_arguments import decode_json_arguments
 from .match_recognize_parser import MatchClause, extract_match_clauses
 from .match_recognize_table import MatchTable, PlannedMatch, plan_match
 from .parameter_types import ParameterType, create_empty_table, find_cast_parameters, infer_parameter_types
-from .parser import CHARACTERS_MAX, SqlParser
+from .parser import CHARACTERS_MAX, SqlParser, check_formattable
 from .plan_cache import DirectPlan, PlanCache
 from .process import SqlConnection
 from .pushdown.binding import bind_plan
@@ -491,6 +491,8 @@ def _start_query(
         connection.register(name, rows())
     has_json = decode_json_arguments(statement.tree, partial(parser.format_expression, connection))
     is_changed = pushdown.tables or has_json or statement.text is None
+    if is_changed:
+        check_formattable(statement.tree)
     text = parser.format_sql(connection, statement.tree) if is_changed else statement.text
     reader = connection.query(f"{statement.explain_prefix}{text}", parameters)
     if statement.explain_prefix:

@@ -13,13 +13,13 @@ Names resolve as in DuckDB: a column takes precedence over an alias, except as a
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from itertools import pairwise
 from typing import Final, NamedTuple
 
 from store.model.queries import Function, Measure, Order
 from store.model.schema import AttributeType, Schema
 
 from ..cte_scopes import fold_name
+from ..parser import list_misplaced_modifiers
 from ..syntax_tree import Json, get_node, get_nodes, get_strings, to_canonical_json, walk
 from .expressions import PER_ROW_FUNCTIONS, find_column, get_function, get_integer, is_aggregate, iter_expressions
 from .measures import list_parts, read_measure
@@ -44,7 +44,6 @@ SELECTS_MAX: Final = 256
 EVENT_ORDER: Final = (TIME, "_partition", "_offset")
 RESULT_CLAUSES: Final = ("select_list", "having", "qualify", "modifiers")
 """The parts of a SELECT that are evaluated after grouping."""
-_MODIFIER_POSITIONS: Final = {"DISTINCT_MODIFIER": 0, "ORDER_MODIFIER": 1, "LIMIT_MODIFIER": 2}
 _WINDOW_MODIFIERS: Final = frozenset(
     ("arguments", "arg_orders", "distinct", "end_expr", "filter_expr", "ignore_nulls", "schema", "start_expr")
 )
@@ -63,7 +62,7 @@ def plan_statement(tree: Json, schemas: Mapping[str, Schema | None]) -> list[Sel
     repeated = {id(inside) for node in nodes if _is_sorted_by_operand_expression(node) for inside in walk(node)}
     plans: list[tuple[Json, SelectPlan | Rejection]] = []
     selects = [node for node in nodes if node.get("type") == "SELECT_NODE"][:SELECTS_MAX]
-    can_format = all(map(_has_plain_modifiers, nodes))
+    can_format = not any(map(list_misplaced_modifiers, nodes))
     ranks = {id(inner): _list_ranks(node) for node in selects if (inner := resolver.find_private_input(node))}
     for node in selects:
         if (scope := resolver.find_topic(node)) is None:
@@ -134,7 +133,7 @@ class _Select:
         self.groups_by_all = node.get("aggregate_handling") == "FORCE_AGGREGATES"
         self.aggregates = bool(self.calls) or self.groups_by_all or bool({"group_sets", "having"} & node.keys())
         self.is_grouped = self.aggregates or self.is_distinct
-        if "sample" in node or not _has_plain_modifiers(node):
+        if "sample" in node or list_misplaced_modifiers(node):
             raise NotPushableError("the SELECT has a sample or a repeated clause")
         if any(map(_hides_columns, self.expressions)):
             raise NotPushableError("an expression has a subquery, a star, a column position or a method call")
@@ -386,15 +385,6 @@ def _hides_columns(expression: Json) -> bool:
 
 def _has_many_repeats(values: Sequence[object]) -> bool:
     return max(Counter(values).values(), default=0) > REPEATS_MAX
-
-
-def _has_plain_modifiers(node: Json) -> bool:
-    """Return whether DISTINCT, ORDER BY and LIMIT occur at most once and in that order.
-
-    DuckDB formats any other node without its parentheses, so `(SELECT … LIMIT 4) OFFSET 2` would change its meaning.
-    """
-    positions = [_MODIFIER_POSITIONS.get(str(one.get("type")), -2) for one in get_nodes(node, "modifiers")]
-    return all(before < after for before, after in pairwise([-1, *positions]))
 
 
 def _is_order_by_all(expression: Json) -> bool:

@@ -205,6 +205,23 @@ async def test_statements_are_pushed_down_where_the_result_is_that_of_duckdb(tmp
                 await run_query(sql, text)
 
 
+async def test_a_rewritten_statement_never_loses_the_parentheses_around_a_limit(tmp_path):
+    async def read(text):
+        return (await run_query(sql, text)).column(0).to_pylist()
+
+    async with time_node(tmp_path, FakeClock(START_MS + 86_400_000)) as node, run_sql_service(node, tmp_path) as sql:
+        await fill_with_nulls(node)
+        plain = "SELECT _offset FROM t ORDER BY 1"
+        assert await read(f"({plain} LIMIT 4) OFFSET 2") == [2, 3]
+        for item in ("date_bin(INTERVAL 1 hour, _ts) FROM t", "n FROM main.t", "_value->>'n' FROM t"):
+            rewritten = f"SELECT _offset, {item} ORDER BY 1"
+            for clauses in ("LIMIT 4) OFFSET 2", "LIMIT 4) ORDER BY 1 DESC", "OFFSET 2) LIMIT 50%"):
+                with pytest.raises(InvalidQueryError, match="Use a subquery"):
+                    await read(f"({rewritten} {clauses}")
+        assert await read(f"SELECT * FROM ({rewritten} LIMIT 4) OFFSET 2") == [2, 3]
+        assert await read(f"({rewritten} OFFSET 2) LIMIT 2") == [2, 3]
+
+
 def test_repetition_does_not_multiply_the_work_of_the_node(monkeypatch):
     def plan(text):
         tree = json.loads(plain.execute(SERIALIZE, [text]).fetchall()[0][0])
