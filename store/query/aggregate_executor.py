@@ -61,6 +61,8 @@ SUMMARY_VALUES: Final = 150_000
 CELL_VALUES: Final = 25
 # Folding an event whose neighbors do not match misses the CPU's caches, and costs as much as this many adjacent ones.
 SCATTERED_EVENT_COST: Final = 32
+# A string lookup may match every event and leave the work to the other conditions, so their number is limited.
+SELECTIVE_COLUMNS_MAX: Final = 4
 VARIANCE_FUNCTIONS: Final = frozenset((Function.STDDEV, Function.VAR))
 TIMESTAMP_FUNCTIONS: Final = frozenset((Function.MIN, Function.MAX, Function.FIRST, Function.LAST))
 
@@ -152,7 +154,8 @@ class SourceReader:
         is_plain = not self._conditions and not query.by and self.table.capacity is None
         self._has_summaries = is_plain and all(name in known for name in grouping.kinds)
         self._values_per_event = self._weigh_event()
-        self._is_selective = kernel.compiled is not None and any(map(is_string_lookup, self._conditions.terms))
+        is_cheap = kernel.compiled is not None and len(self._conditions.names) <= SELECTIVE_COLUMNS_MAX
+        self._is_selective = is_cheap and any(map(is_string_lookup, self._conditions.terms))
 
     @property
     def coverage(self) -> Coverage:

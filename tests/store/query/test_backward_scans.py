@@ -224,6 +224,9 @@ def test_a_string_lookup_is_aggregated_without_waiting_only_if_few_events_match(
         assert get_rows(aggregate_table(plan, query)) == [(1, 0, True)]
         with pytest.raises(WouldWaitError):
             aggregate_table(plan, replace(query, conditions=[Condition("host", "=", "a")]))
+        monkeypatch.setattr(aggregate_executor, "SELECTIVE_COLUMNS_MAX", 1)
+        with pytest.raises(WouldWaitError):
+            aggregate_table(plan, replace(query, conditions=[Condition("host", "=", "a"), Condition("load", "<", 0)]))
 
 
 def test_edge_windows_leave_the_rest_of_the_range_unread(long_index):
