@@ -11,14 +11,14 @@ For fresh events, steps 1 to 3 overlap. The log is read in tick order, and an ev
 not above that tick's watermark. So once the log has been read up to a cut, the fresh events up to the watermark are
 complete and can be written. A split whose watermark advances steadily therefore spills nothing.
 
-The digests give an end-to-end check of spilling, merging, late classification and Parquet encoding: step 1 computes
-them from the log for the runs' footers, and step 4 from the files. In addition, every offset from a partition's
-`first_offsets` to the last tick's cut must be in exactly one batch, so that a missing or repeated slice fails the job
-instead of losing or duplicating events.
+The digests give an end-to-end check of spilling, merging and Parquet encoding: step 1 computes them from the log for
+the runs' footers, and step 4 from the files. In addition, every offset from a partition's `first_offsets` to the last
+tick's cut must be in exactly one batch, so that a missing or repeated slice fails the job instead of losing or
+duplicating events. The digests do not cover late classification; the sealer compares its totals with the live index.
 
 Memory: CHUNK_BYTES_MAX or CHUNK_EVENTS_MAX of records being decoded (plus the batch that crosses the limit, at most
 `records.batches.INFLATED_BYTES_MAX`), BUFFERED_BYTES_MAX of sorted chunks, one piece per overlapping chunk, and two row
-groups being written. A retry after a crash at any point overwrites the earlier output with the same bytes.
+groups being written. A retry after a crash at any point overwrites the earlier output.
 """
 
 # pyarrow's type stubs are incomplete, so these checks are off. This module's own signatures are fully typed.
@@ -264,7 +264,7 @@ class _Sealer:
             return
         cells = ticks[rows] * self._partition_count + keys.partitions[rows]
         cells += is_late[rows] * self._counts[0].size
-        self._counts += np.bincount(cells, minlength=self._counts.size).reshape(self._counts.shape)
+        np.add.at(self._counts.reshape(-1), cells, 1)
         # The keys are in (partition, offset) order, which a stable sort keeps for equal timestamps.
         order = rows[np.argsort(keys.timestamps[rows], kind="stable")]
         is_late = is_late[order]
@@ -298,8 +298,8 @@ class _Sealer:
         (Path(self._job.folder) / self._job.late_name).unlink(missing_ok=True)
         with self._open_run(self._job.main_name, RunKind.MAIN) as main:
             self._read_log(main)
-            for tick, fresh, late in zip(self._ticks, *self._counts.tolist(), strict=True):
-                self._ledger.append(tick, late, fresh)
+            fresh, late = self._counts.tolist()
+            self._ledger.extend(self._ticks, late, fresh)
             runs = [main.finish(self._digests[0], {LEDGER_KEY: self._ledger.pack()})]
             self._missing_schemas |= main.missing_schemas
         if self._chunks[1]:

@@ -331,6 +331,16 @@ def test_a_row_crc_covers_key_and_value(rows):
     assert crcs.tolist() == [crc32(key + value) for key, value in rows]
 
 
+def test_row_crcs_match_zlib_at_every_length_around_the_folding_steps():
+    lengths = np.arange(300).repeat(3)
+    offsets = np.concatenate([[0], lengths.cumsum()]).astype(np.int32)
+    rng = np.random.default_rng(0)
+    keys, values = rng.bytes(int(offsets[-1])), rng.bytes(int(offsets[-1]))
+    rows = [slice(start, end) for start, end in pairwise(offsets)]
+    crcs = run_format.row_crcs(offsets, pa.py_buffer(keys), offsets, pa.py_buffer(values))
+    assert crcs.tolist() == [crc32(keys[row] + values[row]) for row in rows]
+
+
 def _rest(event: Trade):
     return event.headers, event.qty, event.price, event.symbol, event.is_buy, event.at
 
