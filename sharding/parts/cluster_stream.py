@@ -39,9 +39,10 @@ from ..api.streams import (
 )
 from ..api.topics import Topic
 from ..errors import NotLeaderError, NotReplicatedHereError, ShardStoppedError, TimedOutError
+from ..runtime.loop_bridge import LoopBridge
 from ..streams.consistency_levels import ReadableSnapshot
 from ..streams.stream import TopicStream, choose_finality, list_named_columns
-from .blocking_source import BlockingSource, LoopBridge
+from .blocking_source import BlockingSource
 from .messages import (
     Aggregate,
     CountEvents,

@@ -17,12 +17,12 @@ from store.runs.manifest import TickValue
 
 from ..api.consistency import FULLY_FRESH, ConsistencyLevel, Freshness
 from ..errors import NotLeaderError, TimedOutError
+from ..runtime.replica_calls import PartUnavailableError, gather_all
 from ..runtime.rpc import CallKind
 from ..streams.as_of import check_snapshot, cover_sealed, hash_removals
 from ..streams.as_of_tokens import TOKEN_FORMAT, AsOfToken, parse_offsets, parse_query_token, parse_session_offsets
 from ..streams.local_topics import LocalTopic
 from ..streams.query_snapshots import overlaps
-from .calls import PartUnavailableError, gather_all
 from .messages import (
     CountEvents,
     OpenedRead,

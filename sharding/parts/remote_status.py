@@ -23,13 +23,13 @@ from store.model.events import TIMESTAMP_MS_MAX
 
 from ..api.streams import PartitionEnd, SplitDescription, WatermarkDescription
 from ..errors import ShardingError
+from ..runtime.expiring_cache import ExpiringCache
+from ..runtime.replica_calls import gather_all
 from ..runtime.rpc import CallKind
 from ..streams.local_topics import LocalTopic
 from ..streams.record_samples import RecordSampler
 from ..streams.stream import describe_historic
 from ..streams.warning_monitor import PAUSE_MIN_S, SMALL_RECORDS_MAX, WarningMonitor
-from .calls import gather_all
-from .expiring_cache import ExpiringCache
 from .messages import InspectionValue, PartitionStatus, Positions, PositionsRequest, StatusKind, StatusRequest
 from .read_opener import read_positions
 from .read_point import Part, ReadPoint

@@ -26,7 +26,7 @@ from store.query.arrow_results import BATCH_BYTES, BATCH_EVENTS, get_last_key
 from store.query.column_arrays import to_arrow_array
 from store.query.remote_source import read_event_keys
 
-from .calls import gather_all
+from ..runtime.replica_calls import gather_all
 
 if TYPE_CHECKING:
     import pyarrow as pa

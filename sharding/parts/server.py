@@ -21,14 +21,14 @@ from store.runs.manifest import TickValue
 from ..api.consistency import ConsistencyLevel
 from ..cluster.topics import TopicCache
 from ..errors import NotLeaderError, OffsetNotAvailableError, ShardingError, TimedOutError
+from ..runtime.expiring_cache import ExpiringCache
+from ..runtime.replica_calls import FINAL_ERRORS, Cause, NodeFailedError, ReplicaCalls
 from ..runtime.rpc import CallKind
 from ..shards.read_barriers import try_skip_barriers, wait_for_barriers
 from ..streams.blocking_transaction import find_blocking_transaction
 from ..streams.consistency_levels import ReadableSnapshot
 from ..streams.local_topics import LocalTopic
 from ..streams.stream import StreamFactory, TopicStream, describe_end, describe_live
-from .calls import FINAL_ERRORS, Cause, NodeFailedError, ReplicaCalls
-from .expiring_cache import ExpiringCache
 from .messages import (
     InspectionValue,
     OpenedRead,

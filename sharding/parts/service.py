@@ -5,9 +5,9 @@ import logging
 from ..api.streams import StreamApi
 from ..api.topics import Topic
 from ..cluster.topics import TopicCache
+from ..runtime.loop_bridge import LoopBridge
+from ..runtime.replica_calls import ReplicaCalls
 from ..streams.stream import StreamFactory
-from .blocking_source import LoopBridge
-from .calls import ReplicaCalls
 from .cluster_stream import ClusterServices, ClusterStream
 from .messages import PARTS_MIN_FORMAT
 from .placement import PartsNode, Placement
@@ -23,7 +23,10 @@ class PartService:
         self._node = node
         self._streams = streams
         placement = Placement(node)
-        self._calls = calls = ReplicaCalls(node, placement)
+        assert node.peers is not None, "A standalone node has all topics."
+        self._calls = calls = ReplicaCalls(
+            node.node_id, node.peers, now_ms=node.now_ms(), is_read_only=node.is_read_only
+        )
         self._server = PartServer(node, topics, streams, placement, calls)
         coordinator = Coordinator(node, streams, placement, calls)
         self._services = ClusterServices(coordinator, RemoteStatus(coordinator, logger), LoopBridge())

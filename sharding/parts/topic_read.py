@@ -30,12 +30,12 @@ from store.runs.predicate_pushdown import EVENT_KEY_COLUMNS
 
 from ..api.streams import PartitionOffsetRange, ResultMetadata
 from ..errors import NotLeaderError, UnknownTopicError
+from ..runtime.replica_calls import PartUnavailableError, ReplicaCalls, Target, gather_all
 from ..runtime.rpc import CallKind
 from ..streams.local_topics import LocalTopic
 from ..streams.missing_schemas import LISTED_MAX
 from ..streams.query_snapshots import overlaps
 from ..streams.stream import StreamFactory
-from .calls import PartUnavailableError, ReplicaCalls, Target, gather_all
 from .messages import (
     Aggregate,
     CountEvents,

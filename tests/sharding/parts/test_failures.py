@@ -86,7 +86,7 @@ async def test_a_result_continues_on_a_replica_that_has_sealed_further_when_its_
 
 
 async def test_a_damaged_local_run_is_read_from_another_replica(tmp_path, monkeypatch):
-    monkeypatch.setattr("sharding.parts.calls.AVOID_S", 3_600)
+    monkeypatch.setattr("sharding.runtime.replica_calls.AVOID_S", 3_600)
     async with query_cluster(tmp_path, 2) as nodes:
         topic = await nodes.create_on("s", [[1, 2]], schema=SCHEMA)
         for first_ms in (1_000, 2_000):

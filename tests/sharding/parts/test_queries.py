@@ -13,7 +13,8 @@ from sharding.api.consistency import Consistency, ConsistencyLevel
 from sharding.cluster.catalog import Catalog
 from sharding.cluster.catalog_commands import SetReplicas
 from sharding.errors import NotLeaderError, NotReplicatedHereError, SnapshotGoneError
-from sharding.parts import calls, cluster_stream, row_merge, topic_read
+from sharding.parts import cluster_stream, row_merge, topic_read
+from sharding.runtime import replica_calls
 from store.errors import InvalidQueryError
 from store.limits.nonblocking import WouldWaitError, without_waiting
 from store.model.events import ALL_TIME, Record, TimeRange
@@ -70,7 +71,7 @@ AGGREGATES = [
 def small_pages(monkeypatch):
     monkeypatch.setattr(row_merge, "FIRST_PAGE_BYTES", 1_000)
     monkeypatch.setattr(cluster_stream, "FIRST_PAGE_BYTES", 1_000)
-    monkeypatch.setattr(calls, "CHUNK_BYTES", 5_000)
+    monkeypatch.setattr(replica_calls, "CHUNK_BYTES", 5_000)
     monkeypatch.setattr(topic_read, "PAGE_BYTES_MAX", 1_500)
 
 

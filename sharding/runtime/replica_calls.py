@@ -27,9 +27,8 @@ from store.errors import InvalidQueryError, InvalidTimeError, QueryTooLargeError
 
 from .. import errors
 from ..errors import InvalidConfigError, NotLeaderError, SchemaUnavailableError, SnapshotGoneError
-from ..runtime.rpc import CallKind, check_may_serve_peers
 from .expiring_cache import ExpiringCache
-from .placement import PartsNode, Placement
+from .rpc import CallKind, NodePeers, check_may_serve_peers
 
 # A dead node is noticed sooner, when its link closes. These limits are for a node that is alive but stuck.
 QUERY_TIMEOUT_MS: Final = 300_000
@@ -112,18 +111,16 @@ class Target:
 class ReplicaCalls:
     """Sends and serves the calls of one node."""
 
-    def __init__(self, node: PartsNode, placement: Placement) -> None:
-        assert node.peers is not None, "A standalone node has all topics."
-        self._node_id = node.node_id
-        self._peers = node.peers
-        self._placement = placement
-        self._node = node
+    def __init__(self, node_id: int, peers: NodePeers, *, now_ms: int, is_read_only: bool) -> None:
+        self._node_id = node_id
+        self._peers = peers
+        self._is_read_only = is_read_only
         self._handlers: dict[CallKind, Handler] = {}
         self._slots: defaultdict[int, asyncio.Semaphore] = defaultdict(partial(asyncio.Semaphore, CALLS_PER_NODE_MAX))
         self._avoided = ExpiringCache[bool](AVOIDED_MAX, AVOID_S)
         self._chunked = ExpiringCache[bytes](CHUNKED_MAX, CHUNKED_LIFETIME_S)
         # The numbers differ from those before a restart.
-        self._numbers = count(node.now_ms() << 16)
+        self._numbers = count(now_ms << 16)
         self._serving: dict[tuple[int, int], asyncio.Task[object]] = {}
         self._cancellations = TaskSet()
         self._peers.serve(CallKind.READ_CHUNK, self._serve_chunk)
@@ -182,9 +179,12 @@ class ReplicaCalls:
                 raise _make_unavailable_error(target, failures)
             await asyncio.sleep(RETRY_PAUSE_S)
 
+    def _list_live_nodes(self) -> set[int]:
+        return {self._node_id, *map(int, self._peers.live_nodes())}
+
     def _sort_nodes(self, target: Target, first: int | None) -> list[int]:
         """Order the nodes for a call. Each coordinator has its own favourite, whose caches therefore stay warm."""
-        nodes, live = sorted(target.list_nodes()), self._placement.list_live_nodes()
+        nodes, live = sorted(target.list_nodes()), self._list_live_nodes()
         start = self._node_id % max(1, len(nodes))
         others = sorted(live.difference(nodes)) if target.may_be_elsewhere else []
 
@@ -207,7 +207,7 @@ class ReplicaCalls:
             raise NodeFailedError(Cause.UNAVAILABLE, f"It did not respond within {timeout_ms} ms.") from error
         except PeerUnreachableError as error:
             # A full send queue is no outage.
-            is_live = node_id in self._placement.list_live_nodes()
+            is_live = node_id in self._list_live_nodes()
             raise NodeFailedError(Cause.TRANSIENT if is_live else Cause.UNAVAILABLE, "It is unreachable.") from error
         except CallRefusedError as error:
             raise NodeFailedError(Cause.UNAVAILABLE, error.text) from error
@@ -240,7 +240,7 @@ class ReplicaCalls:
         return data
 
     async def _respond(self, handler: Handler, peer: Peer, body: memoryview) -> Sequence[Buffer]:
-        check_may_serve_peers(is_read_only=self._node.is_read_only)
+        check_may_serve_peers(is_read_only=self._is_read_only)
         key = peer.node_id, REQUEST_NUMBER.unpack_from(body)[0]
         self._serving[key] = cast("asyncio.Task[object]", asyncio.current_task())
         try:
