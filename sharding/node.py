@@ -190,9 +190,10 @@ class Node:
         if self._parts.time is not None:
             self.time = self._parts.time(self.shard_access)
             await self.time.start()
-            if self.peers is not None:
+            self.backups.start()
+            if (calls := self.time.replica_calls) is not None:
                 logger = self._follower.cluster.logger
-                self.part_service = PartService(self.shard_access, self.topics, self.time.streams, logger)
+                self.part_service = PartService(self.shard_access, self.topics, self.time.streams, calls, logger)
         self.maintenance.start(is_read_only=self.is_read_only)
         if self._transactions is not None:
             self._transactions.start()

@@ -147,6 +147,7 @@ class SplitAnswer(msgspec.Struct):
     sha256: dict[str, str]
     first_number: int
     has_schema: bool
+    holders: list[int]
 
 
 class SplitsAnswer(msgspec.Struct):

@@ -42,6 +42,7 @@ class SplitDescription:
     `first_ms` and `last_ms` are None while the split is empty, and `end_offsets` has one offset per partition. Merged
     historic splits are described together, from `first_number` to `number`. `has_schema` is true if the files have the
     topic's current attributes and indexes; otherwise they are being rewritten, and queries read more data until then.
+    `holders` are the nodes to which the files of a historic split are assigned.
     """
 
     number: int
@@ -56,6 +57,7 @@ class SplitDescription:
     sha256: Mapping[str, str] = field(default_factory=dict[str, str])
     first_number: int
     has_schema: bool = True
+    holders: Sequence[int] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

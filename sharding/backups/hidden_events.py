@@ -12,9 +12,27 @@ from store.model.blocks import Block, Int64Array
 from store.model.events import ALL_TIME
 
 from ..api.backups import HiddenEvents
-from ..streams.runs.historic_splits import HistoricSplit
+from ..streams.runs.historic_splits import HistoricSplit, TopicHistory
 
 PAGE_EVENTS_MAX: Final = 250_000
+
+
+def find_first_event_offset(history: TopicHistory, partition: int, first_offset: int) -> int:
+    """Return a partition's lowest offset that still counts in views. Its log counts from `first_offset`."""
+    first_live = max(first_offset, history.find_first_live(partition) or 0)
+    parts = (part for manifest in history.published for part in manifest.parts[partition : partition + 1])
+    return min([first_live, *(part.intervals[0][0] for part in parts if part.intervals)])
+
+
+def merge_pages(left: HiddenEvents, right: HiddenEvents) -> HiddenEvents:
+    """Combine two pages that begin at the same offset. The result ends where the shorter one does."""
+    events = sorted(
+        {*zip(left.offsets, left.timestamps, strict=True), *zip(right.offsets, right.timestamps, strict=True)}
+    )
+    ends = [left.next_offset, right.next_offset, *(offset for offset, _ in events[PAGE_EVENTS_MAX:][:1])]
+    end = min((one for one in ends if one is not None), default=None)
+    events = [one for one in events if end is None or one[0] < end]
+    return HiddenEvents([offset for offset, _ in events], [timestamp for _, timestamp in events], end)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

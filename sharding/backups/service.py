@@ -29,13 +29,14 @@ from ..shards.commands.ticks import Fence
 from ..shards.read_barriers import wait_for_barrier
 from ..shards.shard import Shard
 from ..shards.shard_state import Chain
-from ..streams.catch_up import catch_up
 from ..streams.local_topics import LocalTopic
+from ..streams.tick_replay import find_split_after
 from ..streams.time_services import TimeServices
 from ..topics.configs import get_config, is_compacted, is_restoring, makes_runs
 from .batches import LogBatch, cover_offsets
 from .checks import check_not_restoring
-from .hidden_events import HiddenEventReader
+from .hidden_events import HiddenEventReader, find_first_event_offset
+from .spread_hidden_events import SpreadHiddenEvents
 
 PAGE_TICKS_MAX: Final = 10_000
 PAGE_CUT_OFFSETS_MAX: Final = 200_000
@@ -61,6 +62,11 @@ class BackupService:
     def __init__(self, node: BackupNode) -> None:
         self._node = node
         self._limiter = anyio.CapacityLimiter(1)
+        self._spread: SpreadHiddenEvents | None = None
+
+    def start(self) -> None:
+        """Begin to serve other nodes. Call this once the event-time services exist."""
+        self._spread = SpreadHiddenEvents(self._time)
 
     async def read_partition_state(self, name: str, index: int) -> PartitionState:
         """Return a partition's current log start, erasure count and last tick. Only the partition's leader responds."""
@@ -79,7 +85,8 @@ class BackupService:
 
     async def read_history(self, name: str) -> HistoryState:
         record = await self._find_topic(name)
-        local = await self._catch_up(record)
+        progress = await self._time.progress.catch_up(record.topic_id)
+        local = self._get_local(record)
         tick, totals = local.history.origin
         origin = None
         if tick.number:
@@ -89,7 +96,10 @@ class BackupService:
         return HistoryState(
             origin=origin,
             split_ticks=[manifest.last_tick.number for manifest in local.history.published],
-            first_offsets=[self._first_event_offset(local, index) for index in range(local.topic.partition_count)],
+            first_offsets=[
+                find_first_event_offset(local.history, index, one.first_offset)
+                for index, one in enumerate(progress.partitions)
+            ],
             default_retention_ms=record.history_retention_ms,
             default_recovery_ms=record.recovery_ms,
             default_header_ids=record.reads_header_ids,
@@ -97,14 +107,12 @@ class BackupService:
 
     async def read_ticks(self, name: str, after: int) -> list[TickRecord]:
         """Return a page of consecutive ticks after this number, or after the origin if that is later."""
-        local = await self._catch_up(await self._find_topic(name))
+        local = self._get_local(await self._find_topic(name))
+        split = await find_split_after(self._time.topics, self._time.progress, local, after)
         count = min(PAGE_TICKS_MAX, PAGE_CUT_OFFSETS_MAX // local.topic.partition_count + 1)
-        for split in local.history.splits:
-            if split.last_tick.number > after:
-                ledger = await self._time.snapshots.run_in_thread(local, split.opened.main.ledger)
-                return [
-                    TickRecord.from_tick(tick) for tick in ledger.ticks[max(0, after - ledger.before.number) :][:count]
-                ]
+        if split is not None:
+            ledger = await self._time.snapshots.run_in_thread(local, split.opened.main.ledger)
+            return [TickRecord.from_tick(tick) for tick in ledger.ticks[max(0, after - ledger.before.number) :][:count]]
         first = max(after, local.history.sealed.number) + 1
         ticks = (self._time.topics.find_tick(local.topic.topic_id, one) for one in range(first, first + count))
         return [TickRecord.from_tick(tick) for tick in ticks if tick is not None]
@@ -112,14 +120,21 @@ class BackupService:
     async def read_hidden_events(self, name: str, index: int, offset: int) -> HiddenEvents:
         record = await self._find_topic(name)
         _check_partition(record, index)
-        local = await self._catch_up(record)
+        local = self._get_local(record)
+        if not local.history.is_whole:
+            assert self._spread is not None, "The backup service has not been started."
+            return await self._spread.read_page(local, index, offset)
+        await self._time.progress.catch_up(record.topic_id)
+        self._get_local(record)
         # This also looks up the open erasures. Nothing is awaited between it and the snapshot.
         view = await self._time.snapshots.take_fresh(local, ALL_TIME)
         live = local.live.partitions[index] if local.topic.is_live else None
         erased = None if live is None else live.erased_offsets
         reader = HiddenEventReader(
             partition=index,
-            first_offset=self._first_event_offset(local, index),
+            first_offset=find_first_event_offset(
+                local.history, index, self._time.topics.shard_and_chain(local.topic, index)[1].first_offset
+            ),
             deleted_end=view.deleted_ends[index],
             splits=view.historic,
             live=None if live is None else live.snapshot(),
@@ -157,11 +172,11 @@ class BackupService:
         """Commit consecutive ticks whose records are loaded. With `ends_split`, the open split ends with the last."""
         record = await self._find_restoring_topic(name, restore_id)
         topics, topic_id = self._time.topics, record.topic_id
-        topic = await catch_up(topics, topic_id)
-        shard, _ = self._find_led_partition(record, 0)
+        progress = await self._time.progress.catch_up(topic_id)
+        topic, (shard, _) = progress.topic, self._find_led_partition(record, 0)
         last = topics.last_tick(topic)
         new = [tick.to_tick() for tick in ticks if tick.tick > last.number]
-        _check_ticks(last, new, [chain.stable_end for _, chain in topics.shards_and_chains(topic)])
+        _check_ticks(last, new, [one.stable_end for one in progress.partitions])
         if new:
             last = new[-1]
             # `late.policy=reject` and log-append time compare timestamps with the fence.
@@ -227,20 +242,13 @@ class BackupService:
             raise NotLeaderError(shard.group.leader_id, is_rejected=True)
         return shard, chain
 
-    async def _catch_up(self, record: TopicRecord) -> LocalTopic:
-        """Return the topic once this replica has everything that was acknowledged before, and all runs."""
+    def _get_local(self, record: TopicRecord) -> LocalTopic:
+        """Return the topic, unless this node should have all its runs but does not."""
         topics = self._time.topics
-        await catch_up(topics, record.topic_id)
         local = topics.find_local(record.topic_id)
-        if local is None or local.history.missing or local.history.damaged:
+        if local is None or local.history.awaited or (local.history.is_whole and local.history.damaged):
             raise NotReplicatedHereError(f"a run of {record.name!r}", topics.other_replicas(record.topic_id))
         return local
-
-    def _first_event_offset(self, local: LocalTopic, index: int) -> int:
-        _, chain = self._time.topics.shard_and_chain(local.topic, index)
-        first_live = max(chain.first_offset, local.history.find_first_live(index) or 0)
-        parts = (part for manifest in local.history.published for part in manifest.parts[index : index + 1])
-        return min([first_live, *(part.intervals[0][0] for part in parts if part.intervals)])
 
 
 def _check_partition(record: TopicRecord, index: int) -> None:

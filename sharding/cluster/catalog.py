@@ -23,7 +23,7 @@ from raft.interfaces import NodeId
 from ..api.backups import Origin
 from ..api.cluster import Endpoint
 from ..errors import InvalidReplicasError, InvalidTopicError, ShardingError, TopicExistsError
-from ..topics.configs import is_compacted, needs_colocation
+from ..topics.configs import HISTORY_REPLICATION, is_compacted, needs_colocation
 from ..topics.names import INTERNAL_NAMES, check_topic_name
 from .balancing.state import BALANCING_MIN_FORMAT, BalancingState, MoveRecord
 from .view_names import split_view_name
@@ -38,6 +38,10 @@ NO_COMPACTED_RUNS_MIN_FORMAT: Final = 7
 REASSIGNMENT_MIN_FORMAT: Final = 6
 RECOVERY_MIN_FORMAT: Final = 7
 """The data format that records which replicas are complete, and which shards with several replicas are lost."""
+
+
+SPREAD_MIN_FORMAT: Final = 7
+"""From this data format on, a stream's shards may be on different nodes, and `history.replication` takes effect."""
 
 
 class NodeRecord(msgspec.Struct, array_like=True, frozen=True):
@@ -169,6 +173,20 @@ class ManifestRecord(msgspec.Struct, array_like=True, frozen=True):
     manifest: bytes
 
 
+class HolderRecord(msgspec.Struct, array_like=True, frozen=True):
+    """The nodes that should store a historic split's runs, and the size of the runs. Data format 7.
+
+    Like a shard's replicas, this is the desired state. A former holder keeps its copy until all of these have one.
+    `previous` are such nodes, which may have the only copy until the partition manager has seen the hand-over end.
+    The catalog sets `change_count` to its own, so that a node's report can be compared with the record.
+    """
+
+    nodes: tuple[int, ...]
+    size_bytes: int
+    previous: tuple[int, ...] = ()
+    change_count: int = 0
+
+
 class _CatalogSnapshot(msgspec.Struct, array_like=True, frozen=True):
     version: int
     change_count: int
@@ -181,6 +199,7 @@ class _CatalogSnapshot(msgspec.Struct, array_like=True, frozen=True):
     format: int = FIRST_ROLLING_FORMAT
     left: list[tuple[int, bytes]] = []
     balancing: BalancingState = msgspec.field(default_factory=BalancingState)
+    holders: list[tuple[bytes, list[tuple[int, HolderRecord]]]] = []
 
 
 _encoder = msgspec.msgpack.Encoder()
@@ -193,6 +212,10 @@ class Catalog:
     `change_count` increases with every change, so that callers can invalidate what they derive from the catalog.
     `format` is the cluster's data format (see `format_version`). `removed_nodes` has the node id and disk id of
     permanently removed nodes, newest last.
+
+    `holders` has the splits that are placed individually, by topic id and split number. All other splits are on their
+    topic's *home nodes*, the replicas of partition 0. A topic keeps its entry once it has had one, because any node may
+    then have its runs. The inner mappings are replaced on each change, so that observers can compare them by identity.
 
     Two counters are maintained incrementally to avoid scanning all topics. `partition_counts` counts partitions by
     shard. `stream_counts` counts the topics whose partitions must be colocated, by their set of shards.
@@ -213,6 +236,7 @@ class Catalog:
         self.slots: dict[str, list[int]] = {}
         self.next_producer_id = 0
         self.manifests: dict[bytes, dict[int, ManifestRecord]] = {}
+        self.holders: dict[bytes, Mapping[int, HolderRecord]] = {}
         self.partition_counts: Counter[int] = Counter()
         self.stream_counts: Counter[frozenset[int]] = Counter()
         self._changed_topic_id: bytes | None = None
@@ -276,12 +300,40 @@ class Catalog:
         """Return a topic's manifests by split number."""
         return self.manifests.get(topic_id, {})
 
+    @property
+    def allows_spread_streams(self) -> bool:
+        return self.format >= SPREAD_MIN_FORMAT
+
+    def list_home_nodes(self, topic_id: bytes) -> tuple[int, ...]:
+        """Return the replicas of a topic's partition 0, or nothing if the topic does not exist."""
+        topic = self.topics.get(topic_id)
+        shard = None if topic is None else self.shards.get(topic.shards[0])
+        return () if shard is None else shard.replicas
+
+    def find_holder_record(self, topic_id: bytes, number: int) -> HolderRecord | None:
+        return self.holders.get(topic_id, {}).get(number)
+
+    def list_holders(self, topic_id: bytes, number: int) -> tuple[int, ...]:
+        """Return the nodes that should store a split's runs."""
+        record = self.find_holder_record(topic_id, number)
+        return self.list_home_nodes(topic_id) if record is None else record.nodes
+
+    def list_held_topics(self, node_id: int) -> list[str]:
+        """Return the sorted names of the topics that have individually placed splits on a node."""
+        held = (
+            one
+            for one, found in self.holders.items()
+            if any(node_id in at.nodes + at.previous for at in found.values())
+        )
+        return sorted(self.topics[one].name for one in held)
+
     def must_stay_together(self, topic: TopicRecord) -> bool:
-        """Return whether all partitions of a topic need the same nodes.
+        """Return whether all partitions of a topic need the same nodes, as those of a stream do before data format 7.
 
         That includes a topic that was sealed manually: only a node with all partitions can rewrite its runs.
         """
-        return needs_colocation(topic.configs) or bool(self.get_manifests(topic.topic_id))
+        has_runs = needs_colocation(topic.configs) or bool(self.get_manifests(topic.topic_id))
+        return has_runs and not self.allows_spread_streams
 
     def find_name_conflict(self, name: str) -> ShardingError | None:
         """Return the error that prevents creating a topic with this well-formed name, or None if the name is free."""
@@ -360,10 +412,10 @@ class Catalog:
     def remove_node(self, node_id: int, disk_id: bytes) -> bool:
         """Remove a node permanently.
 
-        Return False if it has or will get replicas, or is not registered with this disk.
+        Return False if it has or will get replicas or runs, or is not registered with this disk.
         """
         node = self.nodes.get(node_id)
-        if node is None or node.disk_id != disk_id or self.list_node_shards(node_id):
+        if node is None or node.disk_id != disk_id or self.list_node_shards(node_id) or self.list_held_topics(node_id):
             return False
         self._record_change()
         del self.nodes[node_id]
@@ -391,7 +443,13 @@ class Catalog:
             is_new = len(self.nodes) > 1 and all(node.incarnation <= 1 for node in self.nodes.values())
             placed = tuple(one for one, shard in sorted(self.shards.items()) if shard.is_placed)
             self.balancing = BalancingState(is_enabled=is_new or not self.topics, pinned=placed)
+            # The setting had no effect before, so a value from that time must not reduce the number of copies now.
+            for topic in [] if is_new else [one for one in self.topics.values() if HISTORY_REPLICATION in one.configs]:
+                configs = {name: text for name, text in topic.configs.items() if name != HISTORY_REPLICATION}
+                self._put(msgspec.structs.replace(topic, configs=configs))
         self.format = number
+        if self.allows_spread_streams:
+            self.stream_counts.clear()
         return True
 
     def _check_format_supported(self, number: int) -> None:
@@ -473,6 +531,7 @@ class Catalog:
             del self._ids_by_name[topic.name]
             del self._names_by_collision_key[collision_key(topic.name)]
             self.manifests.pop(topic_id, None)
+            self.holders.pop(topic_id, None)
         return topic
 
     def set_configs(
@@ -526,7 +585,9 @@ class Catalog:
         self._record_change(topic_id)
         return self._put(msgspec.structs.replace(topic, split_number=number, shards=shards))
 
-    def publish(self, topic_id: bytes, number: int, record: ManifestRecord) -> bool:
+    def publish(
+        self, topic_id: bytes, number: int, record: ManifestRecord, holders: HolderRecord | None = None
+    ) -> bool:
         """Publish the manifest of a split, and return whether it was accepted.
 
         Its version must be the current version plus 1, where a missing manifest counts as version 0.
@@ -545,9 +606,18 @@ class Catalog:
         self._uncount(topic)
         manifests[number] = record
         self._count(topic)
+        self._put_holders(topic_id, {number: holders})
         return True
 
-    def replace_runs(self, topic_id: bytes, first: int, last: int, versions: Sequence[int], manifest: bytes) -> bool:
+    def replace_runs(
+        self,
+        topic_id: bytes,
+        first: int,
+        last: int,
+        versions: Sequence[int],
+        manifest: bytes,
+        holders: HolderRecord | None = None,
+    ) -> bool:
         """Replace the manifests of splits `first` to `last` with one manifest, stored under number `last`.
 
         Return False unless the replaced manifests have exactly `versions`. The topic gets a new mapping object, so that
@@ -560,7 +630,33 @@ class Catalog:
         self._record_change(topic_id)
         remaining = {number: record for number, record in manifests.items() if number == last or number not in current}
         self.manifests[topic_id] = {**remaining, last: ManifestRecord(current[last] + 1, manifest)}
+        self._put_holders(topic_id, {**dict.fromkeys(current), last: holders})
         return True
+
+    def set_holders(
+        self, topic_id: bytes, key: tuple[int, int], expected: Sequence[int], holders: HolderRecord | None
+    ) -> bool:
+        """Assign a split's runs to other nodes, or with None to the home nodes. `key` is its number and version.
+
+        Return False if the split has another version, its holders are not `expected`, or a new one is not registered.
+        """
+        number, version = key
+        manifest = self.get_manifests(topic_id).get(number)
+        if manifest is None or manifest.version != version or self.list_holders(topic_id, number) != tuple(expected):
+            return False
+        if holders is not None and not (holders.nodes and {*holders.nodes} <= {*self.nodes, *expected}):
+            return False
+        self._record_change(topic_id)
+        self._put_holders(topic_id, {number: holders})
+        return True
+
+    def _put_holders(self, topic_id: bytes, changes: Mapping[int, HolderRecord | None]) -> None:
+        if topic_id in self.holders or any(changes.values()):
+            stamped = {
+                at: one and msgspec.structs.replace(one, change_count=self.change_count) for at, one in changes.items()
+            }
+            merged = {**self.holders.get(topic_id, {}), **stamped}
+            self.holders[topic_id] = {number: one for number, one in merged.items() if one is not None}
 
     def drop_runs(self, topic_id: bytes, end: int) -> int:
         """Delete the manifests of splits below number `end`, except the topic's newest, and return how many."""
@@ -568,6 +664,7 @@ class Catalog:
         old = [number for number in manifests if number < min(end, max(manifests))]
         if old:
             self._record_change(topic_id)
+            self._put_holders(topic_id, dict.fromkeys(old))
         for number in old:
             del manifests[number]
         return len(old)
@@ -606,6 +703,7 @@ class Catalog:
                 self.format,
                 self.removed_nodes,
                 self.balancing,
+                [(topic_id, sorted(records.items())) for topic_id, records in sorted(self.holders.items())],
             )
         )
 
@@ -625,6 +723,7 @@ class Catalog:
         self.manifests = {}
         for topic_id, number, record in saved.manifests:
             self.manifests.setdefault(topic_id, {})[number] = record
+        self.holders = {topic_id: dict(records) for topic_id, records in saved.holders}
         self._ids_by_name = {}
         self._names_by_collision_key = {}
         self.partition_counts, self.stream_counts, self._changed_topic_id = Counter(), Counter(), None

@@ -12,7 +12,7 @@ from ..shards.commands.command import CommandPosition, StructCommand
 from ..shards.commands.table import CommandTable, make_table
 from .access_commands import ACCESS_COMMANDS
 from .balancing.commands import BALANCING_COMMANDS
-from .catalog import Catalog, ManifestRecord, NodeRecord, ShardRecord, TopicRecord
+from .catalog import Catalog, HolderRecord, ManifestRecord, NodeRecord, ShardRecord, TopicRecord
 
 if TYPE_CHECKING:
     from ..shards.shard_state import ShardState
@@ -108,7 +108,10 @@ class AllocateProducerIds(StructCommand, frozen=True):
 
 
 class PublishRun(StructCommand, frozen=True):
-    """Publish the manifest of a sealed split, by compare-and-set on its version. The result is True on success."""
+    """Publish the manifest of a sealed split, by compare-and-set on its version. The result is True on success.
+
+    `holders` (data format 7) places the runs. Without it they are on the topic's home nodes.
+    """
 
     TYPE: ClassVar[int] = 135
 
@@ -116,9 +119,11 @@ class PublishRun(StructCommand, frozen=True):
     number: int
     version: int
     manifest: bytes
+    holders: HolderRecord | None = None
 
     def execute(self, state: "ShardState", at: CommandPosition) -> bool:
-        return state.section(Catalog).publish(self.topic_id, self.number, ManifestRecord(self.version, self.manifest))
+        record = ManifestRecord(self.version, self.manifest)
+        return state.section(Catalog).publish(self.topic_id, self.number, record, self.holders)
 
 
 class AssignSlots(StructCommand, frozen=True):
@@ -164,10 +169,11 @@ class ReplaceRuns(StructCommand, frozen=True):
     last: int
     versions: tuple[int, ...]
     manifest: bytes
+    holders: HolderRecord | None = None
 
     def execute(self, state: "ShardState", at: CommandPosition) -> bool:
         catalog = state.section(Catalog)
-        return catalog.replace_runs(self.topic_id, self.first, self.last, self.versions, self.manifest)
+        return catalog.replace_runs(self.topic_id, self.first, self.last, self.versions, self.manifest, self.holders)
 
 
 class DropRuns(StructCommand, frozen=True):
@@ -247,6 +253,22 @@ class MarkShardLost(StructCommand, frozen=True):
         return state.section(Catalog).mark_lost(self.shard_id, self.version)
 
 
+class SetHolders(StructCommand, frozen=True):
+    """Assign the runs of a split to other nodes, by compare-and-set. Data format 7. See `Catalog.set_holders`."""
+
+    TYPE: ClassVar[int] = 172
+
+    topic_id: bytes
+    number: int
+    version: int
+    expected: tuple[int, ...]
+    holders: HolderRecord | None
+
+    def execute(self, state: "ShardState", at: CommandPosition) -> bool:
+        key = self.number, self.version
+        return state.section(Catalog).set_holders(self.topic_id, key, self.expected, self.holders)
+
+
 class UpgradeFormat(StructCommand, frozen=True):
     """Upgrade the cluster's data format. The result is False if it is already in use or a node does not support it."""
 
@@ -276,6 +298,7 @@ CATALOG_COMMANDS: CommandTable = make_table(
         RemoveNode,
         ConfirmReplicas,
         MarkShardLost,
+        SetHolders,
         UpgradeFormat,
         *ACCESS_COMMANDS,
         *BALANCING_COMMANDS,

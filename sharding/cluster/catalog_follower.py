@@ -26,7 +26,7 @@ from ..runtime.rpc import NodePeers
 from ..shards.commands.command import Command, CommandPosition
 from ..shards.commands.splits import Drop, Open
 from ..shards.shard import Shard, ShardSettings
-from .balancing.commands import BALANCING_COMMANDS
+from .balancing.commands import BALANCING_COMMANDS, StartMove
 from .balancing.layout import Policy
 from .balancing.partition_manager import PartitionManager
 from .catalog import Catalog, TopicRecord
@@ -44,6 +44,7 @@ from .catalog_commands import (
     RemoveNode,
     ReplaceRuns,
     SetConfig,
+    SetHolders,
     SetReplicas,
     UpgradeFormat,
 )
@@ -428,6 +429,9 @@ class CatalogFollower:
             *BALANCING_COMMANDS,
         ):
             shard.observe_commands(kind, lambda _command, _result, _at: self._on_nodes_changed())
+        # These commands change which partitions and runs of a topic belong on this node.
+        for kind in (SetReplicas, StartMove, SetHolders, UpgradeFormat):
+            shard.observe_commands(kind, lambda _command, _result, _at: self._notify_topic_observers())
         self.event_history.follow(shard)
         shard.observe_restores(self._on_catalog_replaced)
         shard.observe_roles(lambda change: self._on_role(shard, change))

@@ -83,6 +83,12 @@ class ClusterAdmin:
                 f" {needed[0]}. Move them with `timesplit cluster drain {node_id}`. They also move once the node has"
                 " been down for `replace_after_ms`, if enough other nodes exist."
             )
+        if names := catalog.list_held_topics(node_id):
+            raise InvalidRequestError(
+                f"Cannot remove node {node_id} because it stores sealed splits of {len(names)} topics. Move them with"
+                f" `timesplit cluster drain {node_id}`. If it had the only copy of a split, start it once more, with"
+                " an empty data directory if its disk is lost."
+            )
         for shard_id in shards:
             await self._changes.submit(RemoveShard(shard_id), may_repeat=True)
         if not await self._wait_for_format(REASSIGNMENT_MIN_FORMAT):

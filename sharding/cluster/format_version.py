@@ -15,7 +15,7 @@ from raft.formats import Release
 from raft.tasks import start_service
 
 from ..errors import InvalidConfigError
-from ..topics.configs import SETTING_FORMATS
+from ..topics.configs import HISTORY_REPLICATION, SETTING_FORMATS
 from .catalog import Catalog
 from .catalog_commands import RegisterNode, UpgradeFormat
 from .cluster import Cluster
@@ -93,12 +93,20 @@ class FormatVersion:
             # A node registers only when its listeners are open, so a node without listeners never reports its release.
             await changes.submit(RegisterNode(msgspec.structs.replace(own, release=self._release)), may_repeat=True)
         common_format = find_common_format(self._cluster, self._release)
+        configured = {one.name for one in self._catalog.topics.values() if HISTORY_REPLICATION in one.configs}
         if common_format > self._catalog.format and await changes.submit(UpgradeFormat(common_format), may_repeat=True):
             # In a cluster without topics the upgrade is of no interest, because there is no data for an older release.
             level = logging.INFO if self._catalog.topics else logging.DEBUG
             self._logger.log(
                 level, "All nodes support data format %d, so the cluster uses it from now on.", common_format
             )
+            for topic in self._catalog.topics_by_name():
+                if topic.name in configured and HISTORY_REPLICATION not in topic.configs:
+                    self._logger.warning(
+                        "The upgrade removed %s from topic %s, where it had no effect. Set it again to use it.",
+                        HISTORY_REPLICATION,
+                        topic.name,
+                    )
 
     async def close(self) -> None:
         if self._task is not None:

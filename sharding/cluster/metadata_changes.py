@@ -33,7 +33,6 @@ from ..errors import (
 )
 from ..runtime.rpc import CallKind, encode_body
 from ..shards.commands.command import Command
-from ..topics.configs import needs_colocation
 from .balancing.commands import PinShards
 from .balancing.state import BALANCING_MIN_FORMAT
 from .catalog import SLOT_KINDS, ShardRecord, TopicRecord
@@ -250,7 +249,7 @@ class MetadataChanges:
             record.replication_factor,
             record.partition_count,
             live=self._cluster.router.live_nodes(),
-            per_set=self._shards_per_node if needs_colocation(record.configs) else 0,
+            per_set=self._shards_per_node if self._catalog.must_stay_together(record) else 0,
         )
 
     async def _ensure_manual_shards(self, replicas: Sequence[tuple[int, ...]]) -> tuple[int, ...]:

@@ -16,7 +16,7 @@ from ..groups.coordinator_state import compute_slot
 from ..shards.read_barriers import wait_for_barrier
 from ..shards.shard import Shard
 from ..shards.shard_state import Chain
-from .catalog import SLOT_KINDS
+from .catalog import SLOT_KINDS, HolderRecord
 from .catalog_commands import DropRuns, PublishRun, ReplaceRuns
 from .catalog_follower import CatalogFollower
 from .producer_ids import ProducerIdAllocator
@@ -58,6 +58,7 @@ class ShardAccess:
         self.submit = follower.router.submit
         self.find_shard_leader = follower.router.find_leader
         self.has_announced_leader = follower.router.has_announced_leader
+        self.choose_holders = follower.manager.choose_holders
         self.observe_topics = follower.observe_topics
         self.observe_nodes = follower.observe_nodes
         self.allocate_producer_id = producer_ids.allocate_producer_id
@@ -107,9 +108,12 @@ class ShardAccess:
         """
         return await self._changes.cut(topic_id.bytes, allow_empty=allow_empty)
 
-    async def publish_run(self, topic_id: UUID, number: int, version: int, manifest: bytes) -> bool:
+    async def publish_run(
+        self, topic_id: UUID, number: int, version: int, manifest: bytes, holders: HolderRecord | None = None
+    ) -> bool:
         """Publish a sealed split's manifest. Return False if another has that version, or the topic was deleted."""
-        if await self._changes.submit(PublishRun(topic_id.bytes, number, version, manifest), may_repeat=True) is True:
+        command = PublishRun(topic_id.bytes, number, version, manifest, holders)
+        if await self._changes.submit(command, may_repeat=True) is True:
             return True
         # The first attempt may have committed, in which case the retry found its own manifest.
         current = self.catalog.get_manifests(topic_id.bytes).get(number)

@@ -80,6 +80,8 @@ class DiskUsage:
 
     by_category: Counter[UsageKey] = field(default_factory=Counter[UsageKey])
     partitions: Counter[Key] = field(default_factory=Counter[Key])
+    # The part of `partitions` that is in runs.
+    run_shares: Counter[Key] = field(default_factory=Counter[Key])
 
     def rank_topics(self) -> list[tuple[str, int]]:
         """Return (topic, bytes) for all topics, largest first."""
@@ -224,7 +226,9 @@ def _add_runs(
         usage.by_category[topics[topic_id].name, UsageKind.RUN, reason] += size
         count = sum(ends[topic_id].values())
         for key, end in ends[topic_id].items():
-            usage.partitions[key] += size * end // max(1, count)
+            share = size * end // max(1, count)
+            usage.partitions[key] += share
+            usage.run_shares[key] += share
 
 
 def _walk_files(

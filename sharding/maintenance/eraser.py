@@ -80,7 +80,7 @@ class RunsApi(Protocol):
     def leftovers(self) -> LeftoverRunsApi: ...
 
     async def end_split(self, topic_id: bytes, until_ms: int) -> None:
-        """Seal a topic's events up to event time `until_ms` soon, if this node leads the topic.
+        """Have a topic's events up to event time `until_ms` sealed soon, unless the topic's leader does that unasked.
 
         The split ends only after the watermark has passed that time, because further events would otherwise be late.
         Raises: ShardingError.

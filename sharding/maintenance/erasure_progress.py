@@ -1,7 +1,8 @@
 """Decides when an erasure is complete, from what the nodes report about their disks.
 
 The leader of a shard polls its replicas (`eraser`) and the nodes that may be former replicas (`former_replicas`). An
-erasure is complete when every replica is clean and no reachable node has stale data of the shard.
+erasure is complete when every replica is clean, no reachable node has stale data of the shard, and the runs on other
+nodes are clean (`run_erasure`).
 
 A complete erasure stays in the shard's state until the unreachable nodes have reported too, or are unregistered. Such a
 node may return with its old packs and become a replica again before it has deleted them; the open erasure then hides
@@ -27,6 +28,7 @@ from ..shards.read_barriers import wait_for_barriers
 from ..shards.shard import Shard
 from .eraser import Eraser, ErasureStatus, ResidueLocation
 from .former_replicas import FormerReplicas
+from .run_erasure import RunErasure, list_run_nodes
 
 REPORT_TIMEOUT_MS: Final = 3_000
 
@@ -41,11 +43,14 @@ class _CompletedErasures(NamedTuple):
 class ErasureProgress:
     """Collects the reports of other nodes, and ends the erasures of the shards that this node leads."""
 
-    def __init__(self, cluster: Cluster, eraser: Eraser, former_replicas: FormerReplicas) -> None:
+    def __init__(self, cluster: Cluster, eraser: Eraser, former_replicas: FormerReplicas, runs: RunErasure) -> None:
+        self.runs = runs
         self.former_replicas = former_replicas
         self._cluster = cluster
         self._eraser = eraser
         self._complete: dict[tuple[int, bytes], _CompletedErasures] = {}
+        # The shards and topics whose erasures wait for runs on other nodes.
+        self._awaiting_runs: set[tuple[int, bytes]] = set()
         eraser.finish = self._finish
         if cluster.peers is not None:
             cluster.peers.serve(CallKind.DESCRIBE_ERASURES, self._on_request)
@@ -88,6 +93,8 @@ class ErasureProgress:
         return [
             msgspec.structs.replace(one, is_over=True, awaits_unreachable=True)
             if (one.partition, one.erasure) in complete
+            else msgspec.structs.replace(one, left=(ResidueLocation.RUN,))
+            if not (one.left or one.is_over) and (shard_ids[one.partition], topic_id) in self._awaiting_runs
             else one
             for one in self._eraser.list_statuses(topic_id)
         ]
@@ -98,21 +105,36 @@ class ErasureProgress:
         self._complete = {key: one for key, one in self._complete.items() if key[1] in catalog.topics}
         key = shard.shard_id, topic_id
         open_erasures = [(partition, one) for partition, listed in erasures.items() for one in listed]
-        if all(
-            one.left for one in self._eraser.list_statuses(topic_id) if one.partition in erasures and not one.is_over
-        ):
+        self._awaiting_runs = {one for one in self._awaiting_runs if one[1] in catalog.topics and one != key}
+        erased: dict[int, list[Erasure]] = {}
+        for one in self._eraser.list_statuses(topic_id):
+            # Runs are rewritten on request if the topic's leader lacks this shard.
+            if one.partition in erasures and not one.is_over and {*one.left} <= {ResidueLocation.RUN}:
+                erased.setdefault(one.partition, []).append(one.erasure)
+        if not erased:
             return
         replicas = _list_replicas(shard)
         reports = await asyncio.gather(*(self.fetch_report(one, topic_id) for one in replicas))
         # This follows the replicas' reports, so that anything another node copies from now on has no erased records.
+        if not list_run_nodes(catalog, topic_id, self._cluster.members()).issubset(replicas):
+            # A run that a former home node hands over during the search would look lost.
+            stale = await self.former_replicas.find(topic_id, {shard.shard_id: replicas}, open_erasures)
+            is_handing_over = any(stale.values())
+        else:
+            is_handing_over = False
+        if not (runs := await self.runs.clean(topic_id, erased, replicas)).is_clean:
+            self._awaiting_runs.add(key)
         others = await self.former_replicas.find(topic_id, {shard.shard_id: replicas}, open_erasures)
+        others = dict.fromkeys(runs.unreachable) | others
         if any(ResidueLocation.LOG in one.left for report in reports for one in report or ()):
             self._eraser.close_segments(shard)
         before = self._complete.pop(key, None)
-        if any(others.values()) or _list_replicas(shard) != replicas:
+        if is_handing_over or not runs.is_clean or any(others.values()) or _list_replicas(shard) != replicas:
             return
         clean = [{(one.partition, one.erasure) for one in report or () if not one.left} for report in reports]
-        complete = [one for one in open_erasures if all(one in found for found in clean)]
+        complete = [
+            one for one in open_erasures if one[1] in erased.get(one[0], ()) and all(one in found for found in clean)
+        ]
         if others:
             # A replica briefly reports its log again whenever it releases a segment; that reopens nothing.
             is_unchanged = before is not None and before.unreachable == others.keys()

@@ -24,6 +24,7 @@ from ..packs.packer import Packer
 from ..runtime.rpc import CallKind, encode_body
 from ..streams.time_services import TimeServices
 from .eraser import Eraser
+from .run_erasure import list_run_nodes
 
 STALE_DATA_FROM: Final = 7
 """The data format that adds the call. Before it is in use, the other nodes count as unreachable."""
@@ -33,12 +34,14 @@ CALL_TIMEOUT_MS: Final = 3_000
 class StaleDataRequest(msgspec.Struct, array_like=True, frozen=True):
     """The response is a boolean: whether the node stores data of these shards or runs of this topic.
 
-    `erasures` lists (partition, erasure); buffered records that they cover count as data too.
+    `erasures` lists (partition, erasure); buffered records that they cover count as data too. With
+    `may_hold_runs`, runs do not count, because `run_erasure` searches them.
     """
 
     topic_id: bytes
     shard_ids: tuple[int, ...]
     erasures: tuple[tuple[int, Erasure], ...]
+    may_hold_runs: bool = False
 
 
 class FormerReplicas:
@@ -75,9 +78,13 @@ class FormerReplicas:
 
         `replicas` has the current replicas by shard id. Nodes without stale data are left out.
         """
-        moved = {shard_id: nodes for shard_id, nodes in replicas.items() if self._has_moved(shard_id, nodes)}
+        catalog = self._cluster.catalog
+        holders = list_run_nodes(catalog, topic_id, self._cluster.members())
+        # The runs have moved with partition 0.
+        have_runs_moved = bool(holders) and catalog.shards[catalog.topics[topic_id].shards[0]].version > 0
+        moved = {one: nodes for one, nodes in replicas.items() if have_runs_moved or self._has_moved(one, nodes)}
         requests = {
-            node_id: StaleDataRequest(topic_id, shard_ids, tuple(erasures))
+            node_id: StaleDataRequest(topic_id, shard_ids, tuple(erasures), node_id in holders)
             for node_id in self._cluster.members()
             if (shard_ids := tuple(shard_id for shard_id, nodes in moved.items() if node_id not in nodes))
         }
@@ -111,7 +118,11 @@ class FormerReplicas:
 
     async def _has_stale_data(self, request: StaleDataRequest) -> bool:
         time = self._time()
-        if time is not None and await anyio.to_thread.run_sync(time.has_files, request.topic_id):
+        if (
+            time is not None
+            and not request.may_hold_runs
+            and await anyio.to_thread.run_sync(time.has_files, request.topic_id)
+        ):
             time.moved_runs.check_now()
             return True
         for shard_id in request.shard_ids:
@@ -121,6 +132,6 @@ class FormerReplicas:
             if await self._packer.has_files(shard_id):
                 return True
             # A running seal of any topic may still link segments of the deleted log.
-            if time is not None and any(shard_id in topic.shards for topic in time.sealer.input_folders.values()):
+            if time is not None and any(shard_id in one for one in time.sealer.input_folders.values()):
                 return True
         return any(self._eraser.is_buffered(request.topic_id, *one) for one in request.erasures)

@@ -172,12 +172,16 @@ class MemoryBudget:
         live = {local.topic.topic_id: local.live for local in self._list_live_topics()}
         unsealed = [self._estimate_unsealed(local, self._time.topics) for local in self._list_live_topics()]
         largest = memory_rules.choose_topics_to_seal(unsealed, self.used_bytes, self.bytes_max, self.state)
-        for topic_id in dict.fromkeys([*self._lift_recovery_holds(self._time), *largest]):
-            topic = self._time.topics.find_led(topic_id)
+        lifted = self._lift_recovery_holds(self._time)
+        for topic_id in dict.fromkeys([*lifted, *largest]):
+            topic = self._time.topics.find(topic_id)
             if topic is not None and self._time.topics.makes_runs(topic):
                 try:
-                    await self._time.sealer.end_split(topic_id)
-                    for partition in live[topic_id].partitions:
+                    number = self._time.topics.target_split_number(topic)
+                    await self._time.notifier.end_split(topic, lifts_hold=topic_id in lifted)
+                    for partition in (
+                        live[topic_id].partitions if self._time.topics.target_split_number(topic) > number else ()
+                    ):
                         partition.reset_dictionaries()
                 except ShardingError as error:
                     self._logger.info("Cannot seal topic %s early: %s", topic_id.hex(), error)
@@ -206,15 +210,22 @@ class MemoryBudget:
 
     def _estimate_unsealed(self, topic: LocalTopic, topics: LocalTopics) -> UnsealedSize:
         """Estimate the live index bytes of a topic's open and closed splits from the average event size."""
-        partitions = topic.live.partitions
+        partitions = topic.live.local_partitions
         indexed_count = sum(partition.event_count for partition in partitions)
-        event_bytes = _event_bytes(topic)
-        open_count = sum(chain.newest.record_count for chain in topics.open_chains(topic.topic))
+        local_bytes = sum(partition.size_bytes for partition in partitions)
+        event_bytes = local_bytes / max(1, indexed_count)
+        open_count = sum(chain.newest.record_count for chain in topics.find_local_chains(topic.topic).values())
         closed_count = max(0, indexed_count + topic.live.lag - open_count)
-        return UnsealedSize(topic.topic.topic_id, int(open_count * event_bytes), int(closed_count * event_bytes))
+        open_bytes, closed_bytes = int(open_count * event_bytes), int(closed_count * event_bytes)
+        # Mirrored events are not counted by split. A pending seal is expected to release them.
+        mirrored_bytes = sum(partition.size_bytes for partition in topic.live.partitions) - local_bytes
+        last = topic.history.last_published
+        if topics.target_split_number(topic.topic) > (0 if last is None else last.number + 1):
+            return UnsealedSize(topic.topic.topic_id, open_bytes, closed_bytes + mirrored_bytes)
+        return UnsealedSize(topic.topic.topic_id, open_bytes + mirrored_bytes, closed_bytes)
 
 
 def _event_bytes(topic: LocalTopic) -> float:
-    """Return the average size of an event in the live index."""
-    partitions = topic.live.partitions
-    return sum(one.size_bytes for one in partitions) / max(1, sum(one.event_count for one in partitions))
+    """Return the average size of the live index for each event of a local partition."""
+    count = sum(one.event_count for one in topic.live.local_partitions)
+    return sum(one.size_bytes for one in topic.live.partitions) / max(1, count)

@@ -34,6 +34,7 @@ from .eraser import Eraser
 from .erasure_progress import ErasureProgress
 from .former_replicas import FormerReplicas
 from .memory_budget import MemoryBudget, MemorySettings
+from .run_erasure import RunErasure
 from .scrub import Scrubber, ScrubSettings
 
 
@@ -129,9 +130,12 @@ class Maintenance:
             former_replicas = FormerReplicas(
                 follower.cluster, follower.formats, host=host, packer=self.packer, eraser=self.eraser, time=time
             )
-            self.erasure_progress = ErasureProgress(follower.cluster, self.eraser, former_replicas)
+            self.erasure_progress = ErasureProgress(
+                follower.cluster, self.eraser, former_replicas, RunErasure(follower.cluster, self.packer, time)
+            )
         follower.manager.meter.has_history = self._has_history
         follower.manager.meter.release_runs = self._release_runs
+        follower.manager.meter.measure_run_moves = self._measure_run_moves
         if settings.disk is not None:
             follower.manager.meter.read_disk = self._read_disk
             self.disk = DiskBudget(
@@ -167,6 +171,7 @@ class Maintenance:
         """Start the background tasks. A read-only node only limits its memory, because its state may be uncommitted."""
         if self.erasure_progress is not None and not is_read_only:
             self.erasure_progress.former_replicas.start()
+            self.erasure_progress.runs.start()
         if self._settings.memory is not None:
             time = self._time()
             caches = [cache for part in (time, self.packer) if part is not None for cache in part.caches]
@@ -178,7 +183,8 @@ class Maintenance:
 
     async def close(self) -> None:
         """Stop the components that use the event-time services, which are closed next."""
-        for part in (self.disk, self.memory, self.retention, self._id_expiry, self.eraser):
+        runs = None if self.erasure_progress is None else self.erasure_progress.runs
+        for part in (self.disk, self.memory, self.retention, self._id_expiry, self.eraser, runs):
             if part is not None:
                 await part.close()
 
@@ -227,12 +233,12 @@ class Maintenance:
         return 0 if time is None else time.sealed_until(topic_id, partition)
 
     def _has_history(self, topic_id: bytes) -> bool:
-        """Return whether this node can serve all sealed data of a topic."""
-        if not (manifests := self._catalog.get_manifests(topic_id)):
-            return True
+        """Return whether this node has all runs of a topic that belong on it."""
         time = self._time()
-        local = None if time is None else time.topics.find_local(topic_id)
-        return local is not None and local.history.has_all(manifests) and not local.history.damaged
+        return not self._catalog.get_manifests(topic_id) or (time is not None and time.has_held_runs(topic_id))
+
+    def _measure_run_moves(self) -> tuple[int, int, int] | None:
+        return None if (time := self._time()) is None else time.measure_run_moves()
 
     async def _release_runs(self) -> int:
         """Start handing over the runs of moved topics, and return the number of topics that still have runs here."""
@@ -240,13 +246,23 @@ class Maintenance:
         if not topic_ids or (time := self._time()) is None:
             return len(topic_ids)
         time.moved_runs.check_now()
-        return await anyio.to_thread.run_sync(lambda: sum(map(time.has_files, topic_ids)))
+        # Any node may have temporary files of a topic whose splits are placed individually.
+        placed = [time.topics.by_id.get(one) for one in topic_ids if one in self._catalog.holders]
+        others = [one for one in topic_ids if one not in self._catalog.holders]
+        count = sum(local is not None and bool(local.history.splits) for local in placed)
+        return count + await anyio.to_thread.run_sync(lambda: sum(map(time.has_files, others)))
 
     def _read_disk(self) -> DiskReading:
         if (disk := self.disk) is None:
             return DiskReading()
         total_bytes, free_bytes, device = disk.space
-        return DiskReading(total_bytes, free_bytes, disk.reserve_bytes, disk.last_usage.partitions, device)
+        usage = disk.last_usage
+        sizes = usage.partitions - usage.run_shares
+        # Runs move with partition 0, unless they are placed individually.
+        for (topic_id, _), size_bytes in usage.run_shares.items():
+            if not self._catalog.holders.get(topic_id):
+                sizes[topic_id, 0] += size_bytes
+        return DiskReading(total_bytes, free_bytes, disk.reserve_bytes, sizes, device)
 
     def _get_topic_facts(self, record: TopicRecord) -> TopicFacts:
         time = self._time()

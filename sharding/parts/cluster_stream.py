@@ -88,7 +88,7 @@ class ClusterServices:
 
 
 class ClusterStream(TopicStream):
-    """The query API of one topic. `seal`, `tick` and the methods that are not async need a local replica."""
+    """The query API of one topic. `seal` and `tick` need partition 0, and the methods that are not async need all."""
 
     def __init__(self, topic: Topic, services: ClusterServices) -> None:
         """Raises: UnknownTopicError."""
@@ -201,6 +201,8 @@ class ClusterStream(TopicStream):
         # Only a live index records failures.
         if self._is_local() or not self._local.topic.is_live:
             return self.decode_failures()
+        if self._status.is_spread(self._local):
+            return await self._status.list_decode_failures(self._local)
         return await self._read_status(StatusKind.DECODE_FAILURES, list[DecodeFailureDescription])
 
     async def inspect(self) -> Inspection:
@@ -226,7 +228,7 @@ class ClusterStream(TopicStream):
         return await read_status(self._coordinator, self._local, StatusKind.TICKS, list[TickDescription], number=after)
 
     async def seal(self, *, at_least_ms: int | None = None) -> SplitDescription | None:
-        list(self._topics.iter_shards(self._local.topic))
+        self._topics.get_local_partition(self._local.topic, 0)
         return await super().seal(at_least_ms=at_least_ms)
 
     def report_damage(self, error: Exception) -> Exception | None:

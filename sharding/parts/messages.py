@@ -164,7 +164,10 @@ class Positions(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
 
 
 class StatusKind(IntEnum):
-    """The method of `StreamApi` that a node with the whole topic calls. The last two are for some partitions."""
+    """The method of `StreamApi` that a node with the whole topic calls. The last two are for some partitions.
+
+    So are DECODE_FAILURES and WATERMARK if the topic is spread.
+    """
 
     SPLITS = 1
     WATERMARK = 2
@@ -200,6 +203,7 @@ class PartitionStatus(msgspec.Struct, array_like=True, frozen=True, kw_only=True
     splits: Sequence[SplitDescription]
     transaction: BlockingTransaction | None
     hold_ms: int | None
+    aborted: BlockingTransaction | None
 
 
 class InspectionValue(msgspec.Struct, array_like=True, frozen=True):

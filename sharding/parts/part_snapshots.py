@@ -8,6 +8,7 @@ import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
+from itertools import takewhile
 from typing import Final, NoReturn
 
 from store.index.filtered_source import BeforeOffsetsSource, TickRangeSource
@@ -86,10 +87,12 @@ class PartSnapshots:
             return
         topic = local.topic
         shards = [
-            self.streams.topics.shard_and_chain(topic, one)[0] for one in self._list_partitions(local, point, part)
+            self.streams.topics.get_local_partition(topic, one)[0] for one in self._list_partitions(local, point, part)
         ]
         # Partition 0 has the ticks that decide which events are late.
-        if (first := self.node.shards.get(topic.shards[0])) is not None:
+        if self.streams.topics.is_remote(topic, 0):
+            await self._copy_ticks(local, point)
+        elif (first := self.node.shards.get(topic.shards[0])) is not None:
             shards.append(first)
 
         def has_reached() -> bool:
@@ -100,15 +103,27 @@ class PartSnapshots:
         elif not has_reached():
             raise NotReplicatedHereError("", message="This replica is behind the one that began the query.")
 
+    async def _copy_ticks(self, local: LocalTopic, point: ReadPoint) -> None:
+        """Copy the ticks up to the read point's. Only a query of `_late` fails without them."""
+        number = point.tick.number
+        for is_linearizable in (False, True):
+            if number > local.history.sealed.number and self.streams.topics.find_tick(point.topic_id, number) is None:
+                try:
+                    await self.streams.mirror.copy_ticks(local, is_linearizable=is_linearizable)
+                except ShardingError:
+                    return
+
     async def _capture(self, local: LocalTopic, point: ReadPoint, part: Part) -> ReadableSnapshot:
         partitions = self._list_partitions(local, point, part)
         live = local.live_index if partitions else None
-        if live is not None and len(live.partitions) <= max(partitions):
+        if live is not None and (len(live.partitions) <= max(partitions) or not live.remote.isdisjoint(partitions)):
             live = None
         if live is not None:
             await _wait_indexed(live, point, partitions)
-        indexes = () if live is None else live.partitions
+        indexes = () if live is None else live.local_partitions
         for _ in range(SEARCHES_MAX):
+            if _lacks_newer_runs(local, part):
+                live, indexes = None, ()
             erasures, splits = self._merge_erasures(local, point), self._select_splits(local, point, part)
             if live is not None and live is not local.live_index:
                 raise NotLeaderError(message=f"The live index of topic {local.topic.name!r} is being rebuilt.")
@@ -150,7 +165,7 @@ class PartSnapshots:
             if not part.covers_split(split.manifest):
                 runs = [TickRangeSource(run, after, None if part.until is None else part.until.tick()) for run in runs]
             others += [BeforeOffsetsSource(run, ends) for run in runs] if is_cut else runs
-        own = no_tick(0) if topic.is_compacted else local.history.sealed
+        own = no_tick(0) if topic.is_compacted or _lacks_newer_runs(local, part) else local.history.sealed
         sealed = max(own, after, key=lambda one: one.number)
         partitions = self._list_partitions(local, point, part)
         if live is None:
@@ -200,12 +215,17 @@ class PartSnapshots:
     def _select_splits(self, local: LocalTopic, point: ReadPoint, part: Part) -> list[HistoricSplit]:
         """Return the local splits with events of the part. Raises NotReplicatedHereError if one cannot be read."""
         history, name = local.history, local.topic.name
-        if local.topic.is_compacted:
+        if part.is_whole and not history.is_whole:
+            raise self.streams.topics.make_not_local_error(local.topic)
+        if local.topic.is_compacted or _lacks_newer_runs(local, part):
             return []
         if part.until is not None:
-            # Replaced runs may have events whose erasure has ended, which the read point no longer lists.
-            outdated = () if point.is_best_effort else history.missing
-            if history.sealed.number < part.until.number or any(map(part.overlaps_split, outdated)):
+            if not history.is_whole:
+                lacking = [one for one in history.missing if overlaps(one.span, point.span)]
+            else:
+                # Replaced runs may have events whose erasure has ended, which the read point no longer lists.
+                lacking = () if point.is_best_effort else history.missing
+            if history.sealed.number < part.until.number or any(map(part.overlaps_split, lacking)):
                 raise NotReplicatedHereError("", message=f"This node does not have these runs of topic {name!r}.")
         splits = [one for one in select_overlapping(history.splits, point.span) if part.overlaps_split(one.manifest)]
         for split in splits:
@@ -216,8 +236,10 @@ class PartSnapshots:
     def _make_classifier(self, local: LocalTopic, sealed: Tick, tick: Tick) -> LatenessClassifier:
         if tick.number <= sealed.number:
             return LatenessClassifier(sealed, tuple)
-        if 0 in self._list_chains(local):
-            return LatenessClassifier(sealed, self.streams.topics.unsealed_ticks(local.topic, sealed))
+        topics = self.streams.topics
+        is_remote = topics.is_remote(local.topic, 0)
+        if topics.find_tick(local.topic.topic_id, tick.number) if is_remote else 0 in self._list_chains(local):
+            return LatenessClassifier(sealed, topics.unsealed_ticks(local.topic, sealed))
         return LatenessClassifier(sealed, partial(_raise_no_ticks, local.topic.name))
 
     def _merge_erasures(self, local: LocalTopic, point: ReadPoint) -> Erasures:
@@ -230,12 +252,7 @@ class PartSnapshots:
 
     def _list_chains(self, local: LocalTopic) -> dict[int, Chain]:
         """Return the topic's partitions that are open on this node."""
-        topic, shards = local.topic, self.node.shards
-        return {
-            number: chain
-            for number, shard_id in enumerate(topic.shards)
-            if shard_id in shards and (chain := shards[shard_id].state.chains.get((topic.topic_id, number))) is not None
-        }
+        return self.streams.topics.find_local_chains(local.topic)
 
     def _list_partitions(self, local: LocalTopic, point: ReadPoint, part: Part) -> list[int]:
         """Return the partitions whose unsealed records may be in the part. Raises: NotLeaderError."""
@@ -251,6 +268,15 @@ class PartSnapshots:
 def needs_positions(local: LocalTopic, point: ReadPoint) -> bool:
     """Return whether a node needs the read point's log entries, which sealed history without a leader does not."""
     return not (point.is_best_effort and is_sealed(local, point.span))
+
+
+def _lacks_newer_runs(local: LocalTopic, part: Part) -> bool:
+    """Return whether events of a live part have been sealed into runs on other nodes, so that the log is scanned."""
+    history = local.history
+    if part.until is not None or history.is_whole:
+        return False
+    newer = takewhile(part.overlaps_split, reversed(history.published))
+    return any(history.find_split(one) is None for one in newer)
 
 
 async def wait_until(is_reached: Callable[[], bool], name: str, wait_s: float = CATCH_UP_S) -> None:
@@ -287,5 +313,6 @@ def _pad(offsets: Sequence[int], count: int) -> list[int]:
 
 def _raise_no_ticks(name: str) -> NoReturn:
     raise NotReplicatedHereError(
-        "", message=f"This node cannot tell which events of topic {name!r} are late, because it lacks partition 0."
+        "",
+        message=f"This node cannot tell which events of topic {name!r} are late, because it lacks their ticks.",
     )

@@ -5,7 +5,7 @@ from typing import Protocol
 
 from store.runs.manifest import SplitManifest
 
-from ..streams.local_topics import LocalTopic, StreamTopic, TimeNode
+from ..streams.local_topics import LocalTopic, LocalTopics, StreamTopic, TimeNode
 from .read_point import Part
 
 
@@ -21,13 +21,16 @@ class PartsNode(TimeNode, Protocol):
 class Placement:
     """Looks up replicas and holders in this node's catalog, which may be outdated. A wrong node only costs a retry."""
 
-    def __init__(self, node: PartsNode) -> None:
+    def __init__(self, node: PartsNode, topics: LocalTopics) -> None:
+        self._topics = topics
         self._node = node
 
     def is_local(self, topic: StreamTopic) -> bool:
         """Return whether this node can run a query on the topic without parts."""
         node = self._node
-        if not all(map(node.shards.__contains__, topic.shards)):
+        if not all(map(node.shards.__contains__, topic.partitions_by_shard)):
+            return False
+        if (local := self._topics.by_id.get(topic.topic_id)) is None or not local.history.is_whole:
             return False
         # The destination of a move has its shard open while it still copies the log and the runs.
         moves = node.catalog.balancing.moves
@@ -44,12 +47,16 @@ class Placement:
 
     def list_complete_nodes(self, topic: StreamTopic) -> list[int]:
         """Return the nodes that have the whole topic."""
-        return self.list_replicas(topic, range(topic.partition_count))
+        nodes = self.list_replicas(topic, range(topic.partition_count))
+        for record in self._node.catalog.holders.get(topic.topic_id, {}).values():
+            if not (nodes := [one for one in nodes if one in record.nodes]):
+                break
+        return nodes
 
-    def list_holders(self, topic: StreamTopic, manifest: SplitManifest) -> list[int]:
+    def list_holders(self, topic: StreamTopic, manifest: SplitManifest) -> Sequence[int]:
         """Return the nodes that should have a split's runs."""
-        del manifest  # All splits of a topic have the same holders.
-        return self.list_complete_nodes(topic)
+        record = self._node.catalog.find_holder_record(topic.topic_id, manifest.number)
+        return self._get_replicas(topic.shards[0]) if record is None else record.nodes
 
     def list_replicas(self, topic: StreamTopic, partitions: Iterable[int]) -> list[int]:
         """Return the nodes that have all of these partitions."""

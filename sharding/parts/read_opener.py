@@ -108,7 +108,9 @@ class _PartsOpener:
         self._topic = topic = local.topic
         self._options = options
         self._level = options.consistency.level
-        self._parts = coordinator.list_parts(local, options.span)
+        # A result that may lack splits must name each one.
+        self._is_coarse = self._level is ConsistencyLevel.LINEARIZABLE
+        self._parts = coordinator.list_parts(local, options.span, is_coarse=self._is_coarse)
         self._groups = [one.partitions for one in self._parts if one.partitions is not None]
         self._published = () if topic.is_compacted else local.history.published
         self._boundary = no_tick(0) if topic.is_compacted else local.history.boundary
@@ -260,10 +262,11 @@ class _PartsOpener:
             point=point,
             as_of=as_of,
             live_splits=len(unsealed),
-            historic_splits=sum(one.until is not None for one in parts),
+            historic_splits=sum(overlaps(one.span, options.span) for one in self._published) - len(lacking),
             freshness=self._make_freshness(lacks),
         )
         read = TopicRead(self._coordinator, self._local, opened, parts)
+        read.is_coarse = self._is_coarse
         for part in parts:
             if part.partitions is not None:
                 read.prefer(part, self._replies[part.partitions].node_id)

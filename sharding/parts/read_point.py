@@ -60,6 +60,13 @@ class Part(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
     def of_split(manifest: SplitManifest) -> "Part":
         return Part(after=manifest.boundary, until=manifest.last_tick, span=manifest.span)
 
+    @staticmethod
+    def of_splits(manifests: Sequence[SplitManifest]) -> "Part":
+        """Return the part from the first to the last of these splits. Its span covers only theirs."""
+        spans = [one.span for one in manifests]
+        span = TimeRange(first_ms=min(one.first_ms for one in spans), end_ms=max(one.end_ms for one in spans))
+        return Part(after=manifests[0].boundary, until=manifests[-1].last_tick, span=span)
+
     @property
     def is_whole(self) -> bool:
         return self.partitions is None and self.until is None

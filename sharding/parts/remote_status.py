@@ -14,6 +14,7 @@ from typing import Final, TypeVar
 import msgspec
 
 from raft.tasks import TaskSet, start_task
+from store.decoding.decode_failures import FAILURES_MAX
 from store.errors import StoreError
 from store.inspection.attribute_warnings import NOTHING_INSPECTED, Inspection
 from store.inspection.samples import SampledRecord
@@ -21,10 +22,10 @@ from store.inspection.topic_warnings import TopicWarning, select_warnings
 from store.inspection.value_counts import ValueCounts
 from store.model.events import TIMESTAMP_MS_MAX
 
-from ..api.streams import PartitionEnd, SplitDescription, WatermarkDescription
+from ..api.streams import DecodeFailureDescription, PartitionEnd, SplitDescription, WatermarkDescription
 from ..errors import ShardingError
 from ..runtime.expiring_cache import ExpiringCache
-from ..runtime.replica_calls import gather_all
+from ..runtime.replica_calls import PartUnavailableError, gather_all
 from ..runtime.rpc import CallKind
 from ..streams.local_topics import LocalTopic
 from ..streams.record_samples import RecordSampler
@@ -109,7 +110,13 @@ class RemoteStatus:
         partitions, published = await self._describe_partitions(local), local.history.published
         opened_ms = {one.number: one.opened_ms for one in partitions[0].splits}
         historic = [
-            describe_historic(one, opened_ms.get(one.numbers.start, 0), local.topic.schema) for one in published
+            describe_historic(
+                one,
+                opened_ms.get(one.numbers.start, 0),
+                local.topic.schema,
+                self._coordinator.streams.topics.list_holders(one),
+            )
+            for one in published
         ]
         unsealed: dict[int, list[SplitDescription]] = {}
         for split in (one for partition in partitions for one in partition.splits):
@@ -120,18 +127,33 @@ class RemoteStatus:
     async def describe_watermark(self, local: LocalTopic) -> WatermarkDescription:
         if not self.is_spread(local):
             return await read_status(self._coordinator, local, StatusKind.WATERMARK, WatermarkDescription)
-        request = PositionsRequest(topic_id=local.topic.topic_id, partitions=(0,))
-        tick = (await read_positions(self._coordinator, local, request))[1].tick
-        assert tick is not None, "The positions of partition 0 have no tick."
-        blocked = [one for one in await self._describe_partitions(local) if one.transaction is not None]
+        found = await read_status(self._coordinator, local, StatusKind.WATERMARK, WatermarkDescription, partitions=(0,))
+        try:
+            partitions = await self._describe_partitions(local)
+        except PartUnavailableError:
+            # `held_by` names the unavailable partition.
+            return found
+        blocked = [one for one in partitions if one.transaction is not None]
         blocked.sort(key=lambda one: TIMESTAMP_MS_MAX if one.hold_ms is None else one.hold_ms)
-        return WatermarkDescription(
-            tick=tick.number,
-            watermark_ms=tick.watermark_ms if tick.number else None,
-            cut=tick.cut,
-            late_count=sum(local.history.boundary_totals.late),
+        by_number = {one.end.partition: one for one in partitions}
+        ahead, holder = (None if one is None else by_number.get(one.partition) for one in (found.ahead, found.held_by))
+        return replace(
+            found,
+            ahead=None if ahead is None else ahead.end,
+            held_by=None if holder is None else holder.end,
             transaction=blocked[0].transaction if blocked else None,
+            aborted=None if holder is None else holder.aborted,
         )
+
+    async def list_decode_failures(self, local: LocalTopic) -> list[DecodeFailureDescription]:
+        """Return the latest failures of a spread topic."""
+        kind, result = StatusKind.DECODE_FAILURES, list[DecodeFailureDescription]
+        groups = self._coordinator.placement.group_partitions(local.topic)
+        responses = await gather_all(
+            [read_status(self._coordinator, local, kind, result, partitions=one) for one in groups]
+        )
+        found = [one for response in responses for one in response]
+        return sorted(found, key=lambda one: (one.timestamp_ms, one.partition, one.offset), reverse=True)[:FAILURES_MAX]
 
     async def list_partition_ends(self, local: LocalTopic) -> list[PartitionEnd]:
         if not self.is_spread(local):

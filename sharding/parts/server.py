@@ -25,7 +25,7 @@ from ..runtime.expiring_cache import ExpiringCache
 from ..runtime.replica_calls import FINAL_ERRORS, Cause, NodeFailedError, ReplicaCalls
 from ..runtime.rpc import CallKind
 from ..shards.read_barriers import try_skip_barriers, wait_for_barriers
-from ..streams.blocking_transaction import find_blocking_transaction
+from ..streams.blocking_transaction import find_blocking_transaction, find_last_aborted
 from ..streams.consistency_levels import ReadableSnapshot
 from ..streams.local_topics import LocalTopic
 from ..streams.stream import StreamFactory, TopicStream, describe_end, describe_live
@@ -123,7 +123,9 @@ class PartServer:
         if isinstance(error, NotLeaderError | TimedOutError | OffsetNotAvailableError):
             return Cause.TRANSIENT if self._placement.has_majority(topic, numbers) else Cause.NO_QUORUM
         is_assigned = self._node.node_id in self._placement.list_replicas(topic, numbers)
-        is_opening = is_assigned and any(topic.shards[one] not in self._node.shards for one in numbers)
+        is_opening = is_assigned and any(
+            self._streams.topics.is_remote(topic, one) or topic.shards[one] not in self._node.shards for one in numbers
+        )
         return Cause.TRANSIENT if is_opening else Cause.UNAVAILABLE
 
     def _open_stream(self, local: LocalTopic) -> TopicStream:
@@ -198,7 +200,10 @@ class PartServer:
     async def _find_positions(self, request: PositionsRequest, local: LocalTopic) -> Positions:
         topics, levels = self._streams.topics, self._streams.levels
         shard_ids = dict.fromkeys(local.topic.shards[one] for one in request.partitions)
-        if any(one not in self._node.shards for one in shard_ids):
+        if (
+            any(topics.is_remote(local.topic, one) for one in request.partitions)
+            or shard_ids.keys() - self._node.shards.keys()
+        ):
             raise topics.make_not_local_error(local.topic)
         shards = [self._node.shards[one] for one in shard_ids]
         if request.is_eventual:
@@ -245,6 +250,11 @@ class PartServer:
             return await _find_topic_status(request, self._open_stream(local))
         if request.kind is StatusKind.PARTITIONS:
             return [self._describe_partition(local, one) for one in request.partitions]
+        if request.kind in {StatusKind.WATERMARK, StatusKind.DECODE_FAILURES}:
+            stream = TopicStream(self._topics.get_by_id(UUID(bytes=request.topic_id)), local, self._streams)
+            if request.kind is StatusKind.WATERMARK:
+                return await stream.describe_spread_watermark()
+            return stream.decode_failures(request.partitions)
         with suppress(NotLeaderError, TimedOutError):
             await wait_for_barriers(
                 self._streams.topics.shard_and_chain(local.topic, one)[0] for one in request.partitions
@@ -258,6 +268,7 @@ class PartServer:
             splits=[describe_live([chain], one.number) for one in chain.splits],
             transaction=find_blocking_transaction([chain]),
             hold_ms=chain.transactions.hold_ms,
+            aborted=find_last_aborted(chain),
         )
 
 

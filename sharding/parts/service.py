@@ -19,14 +19,13 @@ from .topic_read import Coordinator
 class PartService:
     """Serves calls from its creation on, which must be on the event loop."""
 
-    def __init__(self, node: PartsNode, topics: TopicCache, streams: StreamFactory, logger: logging.Logger) -> None:
+    def __init__(
+        self, node: PartsNode, topics: TopicCache, streams: StreamFactory, calls: ReplicaCalls, logger: logging.Logger
+    ) -> None:
         self._node = node
         self._streams = streams
-        placement = Placement(node)
-        assert node.peers is not None, "A standalone node has all topics."
-        self._calls = calls = ReplicaCalls(
-            node.node_id, node.peers, now_ms=node.now_ms(), is_read_only=node.is_read_only
-        )
+        placement = Placement(node, streams.topics)
+        self._calls = calls
         self._server = PartServer(node, topics, streams, placement, calls)
         coordinator = Coordinator(node, streams, placement, calls)
         self._services = ClusterServices(coordinator, RemoteStatus(coordinator, logger), LoopBridge())
@@ -41,4 +40,3 @@ class PartService:
         await self._services.bridge.close()
         await self._services.status.close()
         self._server.close()
-        await self._calls.close()

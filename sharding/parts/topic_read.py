@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from itertools import islice, takewhile
+from itertools import groupby, islice, takewhile
 from typing import TYPE_CHECKING, Final, TypeVar
 
 import anyio.to_thread
@@ -89,11 +89,19 @@ class Coordinator:
             raise UnknownTopicError(f"Topic {local.topic.name!r} was deleted during the query.")
         return self.placement.list_nodes(local, part)
 
-    def list_parts(self, local: LocalTopic, span: TimeRange) -> list[Part]:
-        """Divide a topic at the last tick of this node's manifests: one part for each split and each replica set."""
+    def list_parts(self, local: LocalTopic, span: TimeRange, *, is_coarse: bool = False) -> list[Part]:
+        """Divide a topic at the last tick of this node's manifests: one part for each split and each replica set.
+
+        With `is_coarse`, consecutive splits that have the same holders form one part.
+        """
         published = () if local.topic.is_compacted else local.history.published
         boundary = published[-1].last_tick if published else None
-        historic = [Part.of_split(one) for one in published if overlaps(one.span, span)]
+        historic: list[Part] = []
+        for _, same in groupby(
+            published, lambda one: self.placement.list_holders(local.topic, one) if is_coarse else one.number
+        ):
+            if manifests := [one for one in same if overlaps(one.span, span)]:
+                historic.append(Part.of_splits(manifests))
         return [
             *historic,
             *(Part(partitions=one, after=boundary) for one in self.placement.group_partitions(local.topic)),
@@ -107,13 +115,14 @@ class Coordinator:
 class TopicRead:
     """One read point of a topic, and the parts that hold its events.
 
-    A read of the whole topic continues in parts if no node can serve the whole any more. Methods raise
-    PartUnavailableError and the errors of a local query.
+    A read of the whole topic, or of parts with several splits (`is_coarse`), continues in single splits if no node can
+    serve it any more. Methods raise PartUnavailableError and the errors of a local query.
     """
 
     def __init__(self, coordinator: Coordinator, local: LocalTopic, opened: OpenedRead, parts: Sequence[Part]) -> None:
         self.opened = opened
         self.parts = parts
+        self.is_coarse = self.is_whole
         self.counts = PlanCounts()
         self._coordinator = coordinator
         self._local = local
@@ -176,27 +185,31 @@ class TopicRead:
         return response
 
     async def divide(self, error: PartUnavailableError) -> None:
-        """Replace the whole topic by its parts after `error`, or raise it if they cannot be read either."""
+        """Replace coarse parts by single splits after `error`, or raise it if they cannot be read either."""
         point, coordinator = self.opened.point, self._coordinator
-        if error.is_leaderless or not self.is_whole:
+        if error.is_leaderless or not self.is_coarse:
             raise error
         if not point.is_best_effort:
             await wait_until(lambda: coordinator.node.catalog_position >= point.catalog_position, "the catalog")
-        self.parts = coordinator.list_parts(self._local, point.span)
+        self.parts, self.is_coarse = coordinator.list_parts(self._local, point.span), False
 
     def read_events(self, query: EventsQuery, last_key: Key | None = None, row_count: int = 0) -> EventReader:
         """Start an events query, or continue it after `row_count` rows. The result has the event keys too."""
         return EventReader(self, query, last_key, row_count, self._coordinator.run_in_thread)
 
     async def aggregate(self, query: AggregateQuery, group_bytes_max: int | None = None) -> pa.Table:
+        try:
+            return await self._aggregate(query, group_bytes_max)
+        except PartUnavailableError as error:
+            await self.divide(error)
+        return await self._aggregate(query, group_bytes_max)
+
+    async def _aggregate(self, query: AggregateQuery, group_bytes_max: int | None) -> pa.Table:
         text, run = encode_query(query), self._coordinator.run_in_thread
         if self.is_whole:
-            try:
-                return await run(
-                    partial(decode_table, (await self.call(WHOLE_TOPIC, Aggregate(text, group_bytes_max))).data)
-                )
-            except PartUnavailableError as error:
-                await self.divide(error)
+            return await run(
+                partial(decode_table, (await self.call(WHOLE_TOPIC, Aggregate(text, group_bytes_max))).data)
+            )
         schema, tick = await self.load_schema(), self.opened.point.tick
         plan_grouping(query, schema)
         plan = ScanPlan(sources=(), schema=schema, tick=tick.tick() if tick.number else None)
@@ -264,8 +277,8 @@ class EventReader:
         self._start()
 
     def _start(self) -> None:
-        self._is_whole = self._read.is_whole
-        text = encode_query(make_part_query(self._query, is_whole=self._is_whole))
+        self._is_coarse = self._read.is_coarse
+        text = encode_query(make_part_query(self._query, is_whole=self._read.is_whole))
         self._parts = [
             PartRows(partial(self._fetch, one, text), one.span, self._last_key, self._row_count)
             for one in self._read.list_parts(self._query.span)
@@ -282,9 +295,9 @@ class EventReader:
             batch = await self._merge.read()
         except PartUnavailableError as error:
             # The parts would return older events of the groups that were already returned.
-            if not self._is_whole or (self._query.newest_by and self._row_count):
+            if not self._is_coarse or (self._query.newest_by and self._row_count):
                 raise
-            if self._read.is_whole:
+            if self._read.is_coarse:
                 await self._read.divide(error)
             self._start()
             batch = await self._merge.read()

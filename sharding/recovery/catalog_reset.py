@@ -25,7 +25,7 @@ def reset_catalog(catalog: Catalog, peer: Peer, release: Release, topics: Sequen
         if kept := {split.manifest.number: published[split.manifest.number] for split in topic.history.kept}:
             catalog.manifests[topic_id] = kept
     own = catalog.nodes.get(peer.node_id)
-    catalog.nodes, catalog.removed_nodes = {}, []
+    catalog.nodes, catalog.removed_nodes, catalog.holders = {}, [], {}
     if own is not None:
         catalog.nodes[own.node_id] = msgspec.structs.replace(own, disk_id=peer.disk_id.encode(), release=release)
     used = {

@@ -41,6 +41,8 @@ AVOID_S: Final = 10.0
 AVOIDED_MAX: Final = 4_096
 # Other calls, such as forwarded writes, share the link's limit on concurrent calls.
 CALLS_PER_NODE_MAX: Final = 128
+# Watermarks depend on these calls, so they have their own limit and never wait behind queries.
+CONTROL_CALLS: Final = frozenset({CallKind.READ_PROGRESS, CallKind.NOTIFY_TIMEKEEPER})
 CHUNK_BYTES: Final = 6 << 20
 CHUNKED_MAX: Final = 16
 CHUNKED_LIFETIME_S: Final = 10.0
@@ -99,13 +101,14 @@ class PartUnavailableError(NotLeaderError):
 class Target:
     """The nodes for a call. `list_nodes` is called for every round of attempts, and `name` describes the data.
 
-    With `may_be_elsewhere`, all other live nodes are tried last.
+    With `may_be_elsewhere`, all other live nodes are tried last. `timeout_ms` overrides the time limit of an attempt.
     """
 
     topic_id: bytes
     name: str
     list_nodes: Callable[[], Sequence[int]]
     may_be_elsewhere: bool = False
+    timeout_ms: int | None = None
 
 
 class ReplicaCalls:
@@ -116,7 +119,7 @@ class ReplicaCalls:
         self._peers = peers
         self._is_read_only = is_read_only
         self._handlers: dict[CallKind, Handler] = {}
-        self._slots: defaultdict[int, asyncio.Semaphore] = defaultdict(partial(asyncio.Semaphore, CALLS_PER_NODE_MAX))
+        self._slots = defaultdict[tuple[int, bool], asyncio.Semaphore](partial(asyncio.Semaphore, CALLS_PER_NODE_MAX))
         self._avoided = ExpiringCache[bool](AVOIDED_MAX, AVOID_S)
         self._chunked = ExpiringCache[bytes](CHUNKED_MAX, CHUNKED_LIFETIME_S)
         # The numbers differ from those before a restart.
@@ -168,7 +171,7 @@ class ReplicaCalls:
             failures: dict[int, NodeFailedError] = {}
             for node_id in self._sort_nodes(target, first):
                 try:
-                    return node_id, await self._call_node(node_id, kind, body)
+                    return node_id, await self._call_node(node_id, kind, body, target.timeout_ms)
                 except NodeFailedError as failure:
                     if failure.cause is Cause.FINAL:
                         raise _make_final_error(failure) from None
@@ -194,12 +197,12 @@ class ReplicaCalls:
 
         return sorted([*nodes[start:], *nodes[:start], *others], key=rank)
 
-    async def _call_node(self, node_id: int, kind: CallKind, body: bytes) -> Buffer:
+    async def _call_node(self, node_id: int, kind: CallKind, body: bytes, timeout_ms: int | None) -> Buffer:
         if node_id == self._node_id:
             return await self._handlers[kind](body)
-        timeout_ms = QUERY_TIMEOUT_MS if kind is CallKind.READ_PART else STATUS_TIMEOUT_MS
+        timeout_ms = timeout_ms or (QUERY_TIMEOUT_MS if kind is CallKind.READ_PART else STATUS_TIMEOUT_MS)
         try:
-            async with asyncio.timeout(timeout_ms / 1000), self._slots[node_id]:
+            async with asyncio.timeout(timeout_ms / 1000), self._slots[node_id, kind in CONTROL_CALLS]:
                 reply = await self._send(NodeId(node_id), kind, body, timeout_ms)
                 if reply[0] == ReplyKind.CHUNKED:
                     return await self._fetch_chunks(NodeId(node_id), *CHUNK_HEADER.unpack(reply[1:]))

@@ -210,12 +210,12 @@ class TopicAdmin:
         self._check_policy(topic, after)
         check_managed_settings(name, after, topic.partition_count)
         check_restoring_change(topic, after)
-        if needs_colocation(after) and not needs_colocation(topic.configs):
+        if self._must_colocate(after) and not needs_colocation(topic.configs):
             shards = self._cluster.get_topic(topic.topic_id.bytes).shards
             if len({frozenset(self._catalog.shards[one].replicas) for one in shards}) > 1:
                 raise InvalidRequestError(
                     f"Cannot enable views or runs for topic {name!r}, because its partitions are on different nodes."
-                    " Create a new topic with view.enabled or runs.enabled."
+                    " Upgrade all nodes first, or create a new topic with view.enabled or runs.enabled."
                 )
         if not is_dry_run:
             command = SetConfig(
@@ -258,7 +258,7 @@ class TopicAdmin:
         if (error := self._catalog.find_name_conflict(request.name)) is not None:
             raise error
         if replicas:
-            await self._check_replicas(replicas, replication_factor, is_colocated=needs_colocation(checked))
+            await self._check_replicas(replicas, replication_factor, is_colocated=self._must_colocate(checked))
         # Sort the settings, so that the record does not depend on the order in which they were given.
         record = TopicRecord(
             topic_id=self._new_topic_id(),
@@ -278,6 +278,9 @@ class TopicAdmin:
             return make_topic(record)
         await self._changes.create(record, replicas)
         return self._topics.get(record.name)
+
+    def _must_colocate(self, configs: Mapping[str, str]) -> bool:
+        return needs_colocation(configs) and not self._catalog.allows_spread_streams
 
     def _new_topic_id(self) -> bytes:
         while (topic_id := UUID(bytes=self._random.randbytes(16), version=4).bytes) in self._catalog.topics:
@@ -317,7 +320,9 @@ class TopicAdmin:
         check_replica_lists(replicas, replication_factor, self._cluster.members().keys())
         check_not_draining(self._catalog, (node_id for one in replicas for node_id in one))
         if is_colocated and len({frozenset(one) for one in (*replicas, existing or replicas[0])}) > 1:
-            raise InvalidReplicasError("A topic with views or runs needs the same nodes for all its partitions.")
+            raise InvalidReplicasError(
+                "Until all nodes are upgraded, a topic with views or runs needs the same nodes for all its partitions."
+            )
         if not await self._formats.wait_for_format(REASSIGNMENT_MIN_FORMAT):
             raise InvalidRequestError("Replicas cannot be assigned manually until all nodes are upgraded.")
 

@@ -135,7 +135,7 @@ class LivePartition:
         self.is_overdue = False
         self._registered = registered
         self._sealed = sealed
-        self._first_offset = start_offset
+        self.first_offset = start_offset
         # The erasures that were last searched for, and the offsets of the erased events.
         self._erased: tuple[Sequence[Erasure], Int64Array] = (), np.zeros(0, np.int64)
         self._index = TimeIndex(partition, schema)
@@ -325,7 +325,7 @@ class LivePartition:
         Raises: OffsetNotAvailableError, DamagedPackError, OSError.
         """
         if (erasures := self.log.erasures) != self._erased[0]:
-            self._erased = erasures, await self.log.find_erased_offsets(self._first_offset)
+            self._erased = erasures, await self.log.find_erased_offsets(self.first_offset)
 
     @property
     def erased_offsets(self) -> Int64Array | None:
@@ -360,6 +360,10 @@ class LiveTopic:
 
     `find_tick(number)` returns a committed tick. `on_emitted` and then the watchers are called after each tick is
     emitted, and after sealing.
+
+    The partitions in `remote` are on other nodes. With `is_mirroring`, their indexes get the timestamps and offsets of
+    their events (`spread.mirror`), so that the ledger is complete. Otherwise they stay empty and count as zero, which
+    suffices for the keyed view of the local partitions.
     """
 
     def __init__(
@@ -369,8 +373,12 @@ class LiveTopic:
         find_tick: Callable[[int], Tick | None],
         ledger: Ledger | None,
         schema: Schema | None = None,
+        *,
+        remote: frozenset[int] = frozenset(),
     ) -> None:
         self.topic_id = topic_id
+        self.remote = remote
+        self.is_mirroring = bool(remote) and 0 not in remote and ledger is not None
         self.schema = schema
         self.partitions = partitions
         # The values of all events that this index has decoded, including those that are sealed by now.
@@ -385,6 +393,8 @@ class LiveTopic:
         # The partitions whose new records wait for more, and the timer that makes them due again.
         self._deferred: set[int] = set()
         self._deferral_end: asyncio.TimerHandle | None = None
+        if ledger is not None and remote:
+            ledger = Ledger(ledger.before, self._omit_uncounted(ledger.totals_before), ledger.partition_count)
         self._emission = None if ledger is None else LiveEmission(ledger)
         self._watchers: list[Callable[[], None]] = []
         self._unwatchers: list[Callable[[], None]] = []
@@ -407,6 +417,16 @@ class LiveTopic:
         """The ledger of emitted ticks, or None if the topic has no views."""
         return None if self._emission is None else self._emission.ledger
 
+    @property
+    def local_partitions(self) -> Sequence[LivePartition]:
+        return [one for one in self.partitions if one.partition not in self.remote] if self.remote else self.partitions
+
+    def _omit_uncounted(self, totals: Totals) -> Totals:
+        if self.is_mirroring:
+            return totals
+        columns = totals.fresh, totals.late, totals.shown_late
+        return Totals(*(tuple(0 if at in self.remote else n for at, n in enumerate(one)) for one in columns))
+
     def snapshots(self) -> list[IndexSnapshot]:
         return [partition.snapshot() for partition in self.partitions]
 
@@ -423,7 +443,8 @@ class LiveTopic:
         if len(tick.cut) > len(self.partitions):
             # This replica has not opened all of the topic's new partitions yet.
             return False
-        if any(partition.indexed_offset < tick.cut_offset(partition.partition) for partition in self.partitions):
+        counted = self.partitions if self.is_mirroring else self.local_partitions
+        if any(partition.indexed_offset < tick.cut_offset(partition.partition) for partition in counted):
             return False
         self._emission.emit(tick, self.snapshots())
         self._notify()
@@ -435,7 +456,7 @@ class LiveTopic:
         Call this in the same event loop callback that makes the runs visible.
         """
         if self._emission is not None:
-            self._emission.discard(sealed, totals)
+            self._emission.discard(sealed, self._omit_uncounted(totals))
         for partition in self.partitions:
             partition.discard(sealed)
         self._notify()
@@ -514,7 +535,7 @@ class LiveTopic:
         return [self.partitions[number] for number in sorted(due)]
 
     def add(self, partitions: Sequence[LivePartition]) -> None:
-        """Add new partitions of the topic, which must already be open on this node."""
+        """Add new partitions of the topic, which must already be open on this node or be listed in `remote`."""
         self.partitions = [*self.partitions, *partitions]
         if self._emission is not None:
             self._emission.widen(len(self.partitions))

@@ -21,7 +21,7 @@ from store.index.tick_emission import Ledger
 from ..errors import NotLeaderError, NotReplicatedHereError, ShardingError, UnknownTopicIdError
 from ..shards.partition_log import DecodedBatchCache, PartitionLog
 from ..shards.shard import Shard
-from .live_index import LivePartition, LiveTopic
+from .live_index import LivePartition, LiveTopic, PartitionReader
 from .local_topics import LocalTopic, LocalTopics
 from .views.visible_ticks import VisibleTicks
 
@@ -61,6 +61,9 @@ class LiveIndexer:
         self._live: dict[bytes, LiveTopic] = {}
         # Set while the node looks for its runs at startup. An index created then would decode their events again.
         self.is_waiting_for_runs = False
+        # Set by `spread.mirror`: the reader of a topic's remote partition, and the callback for an index that has any.
+        self.open_remote: Callable[[bytes, int], PartitionReader] | None = None
+        self.on_spread: Callable[[bytes], None] = lambda _topic_id: None
         self._dirty: OrderedDict[LiveTopic, None] = OrderedDict()
         self._wake = anyio.Event()
         # Cleared while there is no memory for more events.
@@ -89,15 +92,34 @@ class LiveIndexer:
         """Create the index of a topic with a schema or views once all partitions are open, or add new partitions."""
         if self.is_waiting_for_runs:
             return
-        count = local.topic.partition_count
+        topic, count = local.topic, local.topic.partition_count
+        if (live := local.live_index) is not None and self._has_moved(local, live):
+            self.drop(local, BegunAnewError(message=f"A shard of topic {topic.name!r} has moved. Retry."))
         if (live := local.live_index) is not None:
-            if len(live.partitions) < count and self._topics.is_opened(local.topic):
+            if len(live.partitions) < count and self._topics.is_opened(topic, may_be_remote=True):
+                live.remote = self._list_remote(local, count)
                 live.add([self._create_partition(local, index) for index in range(len(live.partitions), count)])
-                self._visible_ticks.advance(local.topic.topic_id)
-        elif local.topic.is_live and not local.is_failed and self._topics.is_opened(local.topic):
+                self._on_changed(live)
+        elif topic.is_live and not local.is_failed and self._topics.is_opened(topic, may_be_remote=True):
             # A new replica must first copy the runs.
             with suppress(NotReplicatedHereError):
                 self._create(local)
+
+    def _has_moved(self, local: LocalTopic, live: LiveTopic) -> bool:
+        """Return whether an indexed partition has come or gone, or the topic has got its first remote partition."""
+        if not live.remote:
+            return self._topics.is_spread(local.topic)
+        firsts = (partitions[0] for partitions in local.topic.partitions_by_shard.values())
+        indexed = (one for one in firsts if one < len(live.partitions))
+        return any((one in live.remote) != self._topics.is_remote(local.topic, one) for one in indexed)
+
+    def _list_remote(self, local: LocalTopic, count: int) -> frozenset[int]:
+        return frozenset(one for one in range(count) if self._topics.is_remote(local.topic, one))
+
+    def _on_changed(self, live: LiveTopic) -> None:
+        self._visible_ticks.advance(live.topic_id)
+        if live.remote:
+            self.on_spread(live.topic_id)
 
     def drop(self, local: LocalTopic, error: Exception) -> None:
         """Discard a topic's live index, and fail the queries that wait for it with `error`."""
@@ -121,16 +143,23 @@ class LiveIndexer:
     def _create(self, local: LocalTopic) -> None:
         """Create a topic's live index for all records that are in no run on this node."""
         topic, history = local.topic, local.history
+        if len(self._topics.list_remote_shards(topic)) == len(topic.partitions_by_shard):
+            raise self._topics.make_not_local_error(topic)
         partitions = [self._create_partition(local, index) for index in range(topic.partition_count)]
         ledger = Ledger(history.sealed, history.totals, topic.partition_count) if topic.has_views else None
         topic_id = topic.topic_id
         live = LiveTopic(
-            topic_id, partitions, lambda number: self._topics.find_tick(topic_id, number), ledger, topic.schema
+            topic_id,
+            partitions,
+            lambda number: self._topics.find_tick(topic_id, number),
+            ledger,
+            topic.schema,
+            remote=self._list_remote(local, topic.partition_count),
         )
         live.on_emitted = lambda: self._on_emitted(local)
         local.live_index = live
         self.add(live)
-        self._visible_ticks.advance(topic_id)
+        self._on_changed(live)
 
     def _create_partition(self, local: LocalTopic, index: int) -> LivePartition:
         """Create the live index of one partition, starting at its first unsealed offset.
@@ -138,14 +167,18 @@ class LiveIndexer:
         Raises: NotReplicatedHereError if needed runs are missing, NotLeaderError if the partition is not open yet.
         """
         topic, history = local.topic, local.history
-        shard, chain = self._topics.shard_and_chain(topic, index)
         start = history.find_first_live(index)
-        if start is not None and not history.missing:
+        if self._topics.is_remote(topic, index):
+            assert self.open_remote is not None, "A standalone node has no remote partitions."
+            reader = self.open_remote(topic.topic_id, index)
+            return LivePartition(reader, index, None, start_offset=start or 0, sealed=history.sealed)
+        shard, chain = self._topics.shard_and_chain(topic, index)
+        if start is not None and not history.awaited:
             # Before the topic became a stream, retention may have removed records that are in no run.
             start = max(start, chain.first_offset)
         log = PartitionLog(shard, topic.topic_id, index, self._decoded)
         # An erased event still takes an offset in views, but once it is sealed, only its run records that.
-        may_lack_erased = history.missing and (chain.erasures or history.misses_erased_events)
+        may_lack_erased = history.awaited and (chain.erasures or history.misses_erased_events)
         if may_lack_erased or (start is not None and not log.covers(start)):
             raise NotReplicatedHereError(f"a run of topic {topic.name!r}", self._topics.other_replicas(topic.topic_id))
         return LivePartition(
@@ -195,6 +228,9 @@ class LiveIndexer:
             self._may_grow.set()
         else:
             self._may_grow.clear()
+
+    async def wait_for_memory(self) -> None:
+        await self._may_grow.wait()
 
     async def run(self) -> None:
         """Index new records until cancelled."""

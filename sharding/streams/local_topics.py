@@ -3,9 +3,12 @@
 A `StreamTopic` is a topic's catalog record, parsed once per change. A `LocalTopic` is this node's data for the topic,
 whichever node leads it. A local partition is a chain of write splits and the shard that holds it. This module never
 changes a topic: `time_services` follows the catalog and fills `LocalTopics.by_id`.
+
+From data format 7 on, a topic may be *spread*: some of its shards are *remote*, which means that this node is not a
+replica or is still copying the log. The `spread` package reads those from other nodes.
 """
 
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import NoReturn, Protocol
@@ -14,9 +17,10 @@ from uuid import UUID
 from store.index.tick_emission import Ledger
 from store.model.schema import Schema
 from store.model.ticks import LatePolicy, Tick, no_tick
+from store.runs.manifest import SplitManifest
 
 from ..api.backups import Origin
-from ..cluster.catalog import Catalog, TopicRecord
+from ..cluster.catalog import Catalog, HolderRecord, TopicRecord
 from ..cluster.catalog_commands import ReplaceRuns
 from ..errors import (
     NotLeaderError,
@@ -99,7 +103,17 @@ class TimeNode(Protocol):
         ...
 
     async def cut(self, topic_id: UUID, *, allow_empty: bool = False) -> tuple[int, tuple[int, ...]] | None: ...
-    async def publish_run(self, topic_id: UUID, number: int, version: int, manifest: bytes) -> bool: ...
+    def find_shard_leader(self, shard_id: int, /) -> int | None: ...
+
+    async def choose_holders(
+        self, topic_id: bytes, size_bytes: int, current: Collection[int] = (), /, *, needs_all: bool = False
+    ) -> HolderRecord | None:
+        """Choose the nodes for new runs, or return None if they belong on the topic's home nodes."""
+        ...
+
+    async def publish_run(
+        self, topic_id: UUID, number: int, version: int, manifest: bytes, holders: HolderRecord | None = None
+    ) -> bool: ...
     async def replace_runs(self, command: ReplaceRuns) -> bool: ...
     async def drop_runs(self, topic_id: UUID, end: int) -> int: ...
 
@@ -125,6 +139,7 @@ class StreamTopic:
     split_ms: int
     split_bytes: int
     shards: tuple[int, ...]
+    partitions_by_shard: Mapping[int, Sequence[int]]
     history: HistoryBounds
     created_ms: int
     skipped_schemas: frozenset[str]
@@ -143,6 +158,9 @@ class StreamTopic:
         if (schema := parse_topic_schema(configs)) is not None:
             schema = schema.with_header_ids(is_read=reads_header_ids(configs, default=record.reads_header_ids))
             schema = schema.with_lines(is_read=reads_lines(configs))
+        partitions_by_shard: dict[int, list[int]] = {}
+        for partition, shard_id in enumerate(record.shards):
+            partitions_by_shard.setdefault(shard_id, []).append(partition)
         return StreamTopic(
             topic_id=record.topic_id,
             name=record.name,
@@ -156,6 +174,7 @@ class StreamTopic:
             split_ms=get_int_config(configs, "split.ms"),
             split_bytes=get_int_config(configs, "split.bytes"),
             shards=record.shards,
+            partitions_by_shard=partitions_by_shard,
             history=HistoryBounds.from_record(record),
             created_ms=record.created_ms,
             skipped_schemas=skipped_schemas(configs),
@@ -175,6 +194,10 @@ class LocalTopic:
         self.live_index: LiveTopic | None = None
         # Set while a failed index waits to be rebuilt.
         self.is_failed = False
+        # The remote shards and the holders for which `history` was last updated.
+        self.placement: object = None
+        # Consecutive unsealed ticks, copied from another node because partition 0 is remote (`spread.mirror`).
+        self.copied_ticks: list[Tick] = []
 
     @property
     def live(self) -> LiveTopic:
@@ -191,8 +214,8 @@ class LocalTopic:
         return self.history.splits
 
     def check_readable(self) -> None:
-        """Raise OffsetNotAvailableError if a run of the topic is damaged on this node."""
-        if damaged := self.history.damaged:
+        """Raise OffsetNotAvailableError if this node has the whole topic, and one of its runs is damaged."""
+        if self.history.is_whole and (damaged := self.history.damaged):
             raise OffsetNotAvailableError(
                 f"Split {min(damaged)} of topic {self.topic.name!r} is damaged on this node and is being copied"
                 " again. Retry later."
@@ -213,6 +236,7 @@ class LocalTopics:
         self.by_id: dict[bytes, LocalTopic] = {}
         self._parsed: dict[bytes, tuple[TopicRecord, StreamTopic]] = {}
         self._parsed_as_of = -1
+        self._remote_shards: frozenset[int] = frozenset()
 
     # Catalog records.
 
@@ -267,6 +291,61 @@ class LocalTopics:
         assert local is not None, f"Topic {topic.name!r} is in the catalog but has no local state."
         return local.history
 
+    # Remote shards.
+
+    def update_remote_shards(self) -> bool:
+        """Determine which shards are remote now, and return whether that has changed."""
+        catalog, before = self._node.catalog, self._remote_shards
+        if catalog.allows_spread_streams and self._node.peers is not None:
+            self._remote_shards = frozenset(filter(self._is_remote, catalog.shards))
+        return self._remote_shards != before
+
+    def _is_remote(self, shard_id: int) -> bool:
+        record, shard = self._node.catalog.shards[shard_id], self._node.shards.get(shard_id)
+        if shard is not None and shard.is_leader:
+            return False
+        if self.node_id not in record.replicas:
+            return True
+        # A bootstrap member has nothing to copy, so it is worth waiting for.
+        voters = () if shard is None else shard.group.configuration.voters
+        return record.version > 0 and all(one.node_id != self.node_id for one in voters)
+
+    def is_remote(self, topic: StreamTopic, partition: int) -> bool:
+        return topic.shards[partition] in self._remote_shards
+
+    def is_spread(self, topic: StreamTopic) -> bool:
+        """Return whether one of the topic's shards is remote."""
+        return not self._remote_shards.isdisjoint(topic.partitions_by_shard)
+
+    def list_remote_shards(self, topic: StreamTopic) -> list[int]:
+        return [one for one in topic.partitions_by_shard if one in self._remote_shards]
+
+    def list_local_shards(self, topic: StreamTopic) -> list[Shard]:
+        """Return the topic's shards that are open here and are not remote, in the order of their first partitions."""
+        shards = self._node.shards
+        return [shards[one] for one in topic.partitions_by_shard if one in shards and one not in self._remote_shards]
+
+    def find_local_chains(self, topic: StreamTopic) -> dict[int, Chain]:
+        """Return the chains of the partitions that are open here and are not remote, by partition."""
+        return {
+            partition: chain
+            for shard in self.list_local_shards(topic)
+            for partition in topic.partitions_by_shard[shard.shard_id]
+            if (chain := shard.state.chains.get((topic.topic_id, partition))) is not None
+        }
+
+    def get_local_partition(self, topic: StreamTopic, partition: int) -> tuple[Shard, Chain]:
+        """Like `shard_and_chain`, but also raise NotReplicatedHereError for a replica that is still being copied."""
+        if partition >= topic.partition_count:
+            raise NotLeaderError(message=f"This node does not know partition {partition} of topic {topic.name!r} yet.")
+        if self.is_remote(topic, partition):
+            raise self._make_remote_error(topic, partition)
+        return self.shard_and_chain(topic, partition)
+
+    def _make_remote_error(self, topic: StreamTopic, partition: int) -> NotReplicatedHereError:
+        others = self.sort_others(self._node.catalog.list_serving_replicas(topic.shards[partition]))
+        return NotReplicatedHereError(f"partition {partition} of topic {topic.name!r}", others)
+
     # Local partitions.
 
     def shard_and_chain(self, topic: StreamTopic, partition: int) -> tuple[Shard, Chain]:
@@ -299,12 +378,13 @@ class LocalTopics:
             found.append(chain)
         return found
 
-    def is_opened(self, topic: StreamTopic) -> bool:
-        """Return whether every partition of the topic is open on this node."""
+    def is_opened(self, topic: StreamTopic, *, may_be_remote: bool = False) -> bool:
+        """Return whether every partition of the topic is open on this node. With `may_be_remote`, skip remote ones."""
         try:
             # Partitions usually open in order, so checking from the end usually fails at the first step.
             for partition in range(topic.partition_count - 1, -1, -1):
-                self.shard_and_chain(topic, partition)
+                if not (may_be_remote and self.is_remote(topic, partition)):
+                    self.shard_and_chain(topic, partition)
         except ShardingError:
             return False
         return True
@@ -337,6 +417,9 @@ class LocalTopics:
         """Return a committed, unsealed tick by number. Sealed ticks are stored in the ledgers of the runs instead."""
         if (topic := self.find(topic_id)) is None:
             return None
+        if self.is_remote(topic, 0):
+            copied = self.by_id[topic_id].copied_ticks
+            return copied[row] if copied and 0 <= (row := number - copied[0].number) < len(copied) else None
         for split in reversed(self.shard_and_chain(topic, 0)[1].splits):
             if split.ticks and split.ticks[0].number <= number <= split.ticks[-1].number:
                 return to_tick(split.ticks[number - split.ticks[0].number])
@@ -348,6 +431,11 @@ class LocalTopics:
         A shard forgets the ticks of a split once it is published, which may be before this node has its runs. The
         function then raises NotReplicatedHereError or NotLeaderError, because late events cannot be identified.
         """
+        if self.is_remote(topic, 0):
+            copied = self.by_id[topic.topic_id].copied_ticks
+            if copied and copied[0].number <= sealed.number + 1:
+                return copied.copy
+            return partial(_raise_missing_ticks, topic.name, ())
         parts = [split.ticks for split in self.shard_and_chain(topic, 0)[1].splits]
         next_number = sealed.number + 1
         for ticks in filter(None, parts):
@@ -377,6 +465,8 @@ class LocalTopics:
     def find_leader(self, topic_id: bytes) -> int | None:
         """Return the id of the node that leads the topic's partition 0, if this node knows it."""
         topic = self.find(topic_id)
+        if topic is not None and self.is_remote(topic, 0):
+            return self._node.find_shard_leader(topic.shards[0])
         shard = None if topic is None else self._node.shards.get(topic.shards[0])
         leader = None if shard is None else shard.group.leader_id
         return None if leader is None else int(leader)
@@ -400,16 +490,46 @@ class LocalTopics:
             return [self.node_id]
         return [node_id for node_id in first.replicas if all(node_id in replicas for replicas in found)]
 
-    def is_replicated_here(self, topic_id: bytes) -> bool:
-        """Return whether the topic exists and this node is one of its replicas."""
+    def list_home_nodes(self, topic: StreamTopic) -> Sequence[int]:
+        """Return the nodes that store the topic's runs, except for splits that are placed individually."""
+        catalog = self._node.catalog
+        return catalog.list_home_nodes(topic.topic_id) if catalog.allows_spread_streams else self.list_replicas(topic)
+
+    def is_home(self, topic_id: bytes) -> bool:
+        """Return whether the topic exists and this node is one of its home nodes."""
         topic = self.find(topic_id)
-        return topic is not None and self.node_id in self.list_replicas(topic)
+        return topic is not None and self.node_id in self.list_home_nodes(topic)
+
+    def list_holders(self, manifest: SplitManifest) -> Sequence[int]:
+        """Return the nodes that should store a published split's runs."""
+        if (record := self._node.catalog.find_holder_record(manifest.topic_id, manifest.number)) is not None:
+            return record.nodes
+        topic = self.find(manifest.topic_id)
+        return () if topic is None else self.list_home_nodes(topic)
+
+    def is_holder(self, manifest: SplitManifest) -> bool:
+        return self.node_id in self.list_holders(manifest)
+
+    def other_holders(self, manifest: SplitManifest) -> Sequence[int]:
+        return self.sort_others(self.list_holders(manifest), self.find_leader(manifest.topic_id))
+
+    def list_sources(self, manifest: SplitManifest) -> Sequence[int]:
+        """Return a split's other holders, then all other nodes, since former holders keep its runs for a while."""
+        holders = self.other_holders(manifest)
+        return [*holders, *self.sort_others([one for one in self._node.catalog.nodes if one not in holders])]
+
+    def is_assigned_whole(self, topic: StreamTopic) -> bool:
+        """Return whether no shard of the topic is remote, and this node should store all its runs."""
+        records = self._node.catalog.holders.get(topic.topic_id, {}).values()
+        return not self.is_spread(topic) and all(self.node_id in one.nodes for one in records)
 
     def has_left(self, topic: StreamTopic) -> bool:
-        """Return whether the topic has moved off this node entirely, to the same replicas for every partition."""
-        records = [self._node.catalog.shards.get(shard_id) for shard_id in topic.shards]
+        """Return whether this node has stopped being a home node of the topic, and its successors are known."""
+        catalog = self._node.catalog
+        shard_ids = topic.shards[:1] if catalog.allows_spread_streams else topic.shards
+        records = [catalog.shards.get(shard_id) for shard_id in shard_ids]
         replica_sets = {frozenset(record.replicas) for record in records if record is not None}
-        is_served = any(shard_id in self._node.shards for shard_id in topic.shards)
+        is_served = any(shard_id in self._node.shards for shard_id in shard_ids)
         return not is_served and len(replica_sets) == 1 and self.node_id not in next(iter(replica_sets))
 
     def has_majority(self, topic: StreamTopic) -> bool:
@@ -422,16 +542,13 @@ class LocalTopics:
         """Return the topic's other replicas. Reachable nodes come first, and among them the leader."""
         if (topic := self.find(topic_id)) is None:
             return ()
-        leader = self.find_leader(topic_id)
-        live = set[int]() if self._node.peers is None else set(map(int, self._node.peers.live_nodes()))
-        others = [node_id for node_id in self.list_replicas(topic) if node_id != self.node_id]
-        return sorted(others, key=lambda node_id: (node_id not in live, node_id != leader))
+        return self.sort_others(self.list_replicas(topic), self.find_leader(topic_id))
 
-    def other_nodes(self, topic_id: bytes) -> Sequence[int]:
-        """Return the topic's other replicas, then all other nodes, since former replicas keep its runs for a while."""
-        replicas = self.other_replicas(topic_id)
-        nodes = [node_id for node_id in self._node.catalog.nodes if node_id not in {*replicas, self.node_id}]
-        return [*replicas, *nodes]
+    def sort_others(self, node_ids: Iterable[int], first: int | None = None) -> list[int]:
+        """Return these nodes without this one. Reachable nodes come first, and among them `first`."""
+        live = set[int]() if self._node.peers is None else set(map(int, self._node.peers.live_nodes()))
+        others = [node_id for node_id in node_ids if node_id != self.node_id]
+        return sorted(others, key=lambda node_id: (node_id not in live, node_id != first))
 
     def has_one_replica(self, shard: Shard) -> bool:
         """Return whether the catalog assigns the shard only one replica."""
@@ -442,8 +559,9 @@ class LocalTopics:
         """Build the error for a topic that has a shard without a replica on this node."""
         catalog = self._node.catalog
         record = catalog.topics.get(topic.topic_id)
-        # The shards of a stream are on different nodes only while they are being moved.
-        if record is not None and not needs_colocation(record.configs) and not self.list_replicas(topic):
+        # Before data format 7, the shards of a stream are on different nodes only while they are being moved.
+        is_plain = record is not None and not needs_colocation(record.configs)
+        if is_plain and not catalog.allows_spread_streams and not self.list_replicas(topic):
             return SpreadTopicError(
                 f"Cannot query topic {topic.name!r}: a query needs one node with all of its partitions, but its"
                 f" shards ({', '.join(map(str, sorted({*topic.shards})))}) are spread over several nodes. Kafka"

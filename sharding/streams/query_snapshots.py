@@ -162,6 +162,8 @@ class QuerySnapshots:
             async with asyncio.timeout(FRESH_DEADLINE_S):
                 known = self.topics.last_tick(local.topic)
                 topic = await catch_up(self.topics, local.topic.topic_id)
+                if not local.history.is_whole:
+                    raise self.topics.make_not_local_error(topic)
                 if not topic.is_live:
                     await self._find_erased(local, span)
                     return self._capture_scanned(local, span, known, after)
@@ -244,6 +246,8 @@ class QuerySnapshots:
     ) -> QuerySnapshot:
         """Assemble a snapshot from the runs and the `live` sources, which are empty if unsealed data is unreadable."""
         history, schema = local.history, local.topic.schema
+        if not history.is_whole:
+            raise self.topics.make_not_local_error(local.topic)
         # Before data format 7, a topic with runs could become compacted. Its runs still have the superseded values.
         splits = () if local.topic.is_compacted else history.splits
         numbers = [split.manifest.number for split in select_overlapping(splits, span)] if history.damaged else []

@@ -29,6 +29,7 @@ from ..shards.read_barriers import wait_for_barriers
 from ..shards.watermark_rules import SECOND_MS, STALL_MS
 from .local_topics import LocalTopics, StreamTopic, TimeNode
 from .outages import OutageMonitor
+from .spread.progress import ProgressReader, TopicProgress
 
 SAMPLE_MS: Final = 250
 
@@ -41,6 +42,7 @@ class _TopicState:
     confirmed: Silence | None = None
     barrier_due_ms: int = 0
     barrier_failed_ms: int | None = None
+    is_sampling: bool = False
     is_confirming: bool = False
     has_reported_lag: bool = False
 
@@ -52,6 +54,7 @@ class SilenceMonitor:
         self,
         node: TimeNode,
         topics: LocalTopics,
+        progress: ProgressReader,
         outages: OutageMonitor,
         *,
         monotonic_ms: Callable[[], int],
@@ -59,6 +62,7 @@ class SilenceMonitor:
     ) -> None:
         self._wall_ms = node.now_ms
         self._topics = topics
+        self._progress = progress
         self._outages = outages
         self._monotonic_ms = monotonic_ms
         self._logger = logger
@@ -76,11 +80,12 @@ class SilenceMonitor:
     def forget(self, topic_id: bytes) -> None:
         self._states.pop(topic_id, None)
 
-    def find_watermark(self, topic: StreamTopic) -> int | None:
+    def find_watermark(self, progress: TopicProgress) -> int | None:
         """Return the watermark that a topic's confirmed silence allows, unless that silence has ended."""
+        topic = progress.topic
         if (state := self._states.get(topic.topic_id)) is None or state.confirmed is None:
             return None
-        silence = self._update(topic.topic_id, state)
+        silence = self._update(state, progress)
         if silence is None or silence.since_ms != state.confirmed.since_ms:
             return None
         return compute_idle_watermark(state.confirmed, topic.rule)
@@ -94,33 +99,47 @@ class SilenceMonitor:
                     await self._wake.wait()
                 self._outages.poll()
                 for topic_id, state in self._states.items():
-                    if (silence := self._update(topic_id, state)) is not None:
-                        self._confirm_if_due(self._topics.get(topic_id), state, silence, tasks, on_confirmed)
+                    if (topic := self._topics.find_led(topic_id)) is None:
+                        state.silence = None
+                    elif not state.is_sampling:
+                        state.is_sampling = True
+                        tasks.start_soon(self._sample, topic, state, tasks, on_confirmed)
                 await anyio.sleep(SAMPLE_MS / 1000)
 
-    def _update(self, topic_id: bytes, state: _TopicState) -> Silence | None:
-        topic = self._topics.find_led(topic_id)
-        sample = None if topic is None else self._take_sample(topic, state)
+    async def _sample(
+        self, topic: StreamTopic, state: _TopicState, tasks: anyio.abc.TaskGroup, on_confirmed: Callable[[bytes], None]
+    ) -> None:
+        try:
+            silence = self._update(state, await self._progress.read(topic))
+        except ShardingError:
+            silence = state.silence = None
+        finally:
+            state.is_sampling = False
+        if silence is not None:
+            self._confirm_if_due(topic, state, silence, tasks, on_confirmed)
+
+    def _update(self, state: _TopicState, progress: TopicProgress) -> Silence | None:
+        sample = self._take_sample(progress, state)
         state.silence = None if sample is None else update_silence(state.silence, sample)
         return state.silence
 
-    def _take_sample(self, topic: StreamTopic, state: _TopicState) -> TopicSample | None:
-        """Return None if a partition is not open on this node, or the topic has never had an event or a watermark."""
-        try:
-            chains = [chain for _, chain in self._topics.shards_and_chains(topic)]
-        except ShardingError:
+    def _take_sample(self, progress: TopicProgress, state: _TopicState) -> TopicSample | None:
+        """Return None if a partition is unavailable, or the topic has never had an event or a watermark."""
+        topic, partitions = progress.topic, progress.partitions
+        if not progress.is_complete or self._topics.find_led(topic.topic_id) is None:
             return None
-        reached_ms = max(self._topics.last_tick(topic).watermark_ms, *(chain.newest.greatest_ms for chain in chains))
+        reached_ms = max(self._topics.last_tick(topic).watermark_ms, *(one.greatest_ms for one in partitions))
         if reached_ms == TIMESTAMP_MS_MIN:
             return None
-        now_ms = self._monotonic_ms()
-        interruptions = [state.barrier_failed_ms, *map(self._outages.last_unavailable_ms, {*topic.shards})]
-        if any(chain.stable_end < chain.newest.committed_offset for chain in chains):
+        now_ms, shards = self._monotonic_ms(), self._topics.list_local_shards(topic)
+        interruptions = [state.barrier_failed_ms, progress.interrupted_ms]
+        interruptions += [self._outages.last_unavailable_ms(one.shard_id) for one in shards]
+        if any(one.stable_end < one.committed_offset for one in partitions):
             interruptions.append(now_ms)
         return TopicSample(
             at_ms=now_ms,
             wall_offset_ms=self._wall_ms() - now_ms,
-            end_offsets=tuple(chain.newest.committed_offset for chain in chains),
+            end_offsets=tuple(one.committed_offset for one in partitions),
             reached_ms=reached_ms,
             interrupted_ms=max((ms for ms in interruptions if ms is not None), default=None),
         )
@@ -147,7 +166,10 @@ class SilenceMonitor:
         self, topic: StreamTopic, state: _TopicState, silence: Silence, on_confirmed: Callable[[bytes], None]
     ) -> None:
         try:
-            await wait_for_barriers(self._topics.iter_shards(topic))
+            if self._topics.is_spread(topic):
+                self._update(state, await self._progress.catch_up(topic.topic_id))
+            else:
+                await wait_for_barriers(self._topics.iter_shards(topic))
             is_available = self._monotonic_ms() - silence.last.at_ms <= STALL_MS
         except ShardingError:
             is_available = False

@@ -59,6 +59,8 @@ from .local_topics import LocalTopic, LocalTopics
 from .missing_schemas import MissingSchemas
 from .query_snapshots import QuerySnapshot, QuerySnapshots, overlaps, select_overlapping
 from .runs.sealer import Sealer
+from .spread.mirror import StreamMirror
+from .spread.progress import ProgressReader
 from .tick_replay import TickReplay
 from .warning_monitor import WarningMonitor
 from .watermark_timekeeper import Timekeeper
@@ -78,6 +80,8 @@ class StreamFactory:
 
     topics: LocalTopics
     indexes: LiveIndexer
+    progress: ProgressReader
+    mirror: StreamMirror
     timekeeper: Timekeeper
     sealer: Sealer
     snapshots: QuerySnapshots
@@ -186,7 +190,12 @@ class TopicStream:
         chains = self._topics.open_chains(self._local.topic)
         opened_ms = {split.number: split.opened_ms for split in chains[0].splits}
         historic = [
-            describe_historic(manifest, opened_ms.get(manifest.numbers.start, 0), self._local.topic.schema)
+            describe_historic(
+                manifest,
+                opened_ms.get(manifest.numbers.start, 0),
+                self._local.topic.schema,
+                self._topics.list_holders(manifest),
+            )
             for manifest in self._local.history.published
         ]
         return [*historic, *(describe_live(chains, number) for number in self.unsealed_numbers())]
@@ -198,7 +207,8 @@ class TopicStream:
         totals = self._local.history.totals if ledger is None else ledger.totals
         chains = [chain for _, chain in self._topics.shards_and_chains(self._local.topic)]
         splits = [chain.newest for chain in chains]
-        ahead, holder = self._streams.timekeeper.find_extremes(self._local.topic)
+        progress = self._streams.progress.get(topic)
+        ahead, holder = self._streams.timekeeper.find_extremes(progress)
         return WatermarkDescription(
             tick=tick.number,
             watermark_ms=tick.watermark_ms if tick.number else None,
@@ -208,13 +218,36 @@ class TopicStream:
             held_by=None if holder is None else describe_end(splits[holder]),
             transaction=find_blocking_transaction(chains),
             aborted=None if holder is None else find_last_aborted(chains[holder]),
-            recovery=self._streams.timekeeper.recovery_hold(topic),
+            recovery=self._streams.timekeeper.recovery_hold(progress),
+        )
+
+    async def describe_spread_watermark(self) -> WatermarkDescription:
+        """Describe the watermark on a node with partition 0, except for what only a partition's replicas know."""
+        local, timekeeper = self._local, self._streams.timekeeper
+        progress = await self._streams.progress.read(local.topic)
+        self._topics.get_local_partition(local.topic, 0)
+        tick, totals = (
+            self._topics.last_tick(local.topic),
+            local.history.totals if local.ledger is None else local.ledger.totals,
+        )
+        ahead, holder = (
+            None if one is None else PartitionEnd(partition=one, last_ms=None, client_id=None)
+            for one in timekeeper.find_extremes(progress)
+        )
+        return WatermarkDescription(
+            tick=tick.number,
+            watermark_ms=tick.watermark_ms if tick.number else None,
+            cut=list(tick.cut),
+            late_count=sum(totals.late),
+            ahead=ahead,
+            held_by=holder,
+            recovery=timekeeper.recovery_hold(progress),
         )
 
     def partition_ends(self) -> list[PartitionEnd]:
         return [describe_end(chain.newest) for _, chain in self._topics.shards_and_chains(self._local.topic)]
 
-    def decode_failures(self) -> list[DecodeFailureDescription]:
+    def decode_failures(self, partitions: Collection[int] | None = None) -> list[DecodeFailureDescription]:
         topic = self._local.topic
         live = self._streams.indexes.get(topic.topic_id).partitions if topic.is_live else ()
         found = [
@@ -226,6 +259,7 @@ class TopicStream:
                 cause=self._explain(record.cause),
             )
             for one in live
+            if partitions is None or one.partition in partitions
             for record, client_id in one.unread
         ]
         return sorted(found, key=lambda one: (one.timestamp_ms, one.partition, one.offset), reverse=True)[:FAILURES_MAX]
@@ -267,7 +301,7 @@ class TopicStream:
         number = await self._streams.sealer.seal(self.topic.topic_id.bytes, at_least_ms)
         if number is None:
             return None
-        return next(split for split in self.splits() if split.first_number <= number <= split.number)
+        return next(split for split in await self.describe_splits() if split.first_number <= number <= split.number)
 
     async def take_readable(
         self, span: TimeRange, consistency: Consistency, after: str | None, finality: Finality
@@ -291,7 +325,9 @@ class TopicStream:
     @property
     def _replay(self) -> TickReplay:
         streams = self._streams
-        return TickReplay(streams.topics, streams.timekeeper, streams.sealer, streams.snapshots.limiter)
+        return TickReplay(
+            streams.topics, streams.progress, streams.timekeeper, streams.sealer, streams.snapshots.limiter
+        )
 
     def unsealed_numbers(self) -> range:
         """Return the numbers of the splits without a manifest.
@@ -406,7 +442,9 @@ def compute_offset_spans(view: QuerySnapshot, span: TimeRange) -> list[Partition
     ]
 
 
-def describe_historic(manifest: SplitManifest, opened_ms: int, schema: Schema | None) -> SplitDescription:
+def describe_historic(
+    manifest: SplitManifest, opened_ms: int, schema: Schema | None, holders: Sequence[int]
+) -> SplitDescription:
     """Describe a sealed split. `schema` is the topic's current schema."""
     declared = {} if schema is None else schema.declared()
     has_indexes = schema is None or manifest.has_indexes(schema.indexes)
@@ -425,6 +463,7 @@ def describe_historic(manifest: SplitManifest, opened_ms: int, schema: Schema | 
         files=[run.name for run in manifest.runs],
         opened_ms=opened_ms,
         sha256=dict(manifest.sha256),
+        holders=sorted(holders),
         first_number=manifest.numbers.start,
         has_schema=has_indexes and is_decoded_alike and declared.items() <= dict(manifest.attributes).items(),
     )

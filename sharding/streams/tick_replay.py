@@ -16,9 +16,10 @@ from store.index.tick_emission import Ledger
 from store.model.ticks import Tick
 
 from ..errors import InvalidRequestError, NotLeaderError, NotReplicatedHereError
-from .catch_up import catch_up
 from .local_topics import LocalTopic, LocalTopics
+from .runs.historic_splits import HistoricSplit
 from .runs.sealer import Sealer
+from .spread.progress import ProgressReader
 from .watermark_timekeeper import TickRequest, Timekeeper
 
 TICKS_MAX: Final = 10_000
@@ -31,6 +32,7 @@ class TickReplay:
     """Lists a topic's ticks for a backup, and recreates them for a restore. `limiter` bounds the query threads."""
 
     topics: LocalTopics
+    progress: ProgressReader
     timekeeper: Timekeeper
     sealer: Sealer
     limiter: anyio.CapacityLimiter
@@ -40,14 +42,10 @@ class TickReplay:
 
         Raises: NotReplicatedHereError if runs are missing on this node, DamagedRunError.
         """
-        topic = await catch_up(self.topics, local.topic.topic_id)
-        history = local.history
-        if history.missing or history.damaged:
-            raise NotReplicatedHereError(f"a run of topic {topic.name!r}", self.topics.other_replicas(topic.topic_id))
-        for split in history.splits:
-            if split.last_tick.number > after:
-                ledger = await anyio.to_thread.run_sync(split.opened.main.ledger, limiter=self.limiter)
-                return select_needed_ticks(ledger.ticks, _late_counts(ledger), after)
+        if (split := await find_split_after(self.topics, self.progress, local, after)) is not None:
+            ledger = await anyio.to_thread.run_sync(split.opened.main.ledger, limiter=self.limiter)
+            return select_needed_ticks(ledger.ticks, _late_counts(ledger), after)
+        topic, history = local.topic, local.history
         live_ledger = local.ledger
         ticks, late = ([], []) if live_ledger is None else (list(live_ledger.ticks), _late_counts(live_ledger))
         number = ticks[-1].number if ticks else max(history.sealed.number, after)
@@ -64,11 +62,12 @@ class TickReplay:
 
         Raises: InvalidRequestError, NotLeaderError, UnknownTopicIdError, NotReplicatedHereError.
         """
-        topic = await catch_up(self.topics, topic_id)
+        progress = await self.progress.catch_up(topic_id)
+        topic = progress.topic
         if self.topics.find_led(topic_id) is None:
             raise NotLeaderError(self.topics.find_leader(topic_id))
         last = self.timekeeper.last_tick(topic_id)
-        ends = [chain.stable_end for _, chain in self.topics.shards_and_chains(topic)]
+        ends = [one.stable_end for one in progress.partitions]
         # If the tick already exists, the client is retrying after a lost response.
         if last.watermark_ms != watermark_ms or not last.covers(ends):
             bound_ms = self.timekeeper.watermark_ms_max(topic.rule)
@@ -87,6 +86,25 @@ class TickReplay:
         if ends_split:
             await self.sealer.end_split(topic_id)
         return last
+
+
+async def find_split_after(
+    topics: LocalTopics, progress: ProgressReader, local: LocalTopic, after: int
+) -> HistoricSplit | None:
+    """Return the split with the tick after number `after`, or None once this node has all unsealed ticks instead.
+
+    Raises: NotReplicatedHereError, which names the nodes that have those ticks, NotLeaderError, TimedOutError.
+    """
+    history = local.history
+    if not history.is_whole:
+        await topics.catalog_barrier()
+    if history.is_whole or history.boundary.number <= after or not history.published:
+        await progress.catch_up(local.topic.topic_id)
+    if (manifest := next((one for one in history.published if one.last_tick.number > after), None)) is None:
+        return None
+    if (split := history.find_split(manifest)) is None:
+        raise NotReplicatedHereError(f"a run of topic {local.topic.name!r}", topics.other_holders(manifest))
+    return split
 
 
 def select_needed_ticks(ticks: Sequence[Tick], late: Sequence[int | None], after: int) -> list[Tick]:

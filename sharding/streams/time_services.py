@@ -4,8 +4,8 @@ The timekeeper, live indexes, sealer, views and streams share one node and one `
 between them. An append wakes the timekeeper and counts towards the next cut. A newly opened topic gets its live index.
 When the catalog commits a manifest, the live index drops the sealed events in the same callback.
 
-Every replica of a topic indexes the records that it applies, serves queries after read barriers, and keeps copies of
-the runs. Only the leader of partition 0 ticks, cuts and seals.
+Every replica indexes the records that it applies and serves queries after read barriers, and every holder keeps copies
+of runs. Only the leader of partition 0 ticks, cuts and seals.
 """
 
 import asyncio
@@ -13,6 +13,7 @@ import logging
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from uuid import UUID
 
@@ -31,12 +32,13 @@ from ..api.topics import Topic
 from ..cluster.catalog import ManifestRecord
 from ..errors import UnknownTopicIdError
 from ..runtime.orphan_files import OrphanFileSweeper
+from ..runtime.replica_calls import ReplicaCalls
 from ..shards.commands.append import Append
 from ..shards.commands.command import CommandPosition
 from ..shards.commands.erase import Erase
 from ..shards.commands.outage import ReportOutage
 from ..shards.commands.splits import Open
-from ..shards.commands.ticks import CommitTick
+from ..shards.commands.ticks import CommitTick, Fence
 from ..shards.commands.transactions import Mark
 from ..shards.partition_log import DECODED_BYTES_MAX, DecodedBatchCache
 from ..shards.shard import Shard
@@ -47,7 +49,7 @@ from .live_indexer import BegunAnewError, LiveIndexer
 from .local_topics import LocalTopic, LocalTopics, StreamTopic, TimeNode
 from .log_scans import LogScanner
 from .missing_schemas import MissingSchemas
-from .outages import OutageMonitor
+from .outages import POLL_MS, OutageMonitor
 from .query_snapshots import QuerySnapshots
 from .record_samples import RecordSampler
 from .runs.cleanup import MovedRunCleaner
@@ -63,8 +65,14 @@ from .runs.transfer import RunReplicator
 from .runs.unpublished_runs import UnpublishedRuns
 from .schema_lookup import BuiltInRegistry, SchemaLookup, SchemaRegistry
 from .silences import SilenceMonitor
+from .spread.calls import StreamCalls
+from .spread.mirror import StreamMirror
+from .spread.notifier import TimekeeperNotifier
+from .spread.progress import ProgressReader
+from .spread.seal_input import SealInputFetcher
 from .stream import StreamFactory
 from .views.partition import ViewRegistry
+from .views.remote_splits import RemoteSplits
 from .views.visible_ticks import VisibleTicks
 from .warning_monitor import WarningMonitor
 from .watermark_holds import RecoveryHolds
@@ -96,7 +104,7 @@ class TimeSettings:
 class TimeServices:
     """Owns a node's event-time services and their background tasks."""
 
-    def __init__(self, node: TimeNode, settings: TimeSettings, *, logger: logging.Logger) -> None:
+    def __init__(self, node: TimeNode, settings: TimeSettings, *, logger: logging.Logger) -> None:  # noqa: PLR0915 - one statement per service
         self._node = node
         self._logger = logger
         self._is_read_only = settings.is_read_only
@@ -113,11 +121,19 @@ class TimeServices:
         )
         self.topics = topics = LocalTopics(node, self._follow, self.schemas)
         monotonic_ms = settings.sealing.monotonic_ms
-        outages = OutageMonitor(node, monotonic_ms)
+        self._outages = outages = OutageMonitor(node, monotonic_ms)
+        self.replica_calls = (
+            None
+            if node.peers is None
+            else ReplicaCalls(node.node_id, node.peers, now_ms=node.now_ms(), is_read_only=settings.is_read_only)
+        )
+        self.calls = calls = StreamCalls(node, topics, self.replica_calls)
+        self.progress = progress = ProgressReader(node, topics, calls, monotonic_ms)
         self.holds = RecoveryHolds(node, topics, outages, monotonic_ms) if settings.has_remote_producers else None
-        self._silences = SilenceMonitor(node, topics, outages, monotonic_ms=monotonic_ms, logger=logger)
+        progress.serve(outages, self.holds)
+        self._silences = SilenceMonitor(node, topics, progress, outages, monotonic_ms=monotonic_ms, logger=logger)
         self.timekeeper = Timekeeper(
-            node, topics, monotonic_ms=monotonic_ms, logger=logger, holds=self.holds, silences=self._silences
+            node, topics, progress, monotonic_ms=monotonic_ms, logger=logger, holds=self.holds, silences=self._silences
         )
         self.visible_ticks = VisibleTicks(topics, logger=logger)
         self.indexes = LiveIndexer(
@@ -128,21 +144,32 @@ class TimeServices:
             limiter=background,
             logger=logger,
         )
+        self.mirror = StreamMirror(topics, calls, self.indexes, decoded, logger=logger)
+        self.visible_ticks.confirm_remote_ticks = partial(self.mirror.copy_ticks, is_linearizable=True)
         self.copies = RunReplicator(
+            node,
             topics,
-            node.peers,
             self._topics_folder,
             on_copied=self._follow,
             limiter=anyio.CapacityLimiter(2),
             logger=logger,
         )
         self.sealer = Sealer(
-            node, topics, self.timekeeper, self.copies, settings.sealing, limiter=background, logger=logger
+            node,
+            topics,
+            self.timekeeper,
+            self.copies,
+            settings.sealing,
+            progress=progress,
+            remote_input=SealInputFetcher(topics, calls, decoded),
+            limiter=background,
+            logger=logger,
         )
-        self.expiry = RunExpiry(node, topics, logger=logger)
+        self.notifier = TimekeeperNotifier(node, topics, calls, self.timekeeper, self.sealer, logger=logger)
+        self.expiry = RunExpiry(node, topics, progress, logger=logger)
         self.removals = FileRemover(monotonic=time.monotonic, limiter=background, logger=logger)
         self.run_merges = RunMerger(
-            node, topics, self.copies, self.sealer, self.removals, settings.sealing, logger=logger
+            node, topics, self.copies, self.sealer, self.removals, settings.sealing, progress=progress, logger=logger
         )
         self.moved_runs = MovedRunCleaner(node, topics, self.copies, self.removals, self._topics_folder, logger=logger)
         self.unpublished = UnpublishedRuns(node, topics, self.copies, self.removals, self._topics_folder, logger=logger)
@@ -157,7 +184,7 @@ class TimeServices:
         )
         self.sweep = OrphanFileSweeper(
             self._topics_folder,
-            lambda: make_reference_filter(topics.by_id.values(), self.copies.is_local),
+            lambda: make_reference_filter(topics.by_id.values(), self._is_arriving),
             barrier=node.catalog_barrier,
             limiter=background,
             logger=logger,
@@ -170,9 +197,16 @@ class TimeServices:
             logger=logger,
         )
         self.heap_trimmer = HeapTrimmer(background)
-        self._views = ViewRegistry(topics, self.visible_ticks, self.copies, limiter=queries)
         self.snapshots = snapshots = QuerySnapshots(
             topics=topics, indexes=self.indexes, copies=self.copies, scans=LogScanner(topics, decoded), limiter=queries
+        )
+        self._views = ViewRegistry(
+            topics,
+            self.visible_ticks,
+            self.copies,
+            progress=progress,
+            remote_splits=RemoteSplits(calls, snapshots),
+            limiter=queries,
         )
         self.levels = ConsistencyLevels(topics, snapshots)
         self._missing_schemas = MissingSchemas(topics, snapshots, self.rebuild_index)
@@ -180,6 +214,8 @@ class TimeServices:
         self.streams = StreamFactory(
             topics=topics,
             indexes=self.indexes,
+            progress=progress,
+            mirror=self.mirror,
             timekeeper=self.timekeeper,
             sealer=self.sealer,
             snapshots=snapshots,
@@ -193,7 +229,7 @@ class TimeServices:
         self._tasks: list[asyncio.Task[None]] = []
 
     def sealed_until(self, topic_id: bytes, partition: int) -> int | None:
-        """Return the offset below which a partition is in runs on this node, or None if its topic never has runs."""
+        """Return the offset below which a partition is historic on this node, or None if its topic never has runs."""
         local = self.topics.find_local(topic_id)
         if local is not None and not self.topics.makes_runs(local.topic):
             return None
@@ -210,13 +246,32 @@ class TimeServices:
         ]
 
     async def end_split(self, topic_id: bytes, until_ms: int) -> None:
-        """End the open split if this node leads the topic and its watermark has reached `until_ms`.
+        """Have the open split ended if the watermark has reached `until_ms`. See `maintenance.eraser.RunsApi`."""
+        if (topic := self.topics.find(topic_id)) is not None:
+            await self.notifier.end_split(topic, until_ms)
 
-        See `maintenance.eraser.RunsApi`.
+    def has_held_runs(self, topic_id: bytes) -> bool:
+        """Return whether this node has intact copies of all the topic's splits that belong on it."""
+        history = None if (local := self.topics.find_local(topic_id)) is None else local.history
+        return history is not None and not history.damaged and not any(map(self.topics.is_holder, history.missing))
+
+    def measure_run_moves(self) -> tuple[int, int, int] | None:
+        """Return the bytes of runs with own holders that this node has yet to copy, cannot get, and has yet to delete.
+
+        Return None until it has looked for its runs.
         """
-        topic = self.topics.find_led(topic_id)
-        if topic is not None and self.topics.last_tick(topic).watermark_ms >= until_ms:
-            await self.sealer.end_split(topic_id, until_ms)
+        if not self._tasks:
+            return None
+        histories = [self.topics.by_id[one].history for one in self._node.catalog.holders if one in self.topics.by_id]
+        is_holder = self.topics.is_holder
+        missing = [manifest for one in histories for manifest in one.missing if is_holder(manifest)]
+        unavailable = (one for one in missing if (one.topic_id, one.key) in self.copies.unavailable)
+        surplus = (split.manifest for one in histories for split in one.splits if not is_holder(split.manifest))
+        return _sum_sizes(missing), _sum_sizes(unavailable), _sum_sizes(surplus)
+
+    def _is_arriving(self, manifest: SplitManifest) -> bool:
+        is_placed = manifest.topic_id in self._node.catalog.holders
+        return not self.copies.is_local(manifest) and (not is_placed or self.topics.is_holder(manifest))
 
     def is_sealing(self, topic_id: bytes) -> bool:
         """Return whether the sealer is working on the topic. See `maintenance.eraser.RunsApi`."""
@@ -236,6 +291,17 @@ class TimeServices:
 
         Exported files are deleted instead, whichever node leads the topic.
         """
+        await self.delete_exports(topic_id, paths)
+        await self.run_merges.erase(
+            topic_id, {(int(path.parent.name), path.name) for path in paths if self.is_run(path)}
+        )
+
+    def is_run(self, path: Path) -> bool:
+        """Return whether one of `run_paths` is a run, and not an exported file."""
+        return not path.is_relative_to(exports_folder(self._topics_folder))
+
+    async def delete_exports(self, topic_id: bytes, paths: Sequence[Path]) -> None:
+        """Delete the exported files among `paths`, which contain erased records. Raises: OSError."""
         exports = exports_folder(self._topics_folder, topic_id)
         if exported := [path for path in paths if path.is_relative_to(exports)]:
             await anyio.to_thread.run_sync(delete_files, exported)
@@ -244,7 +310,6 @@ class TimeServices:
                 len(exported),
                 exports,
             )
-        await self.run_merges.erase(topic_id, {(int(path.parent.name), path.name) for path in {*paths} - {*exported}})
 
     def rebuild_index(self, topic_id: bytes) -> None:
         """Rebuild a topic's live index, after records were compacted or erased, or a missing schema has arrived."""
@@ -273,7 +338,7 @@ class TimeServices:
         self.timekeeper.on_leader()
         for name, work in (
             ("ticks", self.timekeeper.run),
-            ("outages", self.timekeeper.watch_outages),
+            ("outages", self._watch_shards),
             ("silences", lambda: self._silences.run(self.timekeeper.recheck)),
             ("live index", self.indexes.run),
             ("views", self.visible_ticks.run),
@@ -297,7 +362,9 @@ class TimeServices:
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
-        await self._monitor.close()
+        for part in (self._monitor, self.notifier, self.mirror, self.replica_calls):
+            if part is not None:
+                await part.close()
         for unsubscribe in self._unsubscribers:
             unsubscribe()
         self.indexes.close()
@@ -316,7 +383,17 @@ class TimeServices:
 
     # Reactions to changes in the catalog and the shards.
 
+    async def _watch_shards(self) -> None:
+        """Poll for outages, also while no topic is active, and for replicas that have finished copying their logs."""
+        while self.holds is not None or self._node.peers is not None:
+            (self.holds or self._outages).poll()
+            if self.topics.update_remote_shards():
+                self._follow()
+            await anyio.sleep(POLL_MS / 1000)
+        await anyio.sleep_forever()
+
     def _on_catalog_changed(self) -> None:
+        self.notifier.reset()
         catalog = self._node.catalog
         only = catalog.find_only_changed_topic(self._followed_as_of)
         if only is None or self._observed != {*self._node.shards}:
@@ -329,13 +406,15 @@ class TimeServices:
 
     def _follow(self) -> None:
         """Bring the local topics in line with the catalog. Called whenever the catalog or the local shards change."""
+        self.topics.update_remote_shards()
         for shard in self._node.shards.values():
             if shard.shard_id not in self._observed:
                 self._observe(shard)
         if removed := self._observed - self._node.shards.keys():
             self._observed -= removed
             for local in self.topics.by_id.values():
-                if local.live_index is not None and removed.intersection(local.topic.shards):
+                indexed = () if local.live_index is None else local.live.local_partitions
+                if any(local.topic.shards[one.partition] in removed for one in indexed):
                     self.indexes.drop(local, self.topics.make_not_local_error(local.topic))
         catalog = self._node.catalog
         self._followed_as_of = catalog.change_count
@@ -349,9 +428,11 @@ class TimeServices:
                 self._release_topic(self.topics.by_id.pop(topic_id))
             return
         manifests = self._node.catalog.get_manifests(topic_id)
+        placement = self.topics.list_remote_shards(topic), self._node.catalog.holders.get(topic_id)
         is_due = local is None or local.topic is not topic or not local.history.has_all(manifests)
-        if is_due or (topic.is_live and local is not None and local.live_index is None):
+        if is_due or local is None or local.placement != placement or (topic.is_live and local.live_index is None):
             self._update_topic(topic, manifests)
+            self.topics.by_id[topic_id].placement = placement
 
     def _release_topic(self, local: LocalTopic) -> None:
         """Release the index and views of a deleted topic, and schedule the removal of its files."""
@@ -378,9 +459,16 @@ class TimeServices:
         local.topic = topic
         self._silences.on_topic_changed(topic)
         before, splits = local.history.known_manifests(), local.history.splits
-        is_changed = local.history.follow(manifests, self.copies.is_local)
+        is_changed = local.history.follow(
+            manifests, self.copies.is_local, is_assigned_whole=self.topics.is_assigned_whole(topic)
+        )
         replaced = self._remove_replaced(local.history, before, splits)
         if is_changed:
+            # A query that began before the newest split was published may still need its ticks.
+            last = local.history.last_published
+            local.copied_ticks = [
+                one for one in local.copied_ticks if last is None or one.number > last.boundary.number
+            ]
             if local.live_index is not None:
                 local.live.discard(local.history.sealed, local.history.totals)
                 self.heap_trimmer.request()
@@ -395,9 +483,7 @@ class TimeServices:
                     self.copies.request_cleanup(split.manifest)
         for manifest in local.history.published:
             self.schemas.request(manifest.missing_schemas)
-        if self.topics.is_replicated_here(topic.topic_id):
-            for manifest in local.history.missing:
-                self.copies.request_fetch(manifest)
+        self._follow_holders(local)
         has_same_views = topic.is_live and (local.ledger is not None) == topic.has_views
         if (live := local.live_index) is not None and not (has_same_views and live.schema == topic.schema):
             # Views or attributes were added or removed, so the index is rebuilt from the log, or is no longer needed.
@@ -405,6 +491,16 @@ class TimeServices:
                 local, BegunAnewError(message="The topic's settings changed, so its live index was discarded. Retry.")
             )
         self.indexes.follow(local)
+
+    def _follow_holders(self, local: LocalTopic) -> None:
+        """Fetch the runs that belong on this node, and hand over the individually placed ones that do not."""
+        topic_id, is_holder = local.topic.topic_id, self.topics.is_holder
+        is_placed = topic_id in self._node.catalog.holders
+        if is_placed or self.topics.is_home(topic_id):
+            for manifest in filter(is_holder, local.history.missing):
+                self.copies.request_fetch(manifest)
+        if is_placed and not all(is_holder(one.manifest) for one in local.history.splits):
+            self.moved_runs.check_now()
 
     def _remove_replaced(
         self, history: TopicHistory, before: Mapping[ManifestKey, SplitManifest], splits: Sequence[HistoricSplit]
@@ -434,22 +530,10 @@ class TimeServices:
             if not shard.is_leader:
                 # The timekeeper may be on this follower, and detects idle partitions by the appends that it applies.
                 split.last_append_ms = self._node.now_ms()
+            else:
+                self.notifier.on_activity(split.topic_id, shard.shard_id)
             self.timekeeper.on_append(split)
             self.sealer.on_append(split)
-
-        def on_role(change: RoleChange) -> None:
-            if change.role is Role.LEADER:
-                self._follow()
-                self.timekeeper.on_leader()
-                self.sealer.on_leader()
-                for topic_id in {topic_id for topic_id, _ in shard.state.chains}:
-                    self.visible_ticks.advance(topic_id)
-            else:
-                # Producers need time to find the new leader, so no partition counts as idle yet.
-                now_ms = self._node.now_ms()
-                for chain in shard.state.chains.values():
-                    chain.newest.last_append_ms = now_ms
-            self.sealer.on_role()
 
         def on_opened(command: Open, _result: object, _at: CommandPosition) -> None:
             # A topic's partitions are opened only after the catalog lists it.
@@ -462,13 +546,16 @@ class TimeServices:
             self.indexes.on_log_replaced(shard)
             self._hide_erased({topic_id for (topic_id, _), chain in shard.state.chains.items() if chain.erasures})
             self._follow()
+            for topic_id in {topic_id for topic_id, _ in shard.state.chains}:
+                self.mirror.follow(topic_id)
 
         self._unsubscribers += [
             shard.observe_appends(on_append),
-            shard.observe_roles(on_role),
+            shard.observe_roles(partial(self._on_role, shard)),
             shard.observe_commands(Open, on_opened),
             shard.observe_commands(Mark, lambda mark, _result, _at: self._on_mark(shard, mark)),
-            shard.observe_commands(CommitTick, lambda tick, _result, _at: self.sealer.on_tick(tick.topic_id)),
+            shard.observe_commands(CommitTick, lambda tick, _result, _at: self._on_tick(tick.topic_id)),
+            shard.observe_commands(Fence, lambda fence, _result, _at: self.mirror.follow(fence.topic_id)),
             shard.observe_commands(Erase, self._on_erase),
             shard.observe_restores(on_restored),
         ]
@@ -478,11 +565,33 @@ class TimeServices:
                 shard.observe_commands(ReportOutage, lambda report, _, at: holds.outages.on_report(shard, report, at)),
             ]
 
+    def _on_role(self, shard: Shard, change: RoleChange) -> None:
+        self.notifier.reset()
+        if change.role is Role.LEADER:
+            self._follow()
+            self.timekeeper.on_leader()
+            self.sealer.on_leader()
+            for topic_id in {topic_id for topic_id, _ in shard.state.chains}:
+                self.visible_ticks.advance(topic_id)
+                self.notifier.on_activity(topic_id, shard.shard_id)
+        else:
+            # Producers need time to find the new leader, so no partition counts as idle yet.
+            now_ms = self._node.now_ms()
+            for chain in shard.state.chains.values():
+                chain.newest.last_append_ms = now_ms
+        self.sealer.on_role()
+
+    def _on_tick(self, topic_id: bytes) -> None:
+        self.sealer.on_tick(topic_id)
+        self.mirror.follow(topic_id)
+
     def _on_mark(self, shard: Shard, mark: Mark) -> None:
         aborts = shard.state.chains[mark.topic_id, mark.partition].newest.aborts
         if aborts is not None and aborts.since_ms is None:
             aborts.since_ms = self._node.now_ms()
         self.timekeeper.recheck(mark.topic_id)
+        if shard.is_leader:
+            self.notifier.on_activity(mark.topic_id, shard.shard_id)
 
     def _on_erase(self, command: Erase, _result: object, _at: CommandPosition) -> None:
         if not command.is_over:
@@ -497,3 +606,7 @@ class TimeServices:
             local = self.topics.by_id.get(topic_id)
             if local is not None and not local.topic.is_live:
                 self.rebuild_index(topic_id)
+
+
+def _sum_sizes(manifests: Iterable[SplitManifest]) -> int:
+    return sum(one.size_bytes for one in manifests)

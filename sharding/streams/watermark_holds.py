@@ -11,6 +11,8 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
+from store.model.events import TIMESTAMP_MS_MIN
+
 from ..api.streams import RecoveryHold
 from ..errors import ShardingError
 from ..shards.commands.append import Append
@@ -36,7 +38,7 @@ class _HoldState:
 class RecoveryHolds:
     """Computes each topic's watermark hold after outages.
 
-    Every replica does so, and a timekeeper uses its own node's.
+    Every replica does so for its own shards. A timekeeper uses its node's hold, and those of remote shards.
     """
 
     def __init__(
@@ -103,7 +105,7 @@ class RecoveryHolds:
 
     def _find_longest_hold(self, topic: StreamTopic, state: _HoldState, now_ms: int) -> RecoveryHold | None:
         """Return the hold that ends last, and note its outage in `state`."""
-        shard_ids = dict.fromkeys(topic.shards)
+        shard_ids = [shard.shard_id for shard in self._topics.list_local_shards(topic)]
         ends = sorted(self._iter_hold_ends(topic, state, now_ms), key=lambda end: end[0])
         state.outage = ends[-1][1] if ends else None
         for _, outage in ends:
@@ -121,13 +123,13 @@ class RecoveryHolds:
     def _iter_hold_ends(self, topic: StreamTopic, state: _HoldState, now_ms: int) -> Iterator[tuple[int, Outage]]:
         """Yield each past outage that still holds the topic, with the end of its hold."""
         rule = topic.rule
-        for shard_id in dict.fromkeys(topic.shards):
-            for outage in self.outages.past(shard_id):
+        for shard in self._topics.list_local_shards(topic):
+            for outage in self.outages.past(shard.shard_id):
                 is_recent = now_ms - outage.ended_ms < EXTENSION_FACTOR * rule.recovery_ms
                 if not is_recent or topic.created_ms >= outage.created_before_ms:
                     continue
                 try:
-                    watermark_ms = self._topics.last_tick(topic).watermark_ms
+                    watermark_ms = self._find_watermark(topic)
                 except ShardingError:  # Partition 0 is not open here, so this node does not tick the topic.
                     return
                 duration_ms = compute_hold_ms(
@@ -135,3 +137,10 @@ class RecoveryHolds:
                 )
                 if (end_ms := compute_hold_end_ms(outage, rule, duration_ms, state.backlog_ms)) > now_ms:
                     yield end_ms, outage
+
+    def _find_watermark(self, topic: StreamTopic) -> int:
+        """Return the watermark, or on a node without partition 0 the highest that was fenced. Raises: ShardingError."""
+        if not self._topics.is_remote(topic, 0):
+            return self._topics.last_tick(topic).watermark_ms
+        chains = self._topics.find_local_chains(topic).values()
+        return max((chain.newest.fence_ms for chain in chains), default=TIMESTAMP_MS_MIN)

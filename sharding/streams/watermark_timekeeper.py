@@ -1,7 +1,8 @@
 """The timekeeper, which advances watermarks: it fences and ticks every topic whose partition 0 this node leads.
 
-Other partitions may be led by other nodes. Their progress is read from this node's replicas, which may lag, so the
-watermark may advance later than it could but never too far. Their fences are sent to their leaders.
+Other partitions may be led by other nodes, and their fences are sent to those. Their progress is read from this node's
+replicas, or from other nodes before each tick (`spread.progress`). Leaders of remote shards report their appends
+(`spread.notifier`).
 
 A topic is *active* from an append until a tick has made all its events final, including late ones. Active topics are
 checked every `tick.ms`. If there are none, the timekeeper sleeps until an append wakes it. Topics without a schema or
@@ -22,7 +23,7 @@ from dataclasses import dataclass
 import anyio
 import anyio.abc
 
-from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN
+from store.model.events import TIMESTAMP_MS_MAX
 from store.model.ticks import Tick
 
 from ..api.streams import RecoveryHold
@@ -30,12 +31,12 @@ from ..errors import ShardingError, UnknownTopicIdError
 from ..shards.commands.command import Command
 from ..shards.commands.ticks import CommitTick as TickCommand
 from ..shards.commands.ticks import Fence
+from ..shards.watermark_hold import EXTENSION_FACTOR
 from ..shards.watermark_rules import (
     CLOCK_STEP_MS,
     SECOND_MS,
     STALL_MS,
     FenceResult,
-    PartitionActivity,
     SecondGoal,
     TickRule,
     compute_candidate,
@@ -49,9 +50,9 @@ from ..shards.watermark_rules import (
 )
 from ..shards.write_split import WriteSplit
 from .local_topics import LocalTopics, StreamTopic, TimeNode
-from .outages import POLL_MS
 from .silences import SilenceMonitor
-from .watermark_holds import RecoveryHolds
+from .spread.progress import POLL_TIMEOUT_MS, PartitionProgress, ProgressReader, TopicProgress
+from .watermark_holds import LIFTED_MS, RecoveryHolds
 
 # The retry interval for a requested tick that must wait for an active partition or for the clock.
 REQUEST_RETRY_MS = 50
@@ -59,6 +60,8 @@ REQUEST_RETRY_MS = 50
 PLAIN_PAUSE_MS = 1_000
 # The minimum interval between early ticks, since event time may pass faster than the clock.
 EARLY_PAUSE_MS = 750
+# A topic stays active for this long after a remote append, because further ones are reported only once a second.
+REMOTE_ACTIVE_MS = 2_500
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -80,10 +83,11 @@ class Timekeeper:
     It schedules by the wall clock and has no replicated state.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - one parameter per dependency
         self,
         node: TimeNode,
         topics: LocalTopics,
+        progress: ProgressReader,
         *,
         monotonic_ms: Callable[[], int],
         logger: logging.Logger,
@@ -95,6 +99,7 @@ class Timekeeper:
         self._silences = silences
         self._node = node
         self._topics = topics
+        self._progress = progress
         self._now_ms = node.now_ms
         self._monotonic_ms = monotonic_ms
         self._logger = logger
@@ -105,8 +110,11 @@ class Timekeeper:
         self._second_goals: dict[bytes, SecondGoal] = {}
         self._early_ms: dict[bytes, int] = {}
         self._requests: dict[bytes, list[tuple[TickRequest, anyio.Event]]] = {}
-        # Appends before this time may have been seen only by another leader.
-        self._led_since_ms = 0
+        # By topic id, on the monotonic clock: until when it stays active, and ignores the holds of remote shards.
+        self._active_until_ms: dict[bytes, int] = {}
+        self._lifted_until_ms: dict[bytes, int] = {}
+        # By topic id, on the monotonic clock: when a spread stream was first and last found to be held.
+        self._held_ms: dict[bytes, tuple[int, int]] = {}
         # As of the last check: the wall clock minus the monotonic clock, and the monotonic time of the next check.
         self._clock_offset_ms: int | None = None
         self._awake_by_ms: int | None = None
@@ -127,9 +135,22 @@ class Timekeeper:
         if (topic := self._topics.find_led(topic_id)) is not None and (topic.is_live or topic_id in self._requests):
             self._activate(topic_id)
 
+    def on_remote_activity(self, topic: StreamTopic) -> None:
+        """Activate a topic that this node leads, after an append or an election in a remote shard."""
+        if topic.is_live:
+            self._active_until_ms[topic.topic_id] = self._monotonic_ms() + REMOTE_ACTIVE_MS
+            if topic.topic_id not in self._due_ms:
+                self._activate(topic.topic_id)
+
+    def lift_remote_holds(self, topic: StreamTopic) -> None:
+        """Let the watermark catch up once, despite the holds of this node and of remote shards."""
+        if self._holds is not None and topic.topic_id in self._due_ms:
+            self._holds.lift(topic.topic_id)
+            self._lifted_until_ms[topic.topic_id] = self._monotonic_ms() + topic.tick_ms + LIFTED_MS
+
     def on_leader(self) -> None:
         """Activate all topics that this node leads, after it has become the leader of a shard."""
-        self._led_since_ms = self._now_ms()
+        self._progress.watched_since_ms = self._now_ms()
         for topic in self._topics.list_led():
             self._activate(topic.topic_id)
 
@@ -142,49 +163,40 @@ class Timekeeper:
             await done.wait()
         return last
 
-    def compute_seal_ms(self, topic_id: bytes, at_least_ms: int | None = None) -> int | None:
+    def compute_seal_ms(self, progress: TopicProgress, at_least_ms: int | None = None) -> int | None:
         """Return the watermark that makes all of a topic's events final, capped by the clock, or None without any.
 
         With `at_least_ms`, the caller asserts that event time has reached that point, so that windows after the last
         event can close. Raises: ShardingError if a partition is unavailable.
         """
-        if (topic := self._topics.find_led(topic_id)) is None:
-            raise UnknownTopicIdError(f"Topic {topic_id.hex()} does not exist, or this node is not its leader.")
-        splits = [self._topics.newest_split(topic_id, partition) for partition in range(topic.partition_count)]
-        return compute_seal_watermark(self._get_activities(splits), topic.rule, self._now_ms(), at_least_ms)
+        progress.get_all()
+        now_ms = self._now_ms()
+        return compute_seal_watermark(progress.list_activities(now_ms), progress.topic.rule, now_ms, at_least_ms)
 
     def watermark_ms_max(self, rule: TickRule) -> int:
         """Return the highest watermark that a caller may request now."""
         return TIMESTAMP_MS_MAX if rule.ahead_ms is None else self._now_ms() + max(rule.ahead_ms, 0)
 
-    def find_extremes(self, topic: StreamTopic) -> tuple[int | None, int | None]:
+    def find_extremes(self, progress: TopicProgress) -> tuple[int | None, int | None]:
         """Return the partition that is ahead of the clock and the one that blocks the watermark. Either may be None.
 
-        Only a topic with a live index has a blocking partition. Raises: ShardingError if a partition is unavailable.
+        Only a topic with a live index has a blocking partition.
         """
-        found, now_ms = self._topics.shards_and_chains(topic), self._now_ms()
-        activities = self._get_activities([chain.newest for _, chain in found])
-        holder = None
+        topic, now_ms = progress.topic, self._now_ms()
+        activities, holder = progress.list_activities(now_ms), None
         if topic.is_live:
-            # A partition without a leader can be neither written nor fenced.
-            leaderless = (partition for partition, (shard, _) in enumerate(found) if shard.group.leader_id is None)
-            holder = next(leaderless, find_blocking_partition(activities, topic.rule, now_ms))
-        return find_partition_ahead(activities, now_ms), holder
+            holder = progress.leaderless
+            if holder is None:
+                holder = find_blocking_partition(activities, topic.rule, now_ms)
+        return find_partition_ahead(activities, now_ms) if activities else None, holder
 
-    def recovery_hold(self, topic: StreamTopic) -> RecoveryHold | None:
+    def recovery_hold(self, progress: TopicProgress) -> RecoveryHold | None:
         """Return the hold that keeps the watermark of a topic where it is after an outage."""
-        return None if self._holds is None else self._holds.current(topic)
-
-    async def watch_outages(self) -> None:
-        """Poll until cancelled, so that an outage is also noticed while no topic is active."""
-        while self._holds is not None:
-            self._holds.poll()
-            await anyio.sleep(POLL_MS / 1000)
-        await anyio.sleep_forever()
-
-    def _get_activities(self, splits: Sequence[WriteSplit]) -> list[PartitionActivity]:
-        now_ms = self._now_ms()
-        return [_get_activity(split, self._led_since_ms, now_ms) for split in splits]
+        if self._holds is None:
+            return None
+        lifted_until_ms = self._lifted_until_ms.get(progress.topic.topic_id)
+        is_lifted = lifted_until_ms is not None and self._monotonic_ms() < lifted_until_ms
+        return self._holds.current(progress.topic) or (None if is_lifted else progress.hold)
 
     def last_tick(self, topic_id: bytes) -> Tick:
         """Return the last committed tick of a topic that this node leads. Raises: UnknownTopicIdError."""
@@ -218,13 +230,12 @@ class Timekeeper:
 
     def _reset_timers(self, now_ms: int) -> None:
         """Restart the idle timers of all partitions and make active topics due now, after a clock jump or a stall."""
-        self._led_since_ms = now_ms
+        self._progress.watched_since_ms = now_ms
         self._due_ms = dict.fromkeys(self._due_ms, now_ms)
         self._early_ms.clear()
         for topic in self._topics.list_led():
-            for partition in range(topic.partition_count):
-                with suppress(ShardingError):  # The partition is not open yet.
-                    self._topics.newest_split(topic.topic_id, partition).last_append_ms = now_ms
+            for chain in self._topics.find_local_chains(topic).values():
+                chain.newest.last_append_ms = now_ms
 
     async def _sleep(self, now_ms: int) -> None:
         self._wake = anyio.Event()
@@ -241,16 +252,21 @@ class Timekeeper:
         self._due_ms[topic_id] = self._now_ms() + delay_ms
         self._wake.set()
 
-    def _plan_early_tick(self, topic: StreamTopic, watermark_ms: int) -> None:
+    def _plan_early_tick(self, progress: TopicProgress, watermark_ms: int) -> None:
         """Prepare an early tick for the end of the current second, unless `tick.ms` is above one second.
 
-        Raises: ShardingError.
+        The appends of remote partitions are not seen here, so the local ones stand for them. Raises: ShardingError.
         """
+        topic, now_ms = progress.topic, self._now_ms()
         if topic.is_live and topic.tick_ms <= SECOND_MS and topic.topic_id in self._due_ms:
-            splits = [self._topics.newest_split(topic.topic_id, number) for number in range(topic.partition_count)]
-            goal = compute_second_goal(self._get_activities(splits), topic.rule, self._now_ms(), watermark_ms)
-            self._second_goals[topic.topic_id] = goal
-            self._schedule_early_tick(topic.topic_id, goal)
+            is_spread = self._topics.is_spread(topic)
+            activities = (progress if is_spread else self._progress.get(topic)).list_activities(now_ms)
+            goal = compute_second_goal(activities, topic.rule, now_ms, watermark_ms)
+            if is_spread:
+                goal.behind &= self._topics.find_local_chains(topic).keys()
+            if goal.behind or not is_spread:
+                self._second_goals[topic.topic_id] = goal
+                self._schedule_early_tick(topic.topic_id, goal)
 
     def _schedule_early_tick(self, topic_id: bytes, goal: SecondGoal) -> None:
         """Schedule the next tick as early as the clock allows, once all partitions have completed the second."""
@@ -271,24 +287,49 @@ class Timekeeper:
         self._due_ms[topic_id] = now_ms + (REQUEST_RETRY_MS if topic_id in self._requests else topic.tick_ms)
         if topic_id in self._ticking:
             return
+        if self._topics.is_spread(topic):
+            self._ticking.add(topic_id)
+            tasks.start_soon(self._check_spread, topic, tasks)
+            return
+        with suppress(ShardingError):  # A shard is not open on this node yet.
+            self._propose(self._progress.get(topic), now_ms, tasks)
+
+    async def _check_spread(self, topic: StreamTopic, tasks: anyio.abc.TaskGroup) -> None:
+        started_ms = self._monotonic_ms()
+        try:
+            progress = await self._progress.read(topic)
+        except ShardingError:
+            return
+        finally:
+            self._ticking.discard(topic.topic_id)
+        is_fresh = self._monotonic_ms() - started_ms <= POLL_TIMEOUT_MS + STALL_MS
+        if is_fresh and self._topics.find_led(topic.topic_id) is topic and topic.topic_id in self._due_ms:
+            self._propose(progress, self._now_ms(), tasks)
+
+    def _propose(self, progress: TopicProgress, now_ms: int, tasks: anyio.abc.TaskGroup) -> None:
+        topic, partitions = progress.topic, progress.partitions
+        topic_id = topic.topic_id
+        # A partition without a leader cannot be written to, so it must not count as idle. Appends that wait for the
+        # next split arrived in time, so no fence may overtake them.
+        if (
+            progress.leaderless is not None
+            or not progress.is_complete
+            or not all(one.is_admitting for one in partitions)
+        ):
+            return
         fences: list[Awaitable[object]] = []
         try:
-            if any(shard.group.leader_id is None for shard in self._topics.iter_shards(topic)):
-                # A partition without a leader cannot be written to, so it must not count as idle.
-                return
-            splits = [self._topics.newest_split(topic_id, partition) for partition in range(topic.partition_count)]
-            if splits[0].tick_width > len(splits):
+            if self._topics.newest_split(topic_id, 0).tick_width > len(partitions):
                 # Partitions were added that this node's catalog does not list yet.
                 return
-            if not all(split.is_admitting for split in splits):
-                # Appends that wait for the next split arrived in time, so no fence may overtake them.
-                return
             previous = self._topics.last_tick(topic)
-            if self._is_blocked(topic, previous):
+            if any(one.hold_ms is not None and one.hold_ms <= previous.watermark_ms + 1 for one in partitions):
+                # An open transaction prevents the watermark from advancing at all.
                 return
-            target_ms = self._choose_watermark(topic, splits, previous, now_ms)
+            target_ms = self._choose_watermark(progress, previous, now_ms)
             if target_ms is None:
-                if topic_id not in self._requests and self._is_settled(topic, splits, previous):
+                is_settled = _is_reached(previous, partitions) and _covers(previous, partitions)
+                if is_settled and topic_id not in self._requests and not self._expects_appends(topic_id):
                     self._deactivate(topic_id)
                 return
             for partition in range(topic.partition_count):
@@ -300,28 +341,21 @@ class Timekeeper:
             return
         self._ticking.add(topic_id)
         self._second_goals.pop(topic_id, None)
-        tasks.start_soon(self._tick, topic, previous, fences)
+        tasks.start_soon(self._tick, progress, previous, fences)
 
-    def _is_blocked(self, topic: StreamTopic, previous: Tick) -> bool:
-        """Return whether an open transaction prevents the watermark from advancing at all."""
-        holds = [chain.transactions.hold_ms for _, chain in self._topics.shards_and_chains(topic)]
-        return any(hold_ms is not None and hold_ms <= previous.watermark_ms + 1 for hold_ms in holds)
+    def _expects_appends(self, topic_id: bytes) -> bool:
+        until_ms = self._active_until_ms.get(topic_id)
+        return until_ms is not None and self._monotonic_ms() < until_ms
 
-    def _can_be_met(self, topic: StreamTopic, request: TickRequest) -> bool:
-        """Return whether the requested cut is stable, that is, it does not reach into an open transaction."""
-        chains = self._topics.shards_and_chains(topic)
-        return all(end <= chain.stable_end for end, (_, chain) in zip(request.ends, chains, strict=False))
-
-    def _choose_watermark(
-        self, topic: StreamTopic, splits: Sequence[WriteSplit], previous: Tick, now_ms: int
-    ) -> int | None:
+    def _choose_watermark(self, progress: TopicProgress, previous: Tick, now_ms: int) -> int | None:
         """Return the watermark to fence for the next tick, or None if no tick is due."""
-        requests = [one for one in self._resolve_requests(topic.topic_id, previous) if self._can_be_met(topic, one)]
-        activities = self._get_activities(splits)
+        topic, partitions = progress.topic, progress.partitions
+        requests = [one for one in self._resolve_requests(topic.topic_id, previous) if _can_be_met(one, partitions)]
+        activities = progress.list_activities(now_ms)
         if topic.is_restoring or (not requests and not topic.is_live):
             return None
         candidate_ms = compute_candidate(activities, topic.rule, now_ms)
-        if is_held := self.recovery_hold(topic) is not None:
+        if is_held := self._is_held(progress):
             if not requests:
                 return None
             # A cut needs a tick, which the step below provides. There is no step before the first tick.
@@ -329,26 +363,34 @@ class Timekeeper:
         allowed = [candidate_ms, *(request.seal_ms for request in requests)]
         is_all_idle = all(is_idle(one, topic.rule, now_ms) for one in activities)
         if is_all_idle and not is_held and self._silences is not None:
-            allowed.append(self._silences.find_watermark(topic))
+            allowed.append(self._silences.find_watermark(progress))
         target_ms = max((ms for ms in allowed if ms is not None), default=None)
         if target_ms is None or target_ms > previous.watermark_ms:
             return target_ms
         # No new event advances the watermark. A step of 1 ms makes late events final, if a tick was requested or all
         # partitions are idle.
-        has_late = _is_reached(previous, splits) and not self._covers(previous, topic)
+        has_late = _is_reached(previous, partitions) and not _covers(previous, partitions)
         return (
             compute_step_watermark(previous.watermark_ms, topic.rule, now_ms)
             if requests or (is_all_idle and has_late)
             else None
         )
 
-    def _is_settled(self, topic: StreamTopic, splits: Sequence[WriteSplit], previous: Tick) -> bool:
-        """Return whether all stable events are final, so that only a new append can require another tick."""
-        return _is_reached(previous, splits) and self._covers(previous, topic)
-
-    def _covers(self, tick: Tick, topic: StreamTopic) -> bool:
-        """Return whether the tick's cut covers all stable records of the topic."""
-        return tick.covers([chain.stable_end for _, chain in self._topics.shards_and_chains(topic)])
+    def _is_held(self, progress: TopicProgress) -> bool:
+        """Return whether a hold applies. Each node limits its own hold, but those of several nodes may overlap."""
+        topic, now_ms = progress.topic, self._monotonic_ms()
+        since_ms, seen_ms = self._held_ms.pop(topic.topic_id, (now_ms, now_ms))
+        if self.recovery_hold(progress) is None:
+            return False
+        if self._topics.is_spread(topic):
+            if now_ms - seen_ms >= topic.rule.recovery_ms + topic.tick_ms:
+                # The time spent in a long outage must not use up the hold that follows it.
+                since_ms = now_ms
+            if now_ms - since_ms >= EXTENSION_FACTOR * topic.rule.recovery_ms:
+                self.lift_remote_holds(topic)
+                return False
+            self._held_ms[topic.topic_id] = since_ms, now_ms
+        return True
 
     def _resolve_requests(self, topic_id: bytes, last: Tick) -> list[TickRequest]:
         """Wake the callers whose tick requests `last` satisfies, and return the remaining requests."""
@@ -361,8 +403,9 @@ class Timekeeper:
             self._requests[topic_id] = remaining
         return [request for request, _ in remaining]
 
-    async def _tick(self, topic: StreamTopic, previous: Tick, fences: Sequence[Awaitable[object]]) -> None:
+    async def _tick(self, progress: TopicProgress, previous: Tick, fences: Sequence[Awaitable[object]]) -> None:
         """Wait for the results of the fences, and commit the tick that they allow."""
+        topic = progress.topic
         topic_id = topic.topic_id
         try:
             results = await asyncio.gather(*fences)
@@ -375,7 +418,7 @@ class Timekeeper:
                 # A request arrived while this tick was in flight, and needs another one.
                 self._activate(topic_id)
             else:
-                self._plan_early_tick(topic, tick.watermark_ms)
+                self._plan_early_tick(progress, tick.watermark_ms)
         except ShardingError as error:
             # Leadership was lost, the node is closing, or the topic was deleted. The next leader fences again.
             self._logger.debug("Tick %d of topic %s was not committed: %s", previous.number + 1, topic.name, error)
@@ -393,8 +436,9 @@ class Timekeeper:
         return self._node.submit(topic.shards[partition], command)
 
     def _deactivate(self, topic_id: bytes) -> None:
-        for table in (self._due_ms, self._second_goals, self._early_ms):
+        for table in (self._due_ms, self._second_goals, self._early_ms, self._active_until_ms, self._lifted_until_ms):
             table.pop(topic_id, None)
+        self._held_ms.pop(topic_id, None)
 
     def _drop(self, topic_id: bytes) -> None:
         self._deactivate(topic_id)
@@ -402,24 +446,19 @@ class Timekeeper:
             done.set()
 
 
-def _get_activity(split: WriteSplit, since_ms: int, now_ms: int) -> PartitionActivity:
-    """Return a partition's highest timestamp and the time of its last append, for idle detection.
-
-    `since_ms` is when this node became the leader; it knows nothing of earlier appends. The split's opening time is
-    ignored if it came from a clock that is ahead of this node's.
-    """
-    greatest_ms = None if split.greatest_ms == TIMESTAMP_MS_MIN else split.greatest_ms
-    opened_ms = split.opened_ms if split.opened_ms <= now_ms else since_ms
-    appended_ms = split.last_append_ms or max(since_ms, opened_ms)
-    if split.aborts is not None and (aborting_ms := split.aborts.since_ms) is not None:
-        # Aborted records never raise the greatest timestamp. Their producer has `idle.ms` to write them again.
-        appended_ms = min(appended_ms, max(since_ms, aborting_ms) if aborting_ms <= now_ms else since_ms)
-    return PartitionActivity(greatest_ms, appended_ms)
+def _can_be_met(request: TickRequest, partitions: Sequence[PartitionProgress]) -> bool:
+    """Return whether the requested cut is stable, that is, it does not reach into an open transaction."""
+    return all(end <= one.stable_end for end, one in zip(request.ends, partitions, strict=False))
 
 
-def _is_reached(tick: Tick, splits: Sequence[WriteSplit]) -> bool:
+def _covers(tick: Tick, partitions: Sequence[PartitionProgress]) -> bool:
+    """Return whether the tick's cut covers all stable records of the topic."""
+    return tick.covers([one.stable_end for one in partitions])
+
+
+def _is_reached(tick: Tick, partitions: Sequence[PartitionProgress]) -> bool:
     """Return whether the watermark has reached every event, so that records beyond the tick's cut are late."""
-    return max(split.greatest_ms for split in splits) <= tick.watermark_ms
+    return max(one.greatest_ms for one in partitions) <= tick.watermark_ms
 
 
 async def _discard_fences(fences: Sequence[Awaitable[object]]) -> None:

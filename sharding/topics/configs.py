@@ -30,6 +30,7 @@ MIB: Final = 1 << 20
 SKIP_DENIED: Final = "denied"
 IDLE_ADVANCE_RECOVERY_MS: Final = 30_000
 AUTO_TIME_FORMAT: Final = "auto"
+HISTORY_REPLICATION: Final = "history.replication"
 
 Check = Callable[[str], str | None]
 
@@ -329,9 +330,10 @@ _TIMESPLIT_SETTINGS = (
         minimum=-2, has_effect=True,
     ),
     _int(
-        "history.replication", -1,
-        "The number of copies of each sealed file; -1 means the topic's replication factor.",
-        minimum=-1,
+        HISTORY_REPLICATION, -1,
+        "The number of nodes that store each sealed split, which lets the history exceed one disk. With -1 or 0, the"
+        " replicas of partition 0 store all of them.",
+        minimum=-1, has_effect=True,
     ),
     _long(
         "tick.ms", 250,
@@ -610,8 +612,14 @@ def makes_runs(configs: Mapping[str, str]) -> bool:
 
 
 def needs_colocation(configs: Mapping[str, str]) -> bool:
-    """Return whether all partitions must be on the same nodes, because runs and views span the whole topic."""
+    """Return whether the topic has runs or views. Before data format 7, its partitions then need the same nodes."""
     return has_events(configs) or makes_runs(configs)
+
+
+def get_history_replication(configs: Mapping[str, str]) -> int | None:
+    """Return the number of nodes that store each sealed split, or None if the home nodes store all."""
+    count = get_int_config(configs, HISTORY_REPLICATION)
+    return count if count > 0 else None
 
 
 def reads_header_ids(configs: Mapping[str, str], *, default: bool) -> bool:

@@ -42,6 +42,12 @@ def limit_reads(bytes_max: int | None) -> Generator[ReadBudget]:
         _thread_state.allowance = before
 
 
+def get_remaining_bytes() -> int | None:
+    """Return how many more bytes of records this thread may read, or None if there is no limit."""
+    allowance = _thread_state.allowance
+    return None if allowance is None or allowance.bytes_max is None else allowance.bytes_max - allowance.read_bytes
+
+
 def charge_read(size_bytes: int) -> None:
     """Count record bytes that are about to be copied. Raises BeyondAllowanceError if they exceed the read limit."""
     if (allowance := _thread_state.allowance) is not None:

@@ -199,6 +199,9 @@ class MemoryNode:
             member.take_role(Role.FOLLOWER, Term(replicas.disk.term), replicas.leader)
         return shard
 
+    async def choose_holders(self, *_, **__):
+        return None
+
     def open_shard(self, shard_id: int) -> Shard:
         self.shards[shard_id] = self._shard(shard_id)
         self.notify_topic_observers()
@@ -259,8 +262,8 @@ class MemoryNode:
                 await self.submit(shard_id, Open(topic_id.bytes, p, number, self.now_ms(), inherited))
         return number - 1, tuple(chain.newest.first_offset for chain in chains)
 
-    async def publish_run(self, topic_id: UUID, number: int, version: int, manifest: bytes) -> bool:
-        return await self.submit(0, PublishRun(topic_id.bytes, number, version, manifest)) is True
+    async def publish_run(self, topic_id: UUID, number: int, version: int, manifest: bytes, holders=None) -> bool:
+        return await self.submit(0, PublishRun(topic_id.bytes, number, version, manifest, holders)) is True
 
     def may_use(self, number: int) -> bool:
         return number <= self.data_format

@@ -19,6 +19,7 @@ from random import Random
 from raft.clock import LoopClock
 from raft.configuration import Peer
 from raft.errors import RaftError
+from raft.formats import CURRENT_RELEASE, Release
 from raft.host import HostDependencies
 from raft.interfaces import NodeId
 from raft.settings import RaftSettings
@@ -53,6 +54,8 @@ from tests.support.memory_transport import Network
 from tests.support.raft_hosts import DIRECTORY, HostInstance, in_memory
 from tests.support.virtual_loop import VirtualClock
 
+# A cluster of this release stays at data format 6, where all shards of a stream have the same replicas.
+FORMAT_6 = Release("format 6", CURRENT_RELEASE.lowest, 6)
 LOG = logging.getLogger("test")
 SETTINGS = RaftSettings(segment_bytes=64 * 1024)
 # For real time: all nodes share one loop on a possibly busy machine, and no thread sends their liveness heartbeats.

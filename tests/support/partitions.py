@@ -91,5 +91,7 @@ async def read_view_records(partition: PartitionApi, offset: int = 0, bytes_max:
         if not fetched.records:
             return found
         found += [record for view in fetched.records for record in all_records(view)]
-        assert found[-1].offset >= offset
-        offset = found[-1].offset + 1
+        # The last batch is empty if its records were deleted or erased.
+        *_, (_, last) = split_batches(fetched.records[-1])
+        assert last.last_offset >= offset
+        offset = last.last_offset + 1

@@ -46,10 +46,10 @@ class Cluster(NodeCluster):
         life.node.now_ms = lambda: wall_ms() + self.stepped_ms
         return life
 
-    async def create(self, name="t", replication_factor=-1, **configs):
+    async def create(self, name="t", replication_factor=-1, replicas=(), **configs):
         named = {key.replace("_", "."): text for key, text in configs.items()}
-        schema = Schema.of({"n": "long"}, [])
-        wanted = NewTopic(name=name, partitions=2, replication_factor=replication_factor, configs=named, schema=schema)
+        placement = {"replicas": replicas} if replicas else {"partitions": 2, "replication_factor": replication_factor}
+        wanted = NewTopic(name=name, configs=named, schema=Schema.of({"n": "long"}, []), **placement)
         return await self.running[0].node.topic_admin.create_topic(wanted)
 
     def watermark(self, name="t"):

@@ -36,8 +36,8 @@ DEADLINE_S = 30.0
 class TimeNodes(NodeCluster):
     """With `has_listeners`, `listeners` and `addresses` hold each node's Kafka and HTTP servers and addresses."""
 
-    def __init__(self, folder: Path, size: int = 3, *, has_listeners: bool = False) -> None:
-        super().__init__(size, folder=folder, shards_per_node=1)
+    def __init__(self, folder: Path, size: int = 3, *, has_listeners: bool = False, **settings: object) -> None:
+        super().__init__(size, folder=folder, shards_per_node=1, **settings)
         self.has_listeners = has_listeners
         self.listeners: dict[int, tuple[KafkaServer, HttpServer]] = {}
         self.addresses: dict[int, tuple[str, str]] = {}

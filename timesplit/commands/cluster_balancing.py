@@ -217,7 +217,7 @@ def balance(setting: str | None, address: NodeTarget, *, is_json: bool) -> None:
 @click.option("--to", required=True, metavar="NODES", help="The new replicas, preferred leader first, such as 4,2,3.")
 @node_options
 def move(shard: int, to: str, address: NodeTarget, *, is_json: bool) -> None:
-    """Move a shard to the given nodes and pin it there, and list all shards and topics that move with it."""
+    """Move a shard to the given nodes and pin it there, and list the topics that move with it."""
     if re.fullmatch(r"[0-9]{1,10}(?:, ?[0-9]{1,10})*", to) is None:
         raise click.BadParameter(f"{to!r} is not a list of node ids, such as 4,2,3.", param_hint="--to")
     replicas = [int(one) for one in to.split(",")]

@@ -42,7 +42,7 @@ def command(topic: str, address: NodeTarget, *, is_json: bool, is_seal: bool, wa
     else:
         show_table(
             [{**split, "state": format_state(split)} for split in get_rows(found, "splits")],
-            ["number", "state", "first_ms", "last_ms", "count", "bytes", "files", "first_number"],
+            ["number", "state", "first_ms", "last_ms", "count", "bytes", "files", "first_number", "holders"],
         )
 
 

@@ -117,7 +117,8 @@ def _count_hidden(file: pq.ParquetFile, hidden: HiddenRows) -> int:
 def make_missing_run_error(path: Path) -> IcebergError:
     return IcebergError(
         f"{path} does not exist. --data must be the data directory of the contacted node. That node may not have the"
-        " run yet, or the topic may be stored on other nodes."
+        " run yet, or the run may be stored on other nodes. The export needs a node that `timesplit splits` lists among"
+        " the holders of every split."
     )
 
 

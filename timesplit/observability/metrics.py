@@ -135,7 +135,7 @@ def collect_stream_metrics(node: Node) -> Iterable[MetricSample]:
         if local_topic is None:
             continue
         if local_topic.live_index is not None:
-            live = local_topic.live_index.partitions
+            live = local_topic.live_index.local_partitions
             lag = local_topic.live_index.backlog
             not_json = sum(partition.not_json_count for partition in live)
             events = sum(partition.event_count for partition in live)

@@ -216,6 +216,7 @@ def split_json(split: SplitDescription) -> dict[str, object]:
         "sha256": dict(split.sha256),
         "first_number": split.first_number,
         "has_schema": split.has_schema,
+        "holders": list(split.holders),
     }
 
 

@@ -257,6 +257,9 @@ class Layout:
     def _sum_on_disk(self, sizes: Counter[int], node_id: int) -> int:
         return sum(sizes[one] for one in self._disk_sharers.get(node_id, (node_id,)))
 
+    def shares_disk(self, node_id: int, other: int) -> bool:
+        return other in self._disk_sharers.get(node_id, (node_id,))
+
     def has_room(self, node_id: int, size_bytes: int) -> bool:
         """Return whether a node can store this much more without running short of space."""
         report = self.reports.nodes.get(node_id)

@@ -79,14 +79,17 @@ class LoadAverage:
 class LoadMeter:
     """Builds this node's report and fetches those of the others.
 
-    The node sets three callbacks. `has_history` returns whether it can serve all sealed data of a topic. `release_runs`
-    starts handing over the runs that it no longer needs, and returns the number of topics that still have runs here.
+    The node sets the callbacks. `has_history` returns whether it has all runs of a topic that belong on it.
+    `release_runs` starts handing over the runs that it no longer needs, and returns the number of topics that still
+    have runs here. `measure_run_moves` returns the three sizes of runs in `NodeReport`, or None while they are
+    not known.
     """
 
     def __init__(self, cluster: Cluster, *, cores: float, window_s: float) -> None:
         self.read_disk: Callable[[], DiskReading] = DiskReading
         self.has_history: Callable[[bytes], bool] = lambda _topic_id: True
         self.release_runs: Callable[[], Awaitable[int]] = _release_no_runs
+        self.measure_run_moves: Callable[[], tuple[int, int, int] | None] = lambda: None
         self._cluster = cluster
         self._cores = cores
         self._window_s = window_s
@@ -104,11 +107,19 @@ class LoadMeter:
         is_draining = self._cluster.node_id in self._cluster.catalog.draining
         run_topic_count = await self.release_runs() if is_draining else None
         self._sample()
-        disk = self.read_disk()
+        disk, runs = self.read_disk(), self.measure_run_moves()
         shards = [one for one in self._cluster.shards.values() if not one.group.is_stopped]
         replicas = tuple(self._describe(one, disk) for one in shards)
         return NodeReport(
-            self._cores, disk.total_bytes, disk.free_bytes, disk.reserve_bytes, replicas, run_topic_count, disk.device
+            self._cores,
+            disk.total_bytes,
+            disk.free_bytes,
+            disk.reserve_bytes,
+            replicas,
+            run_topic_count,
+            disk.device,
+            *(runs or (0, 0, 0)),
+            0 if runs is None else self._cluster.catalog.change_count,
         )
 
     async def fetch_reports(self) -> dict[int, NodeReport]:
@@ -144,21 +155,14 @@ class LoadMeter:
         size_bytes = max(log_bytes, sum(disk.partition_bytes.get(key, 0) for key in chains))
         is_moving = record is not None and bool(record.target)
         is_voter = self._cluster.me.peer in shard.group.configuration.voters
-        has_history = is_moving and is_voter and all(map(self.has_history, self._list_whole_topics(shard.shard_id)))
+        has_history = is_moving and is_voter and all(map(self.has_history, self._list_home_topics(shard.shard_id)))
         average = self._averages.get(shard) or LoadAverage(Counts(0.0, 0, 0, 0))
         measured_ms = int(average.measured_s * 1000)
         return ReplicaReport(shard.shard_id, average.cores, average.leader_cores, measured_ms, size_bytes, has_history)
 
-    def _list_whole_topics(self, shard_id: int) -> list[bytes]:
-        """Return the ids of a shard's topics of which this node is assigned every partition.
-
-        The node fetches the runs of no other topic, so a move must not wait for them. That happens if a topic gets
-        another shard just as the move starts. The source keeps the runs until `membership` has colocated the topic.
-        """
-        catalog, node_id = self._cluster.catalog, self._cluster.node_id
-        assigned = {one.shard_id for one in catalog.shards.values() if node_id in one.replicas}
-        topics = catalog.topics.values()
-        return [one.topic_id for one in topics if shard_id in one.shards and assigned.issuperset(one.shards)]
+    def _list_home_topics(self, shard_id: int) -> list[bytes]:
+        """Return the ids of the topics whose partition 0 is on a shard, and whose runs therefore move with it."""
+        return [one.topic_id for one in self._cluster.catalog.topics.values() if one.shards[0] == shard_id]
 
     async def _fetch(self, node_id: int) -> NodeReport | None:
         peers = self._cluster.peers

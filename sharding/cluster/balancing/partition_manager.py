@@ -15,8 +15,9 @@ from raft.errors import RaftError
 from raft.tasks import start_periodic
 
 from ...api.balancing import BalanceStatus, MoveCause, MoveKind
-from ...errors import InvalidRequestError, ShardingError, UnknownNodeError
-from ..catalog import ShardRecord
+from ...errors import InvalidRequestError, SealingError, ShardingError, UnknownNodeError
+from ...topics.configs import get_history_replication
+from ..catalog import SPREAD_MIN_FORMAT, HolderRecord, ShardRecord
 from ..cluster import Cluster
 from ..cluster_view import ClusterView
 from ..format_version import FormatVersion
@@ -27,6 +28,7 @@ from .layout import Layout, Policy
 from .load_meter import LoadMeter
 from .planner import Move, may_drop_source, plan
 from .reports import Reports, ShardReport
+from .run_rules import RunMove, RunPlanner, list_staying
 from .state import BALANCING_MIN_FORMAT, MoveRecord
 from .status import describe_status
 
@@ -128,6 +130,27 @@ class PartitionManager:
             await self._changes.submit(PinShards(tuple(released), is_pinned=False), may_repeat=True)
         return released
 
+    async def choose_holders(
+        self, topic_id: bytes, size_bytes: int, current: Collection[int] = (), *, needs_all: bool = False
+    ) -> HolderRecord | None:
+        """Choose the nodes for new runs of a topic, or return None if they belong on its home nodes.
+
+        `current` are the holders of the runs that they replace. Raises SealingError unless a majority of the wanted
+        copies can be placed, or with `needs_all` every one.
+        """
+        topic = self._catalog.topics.get(topic_id)
+        count = None if topic is None else get_history_replication(topic.configs)
+        if count is None or self._cluster.peers is None or not self._formats.may_use(SPREAD_MIN_FORMAT):
+            return None
+        reports = await self._collect_reports()
+        layout = Layout(self._catalog, reports, self._now_ms(), self._get_policy(), self._catalog.draining)
+        nodes = RunPlanner(layout).choose_holders(count, size_bytes, current)
+        wanted = max(1, min(count, len(list_staying(layout))))
+        if len(nodes) < (wanted if needs_all else wanted // 2 + 1):
+            raise SealingError(f"The runs need {wanted} copies, but only {len(nodes)} live nodes have room for them.")
+        writer = () if self._cluster.node_id in nodes else (self._cluster.node_id,)
+        return HolderRecord(nodes, size_bytes, writer)
+
     async def find_ready_moves(self, settled: Collection[int]) -> set[int]:
         """Return those of the settled shards whose reassignment may take its next step."""
         records: list[ShardRecord] = [self._catalog.shards[one] for one in settled]
@@ -194,12 +217,25 @@ class PartitionManager:
     async def _run_round(self) -> bool:
         """Start the moves that are ready, and return whether the plan had any moves."""
         reports = await self._collect_reports()
-        moves = plan(self._catalog, reports, self._now_ms(), self._get_policy()).moves
-        for move in moves:
+        planned = plan(self._catalog, reports, self._now_ms(), self._get_policy())
+        for move in planned.moves:
             if move.records and self._cluster.catalog_shard.is_leader and not await self._start(move):
                 # The catalog has changed, and the remaining moves may depend on this one.
                 break
-        return bool(moves)
+        await asyncio.gather(*(self._start_run_move(one) for one in planned.run_moves if not one.is_waiting))
+        if self._cluster.catalog_shard.is_leader:
+            await asyncio.gather(*(self._changes.submit(one, timeout_ms=0) for one in planned.hand_overs))
+        return bool(planned.moves or planned.run_moves)
+
+    async def _start_run_move(self, move: RunMove) -> None:
+        command = move.command
+        if self._cluster.catalog_shard.is_leader and await self._changes.submit(command, timeout_ms=0):
+            self._started_moves[MoveKind.FILE, move.cause] += 1
+            if (topic := self._catalog.topics.get(command.topic_id)) is not None:
+                nodes = [*self._catalog.list_holders(command.topic_id, command.number)]
+                self._cluster.logger.info(
+                    "Assigned split %d of topic %s to nodes %s. %s", command.number, topic.name, nodes, move.reason
+                )
 
     async def _start(self, move: Move) -> bool:
         if not self._formats.may_use(BALANCING_MIN_FORMAT):

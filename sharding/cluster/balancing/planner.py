@@ -11,6 +11,8 @@ Rules 5 and 6 are *optional*, and so is rule 4 unless the replica replaced a dea
 leave pinned shards alone, and pause while a node has recently gone or come. Before data format 7, only rule 2 and the
 mandatory part of rule 4 apply.
 
+`run_rules` applies rules 2, 3 and 5 to sealed splits that are placed individually.
+
 A move changes one replica of a group (`placement.find_move_groups`). It first adds the destination, as a reassignment
 whose `target` lacks the source. `reassignments` drops the source once `may_drop_source` allows that, so the old
 replicas serve producers and queries during the copy. Only a replacement is swapped in one step.
@@ -25,10 +27,12 @@ import msgspec
 
 from ...api.balancing import MoveCause, MoveKind
 from ..catalog import REASSIGNMENT_MIN_FORMAT, SLOT_KINDS, Catalog, ShardRecord
+from ..catalog_commands import SetHolders
 from ..replicas.anti_affinity import compute_origin
 from .layout import DISK_HIGH, Group, Layout, Policy
 from .load_rules import START_TOLERANCE, STOP_TOLERANCE, LeaderLoads, find_replica_shift
 from .reports import Reports
+from .run_rules import RunMove, RunPlanner
 from .state import BALANCING_MIN_FORMAT
 
 # Relief fills another disk only up to this share, so that the other disk does not need relief soon.
@@ -60,10 +64,13 @@ class Move:
 class Plan:
     """The moves, and sentences about the work that cannot proceed.
 
-    `blocked_drains` has, by node, the obstacle that waiting will not remove.
+    `blocked_drains` has, by node, the obstacle that waiting will not remove. `hand_overs` record that former holders
+    of runs are no longer needed.
     """
 
     moves: list[Move] = field(default_factory=list[Move])
+    run_moves: list[RunMove] = field(default_factory=list[RunMove])
+    hand_overs: list[SetHolders] = field(default_factory=list[SetHolders])
     obstacles: list[str] = field(default_factory=list[str])
     blocked_drains: dict[int, str] = field(default_factory=dict[int, str])
 
@@ -140,11 +147,19 @@ class _Planner:
             self._drain(group)
         for group in layout.groups:
             self._separate_replacement(group)
-        if is_managed and self._catalog.balancing.is_enabled and self._check_calm():
+        may_balance = is_managed and self._catalog.balancing.is_enabled and self._check_calm()
+        runs = RunPlanner(layout)
+        if is_managed and len(self._reports.members) > 1:
+            runs.run(may_balance=may_balance)
+            self._plan.run_moves, self._plan.hand_overs = runs.moves, runs.list_hand_overs()
+            self._plan.obstacles += runs.obstacles
+        if may_balance:
             self._apply_optional_rules()
         sentences = {text: text.format(shards=_name_shards(ids)) for text, ids in self._obstacles.items()}
         self._plan.obstacles[:0] = sentences.values()
-        self._plan.blocked_drains = {one: sentences[text] for one, text in self._blocked_drains.items()}
+        self._plan.blocked_drains = runs.blocked_drains | {
+            one: sentences[text] for one, text in self._blocked_drains.items()
+        }
         return self._plan
 
     # Mandatory rules
@@ -313,7 +328,8 @@ class _Planner:
         for group in groups:
             if group not in self._changed and (found := self._find_separation(group, group.nodes)) is not None:
                 self._move(MoveCause.SEPARATION, group, *found, _explain_separation(found[0]))
-        for node_id in sorted(self._reports.nodes):
+        # Moving runs is cheaper than moving replicas, so that is tried first.
+        for node_id in sorted(self._reports.nodes.keys() - {one.source for one in self._plan.run_moves}):
             self._relieve_disk(node_id, groups)
         if not self._catalog.partition_counts:
             return

@@ -30,6 +30,8 @@ class NodeReport(msgspec.Struct, array_like=True, frozen=True):
 
     `run_topic_count` is the number of topics whose runs are still on a draining node. It is None on other nodes.
     Nodes on one machine with the same `device` share their free space. It is None if the node has its own quota.
+    Of the individually placed runs, the node has yet to copy `missing_run_bytes` and to delete `surplus_run_bytes`,
+    as of its catalog's `change_count`. `unavailable_run_bytes` is the part of the former that no node could supply.
     """
 
     cores: float
@@ -39,6 +41,10 @@ class NodeReport(msgspec.Struct, array_like=True, frozen=True):
     replicas: tuple[ReplicaReport, ...]
     run_topic_count: int | None = None
     device: int | None = None
+    missing_run_bytes: int = 0
+    unavailable_run_bytes: int = 0
+    surplus_run_bytes: int = 0
+    change_count: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -7,6 +7,7 @@ from ...api.balancing import BalanceStatus, MoveCause, MoveDescription, MoveKind
 from ..catalog import Catalog
 from .layout import Group, Layout
 from .planner import Move, Plan
+from .run_rules import RunMove
 from .state import MoveRecord
 
 
@@ -17,7 +18,8 @@ def describe_status(layout: Layout, planned: Plan, catalog_voters: Collection[in
         is_enabled=catalog.balancing.is_enabled,
         nodes=_describe_nodes(layout, catalog_voters),
         running=list_running(layout),
-        planned=[_describe_planned(catalog, one) for one in planned.moves],
+        planned=[_describe_planned(catalog, one) for one in planned.moves]
+        + [_describe_run_move(catalog, one) for one in planned.run_moves],
         obstacles=planned.obstacles,
         pinned_shards=[one for one in catalog.balancing.pinned if one in layout.order],
     )
@@ -36,6 +38,20 @@ def list_running(layout: Layout) -> list[MoveDescription]:
         is_pending = report is not None and report.leader_id != move.destination and layout.is_recent(move.started_ms)
         if is_pending and layout.order.get(shard_id, ())[:1] == (move.destination,):
             found.append(_describe(catalog, MoveKind.LEADER, (shard_id,), move))
+    found += [
+        MoveDescription(
+            kind=MoveKind.FILE,
+            cause=MoveCause.REPAIR,
+            shard_ids=(),
+            topics=(),
+            source=-1,
+            destination=node_id,
+            size_bytes=report.missing_run_bytes,
+            reason=f"Node {node_id} is copying the sealed splits that are assigned to it.",
+        )
+        for node_id, report in sorted(layout.reports.nodes.items())
+        if report.missing_run_bytes > report.unavailable_run_bytes
+    ]
     return found
 
 
@@ -86,11 +102,27 @@ def _describe_planned(catalog: Catalog, move: Move) -> MoveDescription:
     )
 
 
+def _describe_run_move(catalog: Catalog, move: RunMove) -> MoveDescription:
+    return MoveDescription(
+        kind=MoveKind.FILE,
+        cause=move.cause,
+        shard_ids=(),
+        topics=[catalog.topics[move.command.topic_id].name],
+        source=move.source,
+        destination=move.destination,
+        size_bytes=move.size_bytes,
+        reason=move.reason,
+        is_waiting=move.is_waiting,
+    )
+
+
 def count_files(catalog: Catalog) -> Counter[int]:
-    """Count the historic splits that each node stores. Each replica of a topic's partition 0 has all of them."""
+    """Count the historic splits that are assigned to each node, or that it has yet to hand over."""
     counts: Counter[int] = Counter()
     for topic_id, manifests in catalog.manifests.items():
-        counts.update(dict.fromkeys(catalog.shards[catalog.topics[topic_id].shards[0]].replicas, len(manifests)))
+        placed = catalog.holders.get(topic_id, {})
+        counts.update(node_id for record in placed.values() for node_id in record.nodes + record.previous)
+        counts.update(dict.fromkeys(catalog.list_home_nodes(topic_id), len(manifests) - len(placed)))
     return counts
 
 

@@ -1,11 +1,15 @@
-"""Deletes the local runs of topics that were moved to other nodes.
+"""Deletes the local runs of topics and splits that were moved to other nodes.
 
-Until every replica has copied the runs, this node's may be the only ones. It therefore deletes them only after all
-replicas have confirmed a durable copy, and once no query reads them (`file_removal`).
+Until every holder has copied the runs, this node's may be the only ones. It therefore deletes them only after all
+holders have confirmed a durable copy, and once no query reads them (`file_removal`).
+
+Two nodes cannot both delete in reliance on each other. A node confirms only while its catalog lists it as a holder, and
+it deletes only if the split's holders have not changed since before it asked the others.
 """
 
 import logging
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 from uuid import UUID
@@ -14,13 +18,17 @@ import anyio
 import anyio.lowlevel
 import anyio.to_thread
 
+from store.runs.manifest import SplitManifest
+
 from ...errors import SealingError, ShardingError
-from ..local_topics import LocalTopics, StreamTopic, TimeNode
+from ..local_topics import LocalTopic, LocalTopics, StreamTopic, TimeNode
 from .exported_files import exports_folder
 from .file_removal import FileRemover
 from .transfer import RunReplicator
 
 CHECK_S: Final = 600.0
+# The pause while a single split is waiting for its new holders.
+RETRY_S: Final = 2.0
 
 
 class MovedRunCleaner:
@@ -45,11 +53,12 @@ class MovedRunCleaner:
         # The topics whose files are waiting for their last readers.
         self._deleting: set[bytes] = set()
         self._wake = anyio.Event()
+        self._has_waiting_splits = False
 
     async def run(self) -> None:
         """Check for moved topics periodically until cancelled."""
         while True:
-            with anyio.move_on_after(CHECK_S):
+            with anyio.move_on_after(RETRY_S if self._has_waiting_splits else CHECK_S):
                 await self._wake.wait()
             self._wake = anyio.Event()
             await self.check()
@@ -62,10 +71,16 @@ class MovedRunCleaner:
         """Schedule the deletion of the local runs of every topic that has moved to other nodes."""
         if self._node.peers is None:
             return
+        self._has_waiting_splits = False
+        for topic_id in [*self._node.catalog.holders]:
+            await self._release_splits(topic_id)
         for topic_id in await anyio.to_thread.run_sync(_list_topic_folders, self._topics_folder):
             await anyio.lowlevel.checkpoint()  # There may be thousands of topics.
             topic = self._topics.find(topic_id)
             if topic is None or topic_id in self._deleting or not self._topics.has_left(topic):
+                continue
+            if topic_id in self._node.catalog.holders:
+                # Any node may hold splits of this topic, or be about to.
                 continue
             try:
                 await self._hand_over(topic)
@@ -74,18 +89,54 @@ class MovedRunCleaner:
             except Exception:
                 self._logger.exception("Cannot delete the local runs of the moved topic %s.", topic.name)
 
+    async def _release_splits(self, topic_id: bytes) -> None:
+        """Hand over the splits that this node stores although it is not their holder."""
+        if (local := self._topics.by_id.get(topic_id)) is None:
+            return
+        for manifest in [one.manifest for one in local.history.splits if not self._topics.is_holder(one.manifest)]:
+            try:
+                await self._hand_over_split(local, manifest)
+            except ShardingError as error:
+                self._has_waiting_splits = True
+                name = local.topic.name
+                self._logger.debug(
+                    "The runs of split %d of topic %s are kept for now: %s", manifest.number, name, error
+                )
+
+    async def _hand_over_split(self, local: LocalTopic, manifest: SplitManifest) -> None:
+        await self._node.catalog_barrier()
+        assignment = self._find_assignment(local, manifest)
+        if assignment is None or self._topics.is_holder(manifest):
+            return
+        await self._copies.replicate(manifest, self._topics.list_holders(manifest), to_all=True)
+        if self._find_assignment(local, manifest) is not assignment:
+            raise SealingError("The split was moved or replaced while its runs were being copied.")
+        for split in [one for one in local.history.splits if one.manifest.key == manifest.key]:
+            local.history.release_split(split)
+            self._copies.release(manifest)
+            self._removals.when_unused(split.opened.runs, partial(self._copies.delete_released, manifest))
+
+    def _find_assignment(self, local: LocalTopic, manifest: SplitManifest) -> object:
+        """Return the catalog record that names a published split's holders. Each change makes a new object."""
+        catalog = self._node.catalog
+        current = catalog.get_manifests(manifest.topic_id).get(manifest.number)
+        if current is None or current.version != manifest.version:
+            return None
+        return catalog.find_holder_record(manifest.topic_id, manifest.number) or catalog.shards[local.topic.shards[0]]
+
     async def _hand_over(self, topic: StreamTopic) -> None:
         """Copy a moved topic's runs to all its replicas, then schedule their local deletion. Raises: ShardingError."""
         # An outdated catalog may list the wrong replicas.
         await self._node.catalog_barrier()
         topic = self._topics.get(topic.topic_id)
-        history, replicas = self._topics.get_history(topic), self._topics.list_replicas(topic)
+        history, replicas = self._topics.get_history(topic), self._topics.list_home_nodes(topic)
         # Include splits that are incomplete here, because some of their runs may exist nowhere else.
         published = history.published
         for manifest in published:
             await self._copies.replicate(manifest, replicas, to_all=True)
         current = self._topics.get(topic.topic_id)
-        if not self._topics.has_left(current) or self._topics.list_replicas(current) != replicas:
+        is_placed = topic.topic_id in self._node.catalog.holders
+        if is_placed or not self._topics.has_left(current) or self._topics.list_home_nodes(current) != replicas:
             raise SealingError("The topic was moved again while its runs were being copied.")
         if history.published != published:
             raise SealingError("The topic's runs changed while they were being copied.")

@@ -13,6 +13,7 @@ import anyio
 
 from ...errors import ShardingError
 from ..local_topics import LocalTopics, StreamTopic, TimeNode
+from ..spread.progress import ProgressReader, TopicProgress
 from .retention import SealedSplit, find_first_retained
 
 CHECK_S: Final = 60.0
@@ -21,7 +22,10 @@ CHECK_S: Final = 60.0
 class RunExpiry:
     """Drops expired splits. The catalog, the shards and the clock determine what has expired."""
 
-    def __init__(self, node: TimeNode, topics: LocalTopics, *, logger: logging.Logger) -> None:
+    def __init__(
+        self, node: TimeNode, topics: LocalTopics, progress: ProgressReader, *, logger: logging.Logger
+    ) -> None:
+        self._progress = progress
         self._node = node
         self._topics = topics
         self._logger = logger
@@ -36,12 +40,12 @@ class RunExpiry:
         """Drop the expired splits of all topics that this node leads."""
         for topic in self._topics.list_led():
             try:
-                if self._find_first_retained(topic) is None:
+                if await self._find_first_retained(topic) is None:
                     continue
                 # A settings change that this node has not applied yet may have extended the retention.
                 await self._node.catalog_barrier()
                 current = self._topics.find_led(topic.topic_id)
-                if current is not None and (first := self._find_first_retained(current)) is not None:
+                if current is not None and (first := await self._find_first_retained(current)) is not None:
                     count = await self._node.drop_runs(UUID(bytes=topic.topic_id), first)
                     self._logger.info(
                         "Retention of topic %s dropped %d splits before split %d.", topic.name, count, first
@@ -49,23 +53,24 @@ class RunExpiry:
             except ShardingError as error:
                 self._logger.info("Cannot apply retention to the runs of topic %s yet: %s", topic.name, error)
 
-    def _find_first_retained(self, topic: StreamTopic) -> int | None:
+    async def _find_first_retained(self, topic: StreamTopic) -> int | None:
         """Return the number of the first split to retain, or None if no split has expired.
 
         Raises: NotReplicatedHereError, NotLeaderError.
         """
         if len(self._topics.get_history(topic).published) < 2:
             return None
-        splits = list_sealed_splits(self._topics, topic)
+        splits = list_sealed_splits(self._topics, await self._progress.read(topic))
         first = find_first_retained(splits, topic.history, topic.partition_count, self._node.common_time())
         return first if first > splits[0].number else None
 
 
-def list_sealed_splits(topics: LocalTopics, topic: StreamTopic) -> Sequence[SealedSplit]:
+def list_sealed_splits(topics: LocalTopics, progress: TopicProgress) -> Sequence[SealedSplit]:
     """Describe a topic's published splits for the retention rules. Raises: NotReplicatedHereError, NotLeaderError."""
-    chains = [chain for _, chain in topics.shards_and_chains(topic)]
-    closed_ms = {split.number: split.closed_ms for split in chains[0].splits}
-    deleted_ends = [chain.newest.deleted_end for chain in chains]
+    topic = progress.topic
+    closed_ms = {split.number: split.closed_ms for split in topics.shard_and_chain(topic, 0)[1].splits}
+    # Retention by age and size must not wait for an unavailable shard.
+    deleted_ends = [one.deleted_end for one in progress.partitions] if progress.is_complete else []
     return [
         SealedSplit(
             manifest.number,

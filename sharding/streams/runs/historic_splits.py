@@ -2,8 +2,12 @@
 
 A split is *published* once the catalog has its manifest. It is *historic* on a node once the node also has its runs and
 those of all earlier splits. Until then, the live index keeps its events, so that no event is missing or duplicated.
+
+That applies to a node that has the *whole* topic. Any other node treats a split as historic once it is published, and
+reads the runs that it lacks through their holders.
 """
 
+from bisect import bisect_left
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -39,6 +43,12 @@ TICK_COLUMN = "_tick"
 
 def split_folder(topics_folder: Path, topic_id: bytes, number: int) -> Path:
     return topics_folder / str(UUID(bytes=topic_id)) / str(number)
+
+
+def is_decoded_differently(manifest: SplitManifest, schema: Schema, registered: SchemaCache) -> bool:
+    """Return whether a split has other attributes than the schema, or lacked a writer schema that is known now."""
+    is_changed = manifest.column_definitions != schema.column_definitions
+    return is_changed or any(map(registered.can_read, manifest.missing_schemas))
 
 
 @dataclass(slots=True)
@@ -103,9 +113,7 @@ class HistoricSplit:
 
         This reads file footers and writer schemas. Raises: DamagedRunError.
         """
-        if self.manifest.column_definitions != schema.column_definitions or self._is_reader_outdated():
-            return True
-        return any(map(self._registered.can_read, self.manifest.missing_schemas))
+        return is_decoded_differently(self.manifest, schema, self._registered) or self._is_reader_outdated()
 
     @lazy_property
     def _has_old_nulls(self) -> bool:
@@ -251,6 +259,7 @@ class TopicHistory:
     serve queries.
 
     `splits` lists the splits whose runs are on this node, and `damaged` the numbers of those that cannot be read.
+    `is_whole` means that this node has all partitions and is a holder of all splits. `splits` then has no gaps.
     `removed_count` is the number of individual events that were removed from published splits.
 
     A split has as many partitions as the cut of its last tick. Partitions that were added later are not part of it.
@@ -277,6 +286,7 @@ class TopicHistory:
         self.splits: Sequence[HistoricSplit] = ()
         self.damaged: set[int] = set()
         self.removed_count = 0
+        self.is_whole = True
 
     @property
     def last_published(self) -> SplitManifest | None:
@@ -302,14 +312,18 @@ class TopicHistory:
 
     @property
     def sealed(self) -> Tick:
-        """The last tick in this node's runs. Events emitted up to this tick are in runs, and all others are live."""
+        """The last historic tick on this node. Events emitted up to this tick are in runs, and all others are live."""
+        if not self.is_whole:
+            return self.boundary
         if self.splits:
             return self.splits[-1].last_tick
         return self.origin[0]
 
     @property
     def totals(self) -> Totals:
-        """The view totals as of the last tick in this node's runs."""
+        """The view totals as of `sealed`."""
+        if not self.is_whole:
+            return self.boundary_totals
         if self.splits:
             return self.splits[-1].totals
         return self.origin[1]
@@ -319,10 +333,17 @@ class TopicHistory:
         """The event time up to which the history has expired."""
         return self.published[0].boundary.watermark_ms if self.published else self._origin[0].watermark_ms
 
-    def follow(self, records: Mapping[int, ManifestRecord], is_local: Callable[[SplitManifest], bool]) -> bool:
+    def follow(
+        self,
+        records: Mapping[int, ManifestRecord],
+        is_local: Callable[[SplitManifest], bool],
+        *,
+        is_assigned_whole: bool = True,
+    ) -> bool:
         """Adopt the catalog's manifests, and open the splits whose runs are on this node.
 
-        Return whether `splits` or `sealed` changed.
+        `is_assigned_whole` takes effect only once all runs are here, because `sealed` must never decrease. Return
+        whether `splits` or `sealed` changed.
         """
         sealed_before = self.sealed.number
         if self._known != records:
@@ -332,8 +353,9 @@ class TopicHistory:
                 for number, record in sorted(records.items())
             ]
             self._known = dict(records)
-            self.removed_count = _count_removed(self.published)
+            self.removed_count = count_removed(self.published)
         self._followed = records
+        self.is_whole = is_assigned_whole and (self.is_whole or all(map(is_local, self.published)))
         before = {split.manifest.number: split for split in self.splits}
         splits: list[HistoricSplit] = []
         for manifest in self.published:
@@ -341,9 +363,9 @@ class TopicHistory:
             if existing is not None and existing.manifest is manifest:
                 splits.append(existing)
             elif is_local(manifest):
-                splits.append(self._open_split(manifest))
+                splits.append(self.open_split(manifest))
                 self.damaged.difference_update(manifest.numbers)
-            else:
+            elif self.is_whole:
                 splits += [split for split in self.splits if split.manifest.number in manifest.numbers]
                 if not splits or splits[-1].manifest.number != manifest.number:
                     break
@@ -352,6 +374,7 @@ class TopicHistory:
             return self.sealed.number != sealed_before
         # A query that still reads a replaced run keeps it open. The file is closed with the last reference.
         self.splits = splits
+        self.damaged &= {split.manifest.number for split in splits}
         return True
 
     def has_all(self, records: Mapping[int, ManifestRecord]) -> bool:
@@ -372,9 +395,20 @@ class TopicHistory:
         return [manifest for manifest in self.published if id(manifest) not in here]
 
     @property
+    def awaited(self) -> Sequence[SplitManifest]:
+        """The missing manifests whose events this node serves from its live index or from older runs meanwhile."""
+        return self.missing if self.is_whole else ()
+
+    @property
     def misses_erased_events(self) -> bool:
-        """Whether events were erased from a split whose runs are not here."""
-        return any(_count_removed([manifest]) for manifest in self.missing)
+        """Whether events were erased from an awaited split."""
+        return any(count_removed([manifest]) for manifest in self.awaited)
+
+    def find_split(self, manifest: SplitManifest) -> HistoricSplit | None:
+        """Return the split of a published manifest, if its runs are on this node and are not damaged."""
+        row = bisect_left(self.splits, manifest.number, key=lambda split: split.manifest.number)
+        is_here = row < len(self.splits) and self.splits[row].manifest.key == manifest.key
+        return self.splits[row] if is_here and manifest.number not in self.damaged else None
 
     def forget(self) -> Sequence[HistoricSplit]:
         """Clear the history of a deleted topic and return its splits, which running queries may still be reading."""
@@ -386,16 +420,24 @@ class TopicHistory:
         splits, self.splits, self._is_complete = self.splits, (), not self.published
         return splits
 
+    def release_split(self, split: HistoricSplit) -> None:
+        """Close a split that this node no longer holds."""
+        self.splits, self._is_complete = [one for one in self.splits if one is not split], False
+        self.damaged.discard(split.manifest.number)
+
     def find_sealed_end(self, partition: int) -> int | None:
-        """Return the offset below which a partition is in local runs, or None if they do not include the partition."""
-        parts = self.splits[-1].manifest.parts if self.splits else ()
+        """Return the offset below which a partition is historic, or None if no historic split includes it."""
+        if self.is_whole:
+            parts = self.splits[-1].manifest.parts if self.splits else ()
+        else:
+            parts = self.published[-1].parts if self.published else ()
         return parts[partition].carried_first if partition < len(parts) else None
 
     def find_first_live(self, partition: int) -> int | None:
         """Return the first offset of a partition that may be in no local run. None means its beginning."""
         if (end := self.find_sealed_end(partition)) is not None:
             return end
-        for manifest in self.missing:
+        for manifest in self.awaited:
             if partition < len(manifest.parts):
                 part = manifest.parts[partition]
                 return min([part.carried_first, *(first for first, _ in part.intervals[:1])])
@@ -419,15 +461,16 @@ class TopicHistory:
             return
         self.damaged.discard(number)
         self.splits = [
-            self._open_split(split.manifest) if split.manifest.number == number else split for split in self.splits
+            self.open_split(split.manifest) if split.manifest.number == number else split for split in self.splits
         ]
 
-    def _open_split(self, manifest: SplitManifest) -> HistoricSplit:
+    def open_split(self, manifest: SplitManifest) -> HistoricSplit:
+        """Return a new reader of a split's local runs, which shares no search for erasures with others."""
         folder = split_folder(self._topics_folder, self._topic_id, manifest.number)
         return HistoricSplit(folder, manifest, self._cache, self._registered)
 
 
-def _count_removed(published: Sequence[SplitManifest]) -> int:
+def count_removed(published: Sequence[SplitManifest]) -> int:
     """Return the number of events that these splits' ticks emitted, but that are no longer in their runs."""
     if not published:
         return 0

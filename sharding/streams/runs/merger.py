@@ -10,12 +10,16 @@ being sealed. The replicas copy the result, and then the catalog replaces the in
 dropped, deleted or merged by another node in the meantime therefore has no effect. Running queries keep the old files
 (`file_removal`).
 
+Inputs that this node does not hold are fetched into a temporary folder first.
+
 A merged split expires as a unit. It spans at most a tenth of the topic's retention, so its oldest events are kept at
 most a tenth longer.
 """
 
 import logging
+import shutil
 from collections.abc import Container, Mapping, Sequence
+from functools import partial
 from itertools import groupby
 from math import ceil
 from pathlib import Path
@@ -25,23 +29,26 @@ import anyio
 import anyio.to_thread
 import msgspec
 
-from store.decoding.schema_cache import SchemaId, SchemaKind, sort_schema_ids
+from store.decoding.schema_cache import SchemaCache, SchemaId, SchemaKind, sort_schema_ids
 from store.errors import StoreError
+from store.jobs.base import INPUT_SUFFIX
 from store.jobs.run_merge_job import RunMergeJob
 from store.model.schema import Schema
 from store.query.undecoded_events import find_used_schemas
 from store.records.erasures import Erasure
 from store.runs.manifest import SplitManifest
 from store.runs.timestamp_units import MICROSECONDS_FROM
+from store.runs.writer import make_folder
 
 from ...cluster.catalog_commands import ReplaceRuns
 from ...errors import SealingError, ShardingError
 from ...packs.compactor import FOREVER_MS, MERGED_COUNT, choose_merge_range
 from ...runtime.subprocess_jobs import run_in_subprocess
 from ..local_topics import LocalTopics, StreamTopic, TimeNode
+from ..spread.progress import ProgressReader
 from .expiry import list_sealed_splits
 from .file_removal import FileRemover
-from .historic_splits import HistoricSplit, split_folder
+from .historic_splits import HistoricSplit, is_decoded_differently, split_folder
 from .retention import HistoryBounds, SealedSplit
 from .sealer import Sealer, SealingSettings
 from .transfer import RUN_NAME, RunReplicator
@@ -74,11 +81,13 @@ class RunMerger:
         removals: FileRemover,
         settings: SealingSettings,
         *,
+        progress: ProgressReader,
         logger: logging.Logger,
     ) -> None:
         self._node = node
         self._topics = topics
         self._copies = copies
+        self._progress = progress
         self._sealer = sealer
         self._removals = removals
         self._settings = settings
@@ -88,8 +97,9 @@ class RunMerger:
         self._checked: dict[bytes, tuple[StreamTopic, Sequence[SplitManifest], Mapping[SchemaId, SchemaKind]]] = {}
         # The backoff of topics whose last merge failed.
         self._backoffs: dict[bytes, _Backoff] = {}
-        # The scratch folders of the merges that are running.
-        self.scratch_folders: set[Path] = set()
+        # The temporary folders of the merges that are running, with their input.
+        self.scratch_folders: dict[Path, Sequence[SplitManifest]] = {}
+        self._erasing = anyio.Lock()
         # The time in the file names of the last merge.
         self._attempt_ms = 0
 
@@ -141,11 +151,13 @@ class RunMerger:
         if checked is not None and checked[0] is topic and checked[1] is history.published and checked[2] is kinds:
             # Nothing can become due until one of these changes.
             return False
-        if history.missing or history.damaged:
+        if history.damaged or any(map(self._topics.is_holder, history.missing)):
             return False
         published, schema = history.published, topic.schema
         if schema is not None and (
-            outdated := await anyio.to_thread.run_sync(_find_newest_outdated, history.splits, schema)
+            outdated := await anyio.to_thread.run_sync(
+                _find_newest_outdated, history.splits, history.missing, schema, self._topics.schemas.registered
+            )
         ):
             await self._merge(topic, [outdated], schema=schema)
             return True
@@ -160,23 +172,27 @@ class RunMerger:
         """Return the manifests of the splits to merge next, or none. Raises: ShardingError."""
         if len(published) <= MERGED_COUNT:
             return ()
-        splits = list_sealed_splits(self._topics, topic)
+        splits = list_sealed_splits(self._topics, await self._progress.read(topic))
         return await anyio.to_thread.run_sync(
             choose_merge_inputs, published, splits, topic.history, topic.partition_count
         )
 
-    async def erase(self, topic_id: bytes, names: Container[tuple[int, str]]) -> None:
+    async def erase(
+        self, topic_id: bytes, names: Container[tuple[int, str]], erased: Mapping[int, Sequence[Erasure]] | None = None
+    ) -> None:
         """Rewrite the runs in `names` (split number, file name) without erased records, if this node leads the topic.
 
-        Raises: ShardingError, StoreError, OSError, TimeoutError.
+        `erased` has the erasures of remote partitions. Raises: ShardingError, StoreError, OSError, TimeoutError.
         """
         if not self._sealer.has_removed_leftovers or (topic := self._topics.find_led(topic_id)) is None:
             return
-        chains = self._topics.open_chains(topic)
-        erased = {index: list(chain.erasures) for index, chain in enumerate(chains) if chain.erasures}
-        for manifest in self._topics.get_history(topic).published:
-            if any((manifest.number, run.name) in names for run in manifest.runs):
-                await self._merge(topic, [manifest], erased=erased)
+        chains = self._topics.find_local_chains(topic)
+        local = {index: chain.erasures for index, chain in chains.items() if chain.erasures}
+        merged = {index: list(erasures) for index, erasures in {**local, **(erased or {})}.items()}
+        async with self._erasing:
+            for manifest in self._topics.get_history(topic).published:
+                if any((manifest.number, run.name) in names for run in manifest.runs):
+                    await self._merge(topic, [manifest], erased=merged)
 
     async def _merge(
         self,
@@ -186,7 +202,7 @@ class RunMerger:
         erased: dict[int, list[Erasure]] | None = None,
         schema: Schema | None = None,
     ) -> None:
-        """Merge the input splits, copy the result to the replicas, and replace the inputs in the catalog.
+        """Merge the input splits, copy the result to its holders, and replace the inputs in the catalog.
 
         Records in `erased` are omitted. With `schema`, the attributes are decoded again from the values.
         """
@@ -200,24 +216,12 @@ class RunMerger:
             reads_header_ids=schema is not None and schema.reads_header_ids,
             reads_lines=schema is not None and schema.reads_lines,
         )
-        names = [job.main_name, job.late_name]
-        self._copies.expect(topic.topic_id, inputs[-1].number, [*names, job.scratch_name])
-        scratch = Path(job.folder) / job.scratch_name
-        self.scratch_folders.add(scratch)
-        try:
-            manifest = await self._run_job(job)
-        except StoreError:
-            # An input may be damaged. If so, it is replaced with another replica's copy.
-            for one in inputs:
-                self._copies.request_check(one)
-            raise
-        finally:
-            self.scratch_folders.discard(scratch)
+        manifest, lost = await self._write_runs(job)
         assert manifest.numbers == range(inputs[0].numbers.start, inputs[-1].number + 1), (
             "The merged split does not cover its inputs."
         )
         files = [Path(job.folder) / one.name for one in manifest.runs]
-        if schema is not None and (lost := await self._find_lost_schemas(inputs, manifest)):
+        if lost:
             self._removals.add(files, ())
             raise SealingError(
                 f"Values would lose their attributes, because the registry schemas {lost} are not available on this"
@@ -232,7 +236,8 @@ class RunMerger:
             return
         self._copies.on_merged(manifest)
         try:
-            await self._copies.replicate(manifest, self._topics.list_replicas(topic), to_all=not erased)
+            current = self._topics.list_holders(inputs[-1])
+            holders = await self._copies.distribute(topic, manifest, current=current, to_all=not erased)
         except SealingError:
             self._removals.add(files, ())
             raise
@@ -244,6 +249,7 @@ class RunMerger:
                 manifest.number,
                 tuple(one.version for one in inputs),
                 manifest.pack(),
+                holders,
             )
         )
         if not is_replaced:
@@ -263,9 +269,43 @@ class RunMerger:
         log_args = len(inputs), manifest.numbers.start, manifest.number, topic.name, manifest.size_bytes
         self._logger.info("Merged %d runs (splits %d to %d) of topic %s into one of %d bytes.", *log_args)
 
-    async def _find_lost_schemas(self, inputs: Sequence[SplitManifest], merged: SplitManifest) -> Sequence[SchemaId]:
+    async def _write_runs(self, job: RunMergeJob) -> tuple[SplitManifest, Sequence[SchemaId]]:
+        """Run a merge job, and return its manifest and the result of `_find_lost_schemas`."""
+        inputs = job.inputs
+        temporary = [job.scratch_name, f".{job.main_name}{INPUT_SUFFIX}"]
+        self._copies.expect(inputs[-1].topic_id, inputs[-1].number, [job.main_name, job.late_name, *temporary])
+        scratch, downloads = (Path(job.folder) / name for name in temporary)
+        remote = [one for one in inputs if not self._topics.is_holder(one)]
+        self.scratch_folders |= dict.fromkeys((scratch, downloads), inputs)
+        try:
+            job = await self._fetch_inputs(job, remote, downloads)
+            manifest = await self._run_job(job)
+            lost = () if job.schema_text is None else await self._find_lost_schemas(job, manifest)
+        except StoreError:
+            # An input may be damaged. If so, it is replaced with another replica's copy.
+            for one in inputs:
+                self._copies.request_check(one)
+            raise
+        finally:
+            if remote:
+                with anyio.CancelScope(shield=True):
+                    await anyio.to_thread.run_sync(partial(shutil.rmtree, downloads, ignore_errors=True))
+            del self.scratch_folders[scratch], self.scratch_folders[downloads]
+        return manifest, lost
+
+    async def _fetch_inputs(self, job: RunMergeJob, remote: Sequence[SplitManifest], downloads: Path) -> RunMergeJob:
+        """Fetch the `remote` inputs, and return the job that reads them there. Raises: SealingError, OSError."""
+        folders = [*job.folders]
+        if remote:
+            await anyio.to_thread.run_sync(make_folder, Path(job.folder))
+        for manifest in remote:
+            await self._copies.download(manifest, folder := downloads / str(manifest.number))
+            folders[job.inputs.index(manifest)] = str(folder)
+        return msgspec.structs.replace(job, folders=folders)
+
+    async def _find_lost_schemas(self, job: RunMergeJob, merged: SplitManifest) -> Sequence[SchemaId]:
         """Return the registry schema ids that were available for the input runs, but missing for the rewritten ones."""
-        schemas = self._topics.schemas
+        inputs, schemas = job.inputs, self._topics.schemas
         # The merge process reads schemas from disk. Without this check, a damaged one would count as known forever.
         await anyio.to_thread.run_sync(schemas.registered.reload, merged.missing_schemas)
         if not all(one.reader and one.attributes for one in inputs):
@@ -274,9 +314,8 @@ class RunMerger:
         new = {*merged.missing_schemas}.difference(*(one.missing_schemas for one in inputs))
         schemas.request(new)
         lost: set[SchemaId] = set()
-        for one in inputs if new else ():
-            folder = split_folder(self._topics_folder, one.topic_id, one.number)
-            lost |= await anyio.to_thread.run_sync(find_used_schemas, folder, one, new)
+        for one, folder in zip(inputs, job.folders, strict=True) if new else ():
+            lost |= await anyio.to_thread.run_sync(find_used_schemas, Path(folder), one, new)
         return sort_schema_ids(lost)
 
     def _make_job(self, inputs: Sequence[SplitManifest]) -> RunMergeJob:
@@ -303,10 +342,10 @@ class RunMerger:
         return await run_in_subprocess(job, SplitManifest, self._settings.merge_timeout_ms)
 
     def _are_replicas_live(self, topic: StreamTopic) -> bool:
-        """Return whether all replicas of the topic are reachable, so that each can copy the result."""
+        """Return whether all home nodes are reachable, so that each can copy the result."""
         if (peers := self._node.peers) is None:
             return True
-        return {*self._topics.list_replicas(topic)} <= {self._node.node_id, *map(int, peers.live_nodes())}
+        return {*self._topics.list_home_nodes(topic)} <= {self._node.node_id, *map(int, peers.live_nodes())}
 
 
 def _find_last_attempt(manifests: Sequence[SplitManifest]) -> int:
@@ -315,9 +354,13 @@ def _find_last_attempt(manifests: Sequence[SplitManifest]) -> int:
     return max((int(name[2].removeprefix("-")) for name in names if name and name[2]), default=0)
 
 
-def _find_newest_outdated(splits: Sequence[HistoricSplit], schema: Schema) -> SplitManifest | None:
+def _find_newest_outdated(
+    splits: Sequence[HistoricSplit], remote: Sequence[SplitManifest], schema: Schema, registered: SchemaCache
+) -> SplitManifest | None:
     """Return the newest split that should be rewritten for the schema. Reads files. Raises: DamagedRunError."""
-    return next((split.manifest for split in reversed(splits) if split.is_outdated(schema)), None)
+    local = next((split.manifest for split in reversed(splits) if split.is_outdated(schema)), None)
+    outdated = [one for one in remote if is_decoded_differently(one, schema, registered)]
+    return max(filter(None, [local, *outdated]), key=lambda one: one.number, default=None)
 
 
 def _find_newest_unindexed(manifests: Sequence[SplitManifest], indexes: Sequence[str]) -> Sequence[SplitManifest]:

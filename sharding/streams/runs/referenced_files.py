@@ -10,12 +10,11 @@ from ..local_topics import LocalTopic
 
 
 def make_reference_filter(
-    topics: Iterable[LocalTopic], is_local: Callable[[SplitManifest], bool]
+    topics: Iterable[LocalTopic], is_arriving: Callable[[SplitManifest], bool]
 ) -> Callable[[PurePath], bool]:
     """Return a predicate for the paths under `topics/` that the orphan sweep must keep.
 
-    `is_local` says whether all runs of a split are on this node. If not, a copy may be in progress and its files are
-    kept.
+    `is_arriving` says whether this node lacks runs of a split that belongs on it. The files of the copy are then kept.
     """
     by_folder: dict[str, dict[str, list[SplitManifest]]] = {}
     compacted: set[str] = set()
@@ -34,6 +33,6 @@ def make_reference_filter(
             # A split after the newest published one may be about to be published, possibly by another node.
             is_next = number.isdecimal() and int(number) > max(map(int, splits), default=-1)
             return is_next and path.parts[0] not in compacted
-        return any(name in manifest.sha256 or not is_local(manifest) for manifest in manifests)
+        return any(name in manifest.sha256 or is_arriving(manifest) for manifest in manifests)
 
     return is_referenced

@@ -24,7 +24,7 @@ FIRST_VERSION = 1
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SplitToSeal:
-    """The input for sealing split `number`: its ticks, the `boundary` tick before them, and each partition's log.
+    """The input for sealing split `number`: its ticks, the `boundary` tick before them, and each local partition's log.
 
     `firsts` are the offsets at which reading starts, and `ends` those at which the split ends. `attempt` gives
     different file names to two leaders that seal the same split, and is None if there can be only one.
@@ -38,7 +38,7 @@ class SplitToSeal:
     ticks: Sequence[Tick]
     firsts: Sequence[int]
     ends: Sequence[int]
-    chains: Sequence[tuple[Shard, Chain]]
+    chains: Mapping[int, tuple[Shard, Chain]]
     attempt: int | None = None
     use_microseconds: bool = False
 
@@ -91,7 +91,7 @@ class SplitToSeal:
         """List the aborted transactions in the offset ranges that the job reads."""
         return [
             AbortedTransaction(partition, *one)
-            for partition, (_, chain) in enumerate(self.chains)
+            for partition, (_, chain) in self.chains.items()
             for one in chain.transactions.aborted.find_overlapping(
                 self.firsts[partition], self.ticks[-1].cut[partition]
             )
@@ -101,7 +101,7 @@ class SplitToSeal:
         """List the file ranges that the job reads: from packs where the log is truncated, else from the log."""
         paths: dict[tuple[int, int], str] = {}
         slices: list[LogSlice] = []
-        for partition, (shard, chain) in enumerate(self.chains):
+        for partition, (shard, chain) in self.chains.items():
             reached, end, index = self.firsts[partition], self.ticks[-1].cut[partition], chain.index
             if reached < index.first_offset:
                 packed_end = min(end, index.first_offset)

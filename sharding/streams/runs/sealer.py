@@ -7,9 +7,9 @@ over the log in a separate process, verifies the result, and publishes the manif
 compare-and-set. From then on, the runs serve the split, and `time_services` drops its events from the live index in the
 same callback.
 
-In a cluster, the leader of partition 0 does this, and the other replicas copy the runs before the manifest is published
-(`transfer`). A deposed leader and its successor may seal the same split concurrently. Their runs have different names,
-and the compare-and-set picks the winner.
+In a cluster, the leader of partition 0 does this. It fetches the batches of remote partitions (`spread.seal_input`),
+and the holders copy the runs before the manifest is published (`transfer`). A deposed leader and its successor may seal
+the same split concurrently. Their runs have different names, and the compare-and-set picks the winner.
 
 No state survives a restart: a closed split without a manifest is sealed again from the start. Files that no manifest
 lists are deleted once their split is published, or at startup if no other node could be about to publish them.
@@ -44,11 +44,11 @@ from ...errors import (
     UnknownTopicIdError,
 )
 from ...shards.commands.ticks import ForgetTicks
-from ...shards.shard_state import Chain
 from ...shards.write_split import WriteSplit
 from ..blocking_transaction import find_blocking_transaction
-from ..catch_up import catch_up
 from ..local_topics import LocalTopics, StreamTopic, TimeNode
+from ..spread.progress import PartitionProgress, ProgressReader, TopicProgress
+from ..spread.seal_input import SealInputFetcher
 from ..watermark_timekeeper import TickRequest, Timekeeper
 from .seal_job import (
     FIRST_VERSION,
@@ -120,6 +120,8 @@ class Sealer:
         copies: RunReplicator,
         settings: SealingSettings,
         *,
+        progress: ProgressReader,
+        remote_input: SealInputFetcher,
         limiter: anyio.CapacityLimiter,
         logger: logging.Logger,
     ) -> None:
@@ -127,6 +129,8 @@ class Sealer:
         self._topics = topics
         self._timekeeper = timekeeper
         self._copies = copies
+        self._progress = progress
+        self._remote_input = remote_input
         self._settings = settings
         self._limiter = limiter
         self._logger = logger
@@ -135,6 +139,8 @@ class Sealer:
         # For topics with data in their open split: when its age started and when it last grew, on the monotonic clock.
         self._since_ms: dict[bytes, int] = {}
         self._grown_ms: dict[bytes, int] = {}
+        # Topics for which a remote append was reported since their check began.
+        self._reported: set[bytes] = set()
         # Topics that have ticked since the last check.
         self._ticked: set[bytes] = set()
         self._sealing: set[bytes] = set()
@@ -149,8 +155,8 @@ class Sealer:
         self._merged: dict[tuple[bytes, int], SplitManifest] = {}
         self._changed = anyio.Event()
         self._is_running = False
-        # The folder in which a running merge links log segments and packs, and its topic.
-        self.input_folders: dict[Path, StreamTopic] = {}
+        # The folder in which a running merge links log segments and packs, and the ids of their shards.
+        self.input_folders: dict[Path, set[int]] = {}
 
     @property
     def failures(self) -> Mapping[bytes, SealingFailure]:
@@ -172,7 +178,13 @@ class Sealer:
 
     def on_append(self, split: WriteSplit) -> None:
         """Track the age and activity of an open split. This runs for every applied append and must be cheap."""
-        topic_id = split.topic_id
+        self._track_append(split.topic_id)
+
+    def on_remote_activity(self, topic_id: bytes) -> None:
+        self._reported.add(topic_id)
+        self._track_append(topic_id)
+
+    def _track_append(self, topic_id: bytes) -> None:
         if topic_id not in self._since_ms and self._topics.find_led(topic_id) is not None:
             self._since_ms[topic_id] = self._settings.monotonic_ms()
         if self._settings.silence_ms is not None and topic_id in self._since_ms:
@@ -219,10 +231,11 @@ class Sealer:
     def on_leader(self) -> None:
         """Resume cutting and sealing for all topics that this node leads, after it has become a shard's leader."""
         for topic in self._topics.list_led():
-            if topic.topic_id not in self._since_ms and (chains := self._find_chains(topic)):
+            if topic.topic_id not in self._since_ms and 0 in (chains := self._topics.find_local_chains(topic)):
                 # Only the wall clock can tell how old the split was before this node became the leader.
                 age_ms = max(0, self._node.now_ms() - chains[0].newest.opened_ms)
-                self._restart_age(topic.topic_id, chains, self._settings.monotonic_ms() - age_ms)
+                if self._topics.is_spread(topic) or any(chain.newest.record_count for chain in chains.values()):
+                    self._since_ms[topic.topic_id] = self._settings.monotonic_ms() - age_ms
             self._seal_soon(topic.topic_id)
 
     async def seal(self, topic_id: bytes, at_least_ms: int | None = None) -> int | None:
@@ -249,7 +262,8 @@ class Sealer:
     def _describe_blocker(self, topic_id: bytes) -> str:
         """Return a clause that names the open transaction that blocks the topic's seal, or an empty string."""
         topic = self._topics.find_led(topic_id)
-        found = None if topic is None else find_blocking_transaction(self._find_chains(topic) or (), is_sealing=True)
+        chains = {} if topic is None else self._topics.find_local_chains(topic)
+        found = find_blocking_transaction([chain for _, chain in sorted(chains.items())], is_sealing=True)
         if found is None:
             return ""
         position = f"offset {found.first_offset} of partition {found.partition}"
@@ -283,18 +297,20 @@ class Sealer:
         self._cutting[topic_id] += 1
         try:
             cut = await self._node.cut(UUID(bytes=topic_id))
-            if cut is None and self._can_seal_carried(topic, self._timekeeper.compute_seal_ms(topic_id, at_least_ms)):
-                cut = await self._node.cut(UUID(bytes=topic_id), allow_empty=True)
+            if cut is None:
+                progress = await self._progress.read(self._get_led_topic(topic_id))
+                if self._can_seal_carried(progress, self._timekeeper.compute_seal_ms(progress, at_least_ms)):
+                    cut = await self._node.cut(UUID(bytes=topic_id), allow_empty=True)
             # The leaders of other partitions may have committed records that this node has not applied yet.
-            topic = await catch_up(self._topics, topic_id)
-            number = self._find_last_closed(topic) if cut is None else cut[0]
-            topic = self._get_led_topic(topic_id)
-            target_ms = self._timekeeper.compute_seal_ms(topic_id, at_least_ms)
+            progress = await self._progress.catch_up(topic_id)
+            number = self._find_last_closed(progress) if cut is None else cut[0]
+            self._get_led_topic(topic_id)
+            target_ms = self._timekeeper.compute_seal_ms(progress, at_least_ms)
             if number is None:
                 return None, target_ms
             known_ms = self._seal_ms.get((topic_id, number))
             self._seal_ms[topic_id, number] = max((ms for ms in (target_ms, known_ms) if ms is not None), default=None)
-            self._restart_age(topic_id, self._find_chains(topic) or (), self._settings.monotonic_ms())
+            self._restart_age(progress, self._settings.monotonic_ms())
         finally:
             self._cutting[topic_id] -= 1
             self._seal_soon(topic_id)
@@ -323,10 +339,10 @@ class Sealer:
             raise NotLeaderError(self._topics.find_leader(topic_id))
         raise UnknownTopicIdError(f"Topic {topic_id.hex()} no longer exists.")
 
-    def _find_last_closed(self, topic: StreamTopic) -> int | None:
+    def _find_last_closed(self, progress: TopicProgress) -> int | None:
         """Return the number of the newest closed split that has no manifest yet, if there is one."""
-        last = self._topics.get_history(topic).last_published
-        number = max(chain.newest.number for chain in self._topics.open_chains(topic)) - 1
+        last = self._topics.get_history(progress.topic).last_published
+        number = max(one.split_number for one in progress.get_open()) - 1
         return number if number > (-1 if last is None else last.number) else None
 
     def on_split_opened(self, topic_id: bytes) -> None:
@@ -347,6 +363,7 @@ class Sealer:
         """Drop the state of a deleted topic. A running merge is not published, and the next sweep deletes its files."""
         self._since_ms.pop(topic_id, None)
         self._grown_ms.pop(topic_id, None)
+        self._reported.discard(topic_id)
         self._failures.pop(topic_id, None)
         for table in (self._seal_ms, self._merged):
             for key in [key for key in table if key[0] == topic_id]:
@@ -354,14 +371,28 @@ class Sealer:
 
     async def _cut_if_due(self, topic_id: bytes) -> None:
         topic = self._topics.find_led(topic_id)
-        chains = None if topic is None else self._find_chains(topic)
-        if topic is None or chains is None or not self._is_auto_cut(topic):
+        if topic is None or not self._is_auto_cut(topic):
             self._since_ms.pop(topic_id, None)
             return
-        if (since_ms := self._since_ms.get(topic_id)) is None:
-            # Another caller cut this split while an earlier topic was being checked.
+        self._reported.discard(topic_id)
+        try:
+            progress = await self._progress.read(topic)
+            splits = progress.get_open()
+        except ShardingError:
             return
-        now_ms, splits = self._settings.monotonic_ms(), [chain.newest for chain in chains]
+        if (since_ms := self._since_ms.get(topic_id)) is None or self._topics.find_led(topic_id) is None:
+            # Another caller cut this split while a topic was being checked.
+            return
+        if self._topics.is_spread(topic):
+            if progress.leaderless is not None:
+                # The cut would wait for that partition, and delay the checks of all other topics.
+                return
+            if not any(one.record_count for one in splits):
+                # A remote leader also reports elections. A report during the read may be about a newer record.
+                if topic_id not in self._reported:
+                    del self._since_ms[topic_id]
+                return
+        now_ms = self._settings.monotonic_ms()
         silence_ms = self._settings.silence_ms
         is_due = (
             now_ms - since_ms >= topic.split_ms
@@ -407,37 +438,36 @@ class Sealer:
             cut = await self._node.cut(UUID(bytes=topic_id), allow_empty=allow_empty)
             if cut is None and passed_ms is not None:
                 passed_ms = self._topics.last_tick(topic).watermark_ms
-                if self._can_seal_carried(topic, passed_ms):
+                if self._can_seal_carried(await self._progress.read(topic), passed_ms):
                     cut = await self._node.cut(UUID(bytes=topic_id), allow_empty=True)
             if cut is not None and passed_ms is not None:
                 self._seal_ms[topic_id, cut[0]] = max(passed_ms, self._seal_ms.get((topic_id, cut[0])) or passed_ms)
             # This node must see the split as closed in partitions that others lead, or it is not sealed until the next
             # cut.
-            await catch_up(self._topics, topic_id)
-            self._restart_age(topic_id, self._find_chains(topic) or (), now_ms)
+            self._restart_age(await self._progress.catch_up(topic_id), now_ms)
         finally:
             self._cutting[topic_id] -= 1
             self._seal_soon(topic_id)
 
-    def _can_seal_carried(self, topic: StreamTopic, watermark_ms: int | None) -> bool:
+    def _can_seal_carried(self, progress: TopicProgress, watermark_ms: int | None) -> bool:
         """Return whether the last seal left events for the next split, and this watermark makes all of them final.
 
         If no record follows those events, only cutting the empty open split brings them into runs.
         """
-        last = self._topics.get_history(topic).last_published
+        last = self._topics.get_history(progress.topic).last_published
         if last is None or watermark_ms is None or not any(part.carried_count for part in last.parts):
             return False
-        chains = self._topics.open_chains(topic)
-        return self._find_last_closed(topic) is None and all(
-            chain.newest.greatest_ms <= watermark_ms for chain in chains
-        )
+        is_reached = all(one.greatest_ms <= watermark_ms for one in progress.get_open())
+        return is_reached and self._find_last_closed(progress) is None
 
-    def _restart_age(self, topic_id: bytes, chains: Sequence[Chain], since_ms: int) -> None:
+    def _restart_age(self, progress: TopicProgress, since_ms: int) -> None:
         """Restart the open split's age. An empty split has none, so its age starts with its first record."""
-        if any(chain.newest.record_count for chain in chains):
-            self._since_ms[topic_id] = since_ms
+        topic = progress.topic
+        # A remote record may have arrived since the progress was read, so `_cut_if_due` checks again.
+        if self._topics.is_spread(topic) or any(one.record_count for one in progress.partitions):
+            self._since_ms[topic.topic_id] = since_ms
         else:
-            self._since_ms.pop(topic_id, None)
+            self._since_ms.pop(topic.topic_id, None)
 
     def _seal_soon(self, topic_id: bytes) -> None:
         if topic_id not in self._sealing and self._is_running:
@@ -465,10 +495,10 @@ class Sealer:
                     self._failures.pop(topic_id, None)
                     self._notify()
                     continue
-                except NotReplicatedHereError:
-                    # No node has all partitions, so the records stay in the logs.
-                    return
                 except Exception as error:  # noqa: BLE001 - after any error, the split stays closed and is retried
+                    if isinstance(error, NotReplicatedHereError) and not self._node.catalog.allows_spread_streams:
+                        # No node has all partitions, so the records stay in the logs.
+                        return
                     attempt_count += 1
                     self._failures[topic_id] = SealingFailure(number or 0, attempt_count, str(error) or repr(error))
                     if number == -1:
@@ -497,19 +527,24 @@ class Sealer:
             return None
         last = self._topics.get_history(topic).last_published
         number = 0 if last is None else last.number + 1
+        if self._topics.is_spread(topic):
+            # This node does not see remote splits open, so it follows the catalog and then waits for them.
+            return number if number < self._topics.target_split_number(topic) else None
         newest = min(chain.newest.number for chain in self._topics.open_chains(topic))
         return number if number < newest else None
 
     async def _seal_one(self, topic: StreamTopic, number: int) -> None:
-        """Seal one split: tick past its end, merge and verify it, copy the runs to the replicas, and publish them."""
+        """Seal one split: tick past its end, merge and verify it, copy the runs to their holders, and publish them."""
         key = topic.topic_id, number
         for other in [one for one in self._merged if one[0] == topic.topic_id and one[1] < number]:
             # Another node has published that split.
             del self._merged[other]
         if (manifest := self._merged.get(key)) is None:
             manifest = self._merged[key] = await self._merge_split(topic, number)
-        await self._copies.replicate(manifest, self._topics.list_replicas(topic))
-        if not await self._node.publish_run(UUID(bytes=topic.topic_id), number, FIRST_VERSION, manifest.pack()):
+        holders = await self._copies.distribute(topic, manifest)
+        if not await self._node.publish_run(
+            UUID(bytes=topic.topic_id), number, FIRST_VERSION, manifest.pack(), holders
+        ):
             # Another node published the split, or the topic was deleted. The caller checks the catalog again.
             self._logger.info(
                 "Skipped split %d of topic %s: another node has published it, or the topic was deleted.",
@@ -529,9 +564,11 @@ class Sealer:
                 "The disk is nearly full, and sealing would free no space because this topic retains all its"
                 " records. Free disk space or lower the retention."
             )
-        topic = await catch_up(self._topics, topic.topic_id)
+        progress = await self._progress.catch_up(topic.topic_id, number)
+        if any(one.was_compacted for one in progress.partitions):
+            raise SealingError(f"Topic {topic.name!r} gets no runs, because one of its partitions was compacted.")
         history = self._topics.get_history(topic)
-        ends = [_get_split_end(chain, number) for _, chain in self._topics.shards_and_chains(topic)]
+        ends = _get_split_ends(progress.partitions, number)
         boundary, totals = history.boundary, history.boundary_totals
         seal_ms = self._seal_ms.get((topic.topic_id, number))
         request = TickRequest(ends=ends, after_number=boundary.number, seal_ms=seal_ms)
@@ -542,12 +579,14 @@ class Sealer:
             ticks = ticks[: next(row for row, tick in enumerate(ticks) if tick.covers(ends)) + 1]
         # Wait until this replica has all records in the last tick's cut. That cut determines the split's partitions,
         # since more may have been added in the meantime.
-        topic = await catch_up(self._topics, topic.topic_id)
-        chains = [self._topics.shard_and_chain(topic, partition) for partition in range(len(ticks[-1].cut))]
+        progress = await self._progress.catch_up(topic.topic_id, number)
+        topic, partitions = progress.topic, progress.partitions[: len(ticks[-1].cut)]
+        local = [one for one in range(len(partitions)) if not self._topics.is_remote(topic, one)]
+        chains = {partition: self._topics.shard_and_chain(topic, partition) for partition in local}
         parts = [] if history.last_published is None else history.last_published.parts
         # Records that retention removed before they were sealed no longer exist.
-        firsts = [max(part.carried_first, chain.first_offset) for part, (_, chain) in zip(parts, chains, strict=False)]
-        firsts += [chain.first_offset for _, chain in chains[len(parts) :]]
+        firsts = [max(part.carried_first, one.first_offset) for part, one in zip(parts, partitions, strict=False)]
+        firsts += [one.first_offset for one in partitions[len(parts) :]]
         to_seal = SplitToSeal(
             topic=topic,
             number=number,
@@ -555,9 +594,9 @@ class Sealer:
             totals=totals,
             ticks=ticks,
             firsts=firsts,
-            ends=[_get_split_end(chain, number) for _, chain in chains],
+            ends=_get_split_ends(partitions, number),
             chains=chains,
-            attempt=chains[0][0].term if self._may_race(topic) else None,
+            attempt=self._topics.get_local_partition(topic, 0)[0].term if self._may_race(topic) else None,
             use_microseconds=self._node.may_use(MICROSECONDS_FROM),
         )
         async with self._merging:
@@ -584,7 +623,8 @@ class Sealer:
     async def _compare_with_live(self, manifest: SplitManifest) -> None:
         """Check that the new runs have the same event counts that the views have served. Raises: SealingError."""
         local, number = self._topics.by_id.get(manifest.topic_id), manifest.last_tick.number
-        ledger = None if local is None else local.ledger
+        live = None if local is None else local.live_index
+        ledger = None if live is None or (live.remote and not live.is_mirroring) else live.ledger
         if ledger is None or not ledger.before.number <= number <= ledger.last.number:
             return
         counted = await anyio.to_thread.run_sync(ledger.totals_at, number, limiter=self._limiter)
@@ -595,7 +635,8 @@ class Sealer:
         ticks: list[Tick] = []
         for number in range(boundary.number + 1, last.number + 1):
             tick = self._topics.find_tick(topic_id, number)
-            assert tick is not None, f"Tick {number} is missing between ticks {boundary.number} and {last.number}."
+            if tick is None:
+                raise SealingError(f"Tick {number} is gone, because the split was published or partition 0 has moved.")
             ticks.append(tick)
         return ticks
 
@@ -606,10 +647,12 @@ class Sealer:
         """
         # An erasure must know of the folder before the first link exists.
         input_folder = to_seal.input_folder(self._topics_folder)
-        self.input_folders[input_folder] = to_seal.topic
+        self.input_folders[input_folder] = {shard.shard_id for shard, _ in to_seal.chains.values()}
         try:
             job = await anyio.to_thread.run_sync(self._make_job, to_seal, limiter=self._limiter)
             try:
+                if remote := [one for one in range(len(to_seal.firsts)) if one not in to_seal.chains]:
+                    job = await self._remote_input.add_remote(to_seal.topic, job, remote, input_folder)
                 return job, await self._merge(job)
             finally:
                 with anyio.CancelScope(shield=True):
@@ -630,12 +673,6 @@ class Sealer:
         if self._settings.run_merge is not None:
             return await self._settings.run_merge(job)
         return await merge_in_process(job, self._settings.merge_timeout_ms)
-
-    def _find_chains(self, topic: StreamTopic) -> Sequence[Chain] | None:
-        try:
-            return self._topics.open_chains(topic)
-        except ShardingError:
-            return None
 
     def _notify(self) -> None:
         self._changed.set()
@@ -674,12 +711,8 @@ def _run_names(manifests: Iterable[SplitManifest]) -> dict[str, set[str]]:
     return names
 
 
-def _get_split_end(chain: Chain, number: int) -> int:
-    """Return the end offset of a closed split in one partition."""
-    if number < chain.splits[0].number:
-        # The partition was added after this split.
-        return chain.splits[0].first_offset
-    split = next((split for split in chain.splits if split.number == number), None)
-    if split is None or not split.is_closed:
+def _get_split_ends(partitions: Sequence[PartitionProgress], number: int) -> list[int]:
+    """Return the end offset of a closed split in each partition. Raises: SealingError."""
+    if len(ends := [one.split_end for one in partitions if one.split_end is not None]) < len(partitions):
         raise SealingError(f"Split {number} is not closed in every partition.")
-    return split.committed_offset
+    return ends

@@ -1,4 +1,4 @@
-"""Replication of run files: copies them to the replicas before publication, and fetches missing or damaged ones.
+"""Replication of run files: copies them to their holders before publication, and fetches missing or damaged ones.
 
 A run file is immutable. Its name contains the term of partition 0's shard in which it was sealed, or the time at which
 it replaced other runs, and the manifest has its SHA-256. A copy therefore just fetches the file in chunks into a part
@@ -14,6 +14,7 @@ import re
 import shutil
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from uuid import UUID
@@ -28,12 +29,13 @@ from raft.errors import CallRefusedError, PeerUnreachableError
 from raft.interfaces import Buffer, NodeId
 from store.errors import DamagedRunError
 from store.limits.read_throttle import Throttle, no_throttle
-from store.runs.manifest import RunDescription, SplitManifest
+from store.runs.manifest import ManifestKey, RunDescription, SplitManifest
 from store.runs.writer import compute_sha256, make_folder, sync_folder
 
+from ...cluster.catalog import HolderRecord
 from ...errors import SealingError
-from ...runtime.rpc import CallKind, NodePeers, encode_body
-from ..local_topics import LocalTopics
+from ...runtime.rpc import CallKind, encode_body
+from ..local_topics import LocalTopics, StreamTopic, TimeNode
 from .exported_files import exports_folder
 from .historic_splits import split_folder
 from .seal_job import FIRST_VERSION, remove_unlisted
@@ -63,9 +65,13 @@ class FetchRun(msgspec.Struct, array_like=True, frozen=True):
 
 
 class CopySplit(msgspec.Struct, array_like=True, frozen=True):
-    """An RPC that makes a node fetch a split's runs from the caller. The empty response means they are durable."""
+    """An RPC that makes a node fetch a split's runs from the caller. The empty response means they are durable.
+
+    `is_placed` (data format 7) means that the caller has chosen this node as a holder of runs that it will publish.
+    """
 
     manifest: bytes
+    is_placed: bool = False
 
 
 class RunReplicator:
@@ -73,8 +79,8 @@ class RunReplicator:
 
     def __init__(
         self,
+        node: TimeNode,
         topics: LocalTopics,
-        peers: NodePeers | None,
         topics_folder: Path,
         *,
         on_copied: Callable[[], None],
@@ -83,7 +89,8 @@ class RunReplicator:
     ) -> None:
         """`on_copied` is called when the runs of a published split have arrived or have been repaired."""
         self._topics = topics
-        self._peers = peers
+        self._node = node
+        self._peers = peers = node.peers
         self._topics_folder = topics_folder
         self._on_copied = on_copied
         self._limiter = limiter
@@ -100,6 +107,10 @@ class RunReplicator:
         self._deleting: set[bytes] = set()
         self._wake = anyio.Event()
         self.repaired_count = 0
+        # The part files of the copies that are in progress, which may not exist yet.
+        self.part_files: set[Path] = set()
+        # The topic ids and keys of the manifests whose last fetch failed.
+        self.unavailable: set[tuple[bytes, ManifestKey]] = set()
         if peers is not None:
             peers.serve(CallKind.FETCH_RUN, self._on_fetch)
             peers.serve(CallKind.COPY_SPLIT, self._on_copy)
@@ -148,7 +159,7 @@ class RunReplicator:
 
     def request_check(self, manifest: SplitManifest) -> bool:
         """Queue a split's runs for verification and repair. Return False if no other replica could supply them."""
-        if self._peers is None or not self._topics.other_replicas(manifest.topic_id):
+        if self._peers is None or not self._topics.other_holders(manifest):
             return False
         self._to_verify.append(manifest)
         self._wake.set()
@@ -181,7 +192,7 @@ class RunReplicator:
 
     def request_cleanup(self, manifest: SplitManifest) -> None:
         """Queue the deletion of the files that other attempts left in a published split's folder."""
-        if self._peers is not None and self._topics.other_replicas(manifest.topic_id):
+        if self._peers is not None and self._topics.other_holders(manifest):
             self._to_clean.append(manifest)
             self._wake.set()
 
@@ -215,7 +226,11 @@ class RunReplicator:
         Nothing is deleted if the topic has come back in the meantime. The local files may then be the only copy, even
         if it has moved away again.
         """
-        if self._topics.is_replicated_here(topic_id) or any(key[0] == topic_id for key in self._local_runs):
+        if self._topics.is_home(topic_id) or any(key[0] == topic_id for key in self._local_runs):
+            return False
+        # A split may have been placed here, or be arriving.
+        is_copying = any(key[0] == topic_id and lock.locked() for key, lock in self._locks.items())
+        if is_copying or topic_id in self._node.catalog.holders:
             return False
         self.forget(topic_id)
         self._deleting.add(topic_id)
@@ -231,7 +246,42 @@ class RunReplicator:
             self._deleting.discard(topic_id)
         return True
 
-    async def replicate(self, manifest: SplitManifest, replicas: Sequence[int], *, to_all: bool = False) -> None:
+    def release(self, manifest: SplitManifest) -> None:
+        """Stop counting a split's runs as local. `delete_released` deletes them unless they are needed again."""
+        key = manifest.topic_id, manifest.number
+        if remaining := self._local_runs.pop(key, frozenset()).difference(manifest.sha256):
+            self._local_runs[key] = remaining
+
+    async def delete_released(self, manifest: SplitManifest) -> None:
+        async with self._locks.setdefault((manifest.topic_id, manifest.number), anyio.Lock()):
+            if not self.is_local(manifest):
+                paths = [self._path(manifest, run) for run in manifest.runs]
+                await anyio.to_thread.run_sync(_delete_runs, paths, limiter=self._limiter)
+
+    async def download(self, manifest: SplitManifest, folder: Path) -> None:
+        """Fetch a temporary copy of a split's runs into `folder`. Raises: SealingError, OSError."""
+        await anyio.to_thread.run_sync(partial(folder.mkdir, parents=True, exist_ok=True), limiter=self._limiter)
+        for run in manifest.runs:
+            await self._fetch_run(manifest, run, folder / run.name, self._topics.list_sources(manifest))
+
+    async def distribute(
+        self, topic: StreamTopic, manifest: SplitManifest, *, current: Sequence[int] = (), to_all: bool = False
+    ) -> HolderRecord | None:
+        """Choose the holders of new runs, have them copy the runs, and return their record for the catalog.
+
+        `current` are the holders of the runs that these replace. A majority of the wanted copies suffices, unless
+        `to_all` is set. Raises: SealingError.
+        """
+        holders = await self._node.choose_holders(topic.topic_id, manifest.size_bytes, current, needs_all=to_all)
+        if holders is None:
+            await self.replicate(manifest, self._topics.list_home_nodes(topic), to_all=to_all)
+        else:
+            await self.replicate(manifest, holders.nodes, to_all=to_all, is_placed=True)
+        return holders
+
+    async def replicate(
+        self, manifest: SplitManifest, replicas: Sequence[int], *, to_all: bool = False, is_placed: bool = False
+    ) -> None:
         """Have every reachable replica copy a split's runs from this node, and wait for their responses.
 
         Raises SealingError unless a majority of the replicas has the runs afterwards, or with `to_all`, every replica.
@@ -241,9 +291,11 @@ class RunReplicator:
             return
         live = set(self._peers.live_nodes())
         targets = [replica for replica in others if replica in live]
+        if to_all and targets != others:
+            raise SealingError(f"Node {min({*others} - live)} is unreachable, and cannot copy split {manifest.number}.")
         problems: list[Exception] = []
         deadline_ms = COPY_DEADLINE_MS + manifest.size_bytes // COPY_BYTES_PER_MS
-        body = encode_body(CopySplit(manifest.pack()))
+        body = encode_body(CopySplit(manifest.pack(), is_placed))
         peers = self._peers
 
         async def request_copy(replica: int) -> None:
@@ -278,7 +330,7 @@ class RunReplicator:
                 if not self._is_needed(manifest):
                     continue
                 try:
-                    await self._fetch(manifest, self._topics.other_nodes(manifest.topic_id))
+                    await self._fetch(manifest, self._topics.list_sources(manifest))
                 except (SealingError, OSError) as error:
                     self._logger.warning("Cannot copy the runs of split %d yet; will retry: %s", manifest.number, error)
                     failed.append(manifest)
@@ -288,6 +340,7 @@ class RunReplicator:
                         self.repaired_count += manifest.number in local.history.damaged
                         local.history.on_copied(manifest.number)
                         self._on_copied()
+            self.unavailable = {(one.topic_id, one.key) for one in failed}
             self._to_fetch += [manifest for manifest in failed if manifest not in self._to_fetch]
             if self._to_fetch:
                 with anyio.move_on_after(delay_s):
@@ -298,7 +351,7 @@ class RunReplicator:
 
     def _is_needed(self, manifest: SplitManifest) -> bool:
         is_published = self._find_published(manifest) == manifest
-        return is_published and self._topics.is_replicated_here(manifest.topic_id)
+        return is_published and self._topics.is_holder(manifest)
 
     def _find_published(self, manifest: SplitManifest) -> SplitManifest | None:
         """Return the catalog's manifest for the same split, if there is one."""
@@ -355,9 +408,10 @@ class RunReplicator:
     async def _fetch_run(
         self, manifest: SplitManifest, run: RunDescription, path: Path, sources: Sequence[int]
     ) -> None:
-        part = path.with_name(f".{run.name}.{run.sha256[:16]}{PART_SUFFIX}")
+        part = path.with_name(make_part_name(run))
         problem: Exception | str = "no other node has the topic"
         for source in sources:
+            self.part_files.add(part.absolute())
             try:
                 await self._pull(source, manifest, run, part)
                 await anyio.to_thread.run_sync(_commit_part, part, path, run, limiter=self._limiter)
@@ -365,6 +419,8 @@ class RunReplicator:
                 problem = error
             else:
                 return
+            finally:
+                self.part_files.discard(part.absolute())
         raise SealingError(f"Cannot copy run {run.name} of split {manifest.number}: {problem}")
 
     async def _pull(self, source: int, manifest: SplitManifest, run: RunDescription, part: Path) -> None:
@@ -396,12 +452,20 @@ class RunReplicator:
         return (chunk,)
 
     async def _on_copy(self, caller: Peer, body: memoryview) -> Sequence[Buffer]:
-        manifest = SplitManifest.unpack(bytes(msgspec.msgpack.decode(body, type=CopySplit).manifest))
-        if not self._topics.is_replicated_here(manifest.topic_id):
-            raise CallRefusedError(
-                "NotReplicatedHereError", "This node is not a replica of the topic, or does not know yet that it is."
-            )
+        request = msgspec.msgpack.decode(body, type=CopySplit)
+        manifest = SplitManifest.unpack(bytes(request.manifest))
         published = self._find_published(manifest)
+        # The caller may delete its copy after this response, so a node that is about to delete its own must not agree.
+        if published == manifest:
+            is_wanted = self._topics.is_holder(manifest)
+        else:
+            is_wanted = self._topics.is_home(manifest.topic_id) or (
+                request.is_placed and self._topics.find(manifest.topic_id)
+            )
+        if not is_wanted:
+            raise CallRefusedError(
+                "NotReplicatedHereError", "This node is not a holder of the split, or does not know yet that it is."
+            )
         if published is not None and published != manifest and published.version >= manifest.version:
             raise CallRefusedError("SealingError", f"Split {manifest.number} is already published with other runs.")
         if any(not RUN_NAME.fullmatch(run.name) for run in manifest.runs):
@@ -412,6 +476,8 @@ class RunReplicator:
             await self._fetch(manifest, [caller.node_id])
         except (SealingError, OSError) as error:
             raise CallRefusedError("SealingError", str(error)) from error
+        if self._find_published(manifest) == manifest:
+            self._on_copied()
         return ()
 
     def _mark_local(self, manifest: SplitManifest) -> None:
@@ -422,11 +488,23 @@ class RunReplicator:
         return split_folder(self._topics_folder, manifest.topic_id, manifest.number) / run.name
 
 
+def make_part_name(run: RunDescription) -> str:
+    return f".{run.name}.{run.sha256[:16]}{PART_SUFFIX}"
+
+
 def _delete(path: Path) -> None:
     if path.is_dir():
         shutil.rmtree(path)
     else:
         path.unlink(missing_ok=True)
+
+
+def _delete_runs(paths: Sequence[Path]) -> None:
+    """Delete a split's runs, and their folder if nothing else is in it."""
+    with suppress(OSError):
+        for path in paths:
+            path.unlink(missing_ok=True)
+        paths[0].parent.rmdir()
 
 
 def _has_size(path: Path, run: RunDescription) -> bool:

@@ -7,28 +7,24 @@ the same records.
 Batches are built in a worker thread at fetch time. A rank always maps to the same record, on every node and whether it
 comes from the live index or from runs. Batches have no leader epoch, because a view is never truncated.
 
+Splits whose runs are on other nodes are read there (`remote_splits`).
+
 A deleted or erased record leaves its rank empty, and an empty batch moves consumers past it.
 """
 
+from bisect import bisect_left, bisect_right
 from collections import OrderedDict
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import NamedTuple
+from collections.abc import Callable
+from functools import partial
 from uuid import UUID
 
 import anyio
 import anyio.to_thread
-import msgspec
-import numpy as np
 
 from store.errors import DamagedRunError
 from store.index.tick_emission import Ledger, ViewKind
-from store.limits.read_limit import BeyondAllowanceError, limit_reads
-from store.model.block_merge import slice_block
-from store.model.blocks import Int64Array
-from store.model.events import Record
-from store.records.batches import BatchHeader, build_table, empty_batch, encode_batch
-from store.records.erasures import Erasure
-from store.records.tables import RecordTable
+from store.records.batches import BatchHeader
+from store.runs.manifest import SplitManifest
 
 from ...api.partitions import (
     AppendResult,
@@ -54,46 +50,35 @@ from ...shards.shard_state import Chain
 from ..live_index import LiveTopic
 from ..local_topics import LocalTopic, LocalTopics
 from ..runs.transfer import RunReplicator
-from .rank_ranges import (
-    EmittedEvents,
-    EventKey,
-    RankRange,
-    find_latest_rank,
-    find_rank_by_timestamp,
-    iter_emitted,
-    read_view_records,
-)
+from ..spread.progress import ProgressReader
+from .rank_ranges import EventKey
+from .reader import HiddenRecords, RangeLoader, RankAndTime, ViewReader
+from .remote_splits import FetchRanks, RemoteSplits
 from .visible_ticks import VisibleTicks
 
-BATCH_RECORDS_MAX = 1000
-FIRST_RECORDS = 64
-READ_RECORDS_MAX = 4096
-# If the records of a read turn out to be too large, it is retried with their count divided by this.
-RETRY_DIVISOR = 8
-# The approximate overhead of a record in a batch, besides its key, value and headers.
-RECORD_BYTES = 12
 CURSORS_MAX = 1024
-NO_EPOCH = -1
-
-RangeLoader = Callable[[], RankRange]
-
-
-class HiddenRecords(NamedTuple):
-    """The records that a view omits: each partition's end of deleted records (None if none), and its erasures."""
-
-    deleted_ends: Int64Array | None
-    erased: Mapping[int, Sequence[Erasure]]
 
 
 class ViewRegistry:
     """The view partitions that this node serves, created on first use."""
 
     def __init__(
-        self, topics: LocalTopics, visible_ticks: VisibleTicks, copies: RunReplicator, *, limiter: anyio.CapacityLimiter
+        self,
+        topics: LocalTopics,
+        visible_ticks: VisibleTicks,
+        copies: RunReplicator,
+        *,
+        progress: ProgressReader,
+        remote_splits: RemoteSplits,
+        limiter: anyio.CapacityLimiter,
     ) -> None:
+        self.progress = progress
+        self.remote_splits = remote_splits
         self.visible_ticks = visible_ticks
         self.copies = copies
         self.limiter = limiter
+        # Threads that wait for the records of other nodes must not be taken from queries.
+        self.remote_limiter = anyio.CapacityLimiter(limiter.total_tokens)
         self._topics = topics
         self._partitions: dict[tuple[UUID, int], ViewPartition] = {}
 
@@ -109,7 +94,10 @@ class ViewRegistry:
         found = split_view_name(view.name)
         assert found is not None, f"{view.name!r} is not the name of a view."
         kind = found[1]
-        shard, chain = self._topics.shard_and_chain(viewed.topic, index if kind is ViewKind.KEYED else 0)
+        number = index if kind is ViewKind.KEYED else 0
+        if self._topics.is_remote(viewed.topic, number):
+            raise NotLeaderError
+        shard, chain = self._topics.shard_and_chain(viewed.topic, number)
         cached = self._partitions.get((view.topic_id, index))
         if cached is None or cached.topic is not view or cached.chain is not chain:
             cached = ViewPartition(view, kind, index, viewed, (shard, chain), self)
@@ -138,6 +126,7 @@ class ViewPartition:
         self.topic = view
         self.index = index
         self._kind = kind
+        self._reader = ViewReader(kind, index)
         self.viewed = viewed
         self._shard, self._chain = led_by
         self._views = views
@@ -165,7 +154,11 @@ class ViewPartition:
 
     @property
     def log_start(self) -> int:
-        if historic := self.viewed.historic:
+        history = self.viewed.history
+        if not history.is_whole and history.published:
+            tick, totals = history.origin
+            self._start = totals.end_rank(self._kind, self.index, tick.number)
+        elif historic := self.viewed.historic:
             first = historic[0]
             self._start = first.totals_before.end_rank(self._kind, self.index, first.first_tick - 1)
         elif (ledger := self._ledger) is not None:
@@ -214,23 +207,26 @@ class ViewPartition:
             # The client got this offset from a leader, possibly from this node's successor.
             await self.confirm_leadership()
             self.viewed.check_readable()
+        # The erasures of remote partitions are read first, because nothing may be awaited after the ranks are located.
+        hidden = await self._find_hidden() if offset < self.high_watermark else HiddenRecords(None, {})
         log_start, end = self.log_start, self.high_watermark
         if not log_start <= offset <= end:
             raise OffsetOutOfRangeError(offset, log_start, end)
         if offset == end:
             return FetchResult((), 0, end, end, log_start)
-        loaders, after, hidden = self._make_loaders(offset), self._cursors.get(offset), self._hidden
-
-        def fetch() -> tuple[list[memoryview], tuple[int, EventKey] | None]:
-            if self._kind is ViewKind.TICKS:
-                return _build_tick_batches(list(_iter_tick_records(loaders, offset, end, bytes_max))), None
-            rows, cursor = self._read_records(loaders, (offset, end), bytes_max, after, hidden)
-            if not rows and cursor is not None:
-                return [memoryview(empty_batch(offset, cursor[0] - 1, NO_EPOCH))], cursor
-            return _build_batches(rows), cursor
-
+        (loaders, remote), after = self._locate(offset), self._cursors.get(offset)
         try:
-            batches, cursor = await anyio.to_thread.run_sync(fetch, limiter=self._views.limiter)
+            if loaders or remote is None:
+                fetch = partial(self._reader.fetch, loaders, (offset, end), bytes_max, after, hidden)
+                limiter = self._views.remote_limiter if self._live.remote else self._views.limiter
+                batches, cursor = await anyio.to_thread.run_sync(fetch, limiter=limiter)
+            else:
+                deleted_ends = None if hidden.deleted_ends is None else [*hidden.deleted_ends]
+                erased = {number: [*erasures] for number, erasures in hidden.erased.items()}
+                operation = FetchRanks((offset, end), bytes_max, after, deleted_ends, erased)
+                batches, cursor = await self._views.remote_splits.fetch(
+                    self.viewed.topic, remote, self._reader, operation
+                )
         except DamagedRunError as error:
             if self._views.copies.request_check_all(self.viewed.topic.topic_id):
                 raise OffsetNotAvailableError(
@@ -261,42 +257,34 @@ class ViewPartition:
         return undo
 
     async def find_offset_by_time(self, timestamp_ms: int) -> OffsetAndTimestamp | None:
-        self.check_ready()
-        self.viewed.check_readable()
-        loaders = self._make_loaders(self.log_start)
-
-        def find() -> tuple[int, int] | None:
-            for load in loaders:
-                rank_range = load()
-                if self._kind is ViewKind.TICKS:
-                    tick = rank_range.ledger.tick_at_time(timestamp_ms)
-                    found = None if tick is None else (tick.number - 1, tick.watermark_ms)
-                else:
-                    found = find_rank_by_timestamp(rank_range, self._kind, self.index, timestamp_ms)
-                if found is not None:
-                    return found
-            return None
-
-        return self._to_result(await anyio.to_thread.run_sync(find, limiter=self._views.limiter))
+        splits, live = self._capture()
+        # Every event of a split is at or below the watermark of its last tick.
+        first = bisect_left(splits, timestamp_ms, key=lambda one: one[0].last_tick.watermark_ms)
+        for manifest, load in splits[first:]:
+            if (found := await self._find(manifest, load, timestamp_ms)) is not None:
+                return self._to_result(found)
+        return self._to_result(await self._find_locally(live, timestamp_ms))
 
     async def find_max_timestamp(self) -> OffsetAndTimestamp | None:
-        self.check_ready()
-        self.viewed.check_readable()
-        loaders = self._make_loaders(self.log_start)
+        splits, live = self._capture()
+        best = await self._find_locally(live, None)
+        for manifest, load in reversed(splits):
+            if best is not None and best[1] > manifest.last_tick.watermark_ms:
+                break
+            if (found := await self._find(manifest, load, None)) is not None and (best is None or found[1] >= best[1]):
+                best = found
+        return self._to_result(best)
 
-        def find() -> tuple[int, int] | None:
-            best: tuple[int, int] | None = None
-            for load in loaders:
-                ledger = (rank_range := load()).ledger
-                if self._kind is ViewKind.TICKS:
-                    found = (ledger.last.number - 1, ledger.last.watermark_ms) if ledger.ticks else None
-                else:
-                    found = find_latest_rank(rank_range, self._kind, self.index)
-                if found is not None and (best is None or found[1] > best[1]):
-                    best = found
-            return best
+    async def _find(self, manifest: SplitManifest, load: RangeLoader | None, time_ms: int | None) -> RankAndTime | None:
+        if load is None:
+            return await self._views.remote_splits.find(self.viewed.topic, manifest, self._reader, time_ms)
+        return await self._find_locally(load, time_ms)
 
-        return self._to_result(await anyio.to_thread.run_sync(find, limiter=self._views.limiter))
+    async def _find_locally(self, load: RangeLoader, time_ms: int | None) -> RankAndTime | None:
+        """Find the first event at or after a time, or with None the first with the highest timestamp."""
+        reader = self._reader
+        find = partial(reader.find_latest, load) if time_ms is None else partial(reader.find_by_time, load, time_ms)
+        return await anyio.to_thread.run_sync(find, limiter=self._views.limiter)
 
     def find_epoch_end(self, leader_epoch: int) -> tuple[int, int]:
         """Return the high watermark as the end of every known epoch, because a view is never truncated."""
@@ -358,141 +346,42 @@ class ViewPartition:
     def _to_result(self, found: tuple[int, int] | None) -> OffsetAndTimestamp | None:
         return None if found is None else OffsetAndTimestamp(found[0], found[1], self.leader_epoch)
 
-    def _make_loaders(self, rank: int) -> list[RangeLoader]:
-        """Return functions that load the rank ranges from `rank` on, in order, to be called in a worker thread.
+    def _capture(self, rank: int = 0) -> tuple[list[tuple[SplitManifest, RangeLoader | None]], RangeLoader]:
+        """Return the splits that end after `rank`, with None for those on other nodes, and the live rank range.
 
         This runs on the event loop, so that the historic splits and the live snapshot are consistent.
         """
-        loaders: list[RangeLoader] = [
-            split.load_rank_range
-            for split in self.viewed.historic
-            if split.totals.end_rank(self._kind, self.index, split.last_tick.number) > rank
-        ]
-        live = self._live.make_rank_range()
-        return [*loaders, lambda: live]
+        self.check_ready()
+        self.viewed.check_readable()
+        history, live = self.viewed.history, self._live.make_rank_range()
+        if history.is_whole:
+            splits = history.splits
+            first = bisect_right(splits, rank, key=lambda one: self._find_split_end(one.manifest))
+            return [(one.manifest, one.load_rank_range) for one in splits[first:]], lambda: live
+        first = bisect_right(history.published, rank, key=self._find_split_end)
+        found = ((manifest, history.find_split(manifest)) for manifest in history.published[first:])
+        return [(manifest, None if one is None else one.load_rank_range) for manifest, one in found], lambda: live
 
-    @property
-    def _hidden(self) -> HiddenRecords:
-        logs = [partition.log for partition in self._live.partitions]
-        ends = [log.deleted_end for log in logs]
-        erased = {index: log.erasures for index, log in enumerate(logs) if log.erasures}
-        return HiddenRecords(np.array(ends, np.int64) if any(ends) else None, erased)
+    def _find_split_end(self, manifest: SplitManifest) -> int:
+        return manifest.totals.totals().end_rank(self._kind, self.index, manifest.last_tick.number)
 
-    def _read_records(
-        self,
-        loaders: Sequence[RangeLoader],
-        ranks: tuple[int, int],
-        bytes_max: int,
-        after: EventKey | None,
-        hidden: HiddenRecords,
-    ) -> tuple[RecordTable[bytes], tuple[int, EventKey] | None]:
-        """Read about `bytes_max` bytes of records in the half-open range `ranks`.
+    def _locate(self, rank: int) -> tuple[list[RangeLoader], SplitManifest | None]:
+        """Return the local rank ranges from `rank` on, and the split on another node at which they end, if any."""
+        splits, live = self._capture(rank)
+        loaders: list[RangeLoader] = []
+        for manifest, load in splits:
+            if load is None:
+                return loaders, manifest
+            loaders.append(load)
+        return [*loaders, live], None
 
-        Also return the rank reached and the event before it. If no record is returned, all ranks up to that one are
-        empty. The number of records per read is estimated from earlier ones. A read of several records is abandoned if
-        the total would exceed twice `bytes_max`.
-        """
-        rows = RecordTable[bytes]()
-        rank, end_rank = ranks
-        size, count_max = 0, READ_RECORDS_MAX
-        last: EmittedEvents | None = None
-        for load in loaders:
-            rank_range = load()
-            for part in iter_emitted(rank_range, self._kind, self.index, rank, end_rank, after):
-                done = 0
-                while done < len(part.block):
-                    mean = size / len(rows) if rows else bytes_max / FIRST_RECORDS
-                    count = min(count_max, len(part.block) - done, max(1, int((bytes_max - size) / max(1.0, mean))))
-                    batch = EmittedEvents(
-                        slice_block(part.block, done, done + count), part.first_rank + done, part.is_late
-                    )
-                    try:
-                        with limit_reads(2 * bytes_max - size if count > 1 else None) as allowance:
-                            read = read_view_records(rank_range, batch, *hidden)
-                    except BeyondAllowanceError:
-                        # The fetch will end within these records, so no later read needs to be larger.
-                        count_max = max(1, count // RETRY_DIVISOR)
-                        continue
-                    last, rank = batch, batch.end_rank
-                    done += count
-                    # Empty ranks and the bytes of erased records count towards the limit. The next fetch continues
-                    # after them.
-                    kept_bytes = _count_bytes(read)
-                    erased_bytes = max(0, allowance.read_bytes - kept_bytes)
-                    size += kept_bytes + erased_bytes + RECORD_BYTES * count
-                    if size >= bytes_max:
-                        read, last = _trim_excess(read, last, size - erased_bytes - bytes_max)
-                        rows.extend(read)
-                        return rows, _make_cursor(last)
-                    rows.extend(read)
-            after = None
-        return rows, None if last is None else _make_cursor(last)
-
-
-def _trim_excess(
-    read: RecordTable[bytes], part: EmittedEvents, excess_bytes: int
-) -> tuple[RecordTable[bytes], EmittedEvents]:
-    """Drop the trailing records that lie entirely within `excess_bytes`, since the read's size was an estimate."""
-    count = len(read)
-    while count > 1:
-        row = count - 1
-        pieces = read.keys[row], read.values[row], read.headers[row]
-        excess_bytes -= RECORD_BYTES + sum(map(len, filter(None, pieces)))
-        if excess_bytes < 0:
-            break
-        count = row
-    if count == len(read):
-        return read, part
-    block = slice_block(part.block, 0, read.offsets[count - 1] + 1 - part.first_rank)
-    return read.slice_rows(0, count), EmittedEvents(block, part.first_rank, part.is_late)
-
-
-def _make_cursor(part: EmittedEvents) -> tuple[int, EventKey]:
-    block = part.block
-    return part.end_rank, (int(block.timestamps[-1]), int(block.partitions[-1]), int(block.offsets[-1]))
-
-
-def _count_bytes(rows: RecordTable[bytes]) -> int:
-    return sum(sum(map(len, filter(None, column))) for column in (rows.keys, rows.values, rows.headers))
-
-
-def _build_batches(rows: RecordTable[bytes]) -> list[memoryview]:
-    firsts = range(0, len(rows), BATCH_RECORDS_MAX)
-    return [memoryview(build_table(rows.slice_rows(first, first + BATCH_RECORDS_MAX))) for first in firsts]
-
-
-def _build_tick_batches(rows: Sequence[Record]) -> list[memoryview]:
-    parts = (rows[first : first + BATCH_RECORDS_MAX] for first in range(0, len(rows), BATCH_RECORDS_MAX))
-    return [memoryview(encode_batch(part, base_offset=part[0].offset)) for part in parts]
-
-
-class _Ends(msgspec.Struct):
-    time: int
-    keyed: list[int]
-    late: int
-
-
-class _TickValue(msgspec.Struct):
-    """The value of a record in `t.__ticks`: the tick number, its watermark in ms, and each view's end ranks."""
-
-    n: int
-    watermark: int
-    ends: _Ends
-
-
-def _iter_tick_records(loaders: Sequence[RangeLoader], first: int, end: int, bytes_max: int) -> Iterator[Record]:
-    size = 0
-    for load in loaders:
-        ledger = load().ledger
-        for tick in ledger.ticks[max(0, first - ledger.before.number) :]:
-            number = tick.number
-            if number > end or size >= bytes_max:
-                return
-            ends = _Ends(
-                ledger.end_ranks_at(number, ViewKind.TIME)[0],
-                ledger.end_ranks_at(number, ViewKind.KEYED),
-                ledger.end_ranks_at(number, ViewKind.LATE)[0],
-            )
-            value = msgspec.json.encode(_TickValue(number, tick.watermark_ms, ends))
-            size += RECORD_BYTES + len(value)
-            yield Record(number - 1, tick.watermark_ms, None, value)
+    async def _find_hidden(self) -> HiddenRecords:
+        """Raises NotLeaderError if a remote partition of the view is unavailable, because it may have erasures."""
+        live = self._live
+        if live.remote and self._kind in {ViewKind.TIME, ViewKind.LATE}:
+            found = (await self._views.progress.read(self.viewed.topic, is_linearizable=True)).get_all()
+        else:
+            found = [partition.log for partition in live.partitions]
+        ends = [one.deleted_end for one in found]
+        erased = {index: one.erasures for index, one in enumerate(found) if one.erasures}
+        return HiddenRecords(ends if any(ends) else None, erased)

@@ -11,10 +11,15 @@ it from serving them:
 
 Every tick that a predecessor served was thus committed before the successor's barrier started. The leader of partition
 0's shard needs no barrier, because the ticks are in its own log. Neither does a shard with a single replica.
+
+On a node that has only a part of the stream, a new leader also passes a barrier on the catalog. A node with an outdated
+catalog could have counted a published split's events after retention or an erasure had removed some.
 """
 
 import logging
 from collections import deque
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import dataclass
 
 import anyio
@@ -24,7 +29,7 @@ from store.index.tick_emission import Ledger
 from ...errors import ShardingError
 from ...shards.read_barriers import wait_for_barrier
 from ...shards.shard import Shard
-from ..local_topics import LocalTopics
+from ..local_topics import LocalTopic, LocalTopics
 
 RETRY_S = 0.05
 
@@ -47,7 +52,9 @@ class VisibleTicks:
         self._leaderships: dict[tuple[bytes, int], _Leadership] = {}
         self._confirming: set[tuple[bytes, int]] = set()
         # Shards that need a barrier. Callbacks cannot start tasks, so they queue the shards for `run`.
-        self._due: deque[tuple[tuple[bytes, int], Shard, Shard]] = deque()
+        self._due: deque[tuple[tuple[bytes, int], Shard]] = deque()
+        # Passes a barrier on a remote partition 0, and returns the number of its last tick (`spread.mirror`).
+        self.confirm_remote_ticks: Callable[[LocalTopic], Awaitable[int]] | None = None
         self._wake = anyio.Event()
 
     async def run(self) -> None:
@@ -81,34 +88,32 @@ class VisibleTicks:
             return
         local = self._topics.by_id.get(topic_id)
         assert local is not None, "A topic with a ledger has no local state."
-        try:
-            shards = list(self._topics.iter_shards(local.topic))
-        except ShardingError:
-            return
-        for shard in shards:
+        for shard in self._topics.list_local_shards(local.topic):
             if not shard.is_leader:
                 continue
             key = topic_id, shard.shard_id
             leadership = self._leaderships.get(key)
             if leadership is None or leadership.term != shard.term:
                 leadership = self._leaderships[key] = _Leadership(shard.term)
-            if shard is shards[0] or self._topics.has_one_replica(shard):
-                if leadership.after is None:
+            needs_no_barrier = shard.shard_id == local.topic.shards[0] or self._topics.has_one_replica(shard)
+            if needs_no_barrier and leadership.after is None and not local.live.remote:
+                with suppress(ShardingError):  # Partition 0 is leaving this node.
                     leadership.after = self._topics.last_tick(local.topic).number
+            if needs_no_barrier and leadership.after is not None:
                 self._expose(leadership, ledger)
             elif leadership.number < ledger.last.number or leadership.after is None:
-                self._confirm_soon(key, shards[0], shard)
+                self._confirm_soon(key, shard)
 
     def _expose(self, leadership: _Leadership, ledger: Ledger) -> None:
         leadership.number = max(leadership.number, ledger.last.number)
 
-    def _confirm_soon(self, key: tuple[bytes, int], first: Shard, shard: Shard) -> None:
+    def _confirm_soon(self, key: tuple[bytes, int], shard: Shard) -> None:
         if key not in self._confirming:
             self._confirming.add(key)
-            self._due.append((key, first, shard))
+            self._due.append((key, shard))
             self._wake.set()
 
-    async def _confirm(self, key: tuple[bytes, int], first: Shard, shard: Shard) -> None:
+    async def _confirm(self, key: tuple[bytes, int], shard: Shard) -> None:
         """Run read barriers until all emitted ticks are visible or leadership is lost."""
         try:
             while (
@@ -118,11 +123,10 @@ class VisibleTicks:
             ):
                 try:
                     if leadership.after is None:
-                        await wait_for_barrier(first)
-                        local = self._topics.by_id.get(key[0])
-                        if local is None:
+                        if (local := self._topics.by_id.get(key[0])) is None:
                             return
-                        leadership.after = self._topics.last_tick(local.topic).number
+                        leadership.after = await self._confirm_last_tick(local)
+                        continue
                     if (ledger := self._find_ledger(key[0])) is None:
                         return
                     emitted = ledger.last.number
@@ -141,6 +145,16 @@ class VisibleTicks:
                     self._notify(key[0])
         finally:
             self._confirming.discard(key)
+
+    async def _confirm_last_tick(self, local: LocalTopic) -> int:
+        """Return the number of the last tick that was committed before the call. Raises: ShardingError."""
+        if self._topics.is_spread(local.topic):
+            await self._topics.catalog_barrier()
+        if self._topics.is_remote(local.topic, 0):
+            assert self.confirm_remote_ticks is not None, "A standalone node has no remote partitions."
+            return await self.confirm_remote_ticks(local)
+        await wait_for_barrier(self._topics.shard_and_chain(local.topic, 0)[0])
+        return self._topics.last_tick(local.topic).number
 
     def _notify(self, topic_id: bytes) -> None:
         local = self._topics.by_id.get(topic_id)

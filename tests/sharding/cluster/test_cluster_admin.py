@@ -88,8 +88,8 @@ async def test_new_partitions_follow_a_manual_replica_assignment() -> None:
         with pytest.raises(InvalidReplicasError, match="not consistent"):
             await node.topic_admin.create_topic(NewTopic(name="u", replicas=[(4, 1), (4,)]))
         stream = NewTopic(name="u", replicas=[(4, 1), (4, 2)], configs={"view.enabled": "true"})
-        with pytest.raises(InvalidReplicasError, match="same nodes"):
-            await node.topic_admin.create_topic(stream)
+        await node.topic_admin.create_topic(stream)
+        assert [get_replicas(cluster, "u", index) for index in range(2)] == [(4, 1), (4, 2)]
         # Automatic placement does not use the shards that were created for manual assignments.
         chosen = {one for one, record in node.catalog.shards.items() if record.is_placed}
         await node.topic_admin.create_topic(NewTopic(name="v", partitions=12, replication_factor=2))

@@ -19,7 +19,7 @@ from sharding.errors import (
     TopicExistsError,
 )
 from store.model.schema import Schema
-from tests.support.node_cluster import node_cluster
+from tests.support.node_cluster import FORMAT_6, node_cluster
 
 pytestmark = pytest.mark.virtual_time
 
@@ -68,8 +68,8 @@ async def test_more_replicas_than_nodes_are_rejected() -> None:
         assert {len(cluster.node(1).partitions.get_leader(topic, index)[2]) for index in range(3)} == {2}
 
 
-async def test_all_partitions_of_a_stream_have_the_same_replicas_and_not_all_the_same_leader() -> None:
-    async with node_cluster(5) as cluster:
+async def test_at_format_6_all_partitions_of_a_stream_have_the_same_replicas_and_not_all_the_same_leader() -> None:
+    async with node_cluster(5, release=FORMAT_6) as cluster:
         plain = await cluster.node(1).topic_admin.create_topic(
             NewTopic(name="plain", partitions=10, replication_factor=3)
         )
@@ -310,10 +310,10 @@ async def test_a_stale_report_of_a_deposed_leader_does_not_make_a_cut_skip_a_spl
         assert await leader.node.shard_access.cut(topic.topic_id) == (0, (1,))
 
 
-async def test_views_can_be_enabled_later_only_if_all_partitions_are_on_the_same_nodes() -> None:
+async def test_at_format_6_views_can_be_enabled_later_only_if_all_partitions_are_on_the_same_nodes() -> None:
     """The node that serves a stream needs all of its partitions."""
 
-    async with node_cluster() as cluster:
+    async with node_cluster(release=FORMAT_6) as cluster:
         node = cluster.node(1)
         for factor, partitions in ((1, 1), (1, 3), (3, 3)):
             await node.topic_admin.create_topic(
@@ -364,3 +364,13 @@ async def test_a_topic_created_while_its_leader_is_starting_is_opened() -> None:
         await starting
         await cluster.until(lambda: (record.topic_id, 0) in shard.state.chains or not shard.is_leader, limit_s=5)
         assert shard.is_leader, "another leader would open the topic anyway"
+
+
+async def test_a_stream_is_spread_like_a_plain_topic_which_can_get_views_later() -> None:
+    async with node_cluster(5) as cluster:
+        node = cluster.node(1)
+        await node.topic_admin.create_topic(NewTopic(name="s", partitions=10, schema=SCHEMA, replication_factor=3))
+        assert len({*node.catalog.find_topic("s").shards}) == 10
+        await node.topic_admin.create_topic(NewTopic(name="t", partitions=3, replication_factor=1))
+        await node.topic_admin.set_topic_configs("t", {"view.enabled": "true"})
+        assert node.catalog.find_topic("t").configs["view.enabled"] == "true"

@@ -16,7 +16,7 @@ from tests.sharding.maintenance.test_erasures_on_nodes import ErasingNodes, wait
 from tests.sharding.maintenance.test_former_replicas import shard_of, wait_for_erasure
 from tests.sharding.packs.test_packer_on_nodes import PackingCluster
 from tests.support.disk_bytes import files_with
-from tests.support.node_cluster import wall_ms
+from tests.support.node_cluster import FORMAT_6, wall_ms
 from tests.support.time_nodes import SCHEMA
 
 CONFIGS = {"lateness.ms": "20", "tick.ms": "20"}
@@ -164,9 +164,11 @@ async def test_the_links_of_a_killed_seal_of_another_topic_do_not_outlive_an_era
 
 
 @pytest.mark.parametrize("was_separated", [False, True])
-async def test_a_manually_sealed_topic_stays_together_and_can_be_erased(tmp_path: Path, monkeypatch, was_separated):
+async def test_at_format_6_a_manually_sealed_topic_stays_together_and_can_be_erased(
+    tmp_path: Path, monkeypatch, was_separated
+):
     monkeypatch.setattr("sharding.cluster.replicas.membership.COLOCATE_AFTER_S", 0.0)
-    nodes = ErasingNodes(tmp_path, 2)
+    nodes = ErasingNodes(tmp_path, 2, release=FORMAT_6)
     try:
         await nodes.start(1, 2)
         node = nodes.node(1)

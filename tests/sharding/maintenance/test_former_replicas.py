@@ -2,7 +2,6 @@
 
 import asyncio
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 
@@ -94,7 +93,7 @@ async def test_a_former_replica_has_stale_data_while_a_seal_links_the_shards_log
         former = nodes.node(3 - shard.replicas[0])
         request = StaleDataRequest(bytes(16), (shard.shard_id,), ())
         assert not await former.maintenance.erasure_progress.former_replicas._has_stale_data(request)
-        former.time.sealer.input_folders[tmp_path / ".main.parquet.input"] = SimpleNamespace(shards=(shard.shard_id,))
+        former.time.sealer.input_folders[tmp_path / ".main.parquet.input"] = {shard.shard_id}
         assert await former.maintenance.erasure_progress.former_replicas._has_stale_data(request)
     finally:
         await nodes.close()
@@ -211,7 +210,7 @@ async def test_runs_stay_intact_if_their_manifest_commits_after_a_restart_of_the
         first, count = delayed[0], len(delayed)
         await nodes.start(replica)
         await nodes.until(lambda: len(delayed) > count)
-        before, after = (SplitManifest.unpack(command[-1]) for command in (first, delayed[-1]))
+        before, after = (SplitManifest.unpack(command[3]) for command in (first, delayed[-1]))
         assert before.sha256.keys().isdisjoint(after.sha256)
         assert await publish(nodes[3 - replica].node.shard_access, *first)
         monkeypatch.setattr(ShardAccess, "publish_run", publish)

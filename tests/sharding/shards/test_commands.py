@@ -31,7 +31,7 @@ from sharding.cluster.access_commands import (
 )
 from sharding.cluster.balancing.commands import PinShards, RemoveShard, SetBalancing, SetDraining, StartMove
 from sharding.cluster.balancing.state import MoveRecord
-from sharding.cluster.catalog import NodeRecord, ShardRecord, TopicRecord
+from sharding.cluster.catalog import HolderRecord, NodeRecord, ShardRecord, TopicRecord
 from sharding.cluster.catalog_commands import (
     CATALOG_COMMANDS,
     AddPartitions,
@@ -49,6 +49,7 @@ from sharding.cluster.catalog_commands import (
     RemoveNode,
     ReplaceRuns,
     SetConfig,
+    SetHolders,
     SetReplicas,
     UpgradeFormat,
 )
@@ -101,6 +102,7 @@ CATALOG_SAMPLES: list[StructCommand] = [
     AssignSlots("group", [1, 2]),
     SetReplicas(ShardRecord(1, 3, (1, 2, 3), (Peer(NodeId(1), "disk"),), 1)),
     ReplaceRuns(TOPIC_ID, 1, 3, (1, 2), b"manifest"),
+    SetHolders(TOPIC_ID, 3, 1, (1, 2), HolderRecord((2, 3), 4096, (1,))),
     DropRuns(TOPIC_ID, 4),
     AddPartitions(TOPIC_ID, 2, (2, 1)),
     RemoveNode(2, b"disk"),

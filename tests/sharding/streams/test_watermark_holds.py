@@ -117,7 +117,7 @@ async def test_the_next_leader_continues_the_hold(cluster_of):
 
 async def test_a_node_that_gets_the_shard_during_a_hold_continues_it(cluster_of):
     async with cluster_of(2) as cluster:
-        await cluster.create("moved", replication_factor=1)
+        await cluster.create("moved", replicas=[(1,), (1,)])
         await cluster.produce(4, name="moved")
         node = cluster.leader("moved").node
         shard_ids, source = {*node.catalog.find_topic("moved").shards}, node.node_id
@@ -154,6 +154,30 @@ async def test_continuous_outages_do_not_hold_the_watermark_forever(cluster_of):
         assert 27 < held_s < 32
 
 
+async def test_overlapping_holds_of_two_nodes_do_not_hold_the_watermark_forever(cluster_of):
+    async with cluster_of(2, {"recovery_ms": "3000"}) as cluster:
+        topic_id = (await cluster.create("spread", replicas=[(1,), (2,)], recovery_ms="3000")).topic_id.bytes
+        await cluster.produce(4, name="spread")
+
+        async def flap(node_id):
+            node = cluster.node(node_id)
+            await asyncio.sleep(10 * (node_id - 1))
+            while True:
+                node.shards[node.catalog.topics[topic_id].shards[node_id - 1]].rejection_count += 1
+                await asyncio.sleep(1)
+
+        flapping = [asyncio.ensure_future(flap(one)) for one in (1, 2)]
+        await cluster.produce(2, name="spread")
+        keeper = cluster[1].services.timekeeper
+        before = keeper.last_tick(topic_id)
+        await cluster.produce(24, name="spread")
+        assert keeper.last_tick(topic_id) == before
+        await cluster.produce(8, name="spread")
+        assert keeper.last_tick(topic_id).watermark_ms > before.watermark_ms
+        for task in flapping:
+            task.cancel()
+
+
 async def test_a_seal_passes_the_hold_and_a_cut_moves_one_millisecond(cluster_of):
     async with cluster_of(1) as cluster:
         await cluster.restart(20)
@@ -162,7 +186,7 @@ async def test_a_seal_passes_the_hold_and_a_cut_moves_one_millisecond(cluster_of
         before = keeper.last_tick(topic_id)
         cut = await keeper.request_tick(topic_id, TickRequest(ends=[10, 10], after_number=before.number))
         assert cut.watermark_ms == before.watermark_ms + 1
-        seal_ms = keeper.compute_seal_ms(topic_id)
+        seal_ms = keeper.compute_seal_ms(await cluster[1].services.progress.catch_up(topic_id))
         sealed = await keeper.request_tick(
             topic_id, TickRequest(ends=[10, 10], after_number=cut.number, seal_ms=seal_ms)
         )

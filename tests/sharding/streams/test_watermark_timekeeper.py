@@ -14,6 +14,8 @@ from sharding.shards.commands.ticks import CommitTick as TickCommand
 from sharding.shards.commands.ticks import Fence, ForgetTicks, WidenTicks
 from sharding.shards.watermark_rules import FenceResult
 from sharding.shards.write_split import SplitTarget
+from sharding.streams.spread.calls import StreamCalls
+from sharding.streams.spread.progress import ProgressReader
 from sharding.streams.watermark_timekeeper import TickRequest, Timekeeper
 from store.model.ticks import LatePolicy, Tick
 from tests.support.fake_clock import FakeClock
@@ -29,7 +31,8 @@ SCHEMA = '{"n": "long"}'
 async def running(node: StreamNode, elapsed_clock: FakeClock | None = None) -> AsyncIterator[Timekeeper]:
     """Run a timekeeper. Pass a separate clock for elapsed time if the test steps the node's wall clock."""
     monotonic_ms = (elapsed_clock or node.clock).now_ms
-    keeper = Timekeeper(node, node.topics, monotonic_ms=monotonic_ms, logger=logging.getLogger("test"))
+    progress = ProgressReader(node, node.topics, StreamCalls(node, node.topics, None), monotonic_ms)
+    keeper = Timekeeper(node, node.topics, progress, monotonic_ms=monotonic_ms, logger=logging.getLogger("test"))
     node.shard.observe_appends(lambda split, append, at: keeper.on_append(split))
     keeper.on_leader()
     task = asyncio.ensure_future(keeper.run())
@@ -192,7 +195,12 @@ async def test_plain_topic_is_ticked_only_for_a_cut() -> None:
         await asyncio.sleep(0.03)
         assert keeper.last_tick(TOPIC).number == 0
         assert await keeper.request_tick(
-            TOPIC, TickRequest(ends=[2, 0], after_number=0, seal_ms=keeper.compute_seal_ms(TOPIC))
+            TOPIC,
+            TickRequest(
+                ends=[2, 0],
+                after_number=0,
+                seal_ms=keeper.compute_seal_ms(keeper._progress.get(node.topics.get(TOPIC))),
+            ),
         ) == Tick(1, 5000, (2, 0))
 
 
@@ -231,7 +239,12 @@ async def test_a_late_event_below_the_end_becomes_final_by_a_step_of_one() -> No
         await tick_number(node, keeper, 1)
         await node.append(0, [100])
         assert await keeper.request_tick(
-            TOPIC, TickRequest(ends=[2, 0], after_number=0, seal_ms=keeper.compute_seal_ms(TOPIC))
+            TOPIC,
+            TickRequest(
+                ends=[2, 0],
+                after_number=0,
+                seal_ms=keeper.compute_seal_ms(keeper._progress.get(node.topics.get(TOPIC))),
+            ),
         ) == Tick(2, 5001, (2, 0))
 
 

@@ -125,12 +125,13 @@ async def test_a_move_of_a_stream_survives_a_crash_of_the_manager() -> None:
         manager = node.cluster.controller_id
         drained = min({1, 2, 3} - {manager})
         await node.balancer.drain(drained)
-        await cluster.until(lambda: all(len(get_voters(cluster, one)) == 4 for one in (1, 2, 3)), what="added")
+        first = node.catalog.find_topic("t").shards[0]
+        await cluster.until(lambda: len(get_voters(cluster, first)) == 4, what="added")
         await cluster.crash(manager)
         await cluster.start(manager)
         status = await wait_for_status(cluster, lambda one: bool(one.running), 4)
         (move,) = [one for one in status.running if one.kind is MoveKind.REPLICA]
-        assert (move.cause, move.shard_ids, move.topics) == (MoveCause.DRAIN, (1, 2, 3), ["t"])
+        assert (move.cause, move.shard_ids, move.topics) == (MoveCause.DRAIN, (first,), ["t"])
         assert (move.source, move.destination, list_drained(status)) == (drained, 4, [])
         node._follower.manager.meter.has_history = lambda _topic_id: True
         await wait_for_status(cluster, lambda one: list_drained(one) == [drained], 4)
@@ -147,7 +148,8 @@ async def test_a_manual_move_reports_what_it_moves_and_stays_until_it_is_unpinne
         shard_ids = sorted(node.catalog.find_topic("s").shards)
         (source,) = node.catalog.shards[shard_ids[0]].replicas
         await node.balancer.set_enabled(is_enabled=False)
-        assert await node.cluster_admin.move_shard(shard_ids[0], [3 - source]) == (shard_ids, ["s", "t"])
+        for shard_id in shard_ids:
+            assert await node.cluster_admin.move_shard(shard_id, [3 - source]) == ([shard_id], ["s", "t"])
         others = sorted(node.catalog.shards.keys() - shard_ids)
         for shard_id in others:
             assert await node.cluster_admin.move_shard(shard_id, [3 - source]) == ([shard_id], ["t"])

@@ -6,6 +6,7 @@ from random import Random
 import msgspec
 import pytest
 
+from raft.formats import CURRENT_RELEASE
 from sharding.api.balancing import MoveCause, MoveKind
 from sharding.cluster.balancing.commands import PinShards, StartMove
 from sharding.cluster.balancing.layout import Layout
@@ -13,7 +14,7 @@ from sharding.cluster.balancing.planner import Plan, plan
 from sharding.cluster.balancing.reports import ShardReport
 from sharding.cluster.balancing.state import MoveRecord
 from sharding.cluster.balancing.status import describe_status
-from sharding.cluster.catalog import Catalog, ShardRecord, TopicRecord
+from sharding.cluster.catalog import Catalog, NodeRecord, ShardRecord, TopicRecord
 from sharding.cluster.replicas.placement import choose_additional_shards, choose_shards, find_move_groups
 from sharding.errors import InvalidReplicasError
 from sharding.shards.shard_state import ShardState
@@ -35,12 +36,17 @@ def step_until_moving(model: Model) -> list:
     return model.started
 
 
-def test_streams_that_share_a_shard_form_one_group() -> None:
-    model = Model("abc")
-    for shard_ids in ((1, 2), (4, 5), (2, 4)):
-        model.add_topic(shard_ids, is_stream=True)
-    model.add_topic((3, 6))
-    assert find_move_groups(model.catalog) == [[1, 2, 4, 5], [3], [6]]
+def test_streams_that_share_a_shard_form_one_group_only_before_format_7() -> None:
+    catalog = Catalog()
+    catalog.register_node(NodeRecord(1, b"d", "a", "", 0, 0, None, 1, release=CURRENT_RELEASE))
+    for shard_id in range(1, 7):
+        catalog.add_shard(ShardRecord(shard_id, 1, (1,)))
+    for name, shard_ids in {"a": (1, 2), "b": (4, 5), "c": (2, 4), "plain": (3, 6)}.items():
+        configs = {} if name == "plain" else {"view.enabled": "true"}
+        catalog.add_topic(TopicRecord(name.encode(), name, 1, configs, 0, shard_ids))
+    assert find_move_groups(catalog) == [[1, 2, 4, 5], [3], [6]]
+    assert catalog.upgrade_format(7)
+    assert find_move_groups(catalog) == [[one] for one in range(1, 7)]
 
 
 def test_an_even_cluster_is_left_alone() -> None:
@@ -77,8 +83,10 @@ def test_a_node_receives_one_replica_at_a_time_at_the_configured_rate() -> None:
     assert [[one - times[0] for one in times] for times in started_ms.values()] == [[0, 100_000, 200_000]] * 2
 
 
-def test_a_stream_is_not_moved_when_that_would_only_shift_its_load() -> None:
-    assert make_grown(is_stream=True).settle() == []
+def test_the_shards_of_a_stream_are_spread_over_new_nodes() -> None:
+    model = make_grown(is_stream=True)
+    model.settle()
+    assert sorted(model.count_partitions()) == [6, 6, 8, 8, 8]
 
 
 def test_a_hot_leader_passes_on_its_other_shard_although_the_counts_are_even() -> None:
@@ -107,7 +115,7 @@ def test_the_replacement_of_a_lost_node_takes_over_its_leaderships() -> None:
     model.now_ms += 1
     assert [one for one in model.plan().obstacles if "Cannot replace node 2 in shards 1, 2, 3, 4, 5, 6" in one]
     model.join("d")
-    assert [(one.cause, len(one.shard_ids)) for one in model.settle()] == [(MoveCause.REPAIR, 6)]
+    assert [(one.cause, len(one.shard_ids)) for one in model.settle()] == [(MoveCause.REPAIR, 1)] * 6
     assert model.count_partitions(is_led=True) == [4, 0, 4, 4]
 
 
@@ -181,18 +189,18 @@ def test_the_source_stays_until_the_destination_has_the_history() -> None:
     model.drain(3)
     for _ in range(20):
         model.step()
-    assert {frozenset(one.replicas) for one in model.catalog.shards.values()} == {frozenset({1, 2, 3, 4})}
+    assert len(model.catalog.shards[1].replicas) == 4
     assert {*model.catalog.list_serving_replicas(1)} == {1, 2, 3}
     model.without_history = set()
     model.settle()
-    assert model.count_partitions() == [12, 12, 0, 12, 0]
+    assert (model.count_partitions()[2], sum(model.count_partitions())) == (0, 36)
 
 
 def test_a_move_to_a_node_that_fails_is_cancelled() -> None:
     model = make_grown(is_stream=True)
     model.drain(3)
     model.kill(step_until_moving(model)[0].destination)
-    assert [one.cause for one in model.settle()][:2] == [MoveCause.CANCEL, MoveCause.DRAIN]
+    assert {MoveCause.CANCEL, MoveCause.DRAIN} <= {one.cause for one in model.settle()}
     assert model.count_partitions() == [12, 12, 0, 0, 12]
 
 
@@ -207,14 +215,16 @@ def test_a_full_disk_is_relieved_only_as_far_as_necessary() -> None:
 
 
 def test_a_replica_that_has_been_copied_is_not_counted_twice_on_its_new_disk() -> None:
-    model = make_grown(is_stream=True)
-    model.sizes.update(dict.fromkeys(model.catalog.shards, 10 * GB))
-    model.disks[4] = 100 * GB
+    model = Model("abc", per_node=1)
+    model.add_topic([1, 2, 3], is_stream=True)
+    model.sizes[1] = 60 * GB
+    model.disks[model.join("d")] = 100 * GB
     model.drain(3)
     model.without_history = {4}
     assert step_until_moving(model)[0].destination == 4
     model.step()
-    assert (model.plan().moves, model.plan().obstacles) == ([], [])
+    assert [(one.shard_ids, one.destination) for one in model.plan().moves] == [((2,), 4), ((3,), 4)]
+    assert model.plan().obstacles == []
 
 
 def test_workers_on_one_disk_do_not_count_on_the_same_free_space() -> None:

@@ -134,7 +134,7 @@ async def test_manually_assigned_replicas_may_stay_on_one_host(uses_kafka_api: b
     async with node_cluster(
         3, hosts="abca", replace_after_ms=5_000, balance_ms=0, balance_delay_ms=STEADY_MS
     ) as cluster:
-        stream = await lose_the_third_machine(cluster)
+        await lose_the_third_machine(cluster)
         node = cluster.node(1)
         first = node.catalog.shards[node.catalog.find_topic("t").shards[0]]
         if uses_kafka_api:
@@ -144,7 +144,8 @@ async def test_manually_assigned_replicas_may_stay_on_one_host(uses_kafka_api: b
             await node.cluster_admin.move_shard(first.shard_id, first.replicas)
         await cluster.start(3)
         await cluster.until(
-            lambda: find_colocated_shards(cluster) == stream, what="the replicas of the other shards are separated"
+            lambda: find_colocated_shards(cluster) == {first.shard_id},
+            what="the replicas of the other shards are separated",
         )
         await asyncio.sleep(STEADY_S)
-        assert find_colocated_shards(cluster) == stream
+        assert find_colocated_shards(cluster) == {first.shard_id}

@@ -18,7 +18,7 @@ from sharding.cluster.catalog_commands import CreateShard, SetReplicas
 from sharding.errors import InvalidRequestError, NotLeaderError
 from store.records.batches import Producer
 from tests.support.faulty_disk import FaultyDisk
-from tests.support.node_cluster import DIRECTORY, SETTINGS, NodeCluster, node_cluster
+from tests.support.node_cluster import DIRECTORY, FORMAT_6, SETTINGS, NodeCluster, node_cluster
 from tests.support.partitions import all_records
 
 pytestmark = pytest.mark.virtual_time
@@ -332,8 +332,8 @@ async def test_a_manual_move_may_replace_only_a_minority_of_the_replicas() -> No
         assert not any(member.failures for member in cluster.running)
 
 
-async def test_a_manual_move_of_one_shard_moves_all_shards_of_its_stream() -> None:
-    async with node_cluster(4, balance_ms=0) as cluster:
+async def test_at_format_6_a_manual_move_of_one_shard_moves_all_shards_of_its_stream() -> None:
+    async with node_cluster(4, balance_ms=0, release=FORMAT_6) as cluster:
         spec = NewTopic(name="t", partitions=3, configs={"view.enabled": "true"})
         topic = await cluster.node(1).topic_admin.create_topic(spec)
         shards = cluster.node(1).catalog.shards
@@ -352,10 +352,10 @@ async def test_a_manual_move_of_one_shard_moves_all_shards_of_its_stream() -> No
             )
 
 
-async def test_an_interrupted_move_of_a_stream_is_completed() -> None:
+async def test_at_format_6_an_interrupted_move_of_a_stream_is_completed() -> None:
     """The caller failed when the move of only one of the stream's shards had been committed."""
 
-    async with node_cluster(4, balance_ms=0) as cluster:
+    async with node_cluster(4, balance_ms=0, release=FORMAT_6) as cluster:
         spec = NewTopic(name="t", partitions=3, configs={"view.enabled": "true"})
         topic = await cluster.node(1).topic_admin.create_topic(spec)
         catalog = cluster.node(1).catalog
@@ -440,8 +440,8 @@ async def test_a_replica_change_that_the_catalog_rejected_is_not_reported_as_acc
         assert [type(one) for one in outcomes if isinstance(one, Exception)] == [InvalidRequestError]
 
 
-async def test_the_shards_of_a_stream_stay_together_when_they_grow_and_when_a_node_is_replaced() -> None:
-    async with node_cluster(1, replace_after_ms=20_000, balance_ms=0) as cluster:
+async def test_at_format_6_the_shards_of_a_stream_stay_together_when_they_grow_and_when_a_node_is_replaced() -> None:
+    async with node_cluster(1, replace_after_ms=20_000, balance_ms=0, release=FORMAT_6) as cluster:
         spec = NewTopic(name="t", partitions=2, configs={"view.enabled": "true"})
         topic = await cluster.node(1).topic_admin.create_topic(spec)
         shard_ids = cluster.node(1).catalog.topics[topic.topic_id.bytes].shards

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from sharding.shards import partition_log
-from sharding.streams.views import partition
+from sharding.streams.views import reader
 from store.index.tick_emission import ViewKind
 from store.model.events import Record
 from store.records.batches import read_header
@@ -69,9 +69,9 @@ async def test_small_records_are_read_many_at_once_and_none_twice(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     counts: list[int] = []
-    records_of = partition.read_view_records
+    records_of = reader.read_view_records
 
-    def counted(rank_range: partition.RankRange, part: partition.EmittedEvents, *hidden: object) -> object:
+    def counted(rank_range: reader.RankRange, part: reader.EmittedEvents, *hidden: object) -> object:
         counts.append(len(part.block))
         return records_of(rank_range, part, *hidden)
 
@@ -79,9 +79,9 @@ async def test_small_records_are_read_many_at_once_and_none_twice(
         topic = await node.create(partitions=1, lateness_ms="10000", idle_ms="100", tick_ms="20")
         await node.append(topic, 0, [T0] * 3_000)
         await node.settle(topic)
-        monkeypatch.setattr(partition, "read_view_records", counted)
+        monkeypatch.setattr(reader, "read_view_records", counted)
         await node.view(topic, ViewKind.TIME).read(0, 1 << 20)
-        assert counts == [partition.FIRST_RECORDS, 3_000 - partition.FIRST_RECORDS]
+        assert counts == [reader.FIRST_RECORDS, 3_000 - reader.FIRST_RECORDS]
 
 
 async def test_large_erased_records_do_not_crowd_out_the_small_ones_between_them(tmp_path: Path) -> None:

@@ -1,0 +1,110 @@
+"""Typed calls to a replica of a shard or a holder of a split, with a retry on the next one. They need data format 7."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final, TypeVar
+
+import msgspec
+
+from raft.errors import RaftError
+from raft.interfaces import Buffer
+from store.errors import StoreError
+from store.runs.manifest import ManifestKey, SplitManifest
+
+from ...errors import NotLeaderError, NotReplicatedHereError, ShardingError
+from ...runtime.replica_calls import Cause, NodeFailedError, ReplicaCalls, Target
+from ...runtime.rpc import CallKind
+from ..local_topics import LocalTopic, LocalTopics, StreamTopic, TimeNode
+from ..runs.historic_splits import HistoricSplit
+
+# How long a holder waits for its catalog to list a manifest that the caller already knows.
+MANIFEST_WAIT_S: Final = 1.0
+POLL_S: Final = 0.01
+
+
+class TopicRequest(msgspec.Struct, array_like=True, frozen=True):
+    topic_id: bytes
+
+
+R = TypeVar("R", bound=TopicRequest)
+T = TypeVar("T")
+
+
+class StreamCalls:
+    """Sends and serves the calls. `calls` is None on a standalone node, which never has a remote shard.
+
+    A call tries each node once, and raises PartUnavailableError, a NotLeaderError, if none serves it.
+    """
+
+    def __init__(self, node: TimeNode, topics: LocalTopics, calls: ReplicaCalls | None) -> None:
+        self._node = node
+        self._topics = topics
+        self._calls = calls
+
+    def serve(
+        self, kind: CallKind, request_type: type[R], handle: Callable[[LocalTopic, R], Awaitable[object]]
+    ) -> None:
+        decoder = msgspec.msgpack.Decoder(request_type)
+
+        async def respond(body: Buffer) -> bytes:
+            request = decoder.decode(body)
+            if (local := self._topics.find_local(request.topic_id)) is None:
+                raise NodeFailedError(Cause.TRANSIENT, "Its catalog does not list the topic.")
+            try:
+                return msgspec.msgpack.encode(await handle(local, request))
+            except (ShardingError, StoreError, RaftError, OSError) as error:
+                raise NodeFailedError(Cause.TRANSIENT, str(error)) from error
+
+        if self._calls is not None:
+            self._calls.serve(kind, respond)
+
+    async def call_replica(
+        self,
+        topic: StreamTopic,
+        shard_id: int,
+        kind: CallKind,
+        request: TopicRequest,
+        response_type: type[T],
+        *,
+        timeout_ms: int | None = None,
+    ) -> T:
+        """Call another node that has a shard, its leader first."""
+        leader = self._node.find_shard_leader(shard_id)
+        # A leader that has been removed from the replicas serves until it has transferred its leadership.
+        nodes = {*self._node.catalog.shards[shard_id].replicas, *(() if leader is None else (leader,))}
+        others = sorted(nodes - {self._node.node_id})
+        name = f"shard {shard_id} of topic {topic.name!r}"
+        target = Target(topic.topic_id, name, lambda: others, timeout_ms=timeout_ms)
+        return await self._call(target, kind, request, response_type, leader)
+
+    async def call_holder(
+        self, topic: StreamTopic, manifest: SplitManifest, kind: CallKind, request: TopicRequest, response_type: type[T]
+    ) -> T:
+        """Call a node that has a split's runs, which may be this one."""
+        holders: Sequence[int] = self._topics.list_holders(manifest)
+        name = f"split {manifest.number} of topic {topic.name!r}"
+        target = Target(topic.topic_id, name, lambda: holders, may_be_elsewhere=True)
+        return await self._call(target, kind, request, response_type, None)
+
+    async def _call(
+        self, target: Target, kind: CallKind, request: TopicRequest, response_type: type[T], first: int | None
+    ) -> T:
+        assert self._calls is not None, "A standalone node sends no RPCs."
+        _, body = await self._calls.call(target, kind, request, first=first, may_wait=False)
+        return msgspec.msgpack.decode(body, type=response_type)
+
+
+async def get_held_split(local: LocalTopic, key: ManifestKey) -> HistoricSplit:
+    """Return exactly the split that a caller has named. Raises: NotLeaderError, NotReplicatedHereError."""
+    history, loop = local.history, asyncio.get_running_loop()
+    deadline_s = loop.time() + MANIFEST_WAIT_S
+    while history.last_published is None or history.last_published.number < key[0]:
+        if loop.time() >= deadline_s:
+            raise NotLeaderError(message=f"This node's catalog does not list split {key[0]} yet.")
+        await asyncio.sleep(POLL_S)
+    manifest = history.find_published(key[0])
+    if manifest is None or manifest.key != key:
+        raise NotLeaderError(message=f"Split {key[0]} has just been merged, rewritten or dropped.")
+    if (split := history.find_split(manifest)) is None:
+        raise NotReplicatedHereError("", message=f"This node has no intact copy of split {key[0]}.")
+    return split
