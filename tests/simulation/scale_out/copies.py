@@ -28,7 +28,7 @@ def has_copy(folder: Path, node_id: int, manifest: SplitManifest) -> bool:
 def describe_missing_copy(folder: Path, catalog: Catalog) -> str:
     """Describe a split that a node should have but lacks, or return "" if there is none."""
     for manifest in iter_manifests(catalog):
-        for node_id in catalog.shards[catalog.topics[manifest.topic_id].shards[0]].replicas:
+        for node_id in catalog.list_holders(manifest.topic_id, manifest.number):
             if not has_copy(folder, node_id, manifest):
-                return f"replica {node_id} lacks the runs of split {manifest.number}"
+                return f"holder {node_id} lacks the runs of split {manifest.number}"
     return ""

@@ -4,11 +4,17 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from unittest.mock import AsyncMock, patch
 
+import msgspec
+
 from sharding.cluster.balancing.layout import Layout
+from sharding.maintenance.run_erasure import RunErasure, RunOutcome
 from sharding.maintenance.service import Maintenance
 from sharding.parts.placement import Placement
 from sharding.parts.read_opener import _PartsOpener
 from sharding.streams.query_snapshots import QuerySnapshots
+from sharding.streams.runs.sealer import Sealer
+from sharding.streams.spread.mirror import StreamMirror
+from sharding.streams.spread.seal_input import SealInputFetcher
 
 from ..mutants import BugPatch, Mutant
 from .schedules import MINIMAL_PLAN, RetiredOnlyReplica, Schedule, SurvivorWithoutLastTick
@@ -42,6 +48,34 @@ def parts_ignore_the_end_offsets() -> BugPatch:
     return patch("sharding.parts.part_snapshots.BeforeOffsetsSource", lambda source, _ends: source)
 
 
+def erasure_skips_runs_on_other_nodes() -> BugPatch:
+    return patch.object(RunErasure, "clean", AsyncMock(return_value=RunOutcome(is_clean=True)))
+
+
+def seal_ignores_remote_aborts() -> BugPatch:
+    add_remote = SealInputFetcher.add_remote
+
+    async def add_without_aborts(self, topic, job, *arguments):
+        return msgspec.structs.replace(await add_remote(self, topic, job, *arguments), aborted=job.aborted)
+
+    # The comparison with the live index would otherwise only stop the seal.
+    return _combine(
+        patch.object(SealInputFetcher, "add_remote", add_without_aborts),
+        patch.object(Sealer, "_compare_with_live", AsyncMock()),
+    )
+
+
+def views_show_ticks_before_remote_events_are_counted() -> BugPatch:
+    return patch.object(StreamMirror, "_copy_events", _skip_to_the_cut)
+
+
+async def _skip_to_the_cut(mirror, local, live) -> bool:
+    for number in live.remote:
+        live.partitions[number].indexed_offset = mirror._topics.last_tick(local.topic).cut_offset(number)
+        live.mark_due(number)
+    return False
+
+
 def moves_need_not_improve_anything() -> BugPatch:
     return _combine(
         patch("sharding.cluster.balancing.load_rules.MARGIN", -2.0),
@@ -69,5 +103,8 @@ SCALE_OUT_MUTANTS = (
         divides_queries=True,
     ),
     _mutant(parts_ignore_the_end_offsets, "wrong result", divides_queries=True),
+    _mutant(erasure_skips_runs_on_other_nodes, "erased key", history_replication=1, removals=("erase",), seconds=4.0),
+    _mutant(seal_ignores_remote_aborts, "wrong result", partitions=3, has_transactions=True),
+    _mutant(views_show_ticks_before_remote_events_are_counted, "view", partitions=3),
     _mutant(moves_need_not_improve_anything, "moves do not stop", nodes=4, partitions=1, awaits_balance=True),
 )

@@ -39,6 +39,8 @@ class Plan:
     is_busy: bool
     # Queries are divided into parts even where one node has the whole topic, as happens while its shards are apart.
     divides_queries: bool
+    # The number of nodes that store each sealed split of the stream, or -1 for its home nodes.
+    history_replication: int
 
     @property
     def is_undisturbed(self) -> bool:
@@ -97,6 +99,8 @@ def draw_plan(seed: int, **fixed: object) -> Plan:
         "awaits_balance": random.random() < 0.15,
         "is_busy": random.random() < 0.3,
         "divides_queries": random.random() < 0.4,
+        # Three copies survive the two losses that a history can have, even before the first is repaired.
+        "history_replication": random.choice([-1, -1, 3 if len({*LOSSES} & {*changes}) > 1 else 2]),
     }
     assert drawn.keys() == {field.name for field in fields(Plan)}
     return Plan(**drawn | fixed)

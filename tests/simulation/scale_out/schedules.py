@@ -39,9 +39,10 @@ MINIMAL_PLAN = {
     "awaits_balance": False,
     "is_busy": False,
     "divides_queries": False,
+    "history_replication": -1,
 }
 COLUMNS = (*EVENT_KEY, "_key")
-SLOW_COPY_S = 4.0
+SLOW_COPY_S = 8.0
 
 
 class Schedule(ScaleOutScenario):

@@ -155,7 +155,7 @@ class ScaleOutScenario(PhasedScenario):
     async def _create_topics(self) -> None:
         plan = self._plan
         stream = {name.replace("_", "."): value for name, value in STREAM_CONFIGS.items()}
-        stream |= {"split.ms": plan.split_ms, "tick.ms": 400}
+        stream |= {"split.ms": plan.split_ms, "tick.ms": 400, "history.replication": plan.history_replication}
         if plan.has_retention:
             stream |= {"retention.bytes": 1, "history.retention.bytes": -1}
         await self._create_topic(STREAM, stream)
