@@ -172,8 +172,10 @@ class Maintenance:
         if self.erasure_progress is not None and not is_read_only:
             self.erasure_progress.former_replicas.start()
             self.erasure_progress.runs.start()
+        time, disk = self._time(), self.disk
+        if time is not None and disk is not None:
+            time.run_merges.get_disk_bytes = lambda: disk.space.total_bytes
         if self._settings.memory is not None:
-            time = self._time()
             caches = [cache for part in (time, self.packer) if part is not None for cache in part.caches]
             self.memory = MemoryBudget(self._settings.memory, self._shards, time, caches, logger=self._logger)
         writers = () if is_read_only else (self.retention, self._id_expiry, self.eraser, self._sweep, self.scrubber)

@@ -18,7 +18,7 @@ most a tenth longer.
 
 import logging
 import shutil
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from functools import partial
 from itertools import groupby
 from math import ceil
@@ -55,6 +55,8 @@ from .transfer import RUN_NAME, RunReplicator
 
 CHECK_S: Final = 60.0
 RUN_BYTES_MAX: Final = 1 << 30
+# A split with its own holders is at most this share of a disk. Its merge needs twice that, with the fetched inputs.
+DISK_SHARE_MAX: Final = 0.05
 # A view loads the ledger of an entire split, which takes about 100 MB of memory for this many ticks.
 TICKS_MAX: Final = 1 << 17
 # A merged split spans at most the topic's retention divided by this number.
@@ -100,6 +102,8 @@ class RunMerger:
         # The temporary folders of the merges that are running, with their input.
         self.scratch_folders: dict[Path, Sequence[SplitManifest]] = {}
         self._erasing = anyio.Lock()
+        # Returns the size of this node's disk, or 0 if that is unknown.
+        self.get_disk_bytes: Callable[[], int] = lambda: 0
         # The time in the file names of the last merge.
         self._attempt_ms = 0
 
@@ -173,8 +177,11 @@ class RunMerger:
         if len(published) <= MERGED_COUNT:
             return ()
         splits = list_sealed_splits(self._topics, await self._progress.read(topic))
+        bytes_max = RUN_BYTES_MAX
+        if self._node.catalog.holders.get(topic.topic_id) and (disk_bytes := self.get_disk_bytes()):
+            bytes_max = min(bytes_max, int(DISK_SHARE_MAX * disk_bytes))
         return await anyio.to_thread.run_sync(
-            choose_merge_inputs, published, splits, topic.history, topic.partition_count
+            choose_merge_inputs, published, splits, topic.history, topic.partition_count, bytes_max
         )
 
     async def erase(
@@ -369,14 +376,18 @@ def _find_newest_unindexed(manifests: Sequence[SplitManifest], indexes: Sequence
 
 
 def choose_merge_inputs(
-    manifests: Sequence[SplitManifest], splits: Sequence[SealedSplit], bounds: HistoryBounds, partition_count: int
+    manifests: Sequence[SplitManifest],
+    splits: Sequence[SealedSplit],
+    bounds: HistoryBounds,
+    partition_count: int,
+    bytes_max: int = RUN_BYTES_MAX,
 ) -> Sequence[SplitManifest]:
     """Return the oldest eight adjacent splits that should be merged, or an empty sequence.
 
     `splits` describes the same splits for `retention`. The newest split is never merged, and neither are splits with
     different attributes.
     """
-    sizes = _compute_effective_sizes(manifests, splits, bounds, partition_count)
+    sizes = _compute_effective_sizes(manifests, splits, bounds, partition_count, bytes_max)
     first = 0
     for _, group in groupby(manifests[:-1], key=lambda manifest: manifest.column_definitions):
         end = first + len([*group])
@@ -387,13 +398,17 @@ def choose_merge_inputs(
 
 
 def _compute_effective_sizes(
-    manifests: Sequence[SplitManifest], splits: Sequence[SealedSplit], bounds: HistoryBounds, partition_count: int
+    manifests: Sequence[SplitManifest],
+    splits: Sequence[SealedSplit],
+    bounds: HistoryBounds,
+    partition_count: int,
+    bytes_max: int,
 ) -> list[int]:
     """Return each split's effective size in bytes, for choosing which splits to merge.
 
     It is the split's largest share of the limits on bytes, ticks and time of a merged split, scaled to `RUN_BYTES_MAX`.
     """
-    bytes_max, span_ms_max = RUN_BYTES_MAX, FOREVER_MS
+    span_ms_max = FOREVER_MS
     if bounds.retention_bytes >= 0:
         bytes_max = min(bytes_max, bounds.retention_bytes * partition_count // RETENTION_DIVISOR)
     if bounds.retention_ms >= 0:

@@ -47,7 +47,11 @@ async def test_splits_are_spread_merged_erased_and_gathered_without_changing_a_r
         await nodes.erase_key("s", b"k3")
         await nodes.wait_until_erased("s")
         assert b"k3" not in nodes.list_stored_keys()
-        await nodes[1].services.run_merges.check()
+        merger, published = nodes[1].services.run_merges, nodes.history(1, "s").published
+        merger.get_disk_bytes = lambda: 10 * sum(one.size_bytes for one in published)
+        assert not await merger._choose_inputs(nodes[1].services.topics.get(topic.topic_id.bytes), published)
+        merger.get_disk_bytes = lambda: 1 << 40
+        await merger.check()
         assert nodes.history(1, "s").published[0].numbers == range(8)
         await wait_until_placed(nodes, 1)
         await nodes.check_views("s")
