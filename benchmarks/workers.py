@@ -8,37 +8,19 @@ for two cores. A producer sends small batches as fast as they are acknowledged.
 import argparse
 import tempfile
 import time
-from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from collections.abc import Sequence
+from contextlib import ExitStack
 from pathlib import Path
 from statistics import median
 
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
+from tests.support.cpu_quota import limit_cpu
 from tests.support.server_workers import SupervisorProcess
 
-GROUPS = Path("/sys/fs/cgroup/cpu")
-PERIOD_US = 20_000
 PARTITIONS = 8
 WARM_S = 2.0
-
-
-@contextmanager
-def limit_cpu(name: str, pid: int, cores: float) -> Iterator[None]:
-    """Limit a process and its children to a share of a core."""
-    group = GROUPS / f"timesplit-{name}"
-    group.mkdir()
-    try:
-        (group / "cpu.cfs_period_us").write_text(str(PERIOD_US))
-        (group / "cpu.cfs_quota_us").write_text(str(int(cores * PERIOD_US)))
-        (group / "cgroup.procs").write_text(str(pid))
-        yield
-    finally:
-        while left := (group / "cgroup.procs").read_text().split():
-            for one in left:
-                (GROUPS / "cgroup.procs").write_text(one)
-        group.rmdir()
 
 
 def measure_rate(address: str, seconds: float, size: int, batch: int) -> float:
@@ -85,7 +67,7 @@ def measure(workers: int, cores: float, seconds: float, size: int, batch: int) -
             admin.create_topics([NewTopic("bench", PARTITIONS)])["bench"].result(30)
             with ExitStack() as groups:
                 for number in range(1, workers + 1):
-                    groups.enter_context(limit_cpu(str(number), node.pid_of(number), cores))
+                    groups.enter_context(limit_cpu(node.pid_of(number), cores))
                 return measure_rate(node.kafka, seconds, size, batch)
         finally:
             node.stop()
