@@ -172,7 +172,7 @@ def feed(address: str, rate: float, count: int) -> None:
 class TimestampedFrame:
     """A prebuilt produce request whose timestamps are set when it is sent."""
 
-    def __init__(self, number: int) -> None:
+    def __init__(self, number: int, *, partition: int = 0) -> None:
         rng = random.Random(number)
         rows = [
             Record(
@@ -184,7 +184,7 @@ class TimestampedFrame:
             for row in range(BATCH_EVENTS)
         ]
         batch = encode_batch(rows, base_offset=0)
-        data = [produce.PartitionProduceData(0, memoryview(batch))]
+        data = [produce.PartitionProduceData(partition, memoryview(batch))]
         request = produce.ProduceRequest(None, -1, 30_000, [produce.TopicProduceData(TOPIC, partition_data=data)])
         self._frame = bytearray(request_frame("produce", PRODUCE_VERSION, 0, request))
         begin = self._frame.index(batch)
