@@ -191,9 +191,11 @@ async def test_a_node_without_a_replica_queries_a_stream_as_a_whole_and_in_parts
             await check_like_replica(nodes)
             as_then = await check_tokens(nodes, 4, "s")
             await nodes.until_caught_up()
-            assert [replace(one, opened_ms=0, files=[*one.files]) for one in await other.describe_splits()] == [
-                replace(one, opened_ms=0, files=[*one.files]) for one in replica.splits()
-            ]
+            remote, local = (
+                [replace(one, opened_ms=0, files=[*one.files], holders=[*one.holders]) for one in splits]
+                for splits in (await other.describe_splits(), replica.splits())
+            )
+            assert remote == local
             assert (await other.describe_watermark()).watermark_ms == 3_200
             assert (await other.inspect()).counts.record_count == len(nodes.rows["s"])
             warnings = (await other.aggregate(AggregateQuery(measures=[Measure(Function.SUM, "x")]))).meta.warnings
