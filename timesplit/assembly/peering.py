@@ -267,6 +267,9 @@ class Peering:
             pause_ms = min(2 * pause_ms, DISCOVERY_PAUSE_MS_MAX)
             attempt += 1
             for node in others if attempt == 1 else [others[attempt % len(others)]]:
+                if node not in self.known:
+                    # It was unregistered during an earlier request.
+                    continue
                 with contextlib.suppress(RaftError, OSError, msgspec.DecodeError):
                     response = await self.links.send_request(self.known[node], request, DISCOVERY_TIMEOUT_MS)
                     self._merge_addresses(msgspec.msgpack.decode(response, type=JoinResponse))
