@@ -90,6 +90,10 @@ class ErasureProgress:
             if topic == topic_id and (shard := cluster.shards.get(shard_id)) is not None and shard.is_leader
             for one in found.erasures
         }
+        # Only the leader refreshes this. A former leader's entry would keep the erasure open on its successor.
+        self._awaiting_runs = {
+            one for one in self._awaiting_runs if (shard := cluster.shards.get(one[0])) is not None and shard.is_leader
+        }
         return [
             msgspec.structs.replace(one, is_over=True, awaits_unreachable=True)
             if (one.partition, one.erasure) in complete

@@ -23,7 +23,8 @@ def test_every_node_answers_while_one_joins():
 
 
 @pytest.mark.evidence
-@pytest.mark.parametrize("seed", range(6))
+# In 34, a node is unregistered during peer discovery. In 61, a shard changes its leader during an erasure of runs.
+@pytest.mark.parametrize("seed", [*range(6), 34, 61])
 def test_a_random_history_is_clean(seed):
     """Replay with `make simulate SCALE_OUT=1 SEED=…`."""
     outcome = simulate_scale_out(seed)
