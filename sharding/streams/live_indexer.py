@@ -31,7 +31,7 @@ REBUILD_PAUSE_S = 1.0
 REBUILD_PAUSE_MAX_S = 60.0
 
 
-class BegunAnewError(NotLeaderError):
+class LiveIndexDroppedError(NotLeaderError):
     """The topic's live index was replaced. Callers that waited for it should retry with the new one."""
 
 
@@ -94,7 +94,7 @@ class LiveIndexer:
             return
         topic, count = local.topic, local.topic.partition_count
         if (live := local.live_index) is not None and self._has_moved(local, live):
-            self.drop(local, BegunAnewError(message=f"A shard of topic {topic.name!r} has moved. Retry."))
+            self.drop(local, LiveIndexDroppedError(message=f"A shard of topic {topic.name!r} has moved. Retry."))
         if (live := local.live_index) is not None:
             if len(live.partitions) < count and self._topics.is_opened(topic, may_be_remote=True):
                 live.remote = self._list_remote(local, count)

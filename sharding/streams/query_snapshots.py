@@ -30,7 +30,7 @@ from ..errors import NotLeaderError, NotReplicatedHereError, TimedOutError
 from ..shards.shard_state import Chain
 from .catch_up import catch_up
 from .live_index import LivePartition, LiveTopic
-from .live_indexer import BegunAnewError, LiveIndexer
+from .live_indexer import LiveIndexDroppedError, LiveIndexer
 from .local_topics import LocalTopic, LocalTopics
 from .log_scans import LogScanner
 from .runs.historic_splits import HistoricSplit
@@ -122,7 +122,7 @@ class QuerySnapshots:
             partition_count = local.topic.partition_count
             try:
                 return await take()
-            except BegunAnewError:
+            except LiveIndexDroppedError:
                 continue
             except NotLeaderError:
                 if local.topic.partition_count == partition_count:
@@ -206,9 +206,9 @@ class QuerySnapshots:
         *,
         may_lack: bool = False,
     ) -> QuerySnapshot:
-        """Capture the runs, the live index and the last tick atomically. Raises: BegunAnewError."""
+        """Capture the runs, the live index and the last tick atomically. Raises: LiveIndexDroppedError."""
         if self.indexes.get(local.topic.topic_id) is not live:
-            raise BegunAnewError(
+            raise LiveIndexDroppedError(
                 message=f"The live index of topic {local.topic.name!r} was rebuilt during the query. Retry."
             )
         after = _pad_offsets(after, len(live.partitions))

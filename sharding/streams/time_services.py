@@ -45,7 +45,7 @@ from ..shards.shard import Shard
 from ..shards.write_split import WriteSplit
 from .consistency_levels import ConsistencyLevels
 from .heap_trim import HeapTrimmer
-from .live_indexer import BegunAnewError, LiveIndexer
+from .live_indexer import LiveIndexDroppedError, LiveIndexer
 from .local_topics import LocalTopic, LocalTopics, StreamTopic, TimeNode
 from .log_scans import LogScanner
 from .missing_schemas import MissingSchemas
@@ -317,7 +317,7 @@ class TimeServices:
             return
         self._monitor.invalidate(local)
         if local.live_index is not None:
-            self.indexes.drop(local, BegunAnewError(message="The live index is being rebuilt. Retry."))
+            self.indexes.drop(local, LiveIndexDroppedError(message="The live index is being rebuilt. Retry."))
             self.indexes.follow(local)
 
     def _on_schemas(self, _found: Collection[SchemaId]) -> None:
@@ -476,7 +476,9 @@ class TimeServices:
                     # The index has read packs from which another replica had already removed erased records.
                     self.indexes.drop(
                         local,
-                        BegunAnewError(message="The live index disagrees with the runs and is being rebuilt. Retry."),
+                        LiveIndexDroppedError(
+                            message="The live index disagrees with the runs and is being rebuilt. Retry."
+                        ),
                     )
             for split in {*local.history.splits}.difference(splits):
                 if split.manifest.number not in replaced and not self._is_read_only:
@@ -488,7 +490,8 @@ class TimeServices:
         if (live := local.live_index) is not None and not (has_same_views and live.schema == topic.schema):
             # Views or attributes were added or removed, so the index is rebuilt from the log, or is no longer needed.
             self.indexes.drop(
-                local, BegunAnewError(message="The topic's settings changed, so its live index was discarded. Retry.")
+                local,
+                LiveIndexDroppedError(message="The topic's settings changed, so its live index was discarded. Retry."),
             )
         self.indexes.follow(local)
 

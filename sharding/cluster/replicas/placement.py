@@ -238,8 +238,8 @@ def choose_shards(
     Shards without a live majority are used only if there are no others. If `live` is None, all nodes count as live.
     The same goes for shards that still have a replica on a draining node.
 
-    If `per_set` is above 0, all chosen shards have the same replica set. A stream needs that, because a node that
-    serves event-time queries needs all its partitions. A set with fewer than `per_set` shards is skipped if another
+    If `per_set` is above 0, all chosen shards have the same replica set. A stream needs that before data format 7,
+    where one node must have all its partitions. A set with fewer than `per_set` shards is skipped if another
     spreads the partitions more widely, so that a single moved shard does not get a whole stream. Among the rest, the
     set with the lowest average load including the new partitions wins, which favours large sets and gives new nodes
     their share.
