@@ -15,10 +15,13 @@ EXACT_MAX: Final = 1 << 53
 """Integers below this bound are the same as doubles."""
 DIGITS_MAX: Final = 15
 """A decimal with this many digits converts to a double without changing how it compares."""
-TIMESTAMP_SQL: Final = "SELECT epoch_us(CAST({0} AS TIMESTAMPTZ)), now() < ({0})"
+TIMESTAMP_SQL: Final = (
+    "SELECT if(instant <= ({0}) AND instant >= ({0}), epoch_us(instant), NULL)"
+    " FROM (SELECT CAST({0} AS TIMESTAMPTZ) AS instant)"
+)
 """The query that evaluates a constant timestamp expression to microseconds since the epoch.
 
-Its comparison fails for a type that DuckDB can cast to a time but does not compare with one.
+Its comparisons exclude the types that DuckDB can cast to a time but does not order as one, such as VARCHAR.
 """
 _WIDTH_TEMPLATE: Final = (
     "SELECT if(datepart('month', width) = 0 AND datepart('year', width) = 0 AND ({}), epoch_us(width), NULL)"

@@ -26,6 +26,8 @@ PER_ROW_FUNCTIONS: Final = frozenset({
     "uuidv4", "uuidv7", "vector_type",
 })  # fmt: skip
 """Functions that must see every row, because they are volatile or change the number of rows."""
+NAMING_FUNCTIONS: Final = frozenset(("alias", "struct_insert", "struct_pack", "struct_update", "union_value"))
+"""Functions whose result contains the text of each argument that has no name."""
 NON_CONSTANT_CLASSES: Final = frozenset(("COLUMN_REF", "LAMBDA", "POSITIONAL_REFERENCE", "STAR", "SUBQUERY", "WINDOW"))
 
 

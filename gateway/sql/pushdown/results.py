@@ -20,9 +20,10 @@ from store.query.arrow_results import BATCH_BYTES, EventsStream, aggregate_table
 from store.query.edge_windows import aggregate_edge_windows
 from store.query.planner import ScanPlan, data_span, intersect
 
-from ..infinite_times import to_timestamps
+from ..infinite_times import FINITE_MS_MAX, to_timestamps
 from ..worker_messages import BATCH_ROWS
 from .binding import TIME_US_MAX, BoundSelect
+from .filters import iter_comparisons
 from .plans import TIME, Aggregation, Field, NotPushableError, Selection, SelectPlan, SortKey, TopicColumn
 from .windows import has_same_windows
 
@@ -96,6 +97,8 @@ def query_store(bound: BoundSelect, scan: ScanPlan, layout: ResultLayout | None 
     operation, query, layout = bound.plan.operation, bound.query, layout or build_layout(bound.plan)
     scan = replace(scan, group_bytes_max=GROUP_BYTES_MAX)
     try:
+        if any(one.unit_us for one in iter_comparisons(bound.plan.scope.predicates)):
+            _check_finite_times(intersect(query.span, data_span(scan.sources_in(query.span))))
         if isinstance(operation, Aggregation):
             assert isinstance(query, AggregateQuery)
             return _aggregate(bound, operation, layout, query, scan)
@@ -214,6 +217,11 @@ def _get_cast_options(kind: pa.DataType) -> pc.CastOptions:
     return pc.CastOptions.safe(kind)
 
 
+def _check_finite_times(inside: TimeRange) -> None:
+    if not inside.is_empty and max(-inside.first_ms, inside.end_ms - 1) > FINITE_MS_MAX:
+        raise NotPushableError("some events have an infinite time, whose epoch is null")
+
+
 def _check_windows(query: AggregateQuery, inside: TimeRange, *, truncates: bool) -> None:
     """Raise NotPushableError unless DuckDB has the same windows as the store, for events in the range `inside`."""
     if inside.is_empty:
@@ -267,6 +275,10 @@ def _sort(rows: StoreRows, order: Sequence[SortKey], row_count: int | None) -> I
     if len(batch) > BATCH_ROWS:
         before_long_work()
     keys = [(names[rows.fields.index(key.field)], "descending" if key.is_descending else "ascending") for key in order]
+    # An overflow can give NaN. It is the greatest number in SQL, whereas Arrow sorts it last in both directions.
+    descending = (batch.column(name) for name, direction in keys if direction == "descending")
+    if any(pa.types.is_floating(one.type) and pc.is_nan(one).true_count for one in descending):
+        raise NotPushableError("a sort key is NaN")
     indices = pc.call_function("sort_indices", [batch], pc.SortOptions(cast("Any", keys)))[:row_count]
     step = max(1, len(batch) * BATCH_BYTES // max(1, size_bytes))
     return (batch.take(indices[start : start + step]).columns for start in range(0, len(indices), step))

@@ -15,7 +15,7 @@ from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, cast
 
 from store.limits.nonblocking import before_long_work
-from store.model.queries import Function, Measure
+from store.model.queries import AggregateQuery, Function, Measure
 from store.model.schema import AttributeType
 from store.query.planner import ScanPlan
 
@@ -28,10 +28,11 @@ from .binding import BoundSelect, bind_plan
 from .constants import Constants
 from .expressions import is_aggregate, iter_expressions, make_call, replace_expressions
 from .measures import list_parts, read_measure
-from .plans import Aggregation, Field, NotPushableError, SelectPlan
+from .plans import TIME, Aggregation, Field, NotPushableError, SelectPlan
 from .results import StoreRows, get_column_type, query_store
 from .rules import RESULT_CLAUSES, Rejection, list_named_columns, plan_statement
 from .scopes import list_items, make_column_ref
+from .time_zones import confirm_windows
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -43,7 +44,7 @@ class PushedTable:
     `error` keeps the exception that ended a scan, because DuckDB reports only its text.
     """
 
-    def __init__(self, bound: BoundSelect, scan: ScanPlan) -> None:
+    def __init__(self, bound: BoundSelect, scan: ScanPlan, connection: SqlConnection) -> None:
         """Start the store's query. Raises: NotPushableError."""
         import pyarrow as pa
 
@@ -54,6 +55,10 @@ class PushedTable:
         """The number of groups, for an aggregation."""
         self._query = partial(query_store, bound, scan)
         rows = self._query()
+        if isinstance(bound.query, AggregateQuery) and bound.query.zone is not None:
+            [arrays] = rows.batches
+            confirm_windows(bound.query, arrays[rows.fields.index(TIME)], connection)
+            rows = rows._replace(batches=iter([arrays]))
         self._unread: StoreRows | None = rows
         named = list_named_columns(plan.node, plan.scope)
         self._fields: list[Field] = [one.stored for one in named]
@@ -134,7 +139,7 @@ def push_down(
             continue
         before_long_work()
         try:
-            table = PushedTable(bind_plan(plan, constants), scans[plan.scope.table])
+            table = PushedTable(bind_plan(plan, constants), scans[plan.scope.table], connection)
         except NotPushableError as error:
             outcome.rejections.append(Rejection(plan.scope.table, str(error)))
             continue

@@ -21,7 +21,15 @@ from store.model.schema import AttributeType, Schema
 from ..cte_scopes import fold_name
 from ..parser import list_misplaced_modifiers
 from ..syntax_tree import Json, get_node, get_nodes, get_strings, to_canonical_json, walk
-from .expressions import PER_ROW_FUNCTIONS, find_column, get_function, get_integer, is_aggregate, iter_expressions
+from .expressions import (
+    NAMING_FUNCTIONS,
+    PER_ROW_FUNCTIONS,
+    find_column,
+    get_function,
+    get_integer,
+    is_aggregate,
+    iter_expressions,
+)
 from .measures import list_parts, read_measure
 from .plans import (
     TIME,
@@ -84,7 +92,11 @@ def plan_whole_statement(tree: Json, schemas: Mapping[str, Schema | None]) -> Se
     root = _get_root(tree)
     scope = ScopeResolver(tree, schemas).find_topic(root) if root.get("type") == "SELECT_NODE" else None
     plan = None if scope is None else _try_plan(root, scope, (), is_root=True)
-    return plan if isinstance(plan, SelectPlan) and plan.output is not None else None
+    if not isinstance(plan, SelectPlan) or plan.output is None:
+        return None
+    # DuckDB must confirm windows in a time zone (`time_zones.py`).
+    window = plan.operation.window if isinstance(plan.operation, Aggregation) else None
+    return None if window is not None and window.zone else plan
 
 
 def list_named_columns(node: Json, scope: Scope) -> list[TopicColumn]:
@@ -137,6 +149,8 @@ class _Select:
             raise NotPushableError("the SELECT has a sample or a repeated clause")
         if any(map(_hides_columns, self.expressions)):
             raise NotPushableError("an expression has a subquery, a star, a column position or a method call")
+        if any(_has_schema_qualifier(one, scope) for one in self.expressions):
+            raise NotPushableError("a column is qualified with a schema")
         referenced = [self.resolve(get_node(one, "expression"), prefers_alias=True) for one in self.orders]
         referenced += [self.resolve(one, prefers_alias=False) for one in get_nodes(node, "group_expressions")]
         if _has_many_repeats([*map(id, referenced)]):
@@ -149,6 +163,10 @@ class _Select:
         return "limit_type" not in self.limit and all(
             get_integer(one) is not None or one.get("class") == "PARAMETER" for one in parts
         )
+
+    @property
+    def has_unique_names(self) -> bool:
+        return all(len(items) == 1 for name, items in self._named.items() if name)
 
     def resolve(self, expression: Json, *, prefers_alias: bool) -> Json:
         """Return the item of the select list that a position or an alias refers to, or else the expression itself."""
@@ -204,6 +222,8 @@ def _plan_aggregation(select: _Select) -> SelectPlan:
     )
     if any(is_aggregate(one) for outer in select.expressions if outer["class"] == "LAMBDA" for one in walk(outer)):
         raise NotPushableError("an aggregate is inside a lambda, whose parameter may hide a column")
+    if any(map(_is_named_after_aggregate, select.expressions)):
+        raise NotPushableError("a struct field or a value is named after an aggregate")
     measures: dict[Measure, TopicColumn | None] = {}
     non_null = set[str]()
     for call in select.calls:
@@ -335,8 +355,10 @@ def _find_rank(condition: Json) -> Json:
 def _find_row_number(select: _Select, ranks: Sequence[str]) -> Json:
     """Return the call of `row_number()` that must be 1 for a row to matter, or an empty node if there is none."""
     qualify = get_node(select.node, "qualify")
-    # With a LIMIT, the other rows would displace some of the first ones.
-    candidates = [_find_rank(qualify)] if qualify else [] if select.limit else [*map(make_column_ref, ranks)]
+    # With a LIMIT, the other rows would displace some of the first ones. Repeated names change for the reader.
+    if select.limit or not select.has_unique_names:
+        ranks = ()
+    candidates = [_find_rank(qualify)] if qualify else [*map(make_column_ref, ranks)]
     for candidate in candidates:
         call = select.resolve(candidate, prefers_alias=not qualify)
         is_plain = call.get("type") == "WINDOW_ROW_NUMBER" and not _WINDOW_MODIFIERS & call.keys()
@@ -381,6 +403,18 @@ def _hides_columns(expression: Json) -> bool:
         return True
     # DuckDB gives this name and a number to a subquery that has no alias.
     return any(fold_name(name).startswith("unnamed_subquery") for name in get_strings(expression, "column_names"))
+
+
+def _has_schema_qualifier(expression: Json, scope: Scope) -> bool:
+    """Return whether an expression is a name such as `main.t.n`, which does not resolve through an alias."""
+    names = [*map(fold_name, get_strings(expression, "column_names"))]
+    return fold_name(scope.alias) in names[1:] and find_column(expression, scope) is None
+
+
+def _is_named_after_aggregate(expression: Json) -> bool:
+    """Return whether the result of a call contains the text of an aggregate, which the rewriting would change."""
+    arguments = get_nodes(expression, "arguments") if get_function(expression) in NAMING_FUNCTIONS else []
+    return any(map(is_aggregate, iter_expressions([one for one in arguments if one.keys() == {"expression"}])))
 
 
 def _has_many_repeats(values: Sequence[object]) -> bool:

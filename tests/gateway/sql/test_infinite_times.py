@@ -38,3 +38,9 @@ async def test_a_nanosecond_timestamp_hides_no_other_event(tmp_path: Path) -> No
             ):
                 assert (await run_query(sql, text)).to_pylist() == [{"c": counted}], text
             await node.seal(topic)
+        await node.node.topic_admin.set_topic_configs("t", {"message.timestamp.after.max.ms": str(NANOSECONDS)})
+        rows = [Record(0, NANOSECONDS, None, b"{}")]
+        await append_with_retry(lambda: node.node.partitions.get(node.node.topics.get("t"), 0), rows, node.clock.now_ms)
+        for condition, counted in (("_ts > '2020-01-01'", 5), ("epoch(_ts) > 0", 4), ("epoch_ms(_ts) IS NULL", 1)):
+            found = await run_query(sql, f"SELECT count(*) AS c FROM t WHERE {condition}")
+            assert found.to_pylist() == [{"c": counted}], condition

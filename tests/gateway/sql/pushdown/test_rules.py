@@ -1,7 +1,7 @@
 """Each rule of push-down applies where it should, and gives the results, types and errors of plain DuckDB."""
 
 import json
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta, timezone
 from decimal import Decimal
 
 import duckdb
@@ -9,9 +9,9 @@ import pyarrow as pa
 import pytest
 
 from gateway.sql.parser import SERIALIZE
-from gateway.sql.pushdown import results, scopes
+from gateway.sql.pushdown import binding, results, scopes
 from gateway.sql.pushdown.expressions import AGGREGATE_FUNCTIONS, PER_ROW_FUNCTIONS
-from gateway.sql.pushdown.plans import SelectPlan
+from gateway.sql.pushdown.plans import NotPushableError, SelectPlan, SortKey
 from gateway.sql.pushdown.rules import plan_statement
 from gateway.sql.statement import FORBIDDEN_FUNCTIONS
 from sharding.api.topics import NewTopic
@@ -125,6 +125,12 @@ BY_DUCKDB = (
     "SELECT DISTINCT ON (word) n FROM t ORDER BY word, _ts",
     "SELECT count(*) FROM t PIVOT (sum(n) FOR word IN ('a', 'b'))",
 )  # fmt: skip
+ALMOST_PUSHABLE = (
+    "SELECT main.t.n FROM t ORDER BY _ts LIMIT 3",
+    "SELECT struct_pack(word, max(n)) FROM t GROUP BY word ORDER BY word",
+    "SELECT count(*) FROM t WHERE _ts > '2023-11-15'::VARIANT",
+    "SELECT count(*) FROM (SELECT n, n, row_number() OVER (PARTITION BY ok ORDER BY _ts DESC) n_1 FROM t) WHERE n_1=1",
+)
 WITH_PARAMETERS = (
     ("SELECT count(*) FROM t WHERE word IN (?, ?) AND n > ?", ["a", "b", 4.5], True),
     ("SELECT n FROM t WHERE _ts < $end ORDER BY _ts DESC LIMIT $rows", {"end": "2023-11-15", "rows": 2}, True),
@@ -179,7 +185,7 @@ async def open_duckdb(node):
 async def test_statements_are_pushed_down_where_the_result_is_that_of_duckdb(tmp_path, monkeypatch, step):
     cases = [
         *((text, (), True) for text in (*IN_THE_NODE, *FINISHED_BY_DUCKDB)[::step]),
-        *((text, (), False) for text in BY_DUCKDB[::step]),
+        *((text, (), False) for text in (*BY_DUCKDB[::step], *ALMOST_PUSHABLE)),
         *WITH_PARAMETERS,
     ]
     async with time_node(tmp_path, FakeClock(START_MS + 86_400_000)) as node, run_sql_service(node, tmp_path) as sql:
@@ -203,6 +209,18 @@ async def test_statements_are_pushed_down_where_the_result_is_that_of_duckdb(tmp
                 plain.sql(text).fetchall()
             with pytest.raises(InvalidQueryError, match=str(raised.value).partition(":")[0]):
                 await run_query(sql, text)
+        await check_outdated_time_zones(sql, plain, monkeypatch)
+
+
+async def check_outdated_time_zones(sql, plain, monkeypatch):
+    monkeypatch.setattr(binding, "load_zone", lambda name: timezone(timedelta(hours=1), name))
+    for zone, pushed_count in (("Europe/Berlin", b"1"), ("Europe/London", b"0")):
+        text = f"SELECT time_bucket(INTERVAL 1 day, _ts, '{zone}') AS day, count(*) FROM t GROUP BY day ORDER BY day"
+        found = await run_query(sql, text)
+        assert found.to_pylist() == plain.sql(text).to_arrow_table().to_pylist(), zone
+        assert found.schema.metadata[b"from_index"] == pushed_count, zone
+    with pytest.raises(InvalidQueryError, match="localtime"):
+        await run_query(sql, text.replace(zone, "localtime"))
 
 
 async def test_a_rewritten_statement_never_loses_the_parentheses_around_a_limit(tmp_path):
@@ -242,6 +260,16 @@ def test_skipping_rows_for_an_offset_can_be_cancelled():
     batches = results._cut(iter([[pa.nulls(10)]] * 3), [0], pa.schema({"a": pa.null()}), 25, 1)
     with cancellable(lambda: True), pytest.raises(QueryCancelledError):
         next(batches)
+
+
+def test_the_node_sorts_nan_only_where_arrow_agrees_with_duckdb():
+    def sort(*, is_descending):
+        rows = results.StoreRows(["x"], [pa.float64()], iter([[pa.array([None, float("nan"), 1.0])]]))
+        return next(results._sort(rows, [SortKey("x", is_descending)], None))[0].to_pylist()
+
+    assert str(sort(is_descending=False)) == "[1.0, nan, None]"
+    with pytest.raises(NotPushableError, match="NaN"):
+        sort(is_descending=True)
 
 
 def test_every_aggregate_and_volatile_function_of_duckdb_is_known():
