@@ -37,7 +37,7 @@ HEADERS: Final = {
     "X-Cursor": "With limit, the start of the next page. Pass it as cursor=. It is absent on the last page.",
     "X-Served-By": "The id of the node that served the request.",
     "X-Splits": "The number of splits that the result was read from, such as live=1;historic=2.",
-    "X-Warnings": "A JSON array of messages about attributes that are null or in the wrong unit, if there are any.",
+    "X-Warnings": "A JSON array of messages about values that are null or in the wrong unit, if there are any.",
     "X-Watermark": "The event-time watermark in epoch milliseconds, or empty if there is none yet.",
 }
 OPTIONAL_HEADERS: Final = frozenset(("X-Cursor", "X-Warnings"))

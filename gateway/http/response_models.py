@@ -115,11 +115,15 @@ class Meta(msgspec.Struct):
 
 
 class RowsAnswer(msgspec.Struct):
-    """Events or aggregates, with one object per row. `cursor` is the start of the next page."""
+    """Events or aggregates, with one object per row. `cursor` is the start of the next page.
+
+    `warnings` counts the infinite and NaN values of a streamed result, whose `meta` covers only the first rows.
+    """
 
     meta: Meta
     rows: list[dict[str, object]]
     cursor: str | None = None
+    warnings: Sequence[TopicWarning] = ()
 
 
 class PartitionSpan(msgspec.Struct):

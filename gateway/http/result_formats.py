@@ -24,6 +24,7 @@ from store.inspection.fix_commands import topics_command
 from store.inspection.topic_warnings import TopicWarning, warnings_metadata
 
 from .content_negotiation import find_preferred_type
+from .non_finite import NonFiniteCounter
 from .problems import HttpError
 from .python_rows import RowStyle, format_csv
 from .text_rows import format_rows, try_format_rows_quickly
@@ -149,6 +150,7 @@ class Rows:
 
     `cursor` returns the position after the last row that `batches` has yielded, or None if there are no more rows.
     With `is_usually_small`, the response waits for further small batches, so that it may be sent in one piece.
+    `is_partly_checked` says that the warnings in `meta` cover only the first batches.
     """
 
     schema: "pa.Schema"
@@ -157,6 +159,7 @@ class Rows:
     cursor: Callable[[], str | None] = lambda: None
     limit_count: int | None = None
     is_usually_small: bool = False
+    is_partly_checked: bool = False
 
 
 class Encoder(Protocol):
@@ -198,13 +201,20 @@ async def _encode_lines(rows: Rows, style: RowStyle, encoder: Encoder) -> AsyncG
 async def _encode_json(rows: Rows, encoder: Encoder) -> AsyncGenerator[bytes]:
     yield b'{"meta":' + orjson.dumps(meta_json(rows.meta)) + b',"rows":['
     is_first = True
+    counter = NonFiniteCounter(rows.schema) if rows.is_partly_checked else None
     async for batch in rows.batches:
+        if counter is not None:
+            counter.add(batch)
         if batch.num_rows:
             items = await encode_text(batch, RowStyle.JSON_ITEMS, encoder)
             yield items[1:] if is_first else items
             is_first = False
-    cursor = rows.cursor()
-    yield b"]}" if cursor is None else b'],"cursor":' + orjson.dumps(cursor) + b"}"
+    end = b"]"
+    if (cursor := rows.cursor()) is not None:
+        end += b',"cursor":' + orjson.dumps(cursor)
+    if counter is not None and (warnings := counter.list_warnings(is_complete=True)):
+        end += b',"warnings":' + msgspec.json.encode(warnings)
+    yield end + b"}"
 
 
 async def _encode_arrow(rows: Rows, encoder: Encoder) -> AsyncGenerator[bytes]:

@@ -23,6 +23,7 @@ from raft.tasks import start_task
 
 from .admission import AdmissionTicket
 from .metrics import HttpMetrics
+from .non_finite import NonFiniteCounter
 from .request_access import get_request_access
 from .result_formats import MEDIA_TYPES, Encoder, ResultFormat, Rows, encode, result_headers, wants_escaped_formulas
 
@@ -60,6 +61,7 @@ async def start_response(
         size_bytes, is_complete = await _read_ahead(rows, read)
         recheck()
         resources.metrics.queries.add(perf_counter_ns() - resources.ticket.started_ns)
+        rows = _warn_about_non_finite(rows, form, read, is_complete=is_complete)
         headers = result_headers(rows.meta)
         if is_complete and (cursor := rows.cursor()) is not None:
             headers["X-Cursor"] = cursor
@@ -224,6 +226,18 @@ async def _read_ahead(rows: Rows, read: list["pa.RecordBatch"]) -> tuple[int, bo
         if size_bytes > bytes_max or (not is_page and batch.num_rows >= FULL_BATCH_ROWS):
             return size_bytes, False
     return size_bytes, True
+
+
+def _warn_about_non_finite(rows: Rows, form: ResultFormat, read: list["pa.RecordBatch"], *, is_complete: bool) -> Rows:
+    """Add a warning to a result if `form` writes infinity or NaN in the batches that have been read as null."""
+    if form in {ResultFormat.ARROW, ResultFormat.PARQUET}:
+        return rows
+    counter = NonFiniteCounter(rows.schema, is_nested_only=form is ResultFormat.CSV)
+    for batch in read:
+        counter.add(batch)
+    if warnings := counter.list_warnings(is_complete=is_complete):
+        rows = replace(rows, meta=replace(rows.meta, warnings=[*warnings, *rows.meta.warnings]))
+    return rows if is_complete else replace(rows, is_partly_checked=True)
 
 
 async def _chain_batches(

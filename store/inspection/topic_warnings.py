@@ -7,7 +7,7 @@ import msgspec
 
 METADATA_KEY: Final = "warnings"
 
-Problem = Literal["mistyped", "missing", "sparse", "wrong_unit", "unreadable", "multiline", "event_time"]
+Problem = Literal["mistyped", "missing", "sparse", "wrong_unit", "unreadable", "multiline", "event_time", "non_finite"]
 
 
 class TopicWarning(msgspec.Struct, frozen=True, kw_only=True):
@@ -16,6 +16,9 @@ class TopicWarning(msgspec.Struct, frozen=True, kw_only=True):
     `attribute` is null if the problem is not that of one attribute. `columns` lists the affected columns, including
     computed ones, and is empty if every query is affected. `command` fixes the problem, and is null if only the
     producer can. `message` states all of this in words. It and `cause` may quote a record.
+
+    `non_finite` is about `count` values in `total` rows of a JSON result instead. Its `topic` is empty, and its
+    `partition` and `offset` are -1.
     """
 
     topic: str
