@@ -13,6 +13,7 @@ from .quoting import quote_name
 _UNKNOWN_NAME: Final = re.compile(
     r'Binder Error: (?:Referenced (?P<kind>table|column)|.* does not have a column named) "(?P<name>[^"]*)"'
 )
+_TIME_NAMES: Final = frozenset(("time", "timestamp", "ts"))
 
 
 def find_column_hint(message: str, schemas: Sequence[Schema | None]) -> str | None:
@@ -25,4 +26,7 @@ def find_column_hint(message: str, schemas: Sequence[Schema | None]) -> str | No
     for column in (column for schema in schemas if schema is not None for column in schema.attributes):
         if column.lower().startswith((f"{name}.", f"{name}[")):
             return f"Put the name of a nested attribute in double quotes: {quote_name(column)}."
-    return NO_SCHEMA if found["kind"] != "table" and None in schemas else None
+    if found["kind"] == "table":
+        return None
+    hints = ["The event time is in the column _ts."] if name in _TIME_NAMES else []
+    return " ".join([*hints, NO_SCHEMA] if None in schemas else hints) or None

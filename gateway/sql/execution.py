@@ -25,6 +25,7 @@ from store.limits.nonblocking import cancellable
 
 from .column_hints import find_column_hint
 from .engine import SqlEngine
+from .error_hints import find_error_hint
 from .errors import DuckDbError, SqlFault
 from .match_recognize_table import MatchTable
 from .process import SqlConnection
@@ -136,6 +137,8 @@ class StatementExecutor:
                 if error.fault is SqlFault.SIZE:
                     raise QueryTooLargeError(message) from error
                 if error.fault is SqlFault.STATEMENT:
+                    if (hint := find_error_hint(message)) is not None:
+                        raise InvalidQueryError(f"{_strip_advice(message).rstrip()}\n{hint}") from error
                     hint = find_column_hint(message, [one.scan_plan.schema for one in self.snapshots])
                     raise InvalidQueryError(_strip_advice(message) + ("" if hint is None else f"; {hint}")) from error
                 if error.fault is SqlFault.OWN:

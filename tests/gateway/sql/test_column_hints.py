@@ -22,6 +22,8 @@ def error_of(expression: str) -> str:
         ("a.b.c", '"a.b.c"'),
         ("items[0].sku", '"items[0].sku"'),
         ("_late", "__late"),
+        ("time", "_ts"),
+        ("t.Timestamp", "_ts"),
     ],
 )
 def test_an_unknown_name_gets_the_spelling_that_works(expression, advice) -> None:

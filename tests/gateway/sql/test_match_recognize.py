@@ -120,6 +120,7 @@ async def test_a_syntax_error_includes_a_hint(tmp_path: Path) -> None:
             ("SELECT * FROM t WHERE origin=:o", "write a parameter as"),
             ("SELECT * FROM t WHERE $__timeFilter(_ts)", "Grafana"),
             ("SELECT * FROM my-topic", "contains a dash"),
+            ("SELECT 1 LIMIT -5", "ORDER BY _ts DESC"),
         ):
             with pytest.raises(InvalidQueryError, match=fragment):
                 await run_query(sql, text)

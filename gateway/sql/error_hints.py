@@ -1,0 +1,40 @@
+"""Hints for DuckDB's errors about types and values. `statement.py` has the hints for syntax errors."""
+
+import re
+from typing import Final
+
+_TIME: Final = r"TIMESTAMP(?: WITH TIME ZONE|_NS)?"
+_NUMBER: Final = r"(?:INTEGER_LITERAL|INTEGER|U?BIGINT|HUGEINT|DOUBLE|DECIMAL\(\d+,\d+\))"
+_BLOB_HINT: Final = "_key and _value are BLOBs. To use one as text, write decode(_key), as in "
+_HINTS: Final = (
+    (
+        re.compile(r"Conversion Error: Invalid (?:byte|hex escape code) encountered in (?i:string -> blob)"),
+        _BLOB_HINT + "decode(_key) = 'Zürich'.",
+    ),
+    (
+        re.compile(r"Binder Error: No function matches [^']*'[^'(]*\((?:[^']*, )?BLOB[,)].*VARCHAR", re.DOTALL),
+        _BLOB_HINT + "decode(_key) LIKE 'dev%'.",
+    ),
+    (
+        re.compile(
+            rf"Binder Error: Cannot (?:compare|mix) values of type"
+            rf" (?:{_TIME} and (?:type )?{_NUMBER}|{_NUMBER} and (?:type )?{_TIME}) "
+            rf"|Conversion Error: Unimplemented type for cast \({_NUMBER} -> {_TIME}\)"
+        ),
+        "To compare a timestamp with epoch milliseconds, write epoch_ms(_ts) > 1792800000000.",
+    ),
+    (
+        re.compile(r"Binder Error: LIMIT/OFFSET cannot be negative"),
+        "For the newest rows, write ORDER BY _ts DESC LIMIT 5 instead of LIMIT -5.",
+    ),
+    (
+        # DuckDB reads IN without parentheses as a call of `contains`.
+        re.compile(rf'Binder Error: [^"\']*["\']contains\((?:STRING_LITERAL|VARCHAR), {_TIME}\)'),
+        "For the events of a day, write _ts >= '2026-10-24' AND _ts < '2026-10-25' instead of _ts IN '2026-10-24'.",
+    ),
+)
+
+
+def find_error_hint(message: str) -> str | None:
+    """Return advice for an error message of DuckDB, or None if there is none."""
+    return next((hint for pattern, hint in _HINTS if pattern.match(message)), None)
