@@ -58,6 +58,6 @@ def command(
     if list(rows[0] if rows else ()) == ["explain_key", "explain_value"]:
         click.echo("\n".join(row["explain_value"] for row in rows))
         return
-    show_table(rows[:ROWS_SHOWN])
+    show_table(rows[:ROWS_SHOWN], null_text="NULL")
     if len(rows) > ROWS_SHOWN:
         click.secho(f"… and {len(rows) - ROWS_SHOWN:,} more rows. Use --json or --output to get all of them.", dim=True)

@@ -33,17 +33,19 @@ def show_table(
     *,
     times: Mapping[str, int] = TIMES,
     drop_first: Sequence[str] = (),
+    null_text: str = "",
 ) -> None:
     """Print rows as a table, with numbers aligned to the right.
 
     `times` has the columns that hold epoch times, each with its number of units in a millisecond. The columns in
-    `drop_first` are omitted first if the table does not fit.
+    `drop_first` are omitted first if the table does not fit. `null_text` stands for null, and a string that equals it
+    is quoted.
     """
     if not rows:
         click.secho("No results.", dim=True)
         return
     head, *lines = format_table(
-        rows[:TABLE_ROWS_MAX], columns, get_terminal_width(), times=times, drop_first=drop_first
+        rows[:TABLE_ROWS_MAX], columns, get_terminal_width(), times=times, drop_first=drop_first, null_text=null_text
     )
     click.secho(head, bold=True)
     for line in lines:
@@ -59,6 +61,7 @@ def format_table(
     *,
     times: Mapping[str, int] = TIMES,
     drop_first: Sequence[str] = (),
+    null_text: str = "",
 ) -> list[str]:
     """Format rows as a header and one line per row, within `max_width` characters unless that is None.
 
@@ -69,7 +72,10 @@ def format_table(
     table = {
         name: [
             name,
-            *(format_cell(row.get(name), is_time=name in times, units_per_ms=times.get(name, 1)) for row in rows),
+            *(
+                format_cell(row.get(name), is_time=name in times, units_per_ms=times.get(name, 1), null_text=null_text)
+                for row in rows
+            ),
         ]
         for name in names
     }
@@ -130,15 +136,15 @@ def _measure_text(text: str) -> int:
     return len(text) if text.isascii() else sum(1 + (east_asian_width(character) in "WF") for character in text)
 
 
-def format_cell(value: object, *, is_time: bool, units_per_ms: int = 1) -> str:
+def format_cell(value: object, *, is_time: bool, units_per_ms: int = 1, null_text: str = "") -> str:
     """Format a value as a single line of at most `CELL_CHARACTERS_MAX` characters."""
     if value is None:
-        return ""
+        return null_text
     if isinstance(value, float):
         return f"{value:.0f}" if value.is_integer() and abs(value) < 1e15 else f"{value:.12g}"
     if is_time and isinstance(value, int):
         return format_timestamp(value, units_per_ms)
     text = orjson.dumps(value).decode() if isinstance(value, list | dict) else str(value)
-    if not text.isprintable():
+    if not text.isprintable() or (null_text and text == null_text):
         text = json.dumps(text)  # escapes control characters, which a terminal would interpret
     return text if len(text) <= CELL_CHARACTERS_MAX else text[: CELL_CHARACTERS_MAX - 1] + "…"

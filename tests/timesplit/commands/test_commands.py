@@ -115,6 +115,8 @@ def test_a_sql_result_is_written_as_a_table_as_json_lines_or_to_a_file(run: Run,
     shown = run("query", "SELECT symbol, sum(qty) AS qty FROM trades GROUP BY symbol ORDER BY symbol").out
     assert [line.split() for line in shown.splitlines()] == [["symbol", "qty"], ["A", "9900"], ["B", "10000"]]
     assert run("query", "SELECT 1 AS a", "--json").out == '{"a":1}\n'
+    nulls = run("query", "SELECT NULL AS a, '' AS b, 'NULL' AS c, 1 / 0 AS d")
+    assert (nulls.out.splitlines()[1].split(), "infinity" in nulls.err) == (["NULL", '"NULL"', "NULL"], True)
     assert "more rows" in run("query", "SELECT * FROM trades").out
     assert "from the index" in run("query", "EXPLAIN SELECT sum(qty) FROM trades").out
     run("query", "SELECT qty FROM trades", "--output", str(tmp_path / "qty.csv"))
