@@ -80,9 +80,10 @@ class FormerReplicas:
         """
         catalog = self._cluster.catalog
         holders = list_run_nodes(catalog, topic_id, self._cluster.members())
-        # The runs have moved with partition 0.
-        have_runs_moved = bool(holders) and catalog.shards[catalog.topics[topic_id].shards[0]].version > 0
-        moved = {one: nodes for one, nodes in replicas.items() if have_runs_moved or self._has_moved(one, nodes)}
+        # The runs may have moved with partition 0, and any node may have sealed a split if there were two.
+        record = catalog.topics[topic_id] if holders else None
+        is_anywhere = record is not None and (catalog.shards[record.shards[0]].version > 0 or record.split_number > 1)
+        moved = {one: nodes for one, nodes in replicas.items() if is_anywhere or self._has_moved(one, nodes)}
         requests = {
             node_id: StaleDataRequest(topic_id, shard_ids, tuple(erasures), node_id in holders)
             for node_id in self._cluster.members()

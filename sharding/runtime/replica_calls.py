@@ -43,6 +43,8 @@ AVOIDED_MAX: Final = 4_096
 CALLS_PER_NODE_MAX: Final = 128
 # Watermarks depend on these calls, so they have their own limit and never wait behind queries.
 CONTROL_CALLS: Final = frozenset({CallKind.READ_PROGRESS, CallKind.NOTIFY_TIMEKEEPER})
+# The caller stops the handlers of these calls when it stops waiting, because they may run for long.
+CANCELLABLE_CALLS: Final = frozenset({CallKind.READ_PART, CallKind.SEAL_SPLIT})
 CHUNK_BYTES: Final = 6 << 20
 CHUNKED_MAX: Final = 16
 CHUNKED_LIFETIME_S: Final = 10.0
@@ -224,7 +226,7 @@ class ReplicaCalls:
         try:
             return await self._peers.call(node_id, kind, [number, body], timeout_ms)
         except asyncio.CancelledError:
-            if kind is CallKind.READ_PART:
+            if kind in CANCELLABLE_CALLS:
                 self._cancellations.add(start_task("cancel a query", self._cancel(node_id, number)))
             raise
 

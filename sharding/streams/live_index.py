@@ -418,6 +418,11 @@ class LiveTopic:
         return None if self._emission is None else self._emission.ledger
 
     @property
+    def complete_ledger(self) -> Ledger | None:
+        """The ledger, or None unless it counts the events of all partitions."""
+        return None if self.remote and not self.is_mirroring else self.ledger
+
+    @property
     def local_partitions(self) -> Sequence[LivePartition]:
         return [one for one in self.partitions if one.partition not in self.remote] if self.remote else self.partitions
 

@@ -60,6 +60,7 @@ from .runs.historic_splits import HistoricSplit, TopicHistory, split_folder
 from .runs.leftover_runs import LeftoverRuns
 from .runs.merger import RunMerger
 from .runs.referenced_files import make_reference_filter
+from .runs.seal_runner import SealRunner
 from .runs.sealer import Sealer, SealingSettings
 from .runs.transfer import RunReplicator
 from .runs.unpublished_runs import UnpublishedRuns
@@ -154,6 +155,17 @@ class TimeServices:
             limiter=anyio.CapacityLimiter(2),
             logger=logger,
         )
+        runner = SealRunner(
+            node,
+            topics,
+            calls,
+            self.copies,
+            SealInputFetcher(topics, calls, decoded),
+            topics_folder=self._topics_folder,
+            run_merge=settings.sealing.run_merge,
+            timeout_ms=settings.sealing.merge_timeout_ms,
+            limiter=background,
+        )
         self.sealer = Sealer(
             node,
             topics,
@@ -161,7 +173,7 @@ class TimeServices:
             self.copies,
             settings.sealing,
             progress=progress,
-            remote_input=SealInputFetcher(topics, calls, decoded),
+            runner=runner,
             limiter=background,
             logger=logger,
         )
@@ -171,7 +183,9 @@ class TimeServices:
         self.run_merges = RunMerger(
             node, topics, self.copies, self.sealer, self.removals, settings.sealing, progress=progress, logger=logger
         )
-        self.moved_runs = MovedRunCleaner(node, topics, self.copies, self.removals, self._topics_folder, logger=logger)
+        self.moved_runs = MovedRunCleaner(
+            node, topics, self.copies, self.removals, self._topics_folder, is_sealing=self.is_sealing, logger=logger
+        )
         self.unpublished = UnpublishedRuns(node, topics, self.copies, self.removals, self._topics_folder, logger=logger)
         self.leftovers = LeftoverRuns(
             node,

@@ -8,6 +8,7 @@ it deletes only if the split's holders have not changed since before it asked th
 """
 
 import logging
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -34,7 +35,7 @@ RETRY_S: Final = 2.0
 class MovedRunCleaner:
     """Finds and deletes the runs of moved topics. The catalog and the topic folders determine what is deleted."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - every part that uses runs
         self,
         node: TimeNode,
         topics: LocalTopics,
@@ -42,8 +43,10 @@ class MovedRunCleaner:
         removals: FileRemover,
         topics_folder: Path,
         *,
+        is_sealing: Callable[[bytes], bool],
         logger: logging.Logger,
     ) -> None:
+        self._is_sealing = is_sealing
         self._node = node
         self._topics = topics
         self._copies = copies
@@ -79,8 +82,8 @@ class MovedRunCleaner:
             topic = self._topics.find(topic_id)
             if topic is None or topic_id in self._deleting or not self._topics.has_left(topic):
                 continue
-            if topic_id in self._node.catalog.holders:
-                # Any node may hold splits of this topic, or be about to.
+            if topic_id in self._node.catalog.holders or self._is_sealing(topic_id):
+                # Any node may hold splits of such a topic, or be about to. A seal deletes its own files.
                 continue
             try:
                 await self._hand_over(topic)

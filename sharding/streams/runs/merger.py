@@ -50,6 +50,7 @@ from .expiry import list_sealed_splits
 from .file_removal import FileRemover
 from .historic_splits import HistoricSplit, is_decoded_differently, split_folder
 from .retention import HistoryBounds, SealedSplit
+from .seal_job import AttemptNumbers
 from .sealer import Sealer, SealingSettings
 from .transfer import RUN_NAME, RunReplicator
 
@@ -63,7 +64,6 @@ TICKS_MAX: Final = 1 << 17
 RETENTION_DIVISOR: Final = 10
 RETRY_MS: Final = 600_000
 RETRY_MS_MAX: Final = 86_400_000
-NODES_MAX: Final = 1 << 10
 
 
 class _Backoff(NamedTuple):
@@ -105,7 +105,7 @@ class RunMerger:
         # Returns the size of this node's disk, or 0 if that is unknown.
         self.get_disk_bytes: Callable[[], int] = lambda: 0
         # The time in the file names of the last merge.
-        self._attempt_ms = 0
+        self._attempts = AttemptNumbers(node)
 
     async def run(self) -> None:
         """Check for due merges periodically until cancelled."""
@@ -327,10 +327,8 @@ class RunMerger:
 
     def _make_job(self, inputs: Sequence[SplitManifest]) -> RunMergeJob:
         folders = [str(split_folder(self._topics_folder, one.topic_id, one.number)) for one in inputs]
-        # The clock may stand still or step back. A run with the name of its input would be deleted along with it.
-        self._attempt_ms = max(self._node.now_ms(), self._attempt_ms + 1, _find_last_attempt(inputs) // NODES_MAX + 1)
-        # This number is unique to this node, and higher than the Raft terms in the names of newly sealed runs.
-        attempt = self._attempt_ms * NODES_MAX + self._node.node_id % NODES_MAX
+        # A run with the name of its input would be deleted along with it.
+        attempt = self._attempts.take(after=_find_last_attempt(inputs))
         return RunMergeJob(
             inputs=list(inputs),
             folders=folders,

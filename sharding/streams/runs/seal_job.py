@@ -4,6 +4,9 @@ import shutil
 from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Final, NamedTuple, Self
+
+import msgspec
 
 from store.index.tick_emission import Totals
 from store.jobs.base import INPUT_SUFFIX
@@ -16,76 +19,118 @@ from ...errors import SealingError
 from ...runtime.subprocess_jobs import run_in_subprocess
 from ...shards.shard import Shard
 from ...shards.shard_state import Chain
-from ..local_topics import StreamTopic
+from ..local_topics import StreamTopic, TimeNode
 from .historic_splits import split_folder
 
 FIRST_VERSION = 1
+NODES_MAX: Final = 1 << 10
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class SplitToSeal:
-    """The input for sealing split `number`: its ticks, the `boundary` tick before them, and each local partition's log.
+class AttemptNumbers:
+    """Numbers for run names that are unique to this node, and higher than the Raft terms that other names contain."""
 
-    `firsts` are the offsets at which reading starts, and `ends` those at which the split ends. `attempt` gives
-    different file names to two leaders that seal the same split, and is None if there can be only one.
-    `use_microseconds` is passed to `RunWriter`.
-    """
+    def __init__(self, node: TimeNode) -> None:
+        self._node = node
+        self._last_ms = 0
 
-    topic: StreamTopic
-    number: int
+    def take(self, after: int = 0) -> int:
+        """Return a number above all earlier ones and above `after`, even if the clock stands still or steps back."""
+        self._last_ms = max(self._node.now_ms(), self._last_ms + 1, after // NODES_MAX + 1)
+        return self._last_ms * NODES_MAX + self._node.node_id % NODES_MAX
+
+
+class SplitStart(NamedTuple):
+    """What a seal needs of the preceding split: its last tick, its view totals, and its first carried-over offsets."""
+
     boundary: Tick
     totals: Totals
-    ticks: Sequence[Tick]
-    firsts: Sequence[int]
-    ends: Sequence[int]
-    chains: Mapping[int, tuple[Shard, Chain]]
+    carried_firsts: Sequence[int]
+
+
+class SealPlan(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
+    """Determines the events of split `number`, on any node: its ticks, and the `boundary` tick before them.
+
+    `firsts` are the offsets at which reading starts, and `ends` those at which the split ends. `attempt` gives
+    different file names to two seals of the same split, and is None if there can be only one. `use_microseconds` is
+    passed to `RunWriter`.
+    """
+
+    number: int
+    boundary: TickValue
+    totals: TotalsValue
+    ticks: list[TickValue]
+    firsts: list[int]
+    ends: list[int]
     attempt: int | None = None
     use_microseconds: bool = False
+
+    @property
+    def offset_count(self) -> int:
+        return sum(self.ticks[-1].cut) - sum(self.firsts)
+
+    def with_attempt(self, attempt: int) -> Self:
+        return msgspec.structs.replace(self, attempt=attempt)
+
+    def begins_at(self, start: SplitStart) -> bool:
+        """Return whether the plan continues a split. Reading from an earlier offset adds no event."""
+        width = len(self.ends)
+        return (
+            self.boundary.tick() == start.boundary
+            and self.totals.totals().widen(width) == start.totals.widen(width)
+            and all(first <= carried for first, carried in zip(self.firsts, start.carried_firsts, strict=False))
+        )
+
+    def name_run(self, stem: str) -> str:
+        return f"{stem}.parquet" if self.attempt is None else f"{stem}-{self.attempt}.parquet"
+
+    def list_run_paths(self, topics_folder: Path, topic_id: bytes) -> list[Path]:
+        return [split_folder(topics_folder, topic_id, self.number) / self.name_run(one) for one in ("main", "late-1")]
+
+
+@dataclass(frozen=True, slots=True)
+class SplitToSeal:
+    """A plan, and the log of each of its partitions that is on this node."""
+
+    topic: StreamTopic
+    plan: SealPlan
+    chains: Mapping[int, tuple[Shard, Chain]]
 
     def make_job(self, topics_folder: Path, schemas_folder: Path | None = None) -> MergeJob:
         """Build the merge job, and pin its input files with hard links until `release_input` is called.
 
         A split may have many batches, so this belongs in a worker thread.
 
-        Raises: FileNotFoundError if input has moved to another file meanwhile, DamagedPackError, OSError. Nothing stays
-        pinned after an error.
+        Raises: FileNotFoundError if input has moved to another file meanwhile, DamagedPackError, OSError.
         """
-        schema = self.topic.schema
-        folder = split_folder(topics_folder, self.topic.topic_id, self.number)
-        links = _InputLinks(self.input_folder(topics_folder))
-        try:
-            slices = self._list_slices(links)
-        except BaseException:
-            links.release()
-            raise
+        schema, plan = self.topic.schema, self.plan
+        main, late = plan.list_run_paths(topics_folder, self.topic.topic_id)
+        slices = self._list_slices(_InputLinks(self.input_folder(topics_folder)))
         return MergeJob(
             topic_id=self.topic.topic_id,
-            number=self.number,
+            number=plan.number,
             version=FIRST_VERSION,
             slices=slices,
             aborted=self._list_aborted(),
-            first_offsets=list(self.firsts),
-            end_offsets=list(self.ends),
-            boundary=TickValue.of(self.boundary),
-            totals_before=TotalsValue.of(self.totals),
-            ticks=[TickValue.of(tick) for tick in self.ticks],
+            first_offsets=plan.firsts,
+            end_offsets=plan.ends,
+            boundary=plan.boundary,
+            totals_before=plan.totals,
+            ticks=plan.ticks,
             schema_text=None if schema is None else schema.schema_text(),
             aggregates_text="[]" if schema is None else schema.aggregates_text(),
             indexes_text="[]" if schema is None else schema.indexes_text(),
             reads_header_ids=schema is not None and schema.reads_header_ids,
             reads_lines=schema is not None and schema.reads_lines,
-            folder=str(folder),
-            main_name=self._run_name("main"),
-            late_name=self._run_name("late-1"),
+            folder=str(main.parent),
+            main_name=main.name,
+            late_name=late.name,
             schemas_folder=None if schemas_folder is None else str(schemas_folder.absolute()),
-            use_microseconds=self.use_microseconds,
+            use_microseconds=plan.use_microseconds,
         )
 
     def input_folder(self, topics_folder: Path) -> Path:
-        return _input_folder(split_folder(topics_folder, self.topic.topic_id, self.number), self._run_name("main"))
-
-    def _run_name(self, stem: str) -> str:
-        return f"{stem}.parquet" if self.attempt is None else f"{stem}-{self.attempt}.parquet"
+        main, _ = self.plan.list_run_paths(topics_folder, self.topic.topic_id)
+        return main.with_name(f".{main.name}{INPUT_SUFFIX}")
 
     def _list_aborted(self) -> list[AbortedTransaction]:
         """List the aborted transactions in the offset ranges that the job reads."""
@@ -93,7 +138,7 @@ class SplitToSeal:
             AbortedTransaction(partition, *one)
             for partition, (_, chain) in self.chains.items()
             for one in chain.transactions.aborted.find_overlapping(
-                self.firsts[partition], self.ticks[-1].cut[partition]
+                self.plan.firsts[partition], self.plan.ticks[-1].cut[partition]
             )
         ]
 
@@ -102,7 +147,7 @@ class SplitToSeal:
         paths: dict[tuple[int, int], str] = {}
         slices: list[LogSlice] = []
         for partition, (shard, chain) in self.chains.items():
-            reached, end, index = self.firsts[partition], self.ticks[-1].cut[partition], chain.index
+            reached, end, index = self.plan.firsts[partition], self.plan.ticks[-1].cut[partition], chain.index
             if reached < index.first_offset:
                 packed_end = min(end, index.first_offset)
                 for frame in shard.history.locate_frames(self.topic.topic_id, partition, reached, packed_end):
@@ -140,13 +185,6 @@ class _InputLinks:
             self._links[path] = str(link.absolute())
         return self._links[path]
 
-    def release(self) -> None:
-        shutil.rmtree(self._folder, ignore_errors=True)
-
-
-def _input_folder(folder: Path, main_name: str) -> Path:
-    return folder / f".{main_name}{INPUT_SUFFIX}"
-
 
 def delete_input_folders(topics_folder: Path) -> None:
     """Delete the input links that killed seals have left. No seal may be running. Blocks. Raises: OSError."""
@@ -154,9 +192,9 @@ def delete_input_folders(topics_folder: Path) -> None:
         shutil.rmtree(folder)
 
 
-def release_input(job: MergeJob) -> None:
-    """Delete the hard links to a job's input. Blocks."""
-    shutil.rmtree(_input_folder(Path(job.folder), job.main_name), ignore_errors=True)
+def release_input(folder: Path) -> None:
+    """Delete a job's input folder. Blocks."""
+    shutil.rmtree(folder, ignore_errors=True)
 
 
 def _to_slice(frame: FrameLocation, path: str) -> LogSlice:

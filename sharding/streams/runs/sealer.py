@@ -8,8 +8,9 @@ compare-and-set. From then on, the runs serve the split, and `time_services` dro
 same callback.
 
 In a cluster, the leader of partition 0 does this. It fetches the batches of remote partitions (`spread.seal_input`),
-and the holders copy the runs before the manifest is published (`transfer`). A deposed leader and its successor may seal
-the same split concurrently. Their runs have different names, and the compare-and-set picks the winner.
+and the holders copy the runs before the manifest is published (`transfer`). Other nodes help it with a backlog
+(`parallel_sealer`). A deposed leader and its successor may seal the same split concurrently. Their runs have different
+names, and the compare-and-set picks the winner.
 
 No state survives a restart: a closed split without a manifest is sealed again from the start. Files that no manifest
 lists are deleted once their split is published, or at startup if no other node could be about to publish them.
@@ -19,7 +20,6 @@ import asyncio
 import logging
 from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from uuid import UUID
@@ -29,9 +29,8 @@ import anyio.abc
 import anyio.to_thread
 
 from store.jobs.run_merge_job import RunMergeJob
-from store.jobs.seal_job import MergeJob
 from store.model.ticks import Tick
-from store.runs.manifest import SplitManifest
+from store.runs.manifest import SplitManifest, TickValue, TotalsValue
 from store.runs.timestamp_units import MICROSECONDS_FROM
 
 from ...errors import (
@@ -48,24 +47,11 @@ from ...shards.write_split import WriteSplit
 from ..blocking_transaction import find_blocking_transaction
 from ..local_topics import LocalTopics, StreamTopic, TimeNode
 from ..spread.progress import PartitionProgress, ProgressReader, TopicProgress
-from ..spread.seal_input import SealInputFetcher
 from ..watermark_timekeeper import TickRequest, Timekeeper
-from .seal_job import (
-    FIRST_VERSION,
-    PublishedFiles,
-    SplitToSeal,
-    delete_input_folders,
-    merge_in_process,
-    release_input,
-    remove_leftovers,
-    verify,
-)
+from .parallel_sealer import ParallelSealer
+from .seal_job import FIRST_VERSION, PublishedFiles, SealPlan, SplitStart, delete_input_folders, remove_leftovers
+from .seal_runner import MergeRunner, SealRunner
 from .transfer import RunReplicator
-
-# Log segments and packs may be deleted while a job's input is collected. This many attempts are made in a row.
-INPUT_ATTEMPTS_MAX = 5
-
-MergeRunner = Callable[[MergeJob], Awaitable[SplitManifest]]
 
 
 def loop_ms() -> int:
@@ -109,7 +95,7 @@ class SealingFailure:
 class Sealer:
     """Cuts and seals the topics whose partition 0 this node leads.
 
-    Each topic with closed splits has its own task, but only one merge job runs at a time.
+    Each topic with closed splits has its own task, but only one merge job runs on this node at a time.
     """
 
     def __init__(  # noqa: PLR0913 - the services that sealing needs
@@ -121,7 +107,7 @@ class Sealer:
         settings: SealingSettings,
         *,
         progress: ProgressReader,
-        remote_input: SealInputFetcher,
+        runner: SealRunner,
         limiter: anyio.CapacityLimiter,
         logger: logging.Logger,
     ) -> None:
@@ -130,12 +116,14 @@ class Sealer:
         self._timekeeper = timekeeper
         self._copies = copies
         self._progress = progress
-        self._remote_input = remote_input
+        self._runner = runner
         self._settings = settings
         self._limiter = limiter
         self._logger = logger
         self._topics_folder = settings.topics_folder.absolute()
-        self._merging = anyio.Lock()
+        self._parallel = ParallelSealer(
+            node, topics, runner, self._plan_ahead, check_ms=settings.check_ms, limiter=limiter, logger=logger
+        )
         # For topics with data in their open split: when its age started and when it last grew, on the monotonic clock.
         self._since_ms: dict[bytes, int] = {}
         self._grown_ms: dict[bytes, int] = {}
@@ -155,8 +143,7 @@ class Sealer:
         self._merged: dict[tuple[bytes, int], SplitManifest] = {}
         self._changed = anyio.Event()
         self._is_running = False
-        # The folder in which a running merge links log segments and packs, and the ids of their shards.
-        self.input_folders: dict[Path, set[int]] = {}
+        self.input_folders = runner.input_folders
 
     @property
     def failures(self) -> Mapping[bytes, SealingFailure]:
@@ -169,12 +156,12 @@ class Sealer:
         return self._is_running
 
     def is_sealing(self, topic_id: bytes) -> bool:
-        """Return whether this node is sealing a closed split of the topic, or checking for one."""
-        return topic_id in self._sealing
+        """Return whether this node is sealing a closed split of the topic, for any leader, or checking for one."""
+        return topic_id in self._sealing or topic_id == self._runner.topic_id
 
     def is_busy(self, topic_id: bytes) -> bool:
         """Return whether any seal is merging, the topic has splits to seal, or the startup cleanup is not done."""
-        return not self._is_running or self._merging.locked() or topic_id in self._sealing
+        return not self._is_running or self._runner.is_busy or topic_id in self._sealing
 
     def on_append(self, split: WriteSplit) -> None:
         """Track the age and activity of an open split. This runs for every applied append and must be cheap."""
@@ -205,7 +192,7 @@ class Sealer:
         await self._clean_up()
         try:
             async with anyio.create_task_group() as tasks:
-                self._is_running = True
+                self._is_running = self._runner.is_serving = True
                 self.on_leader()
                 tasks.start_soon(self._start_sealing, tasks)
                 while True:
@@ -217,9 +204,11 @@ class Sealer:
                     await anyio.sleep(self._settings.check_ms / 1000)
         finally:
             # When this task restarts, it finds the closed splits again.
-            self._is_running = False
+            self._is_running = self._runner.is_serving = False
             self._sealing.clear()
             self._due.clear()
+            with anyio.CancelScope(shield=True):
+                await self._parallel.stop()
 
     async def _start_sealing(self, tasks: anyio.abc.TaskGroup) -> None:
         while True:
@@ -564,16 +553,32 @@ class Sealer:
                 "The disk is nearly full, and sealing would free no space because this topic retains all its"
                 " records. Free disk space or lower the retention."
             )
+        history = self._topics.get_history(topic)
+        parts = [] if history.last_published is None else history.last_published.parts
+        start = SplitStart(history.boundary, history.boundary_totals, [one.carried_first for one in parts])
+        if (manifest := await self._parallel.take(topic.topic_id, number, start)) is None:
+            plan = await self._plan(topic, number, start)
+            self._parallel.follow(topic := self._topics.get(topic.topic_id), plan)
+            manifest = await self._runner.seal(topic, plan, self._node.node_id)
+        await self._compare_with_live(manifest)
+        self._copies.on_merged(manifest)
+        return manifest
+
+    async def _plan_ahead(self, topic: StreamTopic, number: int, start: SplitStart) -> SealPlan | None:
+        """Plan a split whose predecessor is not published, unless a cut has yet to choose that split's watermark."""
+        is_newest = number + 1 >= self._topics.target_split_number(topic)
+        return None if is_newest and self._cutting[topic.topic_id] else await self._plan(topic, number, start)
+
+    async def _plan(self, topic: StreamTopic, number: int, start: SplitStart) -> SealPlan:
+        """Tick past the end of a closed split, and choose its ticks. Raises: ShardingError."""
         progress = await self._progress.catch_up(topic.topic_id, number)
         if any(one.was_compacted for one in progress.partitions):
             raise SealingError(f"Topic {topic.name!r} gets no runs, because one of its partitions was compacted.")
-        history = self._topics.get_history(topic)
         ends = _get_split_ends(progress.partitions, number)
-        boundary, totals = history.boundary, history.boundary_totals
         seal_ms = self._seal_ms.get((topic.topic_id, number))
-        request = TickRequest(ends=ends, after_number=boundary.number, seal_ms=seal_ms)
+        request = TickRequest(ends=ends, after_number=start.boundary.number, seal_ms=seal_ms)
         last = await self._timekeeper.request_tick(topic.topic_id, request)
-        ticks = self._ticks_between(topic.topic_id, boundary, last)
+        ticks = self._ticks_between(topic.topic_id, start.boundary, last)
         if seal_ms is None:
             # The first tick that covers the split's end suffices. Events above its watermark go into the next split.
             ticks = ticks[: next(row for row, tick in enumerate(ticks) if tick.covers(ends)) + 1]
@@ -581,34 +586,19 @@ class Sealer:
         # since more may have been added in the meantime.
         progress = await self._progress.catch_up(topic.topic_id, number)
         topic, partitions = progress.topic, progress.partitions[: len(ticks[-1].cut)]
-        local = [one for one in range(len(partitions)) if not self._topics.is_remote(topic, one)]
-        chains = {partition: self._topics.shard_and_chain(topic, partition) for partition in local}
-        parts = [] if history.last_published is None else history.last_published.parts
         # Records that retention removed before they were sealed no longer exist.
-        firsts = [max(part.carried_first, one.first_offset) for part, one in zip(parts, partitions, strict=False)]
-        firsts += [one.first_offset for one in partitions[len(parts) :]]
-        to_seal = SplitToSeal(
-            topic=topic,
+        firsts = [max(first, one.first_offset) for first, one in zip(start.carried_firsts, partitions, strict=False)]
+        firsts += [one.first_offset for one in partitions[len(firsts) :]]
+        return SealPlan(
             number=number,
-            boundary=boundary,
-            totals=totals,
-            ticks=ticks,
+            boundary=TickValue.of(start.boundary),
+            totals=TotalsValue.of(start.totals),
+            ticks=[*map(TickValue.of, ticks)],
             firsts=firsts,
             ends=_get_split_ends(partitions, number),
-            chains=chains,
             attempt=self._topics.get_local_partition(topic, 0)[0].term if self._may_race(topic) else None,
             use_microseconds=self._node.may_use(MICROSECONDS_FROM),
         )
-        async with self._merging:
-            try:
-                job, manifest = await self._run_merge_job(to_seal)
-                await anyio.to_thread.run_sync(verify, job, manifest, limiter=self._limiter)
-            except BaseException:
-                self._copies.on_merge_failed(topic.topic_id, number)
-                raise
-        await self._compare_with_live(manifest)
-        self._copies.on_merged(manifest)
-        return manifest
 
     def _may_race(self, topic: StreamTopic) -> bool:
         """Return whether another attempt to seal the same split may still be published.
@@ -624,7 +614,7 @@ class Sealer:
         """Check that the new runs have the same event counts that the views have served. Raises: SealingError."""
         local, number = self._topics.by_id.get(manifest.topic_id), manifest.last_tick.number
         live = None if local is None else local.live_index
-        ledger = None if live is None or (live.remote and not live.is_mirroring) else live.ledger
+        ledger = None if live is None else live.complete_ledger
         if ledger is None or not ledger.before.number <= number <= ledger.last.number:
             return
         counted = await anyio.to_thread.run_sync(ledger.totals_at, number, limiter=self._limiter)
@@ -639,40 +629,6 @@ class Sealer:
                 raise SealingError(f"Tick {number} is gone, because the split was published or partition 0 has moved.")
             ticks.append(tick)
         return ticks
-
-    async def _run_merge_job(self, to_seal: SplitToSeal) -> tuple[MergeJob, SplitManifest]:
-        """Pin a split's input, run its merge job, and release the input.
-
-        Raises: SealingError, JobError, TimeoutError, OSError.
-        """
-        # An erasure must know of the folder before the first link exists.
-        input_folder = to_seal.input_folder(self._topics_folder)
-        self.input_folders[input_folder] = {shard.shard_id for shard, _ in to_seal.chains.values()}
-        try:
-            job = await anyio.to_thread.run_sync(self._make_job, to_seal, limiter=self._limiter)
-            try:
-                if remote := [one for one in range(len(to_seal.firsts)) if one not in to_seal.chains]:
-                    job = await self._remote_input.add_remote(to_seal.topic, job, remote, input_folder)
-                return job, await self._merge(job)
-            finally:
-                with anyio.CancelScope(shield=True):
-                    await anyio.to_thread.run_sync(release_input, job, limiter=self._limiter)
-        finally:
-            del self.input_folders[input_folder]
-
-    def _make_job(self, to_seal: SplitToSeal) -> MergeJob:
-        for _ in range(INPUT_ATTEMPTS_MAX):
-            with suppress(FileNotFoundError):
-                return to_seal.make_job(self._topics_folder, self._topics.schemas.registered.folder)
-        raise SealingError(
-            f"Log segments or packs were deleted during each of {INPUT_ATTEMPTS_MAX} attempts to collect the split's"
-            " input."
-        )
-
-    async def _merge(self, job: MergeJob) -> SplitManifest:
-        if self._settings.run_merge is not None:
-            return await self._settings.run_merge(job)
-        return await merge_in_process(job, self._settings.merge_timeout_ms)
 
     def _notify(self) -> None:
         self._changed.set()

@@ -192,7 +192,7 @@ class RunReplicator:
 
     def request_cleanup(self, manifest: SplitManifest) -> None:
         """Queue the deletion of the files that other attempts left in a published split's folder."""
-        if self._peers is not None and self._topics.other_holders(manifest):
+        if self._peers is not None:
             self._to_clean.append(manifest)
             self._wake.set()
 

@@ -86,6 +86,18 @@ class StreamCalls:
         target = Target(topic.topic_id, name, lambda: holders, may_be_elsewhere=True)
         return await self._call(target, kind, request, response_type, None)
 
+    async def call_node(
+        self,
+        topic: StreamTopic,
+        node_id: int,
+        kind: CallKind,
+        request: TopicRequest,
+        response_type: type[T],
+        timeout_ms: int,
+    ) -> T:
+        target = Target(topic.topic_id, f"topic {topic.name!r}", lambda: [node_id], timeout_ms=timeout_ms)
+        return await self._call(target, kind, request, response_type, None)
+
     async def _call(
         self, target: Target, kind: CallKind, request: TopicRequest, response_type: type[T], first: int | None
     ) -> T:

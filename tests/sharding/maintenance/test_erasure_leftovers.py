@@ -9,7 +9,7 @@ import pytest
 from sharding.api.topics import NewTopic
 from sharding.errors import InvalidReplicasError
 from sharding.maintenance.eraser import ResidueLocation
-from sharding.streams.runs import sealer as sealing
+from sharding.streams.runs import seal_runner
 from store.packs.names import PackName
 from tests.sharding.maintenance.test_erasures import KEY
 from tests.sharding.maintenance.test_erasures_on_nodes import ErasingNodes, wait_until_true, write
@@ -70,13 +70,13 @@ async def test_partial_and_unpublished_copies_of_runs_are_deleted(tmp_path: Path
 
 
 async def test_an_erasure_waits_for_the_seal_of_another_topic_that_links_its_log(tmp_path: Path, monkeypatch) -> None:
-    nodes, may_merge, merge = ErasingNodes(tmp_path, 1), asyncio.Event(), sealing.Sealer._merge
+    nodes, may_merge, merge = ErasingNodes(tmp_path, 1), asyncio.Event(), seal_runner.SealRunner._merge
 
     async def merge_later(self, job):
         await may_merge.wait()
         return await merge(self, job)
 
-    monkeypatch.setattr(sealing.Sealer, "_merge", merge_later)
+    monkeypatch.setattr(seal_runner.SealRunner, "_merge", merge_later)
     try:
         await nodes.start(1)
         node = nodes.node(1)
@@ -145,8 +145,8 @@ async def test_the_links_of_a_killed_seal_of_another_topic_do_not_outlive_an_era
         shards = leader.node.catalog.topics[topic.topic_id.bytes].shards
         key = next(b"k%d" % ts for ts, index, _ in events if shards[index] == shard_of(nodes, other).shard_id)
         # A killed process does not delete its links.
-        monkeypatch.setattr(sealing.Sealer, "_merge", never_merge)
-        monkeypatch.setattr(sealing, "release_input", lambda job: None)
+        monkeypatch.setattr(seal_runner.SealRunner, "_merge", never_merge)
+        monkeypatch.setattr(seal_runner, "release_input", lambda folder: None)
         await leader.services.sealer.end_split(other.topic_id.bytes)
         await nodes.until(lambda: any(".input" in path for path in files_with(tmp_path, key)))
         # The split is not sealed again, as on a full disk.

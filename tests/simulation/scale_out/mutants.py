@@ -12,6 +12,7 @@ from sharding.maintenance.service import Maintenance
 from sharding.parts.placement import Placement
 from sharding.parts.read_opener import _PartsOpener
 from sharding.streams.query_snapshots import QuerySnapshots
+from sharding.streams.runs.seal_job import SealPlan
 from sharding.streams.runs.sealer import Sealer
 from sharding.streams.spread.mirror import StreamMirror
 from sharding.streams.spread.seal_input import SealInputFetcher
@@ -65,6 +66,14 @@ def seal_ignores_remote_aborts() -> BugPatch:
     )
 
 
+def parallel_seal_omits_carried_over_events() -> BugPatch:
+    return _combine(
+        patch("sharding.streams.runs.parallel_sealer._find_carried_firsts", lambda _snapshots, tick: tick.cut),
+        patch.object(SealPlan, "begins_at", lambda *_: True),
+        patch.object(Sealer, "_compare_with_live", AsyncMock()),
+    )
+
+
 def views_show_ticks_before_remote_events_are_counted() -> BugPatch:
     return patch.object(StreamMirror, "_copy_events", _skip_to_the_cut)
 
@@ -105,6 +114,7 @@ SCALE_OUT_MUTANTS = (
     _mutant(parts_ignore_the_end_offsets, "wrong result", divides_queries=True),
     _mutant(erasure_skips_runs_on_other_nodes, "erased key", history_replication=1, removals=("erase",), seconds=4.0),
     _mutant(seal_ignores_remote_aborts, "wrong result", partitions=3, has_transactions=True),
+    _mutant(parallel_seal_omits_carried_over_events, "wrong result", seal_delay_s=3.5, seconds=5.0),
     _mutant(views_show_ticks_before_remote_events_are_counted, "view", partitions=3),
     _mutant(moves_need_not_improve_anything, "moves do not stop", nodes=4, partitions=1, awaits_balance=True),
 )

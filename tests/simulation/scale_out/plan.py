@@ -41,6 +41,8 @@ class Plan:
     divides_queries: bool
     # The number of nodes that store each sealed split of the stream, or -1 for its home nodes.
     history_replication: int
+    # The first seal job and a third of the others take this much longer, so that later splits are sealed in parallel.
+    seal_delay_s: float
 
     @property
     def is_undisturbed(self) -> bool:
@@ -101,6 +103,7 @@ def draw_plan(seed: int, **fixed: object) -> Plan:
         "divides_queries": random.random() < 0.4,
         # Three copies survive the two losses that a history can have, even before the first is repaired.
         "history_replication": random.choice([-1, -1, 3 if len({*LOSSES} & {*changes}) > 1 else 2]),
+        "seal_delay_s": random.choice([0.0, 0.0, 3.5]),
     }
     assert drawn.keys() == {field.name for field in fields(Plan)}
     return Plan(**drawn | fixed)

@@ -40,6 +40,7 @@ MINIMAL_PLAN = {
     "is_busy": False,
     "divides_queries": False,
     "history_replication": -1,
+    "seal_delay_s": 0.0,
 }
 COLUMNS = (*EVENT_KEY, "_key")
 SLOW_COPY_S = 8.0

@@ -1,14 +1,18 @@
 """One scale-out history: write and query while the cluster changes and fails, then query every node and check."""
 
 import asyncio
+import itertools
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from unittest.mock import patch
 
 from gateway.wire.error_codes import ErrorCode
 from gateway.wire.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from sharding.streams.runs.seal_runner import SealRunner
+from store.jobs.seal_job import MergeJob
+from store.runs.manifest import SplitManifest
 from tests.support.transactions import filter_committed
 from timesplit.clients.http_api import ProblemError
 
@@ -118,7 +122,21 @@ class ScaleOutScenario(PhasedScenario):
                 stack.enter_context(patch(name, value))
             if self._plan.divides_queries:
                 stack.enter_context(patch("sharding.parts.placement.Placement.list_complete_nodes", lambda *_: []))
+            if self._plan.seal_delay_s:
+                stack.enter_context(self._delay_seals())
             yield
+
+    def _delay_seals(self) -> AbstractContextManager[object]:
+        merge, numbers = SealRunner._merge, itertools.count()
+
+        async def merge_slowly(runner: SealRunner, job: MergeJob) -> SplitManifest:
+            if runner._topics.find_led(job.topic_id) is None:
+                self.world.counts["seals for another node"] += 1
+            if next(numbers) % 3 == 0:
+                await asyncio.sleep(self._plan.seal_delay_s)
+            return await merge(runner, job)
+
+        return patch.object(SealRunner, "_merge", merge_slowly)
 
     def check(self) -> list[str]:
         self._model.ticks = self.cluster.monitor.ticks.get(self._topic_id, [])

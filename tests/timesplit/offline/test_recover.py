@@ -36,7 +36,7 @@ from sharding.node import Node
 from sharding.recovery.report import RecoveryReport, TopicOutcome, TopicReport
 from sharding.services.inserts import Inserts
 from sharding.shards.read_barriers import wait_for_barriers
-from sharding.streams.runs import sealer
+from sharding.streams.runs import seal_runner
 from sharding.topics.batch_builder import NewRecord
 from sharding.transactions.commands import EndTransaction
 from sharding.transactions.transaction_coordinator import TransactionCoordinator
@@ -97,7 +97,7 @@ class Stages:
 def _no_worker_processes() -> Iterator[None]:
     """Seal in threads, and keep erasures open."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(sealer, "merge_in_process", lambda job, _timeout_ms: merge_in_thread(job))
+        patch.setattr(seal_runner, "merge_in_process", lambda job, _timeout_ms: merge_in_thread(job))
         patch.setattr(Eraser, "start", lambda _self: None)
         yield
 

@@ -13,7 +13,7 @@ import pytest
 
 import timesplit
 from sharding.streams.runs import merger as run_merges
-from sharding.streams.runs import sealer as sealing
+from sharding.streams.runs import seal_runner
 from store.jobs import seal_job as merge_job
 from store.limits.open_files import raise_open_files_limit
 from tests.support.async_tests import run_test
@@ -34,7 +34,7 @@ def write_runs(data, run_count, monkeypatch):
     async def merge_inline(job, *_args, **_options):
         return merge_job.run(job)
 
-    monkeypatch.setattr(sealing, "merge_in_process", merge_inline)
+    monkeypatch.setattr(seal_runner, "merge_in_process", merge_inline)
     monkeypatch.setattr(run_merges, "CHECK_S", 86_400.0)
     with timesplit.open(data) as db:
         db.create_topic("t", schema={"n": "long", "word": "string"}, configs={"tick.ms": "10", "retention.ms": "-1"})
