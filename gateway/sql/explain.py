@@ -14,6 +14,7 @@ from .match_recognize_table import MatchTable
 from .pushdown.descriptions import describe_select
 from .pushdown.rewriting import Pushdown
 from .tables import TopicTable
+from .views import ViewTable
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -44,22 +45,23 @@ def add_scan_summary(
             if (counts := scans[name].counts).remote_calls:
                 parts.append(f"replicas sent {counts.remote_bytes} bytes in {counts.remote_calls} responses")
             lines.append(f"{name}: {'; '.join(parts) or 'not read'}")
+        elif isinstance(table, ViewTable):
+            lines.append(f"{name}: DuckDB scans all records of the view, because nothing is pushed down for a view")
     lines += [f"{name}: {table.description}" for name, table in tables.items() if isinstance(table, MatchTable)]
     for table in pushdown.tables:
         name = table.bound.plan.scope.table
         if table.row_count is None:
             lines.append(f"{name}: events from the store")
         else:
-            lines.append(
-                f"{name}: {table.row_count} rows from the index{'' if _count_reads(scans) else ', no event read'}"
-            )
+            rows = "1 row" if table.row_count == 1 else f"{table.row_count} rows"
+            lines.append(f"{name}: {rows} from the store{'' if _count_reads(scans) else ', no event read'}")
         lines += describe_select(table.bound)
     lines += [f"{one.table}: not pushed down, because {one.reason}" for one in pushdown.rejections]
     return pa.table(
         {
             "explain_key": ["timesplit", *keys.to_pylist()],
             "explain_value": [
-                "\n".join(lines) or "no topic",
+                "\n".join(lines) or "The statement reads no topic.",
                 *(_redact_paths(str(one), paths) for one in texts.to_pylist()),
             ],
         },

@@ -188,7 +188,7 @@ class QueryChecks:
         by_symbol = f"SELECT symbol, count(*) AS n, sum(price)::BIGINT AS total FROM {name} GROUP BY 1 ORDER BY 1"
         expected = group_prices(rows, lambda one: (one["symbol"],))
         assert pick(await self.sql(by_symbol), "symbol", "n", "total") == expected
-        assert "3 rows from the index" in (await self.sql(f"EXPLAIN {by_symbol}"))[0]["explain_value"]
+        assert "3 rows from the store" in (await self.sql(f"EXPLAIN {by_symbol}"))[0]["explain_value"]
         found = await self.sql(f"SELECT price FROM {name} WHERE symbol = 'INIT' ORDER BY _ts DESC LIMIT 4")
         assert pick(found, "price") == pick([one for one in rows if one["symbol"] == "INIT"][:-5:-1], "price")
         found = await self.sql(f"SELECT price % 7 AS r, count(*) AS n FROM {name} WHERE symbol LIKE '%I%' GROUP BY 1")

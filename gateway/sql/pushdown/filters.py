@@ -102,14 +102,18 @@ def _compare(subject: Json, operator: str, operands: Sequence[Json], scope: Scop
 
 def _make_rejection(condition: Json | list[Json]) -> NotPushableError:
     """Return the error for an unsupported condition, which names its first columns and functions."""
-    names: dict[str, None] = {}
+    columns: dict[str, None] = {}
+    functions: dict[str, None] = {}
     for node in iter_expressions(condition):
         if column := ".".join(get_strings(node, "column_names")):
-            names[column] = None
+            columns[column] = None
         elif (function := get_function(node)).isidentifier():
-            names[f"{function}()"] = None
-    subject = f" on {', '.join([*names][:NAMES_MAX])}" if names else ""
-    return NotPushableError(f"WHERE has a condition{subject} that is not a comparison of a plain column with constants")
+            functions[f"{function}()"] = None
+    subject = f" on {', '.join([*columns][:NAMES_MAX])}" if columns else ""
+    calls = f" calls {', '.join([*functions][:NAMES_MAX])} and" if functions else ""
+    return NotPushableError(
+        f"WHERE has a condition{subject} that{calls} is not a comparison of a plain column with constants"
+    )
 
 
 def _find_boolean(expression: Json, scope: Scope) -> TopicColumn | None:

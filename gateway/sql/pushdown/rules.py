@@ -280,6 +280,11 @@ def _find_dependencies(keys: Sequence[Json], scope: Scope) -> tuple[dict[str, To
             if (window := find_window(one, scope)) is not None:
                 windows[to_canonical_json(one)], is_constant = window, False
             elif (column := find_column(one, scope)) is not None:
+                if column.stored == TIME and one is not key:
+                    raise NotPushableError(
+                        "the store has no time window of this form; it has forms such as date_trunc('hour', _ts) and"
+                        " time_bucket with a constant width and an origin timestamp, but no offset"
+                    )
                 columns[column.stored], is_constant = _check_groupable(column), False
             elif one["class"] in {"COLUMN_REF", "WINDOW"} or is_aggregate(one) or _hides_columns(one):
                 raise NotPushableError("a group depends on something other than the topic's columns")

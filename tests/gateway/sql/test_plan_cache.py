@@ -91,7 +91,7 @@ async def check_explain(sql):
         (SELECT ok, max(x) FROM a GROUP BY ok, date_trunc('hour', _ts) ORDER BY 2 DESC LIMIT 3)
         UNION ALL SELECT ok, median(x) FROM t GROUP BY ok"""
     _, pushed, *clauses, rejected = (await run_query(sql, text))["explain_value"][0].as_py().splitlines()
-    assert "rows from the index" in pushed
+    assert "rows from the store" in pushed
     assert [line.strip() for line in clauses] == [
         "range: _ts >= 2023-11-15 00:00:00.000",
         "filter: (Word IN ('a', 'b') OR n IS NULL)",

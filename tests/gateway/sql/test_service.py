@@ -199,10 +199,13 @@ async def test_explain_reports_what_was_read(tmp_path: Path) -> None:
     async with time_node(tmp_path, FakeClock(START_MS + 86_400_000)) as node, run_sql_service(node, tmp_path) as sql:
         await fill_topic(node)
         for text, own in (
-            ("EXPLAIN SELECT avg(n) FROM t", "t: 1 rows from the index"),
+            ("EXPLAIN SELECT avg(n) FROM t", "t: 1 row from the store"),
             ("EXPLAIN SELECT count(*) FROM t WHERE n > 1", "t: the store read "),
             ("explain analyze SELECT count(*) FROM t WHERE n % 2 = 1", "itself, from 1 Parquet files and 2 sources"),
-            ("EXPLAIN SELECT count(*) FROM t WHERE abs(n) = 1", "a condition on abs(), n that"),
+            ("EXPLAIN SELECT count(*) FROM t WHERE abs(n) = 1", "a condition on n that calls abs()"),
+            ("EXPLAIN SELECT count(*) FROM t.__late", "t.__late: DuckDB scans all records of the view"),
+            ("EXPLAIN SELECT 1 FROM t GROUP BY time_bucket(INTERVAL 1 hour, _ts, INTERVAL 10 minute)", "no offset"),
+            ("EXPLAIN SELECT 1 FROM t GROUP BY _ts", "does not group by _ts"),
             ("EXPLAIN SELECT upper(word) FROM t WHERE _ts > '2023-11-15 01:00'", "0 Parquet files and 2 sources"),
             ("EXPLAIN SELECT upper(word) FROM t WHERE _ts < '2023-11-14 23:00:00'", "1 Parquet files and 0 sources"),
         ):

@@ -118,7 +118,7 @@ def test_a_sql_result_is_written_as_a_table_as_json_lines_or_to_a_file(run: Run,
     nulls = run("query", "SELECT NULL AS a, '' AS b, 'NULL' AS c, 1 / 0 AS d")
     assert (nulls.out.splitlines()[1].split(), "infinity" in nulls.err) == (["NULL", '"NULL"', "NULL"], True)
     assert "more rows" in run("query", "SELECT * FROM trades").out
-    assert "from the index" in run("query", "EXPLAIN SELECT sum(qty) FROM trades").out
+    assert "from the store" in run("query", "EXPLAIN SELECT sum(qty) FROM trades").out
     run("query", "SELECT qty FROM trades", "--output", str(tmp_path / "qty.csv"))
     assert (tmp_path / "qty.csv").read_text().count("\n") == 201
     rejected = run("query", "SELECT * FROM nowhere")
