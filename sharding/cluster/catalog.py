@@ -23,7 +23,7 @@ from raft.interfaces import NodeId
 from ..api.backups import Origin
 from ..api.cluster import Endpoint
 from ..errors import InvalidReplicasError, InvalidTopicError, ShardingError, TopicExistsError
-from ..topics.configs import HISTORY_REPLICATION, is_compacted, needs_colocation
+from ..topics.configs import HISTORY_REPLICATION, get_history_replication, is_compacted, needs_colocation
 from ..topics.names import INTERNAL_NAMES, check_topic_name
 from .balancing.state import BALANCING_MIN_FORMAT, BalancingState, MoveRecord
 from .view_names import split_view_name
@@ -214,8 +214,9 @@ class Catalog:
     permanently removed nodes, newest last.
 
     `holders` has the splits that are placed individually, by topic id and split number. All other splits are on their
-    topic's *home nodes*, the replicas of partition 0. A topic keeps its entry once it has had one, because any node may
-    then have its runs. The inner mappings are replaced on each change, so that observers can compare them by identity.
+    topic's *home nodes*, the replicas of partition 0. A topic has an entry once it has had `history.replication`,
+    because any node may then have its runs. The inner mappings are replaced on each change, so that observers can
+    compare them by identity.
 
     Two counters are maintained incrementally to avoid scanning all topics. `partition_counts` counts partitions by
     shard. `stream_counts` counts the topics whose partitions must be colocated, by their set of shards.
@@ -450,6 +451,8 @@ class Catalog:
         self.format = number
         if self.allows_spread_streams:
             self.stream_counts.clear()
+        for topic in self.topics.values():
+            self._expect_holders(topic.topic_id, topic.configs)
         return True
 
     def _check_format_supported(self, number: int) -> None:
@@ -521,6 +524,7 @@ class Catalog:
         self._record_change(topic.topic_id)
         self.topics[topic.topic_id] = topic
         self._index(topic)
+        self._expect_holders(topic.topic_id, topic.configs)
         return topic
 
     def remove_topic(self, topic_id: bytes) -> TopicRecord | None:
@@ -557,7 +561,16 @@ class Catalog:
         if self.manifests.get(topic_id) and self._forbids_runs(configs) and not is_compacted(topic.configs):
             return None
         self._record_change(topic_id)
+        self._expect_holders(topic_id, configs)
         return self._put(msgspec.structs.replace(topic, configs=configs))
+
+    def _expect_holders(self, topic_id: bytes, configs: Mapping[str, str]) -> None:
+        """List a topic in `holders` before any node can get a copy of a run, which may never be published.
+
+        Erasures then search every node, even if the setting is removed again.
+        """
+        if self.allows_spread_streams and get_history_replication(configs) is not None:
+            self.holders.setdefault(topic_id, {})
 
     def _forbids_runs(self, configs: Mapping[str, str]) -> bool:
         return self.format >= NO_COMPACTED_RUNS_MIN_FORMAT and is_compacted(configs)

@@ -10,7 +10,6 @@ it deletes only if the split's holders have not changed since before it asked th
 import logging
 from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
 from pathlib import Path
 from typing import Final
 from uuid import UUID
@@ -19,7 +18,7 @@ import anyio
 import anyio.lowlevel
 import anyio.to_thread
 
-from store.runs.manifest import SplitManifest
+from store.runs.manifest import ManifestKey, SplitManifest
 
 from ...errors import SealingError, ShardingError
 from ..local_topics import LocalTopic, LocalTopics, StreamTopic, TimeNode
@@ -55,6 +54,8 @@ class MovedRunCleaner:
         self._logger = logger
         # The topics whose files are waiting for their last readers.
         self._deleting: set[bytes] = set()
+        # The same for single splits.
+        self._releasing: set[tuple[bytes, ManifestKey]] = set()
         self._wake = anyio.Event()
         self._has_waiting_splits = False
 
@@ -96,7 +97,11 @@ class MovedRunCleaner:
         """Hand over the splits that this node stores although it is not their holder."""
         if (local := self._topics.by_id.get(topic_id)) is None:
             return
-        for manifest in [one.manifest for one in local.history.splits if not self._topics.is_holder(one.manifest)]:
+        surplus = [one.manifest for one in local.history.splits if not self._topics.is_holder(one.manifest)]
+        # An interrupted copy leaves files of a split that was never open here.
+        missing = [one for one in local.history.missing if (topic_id, one.key) not in self._releasing]
+        elsewhere = [one for one in missing if not self._topics.is_holder(one)]
+        for manifest in [*surplus, *await anyio.to_thread.run_sync(self._copies.select_stored, elsewhere)]:
             try:
                 await self._hand_over_split(local, manifest)
             except ShardingError as error:
@@ -114,10 +119,19 @@ class MovedRunCleaner:
         await self._copies.replicate(manifest, self._topics.list_holders(manifest), to_all=True)
         if self._find_assignment(local, manifest) is not assignment:
             raise SealingError("The split was moved or replaced while its runs were being copied.")
-        for split in [one for one in local.history.splits if one.manifest.key == manifest.key]:
+        opened = [one for one in local.history.splits if one.manifest.key == manifest.key]
+        for split in opened:
             local.history.release_split(split)
-            self._copies.release(manifest)
-            self._removals.when_unused(split.opened.runs, partial(self._copies.delete_released, manifest))
+        self._copies.release(manifest)
+        self._releasing.add(key := (manifest.topic_id, manifest.key))
+
+        async def delete_files() -> None:
+            try:
+                await self._copies.delete_released(manifest)
+            finally:
+                self._releasing.discard(key)
+
+        self._removals.when_unused([run for split in opened for run in split.opened.runs], delete_files)
 
     def _find_assignment(self, local: LocalTopic, manifest: SplitManifest) -> object:
         """Return the catalog record that names a published split's holders. Each change makes a new object."""

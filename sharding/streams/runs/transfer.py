@@ -255,8 +255,16 @@ class RunReplicator:
     async def delete_released(self, manifest: SplitManifest) -> None:
         async with self._locks.setdefault((manifest.topic_id, manifest.number), anyio.Lock()):
             if not self.is_local(manifest):
-                paths = [self._path(manifest, run) for run in manifest.runs]
-                await anyio.to_thread.run_sync(_delete_runs, paths, limiter=self._limiter)
+                await anyio.to_thread.run_sync(_delete_runs, self._list_paths(manifest), limiter=self._limiter)
+
+    def select_stored(self, manifests: Iterable[SplitManifest]) -> list[SplitManifest]:
+        """Return the manifests of which this node has any run or part file. This blocks."""
+        return [one for one in manifests if any(map(os.path.exists, self._list_paths(one)))]
+
+    def _list_paths(self, manifest: SplitManifest) -> list[Path]:
+        """Return the paths of a split's runs and of their part files."""
+        folder = split_folder(self._topics_folder, manifest.topic_id, manifest.number)
+        return [folder / name for run in manifest.runs for name in (run.name, make_part_name(run))]
 
     async def download(self, manifest: SplitManifest, folder: Path) -> None:
         """Fetch a temporary copy of a split's runs into `folder`. Raises: SealingError, OSError."""
