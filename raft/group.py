@@ -784,6 +784,7 @@ class Group:
         self._write_queue.close()
         await self.lifecycle.files_closed.wait()
         await self.lifecycle.flush_checkpoints()  # an older checkpoint must not overwrite the new one
+        self._log.begin_replacement()
         recovered, files = await services.reopen(self.group_id)
         self.lifecycle.files_closed.clear()
         self._write_queue = _make_write_queue(services, files)

@@ -125,6 +125,7 @@ class SegmentLog:
         self._truncation_count = 0
         self._mapped: OrderedDict[int, memoryview] = OrderedDict()
         self._is_last_closed = False
+        self._is_being_replaced = False
 
     @property
     def first_index(self) -> Index:
@@ -220,6 +221,10 @@ class SegmentLog:
         self.durable = min(self.durable, to_index)
         self._truncation_count += 1
         return truncation
+
+    def begin_replacement(self) -> None:
+        """Map no further segments until `replace_with`, because a snapshot is about to delete or replace the files."""
+        self._is_being_replaced = True
 
     def replace_with(self, reopened: SegmentLog) -> None:
         """Take over the state of the same group's reopened log, so that references to this object stay valid."""
@@ -337,12 +342,15 @@ class SegmentLog:
 
     def read(self, segment: int, position: int, length: int) -> memoryview:
         """Return a range of a segment's written bytes. Raises: SegmentReleasedError."""
+        mapped = self._mapped
         known = self._by_first.get(Index(segment))
         if known is None or not PAGE_BYTES <= position <= position + length <= known.end_position:
             raise SegmentReleasedError(
                 f"Bytes {position}..{position + length} of segment {segment} are not in this node's log."
             )
-        return self._view(segment)[position : position + length]
+        if (view := mapped.get(segment)) is None:
+            view = self._map(segment, mapped)
+        return view[position : position + length]
 
     def written_entries(self, first: Index) -> Iterator[tuple[ScannedEntry, memoryview]]:
         """Yield CRC-checked entries from `first` on, each with its segment's memory map.
@@ -375,16 +383,23 @@ class SegmentLog:
         )
 
     def _view(self, segment: int) -> memoryview:
-        """Return a segment's memory map. Only the most recently created maps are cached."""
+        """Return a segment's memory map. Raises: SegmentReleasedError."""
+        view = self._mapped.get(segment)
+        return self._map(segment, self._mapped) if view is None else view
+
+    def _map(self, segment: int, mapped: OrderedDict[int, memoryview]) -> memoryview:
+        """Map a segment, and add it to `mapped`, the cache of the most recent maps when the caller's read began."""
         # Until its first entry is durable, the file name may still belong to a truncated segment.
         assert segment <= self.durable, (
             f"Cannot map segment {segment}: the log is durable only up to entry {self.durable}."
         )
-        view = self._mapped.get(segment)
-        if view is None:
-            view = self._mapped[segment] = self._disk.map(self.segment_path(segment))
-            if len(self._mapped) > MAPPED_MAX:
-                self._mapped.popitem(last=False)
+        view = None if self._is_being_replaced else self._disk.map(self.segment_path(segment))
+        # A replacement may have begun, or even ended, while a reader's thread was mapping the file.
+        if view is None or self._is_being_replaced or mapped is not self._mapped:
+            raise SegmentReleasedError(f"Segment {segment} is being replaced by a snapshot from the leader.")
+        mapped[segment] = view
+        if len(mapped) > MAPPED_MAX:
+            mapped.popitem(last=False)
         return view
 
 

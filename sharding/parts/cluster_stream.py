@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 import msgspec
 
+from raft.errors import SegmentReleasedError
 from store.inspection.attribute_warnings import Inspection
 from store.inspection.proposal import Proposal
 from store.inspection.time_survey import TimeSurvey
@@ -75,7 +76,14 @@ if TYPE_CHECKING:
     import pyarrow as pa
 
 # Another replica may not have these errors.
-REPLICA_ERRORS: Final = (NotReplicatedHereError, NotLeaderError, TimedOutError, ShardStoppedError, OSError)
+REPLICA_ERRORS: Final = (
+    NotReplicatedHereError,
+    NotLeaderError,
+    TimedOutError,
+    ShardStoppedError,
+    SegmentReleasedError,
+    OSError,
+)
 
 T = TypeVar("T")
 

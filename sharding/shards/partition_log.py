@@ -1,6 +1,7 @@
 """Reads a partition's committed batches by offset on any replica, across all its write splits and packs."""
 
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from functools import partial
 
 import numpy as np
@@ -128,11 +129,12 @@ class PartitionLog:
         """
         chain = self.chain
         end_offset = chain.newest.committed_offset if end_offset is None else end_offset
-        if offset < self._shard.first_log_offset(chain):
-            read = partial(self._packed.read, offset, bytes_max, end_offset)
-            views = await self._shard.run_blocking(read)
-        else:
-            views = self._shard.read_batches(chain, offset, bytes_max, end_offset)
+        views: list[memoryview] | None = None
+        if offset >= self._shard.first_log_offset(chain):
+            with suppress(SegmentReleasedError):  # A snapshot is replacing the log, and its packs have arrived.
+                views = self._shard.read_batches(chain, offset, bytes_max, end_offset)
+        if views is None:
+            views = await self._shard.run_blocking(partial(self._packed.read, offset, bytes_max, end_offset))
         return [
             (view[position : position + header.length_bytes], header)
             for view in views

@@ -3,6 +3,9 @@
 import asyncio
 from dataclasses import replace
 
+import pytest
+
+from raft.errors import SegmentReleasedError
 from raft.interfaces import GroupId, NodeId
 from raft.storage.log import SegmentLog
 from tests.support.raft_cluster import GROUP, RaftCluster, on_members
@@ -163,3 +166,27 @@ async def test_fetching_a_snapshot_fails_without_an_open_group_and_a_checkpoint(
         )
         await cluster.until(fetched.done)
         assert "checkpoint" in str(fetched.exception()) or "not open" in str(fetched.exception())
+
+
+@on_members(1, 2, 3)
+async def test_a_read_during_an_install_returns_the_old_bytes_or_is_rejected(cluster: RaftCluster) -> None:
+    await cluster.put(b"a")
+    await cluster.agree()
+    cluster.network.isolate(NodeId(3))
+    await put_and_truncate_prefix(cluster, 1, 2)
+    group, machine = cluster[3].opened, cluster[3].machine
+    position, reopen = machine.positions[machine.bodies[-1][0]], group._services.reopen
+    group.read(*position, 1)
+
+    async def reopen_and_read(group_id):
+        reopened = await reopen(group_id)
+        assert bytes(group.read(*position, 1)) == b"a"
+        get_log(cluster, 3)._mapped.clear()
+        with pytest.raises(SegmentReleasedError):
+            group.read(*position, 1)
+        return reopened
+
+    group._services = replace(group._services, reopen=reopen_and_read)
+    cluster.network.rejoin(NodeId(3))
+    await cluster.agree()
+    assert machine.restore_count == 1
