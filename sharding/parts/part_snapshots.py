@@ -22,6 +22,7 @@ from store.runs.manifest import TickValue
 from ..api.consistency import FULLY_FRESH, ConsistencyLevel, Finality
 from ..errors import NotLeaderError, NotReplicatedHereError, ShardingError, TimedOutError
 from ..shards.shard_state import Chain
+from ..streams.as_of import hide_emitted
 from ..streams.consistency_levels import ReadableSnapshot, is_sealed
 from ..streams.live_index import LiveTopic
 from ..streams.local_topics import LocalTopic
@@ -68,6 +69,7 @@ class PartSnapshots:
             finality=options.finality,
             is_best_effort=found.freshness.level in {ConsistencyLevel.EVENTUAL, ConsistencyLevel.SEALED},
             is_reused=options.is_reused,
+            hidden_ticks=found.hidden_ticks,
         )
 
     async def take(self, local: LocalTopic, point: ReadPoint, part: Part) -> ReadableSnapshot:
@@ -192,7 +194,7 @@ class PartSnapshots:
             deleted_ends=firsts,
             tick=tick,
             live_split_count=0,
-            reading=plan,
+            reading=hide_emitted(plan, point.hidden_ticks),
         )
 
     def _check_retained(self, local: LocalTopic, partition: int, offsets: tuple[int, int], sealed: Tick) -> None:

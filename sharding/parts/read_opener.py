@@ -20,7 +20,15 @@ from ..errors import NotLeaderError, TimedOutError
 from ..runtime.replica_calls import PartUnavailableError, gather_all
 from ..runtime.rpc import CallKind
 from ..streams.as_of import check_snapshot, cover_sealed, hash_removals
-from ..streams.as_of_tokens import TOKEN_FORMAT, AsOfToken, parse_offsets, parse_query_token, parse_session_offsets
+from ..streams.as_of_tokens import (
+    TOKEN_FORMAT,
+    AsOfToken,
+    merge_sealed_ticks,
+    parse_offsets,
+    parse_query_token,
+    parse_sealed_ticks,
+    parse_session_offsets,
+)
 from ..streams.local_topics import LocalTopic
 from ..streams.query_snapshots import overlaps
 from .messages import (
@@ -226,6 +234,8 @@ class _PartsOpener:
             first if one is _UNKNOWN else max(end, first)
             for one, end, first in zip(positions, covered, after, strict=True)
         ]
+        hidden_ticks = parse_sealed_ticks(options.after)
+        sealed = merge_sealed_ticks([*hidden_ticks, self._find_read_boundary(positions)], seen)
         if self._level is ConsistencyLevel.SNAPSHOT:
             as_of = options.consistency.tokens[0]
             token = parse_query_token(as_of, topic.topic_id, len(ends), "consistency")
@@ -234,10 +244,10 @@ class _PartsOpener:
             check_snapshot(self._local, options.span, token, None if is_compacted else checksum, may_lack=may_lack)
             ends, tick = [*token.offsets, *[0] * (len(ends) - len(token.offsets))], token.last_tick()
         elif lacks:
-            as_of = AsOfToken(TOKEN_FORMAT, topic.topic_id, tick.number, seen).pack()
+            as_of = AsOfToken(TOKEN_FORMAT, topic.topic_id, tick.number, seen, sealed=sealed).pack()
         else:
             as_of = AsOfToken.from_tick(
-                topic.topic_id, tick, seen, expired_ms=self._expired_ms, removed=checksum
+                topic.topic_id, tick, seen, expired_ms=self._expired_ms, removed=checksum, sealed=sealed
             ).pack()
         point = ReadPoint(
             query_id=self._coordinator.calls.make_query_id(),
@@ -257,6 +267,7 @@ class _PartsOpener:
             finality=options.finality,
             is_best_effort=self._is_best_effort,
             is_reused=options.is_reused,
+            hidden_ticks=hidden_ticks,
         )
         opened = OpenedRead(
             point=point,
@@ -271,6 +282,12 @@ class _PartsOpener:
             if part.partitions is not None:
                 read.prefer(part, self._replies[part.partitions].node_id)
         return read
+
+    def _find_read_boundary(self, positions: Sequence[PartitionPosition]) -> TickValue:
+        """Return the last sealed tick, with a cut of 0 for the partitions that the query omits."""
+        boundary = TickValue.of(self._boundary if self._published else no_tick(0))
+        cut = [0 if one is _UNKNOWN else end for one, end in zip(positions, boundary.cut, strict=False)]
+        return msgspec.structs.replace(boundary, cut=cut)
 
     def _compute_checksum(self, positions: Sequence[PartitionPosition]) -> int:
         """Compute what `as_of.compute_removal_checksum` does on a node that has the whole topic."""

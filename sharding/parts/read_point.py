@@ -23,7 +23,7 @@ class ReadPoint(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
 
     Each partition is visible from its entry in `first_offsets` to that in `end_offsets`, without its `erasures`, and
     `tick` decides which events are final. A node serves the query once it has applied the log entries in
-    `shard_positions` and `catalog_position`.
+    `shard_positions` and `catalog_position`. The client already has the events that `hidden_ticks` emitted.
 
     `is_best_effort` is set for the levels `eventual` and `sealed`, which never wait for a position. `is_reused` means
     that several queries of one statement follow, so that nodes should keep their snapshots for a while.
@@ -42,6 +42,7 @@ class ReadPoint(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
     finality: Finality
     is_best_effort: bool
     is_reused: bool
+    hidden_ticks: Sequence[TickValue] = ()
 
 
 class Part(msgspec.Struct, array_like=True, frozen=True, kw_only=True):

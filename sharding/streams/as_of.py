@@ -11,11 +11,12 @@ from zlib import crc32
 
 import msgspec
 
-from store.index.filtered_source import BeforeOffsetsSource
+from store.index.filtered_source import BeforeOffsetsSource, TickRangeSource
 from store.model.events import TimeRange
 from store.model.sources import Source
+from store.query.planner import ScanPlan
 from store.records.erasures import Erasure
-from store.runs.manifest import SplitManifest
+from store.runs.manifest import SplitManifest, TickValue
 
 from ..errors import SnapshotGoneError
 from ..shards.shard_state import Chain
@@ -62,12 +63,19 @@ def cover_sealed(ends: Sequence[int], last: SplitManifest, span: TimeRange) -> l
     """Raise the end offsets of a replica whose runs, up to `last`, are ahead of its log, to cover what a query read.
 
     Events that were carried over to the next split are in no run. If the time range could have any, the offsets stop
-    at the first, so `after` may repeat sealed events behind it, but skips none.
+    at the first, and `AsOfToken.sealed` covers the sealed events behind it.
     """
     tick = last.last_tick.tick()
     is_sealed = span.end_ms <= tick.watermark_ms + 1
     covered = tick.cut if is_sealed else [part.carried_first for part in last.parts]
     return [max(end, covered[at]) if at < len(covered) else end for at, end in enumerate(ends)]
+
+
+def hide_emitted(plan: ScanPlan, ticks: Sequence[TickValue]) -> ScanPlan:
+    """Hide the events that any of these ticks emitted."""
+    for value in ticks:
+        plan = replace(plan, sources=[TickRangeSource(source, value.tick(), None) for source in plan.sources])
+    return plan
 
 
 def compute_removal_checksum(local: LocalTopic, chains: Sequence[Chain]) -> int:

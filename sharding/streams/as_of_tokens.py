@@ -7,6 +7,7 @@ Writes also return tokens, for sessions. Those cover only the partitions that we
 import base64
 import binascii
 from collections.abc import Iterable, Sequence
+from itertools import zip_longest
 from typing import Final
 
 import msgspec
@@ -14,10 +15,13 @@ import msgspec
 from store.errors import InvalidQueryError
 from store.model.events import TIMESTAMP_MS_MIN
 from store.model.ticks import Tick
+from store.runs.manifest import TickValue
 
 TOKEN_FORMAT: Final = 1
 # Stored instead of a tick number in the token of a write.
 WRITE_TOKEN_TICK: Final = -1
+# A token needs several entries in `sealed` only after results that lacked different partitions.
+SEALED_TICKS_MAX: Final = 8
 
 
 class AsOfToken(msgspec.Struct, array_like=True, frozen=True):
@@ -25,7 +29,8 @@ class AsOfToken(msgspec.Struct, array_like=True, frozen=True):
 
     The fields after `offsets` are unknown to the previous release, whose tokens have no `watermark_ms`. `uncut` is the
     distance from the tick's cut to `offsets`. Runs up to `expired_ms` had already expired, and `removed` is a checksum
-    of all other removals.
+    of all other removals. The query also saw the events that the ticks in `sealed` emitted, even beyond `offsets`,
+    because it read runs that were ahead of a log.
     """
 
     format: int
@@ -36,14 +41,23 @@ class AsOfToken(msgspec.Struct, array_like=True, frozen=True):
     uncut: list[int] = []
     expired_ms: int = TIMESTAMP_MS_MIN
     removed: int = 0
+    sealed: Sequence[TickValue] = ()
 
     @staticmethod
-    def from_tick(topic_id: bytes, tick: Tick, offsets: Sequence[int], *, expired_ms: int, removed: int) -> "AsOfToken":
+    def from_tick(
+        topic_id: bytes,
+        tick: Tick,
+        offsets: Sequence[int],
+        *,
+        expired_ms: int,
+        removed: int,
+        sealed: Sequence[TickValue] = (),
+    ) -> "AsOfToken":
         uncut = [end - tick.cut_offset(partition) for partition, end in enumerate(offsets)]
         while uncut and not uncut[-1]:
             uncut.pop()
         return AsOfToken(
-            TOKEN_FORMAT, topic_id, tick.number, list(offsets), tick.watermark_ms, uncut, expired_ms, removed
+            TOKEN_FORMAT, topic_id, tick.number, list(offsets), tick.watermark_ms, uncut, expired_ms, removed, sealed
         )
 
     def pack(self) -> str:
@@ -93,6 +107,24 @@ def parse_offsets(text: str, topic_id: bytes, partition_count: int) -> list[int]
     return [*offsets, *[0] * (partition_count - len(offsets))]
 
 
+def parse_sealed_ticks(text: str | None) -> Sequence[TickValue]:
+    """Return the ticks whose events an `after` token covers in addition to its offsets. Raises: InvalidQueryError."""
+    return () if text is None else _decode_token(text, "after").sealed
+
+
+def merge_sealed_ticks(ticks: Iterable[TickValue], offsets: Sequence[int]) -> list[TickValue]:
+    """Return the ticks for `AsOfToken.sealed`, without those whose events `offsets` or a later tick cover."""
+    kept: list[TickValue] = []
+    for one in sorted(ticks, key=lambda one: one.number, reverse=True):
+        if not any(_is_within(one.cut, ends) for ends in (offsets, *(later.cut for later in kept))):
+            kept.append(one)
+    return kept[:SEALED_TICKS_MAX]
+
+
+def _is_within(cut: Sequence[int], ends: Sequence[int]) -> bool:
+    return all(offset <= end for offset, end in zip_longest(cut, ends, fillvalue=0))
+
+
 def parse_session_offsets(texts: Iterable[str], topic_id: bytes) -> Sequence[int]:
     """Return the highest offset that a session's tokens have read or written up to, for each partition.
 
@@ -119,7 +151,7 @@ def _decode_token(text: str, name: str) -> AsOfToken:
         raise InvalidQueryError(
             f"The value of {name} is not a valid token. Use the X-As-Of header of an earlier response."
         ) from error
-    if token.format != TOKEN_FORMAT or len(token.uncut) > len(token.offsets):
+    if token.format != TOKEN_FORMAT or len(token.uncut) > len(token.offsets) or len(token.sealed) > SEALED_TICKS_MAX:
         raise InvalidQueryError(
             f"The value of {name} is not a valid token. Use the X-As-Of header of an earlier response."
         )

@@ -17,13 +17,14 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from store.model.events import TimeRange
+from store.runs.manifest import TickValue
 
 from ..api.consistency import FULLY_FRESH, Consistency, ConsistencyLevel, Freshness
 from ..errors import NotLeaderError, ShardingError, TimedOutError
 from ..shards.read_barriers import wait_for_barriers
 from ..shards.shard import Shard
-from .as_of import compute_removal_checksum, cover_sealed, rewind_snapshot
-from .as_of_tokens import TOKEN_FORMAT, AsOfToken, parse_query_token, parse_session_offsets
+from .as_of import compute_removal_checksum, cover_sealed, hide_emitted, rewind_snapshot
+from .as_of_tokens import TOKEN_FORMAT, AsOfToken, merge_sealed_ticks, parse_query_token, parse_session_offsets
 from .local_topics import LocalTopic, LocalTopics
 from .query_snapshots import QuerySnapshot, QuerySnapshots
 
@@ -38,6 +39,8 @@ class ReadableSnapshot:
     freshness: Freshness
     as_of: str
     list_missing_schemas: Callable[[], list[int | str]] = list[int | str]
+    # The snapshot omits the events that these ticks emitted.
+    hidden_ticks: Sequence[TickValue] = ()
 
 
 class ConsistencyLevels:
@@ -51,15 +54,37 @@ class ConsistencyLevels:
         self._wake = asyncio.Event()
 
     async def take_snapshot(
-        self, local: LocalTopic, span: TimeRange, consistency: Consistency, after: Sequence[int] | None = None
+        self,
+        local: LocalTopic,
+        span: TimeRange,
+        consistency: Consistency,
+        after: Sequence[int] | None = None,
+        sealed: Sequence[TickValue] = (),
     ) -> ReadableSnapshot:
-        """Take a snapshot of a topic at the requested consistency level, omitting records below the `after` offsets.
+        """Take a snapshot of a topic at the requested consistency level.
+
+        It omits the records below the `after` offsets, and the events that the ticks in `sealed` emitted.
 
         Raises: NotLeaderError, NotReplicatedHereError, TimedOutError, SnapshotGoneError, InvalidQueryError.
         """
+        found = await self._take_at_level(local, span, consistency, after, sealed)
+        if not sealed:
+            return found
+        return replace(
+            found, view=replace(found.view, reading=hide_emitted(found.view.reading, sealed)), hidden_ticks=sealed
+        )
+
+    async def _take_at_level(
+        self,
+        local: LocalTopic,
+        span: TimeRange,
+        consistency: Consistency,
+        after: Sequence[int] | None,
+        sealed: Sequence[TickValue],
+    ) -> ReadableSnapshot:
         if consistency.level is ConsistencyLevel.EVENTUAL:
             self.confirm_later(self._topics.iter_shards(local.topic))
-            return await self._take_local(local, span, after, ConsistencyLevel.EVENTUAL)
+            return await self._take_local(local, span, after, sealed, ConsistencyLevel.EVENTUAL)
         try:
             view = await self._take_consistent(local, span, consistency, after)
         except (NotLeaderError, TimedOutError) as error:
@@ -67,7 +92,7 @@ class ConsistencyLevels:
                 raise
             if consistency.level is ConsistencyLevel.LINEARIZABLE or not is_sealed(local, span):
                 raise _make_no_quorum_error(local, error) from error
-            return await self._take_local(local, span, after, ConsistencyLevel.SEALED)
+            return await self._take_local(local, span, after, sealed, ConsistencyLevel.SEALED)
         match consistency.level:
             case ConsistencyLevel.SNAPSHOT:
                 token = parse_query_token(
@@ -79,7 +104,7 @@ class ConsistencyLevels:
                 freshness = FULLY_FRESH
             case _:
                 freshness = Freshness(level=consistency.level, age_ms=self._find_age_ms(local))
-        return ReadableSnapshot(view, freshness, self._make_token(local, view, after))
+        return ReadableSnapshot(view, freshness, self._make_token(local, view, after, sealed))
 
     def confirm_later(self, shards: Iterable[Shard]) -> None:
         """Have the staleness of shards that served an eventual read measured in the background."""
@@ -97,23 +122,34 @@ class ConsistencyLevels:
             await asyncio.sleep(CONFIRM_PAUSE_S)
 
     async def _take_local(
-        self, local: LocalTopic, span: TimeRange, after: Sequence[int] | None, level: ConsistencyLevel
+        self,
+        local: LocalTopic,
+        span: TimeRange,
+        after: Sequence[int] | None,
+        sealed: Sequence[TickValue],
+        level: ConsistencyLevel,
     ) -> ReadableSnapshot:
         view = await self._snapshots.take_local(local, span, after)
         freshness = Freshness(level=level, age_ms=self._find_age_ms(local), incomplete_splits=view.lacks)
-        ends = cover_sealed(view.offsets, view.historic[-1].manifest, span) if view.historic else view.offsets
-        return ReadableSnapshot(view, freshness, self._make_token(local, replace(view, offsets=ends), after))
+        ends = view.offsets
+        if view.historic:
+            last = view.historic[-1].manifest
+            ends, sealed = cover_sealed(ends, last, span), [*sealed, last.last_tick]
+        return ReadableSnapshot(view, freshness, self._make_token(local, replace(view, offsets=ends), after, sealed))
 
-    def _make_token(self, local: LocalTopic, view: QuerySnapshot, after: Sequence[int] | None) -> str:
+    def _make_token(
+        self, local: LocalTopic, view: QuerySnapshot, after: Sequence[int] | None, sealed: Sequence[TickValue]
+    ) -> str:
         """Build the as-of token of a snapshot. There must be no `await` between taking the snapshot and this call."""
         # A lagging replica may have seen less than the client has.
         ends = view.offsets if after is None else [max(*pair) for pair in zip(view.offsets, after, strict=False)]
         topic_id = local.topic.topic_id
+        sealed = merge_sealed_ticks(sealed, ends) if sealed else ()
         if view.lacks:
-            return AsOfToken(TOKEN_FORMAT, topic_id, view.tick.number, list(ends)).pack()
+            return AsOfToken(TOKEN_FORMAT, topic_id, view.tick.number, list(ends), sealed=sealed).pack()
         checksum = compute_removal_checksum(local, [chain for _, chain in self._topics.shards_and_chains(local.topic)])
         return AsOfToken.from_tick(
-            topic_id, view.tick, ends, expired_ms=local.history.expired_ms, removed=checksum
+            topic_id, view.tick, ends, expired_ms=local.history.expired_ms, removed=checksum, sealed=sealed
         ).pack()
 
     async def _take_consistent(

@@ -50,7 +50,7 @@ from ..shards.shard_state import Chain
 from ..shards.write_split import WriteSplit
 from ..topics.configs import apply_config_changes
 from .arrival_waiters import wait_for_records, wait_for_tick
-from .as_of_tokens import parse_offsets
+from .as_of_tokens import parse_offsets, parse_sealed_ticks
 from .blocking_transaction import find_blocking_transaction, find_last_aborted
 from .catch_up import catch_up
 from .consistency_levels import ConsistencyLevels, ReadableSnapshot
@@ -307,7 +307,9 @@ class TopicStream:
         self, span: TimeRange, consistency: Consistency, after: str | None, finality: Finality
     ) -> ReadableSnapshot:
         offsets = None if after is None else self._parse_offsets(after)
-        take = partial(self._streams.levels.take_snapshot, self._local, span, consistency, offsets)
+        take = partial(
+            self._streams.levels.take_snapshot, self._local, span, consistency, offsets, parse_sealed_ticks(after)
+        )
         return await self._streams.missing_schemas.take_snapshot(self._local, span, finality, take)
 
     def _parse_offsets(self, as_of: str) -> list[int]:

@@ -16,6 +16,7 @@ from sharding.errors import NotLeaderError, NotReplicatedHereError, SchemaUnavai
 from sharding.parts import cluster_stream, row_merge, service
 from sharding.parts.placement import Placement
 from sharding.parts.read_point import WHOLE_TOPIC
+from sharding.shards import read_barriers
 from sharding.streams import missing_schemas, schema_lookup
 from sharding.streams.as_of import cover_sealed
 from store.errors import DamagedRunError
@@ -188,6 +189,36 @@ async def test_a_survivor_whose_log_lacks_the_last_tick_serves_sealed_history(tm
             assert await collect(result) == nodes.expect("s", query)
             assert result.meta.freshness.level is ConsistencyLevel.SEALED
             read_in_parts(monkeypatch)
+
+
+async def test_a_token_from_runs_that_are_ahead_of_the_log_repeats_and_skips_no_event(tmp_path, monkeypatch):
+    eventual = Consistency(level=ConsistencyLevel.EVENTUAL)
+    async with query_cluster(tmp_path, 3) as nodes:
+        topic = await nodes.create_on("s", [[1, 2, 3]], schema=SCHEMA)
+        await nodes.write("s", 5, 1_000, 2_000)
+        await nodes.until_caught_up()
+        leader = await nodes.wait_for_leader(topic)
+        stale = max({1, 2, 3} - {leader.node_id})
+        drop_raft_messages(nodes, stale, nodes.node(1).catalog.find_topic("s").shards[0])
+        await nodes.write("s", 20, 1_000, 2_000)
+        # An event in the future is carried over, and the events behind it are sealed.
+        await nodes.write("s", 1, future_ms := leader.now_ms() + 3_000_000, future_ms + 1)
+        await nodes.write("s", 20, 1_000, 2_000)
+        await nodes.seal(topic)
+        await nodes.until(lambda: nodes.history(stale, "s").splits)
+        *sealed, carried = nodes.expect("s", EVERYTHING)
+
+        for _ in range(2):
+            with monkeypatch.context() as patch:
+                # The sample for the result's warnings waits for a barrier, which the stale node cannot pass.
+                patch.setattr(read_barriers, "BARRIER_DEADLINE_S", 0.05)
+                first = await nodes.stream(stale, "s").events(EVERYTHING, consistency=eventual)
+                assert await collect(first) == sealed
+                second = await nodes.stream(stale, "s").events(EVERYTHING, consistency=eventual, after=first.meta.as_of)
+                assert await collect(second) == []
+            assert await nodes.events(leader.node_id, "s", EVERYTHING, after=second.meta.as_of) == [carried]
+            read_in_parts(monkeypatch)
+            monkeypatch.setattr(Placement, "is_local", lambda *_: False)
 
 
 @pytest.mark.evidence
