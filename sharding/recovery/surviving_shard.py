@@ -15,7 +15,9 @@ from ..cluster.data_shards import DATA_COMMANDS, new_sections
 from ..groups.commands import EndTxnOffsets
 from ..shards.commands.command import Command, CommandPosition
 from ..shards.commands.table import CommandTable, decode_body
+from ..shards.commands.ticks import Fence
 from ..shards.commands.transactions import Mark
+from ..shards.confirmed_ends import ConfirmedEnds
 from ..shards.pack_reads import find_missing_ranges
 from ..shards.shard_state import ShardState
 
@@ -33,10 +35,17 @@ def find_best_log(folders: Sequence[Path], shard_id: int) -> tuple[Path, StoredL
     return max(((folder, log) for folder, log in logs if log is not None), key=lambda one: one[1].end, default=None)
 
 
-def replay_log(stored: StoredLog, state: ShardState, table: CommandTable, observe: Callable[[Command], None]) -> None:
+def replay_log(
+    stored: StoredLog,
+    state: ShardState,
+    table: CommandTable,
+    observe: Callable[[Command], None],
+    on_restored: Callable[[], None] = lambda: None,
+) -> None:
     """Apply a log's checkpoint and all later entries. Raises: raft.errors.DataDirectoryError."""
     if stored.checkpoint is not None:
         state.restore(stored.checkpoint.state)
+        on_restored()
     for term, index, body, (segment, start) in stored.iter_commands():
         for command, position in decode_body(table, body):
             command.execute(state, CommandPosition(term, index, segment, start + position))
@@ -61,10 +70,11 @@ class SurvivingShard:
         self.packs: dict[PackName, Path] = {}
         self.unusable_packs: list[Path] = []
         self.commits: set[tuple[int, int]] = set()
+        self.confirmed_ends = ConfirmedEnds(self.state)
         self.added = bytearray()
         if (best := find_best_log(folders, shard_id)) is not None:
             folder, self.stored = best
-            replay_log(self.stored, self.state, DATA_COMMANDS, self._observe)
+            replay_log(self.stored, self.state, DATA_COMMANDS, self._observe, self.confirmed_ends.on_restored)
             self._load_packs(folder / "packs" / str(shard_id))
 
     @property
@@ -106,6 +116,8 @@ class SurvivingShard:
     def _observe(self, command: Command) -> None:
         if isinstance(command, Mark | EndTxnOffsets) and command.is_commit:
             self.commits.add((command.producer_id, command.number))
+        elif isinstance(command, Fence):
+            self.confirmed_ends.on_fence(command)
 
     def _load_packs(self, folder: Path) -> None:
         chains = self.state.chains

@@ -1,8 +1,8 @@
 """Reconciles a topic's partitions, ticks and splits, which the shards and the catalog have at different positions.
 
 Sealed history is authoritative: a partition that ends before the last kept split's cut is advanced to it. After that
-split, a tick survives only if all its predecessors do and every partition has all records up to its cut. All unsealed
-records form one open split.
+split, a tick survives only if all its predecessors do and every partition has the committed records up to its cut. All
+unsealed records form one open split.
 """
 
 from collections.abc import Mapping, Sequence
@@ -21,7 +21,7 @@ from store.runs.manifest import SplitManifest
 
 from ..api.backups import Origin, TickRecord
 from ..cluster.catalog import ManifestRecord, TopicRecord
-from ..shards.write_split import SplitState, WriteSplit
+from ..shards.write_split import SplitState, TickState, WriteSplit
 from ..streams.local_topics import to_tick
 from ..topics.configs import makes_runs
 from .history import SurvivingSplit, find_first_offsets, locate_split, select_history
@@ -156,7 +156,7 @@ class SurvivingTopic:
         if self.history.unsealed or (has_closed and makes_runs(self.record.configs)):
             self._retain_unsealed()
         if not self.history.unsealed:
-            ends = [self._find_intact_end(partition) for partition in self.partitions]
+            ends = [min(self._find_intact_end(one), self._find_confirmed_end(one, known)) for one in self.partitions]
             for number in range(self.boundary.number + 1, newest + 1):
                 tick = known.get(number)
                 if tick is None or len(tick.cut) > len(ends) or any(map(int.__gt__, tick.cut, ends)):
@@ -183,6 +183,19 @@ class SurvivingTopic:
         holes = [first for first, end in partition.shard.find_holes(partition.key) if end > unsealed]
         is_cut_off = self._has_lost_start and partition.chain.first_offset > unsealed
         return min([unsealed if is_cut_off else partition.end_offset, *holes])
+
+    def _find_confirmed_end(self, partition: SurvivingPartition, ticks: Mapping[int, TickState]) -> int:
+        """Return the offset up to which a partition's records are those that the ticks covered.
+
+        The last fence also counts if its tick has the same cut. Otherwise every recovery would lose the last tick.
+        """
+        if partition.shard is self.partitions[0].shard:
+            return partition.end_offset
+        index, fence = partition.key[1], partition.chain.newest.fence
+        ends = [self._find_first_unsealed(partition), partition.shard.confirmed_ends.get(partition.key)]
+        if fence is not None and fence.number in ticks and fence.cut in ticks[fence.number].cut[index : index + 1]:
+            ends.append(fence.cut)
+        return max(ends)
 
     def _retain_unsealed(self) -> None:
         """Undo the retention of records whose runs are lost. A replica keeps their files until it has the runs."""

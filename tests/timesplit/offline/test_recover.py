@@ -35,6 +35,7 @@ from sharding.maintenance.eraser import Eraser
 from sharding.node import Node
 from sharding.recovery.report import RecoveryReport, TopicOutcome, TopicReport
 from sharding.services.inserts import Inserts
+from sharding.shards.commands.ticks import Fence
 from sharding.shards.read_barriers import wait_for_barriers
 from sharding.streams.runs import seal_runner
 from sharding.topics.batch_builder import NewRecord
@@ -474,6 +475,26 @@ async def test_open_transactions_end_as_their_coordinator_decided(
         again = TransactionalProducer(node, "undecided")
         assert (await again.init()).producer_id > producer.identity.producer_id
         await again.write(topic, 0, [Record(0, 1, None, b"again")], wall_ms())
+
+
+async def test_records_without_the_fence_of_a_tick_are_not_final(
+    stages: Stages, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    execute = Fence.execute
+
+    def skip_later(fence: Fence, *arguments):
+        """Make partition 1 look like the log of a deposed leader, which has records that no fence follows."""
+        return None if fence.partition and fence.number > stages.ticks["three"] else execute(fence, *arguments)
+
+    monkeypatch.setattr(Fence, "execute", skip_later)
+    data = assemble(stages, tmp_path)
+    async with WiredNodes(tmp_path) as nodes:
+        topics = (await nodes.start(3, is_read_only=True)).time.topics
+        (stream,) = (one for one in topics.all() if one.name == "t")
+        assert 4 <= topics.last_tick(stream).cut_offset(1) <= 8
+    topic = get_topic(recover(data))
+    assert topic.end_offsets == [11, 11]
+    assert stages.ticks["three"] <= topic.last_tick < stages.ticks["last"]
 
 
 async def test_a_read_only_survivor_serves_weak_queries_and_changes_no_file(stages: Stages, tmp_path: Path) -> None:
