@@ -30,12 +30,13 @@ from ..shards.read_barriers import wait_for_barrier
 from ..shards.shard import Shard
 from ..shards.shard_state import Chain
 from ..streams.local_topics import LocalTopic
-from ..streams.tick_replay import find_split_after
+from ..streams.tick_replay import find_manifest_after
 from ..streams.time_services import TimeServices
 from ..topics.configs import get_config, is_compacted, is_restoring, makes_runs
 from .batches import LogBatch, cover_offsets
 from .checks import check_not_restoring
 from .hidden_events import HiddenEventReader, find_first_event_offset
+from .sealed_ticks import SealedTicks
 from .spread_hidden_events import SpreadHiddenEvents
 
 PAGE_TICKS_MAX: Final = 10_000
@@ -63,10 +64,12 @@ class BackupService:
         self._node = node
         self._limiter = anyio.CapacityLimiter(1)
         self._spread: SpreadHiddenEvents | None = None
+        self._sealed_ticks: SealedTicks | None = None
 
     def start(self) -> None:
         """Begin to serve other nodes. Call this once the event-time services exist."""
         self._spread = SpreadHiddenEvents(self._time)
+        self._sealed_ticks = SealedTicks(self._time)
 
     async def read_partition_state(self, name: str, index: int) -> PartitionState:
         """Return a partition's current log start, erasure count and last tick. Only the partition's leader responds."""
@@ -108,11 +111,11 @@ class BackupService:
     async def read_ticks(self, name: str, after: int) -> list[TickRecord]:
         """Return a page of consecutive ticks after this number, or after the origin if that is later."""
         local = self._get_local(await self._find_topic(name))
-        split = await find_split_after(self._time.topics, self._time.progress, local, after)
+        manifest = await find_manifest_after(self._time.topics, self._time.progress, local, after)
         count = min(PAGE_TICKS_MAX, PAGE_CUT_OFFSETS_MAX // local.topic.partition_count + 1)
-        if split is not None:
-            ledger = await self._time.snapshots.run_in_thread(local, split.opened.main.ledger)
-            return [TickRecord.from_tick(tick) for tick in ledger.ticks[max(0, after - ledger.before.number) :][:count]]
+        if manifest is not None:
+            assert self._sealed_ticks is not None, "The backup service has not been started."
+            return await self._sealed_ticks.read_page(local, manifest, after, count)
         first = max(after, local.history.sealed.number) + 1
         ticks = (self._time.topics.find_tick(local.topic.topic_id, one) for one in range(first, first + count))
         return [TickRecord.from_tick(tick) for tick in ticks if tick is not None]

@@ -14,10 +14,10 @@ import anyio.to_thread
 
 from store.index.tick_emission import Ledger
 from store.model.ticks import Tick
+from store.runs.manifest import SplitManifest
 
 from ..errors import InvalidRequestError, NotLeaderError, NotReplicatedHereError
 from .local_topics import LocalTopic, LocalTopics
-from .runs.historic_splits import HistoricSplit
 from .runs.sealer import Sealer
 from .spread.progress import ProgressReader
 from .watermark_timekeeper import TickRequest, Timekeeper
@@ -42,7 +42,10 @@ class TickReplay:
 
         Raises: NotReplicatedHereError if runs are missing on this node, DamagedRunError.
         """
-        if (split := await find_split_after(self.topics, self.progress, local, after)) is not None:
+        if (manifest := await find_manifest_after(self.topics, self.progress, local, after)) is not None:
+            if (split := local.history.find_split(manifest)) is None:
+                name = f"a run of topic {local.topic.name!r}"
+                raise NotReplicatedHereError(name, self.topics.other_holders(manifest))
             ledger = await anyio.to_thread.run_sync(split.opened.main.ledger, limiter=self.limiter)
             return select_needed_ticks(ledger.ticks, _late_counts(ledger), after)
         topic, history = local.topic, local.history
@@ -88,9 +91,9 @@ class TickReplay:
         return last
 
 
-async def find_split_after(
+async def find_manifest_after(
     topics: LocalTopics, progress: ProgressReader, local: LocalTopic, after: int
-) -> HistoricSplit | None:
+) -> SplitManifest | None:
     """Return the split with the tick after number `after`, or None once this node has all unsealed ticks instead.
 
     Raises: NotReplicatedHereError, which names the nodes that have those ticks, NotLeaderError, TimedOutError.
@@ -100,11 +103,7 @@ async def find_split_after(
         await topics.catalog_barrier()
     if history.is_whole or history.boundary.number <= after or not history.published:
         await progress.catch_up(local.topic.topic_id)
-    if (manifest := next((one for one in history.published if one.last_tick.number > after), None)) is None:
-        return None
-    if (split := history.find_split(manifest)) is None:
-        raise NotReplicatedHereError(f"a run of topic {local.topic.name!r}", topics.other_holders(manifest))
-    return split
+    return next((one for one in history.published if one.last_tick.number > after), None)
 
 
 def select_needed_ticks(ticks: Sequence[Tick], late: Sequence[int | None], after: int) -> list[Tick]:
