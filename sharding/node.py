@@ -162,7 +162,7 @@ class Node:
             cluster, self.topics, time=self._get_time, txn_opener=txn_opener, now_ms=now_ms
         )
         self.rack_reads = RackReadService(cluster, self.partitions, follower.event_history)
-        self.leaders = LeaderLookup(cluster, self.topics, now_ms)
+        self.leaders = LeaderLookup(cluster, self.topics, self.partitions.remote_epochs, now_ms)
         configs = NodeConfigs(settings, self.access.dynamic_settings, cluster.count_failure_domains)
         self.configs = NodeConfigService(configs, self.catalog, self.access)
         self.topic_admin = TopicAdmin(

@@ -16,7 +16,9 @@ from raft.interfaces import NodeId
 from ..api.topics import Topic
 from ..errors import NotLeaderError, UnknownTopicError
 from ..runtime.rpc import CallKind, encode_body
+from .catalog import TopicRecord
 from .cluster import Cluster
+from .remote_epochs import RemoteEpochs
 from .router import LeaderAnnouncement
 from .topics import TopicCache
 
@@ -35,7 +37,8 @@ NEW_TOPIC_AGE_MS = 60_000
 class LeaderLookup:
     """Implements `LeadersApi`."""
 
-    def __init__(self, cluster: Cluster, topics: TopicCache, now_ms: Callable[[], int]) -> None:
+    def __init__(self, cluster: Cluster, topics: TopicCache, epochs: RemoteEpochs, now_ms: Callable[[], int]) -> None:
+        self._epochs = epochs
         self._cluster = cluster
         self._now_ms = now_ms
         self._node_id = cluster.node_id
@@ -48,9 +51,11 @@ class LeaderLookup:
         return all(self._router.find_leader(shard) == self._node_id for shard in self._find_shards(topics))
 
     async def wait_for_leaders(self, topics: Iterable[Topic]) -> None:
-        shards = self._find_shards(topics)
+        records = self._find_records(topics)
+        shards = {shard for record in records for shard in record.shards}
         leaders = {self._router.find_leader(shard) for shard in shards}
-        await asyncio.gather(*(self._probe(leader) for leader in leaders & self._router.live_nodes()))
+        probes = map(self._probe, leaders & self._router.live_nodes())
+        await asyncio.gather(self._epochs.fetch(records), *probes)
         for _ in range(ELECTION_POLLS_MAX):
             if not any(map(self._is_electing, shards)):
                 return
@@ -83,13 +88,16 @@ class LeaderLookup:
         return False
 
     def _find_shards(self, topics: Iterable[Topic]) -> Collection[int]:
-        found: set[int] = set()
+        return {shard for record in self._find_records(topics) for shard in record.shards}
+
+    def _find_records(self, topics: Iterable[Topic]) -> Collection[TopicRecord]:
+        found: dict[bytes, TopicRecord] = {}
         for topic in topics:
             with suppress(UnknownTopicError):  # The view's topic was deleted in the meantime.
                 base_topic = self._topics.get_base_topic(topic) if topic.is_view else topic
-                record = self._catalog.topics.get(base_topic.topic_id.bytes)
-                found.update(record.shards if record is not None else ())
-        return found
+                if (record := self._catalog.topics.get(base_topic.topic_id.bytes)) is not None:
+                    found[record.topic_id] = record
+        return found.values()
 
     async def _probe(self, leader: int | None) -> None:
         """Send an empty RPC to a leader. If it is dead, its connection breaks and it stops counting as the leader."""

@@ -74,6 +74,8 @@ class Router:
         self._logger = logger
         # Shard -> (term, leader). Used for shards that have no replica on this node.
         self._known_leaders: dict[int, tuple[int, int]] = {}
+        # The shards whose known leader comes from a hint, so that its term is unknown.
+        self._hinted: set[int] = set()
         self._led_terms: dict[int, int] = {}
         self._tasks: set[asyncio.Task[object]] = set()
         self._unsubscribe: Callable[[], None] | None = None
@@ -99,6 +101,11 @@ class Router:
             return known[1]
         members = self._get_members(shard_id)
         return members[0] if len(members) == 1 and members[0] in self.live_nodes() else None
+
+    def find_announced_term(self, shard_id: int) -> int | None:
+        """Return the term of the known leader of a shard that has no replica here, if that leader has announced it."""
+        known = self._known_leaders.get(shard_id)
+        return None if known is None or shard_id in self._hinted else known[0]
 
     def has_announced_leader(self, shard_id: int) -> bool:
         """Return whether a live node has announced that it leads the shard. It may have stepped down since."""
@@ -218,7 +225,9 @@ class Router:
             return decode_outcome(response)
         except NotLeaderError as error:
             if error.leader_id is not None and shard is None:
-                term = self._known_leaders.get(shard_id, (0, 0))[0]
+                term, leader = self._known_leaders.get(shard_id, (0, None))
+                if leader != error.leader_id:
+                    self._hinted.add(shard_id)
                 self._known_leaders[shard_id] = term, error.leader_id
             raise
 
@@ -269,6 +278,7 @@ class Router:
         for shard_id, term in announcement.shards:
             if term >= self._known_leaders.get(shard_id, (0, 0))[0]:
                 self._known_leaders[shard_id] = term, int(sender.node_id)
+                self._hinted.discard(shard_id)
                 self.on_announcement(shard_id, term, int(sender.node_id))
         return ()
 

@@ -6,6 +6,7 @@ from ..api.partitions import PartitionApi, PartitionPlacement
 from ..api.topics import Topic
 from ..backups.checks import check_not_restoring
 from ..cluster.cluster import Cluster
+from ..cluster.remote_epochs import RemoteEpochs
 from ..cluster.topics import TopicCache
 from ..errors import (
     InvalidRequestError,
@@ -48,6 +49,7 @@ class PartitionService:
         self._catalog = cluster.catalog
         self._shards = cluster.shards
         self._router = cluster.router
+        self.remote_epochs = RemoteEpochs(cluster)
         self._rejections = ConfirmedRejections()
         self._retimers = Retimers(topics, lambda: None if (found := time()) is None else found.schemas, now_ms)
         self._partitions: dict[str, tuple[Topic, list[Partition | None]]] = {}
@@ -74,7 +76,9 @@ class PartitionService:
         except NotLeaderError as error:
             # The partition is not open here yet. Another node may already lead it, so pass on the leader hint.
             leader = error.leader_id
-            return (-1 if leader is None or leader == self._node_id else leader), -1, replicas
+            if leader is None or leader == self._node_id:
+                return -1, -1, replicas
+            return leader, -1 if shard_id in self._shards else self.remote_epochs.get(record, index), replicas
         epoch = shard.leader_epoch(chain.newest)
         leader = shard.group.leader_id
         # Clients must not be sent to this node before it has applied the no-op entry of its term.
