@@ -7,14 +7,17 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 
 from store.aggregation.partial_aggregate import encode_partial
+from store.model.block_merge import group_into_chains
+from store.model.blocks import BLOCK_EVENTS
 from store.model.events import TimeRange
+from store.model.queries import EventsQuery, Order
 from store.query.arrow_results import EventsStream, aggregate_table, get_last_key
-from store.query.event_executor import CURSOR_FORMAT, EventCursor
+from store.query.event_executor import ARRIVAL_EVENTS_MAX, CURSOR_FORMAT, EventCursor, result_column_names
 from store.query.partial_executor import aggregate_partial
 from store.query.planner import PlanCounts, ScanPlan, count_in, data_span
 from store.query.remote_source import read_event_keys
@@ -27,14 +30,24 @@ from .query_codec import decode_aggregate_query, decode_events_query, encode_bat
 if TYPE_CHECKING:
     import pyarrow as pa
 
+# An event's timestamp, partition, offset, source and row number.
+EVENT_KEY_BYTES: Final = 32
+COLUMN_BYTES: Final = 9
+
 
 class EventPages:
-    """The rest of an events query's result, in pages. `last_key` is the event key of the last row returned."""
+    """The rest of an events query's result, in pages. `last_key` is the event key of the last row returned.
+
+    `size_bytes` estimates the memory that the scan keeps between two pages.
+    """
 
     def __init__(self, found: ReadableSnapshot, request: ReadEvents) -> None:
         """Continue after the rows that the caller has. Raises InvalidQueryError or QueryTooLargeError."""
         query, key = decode_events_query(request.query), request.last_key
         self.last_key = key
+        self.size_bytes = 0
+        self._query = query
+        self._buffered_bytes: int | None = None
         self._found = found
         self._counts = PlanCounts()
         # A search for the newest events has no cursor, so it is repeated, and the rows up to the key are skipped.
@@ -58,6 +71,10 @@ class EventPages:
             batch, bytes_max = None, bytes_max - size_bytes
         if page:
             self.last_key = get_last_key(page[-1])
+        if bytes_max <= 0:
+            if self._buffered_bytes is None:
+                self._buffered_bytes = _estimate_buffered_bytes(self._found.view.reading, self._query)
+            self.size_bytes = self._buffered_bytes + (0 if self._rest is None else self._rest.get_total_buffer_size())
         counts = replace(self._counts)
         for name in PlanCounts.__slots__:
             setattr(self._counts, name, 0)
@@ -84,6 +101,20 @@ def execute(found: ReadableSnapshot, span: TimeRange, operation: Aggregate | Fin
             count = sum(one.count for one in sources) if counted is None else count_in(sources, counted)
             data = msgspec.msgpack.encode(Extent(count, data_span(sources)))
     return PartResponse(data=data, has_more=False, counts=plan.counts, missing_schemas=found.list_missing_schemas())
+
+
+def _estimate_buffered_bytes(plan: ScanPlan, query: EventsQuery) -> int:
+    """Estimate the size of the events that a scan has read ahead. Keys, values and headers are not read ahead."""
+    sources = plan.sources_in(query.span)
+    count = sum(one.count for one in sources)
+    if query.order is Order.ARRIVAL or query.newest_by:
+        # These scans buffer their whole result.
+        count = min(
+            count, ARRIVAL_EVENTS_MAX, count if query.limit_count is None else 2 * query.limit_count + BLOCK_EVENTS
+        )
+    else:
+        count = min(count, BLOCK_EVENTS * len(group_into_chains([one.span for one in sources])))
+    return count * (EVENT_KEY_BYTES + COLUMN_BYTES * len(result_column_names(plan, query)))
 
 
 def _aggregate(plan: ScanPlan, operation: Aggregate) -> bytes:

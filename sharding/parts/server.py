@@ -52,6 +52,7 @@ from .read_point import WHOLE_TOPIC, Part, ReadPoint
 # An open scan or a snapshot keeps replaced runs on the disk, which delays the end of an erasure.
 KEPT_S: Final = 10.0
 OPEN_SCANS_MAX: Final = 64
+OPEN_SCAN_BYTES_MAX: Final = 256 << 20
 SNAPSHOTS_MAX: Final = 1_024
 # A request waits this long for the catalog changes that its sender has seen, and then uses what this node has.
 CATALOG_WAIT_S: Final = 1.0
@@ -71,7 +72,7 @@ class PartServer:
         self._placement = placement
         self._calls = calls
         self._parts = PartSnapshots(node, streams)
-        self._scans = ExpiringCache[EventPages](OPEN_SCANS_MAX, KEPT_S)
+        self._scans = ExpiringCache[EventPages](OPEN_SCANS_MAX, KEPT_S, OPEN_SCAN_BYTES_MAX)
         self._snapshots = ExpiringCache[ReadableSnapshot](SNAPSHOTS_MAX, KEPT_S)
         calls.serve(CallKind.READ_PART, self._serve_part)
         calls.serve(CallKind.READ_POSITIONS, self._serve_positions)
@@ -179,7 +180,7 @@ class PartServer:
     async def _read_page(self, local: LocalTopic, key: bytes, pages: EventPages, request: ReadEvents) -> PartResponse:
         response = await self._run_in_thread(local, partial(pages.read, request.bytes_max))
         if response.has_more:
-            self._scans.put((key, request.query, pages.last_key), pages)
+            self._scans.put((key, request.query, pages.last_key), pages, pages.size_bytes)
         return response
 
     async def _run_in_thread(self, local: LocalTopic, work: Callable[[], T]) -> T:
