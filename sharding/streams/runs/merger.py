@@ -10,7 +10,8 @@ being sealed. The replicas copy the result, and then the catalog replaces the in
 dropped, deleted or merged by another node in the meantime therefore has no effect. Running queries keep the old files
 (`file_removal`).
 
-Inputs that this node does not hold are fetched into a temporary folder first.
+Inputs that this node does not hold are fetched into a temporary folder first. A split that no node can supply is left
+out for a while, so that the others are still merged.
 
 A merged split expires as a unit. It spans at most a tenth of the topic's retention, so its oldest events are kept at
 most a tenth longer.
@@ -36,7 +37,7 @@ from store.jobs.run_merge_job import RunMergeJob
 from store.model.schema import Schema
 from store.query.undecoded_events import find_used_schemas
 from store.records.erasures import Erasure
-from store.runs.manifest import SplitManifest
+from store.runs.manifest import ManifestKey, SplitManifest
 from store.runs.timestamp_units import MICROSECONDS_FROM
 from store.runs.writer import make_folder
 
@@ -64,11 +65,17 @@ TICKS_MAX: Final = 1 << 17
 RETENTION_DIVISOR: Final = 10
 RETRY_MS: Final = 600_000
 RETRY_MS_MAX: Final = 86_400_000
+# How long a split that could not be downloaded is left out of merges.
+SKIP_MS: Final = 3_600_000
 
 
 class _Backoff(NamedTuple):
     until_ms: int
     length_ms: int
+
+
+class _InputUnavailableError(SealingError):
+    """No node has supplied an input of a merge."""
 
 
 class RunMerger:
@@ -99,6 +106,8 @@ class RunMerger:
         self._checked: dict[bytes, tuple[StreamTopic, Sequence[SplitManifest], Mapping[SchemaId, SchemaKind]]] = {}
         # The backoff of topics whose last merge failed.
         self._backoffs: dict[bytes, _Backoff] = {}
+        # The monotonic time until which a split is left out because its download failed, by topic id and key.
+        self._unavailable_until_ms: dict[tuple[bytes, ManifestKey], int] = {}
         # The temporary folders of the merges that are running, with their input.
         self.scratch_folders: dict[Path, Sequence[SplitManifest]] = {}
         self._erasing = anyio.Lock()
@@ -118,6 +127,8 @@ class RunMerger:
         for table in (self._backoffs, self._checked):
             for topic_id in [one for one in table if self._topics.find(one) is None]:
                 del table[topic_id]
+        now_ms = self._settings.monotonic_ms()
+        self._unavailable_until_ms = {key: ms for key, ms in self._unavailable_until_ms.items() if now_ms < ms}
         has_more = True
         while has_more:
             # One merge per topic and round, because a long history may take hours and must not starve other topics.
@@ -127,6 +138,9 @@ class RunMerger:
     async def _try_merge(self, topic: StreamTopic) -> bool:
         try:
             is_merged = await self._merge_if_due(topic.topic_id)
+        except _InputUnavailableError as error:
+            self._logger.warning("The merges of topic %s leave out a split for now: %s", topic.name, error)
+            return False
         except (ShardingError, StoreError, OSError, TimeoutError) as error:
             before = self._backoffs.get(topic.topic_id)
             length_ms = RETRY_MS if before is None else min(2 * before.length_ms, RETRY_MS_MAX)
@@ -155,24 +169,31 @@ class RunMerger:
         if checked is not None and checked[0] is topic and checked[1] is history.published and checked[2] is kinds:
             # Nothing can become due until one of these changes.
             return False
-        if history.damaged or any(map(self._topics.is_holder, history.missing)):
+        unavailable = {*self._unavailable_until_ms, *self._copies.unavailable}
+        skipped = {one.key for one in history.missing if (topic_id, one.key) in unavailable}
+        remote = [one for one in history.missing if one.key not in skipped]
+        if history.damaged or history.awaited or any(map(self._topics.is_holder, remote)):
             return False
         published, schema = history.published, topic.schema
         if schema is not None and (
             outdated := await anyio.to_thread.run_sync(
-                _find_newest_outdated, history.splits, history.missing, schema, self._topics.schemas.registered
+                _find_newest_outdated, history.splits, remote, schema, self._topics.schemas.registered
             )
         ):
             await self._merge(topic, [outdated], schema=schema)
             return True
         indexes = () if schema is None else schema.indexes
-        if inputs := await self._choose_inputs(topic, published) or _find_newest_unindexed(published, indexes):
+        available = [one for one in published if one.key not in skipped]
+        if inputs := await self._choose_inputs(topic, published, skipped) or _find_newest_unindexed(available, indexes):
             await self._merge(topic, inputs)
             return True
-        self._checked[topic_id] = topic, published, kinds
+        if not skipped:
+            self._checked[topic_id] = topic, published, kinds
         return False
 
-    async def _choose_inputs(self, topic: StreamTopic, published: Sequence[SplitManifest]) -> Sequence[SplitManifest]:
+    async def _choose_inputs(
+        self, topic: StreamTopic, published: Sequence[SplitManifest], skipped: Container[ManifestKey] = ()
+    ) -> Sequence[SplitManifest]:
         """Return the manifests of the splits to merge next, or none. Raises: ShardingError."""
         if len(published) <= MERGED_COUNT:
             return ()
@@ -181,7 +202,9 @@ class RunMerger:
         if self._node.catalog.holders.get(topic.topic_id) and (disk_bytes := self.get_disk_bytes()):
             bytes_max = min(bytes_max, int(DISK_SHARE_MAX * disk_bytes))
         return await anyio.to_thread.run_sync(
-            choose_merge_inputs, published, splits, topic.history, topic.partition_count, bytes_max
+            partial(
+                choose_merge_inputs, published, splits, topic.history, topic.partition_count, bytes_max, skipped=skipped
+            )
         )
 
     async def erase(
@@ -306,7 +329,11 @@ class RunMerger:
         if remote:
             await anyio.to_thread.run_sync(make_folder, Path(job.folder))
         for manifest in remote:
-            await self._copies.download(manifest, folder := downloads / str(manifest.number))
+            try:
+                await self._copies.download(manifest, folder := downloads / str(manifest.number))
+            except SealingError as error:
+                self._unavailable_until_ms[manifest.topic_id, manifest.key] = self._settings.monotonic_ms() + SKIP_MS
+                raise _InputUnavailableError(str(error)) from error
             folders[job.inputs.index(manifest)] = str(folder)
         return msgspec.structs.replace(job, folders=folders)
 
@@ -379,13 +406,16 @@ def choose_merge_inputs(
     bounds: HistoryBounds,
     partition_count: int,
     bytes_max: int = RUN_BYTES_MAX,
+    *,
+    skipped: Container[ManifestKey] = (),
 ) -> Sequence[SplitManifest]:
     """Return the oldest eight adjacent splits that should be merged, or an empty sequence.
 
     `splits` describes the same splits for `retention`. The newest split is never merged, and neither are splits with
-    different attributes.
+    different attributes or those in `skipped`.
     """
     sizes = _compute_effective_sizes(manifests, splits, bounds, partition_count, bytes_max)
+    sizes = [RUN_BYTES_MAX if one.key in skipped else size for one, size in zip(manifests, sizes, strict=True)]
     first = 0
     for _, group in groupby(manifests[:-1], key=lambda manifest: manifest.column_definitions):
         end = first + len([*group])

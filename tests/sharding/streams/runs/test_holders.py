@@ -1,11 +1,16 @@
 """With `history.replication`, each sealed split is stored on its own nodes."""
 
+import shutil
+
 import pytest
 
 from sharding.cluster.catalog import HolderRecord
 from sharding.cluster.catalog_commands import SetHolders
 from sharding.errors import InvalidRequestError, NotLeaderError
-from sharding.streams.runs.transfer import RunReplicator
+from sharding.packs import compactor
+from sharding.streams.runs import merger
+from sharding.streams.runs.historic_splits import split_folder
+from sharding.streams.runs.transfer import RunReplicator, make_part_name
 from store.model.events import TimeRange
 from store.model.queries import EventsQuery
 from tests.support.query_cluster import SCHEMA
@@ -67,6 +72,8 @@ async def test_splits_are_spread_merged_erased_and_gathered_without_changing_a_r
 async def test_a_holder_keeps_its_copy_until_its_successor_has_one_and_cannot_be_removed(tmp_path, monkeypatch):
     async with spread_cluster(tmp_path, 3) as nodes:
         topic = await nodes.create_on("s", [[1]], schema=SCHEMA, history_replication="1")
+        # Erasures search all nodes from the start, because a copy may arrive that is never published.
+        assert topic.topic_id.bytes in nodes.node(1).catalog.holders
         await seal_splits(nodes, topic, 3)
         await wait_until_placed(nodes, 1)
         (number,), topic_id = nodes.list_stored_splits(3), topic.topic_id.bytes
@@ -83,8 +90,21 @@ async def test_a_holder_keeps_its_copy_until_its_successor_has_one_and_cannot_be
             await nodes[3].services.removals.remove_unused()
             assert nodes.list_stored_splits(3) == {number}
             await nodes.check_queries("s")
+            # The new holder has no copy yet, so a backup gets the split's ticks from the former one.
+            ticks = await nodes.node(1).backups.read_ticks("s", manifest.boundary.number)
+            assert ticks[-1].tick == manifest.last_tick.number
         await wait_until_placed(nodes, 1)
         assert nodes.list_stored_splits(3) == set()
+
+        # The files of an interrupted copy are deleted too.
+        folder = split_folder(tmp_path / "node3" / "topics", topic_id, number)
+        await nodes.until(lambda: not folder.exists())
+        folder.mkdir()
+        for name in (manifest.runs[0].name, make_part_name(manifest.runs[0])):
+            (folder / name).write_bytes(b"partial")
+        await nodes[3].services.moved_runs.check()
+        await nodes[3].services.removals.remove_unused()
+        assert not folder.exists()
 
         held = nodes.list_stored_splits(2)
         await nodes.crash(2)
@@ -100,3 +120,21 @@ async def test_a_holder_keeps_its_copy_until_its_successor_has_one_and_cannot_be
         assert nodes.node(1).catalog.list_held_topics(2) == ["s"]
         with pytest.raises(InvalidRequestError, match="drain 2"):
             await nodes.node(1).cluster_admin.remove_node(2)
+
+
+async def test_a_split_that_no_node_has_is_left_out_of_merges(tmp_path, monkeypatch):
+    monkeypatch.setattr(compactor, "MERGED_COUNT", 2)
+    monkeypatch.setattr(merger, "MERGED_COUNT", 2)
+    async with spread_cluster(tmp_path, 2) as nodes:
+        topic = await nodes.create_on("s", [[1]], schema=SCHEMA, history_replication="1")
+        await seal_splits(nodes, topic, 4)
+        lost, services = nodes.history(1, "s").published[0], nodes[1].services
+        # This has no effect if node 2 is the holder already.
+        command = SetHolders(lost.topic_id, 0, lost.version, (1,), HolderRecord((2,), lost.size_bytes))
+        await nodes.node(1).shard_access.submit(0, command)
+        services.run_merges.get_disk_bytes = lambda: 1 << 40
+        await nodes.until(lambda: 0 not in nodes.list_stored_splits(1) and not services.sealer.is_busy(lost.topic_id))
+        shutil.rmtree(split_folder(tmp_path / "node2" / "topics", lost.topic_id, 0))
+        for _ in range(2):
+            await services.run_merges.check()
+        assert [[*one.numbers] for one in nodes.history(1, "s").published] == [[0], [1, 2], [3]]
