@@ -177,6 +177,9 @@ class MemoryBudget:
             topic = self._time.topics.find(topic_id)
             if topic is not None and self._time.topics.makes_runs(topic):
                 try:
+                    # Without a leader, the cut would wait for its timeout, and delay the seals of the other topics.
+                    if topic_id not in lifted and (await self._time.progress.read(topic)).leaderless is not None:
+                        continue
                     number = self._time.topics.target_split_number(topic)
                     await self._time.notifier.end_split(topic, lifts_hold=topic_id in lifted)
                     for partition in (

@@ -4,7 +4,9 @@ import asyncio
 import logging
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -167,3 +169,21 @@ def test_process_memory_matches_what_linux_reports() -> None:
     wanted = next(int(line.split()[1]) * 1024 for line in lines if line.startswith("RssAnon"))
     assert abs(anonymous_bytes() - wanted) < 4 << 20
     assert anonymous_bytes() > len(held)
+
+
+async def test_no_early_seal_is_requested_while_a_shard_has_no_leader(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with start_node(tmp_path) as one:
+        topic, now_ms, services = await one.node.create(partitions=1), one.node.clock.now_ms(), one.node.services
+        await append(one.node.node.partitions.get(topic, 0), rows(500, now_ms), now_ms=now_ms)
+        assert await one.count(topic) == 500
+        one.set_usage(TIGHT)
+        progress = services.progress.get(services.topics.get(topic.topic_id.bytes))
+        monkeypatch.setattr(services.notifier, "end_split", end_split := AsyncMock())
+        for leaderless, call_count in ((0, 0), (None, 1)):
+            monkeypatch.setattr(
+                services.progress, "read", AsyncMock(return_value=replace(progress, leaderless=leaderless))
+            )
+            await one.budget._seal_early()
+            assert end_split.await_count == call_count

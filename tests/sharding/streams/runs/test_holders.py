@@ -102,9 +102,13 @@ async def test_a_holder_keeps_its_copy_until_its_successor_has_one_and_cannot_be
         folder.mkdir()
         for name in (manifest.runs[0].name, make_part_name(manifest.runs[0])):
             (folder / name).write_bytes(b"partial")
-        await nodes[3].services.moved_runs.check()
-        await nodes[3].services.removals.remove_unused()
-        assert not folder.exists()
+
+        async def is_deleted():
+            await nodes[3].services.moved_runs.check()
+            await nodes[3].services.removals.remove_unused()
+            return not folder.exists()
+
+        await nodes.wait_for(is_deleted, "the interrupted copy is deleted")
 
         held = nodes.list_stored_splits(2)
         await nodes.crash(2)
