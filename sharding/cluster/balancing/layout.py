@@ -6,6 +6,9 @@ A shard's *weight* is its measured CPU use plus a nominal amount for each partit
 cluster up to `LIGHT_LOAD` of its cores. So an idle cluster is balanced by partition counts and a busy one by measured
 load, with no threshold in between at which two rules could undo each other's moves. A weight does not depend on where
 the shard is, which is why balancing ends.
+
+A shard's *load* is computed in the same way, but the nominal amounts fill only up to `IDLE_SHARD_CORES`. It follows the
+measurements as soon as there is any traffic, and decides the moves that copy little or nothing.
 """
 
 from collections import Counter, defaultdict
@@ -19,6 +22,8 @@ from .reports import ReplicaReport, Reports
 from .state import BALANCING_MIN_FORMAT, MoveRecord
 
 LIGHT_LOAD: Final = 0.3
+# About ten commands per second on three replicas. Ticks and offset commits alone stay below that.
+IDLE_SHARD_CORES: Final = 0.0013
 REST_DELAYS: Final = 20
 DISK_HIGH: Final = 0.8
 # A group that takes less than this share of a disk neither relieves it nor overfills it.
@@ -124,23 +129,26 @@ class Layout:
         self.usable = [one for one in sorted(reports.live_ms) if one not in draining and one not in reports.full]
         self.order = {one.shard_id: one.target or one.replicas for one in catalog.shards.values() if one.replicas}
         self.measured = select_measurements(reports)
-        self.weights = self._compute_weights()
+        light_cores = LIGHT_LOAD * sum(map(self.get_cores, self.usable))
+        idle_cores = IDLE_SHARD_CORES * sum(catalog.partition_counts[one] > 0 for one in self.order)
+        self.weights = self._compute_weights(light_cores)
+        self.loads = self._compute_weights(min(idle_cores, light_cores))
         self.groups = [group for shard_ids in find_move_groups(catalog) for group in self._make_groups(shard_ids)]
         self.receiving: set[int] = set()
         self._disk_sharers = _find_disk_sharers(reports)
-        self._loads: dict[int, float] = defaultdict(float)
+        self._replica_weights: dict[int, float] = defaultdict(float)
         self._replica_counts: Counter[int] = Counter()
         self._arriving_bytes: Counter[int] = Counter()
         self._leaving_bytes: Counter[int] = Counter()
         for group in self.groups:
             self._count(group)
 
-    def _compute_weights(self) -> dict[int, Weight]:
+    def _compute_weights(self, total_cores_min: float) -> dict[int, Weight]:
         partitions = self.catalog.partition_counts
         measured = {one: Weight(0.0, 0.0) for one in self.order}
         measured |= {one: Weight(at.cores, at.leader_cores) for one, at in self.measured.items() if one in self.order}
         used = sum(weight.replica * len(self.order[one]) + weight.leader for one, weight in measured.items())
-        spare = max(0.0, LIGHT_LOAD * sum(map(self.get_cores, self.usable)) - used)
+        spare = max(0.0, total_cores_min - used)
         unit = spare / max(1, sum(partitions[one] * (len(order) + 1) for one, order in self.order.items()))
         return {
             one: Weight(weight.replica + unit * partitions[one], weight.leader + unit * partitions[one])
@@ -174,7 +182,7 @@ class Layout:
 
     def _count(self, group: Group) -> None:
         for node_id in group.nodes:
-            self._loads[node_id] += group.weight
+            self._replica_weights[node_id] += group.weight
             self._replica_counts[node_id] += len(group.records)
         arriving: set[int] = set()
         for record in group.records:
@@ -206,7 +214,7 @@ class Layout:
         for shard_id in group.shard_ids:
             self.order[shard_id] = tuple(destination if one == source else one for one in self.order[shard_id])
         for node_id, sign in ((source, -1), (destination, 1)):
-            self._loads[node_id] += sign * group.weight
+            self._replica_weights[node_id] += sign * group.weight
             self._replica_counts[node_id] += sign * len(group.records)
         self._leaving_bytes[source] += group.size_bytes
         self._arriving_bytes[destination] += group.size_bytes
@@ -219,10 +227,10 @@ class Layout:
 
     def compute_usage(self, node_id: int, added: float = 0.0) -> float:
         """Return the weight of a node's replicas, without leaderships, as a share of its cores."""
-        return (self._loads[node_id] + added) / self.get_cores(node_id)
+        return (self._replica_weights[node_id] + added) / self.get_cores(node_id)
 
     def compute_mean_usage(self) -> float:
-        return sum(self._loads[one] for one in self.usable) / sum(map(self.get_cores, self.usable))
+        return sum(self._replica_weights[one] for one in self.usable) / sum(map(self.get_cores, self.usable))
 
     def count_replicas(self, node_id: int) -> int:
         return self._replica_counts[node_id]

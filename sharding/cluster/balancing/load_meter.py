@@ -21,15 +21,8 @@ from ...runtime.rpc import CallKind, encode_body
 from ...shards.shard import Shard
 from ...topics.configs import needs_colocation
 from ..cluster import Cluster
-from .reports import NodeReport, ReplicaReport
+from .reports import BYTE_S, COMMAND_S, EVENT_S, LEADER_BYTE_S, LEADER_COMMAND_S, NodeReport, ReplicaReport
 
-# CPU seconds, fitted to the output of `python -m benchmarks.cpu_profile` (docs/performance.md).
-COMMAND_S: Final = 27e-6
-BYTE_S: Final = 2.3e-9
-LEADER_COMMAND_S: Final = 51e-6
-LEADER_BYTE_S: Final = 1e-9
-# The approximate cost of decoding and indexing an event, which every replica of a stream does.
-EVENT_S: Final = 1e-6
 SAMPLE_MIN_S: Final = 1.0
 REPORT_TIMEOUT_MS: Final = 1_000
 

@@ -5,7 +5,7 @@
 3. Empty the draining nodes.
 4. Separate replicas that share a rack or a host.
 5. Relieve disks above 80 %.
-6. Even out replicas, and then preferred leaders (`load_rules`).
+6. Even out replicas, and then the whole load by moving preferred leaders (`load_rules`).
 
 Rules 5 and 6 are *optional*, and so is rule 4 unless the replica replaced a dead one. They need the setting `balance`,
 leave pinned shards alone, and pause while a node has recently gone or come. Before data format 7, only rule 2 and the
@@ -30,7 +30,7 @@ from ..catalog import REASSIGNMENT_MIN_FORMAT, SLOT_KINDS, Catalog, ShardRecord
 from ..catalog_commands import SetHolders
 from ..replicas.anti_affinity import compute_origin
 from .layout import DISK_HIGH, Group, Layout, Policy
-from .load_rules import START_TOLERANCE, STOP_TOLERANCE, LeaderLoads, find_replica_shift
+from .load_rules import START_TOLERANCE, STOP_TOLERANCE, Chain, LeaderLoads, find_follower_shift, find_replica_shift
 from .reports import Reports
 from .run_rules import RunMove, RunPlanner
 from .state import BALANCING_MIN_FORMAT
@@ -338,8 +338,7 @@ class _Planner:
         is_balancing = any(one.cause is MoveCause.BALANCE and layout.is_recent(one.started_ms) for one in earlier)
         tolerance = STOP_TOLERANCE if is_balancing else START_TOLERANCE
         self._balance_replicas(groups, tolerance)
-        # Leaders are placed for the final replicas, among the shards that already have those.
-        self._balance_leaders(LeaderLoads(layout, [one for one in groups if not one.is_busy]), tolerance)
+        self._balance_leaders(groups, tolerance)
 
     def _relieve_disk(self, source: int, groups: Sequence[Group]) -> None:
         layout = self._layout
@@ -379,26 +378,35 @@ class _Planner:
             self._move(MoveCause.BALANCE, group, source, destination, reason, may_start=may_start)
             tolerance = STOP_TOLERANCE
 
-    def _balance_leaders(self, loads: LeaderLoads, tolerance: float) -> None:
-        for _ in range(OPTIONAL_MOVES_MAX):
-            if not (chain := loads.find_chain(tolerance)):
-                return
-            loads.apply(chain)
-            reason = f"Node {chain[0].source} has more load to lead than node {chain[-1].destination}."
-            self._plan.moves += [
-                Move(
-                    kind=MoveKind.LEADER,
-                    cause=MoveCause.BALANCE,
-                    shard_ids=(shard_id,),
-                    source=source,
-                    destination=destination,
-                    size_bytes=0,
-                    reason=reason,
-                    records=(_revise(self._catalog.shards[shard_id], self._layout.order[shard_id]),),
-                )
-                for shard_id, source, destination in chain
-            ]
-            tolerance = STOP_TOLERANCE
+    def _balance_leaders(self, groups: Sequence[Group], tolerance: float) -> None:
+        layout = self._layout
+        # Leaders are placed for the final replicas. Leaving out the shards that are still moving would move the leaders
+        # of the others in their place.
+        loads = LeaderLoads(layout, groups)
+        busy = {shard_id for group in groups if group.is_busy for shard_id in group.shard_ids}
+        chains = loads.balance(tolerance, OPTIONAL_MOVES_MAX)
+        for chain in chains:
+            self._add_leader_moves(chain, is_ready=busy.isdisjoint(one.shard_id for one in chain))
+        if not chains and not busy and (shift := find_follower_shift(layout, groups, loads)) is not None:
+            group, source, destination, ratio = shift
+            reason = f"Node {source} has {ratio:.0%} of the mean load, and moving leaders cannot relieve it."
+            self._move(MoveCause.BALANCE, group, source, destination, reason)
+
+    def _add_leader_moves(self, chain: Chain, *, is_ready: bool) -> None:
+        reason = f"Node {chain[0].source} has more load to lead than node {chain[-1].destination}."
+        self._plan.moves += [
+            Move(
+                kind=MoveKind.LEADER,
+                cause=MoveCause.BALANCE,
+                shard_ids=(shard_id,),
+                source=source,
+                destination=destination,
+                size_bytes=0,
+                reason=reason,
+                records=(_revise(self._catalog.shards[shard_id], self._layout.order[shard_id]),) if is_ready else (),
+            )
+            for shard_id, source, destination in chain
+        ]
 
     # Building moves
 

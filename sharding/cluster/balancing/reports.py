@@ -2,11 +2,20 @@
 
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
+from typing import Final
 
 import msgspec
 
 from ..catalog import ShardRecord
 from ..replicas.placement import Members
+
+# CPU seconds, fitted to the output of `python -m benchmarks.cpu_profile` (docs/performance.md).
+COMMAND_S: Final = 27e-6
+BYTE_S: Final = 2.3e-9
+LEADER_COMMAND_S: Final = 51e-6
+LEADER_BYTE_S: Final = 1e-9
+# The approximate cost of decoding and indexing an event, which every replica of a stream does.
+EVENT_S: Final = 1e-6
 
 
 class ReplicaReport(msgspec.Struct, array_like=True, frozen=True):

@@ -21,7 +21,10 @@ ROUND_MS = 5_000
 
 
 class Model:
-    """`loads` has each shard's cores and `sizes` its bytes. `disks` has the bytes of each node, by default 1 TB."""
+    """`loads` has each shard's cores and `sizes` its bytes. `disks` has the bytes of each node, by default 1 TB.
+
+    A leader has `leader_factor` times the load of its shard in addition.
+    """
 
     def __init__(self, hosts: str, *, factor: int = 3, per_node: int = 2) -> None:
         self.catalog = Catalog()
@@ -32,6 +35,7 @@ class Model:
         self.down_since: dict[int, int] = {}
         self.voters: dict[int, frozenset[int]] = {}
         self.loads: dict[int, float] = {}
+        self.leader_factor = 1.0
         self.sizes: Counter[int] = Counter()
         self.disks: dict[int, int] = {}
         self.cores: dict[int, float] = {}
@@ -83,13 +87,26 @@ class Model:
                 counts[node_id] += self.catalog.partition_counts[shard_id]
         return [counts[one] for one in self.members]
 
+    def compute_load_shares(self) -> list[float]:
+        """Return the load of each node, with the preferred leaders, divided by the mean."""
+        loads = Counter()
+        for shard_id, record in self.catalog.shards.items():
+            loads.update(dict.fromkeys(record.replicas, self.loads[shard_id]))
+            loads[record.replicas[0]] += self.leader_factor * self.loads[shard_id]
+        return [loads[one] * len(self.members) / loads.total() for one in self.members]
+
     def make_reports(self) -> Reports:
         live = self.live_since.keys()
         nodes = {}
         for node_id in live:
             replicas = tuple(
                 ReplicaReport(
-                    one, load := self.loads.get(one, 0), load, 1, self.sizes[one], node_id not in self.without_history
+                    one,
+                    load := self.loads.get(one, 0),
+                    self.leader_factor * load,
+                    1,
+                    self.sizes[one],
+                    node_id not in self.without_history,
                 )
                 for one, voters in self.voters.items()
                 if node_id in voters

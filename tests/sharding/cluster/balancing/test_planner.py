@@ -359,10 +359,45 @@ def test_measured_load_ends_within_15_percent_of_the_mean(seed: int) -> None:
     model.join("d")
     model.join("e")
     model.settle()
-    records = model.catalog.shards.values()
-    # The leader has the load of a replica once more.
-    loads = [
-        sum(model.loads[one.shard_id] * (*one.replicas, one.replicas[0]).count(node_id) for one in records)
-        for node_id in model.members
-    ]
-    assert loads == pytest.approx([sum(loads) / 5] * 5, rel=0.15)
+    assert model.compute_load_shares() == pytest.approx([1] * 5, rel=0.15)
+
+
+def make_lightly_loaded(first_leader_share: float, seed: int = 0) -> Model:
+    """Return the cluster of `test_scale_out_processes` as it grows. Producers batch more for the busy node 1."""
+    model, random = make_grown(is_stream=True), Random(seed)
+    model.leader_factor = 1.8
+    model.cores = dict.fromkeys(model.members, 0.3)
+    for shard_id, record in model.catalog.shards.items():
+        share = first_leader_share if record.replicas[0] == 1 else 1
+        model.loads[shard_id] = 0.00075 * share * random.uniform(0.99, 1.01)
+    model.now_ms += model.policy.delay_ms
+    return model
+
+
+@pytest.mark.parametrize(("share", "deviation"), [(0.4, 0.15), (0.55, 0.15), (0.8, 0.15), (1, 1 / 6 + 0.01)])
+@pytest.mark.parametrize("seed", range(3))
+def test_a_light_load_is_evened_out_as_far_as_six_shards_allow(share: float, deviation: float, seed: int) -> None:
+    model = make_lightly_loaded(share, seed)
+    moves = model.settle()
+    assert model.compute_load_shares() == pytest.approx([1] * 5, rel=deviation)
+    assert (min(model.count_partitions()), min(model.count_partitions(is_led=True))) == (6, 2)
+    assert len(moves) <= 9
+
+
+def test_a_light_load_does_not_justify_copying_a_large_replica_once_the_counts_are_even() -> None:
+    def count_copies(size_bytes: int) -> int:
+        model = make_lightly_loaded(0.8)
+        model.sizes.update(dict.fromkeys(model.catalog.shards, size_bytes))
+        return sum(one.kind is MoveKind.REPLICA for one in model.settle())
+
+    assert (count_copies(0), count_copies(GB)) == (7, 6)
+
+
+def test_new_nodes_lead_their_share_although_one_shard_has_all_the_load() -> None:
+    model = Model("abc", per_node=4)
+    model.add_topic([*model.catalog.shards])
+    model.loads[1] = 0.01
+    model.join("d")
+    model.join("e")
+    model.settle()
+    assert min(model.count_partitions(is_led=True)) >= 0.6 * 12 / 5
