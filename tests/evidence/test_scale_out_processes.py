@@ -16,6 +16,7 @@ from statistics import mean
 import pytest
 from confluent_kafka import Producer
 
+from benchmarks.cpu_profile import read_cpu
 from tests.support.cpu_quota import can_limit_cpu, limit_cpu
 from tests.support.polling import wait_until
 from tests.support.server_cluster import ProcessCluster
@@ -37,6 +38,10 @@ SMALL_DISK = {
     "TIMESPLIT_LOG_KEEP_BYTES": str(4 << 20),
 }
 RECORD_BYTES = 4_000
+# The goal is 15 %, but six equal shards leave one of five nodes at 5/6 of the mean (docs/decisions/0056). Whether the
+# shards are equal depends on how the producer batches. The rest allows for their differences from second to second.
+LOAD_DEVIATION_MAX = 1 / 6 + 0.02
+CPU_WINDOW_S = 10
 
 
 def start(cluster: ProcessCluster, quotas: ExitStack, *node_ids: int) -> None:
@@ -128,13 +133,30 @@ def wait_for_shares(node: NodeProcess, node_ids: set[int], *, deadline_s: float)
     print(f"nodes {node_ids} had their shares after {time.monotonic() - began:.0f} s")
 
 
-def wait_until_still(node: NodeProcess) -> list[dict]:
+def wait_until_still(node: NodeProcess) -> list[float]:
+    """Wait until no move is left and each shard has its preferred leader, and return the nodes' estimated loads."""
+    loads: list[float] = []
+
     def is_still() -> bool:
         status = node.get_json(f"{API}/cluster/balance")
-        return not status["running"] and not status["planned"]
+        preferred = [one["wanted"][0] for one in node.get_json(f"{API}/cluster")["shards"] if one["partitions"]]
+        loads[:] = [one["load_cores"] for one in status["nodes"]]
+        has_leaders = all(one["led_shards"] == preferred.count(one["node_id"]) for one in status["nodes"])
+        return has_leaders and not (status["running"] or status["planned"] or status["obstacles"])
 
     wait_until(is_still, deadline_s=300, pause_s=2, what="no move is left")
-    return node.get_json(f"{API}/cluster/balance")["nodes"]
+    return loads
+
+
+def measure_cpu(cluster: ProcessCluster) -> list[float]:
+    """Return the cores that each node and its child processes use."""
+    before = [read_cpu(one).total for one in cluster.running]
+    time.sleep(CPU_WINDOW_S)
+    return [(read_cpu(one).total - then) / CPU_WINDOW_S for one, then in zip(cluster.running, before, strict=True)]
+
+
+def print_shares(name: str, cores: list[float]) -> None:
+    print(f"{name}: {[round(one / mean(cores), 2) for one in cores]} of the mean, which is {mean(cores):.4f} cores")
 
 
 def test_three_nodes_grow_to_five_and_drain_back_under_load(tmp_path: Path) -> None:
@@ -145,13 +167,14 @@ def test_three_nodes_grow_to_five_and_drain_back_under_load(tmp_path: Path) -> N
             cluster.add(4), cluster.add(5)
             start(cluster, quotas, 4, 5)
             wait_for_shares(first, {1, 2, 3, 4, 5}, deadline_s=180)
-            loads = [one["load_cores"] for one in wait_until_still(first)]
-            print("load relative to the mean:", [round(one / mean(loads), 2) for one in loads])
+            print_shares("estimated load", loads := wait_until_still(first))
+            print_shares("real CPU", measure_cpu(cluster))
             run_command(first, "drain", "4", "5", "--wait")
             assert [cluster.nodes[one].stop() for one in (4, 5)] == [0, 0]
             wait_for_shares(first, {1, 2, 3}, deadline_s=180)
         assert counter.errors == []
         assert any(one["state"] == "historic" for one in first.get_json(f"{API}/topics/t/splits")["splits"])
+        assert loads == pytest.approx([mean(loads)] * 5, rel=LOAD_DEVIATION_MAX)
 
 
 def test_the_replacement_of_a_dead_node_takes_its_share_under_load(tmp_path: Path) -> None:
