@@ -28,6 +28,10 @@ REST_DELAYS: Final = 20
 DISK_HIGH: Final = 0.8
 # A group that takes less than this share of a disk neither relieves it nor overfills it.
 DISK_NEGLIGIBLE: Final = 0.002
+# How many disk reserves a move leaves free. Below two, a node is short of space, and below one it rejects records. A
+# missing copy is worse than the former, so a repair that finds no other room may go further.
+RESERVES_FREE: Final = 2.0
+REPAIR_RESERVES_FREE: Final = 1.25
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -268,14 +272,14 @@ class Layout:
     def shares_disk(self, node_id: int, other: int) -> bool:
         return other in self._disk_sharers.get(node_id, (node_id,))
 
-    def has_room(self, node_id: int, size_bytes: int) -> bool:
-        """Return whether a node can store this much more without running short of space."""
+    def has_room(self, node_id: int, size_bytes: int, reserves: float = RESERVES_FREE) -> bool:
+        """Return whether a node can store this much more and keep that many disk reserves free."""
         report = self.reports.nodes.get(node_id)
         if report is None or not report.total_bytes:
             return True
         return (
             report.free_bytes - self._sum_on_disk(self._arriving_bytes, node_id) - size_bytes
-            >= 2 * report.reserve_bytes
+            >= reserves * report.reserve_bytes
         )
 
     def compute_disk_share(self, node_id: int, added_bytes: int) -> float:

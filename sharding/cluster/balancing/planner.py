@@ -29,7 +29,7 @@ from ...api.balancing import MoveCause, MoveKind
 from ..catalog import REASSIGNMENT_MIN_FORMAT, SLOT_KINDS, Catalog, ShardRecord
 from ..catalog_commands import SetHolders
 from ..replicas.anti_affinity import compute_origin
-from .layout import DISK_HIGH, Group, Layout, Policy
+from .layout import DISK_HIGH, REPAIR_RESERVES_FREE, RESERVES_FREE, Group, Layout, Policy
 from .load_rules import START_TOLERANCE, STOP_TOLERANCE, Chain, LeaderLoads, find_follower_shift, find_replica_shift
 from .reports import Reports
 from .run_rules import RunMove, RunPlanner
@@ -88,10 +88,13 @@ def may_drop_source(catalog: Catalog, reports: Reports, record: ShardRecord) -> 
     move = catalog.balancing.moves.get(record.shard_id)
     if move is None or not record.is_adding(move):
         return True
-    report = reports.nodes.get(move.destination)
-    replicas = () if report is None else report.replicas
-    has_history = any(one.shard_id == record.shard_id and one.has_history for one in replicas)
+    has_history = _has_history(reports, move.destination, record.shard_id)
     return has_history and all(one in reports.live_ms for one in record.target)
+
+
+def _has_history(reports: Reports, node_id: int, shard_id: int) -> bool:
+    report = reports.nodes.get(node_id)
+    return report is not None and any(one.shard_id == shard_id and one.has_history for one in report.replicas)
 
 
 def _revise(record: ShardRecord, replicas: Iterable[int], **changes: tuple[int, ...]) -> ShardRecord:
@@ -147,6 +150,7 @@ class _Planner:
             self._drain(group)
         for group in layout.groups:
             self._separate_replacement(group)
+            self._note_missing_history(group)
         may_balance = is_managed and self._catalog.balancing.is_enabled and self._check_calm()
         runs = RunPlanner(layout)
         if is_managed and len(self._reports.members) > 1:
@@ -207,7 +211,10 @@ class _Planner:
         if group.is_adding:
             self._shrink(group, MoveCause.REPAIR, lost, reason)
             return
-        destination = self._choose_destination(group, lost, taken={node for one in records for node in one.replicas})
+        taken = {node for one in records for node in one.replicas}
+        destination = self._choose_destination(group, lost, taken=taken)
+        if destination is None:
+            destination = self._choose_destination(group, lost, taken=taken, reserves=REPAIR_RESERVES_FREE)
         if destination is None:
             self._note_unrepairable(group, lost, "no other live node is free and has room. Restart it, or add a node.")
             return
@@ -267,6 +274,21 @@ class _Planner:
         text = f"Cannot move {{shards}} off node {source}, because {problem}"
         self._obstacles[text] += group.shard_ids
         self._blocked_drains.setdefault(source, text)
+
+    def _note_missing_history(self, group: Group) -> None:
+        """Explain a move whose new replica has caught up with the log, but has long been without the runs."""
+        layout, reports, move = self._layout, self._reports, group.move
+        if move is None or not group.is_adding or group in self._changed or move.destination not in reports.nodes:
+            return
+        if layout.now_ms - move.started_ms < layout.policy.delay_ms:
+            return
+        text = (
+            f"Node {move.source} keeps {{shards}} until node {move.destination} has copied the sealed splits. If this"
+            f" lasts, look for 'Cannot copy the runs' in the log of node {move.destination}."
+        )
+        for record in group.records:
+            if reports.is_settled(record) and not _has_history(reports, move.destination, record.shard_id):
+                self._obstacles[text].append(record.shard_id)
 
     def _separate_replacement(self, group: Group) -> None:
         """Move a replica that replaced a dead one and had to share a rack or host. `origin` lacks such a replica."""
@@ -410,10 +432,12 @@ class _Planner:
 
     # Building moves
 
-    def _choose_destination(self, group: Group, source: int, *, taken: Collection[int]) -> int | None:
+    def _choose_destination(
+        self, group: Group, source: int, *, taken: Collection[int], reserves: float = RESERVES_FREE
+    ) -> int | None:
         """Choose the node for a replica that must move, or return None if no node is free and has room."""
         layout = self._layout
-        free = [one for one in layout.usable if one not in taken and layout.has_room(one, group.size_bytes)]
+        free = [one for one in layout.usable if one not in taken and layout.has_room(one, group.size_bytes, reserves)]
         return min(
             free,
             key=lambda one: (

@@ -18,7 +18,7 @@ from ...topics.configs import get_history_replication
 from ..catalog import HolderRecord
 from ..catalog_commands import SetHolders
 from ..replicas.placement import make_spread_key, score_spread
-from .layout import DISK_HIGH, Layout
+from .layout import DISK_HIGH, REPAIR_RESERVES_FREE, RESERVES_FREE, Layout
 
 # The limit for one plan. Later plans continue.
 RUN_MOVES_MAX: Final = 64
@@ -76,6 +76,13 @@ class RunPlanner:
         return self._extend(kept[:count], count, size_bytes)
 
     def run(self, *, may_balance: bool) -> None:
+        for node_id, report in sorted(self._layout.reports.nodes.items()):
+            if report.unavailable_run_bytes:
+                text = (
+                    f"Node {node_id} cannot copy some sealed splits, so their former holders keep them. Look for"
+                    " 'Cannot copy the runs' in its log."
+                )
+                self._note(text, ())
         live = self._layout.reports.live_ms
         misplaced = [*self._iter_misplaced()]
         misplaced.sort(key=lambda one: sum(node in live for node in self._catalog.list_holders(*one[:2])))
@@ -140,6 +147,8 @@ class RunPlanner:
         while len(kept) > count:
             kept.remove(max(kept, key=lambda one: self._rank_removal(one, kept)))
         nodes = self._extend(kept, count, size_bytes)
+        if lost:
+            nodes = self._extend(nodes, count, size_bytes, REPAIR_RESERVES_FREE)
         if len(nodes) < count:
             self._note("Some sealed splits lack a copy, because no other live node has room. Add a node.", leaving)
             if len(nodes) == len(kept) and (leaving or record is not None):
@@ -181,10 +190,12 @@ class RunPlanner:
                     nodes = (*others, min(candidates, key=self._compute_share))
                     self._add(topic_id, number, HolderRecord(nodes, size_bytes), cause, reason)
 
-    def _extend(self, kept: Sequence[int], count: int, size_bytes: int) -> tuple[int, ...]:
+    def _extend(
+        self, kept: Sequence[int], count: int, size_bytes: int, reserves: float = RESERVES_FREE
+    ) -> tuple[int, ...]:
         """Add nodes until there are `count`: in other racks and hosts first, and then those with the emptiest disks."""
         layout, nodes = self._layout, [*kept]
-        free = [one for one in layout.usable if one not in nodes and self._has_room(one, size_bytes)]
+        free = [one for one in layout.usable if one not in nodes and self._has_room(one, size_bytes, reserves)]
         while len(nodes) < count and free:
             spread_key = make_spread_key(nodes, layout.reports.members)
             chosen = min(free, key=lambda one, key=spread_key: (key(one), self._is_behind(one), *self._rank_disk(one)))
@@ -208,8 +219,8 @@ class RunPlanner:
     def _compute_share(self, node_id: int, added_bytes: int = 0) -> float:
         return self._layout.compute_disk_share(node_id, self._change_bytes[node_id] + added_bytes)
 
-    def _has_room(self, node_id: int, size_bytes: int) -> bool:
-        return self._layout.has_room(node_id, self._backlog_bytes[node_id] + size_bytes)
+    def _has_room(self, node_id: int, size_bytes: int, reserves: float = RESERVES_FREE) -> bool:
+        return self._layout.has_room(node_id, self._backlog_bytes[node_id] + size_bytes, reserves)
 
     def _find_size(self, topic_id: bytes, number: int) -> int:
         if (record := self._catalog.find_holder_record(topic_id, number)) is not None:

@@ -119,6 +119,18 @@ def test_the_replacement_of_a_lost_node_takes_over_its_leaderships() -> None:
     assert model.count_partitions(is_led=True) == [4, 0, 4, 4]
 
 
+@pytest.mark.parametrize(("disks_gb", "destinations"), [((100, 100), [4]), ((100, 200), [5]), ((97, 97), [])])
+def test_a_repair_leaves_a_disk_short_of_space_only_if_no_other_has_room(disks_gb, destinations) -> None:
+    model = Model("abc", per_node=1)
+    model.add_topic([1])
+    model.sizes[1] = 92 * GB
+    model.disks = {model.join(host): size * GB for host, size in zip("de", disks_gb, strict=True)}
+    model.kill(3)
+    model.now_ms += model.policy.replace_after_ms
+    repairs = [one for one in model.plan().moves if one.cause is MoveCause.REPAIR]
+    assert [one.destination for one in repairs if one.shard_ids == (1,)] == destinations
+
+
 def test_the_shards_with_the_fewest_live_replicas_are_repaired_first() -> None:
     model = Model("abcdefg", factor=5, per_node=1)
     model.kill(1)
@@ -191,8 +203,11 @@ def test_the_source_stays_until_the_destination_has_the_history() -> None:
         model.step()
     assert len(model.catalog.shards[1].replicas) == 4
     assert {*model.catalog.list_serving_replicas(1)} == {1, 2, 3}
+    (obstacle, *_) = [one for one in model.plan().obstacles if "sealed splits" in one]
+    assert "Node 3 keeps shard 1 until node 4" in obstacle
     model.without_history = set()
     model.settle()
+    assert model.plan().obstacles == []
     assert (model.count_partitions()[2], sum(model.count_partitions())) == (0, 36)
 
 

@@ -105,6 +105,24 @@ def test_a_node_that_is_still_copying_gets_no_further_split():
     assert [one.is_waiting for one in model.plan().run_moves] == [True] * 3
 
 
+def test_only_a_repair_may_leave_less_than_twice_the_reserve_free():
+    model = RunModel("abc", 3, 1)
+    model.disks[model.join("d")] = 11 * GB
+    assert 2 in model.plan(drain=[2]).blocked_drains
+    model.kill(2)
+    model.now_ms += model.policy.replace_after_ms
+    assert [(one.cause, one.destination) for one in model.move_runs()] == [(MoveCause.REPAIR, 4)]
+
+
+def test_a_node_that_cannot_get_a_split_is_named_as_an_obstacle():
+    model = RunModel("abc", 2, 3)
+    reports = model.make_reports()
+    stuck = msgspec.structs.replace(reports.nodes[2], missing_run_bytes=GB, unavailable_run_bytes=GB)
+    model.make_reports = lambda: replace(reports, nodes={**reports.nodes, 2: stuck})
+    (obstacle,) = model.plan().obstacles
+    assert "Node 2 cannot copy" in obstacle
+
+
 def test_a_former_holder_is_needed_until_current_reports_show_that_the_copy_has_arrived():
     model = RunModel("abc", 1, 3)
     model.drain(3)
