@@ -153,6 +153,7 @@ class ClusterView:
             ),
         )
         voters = [one.node_id for one in status.replicas if one.is_voter]
+        is_described = found is not None or shard is not None
         return ShardDescription(
             shard_id=shard_id,
             replication_factor=len(voters) if record is None else record.replication_factor,
@@ -160,7 +161,7 @@ class ClusterView:
             leader_id=leader_id,
             term=status.term,
             applied=status.applied,
-            partition_count=status.partition_count,
+            partition_count=status.partition_count if is_described else self._catalog.partition_counts[shard_id],
             replicas=[
                 ReplicaDescription(node_id=one.node_id, is_voter=one.is_voter, match=one.match, is_live=one.is_live)
                 for one in sorted(status.replicas, key=lambda replica: replica.node_id)

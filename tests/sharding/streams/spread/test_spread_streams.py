@@ -94,6 +94,8 @@ async def test_the_watermark_waits_for_an_unreachable_shard_and_names_it(tmp_pat
         await nodes.write("s", 5, 1_000, 2_000)
         await wait_for_watermark(nodes, newest_ms := max(row["_ts"] for row in nodes.rows["s"]))
         await nodes.crash(3)
+        shards = (await nodes.node(1).cluster.describe()).shards
+        assert [one.partition_count for one in shards if tuple(one.target_replicas) == (3,)][-1] == 1
         await partitions.append(nodes[1].partition("s", 0), [Record(0, 9_000, b"k", b'{"n":1}')], now_ms=wall_ms())
         nodes.rows["s"].append({"_ts": 9_000, "_partition": 0, "_offset": 5, "_value": b'{"n":1}'})
         watermark = await nodes.stream(2, "s").describe_watermark()
