@@ -74,7 +74,10 @@ def _show(topic: str, erasure: Row) -> None:
     elif any(one["found"] for one in nodes):
         click.echo(f"The records have been erased from every log, pack and run of {topic}.")
     else:
-        click.echo(f"Topic {topic} had no records with this key.")
+        click.echo(
+            f"Topic {topic} has no records with this key on any node. Either an earlier erasure has removed them, or"
+            " the key was never written."
+        )
     if unreachable:
         click.echo(
             f"These nodes are unreachable and may still have the records on disk: {unreachable}. Each erases them"

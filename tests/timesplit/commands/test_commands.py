@@ -750,7 +750,8 @@ def test_a_key_is_erased_and_found_nowhere(run: Run, served: NodeProcess, tmp_pa
     assert (done.code, "every log, pack and run of people" in done.out) == (0, True), done
     key_file = tmp_path / "key"
     key_file.write_bytes(b"\xff\x00")
-    assert "people had no records with this key" in run("erase", "people", "--key-file", str(key_file)).out
+    absent = run("erase", "people", "--key-file", str(key_file)).out
+    assert ("people has no records with this key" in absent, "earlier erasure" in absent) == (True, True)
     found = run("events", "people", "--json").out
     assert ("ada" in found, "eve" in found) == (False, True)
     for arguments, code, message in [
