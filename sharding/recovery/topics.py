@@ -121,9 +121,12 @@ class SurvivingTopic:
 
     def _report_history(self) -> None:
         if abandoned := self.history.abandoned:
+            watermark_ms = abandoned[-1].manifest.last_tick.watermark_ms
+            time = np.datetime_as_string(np.datetime64(watermark_ms, "ms"), timezone="UTC")
             self.report.losses.append(
                 f"Split {abandoned[-1].manifest.number} has no intact copy, so queries and views start after it, at"
-                f" watermark {abandoned[-1].manifest.last_tick.watermark_ms}. They lose {_describe(abandoned)}."
+                f" watermark {time} ({watermark_ms}). They lose {_describe(abandoned)}. If another node has survived,"
+                " it may have a copy: add its data directory with --merge before you accept the loss."
             )
         if unsealed := self.history.unsealed:
             self.report.notes.append(

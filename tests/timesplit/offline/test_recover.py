@@ -345,6 +345,16 @@ async def test_shards_that_are_ahead_of_the_catalog_keep_their_records(stages: S
         assert [one.timestamp_ms for one in await read_topic(node, unnamed.name)] == batch(7)
 
 
+def test_the_report_of_a_lost_split_gives_the_watermark_as_a_time_and_suggests_merge(
+    stages: Stages, tmp_path: Path
+) -> None:
+    data = assemble(stages, tmp_path, {stages.shards[1]: None})
+    delete_runs(data, 1)
+    with Recovery(data, ()) as recovery:
+        (loss,) = (one for one in get_topic(recovery.plan()).losses if "Split 1" in one)
+    assert ("watermark 1970-01-01T00:00:00." in loss, "--merge" in loss) == (True, True)
+
+
 async def test_a_split_without_runs_is_sealed_again_from_the_log(stages: Stages, tmp_path: Path) -> None:
     data = assemble(stages, tmp_path)
     delete_runs(data, 1)
