@@ -92,13 +92,15 @@ class SplitCounts(msgspec.Struct):
 class AnswerLevel(msgspec.Struct):
     """The consistency of a result. `lacks` lists the splits whose data is incomplete in the result.
 
-    `missing_schemas` lists the ids of unavailable writer schemas, because of which attributes may be null. It is absent
-    if there are none.
+    `missing_partitions` lists the partitions that are left out, because none of their replicas responded.
+    `missing_schemas` lists the ids of unavailable writer schemas, because of which attributes may be null. Each is
+    absent if it would be empty.
     """
 
     level: str
     age_ms: int | None
     lacks: list[int]
+    missing_partitions: list[int] = []
     missing_schemas: list[int | str] = []
 
 

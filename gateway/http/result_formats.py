@@ -37,6 +37,7 @@ T = TypeVar("T")
 COPIED_BYTES_MAX = 4 << 20
 # Proxies commonly allow 4 KiB for all headers of a response.
 WARNINGS_HEADER_BYTES_MAX = 3_000
+HEADER_PARTITIONS_MAX = 100
 FORMULAS = ("keep", "escape")
 
 
@@ -117,6 +118,9 @@ def format_freshness(found: Freshness) -> str:
         parts.append(f"age_ms={found.age_ms}")
     if found.incomplete_splits:
         parts.append(f"lacks={','.join(map(str, found.incomplete_splits))}")
+    if missing := found.missing_partitions:
+        more = ",..." if len(missing) > HEADER_PARTITIONS_MAX else ""
+        parts.append(f"missing_partitions={','.join(map(str, missing[:HEADER_PARTITIONS_MAX]))}{more}")
     if found.missing_schemas:
         parts.append(f"missing_schemas={','.join(map(str, found.missing_schemas))}")
     return "; ".join(parts)
@@ -132,6 +136,7 @@ def meta_json(meta: ResultMetadata) -> dict[str, object]:
             "level": meta.freshness.level,
             "age_ms": meta.freshness.age_ms,
             "lacks": list(meta.freshness.incomplete_splits),
+            **({"missing_partitions": list(missing)} if (missing := meta.freshness.missing_partitions) else {}),
             **({"missing_schemas": list(missing)} if (missing := meta.freshness.missing_schemas) else {}),
         },
         "plan": dict(meta.plan),

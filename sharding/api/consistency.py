@@ -55,12 +55,14 @@ class Freshness:
 
     At most `age_ms` ago, this replica had all acknowledged records; it is None if that is unknown or the result is a
     snapshot. `incomplete_splits` has the numbers of the splits that are partly missing from the result.
+    `missing_partitions` has the partitions that are left out entirely, because none of their replicas responded.
     `missing_schemas` has the ids or GUIDs of unavailable writer schemas, because of which attributes may be null.
     """
 
     level: ConsistencyLevel = ConsistencyLevel.LINEARIZABLE
     age_ms: int | None = 0
     incomplete_splits: Sequence[int] = ()
+    missing_partitions: Sequence[int] = ()
     missing_schemas: Sequence[int | str] = ()
 
 

@@ -304,4 +304,10 @@ class _PartsOpener:
             return FULLY_FRESH
         ages = [age_ms for one in self._replies.values() if (age_ms := one.positions.age_ms) is not None]
         is_known = len(ages) == len(self._groups) and self._level is not ConsistencyLevel.SNAPSHOT
-        return Freshness(level=self._level, age_ms=max(ages) if is_known else None, incomplete_splits=lacks)
+        missing = sorted(number for group in self._groups if group not in self._replies for number in group)
+        return Freshness(
+            level=self._level,
+            age_ms=max(ages) if is_known else None,
+            incomplete_splits=lacks,
+            missing_partitions=missing,
+        )

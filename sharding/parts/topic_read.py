@@ -158,6 +158,7 @@ class TopicRead:
             freshness=replace(
                 opened.freshness,
                 incomplete_splits=tuple(opened.freshness.incomplete_splits),
+                missing_partitions=tuple(opened.freshness.missing_partitions),
                 missing_schemas=tuple(sort_schema_ids(self._missing_schemas)[:LISTED_MAX]),
             ),
             warnings=tuple(opened.warnings),

@@ -30,6 +30,9 @@ def warn_if_stale(header: str) -> None:
             err=True,
             dim=True,
         )
+    for numbers in [one.partition("=")[2] for one in details if one.startswith("missing_partitions=")]:
+        warning = f"All events of these partitions are left out, because none of their replicas responded: {numbers}"
+        click.secho(warning, err=True, dim=True)
     for ids in [one.partition("=")[2] for one in details if one.startswith("missing_schemas=")]:
         warning = f"Attributes may be null because the schema registry has not delivered these schema ids: {ids}"
         click.secho(warning, err=True, dim=True)

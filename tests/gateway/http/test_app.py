@@ -588,6 +588,14 @@ def test_the_completeness_level_reaches_the_node_and_is_reported_in_the_response
     assert table.schema.metadata == {b"as_of": b"token", b"consistency": b"eventual; age_ms=1200; lacks=3,4"}
 
 
+def test_missing_partitions_are_all_in_the_body_and_the_first_hundred_in_the_header() -> None:
+    api = ApiHarness()
+    api.stream.freshness = Freshness(level=ConsistencyLevel.EVENTUAL, missing_partitions=range(500))
+    response = get(f"{API}/topics/t/aggregate", "consistency=eventual", api)
+    assert response.json()["meta"]["consistency"]["missing_partitions"] == [*range(500)]
+    assert response.headers["x-consistency"] == f"eventual; missing_partitions={','.join(map(str, range(100)))},..."
+
+
 @pytest.mark.parametrize("route", ["events", "aggregate", "offsets", "splits", "watermark"])
 def test_an_unknown_topic_is_404_on_every_route(route: str) -> None:
     assert_problem(get(f"{API}/topics/other/{route}"), 404, "other")

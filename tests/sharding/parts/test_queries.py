@@ -253,6 +253,7 @@ async def test_any_node_queries_a_topic_that_no_node_has_entirely(tmp_path):
         result = await stream.events(EVERYTHING, consistency=EVENTUAL)
         assert await collect(result) == nodes.expect("p", EVERYTHING, lambda one: one["_partition"] != 2)
         assert list(result.meta.freshness.incomplete_splits) == [0]
+        assert result.meta.freshness.missing_partitions == (2,)
 
 
 @pytest.mark.evidence
