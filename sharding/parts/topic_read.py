@@ -57,6 +57,8 @@ if TYPE_CHECKING:
     import pyarrow as pa
 
 CALLS_IN_FLIGHT_MAX: Final = 16
+EVENTUAL_ADVICE: Final = "A query with consistency=eventual returns the data that is still reachable."
+RECOVERY_ADVICE: Final = "If nodes are lost for good, see docs/operations/recovery.md."
 
 T = TypeVar("T")
 
@@ -82,7 +84,9 @@ class Coordinator:
         # A former replica keeps its runs until the new replicas have copied them. They may have erased events, and it
         # finds that out only by catching up with the catalog, which a best-effort query does not wait for.
         may_be_elsewhere = part.until is not None and not is_best_effort
-        return Target(local.topic.topic_id, name, partial(self._list_nodes, local, part), may_be_elsewhere)
+        advice = RECOVERY_ADVICE if is_best_effort else f"{EVENTUAL_ADVICE} {RECOVERY_ADVICE}"
+        list_nodes = partial(self._list_nodes, local, part)
+        return Target(local.topic.topic_id, name, list_nodes, may_be_elsewhere, advice=advice)
 
     def _list_nodes(self, local: LocalTopic, part: Part) -> Sequence[int]:
         if local.topic.topic_id not in self.node.catalog.topics:

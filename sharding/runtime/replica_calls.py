@@ -104,6 +104,7 @@ class Target:
     """The nodes for a call. `list_nodes` is called for every round of attempts, and `name` describes the data.
 
     With `may_be_elsewhere`, all other live nodes are tried last. `timeout_ms` overrides the time limit of an attempt.
+    `advice` is added to the error if no node serves the call.
     """
 
     topic_id: bytes
@@ -111,6 +112,7 @@ class Target:
     list_nodes: Callable[[], Sequence[int]]
     may_be_elsewhere: bool = False
     timeout_ms: int | None = None
+    advice: str = ""
 
 
 class ReplicaCalls:
@@ -294,7 +296,10 @@ def _make_final_error(failure: NodeFailedError) -> Exception:
 
 def _make_unavailable_error(target: Target, failures: dict[int, NodeFailedError]) -> PartUnavailableError:
     causes = " ".join(f"Node {node_id}: {failure}" for node_id, failure in sorted(failures.items()))
+    message = (
+        f"Cannot read {target.name}. {causes or 'No node has all of it.'} Retry, and see /health if this persists."
+    )
     return PartUnavailableError(
-        f"Cannot read {target.name}. {causes or 'No node has all of it.'} Retry, and see /health if this persists.",
+        f"{message} {target.advice}".rstrip(),
         is_leaderless=any(one.cause is not Cause.UNAVAILABLE for one in failures.values()),
     )

@@ -248,7 +248,7 @@ async def test_any_node_queries_a_topic_that_no_node_has_entirely(tmp_path):
             await stream.events(EVERYTHING, consistency=as_then)
 
         await nodes.crash(3)
-        with pytest.raises(NotLeaderError, match=r"partition 2 of topic 'p'.*Node 3"):
+        with pytest.raises(NotLeaderError, match=r"partition 2 of topic 'p'.*Node 3.*=eventual.*recovery\.md"):
             await stream.events(EVERYTHING)
         result = await stream.events(EVERYTHING, consistency=EVENTUAL)
         assert await collect(result) == nodes.expect("p", EVERYTHING, lambda one: one["_partition"] != 2)
