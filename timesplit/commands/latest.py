@@ -5,6 +5,7 @@ import click
 from ..clients.node_address import NodeTarget
 from ..clients.node_client import NodeClient, make_path
 from .connection_options import node_options, topic_argument
+from .consistency_options import consistency_options
 from .events import localize_where, show_events
 from .time_options import parse_time_options
 
@@ -32,6 +33,7 @@ from .time_options import parse_time_options
     show_default=True,
     help="Include all acknowledged events (now), or only final ones (watermark).",
 )
+@consistency_options
 @node_options
 def command(
     topic: str,
