@@ -27,6 +27,7 @@ from .parameters import (
     LATEST_NAMES,
     SEAL_NAMES,
     SPAN_NAMES,
+    SPLITS_NAMES,
     TICKS_NAMES,
     WINDOWS_NAMES,
 )
@@ -215,7 +216,9 @@ OPERATIONS: Final[Mapping[str, ApiOperation]] = {
     "GET /topics/{topic}/offsets": ApiOperation(
         "Get the offsets for a time range", models.OffsetsAnswer, parameters=SPAN_NAMES, other_statuses=(410,)
     ),
-    "GET /topics/{topic}/splits": ApiOperation("List a topic's time splits", models.SplitsAnswer),
+    "GET /topics/{topic}/splits": ApiOperation(
+        "List a topic's time splits", models.SplitsAnswer, parameters=SPLITS_NAMES
+    ),
     "POST /topics/{topic}/splits/seal": ApiOperation(
         "Seal the open split now (204 if it is empty)",
         models.SplitAnswer,

@@ -63,6 +63,7 @@ PARAMETERS: Final[Mapping[str, str]] = {
     "resource_type": "The resource type, such as topic, group or cluster.",
     "rows": "Load only this range of the file's rows, such as 0-100.",
     "schema": "The column types, as a JSON object.",
+    "sealed": "If true, list only the sealed splits that this node knows, which needs no other node.",
     "sheet": "The sheet to read from a workbook.",
     "text": "Columns to read as text.",
     "time": "The field, column or path that contains the event time.",
@@ -103,7 +104,7 @@ INTEGER_PARAMETERS: Final[Mapping[tuple[str, str], Mapping[str, object]]] = {
     ("GET /topics/{topic}/ticks", "after"): {"type": "integer", "minimum": 0},
 }
 """The schemas of integer parameters, by operation and parameter name."""
-BOOLEAN_PARAMETERS: Final = frozenset(("follow", "part", "positions", "redirect"))
+BOOLEAN_PARAMETERS: Final = frozenset(("follow", "part", "positions", "redirect", "sealed"))
 CHOICES: Final[Mapping[str, tuple[str, ...]]] = {
     **FILE_CHOICES,
     "ack": ACKS,

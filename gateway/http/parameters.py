@@ -203,6 +203,13 @@ def parse_seal_watermark_ms(parameters: QueryParams, now_ms: int) -> int | None:
     return None if text is None else parse_time_ms(text, "watermark", now_ms)
 
 
+def parse_sealed_only(parameters: QueryParams) -> bool:
+    """Parse the `sealed=` of a request that lists splits. Other parameters are ignored, as in earlier releases."""
+    if (text := parameters.get("sealed", "false")) not in {"true", "false"}:
+        raise HttpError(400, f"sealed: {text[:40]!r} must be true or false.")
+    return text == "true"
+
+
 def read_parameters(parameters: QueryParams, known: frozenset[str]) -> dict[str, str]:
     """Return the query parameters as strings, after rejecting unknown, repeated and overlong ones."""
     _check_parameters(parameters, known)
@@ -309,6 +316,7 @@ EVENTS_NAMES: Final = _QUERY_NAMES | {"columns", "order", "limit", "cursor", "af
 LATEST_NAMES: Final = _QUERY_NAMES - {"to"} | {"by", "at", "columns", "limit"}
 AGGREGATE_NAMES: Final = _QUERY_NAMES | {"agg", "every", "origin", "tz", "by", "fill", "follow", "emit", "after"}
 SEAL_NAMES: Final = frozenset(("watermark",))
+SPLITS_NAMES: Final = frozenset(("sealed",))
 TICKS_NAMES: Final = frozenset(("after",))
 GROUP_SPAN_NAMES: Final = frozenset(("group", "from", "to"))
 WINDOWS_NAMES: Final = frozenset(("from", "to", "every"))

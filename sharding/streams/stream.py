@@ -186,6 +186,10 @@ class TopicStream:
     async def list_decode_failures(self) -> list[DecodeFailureDescription]:
         return self.decode_failures()
 
+    def describe_sealed_splits(self) -> list[SplitDescription]:
+        schema, list_holders = self._local.topic.schema, self._topics.list_holders
+        return [describe_historic(one, 0, schema, list_holders(one)) for one in self._local.history.published]
+
     def splits(self) -> list[SplitDescription]:
         chains = self._topics.open_chains(self._local.topic)
         opened_ms = {split.number: split.opened_ms for split in chains[0].splits}

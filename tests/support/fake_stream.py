@@ -90,6 +90,15 @@ class FakeStream:
         self.levels.append(consistency)
         return OffsetsResult(self._meta, [PartitionOffsetRange(partition=0, first_offset=1, end_offset=4, count=2)])
 
+    def describe_sealed_splits(self) -> list[SplitDescription]:
+        return [
+            SplitDescription(
+                first_number=0,
+                number=0, state="historic", first_ms=1, last_ms=2, count=2, bytes=9, end_offsets=[2], files=(),
+                opened_ms=0,
+            )
+        ]  # fmt: skip
+
     async def describe_splits(self) -> list[SplitDescription]:
         self._record(None)
         return [

@@ -12,13 +12,15 @@ import click
 from sharding.maintenance.disk_messages import format_size
 
 from ..clients.node_address import NodeTarget
-from ..clients.node_client import NodeClient, Row, get_rows, make_path
-from ..errors import TimesplitError
+from ..clients.node_client import NodeClient, RetriableError, Row, get_rows, make_path
+from ..errors import NodeUnreachableError, TimesplitError
 from .connection_options import node_options, topic_argument
 from .tables import show_json, show_table
 from .time_options import format_timestamp, parse_time_options
 
 POLL_INTERVAL_S = 0.5
+CATCH_UP_S = 10.0
+CATCH_UP_POLL_S = 0.05
 
 
 @click.command(name="splits")
@@ -34,9 +36,11 @@ def command(topic: str, address: NodeTarget, *, is_json: bool, is_seal: bool, wa
     if watermark is not None and not is_seal:
         raise click.UsageError("--watermark requires --seal.")
     client = NodeClient(address)
-    if is_seal:
-        _seal(client, topic, parse_time_options(watermark=watermark))
-    found = client.request_object("GET", make_path("topics", topic, "splits"))
+    if is_seal and (number := _seal(client, topic, parse_time_options(watermark=watermark))) is not None:
+        found = _wait_until_listed(client, topic, number)
+    else:
+        # A script could mistake the sealed splits for all of them.
+        found = _fetch_splits(client, topic, may_omit_unsealed=not is_json)
     if is_json:
         show_json(found)
     else:
@@ -50,8 +54,36 @@ def format_state(split: Row) -> object:
     return split["state"] if split.get("has_schema", True) else f"{split['state']}, to be rewritten"
 
 
-def _seal(client: NodeClient, topic: str, query: Mapping[str, str]) -> None:
-    """Seal a topic's open split, and show progress on a terminal until the node responds. Raises TimesplitError."""
+def _fetch_splits(client: NodeClient, topic: str, *, may_omit_unsealed: bool = False) -> Row:
+    path = make_path("topics", topic, "splits")
+    try:
+        return client.request_object("GET", path)
+    except RetriableError as error:
+        if not may_omit_unsealed or isinstance(error.__cause__, NodeUnreachableError):
+            raise
+        found = client.request_object("GET", path, query={"sealed": "true"})
+        click.echo(f"Only the sealed splits that this node knows are shown. {error}", err=True)
+        return found
+
+
+def _wait_until_listed(client: NodeClient, topic: str, number: int) -> Row:
+    """Fetch the splits until a sealed one is historic. The leader sealed it, and this node's catalog may lag."""
+    deadline_s = time.monotonic() + CATCH_UP_S
+    while True:
+        found = _fetch_splits(client, topic)
+        if all(one["state"] == "historic" or cast("int", one["number"]) > number for one in get_rows(found, "splits")):
+            return found
+        if time.monotonic() >= deadline_s:
+            click.echo(f"Split {number} is sealed, but this node lags behind and does not show that yet.", err=True)
+            return found
+        time.sleep(CATCH_UP_POLL_S)
+
+
+def _seal(client: NodeClient, topic: str, query: Mapping[str, str]) -> int | None:
+    """Seal a topic's open split, and show progress on a terminal until the node responds.
+
+    Return the split's number, or None if it was empty. Raises TimesplitError.
+    """
     click.echo(f"Sealing the open split of {topic}.", err=True)
     errors: list[TimesplitError] = []
     sealed: list[object] = []
@@ -69,7 +101,7 @@ def _seal(client: NodeClient, topic: str, query: Mapping[str, str]) -> None:
     clear, last_message = "\r\033[K" if sys.stderr.isatty() else "", ""
     while thread.join(POLL_INTERVAL_S) or thread.is_alive():
         with suppress(TimesplitError):
-            found = get_rows(client.request_object("GET", make_path("topics", topic, "splits")), "splits")
+            found = get_rows(_fetch_splits(client, topic), "splits")
             message = describe_blocker(
                 found, client.request_object("GET", make_path("topics", topic, "watermark")).get("transaction")
             )
@@ -85,6 +117,8 @@ def _seal(client: NodeClient, topic: str, query: Mapping[str, str]) -> None:
         watermark_ms = client.request_object("GET", make_path("topics", topic, "watermark"))["watermark"]
         effect = f" The watermark is at {format_timestamp(watermark_ms)}." if isinstance(watermark_ms, int) else ""
         click.echo(f"Nothing was sealed, because the open split of {topic} has no records.{effect}", err=True)
+        return None
+    return cast("int", cast("Row", sealed[0])["number"])
 
 
 def describe_blocker(splits: Sequence[Row], transaction: object) -> str:

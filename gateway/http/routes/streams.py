@@ -24,6 +24,7 @@ from ..parameters import (
     parse_latest_query,
     parse_range_query,
     parse_seal_watermark_ms,
+    parse_sealed_only,
 )
 from ..problems import HttpError
 from ..request_access import get_request_access
@@ -147,7 +148,9 @@ class StreamEndpoints:
 
     async def splits(self, request: Request) -> Response:
         stream = await self._stream(request, is_status_only=True)
-        return JSONResponse({"splits": [split_json(split) for split in await stream.describe_splits()]})
+        is_sealed_only = parse_sealed_only(request.query_params)
+        splits = stream.describe_sealed_splits() if is_sealed_only else await stream.describe_splits()
+        return JSONResponse({"splits": [split_json(split) for split in splits]})
 
     async def seal(self, request: Request) -> Response:
         stream = await self._stream(request)
