@@ -23,7 +23,7 @@ import anyio.to_thread
 
 from store.errors import DamagedRunError
 from store.index.tick_emission import Ledger, ViewKind
-from store.records.batches import BatchHeader
+from store.records.batches import BatchHeader, read_header
 from store.runs.manifest import SplitManifest
 
 from ...api.partitions import (
@@ -239,7 +239,9 @@ class ViewPartition:
             self._cursors.move_to_end(cursor[0])
             while len(self._cursors) > CURSORS_MAX:
                 self._cursors.popitem(last=False)
-        return FetchResult(batches, sum(map(len, batches)), end, end, log_start)
+        # A read stops where the next split is on another node. Waiting for `fetch.min.bytes` would add nothing to it.
+        is_truncated = bool(batches) and read_header(batches[-1]).last_offset + 1 < end
+        return FetchResult(batches, sum(map(len, batches)), end, end, log_start, is_truncated)
 
     async def confirm_leadership(self) -> None:
         self.check_ready()

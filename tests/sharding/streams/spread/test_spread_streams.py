@@ -7,6 +7,7 @@ from sharding.errors import NotLeaderError, SealingError
 from sharding.maintenance.memory_budget import MemoryBudget, MemorySettings
 from store.index.tick_emission import ViewKind
 from store.model.events import Record
+from store.records.batches import read_header
 from tests.support import partitions
 from tests.support.node_cluster import wall_ms
 from tests.support.query_cluster import SCHEMA
@@ -115,6 +116,22 @@ async def test_a_view_is_not_served_from_a_replica_that_may_have_missed_an_erasu
         await nodes.crash(3)
         with pytest.raises(NotLeaderError, match="Cannot read shard"):
             await nodes[1].partition("s.__time", 0).read(0, 1 << 20)
+
+
+async def test_a_fetch_of_a_view_that_ends_with_a_split_has_records_and_does_not_wait_for_more(tmp_path):
+    async with spread_cluster(tmp_path, 2) as nodes:
+        topic = await nodes.create_on("s", [[1], [2]], schema=SCHEMA, history_replication="1")
+        await write_two_splits_and_a_live_one(nodes, topic)
+        await nodes.until(lambda: len(nodes.list_stored_splits(1)) == 1, what="node 1 has handed a split over")
+        await nodes.check_views("s")
+        sealed = nodes.stream(2, "s").describe_sealed_splits()
+        assert sorted(one.holders for one in sealed) == [[1], [2]]
+        view, offset, fetch_count = nodes[1].partition("s.__time", 0), 0, 0
+        while offset < view.high_watermark:
+            fetched = await view.read(offset, 1 << 20)
+            offset, fetch_count = read_header(fetched.records[-1]).last_offset + 1, fetch_count + 1
+            assert fetched.is_truncated == (offset < view.high_watermark)
+        assert fetch_count > 1
 
 
 async def test_a_topic_with_a_remote_partition_that_was_compacted_is_not_sealed(tmp_path, monkeypatch):
