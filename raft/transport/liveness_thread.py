@@ -28,6 +28,7 @@ from .liveness import (
     peek_sender,
 )
 
+ALONE_POLL_MS: Final = 500
 RECEIVE_BATCH_MAX = 256  # received before checking whether a heartbeat of our own is due
 
 logger = logging.getLogger(__name__)
@@ -89,7 +90,7 @@ class LivenessThread:
         self._thread.start()
 
     def close(self) -> None:
-        """Wake the thread and wait for it to exit. If the wake-up is lost, it exits within one heartbeat interval."""
+        """Wake the thread and wait for it to exit. If the wake-up is lost, it exits when its poll times out."""
         self._is_closing = True
         if self._thread is not None and self._socket is not None:
             with suppress(OSError):
@@ -148,7 +149,8 @@ class LivenessThread:
         poller = select.poll()
         poller.register(udp_socket, select.POLLIN)
         while not self._is_closing:
-            if poller.poll(max(0, due_ms - now_ms())):
+            # A node without peers need not wake up as often. Its first peer's heartbeat ends the wait.
+            if poller.poll(max(0, due_ms - now_ms()) if self._peers else ALONE_POLL_MS):
                 self._receive(udp_socket)
             at_ms = now_ms()
             if at_ms >= due_ms:
