@@ -26,7 +26,7 @@ from store.model.queries import AggregateQuery, EventsQuery
 from store.query.arrow_results import EventsProgress, EventsStream
 from store.query.planner import ScanPlan
 
-from ..api.consistency import LINEARIZABLE, Consistency, Finality
+from ..api.consistency import LINEARIZABLE, Consistency, ConsistencyLevel, Finality
 from ..api.streams import (
     AggregateResult,
     DecodeFailureDescription,
@@ -312,7 +312,10 @@ class ClusterStream(TopicStream):
     async def _open(self, options: ReadOptions, first: Operation) -> tuple[TopicRead, PartResponse | None]:
         read, response = await open_read(self._coordinator, self._local, options, first)
         if response is None and options.has_warnings:
-            warnings = await self._status.find_warnings(self._local, read.opened.point, options.columns)
+            needs_leader = options.consistency.level not in {ConsistencyLevel.EVENTUAL, ConsistencyLevel.SEALED}
+            warnings = await self._status.find_warnings(
+                self._local, read.opened.point, options.columns, needs_leader=needs_leader
+            )
             read.opened = msgspec.structs.replace(read.opened, warnings=warnings)
         return read, response
 

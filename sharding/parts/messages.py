@@ -164,9 +164,9 @@ class Positions(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
 
 
 class StatusKind(IntEnum):
-    """The method of `StreamApi` that a node with the whole topic calls. The last two are for some partitions.
+    """The method of `StreamApi` that a node with the whole topic calls. The last three are for some partitions.
 
-    So are DECODE_FAILURES and WATERMARK if the topic is spread.
+    So are DECODE_FAILURES and WATERMARK if the topic is spread. EVENTUAL_SAMPLE does not wait for a read barrier.
     """
 
     SPLITS = 1
@@ -180,6 +180,7 @@ class StatusKind(IntEnum):
     TICKS = 9
     PARTITIONS = 10
     SAMPLE = 11
+    EVENTUAL_SAMPLE = 12
 
 
 class StatusRequest(msgspec.Struct, array_like=True, frozen=True, kw_only=True):

@@ -73,13 +73,14 @@ class _SpreadSampler(RecordSampler):
     """Reads each replica set's share of a sample from one of its nodes."""
 
     coordinator: Coordinator
+    kind: StatusKind
 
     async def read(self, local: LocalTopic, count: int) -> list[SampledRecord]:
         found: list[SampledRecord] = []
         for group in self.coordinator.placement.group_partitions(local.topic):
             share = max(1, count * len(group) // local.topic.partition_count)
             found += await read_status(
-                self.coordinator, local, StatusKind.SAMPLE, list[SampledRecord], partitions=group, number=share
+                self.coordinator, local, self.kind, list[SampledRecord], partitions=group, number=share
             )
         return found
 
@@ -90,12 +91,17 @@ class RemoteStatus:
     def __init__(self, coordinator: Coordinator, logger: logging.Logger) -> None:
         self._coordinator = coordinator
         self._logger = logger
-        sampler = _SpreadSampler(coordinator.streams.snapshots, coordinator)
-        self.monitor: Final = WarningMonitor(sampler, asyncio.get_running_loop().time, coordinator.node.now_ms, logger)
+        self.monitor: Final = self._make_monitor(StatusKind.SAMPLE)
+        self._eventual_monitor: Final = self._make_monitor(StatusKind.EVENTUAL_SAMPLE)
         self._inspections = ExpiringCache[tuple[object, Inspection]](INSPECTIONS_MAX, PAUSE_MIN_S)
         self._polls: dict[bytes, asyncio.Task[None]] = {}
         self._waiters: dict[bytes, dict[asyncio.Future[None], Callable[[Positions], bool]]] = {}
         self._tasks = TaskSet()
+
+    def _make_monitor(self, kind: StatusKind) -> WarningMonitor:
+        coordinator = self._coordinator
+        sampler = _SpreadSampler(coordinator.streams.snapshots, coordinator, kind)
+        return WarningMonitor(sampler, asyncio.get_running_loop().time, coordinator.node.now_ms, self._logger)
 
     async def close(self) -> None:
         self._inspections.clear()
@@ -169,7 +175,7 @@ class RemoteStatus:
         return Inspection(found.warnings, counts, found.columns, found.size_bytes)
 
     async def find_warnings(
-        self, local: LocalTopic, point: ReadPoint, columns: Collection[str] | None
+        self, local: LocalTopic, point: ReadPoint, columns: Collection[str] | None, *, needs_leader: bool
     ) -> list[TopicWarning]:
         """Return the warnings for a query that uses these columns. A query does not fail because its warnings do."""
         topic = local.topic
@@ -181,12 +187,13 @@ class RemoteStatus:
                 return await read_status(self._coordinator, local, StatusKind.WARNINGS, list[TopicWarning], texts=texts)
             # An inspection may quote a record, so it is not reused after a removal. A small topic is cheap to inspect.
             ends = point.end_offsets if sum(point.end_offsets) <= SMALL_RECORDS_MAX else ()
-            identity = topic.schema, topic.event_time, point.erasures, point.first_offsets, ends
+            identity = topic.schema, topic.event_time, point.erasures, point.first_offsets, ends, needs_leader
             cached = self._inspections.get(topic.topic_id)
             if cached is None or cached[0] != identity:
                 # Concurrent queries do without warnings, instead of each reading a sample.
                 self._inspections.put(topic.topic_id, (identity, NOTHING_INSPECTED))
-                self._inspections.put(topic.topic_id, cached := (identity, await self.monitor.inspect_newest(local)))
+                monitor = self.monitor if needs_leader else self._eventual_monitor
+                self._inspections.put(topic.topic_id, cached := (identity, await monitor.inspect_newest(local)))
             return select_warnings(cached[1].warnings, columns)
         except (ShardingError, StoreError) as error:
             self._logger.warning("Cannot read the newest records of topic %r for warnings: %s", topic.name, error)

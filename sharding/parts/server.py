@@ -256,10 +256,11 @@ class PartServer:
             if request.kind is StatusKind.WATERMARK:
                 return await stream.describe_spread_watermark()
             return stream.decode_failures(request.partitions)
-        with suppress(NotLeaderError, TimedOutError):
-            await wait_for_barriers(
-                self._streams.topics.shard_and_chain(local.topic, one)[0] for one in request.partitions
-            )
+        if request.kind is StatusKind.SAMPLE:
+            with suppress(NotLeaderError, TimedOutError):
+                await wait_for_barriers(
+                    self._streams.topics.shard_and_chain(local.topic, one)[0] for one in request.partitions
+                )
         return await self._streams.monitor.sampler.read_logs(local, request.partitions, request.number)
 
     def _describe_partition(self, local: LocalTopic, number: int) -> PartitionStatus:

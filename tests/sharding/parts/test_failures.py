@@ -16,7 +16,6 @@ from sharding.errors import NotLeaderError, NotReplicatedHereError, SchemaUnavai
 from sharding.parts import cluster_stream, row_merge, service
 from sharding.parts.placement import Placement
 from sharding.parts.read_point import WHOLE_TOPIC
-from sharding.shards import read_barriers
 from sharding.streams import missing_schemas, schema_lookup
 from sharding.streams.as_of import cover_sealed
 from store.errors import DamagedRunError
@@ -210,8 +209,7 @@ async def test_a_token_from_runs_that_are_ahead_of_the_log_repeats_and_skips_no_
 
         for _ in range(2):
             with monkeypatch.context() as patch:
-                # The sample for the result's warnings waits for a barrier, which the stale node cannot pass.
-                patch.setattr(read_barriers, "BARRIER_DEADLINE_S", 0.05)
+                patch.setattr("sharding.parts.server.wait_for_barriers", lambda _: pytest.fail("a barrier was awaited"))
                 first = await nodes.stream(stale, "s").events(EVERYTHING, consistency=eventual)
                 assert await collect(first) == sealed
                 second = await nodes.stream(stale, "s").events(EVERYTHING, consistency=eventual, after=first.meta.as_of)
