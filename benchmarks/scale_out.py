@@ -90,8 +90,8 @@ def measure(node_count: int, args: argparse.Namespace) -> Rates:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--cores", type=float, default=0.25, help="CPU limit of each node, in cores")
-    parser.add_argument("--events", type=int, default=2_400_000)
-    parser.add_argument("--split-mib", type=int, default=64, help="size at which splits are cut")
+    parser.add_argument("--events", type=int, default=12_000_000)
+    parser.add_argument("--split-mib", type=int, default=16, help="size at which splits are cut")
     parser.add_argument("--rounds", type=int, default=3)
     args = parser.parse_args()
     rounds: list[tuple[Rates, Rates]] = []
