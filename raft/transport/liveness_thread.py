@@ -28,7 +28,7 @@ from .liveness import (
     peek_sender,
 )
 
-ALONE_POLL_MS: Final = 500
+ALONE_POLL_MS = 500
 RECEIVE_BATCH_MAX = 256  # received before checking whether a heartbeat of our own is due
 
 logger = logging.getLogger(__name__)
