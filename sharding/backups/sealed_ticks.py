@@ -3,6 +3,7 @@
 from store.runs.manifest import ManifestKey, SplitManifest
 
 from ..api.backups import TickRecord
+from ..errors import NotReplicatedHereError
 from ..runtime.rpc import CallKind
 from ..streams.local_topics import LocalTopic
 from ..streams.spread.calls import TopicRequest, get_held_split
@@ -29,6 +30,11 @@ class SealedTicks:
         request = SealedTicksRequest(manifest.topic_id, manifest.key, after, count)
         if local.history.find_split(manifest) is not None:
             return await self._serve(local, request)
+        topics = self._time.topics
+        if not topics.allows_spread_streams:
+            raise NotReplicatedHereError(
+                f"split {manifest.number} of topic {local.topic.name!r}", topics.other_holders(manifest)
+            )
         kind = CallKind.READ_SEALED_TICKS
         return await self._time.calls.call_holder(local.topic, manifest, kind, request, list[TickRecord])
 

@@ -87,8 +87,12 @@ class RunsApi(Protocol):
         """
         ...
 
+    def may_write_freed_records(self, topic_id: bytes) -> bool:
+        """Return whether a running seal may write records that the logs and packs no longer have."""
+        ...
+
     def is_sealing(self, topic_id: bytes) -> bool:
-        """Return whether this node is writing runs of the topic, possibly from records erased since."""
+        """Return whether this node is sealing a split of the topic."""
         ...
 
     def run_paths(self, topic_id: bytes) -> Sequence[Path]:
@@ -445,7 +449,7 @@ class Eraser:
                 found.add(ResidueLocation.PACK)
         for hit in (one for hits in search.runs.values() for one in hits):
             left.setdefault((hit.partition, hit.digest), set()).add(ResidueLocation.RUN)
-        if is_sealing:
+        if time is not None and time.may_write_freed_records(topic_id):
             _mark_all(search, left, ResidueLocation.UNSEALED)
         search.left = left
         if time is not None and unsealed_ms:

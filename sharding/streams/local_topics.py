@@ -293,6 +293,10 @@ class LocalTopics:
 
     # Remote shards.
 
+    @property
+    def allows_spread_streams(self) -> bool:
+        return self._node.catalog.allows_spread_streams
+
     def update_remote_shards(self) -> bool:
         """Determine which shards are remote now, and return whether that has changed."""
         catalog, before = self._node.catalog, self._remote_shards

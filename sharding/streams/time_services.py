@@ -291,6 +291,9 @@ class TimeServices:
         """Return whether the sealer is working on the topic. See `maintenance.eraser.RunsApi`."""
         return self.sealer.is_sealing(topic_id)
 
+    def may_write_freed_records(self, topic_id: bytes) -> bool:
+        return self.sealer.may_write_freed_records(topic_id)
+
     def run_paths(self, topic_id: bytes) -> Sequence[Path]:
         """List a topic's run files, including those of Iceberg exports. See `maintenance.eraser.RunsApi`."""
         runs = sorted((self._topics_folder / str(UUID(bytes=topic_id))).glob("*/*.parquet"))

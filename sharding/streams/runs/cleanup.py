@@ -148,14 +148,17 @@ class MovedRunCleaner:
         topic = self._topics.get(topic.topic_id)
         history, replicas = self._topics.get_history(topic), self._topics.list_home_nodes(topic)
         # Include splits that are incomplete here, because some of their runs may exist nowhere else.
-        published = history.published
-        for manifest in published:
+        stored = await anyio.to_thread.run_sync(self._copies.select_stored, history.published)
+        for manifest in stored:
             await self._copies.replicate(manifest, replicas, to_all=True)
+        # A busy stream has published further splits by now, which matter only if they are stored here.
+        published = history.published
+        is_unchanged = stored == await anyio.to_thread.run_sync(self._copies.select_stored, published)
         current = self._topics.get(topic.topic_id)
         is_placed = topic.topic_id in self._node.catalog.holders
         if is_placed or not self._topics.has_left(current) or self._topics.list_home_nodes(current) != replicas:
             raise SealingError("The topic was moved again while its runs were being copied.")
-        if history.published != published:
+        if not is_unchanged or history.published != published:
             raise SealingError("The topic's runs changed while they were being copied.")
         runs = [run for split in history.release() for run in split.opened.runs]
         self._copies.forget(topic.topic_id)

@@ -18,6 +18,7 @@ import anyio.to_thread
 from raft.errors import RaftError
 from raft.tasks import TaskSet, start_task
 from store.errors import StoreError
+from store.index.tick_emission import Totals
 from store.index.time_index import IndexSnapshot
 from store.model.events import TimeRange
 from store.model.ticks import Tick
@@ -204,7 +205,10 @@ class ParallelSealer:
         snapshots = live.snapshots()
 
         def read() -> SplitStart:
-            return SplitStart(boundary, ledger.totals_at(boundary.number), _find_carried_firsts(snapshots, boundary))
+            # The ledger also has the partitions that were added after the tick.
+            wide, count = ledger.totals_at(boundary.number), len(boundary.cut)
+            totals = Totals(wide.fresh[:count], wide.late[:count], wide.shown_late[:count])
+            return SplitStart(boundary, totals, _find_carried_firsts(snapshots, boundary))
 
         return await anyio.to_thread.run_sync(read, limiter=self._limiter)
 

@@ -4,6 +4,7 @@ A node that seals for another is treated like a deposed leader. It writes the ru
 uses, has the leader copy them, and deletes its own copy. It never publishes anything.
 """
 
+import shutil
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -30,6 +31,7 @@ INPUT_ATTEMPTS_MAX: Final = 5
 # The leader waits this long for another node's job, which is many times its cost on a busy node.
 REMOTE_TIMEOUT_MS: Final = 60_000
 REMOTE_OFFSETS_PER_MS: Final = 10
+REMOTE_BYTES_PER_MS: Final = 4_000
 
 MergeRunner = Callable[[MergeJob], Awaitable[SplitManifest]]
 
@@ -67,8 +69,9 @@ class SealRunner:
         self._timeout_ms = timeout_ms
         self._limiter = limiter
         self._lock = anyio.Lock()
-        # The topic of the running job.
+        # The topic and the split of the running job.
         self.topic_id: bytes | None = None
+        self.split_number = 0
         # False until the startup cleanup is done, which may delete any file that no manifest lists.
         self.is_serving = False
         # The folder in which the running job links log segments and packs, and the ids of their shards.
@@ -86,9 +89,10 @@ class SealRunner:
         """
         try:
             if node_id == self._node.node_id:
-                return await self._run_exclusively(topic.topic_id, partial(self._run_job, topic, plan))
+                return await self._run_exclusively(topic.topic_id, plan.number, partial(self._run_job, topic, plan))
             request = SealRequest(topic.topic_id, plan, self._node.node_id)
-            timeout_ms = min(self._timeout_ms, REMOTE_TIMEOUT_MS + plan.offset_count // REMOTE_OFFSETS_PER_MS)
+            work_ms = max(plan.offset_count // REMOTE_OFFSETS_PER_MS, topic.split_bytes // REMOTE_BYTES_PER_MS)
+            timeout_ms = min(self._timeout_ms, REMOTE_TIMEOUT_MS + work_ms)
             packed = await self._calls.call_node(topic, node_id, CallKind.SEAL_SPLIT, request, bytes, timeout_ms)
             return SplitManifest.unpack(packed)
         except BaseException:
@@ -98,9 +102,12 @@ class SealRunner:
     async def _serve(self, local: LocalTopic, request: SealRequest) -> bytes:
         if self.is_busy or not self.is_serving or not self._node.may_merge(request.topic_id, can_wait=True):
             raise SealingError("This node is starting, sealing another split, or short of disk space.")
-        return (await self._run_exclusively(request.topic_id, partial(self._deliver, local.topic, request))).pack()
+        work = partial(self._deliver, local.topic, request)
+        return (await self._run_exclusively(request.topic_id, request.plan.number, work)).pack()
 
-    async def _run_exclusively(self, topic_id: bytes, work: Callable[[], Awaitable[SplitManifest]]) -> SplitManifest:
+    async def _run_exclusively(
+        self, topic_id: bytes, number: int, work: Callable[[], Awaitable[SplitManifest]]
+    ) -> SplitManifest:
         """Run `work` under the lock, and wait for its threads and its cleanup even if the caller is cancelled.
 
         `Task.cancel` ignores anyio's shields, so the work runs in a task group, which cancels it through its scope.
@@ -114,7 +121,7 @@ class SealRunner:
                 outcome.append(error)
 
         async with self._lock:
-            self.topic_id = topic_id
+            self.topic_id, self.split_number = topic_id, number
             try:
                 async with anyio.create_task_group() as tasks:
                     tasks.start_soon(run)
@@ -177,9 +184,9 @@ class SealRunner:
 
 
 def _delete_output(paths: Sequence[Path]) -> None:
-    """Delete runs, and the folders of their split and their topic if those are then empty."""
-    for path in paths:
-        path.unlink(missing_ok=True)
+    """Delete runs and what a killed worker has left of them, and their split's and topic's folders if empty."""
+    for path in [found for one in paths for found in one.parent.glob(f"*{one.name}*")]:
+        shutil.rmtree(path, ignore_errors=True) if path.is_dir() else path.unlink(missing_ok=True)
     with suppress(OSError):
         paths[0].parent.rmdir()
         paths[0].parent.parent.rmdir()

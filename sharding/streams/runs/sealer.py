@@ -159,6 +159,16 @@ class Sealer:
         """Return whether this node is sealing a closed split of the topic, for any leader, or checking for one."""
         return topic_id in self._sealing or topic_id == self._runner.topic_id
 
+    def may_write_freed_records(self, topic_id: bytes) -> bool:
+        """Return whether a seal may write records that the logs and packs no longer have.
+
+        A stream frees records only once they are published, so an erasure need not wait for the end of its backlog.
+        """
+        if (topic := self._topics.find(topic_id)) is None or not topic.makes_runs:
+            return self.is_sealing(topic_id)
+        last = self._topics.get_history(topic).last_published
+        return topic_id == self._runner.topic_id and last is not None and self._runner.split_number <= last.number
+
     def is_busy(self, topic_id: bytes) -> bool:
         """Return whether any seal is merging, the topic has splits to seal, or the startup cleanup is not done."""
         return not self._is_running or self._runner.is_busy or topic_id in self._sealing

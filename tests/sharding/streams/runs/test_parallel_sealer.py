@@ -26,6 +26,8 @@ class Jobs:
                 with anyio.CancelScope(shield=key[1] != 1), anyio.fail_after(30):
                     await gate.wait()
             if key[1] in self.failing:
+                (Path(job.folder) / f"{job.main_name}.tmp").touch()
+                (Path(job.folder) / f".{job.main_name}.scratch").mkdir()
                 raise JobError("The worker died.")
             manifest = await merge(runner, job)
             self.finished.append(key)
@@ -89,6 +91,7 @@ async def test_a_failed_job_goes_to_another_node_and_a_wrong_start_is_sealed_aga
 async def test_a_stuck_node_does_not_stop_sealing_and_an_erasure_waits_for_its_files(tmp_path, monkeypatch):
     jobs = Jobs(monkeypatch, 0, 1)
     monkeypatch.setattr(seal_runner, "REMOTE_TIMEOUT_MS", 500)
+    monkeypatch.setattr(seal_runner, "REMOTE_BYTES_PER_MS", 1 << 40)
     async with spread_cluster(tmp_path, 2) as nodes:
         topic = await nodes.create_on("s", [[1], [2]], schema=SCHEMA)
         await close_splits(nodes, topic, 2)
@@ -108,3 +111,39 @@ async def test_a_stuck_node_does_not_stop_sealing_and_an_erasure_waits_for_its_f
         assert not list_files(tmp_path, 2)
         assert b"k3" not in nodes.list_stored_keys()
         await nodes.check_views("s")
+
+
+async def test_a_backlog_survives_added_partitions_and_does_not_delay_the_erasure_of_sealed_records(
+    tmp_path, monkeypatch
+):
+    jobs = Jobs(monkeypatch, 1, 2)
+    async with spread_cluster(tmp_path, 2) as nodes:
+        topic = await nodes.create_on("s", [[1], [2]], schema=SCHEMA)
+        await nodes.write("s", 5, 0, 500)
+        await nodes.seal(topic)
+        await close_splits(nodes, topic, 3)
+        await nodes.tick("s", 3_600)
+        await nodes.until(lambda: len(jobs.started) == 3, what="both nodes have a job")
+        assert not any(nodes[one].services.may_write_freed_records(topic.topic_id.bytes) for one in (1, 2))
+        await nodes.node(1).topic_admin.create_partitions("s", 3, replicas=[[2]])
+        await nodes.tick("s", 3_700)
+        await nodes.until(lambda: nodes[1].services.topics.by_id[topic.topic_id.bytes].ledger.partition_count == 3)
+        jobs.gates[2].set()
+        await nodes.until(lambda: (3, 2) in jobs.finished, what="node 2 has sealed the last split")
+        jobs.gates[1].set()
+        await wait_for_splits(nodes, 4)
+        assert len(jobs.started) == 4
+        await nodes.check_views("s")
+
+
+async def test_the_runs_of_a_node_that_crashed_while_sealing_are_deleted_without_any_copy(tmp_path, monkeypatch):
+    async with spread_cluster(tmp_path, 2) as nodes:
+        topic = await nodes.create_on("s", [[1], [2]], schema=SCHEMA)
+        await close_splits(nodes, topic, 1)
+        await nodes.until(lambda: nodes.history(2, "s").published)
+        folder = tmp_path / "node2" / "topics" / str(topic.topic_id) / "0"
+        folder.mkdir(parents=True)
+        (folder / "main-12345.parquet").touch()
+        monkeypatch.setattr(nodes[2].services.copies, "replicate", lambda *_, **__: pytest.fail("runs were copied"))
+        await nodes[2].services.moved_runs.check()
+        await nodes.until(lambda: not list_files(tmp_path, 2), what="the leftover is deleted")
