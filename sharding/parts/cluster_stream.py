@@ -26,7 +26,7 @@ from store.model.queries import AggregateQuery, EventsQuery
 from store.query.arrow_results import EventsProgress, EventsStream
 from store.query.planner import ScanPlan
 
-from ..api.consistency import LINEARIZABLE, Consistency, ConsistencyLevel, Finality
+from ..api.consistency import LINEARIZABLE, Consistency, Finality
 from ..api.streams import (
     AggregateResult,
     DecodeFailureDescription,
@@ -176,7 +176,10 @@ class ClusterStream(TopicStream):
         )
         # A node that finds a damaged file reports it itself.
         return StreamSnapshot(
-            plan, read.make_metadata, lambda _: None, partial(self._status.find_warnings, self._local, point)
+            plan,
+            read.make_metadata,
+            lambda _: None,
+            partial(self._status.find_warnings, self._local, point, consistency),
         )
 
     async def wait_for_records(self, as_of: str, wait_s: float) -> bool:
@@ -312,9 +315,8 @@ class ClusterStream(TopicStream):
     async def _open(self, options: ReadOptions, first: Operation) -> tuple[TopicRead, PartResponse | None]:
         read, response = await open_read(self._coordinator, self._local, options, first)
         if response is None and options.has_warnings:
-            needs_leader = options.consistency.level not in {ConsistencyLevel.EVENTUAL, ConsistencyLevel.SEALED}
             warnings = await self._status.find_warnings(
-                self._local, read.opened.point, options.columns, needs_leader=needs_leader
+                self._local, read.opened.point, options.consistency, options.columns
             )
             read.opened = msgspec.structs.replace(read.opened, warnings=warnings)
         return read, response

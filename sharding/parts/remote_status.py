@@ -22,6 +22,7 @@ from store.inspection.topic_warnings import TopicWarning, select_warnings
 from store.inspection.value_counts import ValueCounts
 from store.model.events import TIMESTAMP_MS_MAX
 
+from ..api.consistency import Consistency, ConsistencyLevel
 from ..api.streams import DecodeFailureDescription, PartitionEnd, SplitDescription, WatermarkDescription
 from ..errors import ShardingError
 from ..runtime.expiring_cache import ExpiringCache
@@ -175,7 +176,7 @@ class RemoteStatus:
         return Inspection(found.warnings, counts, found.columns, found.size_bytes)
 
     async def find_warnings(
-        self, local: LocalTopic, point: ReadPoint, columns: Collection[str] | None, *, needs_leader: bool
+        self, local: LocalTopic, point: ReadPoint, consistency: Consistency, columns: Collection[str] | None
     ) -> list[TopicWarning]:
         """Return the warnings for a query that uses these columns. A query does not fail because its warnings do."""
         topic = local.topic
@@ -187,6 +188,7 @@ class RemoteStatus:
                 return await read_status(self._coordinator, local, StatusKind.WARNINGS, list[TopicWarning], texts=texts)
             # An inspection may quote a record, so it is not reused after a removal. A small topic is cheap to inspect.
             ends = point.end_offsets if sum(point.end_offsets) <= SMALL_RECORDS_MAX else ()
+            needs_leader = consistency.level not in {ConsistencyLevel.EVENTUAL, ConsistencyLevel.SEALED}
             identity = topic.schema, topic.event_time, point.erasures, point.first_offsets, ends, needs_leader
             cached = self._inspections.get(topic.topic_id)
             if cached is None or cached[0] != identity:
