@@ -93,17 +93,19 @@ def find_indexing_nodes(cluster: "Cluster", topic: str) -> Iterator[tuple[int, T
 
 def check_replicas_agree(cluster: "Cluster", topic: str) -> list[str]:
     """Compare the ticks, and the event counts of the views after each tick, across all replicas."""
-    seen: list[tuple[int, dict[int, object]]] = []
+    seen: list[tuple[int, dict[str, object]]] = []
     for node_id, time, record in find_indexing_nodes(cluster, topic):
-        local_topic = time.topics.by_id[record.topic_id]
-        facts: dict[int, object] = {
-            tick.number: (tick.watermark_ms, tuple(tick.cut)) for tick in emitted_ticks(time, record.topic_id)
+        live = time.topics.by_id[record.topic_id].live
+        facts: dict[str, object] = {
+            f"tick {tick.number}": (tick.watermark_ms, tuple(tick.cut)) for tick in emitted_ticks(time, record.topic_id)
         }
-        ledger = local_topic.live.ledger
-        if ledger is not None:
-            facts |= {
-                -number: ledger.totals_at(number) for number in range(ledger.before.number + 1, ledger.last.number + 1)
-            }
+        ledger = live.ledger
+        for number in () if ledger is None else range(ledger.before.number + 1, ledger.last.number + 1):
+            totals = ledger.totals_at(number)
+            for partition, counts in enumerate(zip(totals.fresh, totals.late, totals.shown_late, strict=True)):
+                # A node without partition 0 counts only its own partitions.
+                if live.is_mirroring or partition not in live.remote:
+                    facts[f"the output of tick {number} in partition {partition}"] = counts
         seen.append((node_id, facts))
     return list(_compare_facts(topic, seen))
 
@@ -129,14 +131,11 @@ def check_transaction_watermarks(cluster: "Cluster", history: History, topic: st
     return []
 
 
-def _compare_facts(topic: str, seen: Sequence[tuple[int, dict[int, object]]]) -> list[str]:
-    found: list[str] = []
-    for at, (one_id, one) in enumerate(seen):
-        for other_id, other in seen[at + 1 :]:
-            for key in sorted(one.keys() & other.keys()):
-                if one[key] != other[key]:
-                    label = f"tick {key}" if key >= 0 else f"the output of tick {-key}"
-                    found.append(
-                        f"replicas disagree: {label} of {topic} is {one[key]} on {one_id}, {other[key]} on {other_id}"
-                    )
-    return found
+def _compare_facts(topic: str, seen: Sequence[tuple[int, dict[str, object]]]) -> list[str]:
+    return [
+        f"replicas disagree: {key} of {topic} is {one[key]} on {one_id}, {other[key]} on {other_id}"
+        for at, (one_id, one) in enumerate(seen)
+        for other_id, other in seen[at + 1 :]
+        for key in one
+        if key in other and one[key] != other[key]
+    ]
