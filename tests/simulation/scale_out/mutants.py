@@ -112,7 +112,9 @@ SCALE_OUT_MUTANTS = (
         divides_queries=True,
     ),
     _mutant(parts_ignore_the_end_offsets, "wrong result", divides_queries=True),
-    _mutant(erasure_skips_runs_on_other_nodes, "erased key", history_replication=1, removals=("erase",), seconds=4.0),
+    _mutant(
+        erasure_skips_runs_on_other_nodes, "erased key", 30, history_replication=1, removals=("erase",), seconds=4.0
+    ),
     _mutant(seal_ignores_remote_aborts, "wrong result", partitions=3, has_transactions=True),
     _mutant(parallel_seal_omits_carried_over_events, "wrong result", seal_delay_s=3.5, seconds=5.0),
     _mutant(views_show_ticks_before_remote_events_are_counted, "view", partitions=3),
