@@ -93,15 +93,20 @@ class LivenessThread:
         """Wake the thread and wait for it to exit. If the wake-up is lost, it exits when its poll times out."""
         self._is_closing = True
         if self._thread is not None and self._socket is not None:
-            with suppress(OSError):
-                self._socket.sendto(b"", self._socket.getsockname())
+            self._wake()
             self._thread.join()
             self._socket.close()
+
+    def _wake(self) -> None:
+        if self._socket is not None:
+            with suppress(OSError):
+                self._socket.sendto(b"", self._socket.getsockname())
 
     # Notifications from the links
 
     def on_up(self, node: NodeId, address: tuple[str, int], key: bytes) -> None:
         self._peers = {**self._peers, node: _PeerLiveness(address, key, now_ms())}
+        self._wake()
 
     def on_down(self, node: NodeId) -> None:
         self._peers = {known: peer for known, peer in self._peers.items() if known != node}
@@ -149,7 +154,7 @@ class LivenessThread:
         poller = select.poll()
         poller.register(udp_socket, select.POLLIN)
         while not self._is_closing:
-            # A node without peers need not wake up as often. Its first peer's heartbeat ends the wait.
+            # A node without peers need not wake up as often. `on_up` ends the wait.
             if poller.poll(max(0, due_ms - now_ms()) if self._peers else ALONE_POLL_MS):
                 self._receive(udp_socket)
             at_ms = now_ms()
