@@ -303,7 +303,7 @@ async def test_merge_keeps_reading_inputs_that_log_and_packs_have_deleted(tmp_pa
     clock, workload = FakeClock(), Workload(1)
 
     async def delete_inputs_first(job: MergeJob) -> SplitManifest:
-        node.node.maintenance.packer.urgent.update(node.node.shards.values())
+        node.node.maintenance.packer.hurry(12_000)
         read = {Path(one.path) for one in job.slices}
         await node.until(lambda: any(path.stat().st_nlink == 1 for path in read), what="a file is held only by the job")
         return await merge_in_thread(job)
