@@ -294,6 +294,7 @@ class SimLinks:
         self._network = network
         self._receiver: LinkReceiver | None = None
         self._up: dict[NodeId, tuple[_Link, Peer]] = {}
+        self._is_closed = False
 
     async def start(self, receiver: LinkReceiver) -> None:
         self._receiver = receiver
@@ -326,6 +327,8 @@ class SimLinks:
         return self._network.queued_bytes(self.peer.node_id, node)
 
     async def close(self) -> None:
+        """Close all links. As with TCP, frames that have arrived but were not read yet are dropped."""
+        self._is_closed = True
         self._network.leave(self, is_dead=False)
 
     def die(self) -> None:
@@ -342,6 +345,8 @@ class SimLinks:
 
     def deliver(self, sender: NodeId, link: _Link, frame: bytes) -> None:
         """Deliver a frame in this process's loop. If it overtook the link-up event, report the link as up first."""
+        if self._is_closed:
+            return
         known = self._up.get(sender)
         if known is None or known[0] is not link:
             if sender not in link.ends:
