@@ -35,7 +35,7 @@ async def append(partition: PartitionApi, rows: Sequence[Record], *, now_ms: int
     """Append a batch and return the result, or raise the partition's error. `options` go to `append_later`."""
     done: asyncio.Future[AppendResult | Exception] = asyncio.get_running_loop().create_future()
     append_later(partition, rows, done.set_result, now_ms=now_ms, **options)
-    result = await done
+    result = await asyncio.shield(done)
     if isinstance(result, Exception):
         raise result
     return result
@@ -52,7 +52,7 @@ async def append_with_retry(
             break
         except NotLeaderError:
             await asyncio.sleep(0.001)
-    result = await done
+    result = await asyncio.shield(done)
     assert isinstance(result, AppendResult), result
     return result
 
