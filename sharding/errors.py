@@ -113,6 +113,14 @@ class ChangedMeanwhileError(InvalidRequestError):
     """A concurrent request changed the same settings after they were read."""
 
 
+class UnknownSourceError(InvalidRequestError):
+    """The topic has no source with this name."""
+
+
+class NotSyncedError(InvalidRequestError):
+    """The topic has no sync destination."""
+
+
 class OffsetOutOfRangeError(ShardingError):
     def __init__(self, offset: int, log_start: int, end: int) -> None:
         super().__init__(f"Offset {offset} is outside the partition's range [{log_start}, {end}].")

@@ -26,6 +26,7 @@ from ..errors import InvalidReplicasError, InvalidTopicError, ShardingError, Top
 from ..topics.configs import HISTORY_REPLICATION, get_history_replication, is_compacted, needs_colocation
 from ..topics.names import INTERNAL_NAMES, check_topic_name
 from .balancing.state import BALANCING_MIN_FORMAT, BalancingState, MoveRecord
+from .sync_catalog import SyncCatalog
 from .view_names import split_view_name
 
 CATALOG_VERSION: Final = 1
@@ -200,6 +201,7 @@ class _CatalogSnapshot(msgspec.Struct, array_like=True, frozen=True):
     left: list[tuple[int, bytes]] = []
     balancing: BalancingState = msgspec.field(default_factory=BalancingState)
     holders: list[tuple[bytes, list[tuple[int, HolderRecord]]]] = []
+    sync: SyncCatalog = msgspec.field(default_factory=SyncCatalog)
 
 
 _encoder = msgspec.msgpack.Encoder()
@@ -231,6 +233,7 @@ class Catalog:
         self.nodes: dict[int, NodeRecord] = {}
         self.removed_nodes: list[tuple[int, bytes]] = []
         self.balancing = BalancingState()
+        self.sync = SyncCatalog()
         self.shards: dict[int, ShardRecord] = {}
         self.topics: dict[bytes, TopicRecord] = {}
         # Coordinator kind -> the shard of each slot. Empty until the slots are assigned.
@@ -253,6 +256,11 @@ class Catalog:
         """Replace fields of the partition manager's state."""
         self._record_change()
         self.balancing = msgspec.structs.replace(self.balancing, **changes)
+
+    def change_sync(self, topic_id: bytes) -> SyncCatalog:
+        """Return `sync` to a command that is about to change a topic's destination or sources."""
+        self._record_change(topic_id)
+        return self.sync
 
     def find_topic(self, name: str) -> TopicRecord | None:
         topic_id = self._ids_by_name.get(name)
@@ -536,6 +544,7 @@ class Catalog:
             del self._names_by_collision_key[collision_key(topic.name)]
             self.manifests.pop(topic_id, None)
             self.holders.pop(topic_id, None)
+            self.sync.remove_topic(topic_id)
         return topic
 
     def set_configs(
@@ -717,6 +726,7 @@ class Catalog:
                 self.removed_nodes,
                 self.balancing,
                 [(topic_id, sorted(records.items())) for topic_id, records in sorted(self.holders.items())],
+                self.sync,
             )
         )
 
@@ -729,6 +739,7 @@ class Catalog:
         self.nodes = {node.node_id: node for node in saved.nodes}
         self.removed_nodes = saved.left
         self.balancing = saved.balancing
+        self.sync = saved.sync
         self.shards = {shard.shard_id: shard for shard in saved.shards}
         self.topics = {topic.topic_id: topic for topic in saved.topics}
         self.slots = saved.slots

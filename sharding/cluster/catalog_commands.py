@@ -13,6 +13,7 @@ from ..shards.commands.table import CommandTable, make_table
 from .access_commands import ACCESS_COMMANDS
 from .balancing.commands import BALANCING_COMMANDS
 from .catalog import Catalog, HolderRecord, ManifestRecord, NodeRecord, ShardRecord, TopicRecord
+from .source_commands import SOURCE_COMMANDS
 
 if TYPE_CHECKING:
     from ..shards.shard_state import ShardState
@@ -302,5 +303,6 @@ CATALOG_COMMANDS: CommandTable = make_table(
         UpgradeFormat,
         *ACCESS_COMMANDS,
         *BALANCING_COMMANDS,
+        *SOURCE_COMMANDS,
     ]
 )

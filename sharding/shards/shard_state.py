@@ -19,6 +19,7 @@ from store.records.offset_index import OffsetIndex
 
 from .aborted_transactions import TransactionSnapshot
 from .arrival_times import ArrivalTimes, ClockState
+from .inbound_channels import InboundChannel, InboundChannels
 from .open_transactions import OpenTransactions, OpenTransactionsState
 from .write_split import DataBatch, MarkerBatch, WriteSplit, WriteSplitState
 
@@ -52,14 +53,15 @@ class Chain:
 
     Split numbers are consecutive, and only the newest split can be open. `index` maps offsets to log positions. Other
     threads read it while it grows, so it is replaced rather than modified when its oldest entries are dropped.
-    `erasures` lists the erasures whose records may still be on a replica's disk. `watchers` are local callbacks (see
-    `Shard.watch`) and are not replicated.
+    `erasures` lists the erasures whose records may still be on a replica's disk. `inbound` has the positions of the
+    edges that deliver to the partition. `watchers` are local callbacks (see `Shard.watch`) and are not replicated.
     """
 
     __slots__ = (
         "applied_erasure_count",
         "erasure_count",
         "erasures",
+        "inbound",
         "index",
         "is_dropped",
         "splits",
@@ -76,6 +78,7 @@ class Chain:
         # The erasures applied to this object, in every data format, so that caches notice them. Not replicated.
         self.applied_erasure_count = 0
         self.transactions = OpenTransactions()
+        self.inbound = InboundChannels()
         # Set when the topic is deleted. Code that still references the chain must not serve it.
         self.is_dropped = False
         self.watchers: list[Callable[[], None]] = []
@@ -113,6 +116,7 @@ class Chain:
         for split in self.splits:
             split.reset_admission()
         self.transactions.reset_admission()
+        self.inbound.reset_admission()
 
     def commit(self, append: DataBatch, segment: int, position: int) -> None:
         """Apply a committed data batch that is stored at this segment and position of the log."""
@@ -172,6 +176,12 @@ class _TransactionsState(msgspec.Struct, array_like=True, frozen=True):
     transactions: OpenTransactionsState
 
 
+class _InboundState(msgspec.Struct, array_like=True, frozen=True):
+    topic_id: bytes
+    partition: int
+    channels: list[InboundChannel]
+
+
 class _Checkpoint(msgspec.Struct, array_like=True, frozen=True):
     """The serialized shard state. `indexes` has one offset index per partition (per split before data format 3)."""
 
@@ -182,6 +192,7 @@ class _Checkpoint(msgspec.Struct, array_like=True, frozen=True):
     clocks: list[ClockState] = []
     erasures: list[_ErasuresState] = []
     transactions: list[_TransactionsState] = []
+    inbound: list[_InboundState] = []
 
 
 _checkpoint_encoder = msgspec.msgpack.Encoder()
@@ -266,8 +277,13 @@ class ShardState:
         ]
         found = [(key, chain.transactions.snapshot()) for key, chain in self.chains.items()]
         transactions = [_TransactionsState(*key, state) for key, state in found if state != NO_TRANSACTIONS]
+        inbound = [
+            _InboundState(*key, chain.inbound.snapshot())
+            for key, chain in self.chains.items()
+            if chain.inbound.by_source
+        ]
         return _checkpoint_encoder.encode(
-            _Checkpoint(CHECKPOINT_VERSION, splits, sections, indexes, clocks, erasures, transactions)
+            _Checkpoint(CHECKPOINT_VERSION, splits, sections, indexes, clocks, erasures, transactions, inbound)
         )
 
     def restore(self, state: bytes) -> None:
@@ -284,6 +300,7 @@ class ShardState:
                 indexes.setdefault(key, OffsetIndex()).catch_up(OffsetIndex.from_snapshot(split_state.index))
         erasures = {(one.topic_id, one.partition): (one.erasures, one.count) for one in checkpoint.erasures}
         transactions = {(one.topic_id, one.partition): one.transactions for one in checkpoint.transactions}
+        inbound = {(one.topic_id, one.partition): one.channels for one in checkpoint.inbound}
         self.clocks = ArrivalTimes(checkpoint.clocks)
         previous, self.chains = self.chains, {}
         for key, splits in restored.items():
@@ -295,6 +312,7 @@ class ShardState:
                 chain.splits[:], chain.index = splits, indexes[key]
             chain.erasures, chain.erasure_count = erasures.get(key, ((), 0))
             chain.transactions = OpenTransactions(transactions.get(key))
+            chain.inbound = InboundChannels(inbound.get(key, ()))
             self.chains[key] = chain
         for chain in previous.values():
             chain.drop()

@@ -1,0 +1,126 @@
+"""The cloud's replicated state for the edges that deliver to one partition. Pure.
+
+Positions never expire, because an edge may return after any time. `Chain.inbound` holds this state.
+"""
+
+from collections.abc import Iterable
+from typing import Final
+
+import msgspec
+
+from ..api.sources import GAPS_MAX, Gap, Position
+
+
+class InboundChannel(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
+    """One partition of one source. `partition_count` is the number of channels that the source last reported.
+
+    `watermark_ms` never falls. `risen_ms` and `contact_ms` are the leader's clock when it last rose and at the last
+    delivery. `is_restored` is set from a restore or a recovery until the next delivery.
+    """
+
+    source: str
+    partition: int
+    partition_count: int
+    position: Position
+    watermark_ms: int
+    risen_ms: int
+    contact_ms: int
+    backlog_count: int = 0
+    delivered_count: int = 0
+    late_count: int = 0
+    gap_offset_count: int = 0
+    gaps: tuple[Gap, ...] = ()
+    is_restored: bool = False
+
+
+class Advance(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
+    """The effect of one delivery whose position matched. `record_count` of its records precede it in the entry."""
+
+    source: str
+    partition: int
+    partition_count: int
+    position: Position
+    watermark_ms: int
+    now_ms: int
+    backlog_count: int = 0
+    record_count: int = 0
+    late_count: int = 0
+    gap: Gap | None = None
+
+
+_NO_CHANNELS: Final[dict[int, InboundChannel]] = {}
+
+
+class InboundChannels:
+    """The committed channels by source and partition, and on the leader the positions of uncommitted deliveries."""
+
+    __slots__ = ("_admitted", "by_source")
+
+    def __init__(self, channels: Iterable[InboundChannel] = ()) -> None:
+        self.by_source: dict[str, dict[int, InboundChannel]] = {}
+        self._admitted: dict[tuple[str, int], Position] = {}
+        for channel in channels:
+            self.put(channel)
+
+    def find(self, source: str, partition: int) -> InboundChannel | None:
+        return self.by_source.get(source, _NO_CHANNELS).get(partition)
+
+    def find_admitted(self, source: str, partition: int) -> Position | None:
+        """Return a channel's position after all deliveries in flight."""
+        if (position := self._admitted.get((source, partition))) is not None:
+            return position
+        return None if (channel := self.find(source, partition)) is None else channel.position
+
+    def admit(self, advance: Advance) -> None:
+        self._admitted[advance.source, advance.partition] = advance.position
+
+    def reset_admission(self) -> None:
+        self._admitted.clear()
+
+    def put(self, channel: InboundChannel) -> None:
+        self.by_source.setdefault(channel.source, {})[channel.partition] = channel
+
+    def commit(self, advance: Advance) -> None:
+        before = self.find(advance.source, advance.partition) or InboundChannel(
+            source=advance.source,
+            partition=advance.partition,
+            partition_count=advance.partition_count,
+            position=advance.position,
+            watermark_ms=advance.watermark_ms,
+            risen_ms=advance.now_ms,
+            contact_ms=advance.now_ms,
+        )
+        gap = advance.gap
+        self.put(
+            msgspec.structs.replace(
+                before,
+                partition_count=advance.partition_count,
+                position=advance.position,
+                watermark_ms=max(before.watermark_ms, advance.watermark_ms),
+                risen_ms=advance.now_ms if advance.watermark_ms > before.watermark_ms else before.risen_ms,
+                contact_ms=advance.now_ms,
+                backlog_count=advance.backlog_count,
+                delivered_count=before.delivered_count + advance.record_count,
+                late_count=before.late_count + advance.late_count,
+                gap_offset_count=add_gap_offsets(before.gap_offset_count, gap),
+                gaps=append_gap(before.gaps, gap),
+                is_restored=False,
+            )
+        )
+
+    def snapshot(self) -> list[InboundChannel]:
+        return [one for _, channels in sorted(self.by_source.items()) for _, one in sorted(channels.items())]
+
+
+def append_gap(gaps: tuple[Gap, ...], gap: Gap | None) -> tuple[Gap, ...]:
+    """Return the most recent gaps. One that continues the previous gap for the same cause is merged with it."""
+    if gap is None:
+        return gaps
+    if gaps and (gaps[-1].end, gaps[-1].cause) == (gap.start, gap.cause):
+        return (*gaps[:-1], Gap(gaps[-1].start, gap.end, gap.cause))
+    return (*gaps, gap)[-GAPS_MAX:]
+
+
+def add_gap_offsets(count: int, gap: Gap | None) -> int:
+    """Add the offsets of a gap to a count. The sum is capped, so that no edge can overflow a checkpoint."""
+    return count if gap is None else min(count + gap.end - gap.start, (1 << 63) - 1)

@@ -1,0 +1,131 @@
+"""The request and the response of a delivery. Pure.
+
+Each is `u8 version` followed by a msgpack array. Devices lag by many releases, so a later version may only append
+fields with defaults, and the cloud responds in the version of the request.
+"""
+
+import re
+from typing import Final, TypeVar
+
+import msgspec
+
+from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN
+
+from ..api.sources import CHANNELS_MAX, GapCause, Position
+from ..errors import InvalidRequestError
+
+VERSION: Final = 1
+CONTENT_TYPE: Final = "application/vnd.timesplit.delivery"
+ID_BYTES: Final = 8
+"""The length of a channel id and of a token."""
+BODY_BYTES_MAX: Final = 17 << 20
+"""It leaves room for `record_codec.INFLATED_BYTES_MAX` that do not compress."""
+OFFSET_MAX: Final = (1 << 62) - 1
+
+_SOURCE_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
+_GAP_CAUSES: Final = frozenset({"", *GapCause})
+M = TypeVar("M", "Delivery", "Receipt")
+
+
+class Delivery(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
+    """Moves the channel of the edge's `partition` from `start` to `end`, if the cloud's position is `start`.
+
+    `records` (see `record_codec`) is empty or has the records of that range that pass the filter. With a `gap_cause`,
+    the whole range is a gap. A heartbeat has equal positions.
+
+    With `is_opening`, the positions are equal and the cloud adopts them if it has no such channel, or has the channel
+    whose id is `replaced_id`.
+
+    No record from `end` on has a timestamp at or below `watermark_ms`, unless it is late at the edge. `backlog_count`
+    is the number of offsets from `end` on.
+    """
+
+    partition: int
+    partition_count: int
+    start: Position
+    end: Position
+    watermark_ms: int
+    backlog_count: int = 0
+    is_opening: bool = False
+    replaced_id: bytes = b""
+    gap_cause: str = ""
+    records: bytes = b""
+
+
+class Receipt(msgspec.Struct, array_like=True, frozen=True):
+    """The channel's committed position after a delivery, or None if the cloud has no such channel.
+
+    `is_restored` means that the position comes from a backup or a recovery, and that no delivery has followed. With a
+    `rejection`, the position matched but the topic did not accept the records.
+    """
+
+    position: Position | None
+    is_restored: bool = False
+    rejection: str = ""
+
+
+def check_source_name(name: str) -> None:
+    """Raise InvalidRequestError unless a source can have this name."""
+    if _SOURCE_NAME.fullmatch(name) is None:
+        raise InvalidRequestError(
+            f"Invalid source name {name[:80]!r}. Use 1 to 64 letters, digits, '.', '_' and '-', starting with a letter"
+            " or a digit."
+        )
+
+
+def encode_message(message: Delivery | Receipt) -> bytes:
+    return bytes([VERSION]) + msgspec.msgpack.encode(message)
+
+
+def decode_delivery(body: bytes) -> Delivery:
+    """Decode and validate a request, except for its records. Raises: InvalidRequestError."""
+    delivery = _decode(body, Delivery)
+    if (problem := _find_problem(delivery)) is not None:
+        raise InvalidRequestError(f"Invalid delivery: {problem}.")
+    return delivery
+
+
+def decode_receipt(body: bytes) -> Receipt:
+    """Decode a response. Raises: InvalidRequestError."""
+    receipt = _decode(body, Receipt)
+    if receipt.position is not None and not _is_valid(receipt.position):
+        raise InvalidRequestError("Invalid receipt: its position is out of range.")
+    return receipt
+
+
+def _decode(body: bytes, kind: type[M]) -> M:
+    name = kind.__name__.lower()
+    if body[:1] != bytes([VERSION]):
+        raise InvalidRequestError(
+            f"The body is not a {name} of sync protocol version {VERSION}. If the other side runs a newer release,"
+            " upgrade this one."
+        )
+    try:
+        return msgspec.msgpack.decode(memoryview(body)[1:], type=kind)
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
+        raise InvalidRequestError(f"Invalid {name}: {error}.") from error
+
+
+def _is_valid(position: Position) -> bool:
+    return len(position.channel_id) == len(position.token) == ID_BYTES and 0 <= position.offset <= OFFSET_MAX
+
+
+def _find_problem(delivery: Delivery) -> str | None:
+    start, end = delivery.start, delivery.end
+    has_range = start.offset < end.offset
+    rules = (
+        (
+            0 <= delivery.partition < delivery.partition_count <= CHANNELS_MAX,
+            f"its partition must be one of at most {CHANNELS_MAX}",
+        ),
+        (_is_valid(start) and _is_valid(end), "a position is out of range"),
+        (start.channel_id == end.channel_id and start.offset <= end.offset, "its end must follow its start"),
+        (not has_range or start.token != end.token, "its end needs a new token"),
+        (not delivery.is_opening or start == end, "it cannot both open a channel and move it"),
+        (has_range or not (delivery.records or delivery.gap_cause), "records and gaps need a range of offsets"),
+        (not (delivery.records and delivery.gap_cause), "a gap cannot have records"),
+        (delivery.gap_cause in _GAP_CAUSES, "the cause of its gap is unknown"),
+        (TIMESTAMP_MS_MIN <= delivery.watermark_ms <= TIMESTAMP_MS_MAX, "its watermark is out of range"),
+        (0 <= delivery.backlog_count <= OFFSET_MAX, "its backlog is out of range"),
+    )
+    return next((problem for is_met, problem in rules if not is_met), None)
