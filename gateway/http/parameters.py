@@ -13,7 +13,7 @@ from typing import Final, TypeVar
 
 from starlette.datastructures import QueryParams
 
-from store.errors import InvalidTimeError
+from store.errors import InvalidQueryError, InvalidTimeError
 from store.model import time_arguments as times
 from store.model.durations import try_parse_months
 from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN, TimeRange
@@ -21,10 +21,10 @@ from store.model.identifiers import QUOTED, split_at_commas, unquote_name
 from store.model.name_suggestions import find_closest_name
 from store.model.queries import AggregateQuery, Complete, Condition, EventsQuery, Fill, Filter, Function, Measure, Order
 from store.model.time_zones import load_zone
+from store.model.where_parser import parse_where
 from store.runs.predicate_pushdown import TEXT
 
 from .problems import HttpError
-from .where_parser import parse_where
 
 # The input is untrusted, so the quantifiers are possessive, which keeps matching linear in the length of the text.
 _MEASURE = re.compile(rf"\s*+([\w.]++)\s*+(?>\(\s*+({QUOTED}|[^()]*+)\s*+\))?+\s*+")
@@ -275,7 +275,10 @@ def parse_conditions(parameters: QueryParams) -> list[Filter]:
     They are `where=origin='JFK' and dep_delay>=60`, `key=AA` (short for `_key='AA'`), and `find=`, which searches for
     text anywhere in the record.
     """
-    found = parse_where(parameters["where"]) if "where" in parameters else []
+    try:
+        found = parse_where(parameters["where"]) if "where" in parameters else []
+    except InvalidQueryError as error:
+        raise HttpError(400, str(error)) from error
     if (key := parameters.get("key")) is not None:
         found.append(Condition("_key", "=", key))
     if (text := parameters.get("find")) is not None:

@@ -25,13 +25,13 @@ from gateway.history.query_specs import END_MS, CepQuery, PatternSpec, StepWante
 from gateway.history.service import CepQueryService, merge_attributes
 from gateway.history.worker_pool import HistorySettings, HistoryWorkerPool
 from gateway.http.parameters import parse_measures
-from gateway.http.where_parser import parse_where
 from sharding.api.topics import Topic
 from sharding.errors import TimedOutError
 from store.errors import InvalidQueryError, QueryTooLargeError
 from store.model.events import ALL_TIME, TimeRange
 from store.model.queries import Complete, EventsQuery
 from store.model.schema import AttributeType, Schema
+from store.model.where_parser import parse_where
 from tests.support.fake_clock import FakeClock
 from tests.support.polling import until_true
 from tests.support.time_node import TimeNode, time_node

@@ -9,10 +9,10 @@ import pytest
 from gateway.http import follow_feeds as news
 from gateway.http.follow_feeds import ChangedWindowFeed, EventFeed, FinalWindowFeed, FollowCursor, FollowFeed
 from gateway.http.problems import HttpError
-from gateway.http.where_parser import parse_where
 from sharding.api.consistency import Consistency
 from store.model.events import TimeRange
 from store.model.queries import AggregateQuery, Complete, EventsQuery, Function, Measure, Order
+from store.model.where_parser import parse_where
 from tests.sharding.streams.test_streams import CONFIGS, Workload
 from tests.support.fake_clock import FakeClock
 from tests.support.time_node import time_node

@@ -1,4 +1,4 @@
-"""Parser for the `where` parameter.
+"""Parser for `where` filters, which queries and sync destinations use.
 
     filter     = all {"or" all}
     all        = term {"and" term}
@@ -10,10 +10,10 @@ Keywords are recognized by their position, so an attribute may be called `or` or
 import re
 from typing import Final
 
-from store.model.identifiers import QUOTED, unquote_name
-from store.model.queries import AnyOf, Condition, Constant, Filter
+from store.errors import InvalidQueryError
 
-from .problems import HttpError
+from .identifiers import QUOTED, unquote_name
+from .queries import AnyOf, Condition, Constant, Filter
 
 CONDITIONS_MAX: Final = 32
 LIST_VALUES_MAX: Final = 1_000
@@ -40,7 +40,7 @@ _OPERATOR_ALIASES: Final = {"==": "=", "<>": "!="}
 
 
 def parse_where(text: str) -> list[Filter]:
-    """Parse a filter such as `symbol in ('A', 'B') and (qty > 5 or price < 1)`. Raises HttpError 400."""
+    """Parse a filter such as `symbol in ('A', 'B') and (qty > 5 or price < 1)`. Raises InvalidQueryError."""
     return _WhereParser(text).parse()
 
 
@@ -146,5 +146,5 @@ class _WhereParser:
         raise _make_error(self._position, f"expected {expected}, but {found}. {advice}".rstrip())
 
 
-def _make_error(position: int, cause: str) -> HttpError:
-    return HttpError(400, f"where: at character {position + 1}, {cause}")
+def _make_error(position: int, cause: str) -> InvalidQueryError:
+    return InvalidQueryError(f"where: at character {position + 1}, {cause}")

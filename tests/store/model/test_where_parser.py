@@ -2,9 +2,9 @@
 
 import pytest
 
-from gateway.http.problems import HttpError
-from gateway.http.where_parser import CONDITIONS_MAX, LIST_VALUES_MAX, PARENTHESES_MAX, parse_where
+from store.errors import InvalidQueryError
 from store.model.queries import AnyOf, Condition
+from store.model.where_parser import CONDITIONS_MAX, LIST_VALUES_MAX, PARENTHESES_MAX, parse_where
 
 A, B, C = (Condition(name, "=", 1) for name in "abc")
 
@@ -45,7 +45,7 @@ def test_filters_are_parsed_with_the_precedence_of_sql(text, expected):
     ],
 )
 def test_an_error_gives_the_position_and_the_cause(text, character, fact):
-    with pytest.raises(HttpError, match=f"at character {character},") as raised:
+    with pytest.raises(InvalidQueryError, match=f"at character {character},") as raised:
         parse_where(text)
     assert fact in str(raised.value)
 
@@ -61,7 +61,7 @@ def test_an_error_gives_the_position_and_the_cause(text, character, fact):
 def test_a_filter_may_reach_each_limit_but_not_exceed_it(limit, build):
     assert len(parse_where(build(limit))) == 1
     for count in (limit + 1, 100_000):
-        with pytest.raises(HttpError, match=f"at most {limit} "):
+        with pytest.raises(InvalidQueryError, match=f"at most {limit} "):
             parse_where(build(count))
 
 
@@ -78,5 +78,5 @@ def test_a_filter_may_reach_each_limit_but_not_exceed_it(limit, build):
     ],
 )
 def test_an_sql_condition_is_rejected_with_its_equivalent(text, advice):
-    with pytest.raises(HttpError, match=advice):
+    with pytest.raises(InvalidQueryError, match=advice):
         parse_where(text)
