@@ -60,6 +60,7 @@ from .services.topic_admin import TopicAdmin
 from .shards.read_barriers import wait_for_barrier
 from .shards.shard import Shard
 from .streams.time_services import TimeServices
+from .sync.source_service import SourceService
 from .transactions.admin import TransactionAdmin
 from .transactions.metrics import TransactionCounts
 from .transactions.transaction_coordinator import TRANSACTIONS_MIN_FORMAT, TransactionCoordinator
@@ -176,6 +177,7 @@ class Node:
         self.forwarding = InsertForwarder(self, peers)
         self.partition_reads = PartitionReads(self, peers)
         self.backups = BackupService(self)
+        self.sources = SourceService(self, follower.changes, follower.formats, self._get_time)
         self.buffers = BufferService(
             self, bytes_max=settings.shard.inflight_bytes, folder=settings.folder, logger=logger
         )

@@ -25,6 +25,7 @@ from .partitions import (
     PartitionsApi,
 )
 from .rack_reads import RackReadsApi
+from .sources import SourcesApi
 from .storage import StorageApi
 from .streams import (
     StreamsApi,
@@ -66,6 +67,8 @@ class NodeApi(Protocol):
     def erasures(self) -> ErasuresApi: ...
     @property
     def backups(self) -> BackupsApi: ...
+    @property
+    def sources(self) -> SourcesApi: ...
     @property
     def access(self) -> AccessApi: ...
     @property

@@ -107,6 +107,7 @@ class WatermarkDescription:
     - `transaction` is the open transaction that the watermark cannot pass.
     - `aborted` is the last transaction in `held_by`, if it was aborted and nothing has been committed since.
     - `recovery` is the pause after an outage.
+    - `source` is the edge that the watermark is waiting for (`sync.hold.ms`).
     """
 
     tick: int
@@ -118,6 +119,7 @@ class WatermarkDescription:
     transaction: BlockingTransaction | None = None
     aborted: BlockingTransaction | None = None
     recovery: RecoveryHold | None = None
+    source: str | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

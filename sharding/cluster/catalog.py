@@ -19,11 +19,12 @@ from raft.configuration import Peer
 from raft.errors import UnknownFormatError
 from raft.formats import CURRENT_RELEASE, FIRST_ROLLING_FORMAT, Release
 from raft.interfaces import NodeId
+from store.model.ticks import LatePolicy
 
 from ..api.backups import Origin
 from ..api.cluster import Endpoint
 from ..errors import InvalidReplicasError, InvalidTopicError, ShardingError, TopicExistsError
-from ..topics.configs import HISTORY_REPLICATION, get_history_replication, is_compacted, needs_colocation
+from ..topics.configs import HISTORY_REPLICATION, get_history_replication, is_compacted, late_policy, needs_colocation
 from ..topics.names import INTERNAL_NAMES, check_topic_name
 from .balancing.state import BALANCING_MIN_FORMAT, BalancingState, MoveRecord
 from .sync_catalog import SyncCatalog
@@ -556,7 +557,8 @@ class Catalog:
         """Change a topic's settings and return the new record. A value of None deletes a setting.
 
         Return None if the topic does not exist, if a setting differs from its value in `expected`, or if the change
-        would enable compaction on a topic that has runs (from data format 7 on).
+        would enable compaction on a topic that has runs (from data format 7 on) or `late.policy=reject` on one that has
+        sources.
         """
         topic = self.topics.get(topic_id)
         if topic is None or any(topic.configs.get(name) != text for name, text in expected):
@@ -568,6 +570,8 @@ class Catalog:
             else:
                 configs[name] = text
         if self.manifests.get(topic_id) and self._forbids_runs(configs) and not is_compacted(topic.configs):
+            return None
+        if topic_id in self.sync.sources and late_policy(configs) is LatePolicy.REJECT:
             return None
         self._record_change(topic_id)
         self._expect_holders(topic_id, configs)

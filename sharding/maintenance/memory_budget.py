@@ -13,10 +13,13 @@ from typing import Final, Protocol
 
 from oscompat.memory import anonymous_bytes
 from raft.tasks import TaskSet, start_periodic
+from store.index.time_index import OFFSET_MAX
+from store.model.events import TIMESTAMP_MS_MAX
 
 from ..errors import ShardingError
 from ..shards.shard import Shard
-from ..streams.local_topics import LocalTopic, LocalTopics
+from ..shards.source_holds import UNLIMITED
+from ..streams.local_topics import LocalTopic, LocalTopics, StreamTopic
 from ..streams.time_services import TimeServices
 from . import memory_rules
 from .disk_messages import format_size
@@ -172,6 +175,7 @@ class MemoryBudget:
         live = {local.topic.topic_id: local.live for local in self._list_live_topics()}
         unsealed = [self._estimate_unsealed(local, self._time.topics) for local in self._list_live_topics()]
         largest = memory_rules.choose_topics_to_seal(unsealed, self.used_bytes, self.bytes_max, self.state)
+        await self._limit_source_holds(self._time)
         lifted = self._lift_recovery_holds(self._time)
         for topic_id in dict.fromkeys([*lifted, *largest]):
             topic = self._time.topics.find(topic_id)
@@ -189,6 +193,30 @@ class MemoryBudget:
                 except ShardingError as error:
                     self._logger.info("Cannot seal topic %s early: %s", topic_id.hex(), error)
         return SEAL_PAUSE_S
+
+    async def _limit_source_holds(self, time: TimeServices) -> None:
+        """Keep the events that wait for sources within a share of the memory, starting with the largest topic.
+
+        A topic whose hold has no limit makes the sources that are ahead wait instead.
+        """
+        marks = time.progress.sources
+        held = [
+            (_measure_pending_bytes(one, time.topics), one.topic)
+            for one in self._list_live_topics()
+            if marks.has_holds(one.topic)
+        ]
+        excess_bytes = sum(size for size, _ in held) - memory_rules.HELD_SHARE * self.bytes_max
+        crowded: list[StreamTopic] = []
+        for size_bytes, topic in sorted(held, key=lambda one: -one[0]):
+            if excess_bytes > 0:
+                crowded.append(topic)
+                excess_bytes -= size_bytes
+        marks.crowded_topics = {one.topic_id for one in crowded if one.source_hold_ms == UNLIMITED}
+        for topic in crowded:
+            try:
+                await time.notifier.release_sources(topic)
+            except ShardingError as error:
+                self._logger.info("Cannot release the sources of topic %s: %s", topic.name, error)
 
     def _lift_recovery_holds(self, time: TimeServices) -> list[bytes]:
         """Lift the recovery holds if they keep too many events in memory, and return the ids of their topics.
@@ -232,3 +260,12 @@ def _event_bytes(topic: LocalTopic) -> float:
     """Return the average size of the live index for each event of a local partition."""
     count = sum(one.event_count for one in topic.live.local_partitions)
     return sum(one.size_bytes for one in topic.live.partitions) / max(1, count)
+
+
+def _measure_pending_bytes(topic: LocalTopic, topics: LocalTopics) -> float:
+    """Estimate the live index bytes of the events above the watermark, as far as this node's fences show it."""
+    fences = [chain.newest.fence_ms for chain in topics.find_local_chains(topic.topic).values()]
+    fence_ms = max(fences, default=TIMESTAMP_MS_MAX)
+    indexes = [one.snapshot() for one in topic.live.local_partitions]
+    count = sum(one.event_count for one in topic.live.local_partitions)
+    return (count - sum(one.count_emitted(OFFSET_MAX, fence_ms) for one in indexes)) * _event_bytes(topic)

@@ -13,6 +13,8 @@ from typing import Final, NamedTuple
 NOTABLE_SHARE: Final = 1 / 16
 # The largest share of the limit for one open split. A smaller split seals faster and frees its memory sooner.
 SPLIT_SHARE: Final = 1 / 12
+# The largest share of the limit for events that cannot be sealed because the watermark waits for a source.
+HELD_SHARE: Final = 1 / 12
 # Hysteresis: a state is left only when usage is this share of the limit below its threshold, so that writes do not
 # flap.
 HYSTERESIS_SHARE: Final = 1 / 20

@@ -6,6 +6,7 @@ from random import Random
 from uuid import UUID
 
 from store.model.schema import EXTENDED_SYNTAX_MIN_FORMAT, has_extended_syntax
+from store.model.ticks import LatePolicy
 
 from ..api.configs import ConfigEntry
 from ..api.topics import OFFSETS_TOPIC, NewTopic, Topic
@@ -15,6 +16,7 @@ from ..cluster.catalog_commands import SetConfig
 from ..cluster.catalog_follower import CatalogFollower, NodeSettings
 from ..cluster.node_configs import NodeConfigs
 from ..cluster.replicas.reassignment_plan import check_not_draining, check_replica_lists, check_replication_factor
+from ..cluster.source_commands import make_late_policy_error
 from ..cluster.topics import TopicCache, make_topic
 from ..errors import (
     ChangedMeanwhileError,
@@ -35,6 +37,7 @@ from ..topics.configs import (
     config_entries,
     is_compacted,
     is_restoring,
+    late_policy,
     needs_colocation,
     parse_topic_schema,
     reads_header_ids,
@@ -296,8 +299,10 @@ class TopicAdmin:
     def _check_policy(self, topic: Topic, after: Mapping[str, str]) -> None:
         """Reject compaction of a topic with runs, which would keep the values that compaction removes from the log.
 
-        Raises: InvalidRequestError.
+        Also reject `late.policy=reject` on a topic with sources. Raises: InvalidRequestError, PolicyViolationError.
         """
+        if topic.topic_id.bytes in self._catalog.sync.sources and late_policy(after) is LatePolicy.REJECT:
+            raise make_late_policy_error(topic.name)
         is_enabling = is_compacted(after) and not is_compacted(topic.configs)
         if is_enabling and self._catalog.get_manifests(topic.topic_id.bytes):
             raise InvalidRequestError(

@@ -147,6 +147,7 @@ class StreamTopic:
     origin: Origin | None = None
     event_time: EventTimeRule | None = None
     reads_lines: bool = False
+    source_hold_ms: int = 0
 
     @property
     def is_live(self) -> bool:
@@ -182,6 +183,7 @@ class StreamTopic:
             origin=record.origin,
             event_time=EventTimeRule.from_configs(configs),
             reads_lines=reads_lines(configs),
+            source_hold_ms=get_int_config(configs, "sync.hold.ms"),
         )
 
 

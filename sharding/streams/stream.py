@@ -223,6 +223,7 @@ class TopicStream:
             transaction=find_blocking_transaction(chains),
             aborted=None if holder is None else find_last_aborted(chains[holder]),
             recovery=self._streams.timekeeper.recovery_hold(progress),
+            source=self._streams.timekeeper.find_awaited_source(progress),
         )
 
     async def describe_spread_watermark(self) -> WatermarkDescription:
@@ -246,6 +247,7 @@ class TopicStream:
             ahead=ahead,
             held_by=holder,
             recovery=timekeeper.recovery_hold(progress),
+            source=timekeeper.find_awaited_source(progress),
         )
 
     def partition_ends(self) -> list[PartitionEnd]:

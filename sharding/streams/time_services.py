@@ -37,6 +37,7 @@ from ..shards.commands.append import Append
 from ..shards.commands.command import CommandPosition
 from ..shards.commands.erase import Erase
 from ..shards.commands.outage import ReportOutage
+from ..shards.commands.sources import Delivered
 from ..shards.commands.splits import Open
 from ..shards.commands.ticks import CommitTick, Fence
 from ..shards.commands.transactions import Mark
@@ -546,7 +547,11 @@ class TimeServices:
     def _observe(self, shard: Shard) -> None:
         self._observed.add(shard.shard_id)
 
+        previous_append_ms = 0
+
         def on_append(split: WriteSplit, _append: Append, _at: CommandPosition) -> None:
+            nonlocal previous_append_ms
+            previous_append_ms = split.last_append_ms
             if not shard.is_leader:
                 # The timekeeper may be on this follower, and detects idle partitions by the appends that it applies.
                 split.last_append_ms = self._node.now_ms()
@@ -554,6 +559,14 @@ class TimeServices:
                 self.notifier.on_activity(split.topic_id, shard.shard_id)
             self.timekeeper.on_append(split)
             self.sealer.on_append(split)
+
+        def on_delivered(command: Delivered, _result: object, _at: CommandPosition) -> None:
+            """Undo the effect of the preceding append on idleness, because the channel's watermark speaks for it."""
+            if command.advance.record_count:
+                split = shard.state.chains[command.topic_id, command.partition].newest
+                # With 0, each new split would count as activity.
+                opened_ms = min(split.opened_ms, self._node.now_ms())
+                split.last_append_ms = previous_append_ms or max(self.progress.watched_since_ms, opened_ms)
 
         def on_opened(command: Open, _result: object, _at: CommandPosition) -> None:
             # A topic's partitions are opened only after the catalog lists it.
@@ -573,6 +586,7 @@ class TimeServices:
             shard.observe_appends(on_append),
             shard.observe_roles(partial(self._on_role, shard)),
             shard.observe_commands(Open, on_opened),
+            shard.observe_commands(Delivered, on_delivered),
             shard.observe_commands(Mark, lambda mark, _result, _at: self._on_mark(shard, mark)),
             shard.observe_commands(CommitTick, lambda tick, _result, _at: self._on_tick(tick.topic_id)),
             shard.observe_commands(Fence, lambda fence, _result, _at: self.mirror.follow(fence.topic_id)),

@@ -8,7 +8,8 @@ A topic is *active* from an append until a tick has made all its events final, i
 checked every `tick.ms`. If there are none, the timekeeper sleeps until an append wakes it. Topics without a schema or
 views are ticked only when a cut requests it (`request_tick`). Most windows end on a full second, so the tick that
 completes a second is made as early as possible, and later ticks are timed from it. After an outage, the watermark is
-held for a while (`watermark_holds`). A silent topic with `idle.advance.ms` is activated once a second (`silences`).
+held for a while (`watermark_holds`), and it waits for the edges that deliver to the topic (`shards.source_holds`). A
+silent topic with `idle.advance.ms` is activated once a second (`silences`).
 
 Leadership may be lost at any step. That is safe, because a fence without a tick is harmless, a tick commits only as the
 successor of the last one, and the next timekeeper starts with its own fence.
@@ -23,7 +24,7 @@ from dataclasses import dataclass
 import anyio
 import anyio.abc
 
-from store.model.events import TIMESTAMP_MS_MAX
+from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN
 from store.model.ticks import Tick
 
 from ..api.streams import RecoveryHold
@@ -31,6 +32,7 @@ from ..errors import ShardingError, UnknownTopicIdError
 from ..shards.commands.command import Command
 from ..shards.commands.ticks import CommitTick as TickCommand
 from ..shards.commands.ticks import Fence
+from ..shards.source_holds import UNLIMITED, SourceHold, find_hold
 from ..shards.watermark_hold import EXTENSION_FACTOR
 from ..shards.watermark_rules import (
     CLOCK_STEP_MS,
@@ -115,6 +117,9 @@ class Timekeeper:
         self._lifted_until_ms: dict[bytes, int] = {}
         # By topic id, on the monotonic clock: when a spread stream was first and last found to be held.
         self._held_ms: dict[bytes, tuple[int, int]] = {}
+        # By topic id: channels with a watermark up to this no longer hold, and the value that a release would set.
+        self._released_ms: dict[bytes, int] = {}
+        self._releasable_ms: dict[bytes, int] = {}
         # As of the last check: the wall clock minus the monotonic clock, and the monotonic time of the next check.
         self._clock_offset_ms: int | None = None
         self._awake_by_ms: int | None = None
@@ -148,6 +153,16 @@ class Timekeeper:
             self._holds.lift(topic.topic_id)
             self._lifted_until_ms[topic.topic_id] = self._monotonic_ms() + topic.tick_ms + LIFTED_MS
 
+    def release_slowest_sources(self, topic: StreamTopic) -> None:
+        """Stop waiting for the sources in the older half of the held time range, because memory is short."""
+        if (released_ms := self._releasable_ms.pop(topic.topic_id, None)) is not None:
+            self._released_ms[topic.topic_id] = released_ms
+            self._logger.warning(
+                "Memory is short, so topic %s no longer waits for its slowest sources, and their records may become"
+                " late. Raise memory_bytes_max, or lower sync.hold.ms.",
+                topic.name,
+            )
+
     def on_leader(self) -> None:
         """Activate all topics that this node leads, after it has become the leader of a shard."""
         self._progress.watched_since_ms = self._now_ms()
@@ -166,12 +181,50 @@ class Timekeeper:
     def compute_seal_ms(self, progress: TopicProgress, at_least_ms: int | None = None) -> int | None:
         """Return the watermark that makes all of a topic's events final, capped by the clock, or None without any.
 
-        With `at_least_ms`, the caller asserts that event time has reached that point, so that windows after the last
-        event can close. Raises: ShardingError if a partition is unavailable.
+        It waits for sources, except up to `at_least_ms`: with that, the caller asserts that event time has reached that
+        point, so that windows after the last event can close. Raises: ShardingError if a partition is unavailable.
         """
         progress.get_all()
         now_ms = self._now_ms()
-        return compute_seal_watermark(progress.list_activities(now_ms), progress.topic.rule, now_ms, at_least_ms)
+        seal_ms = compute_seal_watermark(progress.list_activities(now_ms), progress.topic.rule, now_ms, at_least_ms)
+        if seal_ms is None or (hold := self._find_source_hold(progress, seal_ms)) is None:
+            return seal_ms
+        return min(seal_ms, max(hold.limit_ms, TIMESTAMP_MS_MIN if at_least_ms is None else at_least_ms))
+
+    def find_awaited_source(self, progress: TopicProgress) -> str | None:
+        """Return the source that keeps the watermark of a stream from advancing."""
+        topic, now_ms = progress.topic, self._now_ms()
+        if (
+            not topic.is_live
+            or (target_ms := compute_candidate(progress.list_activities(now_ms), topic.rule, now_ms)) is None
+        ):
+            return None
+        hold = self._find_source_hold(progress, target_ms)
+        is_awaited = hold is not None and max(hold.limit_ms, self._topics.last_tick(topic).watermark_ms) < target_ms
+        return hold.source if hold is not None and is_awaited else None
+
+    def _find_source_hold(self, progress: TopicProgress, candidate_ms: int) -> SourceHold | None:
+        if not (marks := self._progress.list_marks(progress)):
+            return None
+        topic = progress.topic
+        watermark_ms = self._topics.last_tick(topic).watermark_ms
+        released_ms = None if topic.source_hold_ms == UNLIMITED else self._released_ms.get(topic.topic_id)
+        return find_hold(
+            marks if released_ms is None else (one for one in marks if one.watermark_ms > released_ms),
+            hold_ms=topic.source_hold_ms,
+            lateness_ms=topic.rule.lateness_ms,
+            candidate_ms=max(candidate_ms, watermark_ms),
+            watermark_ms=watermark_ms,
+        )
+
+    def _wait_for_sources(self, progress: TopicProgress, candidate_ms: int) -> SourceHold | None:
+        """Return the hold for a candidate watermark, and note which sources a lack of memory would release."""
+        topic = progress.topic
+        self._releasable_ms.pop(topic.topic_id, None)
+        hold = self._find_source_hold(progress, candidate_ms)
+        if hold is not None and hold.limit_ms < candidate_ms and topic.source_hold_ms != UNLIMITED:
+            self._releasable_ms[topic.topic_id] = max(hold.watermark_ms, (hold.watermark_ms + candidate_ms) // 2)
+        return hold
 
     def watermark_ms_max(self, rule: TickRule) -> int:
         """Return the highest watermark that a caller may request now."""
@@ -360,21 +413,26 @@ class Timekeeper:
                 return None
             # A cut needs a tick, which the step below provides. There is no step before the first tick.
             candidate_ms = previous.watermark_ms if previous.number else None
-        allowed = [candidate_ms, *(request.seal_ms for request in requests)]
+        allowed = [candidate_ms]
         is_all_idle = all(is_idle(one, topic.rule, now_ms) for one in activities)
         if is_all_idle and not is_held and self._silences is not None:
             allowed.append(self._silences.find_watermark(progress))
+        source_hold = None
+        if (reached_ms := max((ms for ms in allowed if ms is not None), default=None)) is not None:
+            source_hold = self._wait_for_sources(progress, reached_ms)
+            allowed = [reached_ms if source_hold is None else min(reached_ms, source_hold.limit_ms)]
+        allowed += [request.seal_ms for request in requests]
         target_ms = max((ms for ms in allowed if ms is not None), default=None)
         if target_ms is None or target_ms > previous.watermark_ms:
             return target_ms
         # No new event advances the watermark. A step of 1 ms makes late events final, if a tick was requested or all
         # partitions are idle.
         has_late = _is_reached(previous, partitions) and not _covers(previous, partitions)
-        return (
-            compute_step_watermark(previous.watermark_ms, topic.rule, now_ms)
-            if requests or (is_all_idle and has_late)
-            else None
-        )
+        if not requests and not (is_all_idle and has_late):
+            return None
+        if source_hold is not None and not source_hold.allows_step(previous.watermark_ms, is_requested=bool(requests)):
+            return None
+        return compute_step_watermark(previous.watermark_ms, topic.rule, now_ms)
 
     def _is_held(self, progress: TopicProgress) -> bool:
         """Return whether a hold applies. Each node limits its own hold, but those of several nodes may overlap."""
@@ -439,8 +497,10 @@ class Timekeeper:
         for table in (self._due_ms, self._second_goals, self._early_ms, self._active_until_ms, self._lifted_until_ms):
             table.pop(topic_id, None)
         self._held_ms.pop(topic_id, None)
+        self._releasable_ms.pop(topic_id, None)
 
     def _drop(self, topic_id: bytes) -> None:
+        self._released_ms.pop(topic_id, None)
         self._deactivate(topic_id)
         for _, done in self._requests.pop(topic_id, []):
             done.set()

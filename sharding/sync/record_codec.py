@@ -42,13 +42,15 @@ def encode_records(table: RecordTable[bytes]) -> bytes:
     return compress(Compression.ZSTD, payload, ZSTD_LEVEL)
 
 
-def decode_records(data: bytes, start_offset: int, end_offset: int) -> RecordTable[bytes]:
+def decode_records(
+    data: bytes, start_offset: int, end_offset: int, inflated_bytes_max: int = INFLATED_BYTES_MAX
+) -> RecordTable[bytes]:
     """Decode records whose offsets must increase within a range. Their headers are not validated.
 
     Raises: InvalidRequestError, MessageTooLargeError.
     """
     try:
-        payload = memoryview(decompress(Compression.ZSTD, data, INFLATED_BYTES_MAX))
+        payload = memoryview(decompress(Compression.ZSTD, data, inflated_bytes_max))
     except InflatedTooLargeError as error:
         raise _make_too_large_error() from error
     except BatchError as error:

@@ -94,6 +94,10 @@ def _check_text(text: str) -> str | None:
     return None if len(text) <= 65_536 else f"has {len(text)} characters, but the maximum is 65536"
 
 
+def _check_member_name(text: str) -> str | None:
+    return None if len(text) <= 128 and text.isprintable() else "is not a name of up to 128 printable characters"
+
+
 def _check_replicas(text: str) -> str | None:
     return None if _REPLICAS.fullmatch(text) else "is neither * nor a list of partition:broker"
 
@@ -390,6 +394,16 @@ _TIMESPLIT_SETTINGS = (
         "Whether old events are written to Parquet files. The default is true with a schema or views, and otherwise"
         " false, because the files double CPU and disk usage.",
     ),
+    _long(
+        "sync.hold.ms", 900_000,
+        "How long the watermark waits for an edge that delivers to this topic, in ms; -1 means unlimited; 0 means that"
+        " it does not wait.",
+        minimum=-1, has_effect=True,
+    ),
+    TopicSetting(
+        "sync.source.field", "string", "", _check_member_name, True,
+        "The member that is added to each JSON object that an edge delivers, with the source's name as its value.",
+    ),
     _flag(
         "restoring", "false",
         "Set by `timesplit restore` while it loads the topic. Producers and consumers wait, and the watermark does"
@@ -429,6 +443,8 @@ SETTING_FORMATS: Final[Mapping[str, int]] = {
     "schema.inferred": 7,
     "value.format": VALUE_FORMAT_MIN_FORMAT,
     "schema.registry.managed": 7,
+    "sync.hold.ms": 7,
+    "sync.source.field": 7,
     "restoring": 7,
     "restore.id": 7,
 }

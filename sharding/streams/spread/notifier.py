@@ -27,6 +27,7 @@ class Notification(TopicRequest, frozen=True):
     split_number: int | None = None
     until_ms: int | None = None
     lifts_hold: bool = False
+    releases_sources: bool = False
 
 
 class TimekeeperNotifier:
@@ -96,6 +97,13 @@ class TimekeeperNotifier:
         elif any(self.may_be_unseen(topic, one.shard_id) for one in self._topics.list_local_shards(topic)):
             await self._send(topic, request)
 
+    async def release_sources(self, topic: StreamTopic) -> None:
+        """Have the timekeeper stop waiting for the topic's slowest sources. Raises: ShardingError."""
+        if self._topics.find_led(topic.topic_id) is not None:
+            self._timekeeper.release_slowest_sources(topic)
+        elif self._node.peers is not None:
+            await self._send(topic, Notification(topic.topic_id, releases_sources=True))
+
     async def _notify_until_final(self, topic_id: bytes) -> None:
         try:
             while (topic := self._topics.find(topic_id)) is not None and self._topics.find_led(topic_id) is None:
@@ -129,7 +137,9 @@ class TimekeeperNotifier:
     async def _on_notification(self, local: LocalTopic, request: Notification) -> TickValue:
         if (topic := self._topics.find_led(local.topic.topic_id)) is None:
             raise NotLeaderError(self._topics.find_leader(local.topic.topic_id))
-        if request.split_number is None:
+        if request.releases_sources:
+            self._timekeeper.release_slowest_sources(topic)
+        elif request.split_number is None:
             if self._topics.is_spread(topic):
                 self._timekeeper.on_remote_activity(topic)
                 self._sealer.on_remote_activity(topic.topic_id)

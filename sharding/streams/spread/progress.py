@@ -21,11 +21,13 @@ from ...runtime.rpc import CallKind
 from ...shards.read_barriers import wait_for_barrier, wait_for_barriers
 from ...shards.shard import Shard
 from ...shards.shard_state import Chain
+from ...shards.source_holds import ChannelMark
 from ...shards.watermark_rules import CLOCK_STEP_MS, PartitionActivity
 from ...shards.write_split import WriteSplit
 from ..catch_up import OPENING_PAUSE_S, OPENING_TIMEOUT_S, catch_up
 from ..local_topics import LocalTopic, LocalTopics, StreamTopic, TimeNode
 from ..outages import OutageMonitor
+from ..source_marks import SourceMarks
 from ..watermark_holds import RecoveryHolds
 from .calls import StreamCalls, TopicRequest
 
@@ -68,6 +70,7 @@ class ShardProgress(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
     has_leader: bool
     available_ms: int | None = None
     hold: RecoveryHold | None = None
+    marks: Sequence[ChannelMark] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -76,6 +79,7 @@ class TopicProgress:
 
     `leaderless` is the first partition that cannot be written or fenced. `interrupted_ms` is the last monotonic time
     at which a remote shard accepted no writes, and `hold` is a recovery hold for the outage of one.
+    `remote_marks` are the watermarks of the sources in remote shards.
     """
 
     topic: StreamTopic
@@ -84,6 +88,7 @@ class TopicProgress:
     error: ShardingError | None
     interrupted_ms: int | None
     hold: RecoveryHold | None
+    remote_marks: Sequence[ChannelMark] = ()
 
     @property
     def is_complete(self) -> bool:
@@ -118,6 +123,7 @@ class ProgressReader:
         self, node: TimeNode, topics: LocalTopics, calls: StreamCalls, monotonic_ms: Callable[[], int]
     ) -> None:
         self.watched_since_ms = 0
+        self.sources = SourceMarks(node, monotonic_ms)
         self._node = node
         self._topics = topics
         self._calls = calls
@@ -185,6 +191,12 @@ class ProgressReader:
         progress.get_all()
         return progress
 
+    def list_marks(self, progress: TopicProgress) -> list[ChannelMark]:
+        """Return the watermarks of all sources that may hold a topic. They never fall, so outdated ones are safe."""
+        topic = progress.topic
+        shards = self._topics.list_local_shards(topic) if self.sources.has_holds(topic) else ()
+        return [*progress.remote_marks, *(mark for one in shards for mark in self.sources.list_marks(topic, one))]
+
     def _combine(
         self, topic: StreamTopic, split_number: int | None, remote: Mapping[int, ShardProgress | ShardingError]
     ) -> TopicProgress:
@@ -212,6 +224,7 @@ class ProgressReader:
             error=next((one for one in remote.values() if isinstance(one, ShardingError)), None),
             interrupted_ms=None if available_ms is None else self._monotonic_ms() - available_ms,
             hold=next((one.hold for one in reports if one.hold is not None), None),
+            remote_marks=[mark for one in reports for mark in one.marks],
         )
 
     async def _report(
@@ -238,6 +251,7 @@ class ProgressReader:
             has_leader=report.has_leader,
             available_ms=available_ms,
             hold=None if holds is None else holds.current(local.topic),
+            marks=self.sources.list_marks(local.topic, shard),
         )
 
 

@@ -1,0 +1,77 @@
+"""Builds the batch that the cloud stores for a delivery, with the origin of each record. Pure."""
+
+import re
+from collections.abc import Sequence
+from typing import Final
+
+import msgspec
+
+from store.encoding.compression import Compression, compress
+from store.encoding.varints import encode_varint, read_varint
+from store.errors import BatchError
+from store.records import batches
+from store.records.headers import read_headers
+from store.records.tables import RecordTable
+
+from ..api.sources import SOURCE_HEADER
+from ..errors import InvalidRecordError
+
+_NO_HEADERS: Final = b"\0"
+_JSON_SPACE: Final = b" \t\r\n"
+# Stricter than "{", so that a binary value is not mistaken for JSON. Group 1 is the end of an empty object.
+_OBJECT_START: Final = re.compile(rb'(?:\xef\xbb\xbf)?[ \t\r\n]*\{[ \t\r\n]*(?:"|(\}))')
+
+
+def build_batch(
+    table: RecordTable[bytes], source: str, partition: int, *, source_field: str, bytes_max: int
+) -> tuple[memoryview, int]:
+    """Build one batch from the records of an edge's partition, and return it with its uncompressed size.
+
+    It is compressed only if it exceeds `bytes_max`. Raises: InvalidRecordError.
+    """
+    values = add_member(table.values, source_field, source) if source_field else table.values
+    headers = _add_origin_headers(table, f"{source}/{partition}:")
+    try:
+        batch = batches.build_table(RecordTable([*range(len(table))], table.timestamps, table.keys, values, headers))
+    except (ValueError, OverflowError) as error:
+        raise InvalidRecordError(f"Cannot encode a record in Kafka's batch format: {error}") from error
+    if len(batch) <= bytes_max:
+        return memoryview(bytearray(batch)), len(batch)
+    # Gzip is the only codec that every Kafka client can read without an extra library.
+    body = compress(Compression.GZIP, memoryview(batch)[batches.HEADER_BYTES :], is_fast=True)
+    header = batches.read_header(batch)._replace(attributes=int(Compression.GZIP))
+    return memoryview(batches.assemble_batch(header, body)), len(batch)
+
+
+def add_member(values: Sequence[bytes | None], name: str, text: str) -> list[bytes | None]:
+    """Append a member to each JSON object. It overrides an earlier one with that name, because the last one counts."""
+    only = msgspec.json.encode({name: text})[1:]
+    further = b"," + only
+
+    def add(value: bytes | None) -> bytes | None:
+        if value is None or (start := _OBJECT_START.match(value)) is None:
+            return value
+        stripped = value.rstrip(_JSON_SPACE)
+        return stripped[:-1] + (only if start.lastindex else further) if stripped.endswith(b"}") else value
+
+    return [*map(add, values)]
+
+
+def _add_origin_headers(table: RecordTable[bytes], prefix: str) -> list[bytes]:
+    origins = [f"{prefix}{offset}".encode() for offset in table.offsets]
+    added = batches.encode_headers_with([()], SOURCE_HEADER, origins, ())
+    return [
+        new if own == _NO_HEADERS else _join_headers(own, new) for own, new in zip(table.headers, added, strict=True)
+    ]
+
+
+def _join_headers(own: bytes, added: bytes) -> bytes:
+    """Append one encoded header. A malformed section could swallow it and so forge the origin, and is rejected."""
+    try:
+        count, start = read_varint(own, 0, len(own))
+        is_valid = len(read_headers(memoryview(own), 0, len(own), "replace")) == count
+    except BatchError as error:
+        raise InvalidRecordError(f"A record has malformed headers: {error}") from error
+    if not is_valid:
+        raise InvalidRecordError("A record has fewer headers than it declares.")
+    return encode_varint(count + 1) + own[start:] + added[1:]

@@ -1,0 +1,218 @@
+"""Commits deliveries on the leader of a source's partition.
+
+A delivery whose start is the channel's position, counting entries in flight, is appended: its batch and the `Delivered`
+command in one log entry. Any other delivery changes nothing. In both cases the receipt has a committed position, read
+after the commit or a read barrier, because the edge deletes records and detects clones on the strength of it.
+"""
+
+import asyncio
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+from uuid import UUID
+
+import anyio
+import anyio.to_thread
+import msgspec
+import numpy as np
+
+from store.errors import BatchError
+from store.records.batches import timestamps_and_offsets
+
+from ..api.partitions import CheckedBatch, PartitionsApi
+from ..api.sources import Gap
+from ..api.topics import TopicsApi
+from ..errors import (
+    HandingOverError,
+    InvalidRecordError,
+    InvalidTimestampError,
+    MessageTooLargeError,
+    NotLeaderError,
+    OverloadedError,
+    UnknownTopicIdError,
+)
+from ..shards.commands.sources import Delivered
+from ..shards.inbound_channels import Advance
+from ..shards.partition import Partition
+from ..shards.source_holds import compute_margin_ms
+from ..topics.batch_validation import validate_produced_batch
+from ..topics.configs import get_config, get_int_config
+from .messages import Delivery, Receipt, decode_delivery
+from .origin import build_batch
+from .record_codec import INFLATED_BYTES_MAX, decode_records
+
+DECODING_THREADS: Final = 2
+# Deliveries beyond this are turned away, because each may hold its decompressed records while it waits for a thread.
+LARGE_DELIVERIES_MAX: Final = 16
+# Decoding this much on the event loop takes about as long as waking a thread.
+INLINE_BYTES_MAX: Final = 32 << 10
+COMMIT_TIMEOUT_S: Final = 15.0
+RECORD_REJECTIONS: Final = (InvalidRecordError, InvalidTimestampError, MessageTooLargeError, BatchError)
+
+
+class Outcome(msgspec.Struct, array_like=True, frozen=True):
+    """A receipt, with the number and the uncompressed size of the records that were stored."""
+
+    receipt: Receipt
+    record_count: int = 0
+    size_bytes: int = 0
+
+
+class Receiver:
+    """`is_crowded` returns whether a topic has too many events in memory that its sources keep from becoming final."""
+
+    def __init__(
+        self,
+        topics: TopicsApi,
+        partitions: PartitionsApi,
+        *,
+        now_ms: Callable[[], int],
+        is_crowded: Callable[[bytes], bool],
+    ) -> None:
+        self._topics = topics
+        self._partitions = partitions
+        self._now_ms = now_ms
+        self._is_crowded = is_crowded
+        self._limiter = anyio.CapacityLimiter(DECODING_THREADS)
+        self._large_count = 0
+
+    def get_led_partition(self, topic_id: bytes, index: int) -> Partition:
+        """Return a partition that this node leads. Raises: NotLeaderError, UnknownTopicIdError."""
+        partition = self._partitions.get(self._topics.get_by_id(UUID(bytes=topic_id)), index)
+        assert isinstance(partition, Partition), "A view has no sources."
+        if not partition.shard.is_leader:
+            raise NotLeaderError(is_rejected=True)
+        return partition
+
+    async def receive(self, topic_id: bytes, index: int, source: str, body: bytes) -> Outcome:
+        """Commit an encoded delivery if it continues its channel. Raises: ShardingError."""
+        delivery, partition = decode_delivery(body), self.get_led_partition(topic_id, index)
+        rejection = ""
+        try:
+            batch, size_bytes = None, 0
+            if delivery.records and _is_next(partition, source, delivery):
+                self._check_pace(partition, source, delivery)
+                batch, size_bytes = await self._prepare_batch(partition, source, delivery)
+            # The position may have moved during the wait, in either direction.
+            if _is_next(partition, source, delivery) and (batch is not None or not delivery.records):
+                await self._commit(self._append(partition, source, delivery, batch))
+                record_count = 0 if batch is None else batch.header.record_count
+                return Outcome(_make_receipt(partition, source, delivery), record_count, size_bytes)
+        except RECORD_REJECTIONS as error:
+            rejection = str(error)
+        await partition.confirm_leadership()
+        return Outcome(_make_receipt(partition, source, delivery, rejection))
+
+    def _check_pace(self, partition: Partition, source: str, delivery: Delivery) -> None:
+        """Turn away the records of a channel that is ahead of the watermark, if they could only wait in memory."""
+        channel = partition.chain.inbound.find(source, delivery.partition)
+        if channel is None or not self._is_crowded(partition.topic.topic_id.bytes):
+            return
+        margin_ms = compute_margin_ms(get_int_config(partition.topic.configs, "lateness.ms"))
+        if channel.watermark_ms - margin_ms > partition.chain.newest.fence_ms:
+            raise OverloadedError(
+                f"Topic {partition.topic.name!r} waits for a slower source without a limit (sync.hold.ms=-1), and has"
+                " no memory for further events. `timesplit watermark` names that source."
+            )
+
+    async def _prepare_batch(self, partition: Partition, source: str, delivery: Delivery) -> tuple[CheckedBatch, int]:
+        build = partial(_build_batch, partition, source, delivery)
+        try:
+            built = build(INLINE_BYTES_MAX) if len(delivery.records) <= INLINE_BYTES_MAX else None
+        except MessageTooLargeError:
+            built = None
+        if built is not None:
+            return await validate_produced_batch(partition, built[0], self._limiter), built[1]
+        if self._large_count >= LARGE_DELIVERIES_MAX:
+            raise OverloadedError(f"The node is already decoding {LARGE_DELIVERIES_MAX} large deliveries. Retry later.")
+        self._large_count += 1
+        try:
+            content, size_bytes = await anyio.to_thread.run_sync(build, INFLATED_BYTES_MAX, limiter=self._limiter)
+            return await validate_produced_batch(partition, content, self._limiter), size_bytes
+        finally:
+            self._large_count -= 1
+
+    def _append(
+        self, partition: Partition, source: str, delivery: Delivery, batch: CheckedBatch | None
+    ) -> asyncio.Future[object]:
+        """Append the batch and the new position, or neither. The future is that of both, which share an entry."""
+        shard, split, now_ms = partition.shard, partition.chain.newest, self._now_ms()
+        if partition.chain.is_dropped:
+            raise UnknownTopicIdError(f"Topic {partition.topic.name!r} was deleted.")
+        if batch is not None and not split.is_admitting:
+            # The shard would defer the batch, and so separate it from its position.
+            raise HandingOverError("The partition is between two splits. Retry.")
+        with shard.one_entry():
+            late_count = 0
+            if batch is not None:
+                # A delivery does not end a partition's idleness, because the channel's watermark speaks for it.
+                last_append_ms = split.last_append_ms
+                partition.append(batch, acks=-1, now_ms=now_ms, on_done=_ignore_result, client_id=source)
+                split.last_append_ms = last_append_ms
+                late_count = _count_late(partition, batch)
+            start, end = delivery.start, delivery.end
+            advance = Advance(
+                source=source,
+                partition=delivery.partition,
+                partition_count=delivery.partition_count,
+                position=end,
+                watermark_ms=min(delivery.watermark_ms, now_ms),
+                now_ms=now_ms,
+                backlog_count=delivery.backlog_count,
+                record_count=0 if batch is None else batch.header.record_count,
+                late_count=late_count,
+                gap=Gap(start.offset, end.offset, delivery.gap_cause) if delivery.gap_cause else None,
+            )
+            return shard.submit(Delivered(split.topic_id, split.partition, advance))
+
+    @staticmethod
+    async def _commit(committed: asyncio.Future[object]) -> None:
+        try:
+            async with asyncio.timeout(COMMIT_TIMEOUT_S):
+                is_applied = await committed
+        except TimeoutError as error:
+            raise NotLeaderError(message=f"The delivery was not committed within {COMMIT_TIMEOUT_S:g} s.") from error
+        if not is_applied:
+            raise UnknownTopicIdError("The topic was deleted.")
+
+
+def _is_next(partition: Partition, source: str, delivery: Delivery) -> bool:
+    position = partition.chain.inbound.find_admitted(source, delivery.partition)
+    if position == delivery.start:
+        return True
+    if not delivery.is_opening:
+        return False
+    return position is None or delivery.start.channel_id != position.channel_id == delivery.replaced_id
+
+
+def _make_receipt(partition: Partition, source: str, delivery: Delivery, rejection: str = "") -> Receipt:
+    if (channel := partition.chain.inbound.find(source, delivery.partition)) is None:
+        return Receipt(None)
+    return Receipt(channel.position, channel.is_restored, rejection if channel.position == delivery.start else "")
+
+
+def _build_batch(
+    partition: Partition, source: str, delivery: Delivery, inflated_bytes_max: int
+) -> tuple[memoryview, int]:
+    table = decode_records(delivery.records, delivery.start.offset, delivery.end.offset, inflated_bytes_max)
+    configs = partition.topic.configs
+    return build_batch(
+        table,
+        source,
+        delivery.partition,
+        source_field=get_config(configs, "sync.source.field"),
+        bytes_max=get_int_config(configs, "max.message.bytes"),
+    )
+
+
+def _count_late(partition: Partition, batch: CheckedBatch) -> int:
+    """Count the records of an appended batch that a fence has already passed."""
+    fence_ms = partition.chain.newest.admitted_fence_ms
+    if batch.times.least_ms > fence_ms or get_config(partition.topic.configs, "message.timestamp.type") != "CreateTime":
+        return 0
+    if batch.times.greatest_ms <= fence_ms:
+        return batch.header.record_count
+    return int(np.count_nonzero(timestamps_and_offsets(batch.content, batch.header)[0] <= fence_ms))
+
+
+def _ignore_result(_result: object) -> None: ...

@@ -1,0 +1,228 @@
+"""Implements `SourcesApi`: registers sources in the catalog, and routes their deliveries to the partition's leader."""
+
+from collections.abc import Callable, Iterable
+from typing import Final, Protocol
+
+import msgspec
+
+from ..api.partitions import PartitionsApi
+from ..api.sources import SYNC_MIN_FORMAT, DeliveryResult, InboundStatus, SourceStatus
+from ..api.topics import OFFSETS_TOPIC, Topic, TopicsApi
+from ..cluster.format_version import FormatVersion
+from ..cluster.metadata_changes import MetadataChanges
+from ..cluster.shard_access import ShardAccess
+from ..cluster.source_commands import RegisterSource, RetireSource
+from ..cluster.sync_catalog import SourceRecord
+from ..errors import (
+    ForbiddenError,
+    InvalidRequestError,
+    NotLeaderError,
+    OverloadedError,
+    PolicyViolationError,
+    ShardingError,
+    UnknownTopicError,
+)
+from ..runtime.replica_calls import gather_all
+from ..runtime.rpc import CallKind
+from ..shards.commands.command import Command
+from ..shards.inbound_channels import InboundChannel
+from ..shards.shard import Shard
+from ..shards.source_holds import is_holding
+from ..streams.time_services import TimeServices
+from ..topics.configs import is_restoring
+from ..topics.schemas_topic import check_client_write
+from .leader_calls import LeaderCalls
+from .messages import Receipt, check_source_name, decode_delivery, encode_message
+from .receiver import Outcome, Receiver
+
+OWNER_CHARACTERS_MAX: Final = 1_024
+_OUTCOME: Final = msgspec.msgpack.Decoder(Outcome)
+_STATUSES: Final = msgspec.msgpack.Decoder(list[SourceStatus])
+
+
+class ReceivingNode(Protocol):
+    """The parts of `sharding.node.Node` that sources need."""
+
+    @property
+    def topics(self) -> TopicsApi: ...
+    @property
+    def partitions(self) -> PartitionsApi: ...
+    @property
+    def shard_access(self) -> ShardAccess: ...
+
+
+class SourceService:
+    def __init__(
+        self,
+        node: ReceivingNode,
+        changes: MetadataChanges,
+        formats: FormatVersion,
+        time: Callable[[], TimeServices | None],
+    ) -> None:
+        self._topics = node.topics
+        self._access = access = node.shard_access
+        self._catalog = access.catalog
+        self._changes = changes
+        self._formats = formats
+        self._time = time
+        self._receiver = Receiver(node.topics, node.partitions, now_ms=access.now_ms, is_crowded=self._is_crowded)
+        self._deliveries = LeaderCalls(access, CallKind.DELIVER, self._serve_delivery)
+        self._listings = LeaderCalls(access, CallKind.LIST_SOURCES, self._serve_listing)
+
+    async def deliver(self, topic: str, source: str, principal: str, body: bytes) -> DeliveryResult:
+        check_source_name(source)
+        is_opening = decode_delivery(body).is_opening
+        topic_id = (await self._get_writable(topic)).topic_id.bytes
+        record = self._find_record(topic_id, source)
+        if record is None or record.is_retired or record.owner != principal:
+            # This node's catalog may be behind, and each of the following outcomes stops the edge.
+            await self._access.catalog_barrier()
+            topic_id = (await self._get_writable(topic)).topic_id.bytes
+            if (record := self._find_record(topic_id, source)) is None and not is_opening:
+                return DeliveryResult(response=encode_message(Receipt(None)))
+            if record is None or record.owner is None:
+                await self._submit(RegisterSource(topic_id, source, principal, self._access.now_ms()))
+            record = _check_may_deliver(self._find_record(topic_id, source), topic, source, principal)
+        request = b"".join((source.encode(), b"\0", body))
+        outcome = _OUTCOME.decode(await self._deliveries.call(topic_id, record.partition, request))
+        return DeliveryResult(
+            response=encode_message(outcome.receipt), record_count=outcome.record_count, size_bytes=outcome.size_bytes
+        )
+
+    async def list_sources(self, topic: str) -> list[SourceStatus]:
+        topic_id = self._topics.get(topic).topic_id.bytes
+        partitions = sorted({one.partition for one in self._catalog.sync.get_sources(topic_id).values()})
+        responses = await gather_all([self._listings.call(topic_id, one, b"") for one in partitions])
+        return sorted((one for body in responses for one in _STATUSES.decode(body)), key=lambda one: one.name)
+
+    def list_led_sources(self) -> dict[str, list[SourceStatus]]:
+        found: dict[str, list[SourceStatus]] = {}
+        for topic_id in self._catalog.sync.sources:
+            record = self._catalog.topics[topic_id]
+            for shard_id in dict.fromkeys(record.shards):
+                if (shard := self._access.shards.get(shard_id)) is not None and shard.is_leader:
+                    partitions = (at for at, one in enumerate(record.shards) if one == shard_id)
+                    found.setdefault(record.name, []).extend(self._describe(topic_id, shard, partitions))
+        return {name: sorted(sources, key=lambda one: one.name) for name, sources in sorted(found.items()) if sources}
+
+    def list_topics(self) -> list[str]:
+        return sorted(self._catalog.topics[one].name for one in self._catalog.sync.sources)
+
+    async def add(self, topic: str, source: str, *, owner: str | None = None) -> None:
+        check_source_name(source)
+        if owner is not None and not (0 < len(owner) <= OWNER_CHARACTERS_MAX and owner.isprintable()):
+            raise InvalidRequestError(f"An owner must have 1 to {OWNER_CHARACTERS_MAX} printable characters.")
+        topic_id = (await self._get_writable(topic)).topic_id.bytes
+        await self._submit(RegisterSource(topic_id, source, owner, self._access.now_ms(), is_explicit=True))
+
+    async def retire(self, topic: str, source: str) -> None:
+        check_source_name(source)
+        await self._submit(RetireSource((await self._get_writable(topic)).topic_id.bytes, source))
+
+    async def _get_writable(self, name: str) -> Topic:
+        if not self._formats.may_use(SYNC_MIN_FORMAT) and not await self._formats.wait_if_supported(SYNC_MIN_FORMAT):
+            raise OverloadedError(
+                f"Edge sync needs data format {SYNC_MIN_FORMAT}. It starts when all nodes of the cloud are upgraded."
+            )
+        topic = self._topics.get(name)
+        if topic.is_view or name == OFFSETS_TOPIC:
+            raise InvalidRequestError(f"{name!r} is a view or an internal topic, and cannot have sources.")
+        check_client_write(name, topic.configs)
+        if is_restoring(topic.configs):
+            raise OverloadedError(f"Topic {name!r} is being restored. Deliveries continue when that has finished.")
+        return topic
+
+    def _find_record(self, topic_id: bytes, source: str) -> SourceRecord | None:
+        return self._catalog.sync.get_sources(topic_id).get(source)
+
+    async def _submit(self, command: Command) -> None:
+        if isinstance(result := await self._changes.submit(command, may_repeat=True), ShardingError):
+            raise result
+
+    def _is_crowded(self, topic_id: bytes) -> bool:
+        return (time := self._time()) is not None and topic_id in time.progress.sources.crowded_topics
+
+    async def _serve_delivery(self, topic_id: bytes, partition: int, request: bytes) -> bytes:
+        source, _, body = request.partition(b"\0")
+        return msgspec.msgpack.encode(await self._receiver.receive(topic_id, partition, source.decode(), body))
+
+    async def _serve_listing(self, topic_id: bytes, partition: int, _request: bytes) -> bytes:
+        shard_id = self._access.find_partition_shard(topic_id, partition)
+        shard = None if shard_id is None else self._access.shards.get(shard_id)
+        if shard is None or not shard.is_leader:
+            raise NotLeaderError(message=f"Partition {partition} has no leader. Retry, and see /health.")
+        return msgspec.msgpack.encode(self._describe(topic_id, shard, [partition]))
+
+    def _describe(self, topic_id: bytes, shard: Shard, partitions: Iterable[int]) -> list[SourceStatus]:
+        chains = {one: shard.state.chains.get((topic_id, one)) for one in partitions}
+        holding = self._find_holding(topic_id, shard)
+        return [
+            _make_status(name, record, chain.inbound.by_source.get(name, {}).values(), is_holding=name in holding)
+            for name, record in self._catalog.sync.get_sources(topic_id).items()
+            if (chain := chains.get(record.partition)) is not None
+        ]
+
+    def _find_holding(self, topic_id: bytes, shard: Shard) -> set[str]:
+        """Return the sources in a shard that hold the watermark, as far as the shard's last fence shows it."""
+        time = self._time()
+        topic = None if time is None else time.topics.find(topic_id)
+        if time is None or topic is None or not (chains := time.topics.find_local_chains(topic)):
+            return set()
+        fence_ms = max(one.newest.fence_ms for one in chains.values())
+        return {
+            mark.source
+            for mark in time.progress.sources.list_marks(topic, shard)
+            if is_holding(mark, hold_ms=topic.source_hold_ms, candidate_ms=fence_ms, watermark_ms=fence_ms)
+        }
+
+
+def _check_may_deliver(record: SourceRecord | None, topic: str, source: str, principal: str) -> SourceRecord:
+    if record is None:
+        raise UnknownTopicError(f"Topic {topic!r} was deleted.")
+    if record.owner is not None and record.owner != principal:
+        raise ForbiddenError(
+            f"Source {source!r} of topic {topic!r} belongs to another user. Choose another source name, or run"
+            f" `timesplit sources {topic} --add {source} --owner USER` in the cloud."
+        )
+    if record.is_retired:
+        raise PolicyViolationError(
+            f"Source {source!r} of topic {topic!r} is retired. To reactivate it, run"
+            f" `timesplit sources {topic} --add {source}` in the cloud."
+        )
+    return record
+
+
+def _make_status(
+    name: str, record: SourceRecord, channels: Iterable[InboundChannel], *, is_holding: bool
+) -> SourceStatus:
+    channels = sorted(channels, key=lambda one: one.partition)
+    return SourceStatus(
+        name=name,
+        partition=record.partition,
+        owner=record.owner,
+        is_retired=record.is_retired,
+        registered_ms=record.registered_ms,
+        contact_ms=max((one.contact_ms for one in channels), default=None),
+        watermark_ms=min((one.watermark_ms for one in channels), default=None),
+        is_holding=is_holding,
+        backlog_count=_add_counts(one.backlog_count for one in channels),
+        delivered_count=sum(one.delivered_count for one in channels),
+        late_count=sum(one.late_count for one in channels),
+        gap_offset_count=_add_counts(one.gap_offset_count for one in channels),
+        channels=[
+            InboundStatus(
+                partition=one.partition,
+                offset=one.position.offset,
+                watermark_ms=one.watermark_ms,
+                backlog_count=one.backlog_count,
+                gap_offset_count=one.gap_offset_count,
+                gaps=one.gaps,
+            )
+            for one in channels
+        ],
+    )
+
+
+def _add_counts(counts: Iterable[int]) -> int:
+    """Add counts that an edge has reported, and keep the sum within what msgpack and JSON encoders accept."""
+    return min(sum(counts), (1 << 63) - 1)

@@ -1,0 +1,204 @@
+"""Sources hold the watermark for a bounded time (`sync.hold.ms`), on full nodes in virtual time."""
+
+import asyncio
+import logging
+from contextlib import asynccontextmanager
+
+import pytest
+
+from sharding.errors import OverloadedError
+from sharding.maintenance.memory_budget import MemoryBudget, MemorySettings
+from sharding.streams.watermark_timekeeper import TickRequest
+from tests.support.node_cluster import wall_ms
+from tests.support.scripted_edge import ScriptedEdge
+from tests.support.stream_cluster import VALUE, stream_cluster
+
+pytestmark = pytest.mark.virtual_time
+
+WEEK_MS = 7 * 86_400_000
+
+
+class Fleet:
+    """The sources `a` and `b`, which deliver to partitions 0 and 1 of the topic `in`."""
+
+    def __init__(self, cloud):
+        self.cloud = cloud
+        self.a, self.b = (ScriptedEdge(lambda: cloud.running[0].node, name, topic="in") for name in "ab")
+
+    async def run(self, seconds, *edges):
+        for _ in range(seconds // 2):
+            await asyncio.sleep(2)
+            for edge in edges:
+                await edge.send(VALUE, ts=wall_ms() - 1_900)
+
+    async def describe(self):
+        return await self.cloud.leader("in").node.streams.get("in").describe_watermark()
+
+    async def lag_ms(self):
+        return wall_ms() - (await self.describe()).watermark_ms
+
+    async def late_count(self):
+        return sum(one.late_count for one in await self.cloud.running[0].node.sources.list_sources("in"))
+
+
+@asynccontextmanager
+async def fleet_of(folder, size=1, hold_ms=30_000, **options):
+    async with stream_cluster(folder, size, recovery_ms=0) as cloud:
+        await cloud.create("in", sync_hold_ms=str(hold_ms), **options)
+        fleet = Fleet(cloud)
+        await fleet.a.open()
+        await fleet.b.open()
+        await fleet.run(10, fleet.a, fleet.b)
+        yield fleet
+
+
+@pytest.mark.parametrize(
+    ("size", "options"), [(1, {}), (3, {}), (2, {"replicas": [[1], [2]]})], ids=["one", "three", "spread"]
+)
+async def test_an_outage_within_the_hold_makes_nothing_late(tmp_path, size, options):
+    async with fleet_of(tmp_path, size, **options) as fleet:
+        assert await fleet.lag_ms() < 5_000
+        offline_ms = wall_ms()
+        await fleet.run(20, fleet.a)
+        held = await fleet.describe()
+        assert (held.source, held.watermark_ms < offline_ms) == ("b", True)
+        await fleet.b.send(VALUE, ts=offline_ms)
+        await fleet.run(4, fleet.a, fleet.b)
+        assert (await fleet.late_count(), await fleet.lag_ms() < 5_000) == (0, True)
+
+
+async def test_a_dead_source_delays_results_once_and_its_backlog_is_late(tmp_path):
+    async with fleet_of(tmp_path) as fleet:
+        offline_ms = wall_ms()
+        await fleet.run(36, fleet.a)
+        assert await fleet.lag_ms() < 5_000
+        assert [one.is_holding for one in await fleet.cloud.node(1).sources.list_sources("in")] == [True, False]
+        await fleet.cloud.restart(1)
+        await fleet.run(10, fleet.a)
+        assert await fleet.lag_ms() < 5_000
+        await fleet.b.send(VALUE, ts=offline_ms)
+        assert await fleet.late_count() == 1
+
+
+async def test_an_unsent_record_of_1970_does_not_lower_a_watermark(tmp_path):
+    async with fleet_of(tmp_path) as fleet:
+        offline_ms = wall_ms()
+        await fleet.run(10, fleet.a)
+        await fleet.b.send(watermark_ms=-1)
+        await fleet.run(4, fleet.a)
+        await fleet.b.send(VALUE, VALUE, ts=[offline_ms, 0])
+        assert await fleet.late_count() == 1
+
+
+@pytest.mark.parametrize("size", [1, 3])
+async def test_a_week_old_backlog_does_not_hold_the_others(tmp_path, size):
+    async with stream_cluster(tmp_path, size, recovery_ms=0) as cloud:
+        await cloud.create("in")
+        fleet, old_ms = Fleet(cloud), wall_ms() - WEEK_MS
+        if size > 1 and cloud.leader("in", 0) is cloud.leader("in", 1):
+            await cloud.transfer(1)
+        await fleet.a.open()
+        await fleet.b.open(watermark_ms=old_ms)
+        for second in range(14):
+            await fleet.b.send(VALUE, ts=old_ms + second + 1, watermark_ms=old_ms + second)
+            await cloud.append("in", VALUE, ts=wall_ms())
+            await fleet.a.send()
+            await asyncio.sleep(1)
+        assert await fleet.lag_ms() < 5_000
+
+
+async def test_the_last_events_of_a_quiet_topic_become_final_despite_a_dead_source(tmp_path):
+    async with fleet_of(tmp_path) as fleet:
+        await fleet.run(10, fleet.a)
+        last_ms = wall_ms() - 1_900
+        for _ in range(5):
+            await asyncio.sleep(5)
+            await fleet.a.send()
+        assert (await fleet.describe()).watermark_ms >= last_ms - 1
+
+
+async def test_sources_get_the_whole_hold_again_after_an_outage_of_the_cloud(tmp_path):
+    async with fleet_of(tmp_path) as fleet:
+        offline_ms = wall_ms()
+        await fleet.run(10, fleet.a)
+        await fleet.cloud.restart(100)
+        await fleet.a.send()
+        await asyncio.sleep(20)
+        await fleet.b.send(VALUE, ts=offline_ms)
+        assert await fleet.late_count() == 0
+
+
+async def test_a_source_holds_from_its_registration_until_all_its_channels_are_open_or_it_is_retired(tmp_path):
+    async with fleet_of(tmp_path, hold_ms=-1) as fleet:
+        sources = fleet.cloud.node(1).sources
+        await sources.add("in", "c")
+        first = ScriptedEdge(lambda: fleet.cloud.node(1), "c", topic="in", partition_count=2)
+        await fleet.run(6, fleet.a, fleet.b)
+        await first.open()
+        await fleet.run(6, fleet.a, fleet.b, first)
+        assert ((await fleet.describe()).source, await fleet.lag_ms() > 12_000) == ("c", True)
+        await sources.retire("in", "c")
+        await fleet.run(2, fleet.a, fleet.b)
+        assert await fleet.lag_ms() < 5_000
+
+
+async def test_a_fast_clock_at_the_edge_does_not_end_its_hold(tmp_path):
+    async with fleet_of(tmp_path) as fleet:
+        await fleet.b.send(watermark_ms=wall_ms() + WEEK_MS)
+        await fleet.run(10, fleet.a)
+        assert (await fleet.describe()).source == "b"
+
+
+async def test_a_seal_waits_for_sources_unless_it_names_a_watermark_and_cuts_never_pass_them(tmp_path):
+    async with fleet_of(tmp_path, lateness_ms="0") as fleet:
+        offline_ms = wall_ms()
+        await fleet.run(10, fleet.a)
+        services, topic_id = fleet.cloud[1].services, fleet.cloud.node(1).topics.get("in").topic_id.bytes
+        keeper, progress = services.timekeeper, await services.progress.catch_up(topic_id)
+        assert keeper.compute_seal_ms(progress) < offline_ms
+        assert keeper.compute_seal_ms(progress, offline_ms + 3_000) == offline_ms + 3_000
+        first = keeper.last_tick(topic_id).number
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(keeper.request_tick(topic_id, TickRequest(ends=(), after_number=first + 200)), 12)
+        assert keeper.last_tick(topic_id).number == first + 100
+        await fleet.b.send(VALUE, ts=offline_ms)
+        assert await fleet.late_count() == 0
+
+
+class _Cache:
+    configured_bytes_max, size_bytes = 1, 0
+
+    def resize(self, share):
+        """Do nothing, since this cache is always empty."""
+
+
+@asynccontextmanager
+async def short_memory(member):
+    settings = MemorySettings(bytes_max=1, measure=lambda: 0)
+    budget = MemoryBudget(settings, {}, member.services, [_Cache()], logger=logging.getLogger("test"))
+    budget.start()
+    try:
+        yield
+    finally:
+        await budget.close()
+
+
+async def test_the_slowest_source_stops_holding_when_memory_is_short(tmp_path, caplog):
+    async with fleet_of(tmp_path, hold_ms=900_000, runs_enabled="true") as fleet:
+        await fleet.run(20, fleet.a)
+        async with short_memory(fleet.cloud[1]):
+            await fleet.run(4, fleet.a)
+        assert await fleet.lag_ms() < 5_000
+        assert "slowest sources" in caplog.text
+
+
+async def test_an_unlimited_hold_slows_the_sources_that_are_ahead_instead(tmp_path):
+    async with fleet_of(tmp_path, hold_ms=-1) as fleet:
+        offline_ms = wall_ms()
+        await fleet.run(20, fleet.a)
+        async with short_memory(fleet.cloud[1]):
+            await asyncio.sleep(3)
+            with pytest.raises(OverloadedError, match=r"sync\.hold\.ms"):
+                await fleet.a.send(VALUE)
+            await fleet.b.send(VALUE, ts=offline_ms)
+        assert await fleet.late_count() == 0
