@@ -1,4 +1,4 @@
-"""The differences between Linux and macOS: syncing files, measuring and limiting memory, and ending with a parent.
+"""The differences between Linux and macOS: syncing files, memory limits, socket options, and ending with a parent.
 
 Each function checks whether a system call exists, not which system it runs on, so tests can imitate macOS by hiding
 the Linux calls. Optimizations that only Linux has (AIO, `RWF_NOWAIT`, `malloc_trim` and cgroups) stay with their users,

@@ -4,7 +4,7 @@ A request that would exceed one of these limits is rejected with 429, so that th
 """
 
 from collections.abc import AsyncGenerator, Callable, Generator
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager
 from time import perf_counter_ns
 from typing import Final, TypeVar
 
@@ -21,6 +21,8 @@ JSON_BYTES_MAX: Final = 2 << 20
 
 It is large enough for the maximum number of ACLs in one change.
 """
+SLOW_BYTES_PER_S_MIN: Final = 32
+"""The lowest average rate of a body that may take longer than the deadline."""
 
 BodyType = TypeVar("BodyType", bound=msgspec.Struct)
 
@@ -51,6 +53,7 @@ class Admission:
         self._settings = settings
         self._metrics = metrics
         self._decoded_bytes = 0
+        self._slow_bodies: dict[int, int] = {}
 
     def admit_query(self) -> AdmissionTicket:
         """Admit a query, or raise HttpError 429 if too many are running."""
@@ -103,20 +106,32 @@ class Admission:
             except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
                 raise HttpError(400, str(error)) from error
 
-    @asynccontextmanager
-    async def read_body(
+    def read_body(
         self, request: Request, bytes_max: int | None = None, *, may_fill_budget: bool = False
-    ) -> AsyncGenerator[bytes]:
+    ) -> AbstractAsyncContextManager[bytes]:
         """Read the request body and count it against the shared memory budget until the context exits.
 
         With `may_fill_budget`, the body may be as large as the entire budget. Raises: HttpError 400, 408, 413, 429.
         """
-        limit, reserved_bytes = min(self._settings.body_bytes_max, bytes_max or self._settings.body_bytes_max), 0
+        limit = min(self._settings.body_bytes_max, bytes_max or self._settings.body_bytes_max)
         if may_fill_budget:
             limit = max(limit, self._settings.body_budget_bytes)
+        return self._read(request, limit, may_be_slow=False)
+
+    def read_slow_body(self, request: Request, bytes_max: int) -> AbstractAsyncContextManager[bytes]:
+        """Read a body like `read_body`, but apply the deadline to each pause, so that it can cross a slow link.
+
+        Bodies that outlast the deadline share half of the connections and half of the memory budget.
+        """
+        return self._read(request, min(bytes_max, self._settings.body_budget_bytes), may_be_slow=True)
+
+    @asynccontextmanager
+    async def _read(self, request: Request, limit: int, *, may_be_slow: bool) -> AsyncGenerator[bytes]:
+        deadline_s, reserved_bytes = self._settings.body_deadline_s, 0
         chunks: list[bytes] = []
         try:
-            with anyio.move_on_after(self._settings.body_deadline_s) as deadline:
+            with anyio.move_on_after(deadline_s) as scope:
+                slow_from_s = scope.deadline
                 async for chunk in request.stream():
                     if reserved_bytes + len(chunk) > limit:
                         raise HttpError(413, f"The request body is larger than the limit of {limit} bytes.")
@@ -127,9 +142,17 @@ class Admission:
                     reserved_bytes += len(chunk)
                     self._metrics.body_bytes_buffered += len(chunk)
                     chunks.append(chunk)
-            if deadline.cancelled_caught:
+                    if may_be_slow:
+                        now_s = anyio.current_time()
+                        scope.deadline = min(now_s + deadline_s, slow_from_s + reserved_bytes / SLOW_BYTES_PER_S_MIN)
+                        if now_s > slow_from_s:
+                            self._admit_slow_body(request, reserved_bytes)
+            if scope.cancelled_caught:
                 raise HttpError(
-                    408, f"The request body was not received completely within {self._settings.body_deadline_s:g} s."
+                    408,
+                    f"The request body paused for {deadline_s:g} s, or was slower than {SLOW_BYTES_PER_S_MIN} bytes/s."
+                    if may_be_slow
+                    else f"The request body was not received completely within {deadline_s:g} s.",
                 )
             request.state.body_bytes = reserved_bytes
             yield b"".join(chunks)
@@ -137,3 +160,14 @@ class Admission:
             raise HttpError(400, "The client disconnected before it had sent the complete request body.") from error
         finally:
             self._metrics.body_bytes_buffered -= reserved_bytes
+            self._slow_bodies.pop(id(request), None)
+
+    def _admit_slow_body(self, request: Request, size_bytes: int) -> None:
+        """Record the size of a slow body so far. Raises HttpError 429 if it and others exceed their share."""
+        bodies = self._slow_bodies
+        bodies[id(request)] = size_bytes
+        if len(bodies) > 1 and (
+            len(bodies) > self._settings.connections_max // 2
+            or sum(bodies.values()) > self._settings.body_budget_bytes // 2
+        ):
+            raise HttpError(429, "Too many request bodies are arriving slowly. Retry later.")

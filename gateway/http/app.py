@@ -64,8 +64,10 @@ from .routes.proposal import proposal_handler
 from .routes.quotas import QuotaEndpoints
 from .routes.registry import RegistryEndpoints
 from .routes.reset_offsets import ResetOffsetsEndpoint
+from .routes.sources import SourceEndpoints
 from .routes.sql import SqlEndpoint
 from .routes.streams import StreamEndpoints
+from .routes.sync import SyncEndpoints
 from .routes.ticks import TickEndpoints
 from .routes.time_survey import time_survey_handler
 from .routes.topic_configs import topic_configs_handler
@@ -114,8 +116,8 @@ def build_app(  # noqa: PLR0913 - all but one are keyword-only
     sql = SqlEndpoint(sql_service, node.access, admission, settings, http_metrics)
     queries = CepQueryEndpoint(history, node.access, admission, settings, http_metrics, now_ms)
     alter_topic = AlterTopicEndpoint(node, admission)
-    ticks = TickEndpoints(node, admission)
-    backups = BackupEndpoints(node, admission)
+    ticks, backups = TickEndpoints(node, admission), BackupEndpoints(node, admission)
+    sources, sync = SourceEndpoints(node, admission), SyncEndpoints(node, admission)
     erasures = ErasureEndpoints(node.erasures, admission)
     group_calls = group_calls or GroupRpcs(node, None)
     groups, topic_lag = GroupEndpoints(node, group_calls, lag_tracker), ConsumerLagEndpoint(node, lag_tracker, now_ms)
@@ -174,6 +176,8 @@ def build_app(  # noqa: PLR0913 - all but one are keyword-only
 
     topic_path = "/topics/{topic}"
     api = [
+        # This route comes first, because edges call it often and `LookupRouter` cannot match it.
+        route("POST", topic_path + "/sources/{source}", sources.deliver),
         route("GET", "/login", console_login.get_user),
         route("POST", "/login", console_login.log_in),
         route("DELETE", "/login", console_login.log_out),
@@ -209,6 +213,18 @@ def build_app(  # noqa: PLR0913 - all but one are keyword-only
         route("POST", topic_path + "/restore/start", redirects.at_leader(backups.load_log_start)),
         route("GET", topic_path + "/erasures", erasures.list_erasures),
         route("POST", topic_path + "/erasures", erasures.start_erasure),
+        route("GET", topic_path + "/sources", sources.list_sources),
+        route("PUT", topic_path + "/sources/{source}", sources.add),
+        route("DELETE", topic_path + "/sources/{source}", sources.retire),
+        route("GET", "/sources", sources.list_all_sources),
+        route("GET", topic_path + "/sync", sync.get_status),
+        route("PUT", topic_path + "/sync", sync.add),
+        route("DELETE", topic_path + "/sync", sync.remove),
+        route("POST", topic_path + "/sync/wait", sync.wait),
+        route("POST", topic_path + "/sync/pause", sync.pause),
+        route("POST", topic_path + "/sync/resume", sync.resume),
+        route("POST", topic_path + "/sync/skip", sync.skip),
+        route("GET", "/sync", sync.list_statuses),
         route("POST", "/preview", preview_handler(node, admission, settings, now_ms)),
         route("GET", "/apps", apps.list_apps),
         route("GET", "/sql", sql.run_query),

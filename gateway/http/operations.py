@@ -11,12 +11,14 @@ import msgspec
 
 from sharding.api.backups import HiddenEvents, HistoryState, PartitionState
 from sharding.api.buffers import Flushed
+from sharding.sync.messages import CONTENT_TYPE as DELIVERY_MEDIA_TYPE
 from store.inspection.proposal import Proposal
 from store.inspection.time_survey import TimeSurvey
 
 from ..files.envelopes import RecordEnvelope
 from ..files.topic_limits import TopicLimits
 from . import response_models as models
+from . import sync_models
 from .console_login import LoginWanted
 from .influx.parameters import CREATE_NAMES, WRITE_V1_NAMES, WRITE_V2_NAMES
 from .influx.protocol import InfluxV1Problem, InfluxV2Problem
@@ -52,7 +54,9 @@ from .routes.erasures import ErasureWanted
 from .routes.previews import PREVIEW_NAMES
 from .routes.quotas import ENTITY_NAMES, QuotaWanted
 from .routes.reset_offsets import Move
+from .routes.sources import SourceRequest
 from .routes.sql import SQL_NAMES, Asked
+from .routes.sync import REMOVE_NAMES, SyncRequest, SyncSkipRequest, SyncWaitRequest
 from .routes.ticks import TickWanted
 from .routes.time_survey import SURVEY_NAMES
 from .routes.topic_configs import TopicConfigsAnswer
@@ -272,6 +276,43 @@ OPERATIONS: Final[Mapping[str, ApiOperation]] = {
     "GET /topics/{topic}/erasures": ApiOperation("Get the progress of a topic's erasures", models.ErasuresAnswer),
     "POST /topics/{topic}/erasures": ApiOperation(
         "Erase the records of a key", models.ErasureAnswer, 202, body=ErasureWanted, other_statuses=WRITE_STATUSES
+    ),
+    "GET /topics/{topic}/sources": ApiOperation("List the edges that deliver to a topic", sync_models.SourcesResponse),
+    "POST /topics/{topic}/sources/{source}": ApiOperation(
+        "Commit a delivery from an edge",
+        media=(DELIVERY_MEDIA_TYPE,),
+        other_statuses=(408, 413, 507),
+        files=(DELIVERY_MEDIA_TYPE,),
+    ),
+    "PUT /topics/{topic}/sources/{source}": ApiOperation(
+        "Register or reactivate a source, or change its owner", status=204, body=SourceRequest
+    ),
+    "DELETE /topics/{topic}/sources/{source}": ApiOperation("Retire a source", status=204),
+    "GET /sources": ApiOperation(
+        "List the sources of all topics that the user may describe", sync_models.TopicSourcesResponse
+    ),
+    "GET /topics/{topic}/sync": ApiOperation(
+        "Get the destination and status of a synced topic", sync_models.SyncResponse
+    ),
+    "PUT /topics/{topic}/sync": ApiOperation(
+        "Start syncing a topic, or change its destination",
+        sync_models.SyncResponse,
+        body=SyncRequest,
+        other_statuses=(507,),
+    ),
+    "DELETE /topics/{topic}/sync": ApiOperation("Stop syncing a topic", status=204, parameters=REMOVE_NAMES),
+    "POST /topics/{topic}/sync/wait": ApiOperation(
+        "Deliver now, and wait until the cloud has all records", sync_models.SyncWaitResponse, body=SyncWaitRequest
+    ),
+    "POST /topics/{topic}/sync/pause": ApiOperation("Pause the delivery of a topic", sync_models.SyncResponse),
+    "POST /topics/{topic}/sync/resume": ApiOperation(
+        "Resume the delivery of a paused, blocked or diverged topic", sync_models.SyncResponse
+    ),
+    "POST /topics/{topic}/sync/skip": ApiOperation(
+        "Skip unsent records, which become a gap", sync_models.SyncResponse, body=SyncSkipRequest
+    ),
+    "GET /sync": ApiOperation(
+        "List the synced topics that the user may describe", sync_models.SyncedTopicsResponse, other_statuses=(504,)
     ),
     "POST /preview": ApiOperation(
         "Preview how a file would be loaded, without storing it",

@@ -25,6 +25,7 @@ PARAMETERS: Final[Mapping[str, str]] = {
     "complete": "With now, all events are included. With watermark, only final events are.",
     "consistency": "The read consistency: linearizable, session, bounded:5s, snapshot:TOKEN or eventual.",
     "cursor": "The X-Cursor header of the previous page.",
+    "discard_unsent": "With true, the destination is removed even if it has not received all records.",
     "p": "The password of the user in u.",
     "precision": "The unit of the points' timestamps: ns (the default), us, ms, s, m or h.",
     "redirect": "With false, a node that cannot read the topic responds without timestamps, instead of 307 or 503.",
@@ -104,7 +105,7 @@ INTEGER_PARAMETERS: Final[Mapping[tuple[str, str], Mapping[str, object]]] = {
     ("GET /topics/{topic}/ticks", "after"): {"type": "integer", "minimum": 0},
 }
 """The schemas of integer parameters, by operation and parameter name."""
-BOOLEAN_PARAMETERS: Final = frozenset(("follow", "part", "positions", "redirect", "sealed"))
+BOOLEAN_PARAMETERS: Final = frozenset(("discard_unsent", "follow", "part", "positions", "redirect", "sealed"))
 CHOICES: Final[Mapping[str, tuple[str, ...]]] = {
     **FILE_CHOICES,
     "ack": ACKS,

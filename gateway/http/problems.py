@@ -45,6 +45,8 @@ PROBLEMS: tuple[tuple[type[Exception], ProblemKind], ...] = (
     (sharding.GroupNotFoundError, ProblemKind(404, "GROUP_ID_NOT_FOUND")),
     (sharding.UnknownUserError, ProblemKind(404, "RESOURCE_NOT_FOUND")),
     (sharding.UnknownNodeError, ProblemKind(404, "BROKER_ID_NOT_REGISTERED")),
+    (sharding.UnknownSourceError, ProblemKind(404, "UNKNOWN_SOURCE")),
+    (sharding.NotSyncedError, ProblemKind(404, "NOT_SYNCED")),
     (sharding.TopicForbiddenError, ProblemKind(403, "TOPIC_AUTHORIZATION_FAILED")),
     (sharding.GroupForbiddenError, ProblemKind(403, "GROUP_AUTHORIZATION_FAILED")),
     (sharding.TransactionalIdForbiddenError, ProblemKind(403, "TRANSACTIONAL_ID_AUTHORIZATION_FAILED")),

@@ -194,6 +194,7 @@ class WatermarkAnswer(msgspec.Struct):
     transaction: HoldingAnswer | None
     aborted: HoldingAnswer | None
     recovery: RecoveryAnswer | None
+    source: str | None
 
 
 class UnreadRecord(msgspec.Struct):

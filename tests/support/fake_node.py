@@ -738,6 +738,13 @@ class FakeProducerIds(FakeService):
         return self._node.last_producer_id
 
 
+class NoSyncedTopics:
+    """The listings of `SourcesApi` and `SyncApi` on a node that takes no part in edge sync."""
+
+    def list_topics(self) -> list[str]:
+        return []
+
+
 class FakeNode:
     """Implements `sharding.api.node.NodeApi`, except for event-time queries."""
 
@@ -753,6 +760,7 @@ class FakeNode:
         self.rack_reads = FakeRackReads(self)
         self.streams = FakeStreams(self)
         self.erasures = FakeErasures(self)
+        self.sources = self.sync = NoSyncedTopics()
         self.storage = FakeStorage(self)
         self.cluster = FakeCluster(self)
         self.coordinators = FakeCoordinators(self)

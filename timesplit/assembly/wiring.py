@@ -62,6 +62,7 @@ from ..config.settings import Settings, host_label
 from ..errors import DataDirectoryError
 from . import struct_types
 from .peering import Peering
+from .uplink.node_uplink import NodeUplink
 
 # A shard's segment and in-flight sizes are limited to this fraction of the disk, so that even many shards together stay
 # within the disk reserve.
@@ -86,6 +87,7 @@ class NodeAssembly:
     host: RaftHost | ReadOnlyHost
     node: Node
     registry: RegistryService
+    uplink: NodeUplink
     peering: Peering | None = None
 
     async def start(self) -> None:
@@ -105,6 +107,7 @@ class NodeAssembly:
             await self.node.close()
         finally:
             self.registry.close()
+            await self.uplink.close()
             await self.host.close()
             if self.peering is not None:
                 await self.peering.close()
@@ -191,6 +194,7 @@ def wire_node(
         new_id=lambda: str(uuid.uuid4()),
         logger=logging.getLogger("timesplit.groups"),
     )
+    uplink = NodeUplink(settings)
     node = Node(
         NodeSettings(
             node_id=directory.node_id,
@@ -250,7 +254,7 @@ def wire_node(
     registry = RegistryService(
         node, SchemaChecker(), logging.getLogger("timesplit.registry"), is_enabled=not settings.schema_registry_url
     )
-    return NodeAssembly(directory, host, node, registry, peering)
+    return NodeAssembly(directory, host, node, registry, uplink, peering)
 
 
 async def _persist_format(directory: DataDirectory, number: int) -> None:

@@ -14,7 +14,7 @@ from .tables import show_json, show_table
 @topic_argument
 @node_options
 def command(topic: str, address: NodeTarget, *, is_json: bool) -> None:
-    """Show a topic's watermark, the partition that holds it back, and the one furthest ahead of the clock."""
+    """Show a topic's watermark, the partition or source that holds it back, and the partition furthest ahead."""
     found = NodeClient(address).request_object("GET", make_path("topics", topic, "watermark"))
     if is_json:
         show_json(found)
@@ -33,6 +33,9 @@ def command(topic: str, address: NodeTarget, *, is_json: bool) -> None:
     if (recovery := cast("Row | None", found.get("recovery"))) is not None:
         rows.append({"what": "recovery", **recovery})
         columns += ["cause", "remaining_ms"]
+    if (source := found.get("source")) is not None:
+        rows.append({"what": "source", "source": source})
+        columns.append("source")
     show_table(rows, columns)
     if found["watermark"] is None:
         click.echo(f"{topic} has no watermark yet. The first one follows shortly after its first records.", err=True)

@@ -22,6 +22,7 @@ from .settings import (
     LOG_LEVELS,
     PEER_TLS_MODES,
     RACK_LENGTH_MAX,
+    SYNC_BYTES_PER_S_MIN,
     WORKERS_MAX,
     Settings,
     Value,
@@ -100,6 +101,7 @@ def load_settings(
     _check_rack(settings.rack)
     _check_peer_tls(settings)
     _check_log(settings)
+    _check_sync(settings)
     if settings.schema_registry_url:
         _check_registry_url(settings.schema_registry_url)
     return LoadedSettings(settings, origins)
@@ -180,6 +182,16 @@ def _check_log(settings: Settings) -> None:
         raise SettingsError(f"log_level must be one of {', '.join(LOG_LEVELS)}, not {settings.log_level!r}.")
     if settings.log_format not in LOG_FORMATS:
         raise SettingsError(f"log_format must be {' or '.join(LOG_FORMATS)}, not {settings.log_format!r}.")
+
+
+def _check_sync(settings: Settings) -> None:
+    if bool(settings.sync_user) != bool(settings.sync_password_file):
+        raise SettingsError("sync_user and sync_password_file must be set together.")
+    if 0 < settings.sync_bytes_per_s < SYNC_BYTES_PER_S_MIN:
+        raise SettingsError(
+            f"sync_bytes_per_s is {settings.sync_bytes_per_s}, but must be at least {SYNC_BYTES_PER_S_MIN}, or 0 for no"
+            " limit."
+        )
 
 
 def _check_listeners(settings: Settings) -> None:

@@ -19,6 +19,7 @@ MIB = 1024 * KIB
 
 SQL_BYTES_MIN = 64 * MIB
 WORKERS_MAX = 64
+SYNC_BYTES_PER_S_MIN = 1_000
 
 Value = str | int | float | bool
 # With the shared prefix TIMESPLIT_, this difflib ratio allows one or two wrong letters.
@@ -330,6 +331,15 @@ class Settings:
     )
     sql_deadline_ms: int = _count(
         60_000, "ms", 100, 86_400_000, "Time for which a SQL statement may compute before it returns a row."
+    )
+
+    sync_user: str = _text("", "User with which this node delivers its synced topics. Empty means no login.")
+    sync_password_file: str = _text("", "File with the password of sync_user. It is read again after a failed login.")
+    sync_ca_file: str = _text(
+        "", "PEM file with the CA certificates that sync trusts. Empty means those of the operating system."
+    )
+    sync_bytes_per_s: int = _count(
+        0, "bytes/s", 0, 2**40, "Rate limit of this node's deliveries after compression, at least 1000. 0 means none."
     )
 
     group_session_min_ms: int = _count(

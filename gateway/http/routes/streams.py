@@ -171,6 +171,7 @@ class StreamEndpoints:
                 "transaction": found.transaction and _transaction_json(found.transaction),
                 "aborted": found.aborted and _transaction_json(found.aborted),
                 "recovery": found.recovery and msgspec.to_builtins(found.recovery),
+                "source": found.source,
             }
         )
 

@@ -1,0 +1,1 @@
+"""The link over which an edge delivers its synced topics."""

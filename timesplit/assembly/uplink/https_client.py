@@ -1,0 +1,226 @@
+"""The outbound HTTPS connections of edge sync: credentials, TLS, the proxy, timeouts and the rate limit.
+
+A slow link and a dead one look alike from here, because a write returns as soon as its bytes are in a buffer of the
+kernel or of a proxy. The kernel therefore detects a dead link, by the lack of acknowledgements. The deadline in this
+module only catches a peer that acknowledges but never responds, and it allows for buffered bytes that are still
+crossing a slow link.
+
+A node imports this module, and httpcore with it, at its first delivery.
+"""
+
+import logging
+import ssl
+from base64 import b64encode
+from collections.abc import AsyncIterator, Iterable, Mapping
+from pathlib import Path
+from typing import Final
+from urllib.parse import SplitResult, quote, unquote, urlsplit
+from urllib.request import proxy_bypass_environment  # pyright: ignore[reportAttributeAccessIssue, reportUnknownVariableType] - missing from the stubs
+
+import anyio
+import anyio.to_thread
+import httpcore
+
+from oscompat.sockets import list_dead_link_options
+from sharding.api.sync import Destination, SyncCause, UplinkError
+from sharding.sync.messages import CONTENT_TYPE
+
+from ...config.secret_files import warn_if_world_accessible
+from ...version import __version__
+from .failures import explain_response, explain_transport_error
+from .login import UplinkLogin
+
+CONNECT_TIMEOUT_S: Final = 20.0
+STALL_TIMEOUT_S: Final = 60
+LINK_BYTES_PER_S_MIN: Final = 2_000
+"""The rate at which buffered bytes are assumed to drain: a quarter of a link of 64 kbit/s."""
+BUFFERED_BYTES_MAX: Final = 8 << 20
+IDLE_S: Final = 25.0
+"""An idle connection is not reused after this time, which is shorter than the listener's own limit."""
+CONNECTIONS_MAX: Final = 64
+CHUNK_BYTES_MAX: Final = 64 << 10
+RESPONSE_BYTES_MAX: Final = 64 << 10
+PASSWORD_BYTES_MAX: Final = 4 << 10
+
+_TRANSPORT_ERRORS: Final = (
+    httpcore.NetworkError,
+    httpcore.TimeoutException,
+    httpcore.ProtocolError,
+    httpcore.ProxyError,
+    OSError,
+    UnicodeError,  # a host name that IDNA cannot encode
+)
+_logger = logging.getLogger("timesplit.sync")
+
+
+class _Backend(httpcore.AnyIOBackend):
+    """Sets the socket options itself, because httpcore omits them for a connection to a proxy."""
+
+    async def connect_tcp(
+        self,
+        host: str,
+        port: int,
+        timeout: float | None = None,  # noqa: ASYNC109 - httpcore's signature
+        local_address: str | None = None,
+        socket_options: Iterable[httpcore.SOCKET_OPTION] | None = None,
+    ) -> httpcore.AsyncNetworkStream:
+        options = [*(socket_options or ()), *list_dead_link_options(STALL_TIMEOUT_S)]
+        return await super().connect_tcp(host, port, timeout, local_address, options)
+
+
+class HttpsClient:
+    """Posts deliveries. `proxies` maps `https` and `no` to the values of HTTPS_PROXY and NO_PROXY."""
+
+    def __init__(self, bytes_per_s: int, proxies: Mapping[str, str]) -> None:
+        self._bytes_per_s = bytes_per_s
+        self._chunk_bytes = min(CHUNK_BYTES_MAX, bytes_per_s // 10 or CHUNK_BYTES_MAX)
+        self._next_send_s = 0.0
+        self._proxies = proxies
+        self._passwords: dict[str, str] = {}
+        self._contexts: dict[str, ssl.SSLContext] = {}
+        self._outdated_ca_files = set[str]()
+        self._pools: dict[tuple[str, bool], httpcore.AsyncConnectionPool] = {}
+
+    async def post(self, destination: Destination, login: UplinkLogin, body: bytes) -> bytes:
+        """Post a delivery and return the receipt. Raises: UplinkError."""
+        try:
+            return await self._post(destination, login, body)
+        except UplinkError as error:
+            # An operator may correct these files while the node runs.
+            if error.cause is SyncCause.CREDENTIALS:
+                self._passwords.pop(login.password_file, None)
+            elif error.cause is SyncCause.TLS and login.ca_file:
+                self._outdated_ca_files.add(login.ca_file)
+            raise
+
+    async def close(self) -> None:
+        while self._pools:
+            await self._pools.popitem()[1].aclose()
+
+    async def _post(self, destination: Destination, login: UplinkLogin, body: bytes) -> bytes:
+        url = urlsplit(destination.url)
+        # Plain HTTP is for loopback addresses only, and must not take the password to a proxy.
+        is_proxied = (
+            url.scheme == "https"
+            and "https" in self._proxies
+            and not proxy_bypass_environment(url.netloc, self._proxies)
+        )
+        pool = await self._get_pool(login.ca_file, is_proxied=is_proxied)
+        headers = {
+            "Content-Type": CONTENT_TYPE,
+            "Content-Length": str(len(body)),
+            "User-Agent": f"timesplit/{__version__}",
+        }
+        if login.user:
+            credentials = f"{login.user}:{await self._get_password(login)}"
+            headers["Authorization"] = f"Basic {b64encode(credentials.encode()).decode()}"
+        await self._pace(len(destination.url) + sum(len(name) + len(value) for name, value in headers.items()))
+        route = destination.url + (" through the proxy in HTTPS_PROXY" if is_proxied else "")
+        content = bytearray()
+        try:
+            with anyio.fail_after(CONNECT_TIMEOUT_S + STALL_TIMEOUT_S) as scope:
+                async with pool.stream(
+                    "POST",
+                    _make_url(url, destination),
+                    headers=[("Host", url.netloc.encode("idna")), *headers.items()],
+                    content=self._send_chunks(body, scope),
+                    extensions={"timeout": {"connect": CONNECT_TIMEOUT_S}},
+                ) as response:
+                    async for chunk in response.aiter_stream():
+                        content += chunk
+                        if len(content) > RESPONSE_BYTES_MAX:
+                            break
+        except _TRANSPORT_ERRORS as error:
+            raise explain_transport_error(error, route, login) from error
+        received = {name.decode("latin-1").lower(): value.decode("latin-1") for name, value in response.headers}
+        if (
+            response.status == 200
+            and received.get("content-type") == CONTENT_TYPE
+            and len(content) <= RESPONSE_BYTES_MAX
+        ):
+            return bytes(content)
+        raise explain_response(response.status, received, bytes(content), destination, login)
+
+    async def _send_chunks(self, body: bytes, scope: anyio.CancelScope) -> AsyncIterator[bytes]:
+        """Yield the body at the permitted rate, and extend the request's deadline with each chunk."""
+        for start in range(0, len(body), self._chunk_bytes):
+            chunk = body[start : start + self._chunk_bytes]
+            scope.deadline = float("inf")
+            await self._pace(len(chunk))
+            drain_s = min(start + len(chunk), BUFFERED_BYTES_MAX) / LINK_BYTES_PER_S_MIN
+            scope.deadline = anyio.current_time() + STALL_TIMEOUT_S + drain_s
+            yield chunk
+
+    async def _pace(self, size_bytes: int) -> None:
+        """Wait for a turn to send, under the rate limit that all requests share."""
+        if self._bytes_per_s:
+            now_s = anyio.current_time()
+            # A little credit makes up for timers that fire late.
+            turn_s = max(self._next_send_s, now_s - 0.1)
+            self._next_send_s = turn_s + size_bytes / self._bytes_per_s
+            await anyio.sleep_until(turn_s)
+
+    async def _get_password(self, login: UplinkLogin) -> str:
+        if not login.password_file:
+            return login.password
+        if (password := self._passwords.get(login.password_file)) is None:
+            password = await anyio.to_thread.run_sync(_read_password, Path(login.password_file))
+            self._passwords[login.password_file] = password
+        return password
+
+    async def _get_pool(self, ca_file: str, *, is_proxied: bool) -> httpcore.AsyncConnectionPool:
+        try:
+            if ca_file not in self._contexts:
+                context = await anyio.to_thread.run_sync(lambda: ssl.create_default_context(cafile=ca_file or None))
+                self._contexts.setdefault(ca_file, context)
+            elif ca_file in self._outdated_ca_files:
+                await anyio.to_thread.run_sync(self._contexts[ca_file].load_verify_locations, ca_file)
+        except OSError as error:
+            raise UplinkError(
+                SyncCause.TLS, f"Cannot load CA certificates from {ca_file}: {error.strerror or error}."
+            ) from error
+        self._outdated_ca_files.discard(ca_file)
+        if (ca_file, is_proxied) not in self._pools:
+            self._pools[ca_file, is_proxied] = httpcore.AsyncConnectionPool(
+                ssl_context=self._contexts[ca_file],
+                proxy=_parse_proxy(self._proxies["https"]) if is_proxied else None,
+                max_connections=CONNECTIONS_MAX,
+                keepalive_expiry=IDLE_S,
+                network_backend=_Backend(),
+            )
+        return self._pools[ca_file, is_proxied]
+
+
+def _make_url(base: SplitResult, destination: Destination) -> httpcore.URL:
+    prefix = quote(base.path.rstrip("/"), safe="/%")
+    target = f"{prefix}/api/v1/topics/{quote(destination.topic, safe='')}/sources/{quote(destination.source, safe='')}"
+    return httpcore.URL(scheme=base.scheme, host=(base.hostname or "").encode("idna"), port=base.port, target=target)
+
+
+def _parse_proxy(text: str) -> httpcore.Proxy:
+    """Parse the value of HTTPS_PROXY. The error does not quote it, because it may contain a password."""
+    invalid = UplinkError(SyncCause.UNREACHABLE, "HTTPS_PROXY must have the form http://[USER:PASSWORD@]HOST:PORT.")
+    try:
+        url = urlsplit(text if "://" in text else f"http://{text}")
+        host, port = (url.hostname or "").encode("idna"), url.port
+    except ValueError:
+        raise invalid from None
+    if url.scheme not in {"http", "https"} or not host:
+        raise invalid
+    auth = None if url.username is None else (unquote(url.username).encode(), unquote(url.password or "").encode())
+    return httpcore.Proxy(
+        httpcore.URL(scheme=url.scheme, host=host, port=port, target="/"),
+        auth,
+        ssl_context=ssl.create_default_context() if url.scheme == "https" else None,
+    )
+
+
+def _read_password(path: Path) -> str:
+    try:
+        warn_if_world_accessible(path, _logger)
+        with path.open("rb") as file:
+            return file.read(PASSWORD_BYTES_MAX).decode().rstrip("\r\n")
+    except OSError as error:
+        raise UplinkError(SyncCause.CREDENTIALS, f"Cannot read sync_password_file {path}: {error.strerror}.") from error
+    except UnicodeDecodeError:
+        raise UplinkError(SyncCause.CREDENTIALS, f"sync_password_file {path} is not UTF-8 text.") from None
