@@ -9,12 +9,14 @@ import os
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import closing
 
 import pytest
-from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from benchmarks.apache_kafka import ApacheKafka
+from tests.support.polling import wait_until
 from tests.support.server_process import NodeProcess
 
 from .test_old_clients import GO, LIBRARIES, PROGRAMS, build_go_clients
@@ -45,6 +47,8 @@ def apache() -> Iterator[str]:
 def test_a_client_commits_aborts_and_is_fenced(name: str, apache: str, node: NodeProcess) -> None:
     if name in {"sarama", "franz-go"}:
         build_go_clients()
+    # Apache Kafka loads a group's coordinator on first use, and KafkaJS does not retry the errors until then.
+    wait_until(lambda: has_coordinator(apache, make_topic_name(name)), pause_s=0.2)
     errors = [run(name, address) for address in (apache, node.kafka)]
     print(f"{name}: a fenced producer gets {errors[0]!r} from Apache Kafka, {errors[1]!r} from Timesplit")
     assert all(errors), "a producer that was fenced has committed"
@@ -52,7 +56,7 @@ def test_a_client_commits_aborts_and_is_fenced(name: str, apache: str, node: Nod
 
 def run(name: str, address: str) -> str:
     """Run a client's scenario, check its records and offsets, and return the fenced producer's error."""
-    topic = f"txn-{name.replace(' ', '-')}"
+    topic = make_topic_name(name)
     admin = AdminClient({"bootstrap.servers": address})
     for future in admin.create_topics([NewTopic(topic, 2, 1), NewTopic(f"{topic}-in", 1, 1)]).values():
         future.result(30)
@@ -65,11 +69,25 @@ def run(name: str, address: str) -> str:
     done = subprocess.run(command, capture_output=True, env=environment, timeout=200, check=False)
     assert done.returncode == 0, done.stderr.decode()[-3000:]
     assert [read(address, topic, partition) for partition in (0, 1)] == EXPECTED
-    group = Consumer({"bootstrap.servers": address, "group.id": f"{topic}-group"})
-    (committed,) = group.committed([TopicPartition(f"{topic}-in", 0)], 30)
-    group.close()
-    assert committed.offset == 5
+    assert read_committed_offset(address, topic) == 5
     return done.stdout.decode().strip()
+
+
+def make_topic_name(name: str) -> str:
+    return f"txn-{name.replace(' ', '-')}"
+
+
+def read_committed_offset(address: str, topic: str) -> int:
+    with closing(Consumer({"bootstrap.servers": address, "group.id": f"{topic}-group"})) as group:
+        return group.committed([TopicPartition(f"{topic}-in", 0)], 30)[0].offset
+
+
+def has_coordinator(address: str, topic: str) -> bool:
+    try:
+        read_committed_offset(address, topic)
+    except KafkaException:
+        return False
+    return True
 
 
 def read(address: str, topic: str, partition: int) -> list[str]:
