@@ -22,17 +22,21 @@ if TYPE_CHECKING:
     from .connected import connect as connect
     from .connected import connect_async as connect_async
     from .databases.asynchronous import AsyncDatabase as AsyncDatabase
+    from .databases.asynchronous import AsyncSync as AsyncSync
     from .databases.database import Database as Database
     from .databases.records import Record as Record
+    from .databases.sync import Sync as Sync
     from .embedded import open as open  # noqa: A004 - the public name is timesplit.open
     from .embedded import open_async as open_async
     from .version import __version__ as __version__
 
 __all__ = [
     "AsyncDatabase",
+    "AsyncSync",
     "Database",
     "Record",
     "Settings",
+    "Sync",
     "cep",
     "connect",
     "connect_async",
@@ -66,9 +70,11 @@ if not os.path.isdir(f"{__path__[0]}/store"):  # noqa: PTH112 - importing pathli
 if not TYPE_CHECKING:  # a type checker would otherwise accept any attribute name
     _EXPORT_MODULES = {
         "AsyncDatabase": ".databases.asynchronous",
+        "AsyncSync": ".databases.asynchronous",
         "Database": ".databases.database",
         "Record": ".databases.records",
         "Settings": ".config.settings",
+        "Sync": ".databases.sync",
         "__version__": ".version",
         "connect": ".connected",
         "connect_async": ".connected",

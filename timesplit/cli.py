@@ -35,6 +35,8 @@ COMMANDS: Mapping[str, tuple[str, str]] = MappingProxyType(
         "users": ("users", "Manage users and their passwords."),
         "acls": ("acls", "Manage access control lists (ACLs)."),
         "quotas": ("quotas", "Manage the quotas of users, client ids and IP addresses."),
+        "sync": ("sync", "Deliver topics from this edge to a cloud."),
+        "sources": ("sources", "List, add and retire the edges that deliver to a topic."),
         "cep": ("cep", "Run, backfill or verify an event processing app."),
         "export": ("export", "Export sealed data as an Apache Iceberg table."),
         "backup": ("backup", "Back up topics of a running node or cluster."),
@@ -45,7 +47,6 @@ COMMANDS: Mapping[str, tuple[str, str]] = MappingProxyType(
         "recover": ("recover", "Make a new cluster from a survivor of a lost majority."),
     }
 )
-NOT_IMPLEMENTED = ("sync",)
 
 
 class _Program(AliasedGroup):
@@ -56,8 +57,7 @@ class _Program(AliasedGroup):
         return list(COMMANDS)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        if cmd_name in NOT_IMPLEMENTED:
-            raise click.UsageError(f"The command {cmd_name!r} is not implemented yet.", ctx)
+        del ctx
         if cmd_name not in COMMANDS:
             return None
         command: object = import_module(f"timesplit.commands.{COMMANDS[cmd_name][0]}").command

@@ -45,6 +45,7 @@ from .databases.asynchronous import DatabaseOpener
 from .databases.database import Database
 from .databases.http_errors import to_exception
 from .databases.parameters import Parameters, encode_sql_request
+from .databases.remote_sync import RemoteSync
 from .databases.sessions import SessionTokens
 from .databases.time_arguments import parse_arguments
 from .errors import ClosedError, NodeUnreachableError, TimesplitError
@@ -122,6 +123,7 @@ class _RemoteNode:
         self._client = client
         self._sessions = SessionTokens()
         self._is_closed = False
+        self.sync = RemoteSync(self._request)
 
     def close(self) -> None:
         self._is_closed = True

@@ -56,6 +56,7 @@ from .config.settings import Settings
 from .config.worker_directories import find_worker_folders
 from .databases.asynchronous import DatabaseOpener
 from .databases.database import Database
+from .databases.embedded_sync import EmbeddedSync
 from .databases.parameters import Parameters
 from .databases.records import Record
 from .databases.time_arguments import parse_arguments
@@ -112,6 +113,10 @@ class _EmbeddedNode:
         # If the program does not close the database, this commits buffered records and saves a log replay at the next
         # start.
         atexit.register(self.close)
+
+    @property
+    def sync(self) -> EmbeddedSync:
+        return EmbeddedSync(self._call, self._core.node.sync, self._core.assembly.uplink)
 
     def close(self) -> None:
         with self._lock:

@@ -15,7 +15,9 @@ from sharding.errors import (
     InvalidTimestampError,
     InvalidTopicError,
     MessageTooLargeError,
+    NotSyncedError,
     OverloadedError,
+    PolicyViolationError,
     SchemaUnavailableError,
     SealingError,
     StorageFullError,
@@ -27,6 +29,7 @@ from sharding.errors import (
 from store.errors import InvalidQueryError, InvalidSchemaError, QueryTooLargeError
 
 if TYPE_CHECKING:
+    from sharding.api.sync import SyncStatus
     from sharding.services.inserts import Outcome
 
 __all__ = [
@@ -49,7 +52,9 @@ __all__ = [
     "NodeFailedError",
     "NodeRefusedError",
     "NodeUnreachableError",
+    "NotSyncedError",
     "OverloadedError",
+    "PolicyViolationError",
     "PortInUseError",
     "QueryTooLargeError",
     "QuestionError",
@@ -58,6 +63,7 @@ __all__ = [
     "SealingError",
     "SettingsError",
     "StorageFullError",
+    "SyncError",
     "TimedOutError",
     "TimesplitError",
     "TopicExistsError",
@@ -139,3 +145,16 @@ class InsertError(TimesplitError):
     def __init__(self, message: str, outcomes: "Sequence[Outcome]") -> None:
         super().__init__(message)
         self.outcomes = outcomes
+
+
+class SyncError(TimesplitError):
+    """A synced topic was not delivered. It has the attributes `cause`, `next_step` and `status`.
+
+    `cause` is None if nothing failed: the topic is paused, or needs more time.
+    """
+
+    def __init__(self, message: str, next_step: str, status: "SyncStatus") -> None:
+        super().__init__(f"{message} {next_step}")
+        self.cause = None if status.problem is None else status.problem.cause
+        self.next_step = next_step
+        self.status = status

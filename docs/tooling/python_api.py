@@ -11,6 +11,7 @@ import sys
 import textwrap
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import asdict
+from enum import StrEnum
 from functools import cache
 from pathlib import Path
 from types import ModuleType
@@ -27,7 +28,9 @@ from cep.model.expressions import Expression
 from cep.model.patterns import Pattern
 from cep.operators.running_values import RunningValue
 from sharding.api.buffers import Flushed, Loss
+from sharding.api.sources import Gap
 from sharding.api.streams import BlockingTransaction, PartitionEnd, RecoveryHold, SplitDescription, WatermarkDescription
+from sharding.api.sync import Destination, OutboundStatus, SyncCause, SyncProblem, SyncState, SyncStatus
 from sharding.api.topics import Topic
 from sharding.services.inserts import Buffered, Stored
 from timesplit.databases.asynchronous import DatabaseOpener
@@ -51,6 +54,7 @@ and `ArrowSource` is any table that can be exported to Arrow.
 DATABASE_RESULTS = (
     *(Topic, Stored, Buffered, Flushed, Loss, SplitDescription),
     *(WatermarkDescription, PartitionEnd, BlockingTransaction, RecoveryHold),
+    *(SyncStatus, OutboundStatus, Destination, SyncProblem, Gap),
 )
 CEP_RESULTS = (Row, Batch, Event)
 CEP_BUILDERS = (
@@ -61,6 +65,7 @@ CEP_BUILDERS = (
 DATABASE_ALIAS_MODULES = (
     *(f"timesplit.databases.{name}" for name in ("database", "parameters", "records", "time_arguments")),
     "sharding.api.buffers",
+    "sharding.api.sync",
 )
 CEP_ALIAS_MODULES = (
     *(f"cep.model.{name}" for name in ("events", "expressions", "patterns")),
@@ -76,6 +81,7 @@ NOTES: dict[type, str] = {
     BatchOutlet: "Pass it to `@app.agent`. The agent receives [`Batch`](#batch) objects.",
     timesplit.Settings: "It takes the [node settings](node-settings.md) as keyword arguments.",
     timesplit.AsyncDatabase: "It has every method of [`Database`](#timesplitdatabase), with the same arguments.",
+    timesplit.AsyncSync: "It has every method of [`Sync`](#timesplitsync), with the same arguments.",
 }
 
 
@@ -89,10 +95,13 @@ def render_page() -> str:
         *render_class(timesplit.Database, "timesplit.Database"),
         *render_class(timesplit.AsyncDatabase, "timesplit.AsyncDatabase"),
         *render_class(DatabaseOpener, "DatabaseOpener"),
+        *render_class(timesplit.Sync, "timesplit.Sync"),
+        *render_class(timesplit.AsyncSync, "timesplit.AsyncSync"),
         *render_fields(timesplit.Record, "timesplit.Record"),
         *render_class(timesplit.Settings, "timesplit.Settings"),
         "## Database results",
         *(block for kind in DATABASE_RESULTS for block in render_fields(kind, kind.__name__)),
+        *(block for kind in (SyncState, SyncCause) for block in render_choices(kind)),
         "## Database errors",
         "Import these errors from `timesplit.errors`.",
         render_errors(timesplit.errors),
@@ -163,6 +172,12 @@ def render_fields(kind: type, title: str) -> Iterator[str]:
             lines.append(f"    {name}: {format_type(field.annotation)}{default}")
     yield f"### {title}"
     yield fence("\n".join(lines))
+    yield from render_docstring(kind)
+
+
+def render_choices(kind: type[StrEnum]) -> Iterator[str]:
+    yield f"### {kind.__name__}"
+    yield textwrap.fill(f"It equals one of the strings {', '.join(f'`{one}`' for one in kind)}.", 120)
     yield from render_docstring(kind)
 
 

@@ -16,7 +16,7 @@ from sharding.topics.configs import TOPIC_SETTINGS, TopicSetting
 from tests.support.markdown import DOCS
 from tests.support.metric_names import lint_metric
 from tests.support.server_process import NodeProcess
-from timesplit.cli import COMMANDS, NOT_IMPLEMENTED, program
+from timesplit.cli import COMMANDS, program
 from timesplit.config.settings import Settings, get_setting_spec
 from timesplit.observability.legacy_metrics import LEGACY_NAMES
 
@@ -75,7 +75,7 @@ def leaf_commands(path: str, command: click.Command) -> Iterator[tuple[str, clic
         yield path, command
 
 
-def test_every_command_is_documented_including_unimplemented_ones() -> None:
+def test_every_command_is_documented() -> None:
     context = click.Context(program)
     expected = []
     for name in COMMANDS:
@@ -87,8 +87,6 @@ def test_every_command_is_documented_including_unimplemented_ones() -> None:
             shown = [one for one in options if name == "serve" or one not in COMMON_CLIENT_OPTIONS]
             expected.append([" ".join([path, *words]), command.help, " ".join(shown)])
     assert rows(read_section("commands.md", "## Command list")) == expected
-    unimplemented = read_section("commands.md", "## Unimplemented commands")
-    assert re.findall(r"`(\w+)`", unimplemented) == list(NOT_IMPLEMENTED)
 
 
 def is_current(family: Metric) -> bool:

@@ -7,9 +7,6 @@ from typing import ClassVar, Final, cast
 
 import click
 
-from store.errors import InvalidTimeError
-from store.model.durations import parse_duration_ms
-
 from ..clients.node_address import NodeTarget
 from ..clients.node_client import ClientError, NodeClient, RetriableError, Row, get_rows
 from .cluster_moves import (
@@ -24,6 +21,7 @@ from .cluster_moves import (
 )
 from .connection_options import node_options
 from .tables import show_json
+from .time_options import parse_duration_option_ms
 
 POLL_INTERVAL_S: Final = 1.0
 # Behind a shared port or a load balancer, a poll may reach a node that has not yet learned of the drain.
@@ -82,7 +80,7 @@ def drain(
     wait = wait or timeout is not None
     if cancel and wait:
         raise click.UsageError("--cancel cannot be combined with --wait or --timeout.")
-    timeout_s = _parse_timeout_s(DEFAULT_TIMEOUT if timeout is None else timeout)
+    timeout_s = parse_duration_option_ms(DEFAULT_TIMEOUT if timeout is None else timeout, "--timeout") / 1000
     client, node_ids = _DrainClient(address), list(dict.fromkeys(nodes))
     arguments = " ".join(map(str, node_ids))
     _set_draining(client, node_ids, is_draining=not cancel)
@@ -108,13 +106,6 @@ def drain(
     if is_json:
         show_json(client.request_object("GET", BALANCE_PATH))
     return code
-
-
-def _parse_timeout_s(text: str) -> float:
-    try:
-        return parse_duration_ms(text) / 1000
-    except InvalidTimeError as error:
-        raise click.BadParameter(f"{error}.", param_hint="--timeout") from error
 
 
 def _set_draining(client: NodeClient, node_ids: Sequence[int], *, is_draining: bool) -> None:

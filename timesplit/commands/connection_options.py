@@ -39,6 +39,11 @@ def topic_argument(command: F) -> F:
     return click.argument("topic", shell_complete=_complete_topic)(command)
 
 
+def optional_topic_argument(command: F) -> F:
+    """Add a TOPIC argument that may be omitted, with shell completion."""
+    return click.argument("topic", required=False, shell_complete=_complete_topic)(command)
+
+
 def options(*decorators: Callable[[F], F]) -> Callable[[F], F]:
     """Combine option decorators into one. The options appear in --help in the given order."""
 

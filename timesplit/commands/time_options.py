@@ -10,6 +10,7 @@ import click
 
 from store.errors import InvalidTimeError
 from store.model import time_arguments as times
+from store.model.durations import parse_duration_ms
 from store.model.fields import TIMESTAMPS
 from store.model.identifiers import QUOTED, unquote_name
 
@@ -83,6 +84,14 @@ def parse_time_ms(text: str, option: str) -> int:
         return times.parse_time_ms(_add_local_zone(text) if is_local() else text, int(time.time() * 1000))
     except InvalidTimeError as error:
         raise click.UsageError(f"Invalid {option}: {error}") from error
+
+
+def parse_duration_option_ms(text: str, option: str) -> int:
+    """Parse the duration given for an option. Raises BadParameter if it is invalid."""
+    try:
+        return parse_duration_ms(text)
+    except InvalidTimeError as error:
+        raise click.BadParameter(f"{error}.", param_hint=option) from error
 
 
 def localize_conditions(where: str, types: Mapping[str, str]) -> str:

@@ -14,6 +14,7 @@ import anyio
 import anyio.to_thread
 
 from .database import Database
+from .sync import Sync
 
 # The most concurrent calls per database. Further calls wait.
 CALLS_MAX = 32
@@ -30,6 +31,41 @@ def _to_async(
         return await self.run(partial(method, self.database, *args, **kwargs))
 
     return call
+
+
+def _to_async_sync(
+    method: Callable[Concatenate[Database, P], Sync],
+) -> "Callable[Concatenate[AsyncDatabase, P], Coroutine[Any, Any, AsyncSync]]":
+    @wraps(method)
+    async def call(self: "AsyncDatabase", /, *args: P.args, **kwargs: P.kwargs) -> "AsyncSync":
+        return AsyncSync(self, await self.run(partial(method, self.database, *args, **kwargs)))
+
+    return call
+
+
+def _to_async_control(
+    method: Callable[Concatenate[Sync, P], T],
+) -> "Callable[Concatenate[AsyncSync, P], Coroutine[Any, Any, T]]":
+    @wraps(method)
+    async def call(self: "AsyncSync", /, *args: P.args, **kwargs: P.kwargs) -> T:
+        return await self.database.run(partial(method, self.sync, *args, **kwargs))
+
+    return call
+
+
+class AsyncSync:
+    """A `Sync` whose methods are awaited. `AsyncDatabase.sync` returns one."""
+
+    def __init__(self, database: "AsyncDatabase", sync: Sync) -> None:
+        self.database = database
+        self.sync = sync
+
+    status = _to_async_control(Sync.status)
+    wait = _to_async_control(Sync.wait)
+    pause = _to_async_control(Sync.pause)
+    resume = _to_async_control(Sync.resume)
+    skip = _to_async_control(Sync.skip)
+    remove = _to_async_control(Sync.remove)
 
 
 class AsyncDatabase:
@@ -52,6 +88,8 @@ class AsyncDatabase:
     watermark = _to_async(Database.watermark)
     splits = _to_async(Database.splits)
     seal = _to_async(Database.seal)
+    sync = _to_async_sync(Database.sync)
+    sync_status = _to_async(Database.sync_status)
 
     async def close(self) -> None:
         """Close the database like `Database.close`. Closing completes even if the caller is cancelled."""

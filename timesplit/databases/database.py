@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from datetime import timedelta, tzinfo
+from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, NoReturn, Protocol, Self, TypeVar, cast
 
@@ -9,6 +10,7 @@ from starlette.datastructures import QueryParams
 
 from sharding.api.buffers import ACKS, Ack, Flushed
 from sharding.api.streams import SplitDescription, WatermarkDescription
+from sharding.api.sync import Destination, Start, SyncStatus
 from sharding.api.topics import NewTopic, Topic
 from sharding.errors import ShardingError, TopicExistsError
 from sharding.services.alter_topic import TopicChanges
@@ -19,6 +21,7 @@ from store.model.declarations import DECLARED_TYPES, Declaration
 from store.model.identifiers import quote_name, split_at_commas, unquote_name
 from store.model.schema import Schema
 
+from ..assembly.uplink.login import UplinkLogin
 from ..assembly.wiring import wall_ms
 from ..clients.errors import end_sentence
 from ..errors import InsertError, InvalidArgumentError, RecordsLostError, TimesplitError
@@ -26,12 +29,14 @@ from .parameters import Parameters, normalize_parameters
 from .parts import split_into_parts
 from .records import RecordConverter, Records
 from .results import add_time_columns, issue_warnings, select_columns, to_stored_names
+from .sync import Sync, SyncNode, check_int64
 from .time_arguments import (
     DurationArgument,
     TimeArgument,
     format_duration_argument,
     format_origin,
     format_time_argument,
+    parse_duration_argument_ms,
     to_whole_ms,
 )
 from .time_index import use_time_index
@@ -45,6 +50,9 @@ TypeName = TypeVar("TypeName", str, str | None)
 
 class DatabaseNode(Protocol):
     """The embedded or remote node behind a `Database`. It is thread-safe, and queries take HTTP API parameters."""
+
+    @property
+    def sync(self) -> SyncNode: ...
 
     def create_topic(self, spec: NewTopic) -> Topic: ...
     def topic(self, name: str) -> Topic: ...
@@ -382,6 +390,83 @@ class Database:
         """
         text = None if watermark is None else format_time_argument("watermark", watermark)
         return self._node.seal(_check_topic_name(topic), _make_params({"watermark": text}))
+
+    def sync(  # noqa: PLR0913 - one parameter per option of the destination
+        self,
+        url: str,
+        *,
+        topics: Names,
+        source: str,
+        to_topic: str | None = None,
+        where: str | None = None,
+        user: str = "",
+        password: str = "",
+        ca_file: str | Path = "",
+        linger: DurationArgument = "5s",
+        unsent_bytes: int = -1,
+        start: Start = "earliest",
+    ) -> Sync:
+        """Deliver topics to the cloud at `url`, exactly once and in the background, and return a handle.
+
+            sync = database.sync("https://cloud:8080", topics="readings", source="pump-7", user="edge", password=secret)
+            sync.wait(60)
+
+        - `source` is the name of this device in the cloud. Each device needs its own.
+        - The cloud's topics must exist and have the same names. `to_topic` gives another name for a single topic.
+        - `where` delivers only the records that match a filter, such as `temp>80`.
+        - `user` and `password` are the login at the cloud, and `ca_file` has the CA certificates to trust. They default
+          to the sync settings of the node. A database of `connect` always uses those of its server.
+        - `linger` is the pause between deliveries once a topic has caught up.
+        - Retention keeps unsent records. Beyond `unsent_bytes` in a partition, the oldest ones are given up as a gap.
+        - With `start="latest"`, a new destination gets only the records that are inserted from now on.
+
+        The call does not wait for the cloud, so it works offline. The destination is stored, but the credentials are
+        not: repeat the call each time the database is opened. Until then, retention still keeps the unsent records,
+        and `sync_status` shows if a login is missing. A repeated call may change all options but `source` and
+        `to_topic`, and continues where the delivery stopped.
+
+        Raises InvalidArgumentError, InvalidConfigError, InvalidRequestError or UnknownTopicError.
+        """
+        names = list(dict.fromkeys(map(_check_topic_name, _to_names(topics))))
+        if not names or (to_topic is not None and len(names) > 1):
+            raise InvalidArgumentError("topics must name at least one topic, and exactly one with to_topic.")
+        texts = {
+            "url": url,
+            "source": source,
+            "to_topic": to_topic or "",
+            "where": where or "",
+            "user": user,
+            "password": password,
+        }
+        for name, text in texts.items():
+            if not isinstance(text, str):  # pyright: ignore[reportUnnecessaryIsInstance] - callers need not be typed
+                raise InvalidArgumentError(f"{name} must be a string, not {type(text).__name__}.")
+        if bool(user) != bool(password):
+            raise InvalidArgumentError("user and password must be given together.")
+        if start not in {"earliest", "latest"}:
+            raise InvalidArgumentError(f"start must be earliest or latest, not {start!r}.")
+        check_int64("unsent_bytes", unsent_bytes)
+        check_int64("linger", linger_ms := parse_duration_argument_ms("linger", linger))
+        # The program may change its directory before the file is read.
+        login = UplinkLogin(user=user, password=password, ca_file=str(ca_file and Path(ca_file).absolute()))
+        # A misspelled name must not leave only some of the topics synced.
+        for name in names:
+            self._node.topic(name)
+        for name in names:
+            destination = Destination(
+                url=url,
+                topic=name if to_topic is None else to_topic,
+                source=source,
+                where=where or "",
+                linger_ms=linger_ms,
+                unsent_bytes_max=unsent_bytes,
+            )
+            self._node.sync.add(name, destination, start, login)
+        return Sync(self._node.sync, names)
+
+    def sync_status(self) -> dict[str, SyncStatus]:
+        """Return the status of all synced topics by name, including those that an earlier program set up."""
+        return {status.topic: status for status in self._node.sync.list_statuses()}
 
     def _insert(self, topic: str, part: Sequence[NewRecord], ack: Ack, stored_count: int) -> list[Outcome]:
         """Insert one part of the records.

@@ -16,6 +16,7 @@ import numpy as np
 from gateway.http.parameters import parse_time_ms
 from gateway.http.problems import HttpError
 from store.errors import InvalidTimeError
+from store.model.durations import parse_duration_ms
 from store.model.events import TIMESTAMP_MS_MAX
 from store.model.time_arguments import check_epoch_ms
 
@@ -57,6 +58,14 @@ def format_duration_argument(name: str, duration: DurationArgument) -> str:
     if isinstance(duration, str):
         return duration
     return f"{to_whole_ms(name, duration) if isinstance(duration, timedelta) else duration}ms"
+
+
+def parse_duration_argument_ms(name: str, duration: DurationArgument) -> int:
+    """Convert a duration to milliseconds. Raises InvalidArgumentError."""
+    try:
+        return parse_duration_ms(format_duration_argument(name, duration))
+    except InvalidTimeError as error:
+        raise InvalidArgumentError(f"{name}: {error}.") from error
 
 
 def _ago_ms(name: str, duration: timedelta) -> int:

@@ -26,8 +26,6 @@ from ..problems import HttpError
 from ..request_access import get_request_access
 from ..sync_models import SourceResponse, SourcesResponse, TopicSources, TopicSourcesResponse, render_model
 
-OWNER_CHARACTERS_MAX = 1_024
-
 
 class SourceRequest(msgspec.Struct, forbid_unknown_fields=True):
     """Body of PUT /topics/{topic}/sources/{source}. `owner` is the user who may deliver, as alice or User:alice."""
@@ -94,9 +92,8 @@ def _parse_names(request: Request) -> tuple[str, str]:
 def _parse_owner(text: str | None) -> str | None:
     if text is None:
         return None
-    name = text.removeprefix("User:")
-    if not 0 < len(name) <= OWNER_CHARACTERS_MAX:
-        raise HttpError(400, f"owner must be a user name of 1 to {OWNER_CHARACTERS_MAX} characters.")
+    if not (name := text.removeprefix("User:")):
+        raise HttpError(400, "owner must be a user name, such as alice.")
     return f"User:{name}"
 
 

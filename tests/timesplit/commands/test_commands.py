@@ -19,7 +19,7 @@ from confluent_kafka import Consumer, TopicPartition
 from sharding.topics.partitioner import partition_for_key
 from tests.support.polling import wait_until
 from tests.support.server_process import NodeProcess
-from timesplit.cli import COMMANDS, NOT_IMPLEMENTED, main
+from timesplit.cli import COMMANDS, main
 from timesplit.clients.node_client import NodeClient
 from timesplit.commands.cluster import _describe_format
 from timesplit.config.settings import Settings
@@ -621,7 +621,6 @@ def test_an_unreachable_node_gives_a_clear_error_and_exit_code_1(alone: Run, add
         (("serve", "--node-id", "0"), "node_id"),
         (("serve", "--kafka", "x"), "HOST:PORT"),
         (("serve", "--config", "/nowhere.toml"), "/nowhere.toml"),
-        *(((name,), "not implemented") for name in NOT_IMPLEMENTED),
     ],
 )
 def test_wrong_usage_exits_2(alone: Run, arguments: tuple[str, ...], message: str) -> None:
@@ -638,7 +637,6 @@ def test_help_shows_the_usage_and_all_implemented_commands(alone: Run, arguments
     assert shown.out.startswith("Usage: ")
     if not arguments:
         assert all(name in shown.out for name in COMMANDS)
-        assert not any(f"  {name} " in shown.out for name in NOT_IMPLEMENTED)
 
 
 def test_print_config_shows_every_setting_with_its_source(

@@ -20,6 +20,7 @@ from timesplit.errors import SettingsError
 ROOT = Path(__file__).parents[3]
 WIRING = (
     "assembly/wiring",
+    "assembly/uplink/node_uplink",
     "observability/logs",
     "server/security",
     "observability/security_warnings",
@@ -168,3 +169,11 @@ def test_variables_that_look_like_a_setting_are_found() -> None:
 
 def test_workers_auto_gives_one_node_per_core() -> None:
     assert load_settings({"workers": "auto"}, environment={}).settings.workers == min(count_cores(), 64)
+
+
+@pytest.mark.parametrize(
+    ("name", "value"), [("sync_user", "edge"), ("sync_password_file", "password"), ("sync_bytes_per_s", 999)]
+)
+def test_incomplete_or_unusable_sync_settings_are_rejected(name: str, value: str | int) -> None:
+    with pytest.raises(SettingsError, match=name):
+        load_settings({name: value}, environment={})

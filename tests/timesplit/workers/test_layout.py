@@ -11,7 +11,7 @@ from timesplit.workers.layout import make_worker_settings
 
 def test_nodes_of_a_machine_have_data_and_ports_of_their_own() -> None:
     first, second, third = make_worker_settings(
-        Settings(data="data", workers=3, node_id=4, disk_bytes_max=9, flight="[::1]:8815")
+        Settings(data="data", workers=3, node_id=4, disk_bytes_max=9, sync_bytes_per_s=3_000, flight="[::1]:8815")
     )
     assert [one.node_id for one in (first, second, third)] == [4, 5, 6]
     assert [one.data for one in (first, second, third)] == ["data", "data/workers/2", "data/workers/3"]
@@ -20,7 +20,7 @@ def test_nodes_of_a_machine_have_data_and_ports_of_their_own() -> None:
     assert [one.peer for one in (first, second, third)] == ["127.0.0.1:9192", "127.0.0.1:9193", "127.0.0.1:9194"]
     assert [one.flight for one in (first, second, third)] == ["[::1]:8815", "[::1]:8816", "[::1]:8817"]
     assert [one.join for one in (first, second, third)] == ["", "127.0.0.1:9192", "127.0.0.1:9192"]
-    assert third.disk_bytes_max == 3
+    assert (third.disk_bytes_max, third.sync_bytes_per_s) == (3, 1_000)
 
 
 def test_the_listeners_of_each_worker_keep_their_port_spacing() -> None:

@@ -1,0 +1,300 @@
+"""The uplink against scripted servers on loopback, over real TLS: causes, credentials, the proxy and timeouts."""
+
+import asyncio
+import json
+import os
+import re
+import socket
+import ssl
+from base64 import b64encode
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass, field
+
+import anyio
+import pytest
+
+from sharding.api.sync import Destination, SyncCause, UplinkError
+from sharding.sync.messages import CONTENT_TYPE
+from tests.support.certificates import Authority
+from timesplit.assembly.uplink import https_client
+from timesplit.assembly.uplink.node_uplink import NodeUplink
+from timesplit.config.settings import Settings
+
+
+def make_response(status, body=b"", content_type="text/html", extra=""):
+    head = f"HTTP/1.1 {status} X\r\nContent-Type: {content_type}\r\nContent-Length: {len(body)}\r\n{extra}\r\n"
+    return head.encode() + body
+
+
+def make_problem(status, title, detail="The detail.", extra=""):
+    body = json.dumps({"title": title, "status": status, "detail": detail}).encode()
+    return make_response(status, body, "application/problem+json", extra)
+
+
+RECEIPT = make_response(200, b"receipt", CONTENT_TYPE)
+
+
+@dataclass
+class Server:
+    """Sends `response` to every request. None means no response, and an empty one closes the connection."""
+
+    response: bytes | None = RECEIPT
+    port: int = 0
+    connections: list = field(default_factory=list)
+    requests: list = field(default_factory=list)
+
+    async def serve(self, reader, writer):
+        while True:
+            head = (await reader.readuntil(b"\r\n\r\n")).decode()
+            body = await reader.readexactly(int(re.search(r"Content-Length: (\d+)", head)[1]))
+            self.requests.append((head, body))
+            if self.response == b"":
+                return
+            writer.write(self.response or b"")
+
+    def destination(self, url="https://127.0.0.1:{}"):
+        return Destination(url=url.format(self.port), topic="readings", source="plant")
+
+
+class Proxy(Server):
+    """Tunnels to `target_port` on loopback, whichever address the client names."""
+
+    target_port = 0
+
+    async def serve(self, reader, writer):
+        self.requests.append((await reader.readuntil(b"\r\n\r\n")).decode())
+        if not self.target_port:
+            writer.write(make_response(407))
+            return
+        target_reader, target_writer = await asyncio.open_connection("127.0.0.1", self.target_port)
+        writer.write(b"HTTP/1.1 200 OK\r\n\r\n")
+        await asyncio.gather(copy(reader, target_writer), copy(target_reader, writer), return_exceptions=True)
+
+
+async def copy(reader, writer):
+    try:
+        while chunk := await reader.read(1 << 16):
+            writer.write(chunk)
+    finally:
+        writer.close()
+
+
+@asynccontextmanager
+async def listening(server, certificate=None):
+    async def handle(reader, writer):
+        server.connections.append((asyncio.current_task(), writer))
+        with suppress(OSError, asyncio.IncompleteReadError):
+            await server.serve(reader, writer)
+        writer.close()
+
+    context = None
+    if certificate is not None:
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain(certificate)
+    async with await asyncio.start_server(handle, "127.0.0.1", 0, ssl=context) as listener:
+        server.port = listener.sockets[0].getsockname()[1]
+        try:
+            yield server
+        finally:
+            for task, writer in server.connections:
+                writer.transport.abort()
+                await task
+
+
+@pytest.fixture(autouse=True)
+def without_proxy(monkeypatch):
+    for name in [name for name in os.environ if name.lower().endswith("_proxy")]:
+        monkeypatch.delenv(name)
+
+
+@pytest.fixture(scope="module")
+def authority(tmp_path_factory):
+    made = Authority(tmp_path_factory.mktemp("uplink"))
+    made.certificate = made.issue("cloud")
+    return made
+
+
+@asynccontextmanager
+async def linked(authority, *, has_tls=True, **settings):
+    uplink = NodeUplink(Settings(**{"sync_ca_file": str(authority.ca), **settings}))
+    async with listening(Server(), authority.certificate if has_tls else None) as server:
+        try:
+            yield uplink, server
+        finally:
+            await uplink.close()
+
+
+async def fail(uplink, destination) -> UplinkError:
+    with pytest.raises(UplinkError) as raised:
+        await uplink.deliver(destination, b"body")
+    return raised.value
+
+
+async def test_deliveries_share_a_connection_and_keep_the_prefix_of_the_url(authority):
+    async with linked(authority) as (uplink, server):
+        bodies = [b"small", os.urandom(300_000)]
+        for body in bodies:
+            assert await uplink.deliver(server.destination("https://127.0.0.1:{}/cloud/"), body) == b"receipt"
+        assert [body for _, body in server.requests] == bodies
+        assert server.requests[0][0].startswith("POST /cloud/api/v1/topics/readings/sources/plant HTTP/1.1")
+        assert "Authorization" not in server.requests[0][0]
+        assert len(server.connections) == 1
+
+
+CAUSES = [
+    (make_problem(401, "TOPIC_AUTHORIZATION_FAILED"), SyncCause.CREDENTIALS, "no user"),
+    (make_problem(403, "TOPIC_AUTHORIZATION_FAILED"), SyncCause.FORBIDDEN, "The detail."),
+    (make_problem(404, "UNKNOWN_TOPIC_OR_PARTITION"), SyncCause.UNKNOWN_TOPIC, "'readings'"),
+    (make_problem(404, "NOT_FOUND"), SyncCause.REJECTED_REQUEST, "too old"),
+    (make_problem(400, "POLICY_VIOLATION", "\x1b[2J" + "x" * 5_000), SyncCause.REJECTED_REQUEST, "[2Jxx"),
+    (make_problem(408, "REQUEST_TIMED_OUT"), SyncCause.UNREACHABLE, "408"),
+    (make_problem(429, "THROTTLING_QUOTA_EXCEEDED"), SyncCause.THROTTLED, "429"),
+    (make_problem(503, "SERVICE_UNAVAILABLE"), SyncCause.CLOUD_UNAVAILABLE, "503"),
+    (make_problem(507, "KAFKA_STORAGE_ERROR"), SyncCause.CLOUD_DISK_FULL, "507"),
+    (make_response(413, b"<html>nginx</html>"), SyncCause.TOO_LARGE, "proxy"),
+    (make_response(502, b"\xff"), SyncCause.CLOUD_UNAVAILABLE, "502"),
+    (make_response(200, b"<html>Welcome</html>"), SyncCause.UNREACHABLE, "login page"),
+    (make_response(302, extra="Location: /portal?token=1\r\n"), SyncCause.UNREACHABLE, "/portal,"),
+    (make_response(308, extra="Location: /moved\r\n"), SyncCause.REJECTED_REQUEST, "/moved"),
+    (make_response(200, bytes(1 << 20), CONTENT_TYPE), SyncCause.UNREACHABLE, "instead of a receipt"),
+    (b"SSH-2.0-OpenSSH\r\n\r\n", SyncCause.UNREACHABLE, "failed"),
+    (b"", SyncCause.UNREACHABLE, "failed"),
+]
+
+
+async def test_each_response_other_than_a_receipt_has_a_cause_and_a_short_printable_message(authority):
+    async with linked(authority) as (uplink, server):
+        for server.response, cause, fact in CAUSES:
+            error = await fail(uplink, server.destination())
+            assert (error.cause, fact in str(error)) == (cause, True), error
+            assert str(error).isprintable()
+            assert len(str(error)) < 700
+        assert len(server.requests) == len(CAUSES), "nothing is retried, and no redirect is followed"
+        server.response = RECEIPT
+        assert await uplink.deliver(server.destination(), b"body") == b"receipt"
+
+
+async def test_retry_after_is_reported_within_bounds(authority):
+    async with linked(authority) as (uplink, server):
+        for text, seconds in {"7": 7, "9" * 400: 3_600, "-1": None, "Fri, 31 Dec 1999 23:59:59 GMT": None}.items():
+            server.response = make_problem(429, "THROTTLING_QUOTA_EXCEEDED", extra=f"Retry-After: {text}\r\n")
+            assert (await fail(uplink, server.destination())).retry_after_s == seconds
+
+
+async def test_the_password_file_is_read_again_after_a_rejection(authority, tmp_path):
+    path = tmp_path / "password"
+    async with linked(authority, sync_user="edge", sync_password_file=str(path)) as (uplink, server):
+        missing = await fail(uplink, server.destination())
+        assert (missing.cause, str(path) in str(missing), server.requests) == (SyncCause.CREDENTIALS, True, [])
+        path.write_text("wrong-secret\n")
+        server.response = make_problem(401, "SASL_AUTHENTICATION_FAILED")
+        rejected = str(await fail(uplink, server.destination()))
+        assert ("'edge'" in rejected, "wrong-secret" in rejected) == (True, False)
+        path.write_text("pässword \r\n")
+        server.response = RECEIPT
+        await uplink.deliver(server.destination(), b"body")
+        assert f"Basic {b64encode('edge:pässword '.encode()).decode()}\r\n" in server.requests[-1][0]
+
+
+async def test_an_untrusted_certificate_gets_no_request_until_the_ca_file_is_corrected(authority, tmp_path):
+    path = tmp_path / "trusted.pem"
+    async with linked(authority, sync_ca_file=str(path)) as (uplink, server):
+        for content in (None, b"no certificate", Authority(tmp_path, "other").ca.read_bytes()):
+            if content is not None:
+                path.write_bytes(content)
+            error = await fail(uplink, server.destination())
+            assert (error.cause, str(path) in str(error), server.requests) == (SyncCause.TLS, True, []), error
+        path.write_bytes(authority.ca.read_bytes())
+        assert await uplink.deliver(server.destination(), b"body") == b"receipt"
+
+
+async def test_a_certificate_for_another_name_is_rejected(authority):
+    async with linked(authority) as (uplink, _), listening(Server(), authority.issue("x", "other.test")) as other:
+        error = await fail(uplink, other.destination())
+        assert (error.cause, "mismatch" in str(error)) == (SyncCause.TLS, True)
+
+
+async def test_a_port_without_tls_needs_an_operator_but_a_closed_one_does_not(authority):
+    class Plain(Server):
+        async def serve(self, reader, writer):
+            await reader.read(1)
+            writer.write(make_response(400))
+            await reader.read()
+
+    async with linked(authority) as (uplink, _), listening(Plain()) as plain:
+        assert (await fail(uplink, plain.destination())).cause is SyncCause.TLS
+        with socket.socket() as closed:
+            closed.bind(("127.0.0.1", 0))
+            error = await fail(uplink, Server(port=closed.getsockname()[1]).destination())
+        assert (error.cause, "refused" in str(error)) == (SyncCause.UNREACHABLE, True)
+
+
+async def test_a_link_that_breaks_during_the_handshake_is_not_a_tls_problem(authority):
+    class Cut(Server):
+        async def serve(self, reader, writer):
+            await reader.read(1 << 16)
+
+    async with linked(authority) as (uplink, _), listening(Cut()) as cut:
+        assert (await fail(uplink, cut.destination())).cause is SyncCause.UNREACHABLE
+
+
+async def test_the_proxy_tunnels_deliveries_and_its_password_stays_out_of_errors(authority, monkeypatch):
+    async with listening(Proxy()) as proxy, linked(authority) as (uplink, server):
+        monkeypatch.setenv("HTTPS_PROXY", f"http://ann:p%40ss@127.0.0.1:{proxy.port}")
+        error = await fail(uplink, server.destination())
+        assert (error.cause, "407" in str(error), "ann" in str(error)) == (SyncCause.UNREACHABLE, True, False)
+        proxy.target_port = server.port
+        for _ in range(2):
+            assert await uplink.deliver(server.destination(), b"body") == b"receipt"
+        _, connect = proxy.requests
+        assert connect.startswith(f"CONNECT 127.0.0.1:{server.port} ")
+        assert b64encode(b"ann:p@ss").decode() in connect
+        assert "Proxy-Authorization" not in server.requests[0][0]
+
+
+@pytest.mark.parametrize(("scheme", "no_proxy"), [("https", "example.test, 127.0.0.1"), ("https", "*"), ("http", "")])
+async def test_no_proxy_and_plain_http_bypass_the_proxy(authority, monkeypatch, scheme, no_proxy):
+    async with listening(Proxy()) as proxy, linked(authority, has_tls=scheme == "https") as (uplink, server):
+        for name in ("HTTPS_PROXY", "HTTP_PROXY"):
+            monkeypatch.setenv(name, f"127.0.0.1:{proxy.port}")
+        monkeypatch.setenv("NO_PROXY", no_proxy)
+        assert await uplink.deliver(server.destination(scheme + "://127.0.0.1:{}"), b"body") == b"receipt"
+        assert not proxy.connections
+
+
+async def test_an_invalid_proxy_is_reported_without_its_password(authority, monkeypatch):
+    monkeypatch.setenv("HTTPS_PROXY", "http://ann:secret@127.0.0.1:port")
+    async with linked(authority) as (uplink, server):
+        message = str(await fail(uplink, server.destination()))
+        assert ("HTTPS_PROXY" in message, "secret" in message, server.connections) == (True, False, [])
+
+
+async def test_a_server_that_never_responds_times_out(authority, monkeypatch):
+    monkeypatch.setattr(https_client, "STALL_TIMEOUT_S", 0)
+    async with linked(authority) as (uplink, server):
+        server.response = None
+        error = await fail(uplink, server.destination())
+        assert (error.cause, "timed out" in str(error)) == (SyncCause.UNREACHABLE, True)
+
+
+async def send_in_virtual_time(client, size_bytes, *, drain_s=0.0):
+    """Send a body into a buffer of any size, and wait for a response. Return whether the deadline allowed it."""
+    with anyio.move_on_after(https_client.STALL_TIMEOUT_S) as scope:
+        async for _ in client._send_chunks(bytes(size_bytes), scope):
+            pass
+        await anyio.sleep(drain_s)
+    return not scope.cancelled_caught
+
+
+@pytest.mark.virtual_time
+async def test_the_deadline_allows_for_a_buffered_megabyte_that_crosses_a_link_of_64_kbit():
+    client = https_client.HttpsClient(0, {})
+    assert await send_in_virtual_time(client, 1 << 20, drain_s=(1 << 20) / 8_000 + 1)
+    assert not await send_in_virtual_time(client, 100, drain_s=61)
+
+
+@pytest.mark.virtual_time
+async def test_concurrent_deliveries_share_the_rate_limit_and_do_not_time_out_under_it():
+    client, start_s = https_client.HttpsClient(1_000, {}), anyio.current_time()
+    assert all(await asyncio.gather(*(send_in_virtual_time(client, 50_000) for _ in range(4))))
+    assert anyio.current_time() - start_s == pytest.approx(200, abs=1)
