@@ -25,6 +25,7 @@ from .api.cluster import (
     ClusterAdminApi,
 )
 from .api.groups import GroupsApi
+from .api.sync import Uplink
 from .backups.service import BackupService
 from .buffers.service import BufferService
 from .cluster.access import AccessService
@@ -61,6 +62,7 @@ from .shards.read_barriers import wait_for_barrier
 from .shards.shard import Shard
 from .streams.time_services import TimeServices
 from .sync.source_service import SourceService
+from .sync.sync_service import SyncService
 from .transactions.admin import TransactionAdmin
 from .transactions.metrics import TransactionCounts
 from .transactions.transaction_coordinator import TRANSACTIONS_MIN_FORMAT, TransactionCoordinator
@@ -73,6 +75,7 @@ class NodeParts(MaintenanceSettings):
     groups: GroupService | None = None
     transactions: Callable[[ShardAccess], TransactionCoordinator] | None = None
     time: Callable[[ShardAccess], TimeServices] | None = None
+    uplink: Uplink | None = None
 
 
 class Node:
@@ -178,6 +181,7 @@ class Node:
         self.partition_reads = PartitionReads(self, peers)
         self.backups = BackupService(self)
         self.sources = SourceService(self, follower.changes, follower.formats, self._get_time)
+        self.sync = SyncService(self, follower.changes, follower.formats, random, logger)
         self.buffers = BufferService(
             self, bytes_max=settings.shard.inflight_bytes, folder=settings.folder, logger=logger
         )
@@ -199,6 +203,8 @@ class Node:
         self.maintenance.start(is_read_only=self.is_read_only)
         if self._transactions is not None:
             self._transactions.start()
+        if self._parts.uplink is not None and not self.is_read_only:
+            self.sync.start(self._parts.uplink)
 
     async def hand_over(self) -> None:
         """Drain the write buffers and transfer leadership before `close`, while still serving clients."""
@@ -210,6 +216,7 @@ class Node:
         if self._is_closing:
             return
         self._is_closing = True
+        await self.sync.close()
         await self.hand_over()
         if self._transactions is not None:
             await self._transactions.close()

@@ -30,6 +30,7 @@ from .storage import StorageApi
 from .streams import (
     StreamsApi,
 )
+from .sync import SyncApi
 from .topics import TopicAdminApi, TopicsApi
 from .transactions import (
     ProducerIdsApi,
@@ -69,6 +70,8 @@ class NodeApi(Protocol):
     def backups(self) -> BackupsApi: ...
     @property
     def sources(self) -> SourcesApi: ...
+    @property
+    def sync(self) -> SyncApi: ...
     @property
     def access(self) -> AccessApi: ...
     @property

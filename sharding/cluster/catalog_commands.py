@@ -7,12 +7,14 @@ from typing import TYPE_CHECKING, ClassVar
 
 from raft.configuration import Peer
 
+from ..api.sources import CHANNELS_MAX
 from ..errors import ShardingError
 from ..shards.commands.command import CommandPosition, StructCommand
 from ..shards.commands.table import CommandTable, make_table
 from .access_commands import ACCESS_COMMANDS
 from .balancing.commands import BALANCING_COMMANDS
 from .catalog import Catalog, HolderRecord, ManifestRecord, NodeRecord, ShardRecord, TopicRecord
+from .destination_commands import SetDestination, make_channel_limit_error, make_synced_topic_error
 from .source_commands import SOURCE_COMMANDS
 
 if TYPE_CHECKING:
@@ -53,14 +55,17 @@ class CreateTopic(StructCommand, frozen=True):
 
 
 class DeleteTopic(StructCommand, frozen=True):
-    """Delete a topic. The result is its last record, or None if it did not exist."""
+    """Delete a topic. The result is its last record, None if it did not exist, or an error if it is synced."""
 
     TYPE: ClassVar[int] = 131
 
     topic_id: bytes
 
-    def execute(self, state: "ShardState", at: CommandPosition) -> TopicRecord | None:
-        return state.section(Catalog).remove_topic(self.topic_id)
+    def execute(self, state: "ShardState", at: CommandPosition) -> TopicRecord | ShardingError | None:
+        catalog = state.section(Catalog)
+        if self.topic_id in catalog.sync.destinations:
+            return make_synced_topic_error(catalog.topics[self.topic_id].name)
+        return catalog.remove_topic(self.topic_id)
 
 
 class SetConfig(StructCommand, frozen=True):
@@ -195,7 +200,8 @@ class DropRuns(StructCommand, frozen=True):
 class AddPartitions(StructCommand, frozen=True):
     """Add one partition to a topic on each of `shards`, by compare-and-set on the partition count.
 
-    The result is the topic's record, or None if the count has changed or the topic does not exist.
+    The result is the topic's record, None if the count has changed or the topic does not exist, or an error if a
+    synced topic would have too many.
     """
 
     TYPE: ClassVar[int] = 140
@@ -204,8 +210,11 @@ class AddPartitions(StructCommand, frozen=True):
     present_count: int
     shards: tuple[int, ...]
 
-    def execute(self, state: "ShardState", at: CommandPosition) -> TopicRecord | None:
-        return state.section(Catalog).add_partitions(self.topic_id, self.present_count, self.shards)
+    def execute(self, state: "ShardState", at: CommandPosition) -> TopicRecord | ShardingError | None:
+        catalog, count = state.section(Catalog), self.present_count + len(self.shards)
+        if self.topic_id in catalog.sync.destinations and count > CHANNELS_MAX:
+            return make_channel_limit_error(catalog.topics[self.topic_id].name, count)
+        return catalog.add_partitions(self.topic_id, self.present_count, self.shards)
 
 
 class RemoveNode(StructCommand, frozen=True):
@@ -304,5 +313,6 @@ CATALOG_COMMANDS: CommandTable = make_table(
         *ACCESS_COMMANDS,
         *BALANCING_COMMANDS,
         *SOURCE_COMMANDS,
+        SetDestination,
     ]
 )

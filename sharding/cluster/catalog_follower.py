@@ -53,6 +53,7 @@ from .cluster_admin import ClusterAdmin
 from .cluster_view import ClusterView
 from .controller import Controller
 from .data_shards import DATA_COMMANDS, new_sections
+from .destination_commands import SetDestination
 from .event_history import ClusterEventHistory
 from .format_version import FormatVersion, PersistFormat
 from .local_shards import GroupHost, LocalShards
@@ -429,6 +430,7 @@ class CatalogFollower:
             *BALANCING_COMMANDS,
         ):
             shard.observe_commands(kind, lambda _command, _result, _at: self._on_nodes_changed())
+        shard.observe_commands(SetDestination, lambda _command, _result, _at: self._notify_topic_observers())
         # These commands change which partitions and runs of a topic belong on this node.
         for kind in (SetReplicas, StartMove, SetHolders, UpgradeFormat):
             shard.observe_commands(kind, lambda _command, _result, _at: self._notify_topic_observers())

@@ -25,10 +25,10 @@ class ChangeNotifier:
     """Wakes all waiters when something may have changed. Each waiter rechecks its own condition."""
 
     def __init__(self) -> None:
-        self._waiters: set[asyncio.Future[None]] = set()
+        self._waiters: dict[asyncio.Future[None], None] = {}  # ordered, so that wake-ups are deterministic
 
     def notify(self) -> None:
-        waiters, self._waiters = self._waiters, set()
+        waiters, self._waiters = self._waiters, {}
         for one in waiters:
             if not one.done():
                 one.set_result(None)
@@ -37,13 +37,13 @@ class ChangeNotifier:
         """Wait for the next notification or until the timeout expires."""
         loop = asyncio.get_running_loop()
         notified: asyncio.Future[None] = loop.create_future()
-        self._waiters.add(notified)
+        self._waiters[notified] = None
         timer = loop.call_later(max(0.0, timeout_s), _resolve, notified)
         try:
             await notified
         finally:
             timer.cancel()
-            self._waiters.discard(notified)
+            self._waiters.pop(notified, None)
 
     async def wait_until(self, condition: Callable[[], bool], timeout_s: float) -> bool:
         """Wait until the condition is true. Return False if the timeout expires first."""

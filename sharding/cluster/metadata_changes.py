@@ -277,6 +277,8 @@ class MetadataChanges:
     async def _delete(self, topic_id: bytes) -> None:
         self._cluster.get_topic(topic_id)
         deleted = await self._commit(DeleteTopic(topic_id), lambda: topic_id not in self._catalog.topics)
+        if isinstance(deleted, ShardingError):
+            raise deleted
         if deleted is None:
             raise UnknownTopicIdError(f"No topic has the id {UUID(bytes=topic_id)}.")
         await self._wait_for_nodes(AwaitTopic(topic_id, 0, is_deleted=True, wait_ms=int(PROPAGATION_TIMEOUT_S * 1000)))
@@ -298,6 +300,8 @@ class MetadataChanges:
         added = await self._commit(
             command, lambda: self._cluster.get_topic(topic_id).shards[present_count:partition_count] == new_shards
         )
+        if isinstance(added, ShardingError):
+            raise added
         if added is None:
             return False
         # The new partitions are opened at the split that was the newest when they were added.

@@ -5,16 +5,23 @@ from collections.abc import Mapping
 
 import msgspec
 
-from ..api.sync import Destination, Start
+from ..api.sync import Destination
+from ..shards.outbound_channel import OutboundChannel
 
 
 class DestinationRecord(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
-    """A topic's destination. `sync_id` is random, and distinguishes it from one that was removed before."""
+    """A topic's destination. `sync_id` is random, and distinguishes it from one that was removed before.
+
+    `start_offsets` has the first offset to deliver of each partition that existed when the destination was added.
+    """
 
     sync_id: bytes
     destination: Destination
-    start: Start = "earliest"
+    start_offsets: tuple[int, ...] = ()
     is_paused: bool = False
+
+    def get_start_offset(self, partition: int) -> int:
+        return self.start_offsets[partition] if partition < len(self.start_offsets) else 0
 
 
 class SourceRecord(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
@@ -39,6 +46,19 @@ class SyncCatalog(msgspec.Struct, array_like=True):
         """Return the first partition with the fewest active sources."""
         counts = Counter(one.partition for one in self.get_sources(topic_id).values() if not one.is_retired)
         return min(range(partition_count), key=counts.__getitem__)
+
+    def find_unsent_offset(self, topic_id: bytes, partition: int, channel: OutboundChannel | None) -> int | None:
+        """Return the offset from which a partition's records are kept for sync, or None if it is not synced.
+
+        Either this catalog or the replica's `channel` may be behind, so each of them alone keeps the records.
+        """
+        record = self.destinations.get(topic_id)
+        if channel is not None and (record is None or record.sync_id == channel.sync_id):
+            return channel.unsent_offset
+        if record is None:
+            return None
+        offset = record.get_start_offset(partition)
+        return offset if channel is None else min(offset, channel.unsent_offset)
 
     def remove_topic(self, topic_id: bytes) -> None:
         self.destinations.pop(topic_id, None)

@@ -25,6 +25,7 @@ from ..runtime.cluster_clock import ClusterClock
 from ..runtime.orphan_files import OrphanFileSweeper
 from ..runtime.rpc import NodePeers
 from ..shards.shard import Shard
+from ..shards.shard_state import Chain
 from ..streams.time_services import TimeServices
 from ..topics.configs import get_config, get_int_config, makes_runs
 from ..transactions.expiry import TransactionalIdExpiry
@@ -87,7 +88,7 @@ class Maintenance:
         self.retention = Retention(
             self._shards,
             self._get_bounds,
-            self._free_end,
+            self._find_retention_end,
             barrier=barrier,
             now_ms=self.common_time,
             limiter=anyio.CapacityLimiter(1),
@@ -233,6 +234,21 @@ class Maintenance:
             return None
         time = self._time()
         return 0 if time is None else time.sealed_until(topic_id, partition)
+
+    def _find_unsent_offset(self, chain: Chain) -> int | None:
+        """Return the offset from which a partition's records must be kept for sync, or None if it is not synced."""
+        split = chain.newest
+        offset = self._catalog.sync.find_unsent_offset(split.topic_id, split.partition, chain.outbound)
+        return None if offset is None else max(offset, split.log_start)
+
+    def _find_retention_end(self, topic_id: bytes, partition: int) -> int | None:
+        """Return the offset from which records must not expire. Unlike `_free_end`, it does not delay erasures."""
+        record = self._catalog.topics.get(topic_id)
+        shard = self._shards.get(record.shards[partition]) if record and partition < len(record.shards) else None
+        if shard is None or (chain := shard.state.chains.get((topic_id, partition))) is None:
+            return 0
+        ends = self._free_end(topic_id, partition), self._find_unsent_offset(chain)
+        return min((one for one in ends if one is not None), default=None)
 
     def _has_history(self, topic_id: bytes) -> bool:
         """Return whether this node has all runs of a topic that belong on it."""

@@ -2,8 +2,9 @@
 
 A partition's leader checks once a minute and before packing the log. Age counts from the later of a record's timestamp
 and its arrival, so nothing expires earlier than in Apache Kafka, and a backfill of old events is kept for the full
-period. In a topic with runs, unsealed records are kept. Records that clients have deleted are hidden at once but
-removed in the same way. Disk space is freed when a pack is entirely below the log starts (`packer`).
+period. Unsealed records of a topic with runs are kept, and so are unsent records of a synced topic. Records that
+clients have deleted are hidden at once but removed in the same way. Disk space is freed when a pack is entirely below
+the log starts (`packer`).
 """
 
 import asyncio

@@ -21,6 +21,7 @@ from .aborted_transactions import TransactionSnapshot
 from .arrival_times import ArrivalTimes, ClockState
 from .inbound_channels import InboundChannel, InboundChannels
 from .open_transactions import OpenTransactions, OpenTransactionsState
+from .outbound_channel import OutboundChannel
 from .write_split import DataBatch, MarkerBatch, WriteSplit, WriteSplitState
 
 if TYPE_CHECKING:
@@ -54,7 +55,8 @@ class Chain:
     Split numbers are consecutive, and only the newest split can be open. `index` maps offsets to log positions. Other
     threads read it while it grows, so it is replaced rather than modified when its oldest entries are dropped.
     `erasures` lists the erasures whose records may still be on a replica's disk. `inbound` has the positions of the
-    edges that deliver to the partition. `watchers` are local callbacks (see `Shard.watch`) and are not replicated.
+    edges that deliver to the partition, and `outbound` its own position in the cloud. `watchers` are local callbacks
+    (see `Shard.watch`) and are not replicated.
     """
 
     __slots__ = (
@@ -64,6 +66,7 @@ class Chain:
         "inbound",
         "index",
         "is_dropped",
+        "outbound",
         "splits",
         "transactions",
         "watchers",
@@ -79,6 +82,7 @@ class Chain:
         self.applied_erasure_count = 0
         self.transactions = OpenTransactions()
         self.inbound = InboundChannels()
+        self.outbound: OutboundChannel | None = None
         # Set when the topic is deleted. Code that still references the chain must not serve it.
         self.is_dropped = False
         self.watchers: list[Callable[[], None]] = []
@@ -182,6 +186,12 @@ class _InboundState(msgspec.Struct, array_like=True, frozen=True):
     channels: list[InboundChannel]
 
 
+class _OutboundState(msgspec.Struct, array_like=True, frozen=True):
+    topic_id: bytes
+    partition: int
+    channel: OutboundChannel
+
+
 class _Checkpoint(msgspec.Struct, array_like=True, frozen=True):
     """The serialized shard state. `indexes` has one offset index per partition (per split before data format 3)."""
 
@@ -193,6 +203,7 @@ class _Checkpoint(msgspec.Struct, array_like=True, frozen=True):
     erasures: list[_ErasuresState] = []
     transactions: list[_TransactionsState] = []
     inbound: list[_InboundState] = []
+    outbound: list[_OutboundState] = []
 
 
 _checkpoint_encoder = msgspec.msgpack.Encoder()
@@ -282,8 +293,11 @@ class ShardState:
             for key, chain in self.chains.items()
             if chain.inbound.by_source
         ]
+        outbound = [_OutboundState(*key, one.outbound) for key, one in self.chains.items() if one.outbound is not None]
         return _checkpoint_encoder.encode(
-            _Checkpoint(CHECKPOINT_VERSION, splits, sections, indexes, clocks, erasures, transactions, inbound)
+            _Checkpoint(
+                CHECKPOINT_VERSION, splits, sections, indexes, clocks, erasures, transactions, inbound, outbound
+            )
         )
 
     def restore(self, state: bytes) -> None:
@@ -301,6 +315,7 @@ class ShardState:
         erasures = {(one.topic_id, one.partition): (one.erasures, one.count) for one in checkpoint.erasures}
         transactions = {(one.topic_id, one.partition): one.transactions for one in checkpoint.transactions}
         inbound = {(one.topic_id, one.partition): one.channels for one in checkpoint.inbound}
+        outbound = {(one.topic_id, one.partition): one.channel for one in checkpoint.outbound}
         self.clocks = ArrivalTimes(checkpoint.clocks)
         previous, self.chains = self.chains, {}
         for key, splits in restored.items():
@@ -313,6 +328,7 @@ class ShardState:
             chain.erasures, chain.erasure_count = erasures.get(key, ((), 0))
             chain.transactions = OpenTransactions(transactions.get(key))
             chain.inbound = InboundChannels(inbound.get(key, ()))
+            chain.outbound = outbound.get(key)
             self.chains[key] = chain
         for chain in previous.values():
             chain.drop()

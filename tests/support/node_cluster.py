@@ -145,6 +145,7 @@ class NodeInstance(HostInstance):
     async def crash(self) -> None:
         if self.links is not None:
             self.links.disconnect()
+        await self.node.sync.close()
         if self.node.part_service is not None:
             await self.node.part_service.close()
         if self.node.time is not None:

@@ -1,8 +1,9 @@
-"""The commands that change the positions of the edges that deliver to a partition. They need data format 7."""
+"""The commands that change a partition's sync channels, in the cloud and at the edge. They need data format 7."""
 
 from typing import TYPE_CHECKING, ClassVar
 
 from ..inbound_channels import Advance
+from ..outbound_channel import OutboundChannel
 from .command import CommandPosition, StructCommand
 
 if TYPE_CHECKING:
@@ -29,4 +30,22 @@ class Delivered(StructCommand, frozen=True):
         if (chain := state.chains.get((self.topic_id, self.partition))) is None:
             return False
         chain.inbound.commit(self.advance)
+        return True
+
+
+class SetOutbound(StructCommand, frozen=True):
+    """Replaces the state of a partition's channel at the edge by compare-and-set. The result is True on success."""
+
+    TYPE: ClassVar[int] = 97
+
+    topic_id: bytes
+    partition: int
+    expected: OutboundChannel | None
+    channel: OutboundChannel | None
+
+    def execute(self, state: "ShardState", at: CommandPosition) -> bool:
+        if (chain := state.chains.get((self.topic_id, self.partition))) is None or chain.outbound != self.expected:
+            return False
+        chain.outbound = self.channel
+        state.mark_changed(self.topic_id, self.partition)
         return True

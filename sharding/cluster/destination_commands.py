@@ -1,0 +1,52 @@
+"""The catalog log command for the destination of a topic. It needs data format 7."""
+
+from typing import TYPE_CHECKING, ClassVar
+
+from ..api.sources import CHANNELS_MAX
+from ..errors import InvalidPartitionsError, PolicyViolationError, ShardingError, UnknownTopicError
+from ..shards.commands.command import CommandPosition, StructCommand
+from .catalog import Catalog
+from .sync_catalog import DestinationRecord
+
+if TYPE_CHECKING:
+    from ..shards.shard_state import ShardState
+
+
+class SetDestination(StructCommand, frozen=True):
+    """Replace a topic's destination by compare-and-set. None means no destination.
+
+    The result is whether the topic now has `record`, or an error.
+    """
+
+    TYPE: ClassVar[int] = 192
+
+    topic_id: bytes
+    expected: DestinationRecord | None
+    record: DestinationRecord | None
+
+    def execute(self, state: "ShardState", at: CommandPosition) -> bool | ShardingError:
+        catalog = state.section(Catalog)
+        if (topic := catalog.topics.get(self.topic_id)) is None:
+            return UnknownTopicError("The topic was deleted.")
+        if (current := catalog.sync.destinations.get(self.topic_id)) == self.record or current != self.expected:
+            return current == self.record
+        if self.record is None:
+            del catalog.change_sync(self.topic_id).destinations[self.topic_id]
+        elif topic.partition_count > CHANNELS_MAX:
+            return make_channel_limit_error(topic.name, topic.partition_count)
+        else:
+            catalog.change_sync(self.topic_id).destinations[self.topic_id] = self.record
+        return True
+
+
+def make_channel_limit_error(topic_name: str, partition_count: int) -> InvalidPartitionsError:
+    return InvalidPartitionsError(
+        f"Topic {topic_name!r} cannot be synced with {partition_count} partitions. The limit is {CHANNELS_MAX}."
+    )
+
+
+def make_synced_topic_error(topic_name: str) -> PolicyViolationError:
+    return PolicyViolationError(
+        f"Cannot delete {topic_name!r} while it is synced, because it may have unsent records. First run"
+        f" `timesplit sync remove {topic_name}`."
+    )

@@ -1,0 +1,139 @@
+"""The requests that inspect and control a channel, which its leader serves (`CallKind.CONTROL_CHANNEL`)."""
+
+from contextlib import suppress
+from enum import StrEnum
+
+import msgspec
+
+from raft.errors import RaftError
+from store.errors import StoreError
+
+from ..api.sources import GapCause
+from ..api.sync import OutboundStatus, SyncState
+from ..cluster.sync_catalog import DestinationRecord
+from ..errors import InvalidRequestError, NotLeaderError, NotSyncedError, OffsetNotAvailableError, StorageFullError
+from ..shards.inbound_channels import append_gap
+from ..shards.read_barriers import wait_for_barrier
+from .backlog import measure_bytes
+from .channel_rules import list_pending_gaps
+from .channel_sender import ChannelSender
+from .led_senders import LedSenders
+from .problems import get_state
+
+
+class Action(StrEnum):
+    DESCRIBE = "describe"
+    START = "start"
+    WAIT = "wait"
+    RESUME = "resume"
+    SKIP = "skip"
+    RELEASE = "release"
+
+
+class ControlRequest(msgspec.Struct, array_like=True, frozen=True):
+    """`record` is the caller's view of the destination. A leader that has another one first catches up.
+
+    `offset` is the end of the records to skip or to wait for. For a wait, None means the partition's end.
+    """
+
+    action: Action
+    record: DestinationRecord | None
+    offset: int | None = None
+    timeout_s: float = 0.0
+
+
+class ControlResponse(msgspec.Struct, array_like=True, frozen=True):
+    """`blocked_end` is the end of the records that block the channel. The other fields are the result of a wait."""
+
+    status: OutboundStatus
+    blocked_end: int | None = None
+    awaited_end: int = 0
+    is_delivered: bool = False
+    is_stopped: bool = False
+
+
+async def serve_control(senders: LedSenders, topic_id: bytes, partition: int, body: bytes) -> bytes:
+    request, access = msgspec.msgpack.decode(body, type=ControlRequest), senders.context.access
+    if access.catalog.sync.destinations.get(topic_id) != request.record:
+        await access.catalog_barrier()
+    if request.action is Action.RELEASE:
+        await senders.release(access.get_shard_and_chain(topic_id, partition)[0], (topic_id, partition))
+        return b""
+    if topic_id not in access.catalog.sync.destinations:
+        raise NotSyncedError("The topic is no longer synced.")
+    sender = senders.get(topic_id, partition)
+    if request.action is Action.WAIT:
+        return msgspec.msgpack.encode(await _wait(sender, request))
+    if request.action is Action.START:
+        with suppress(StorageFullError):  # The status reports it.
+            await sender.channel.commit()
+    elif request.action is Action.RESUME:
+        await sender.resume()
+    elif request.action is Action.SKIP:
+        end_offset = sender.channel.chain.newest.committed_offset
+        if request.offset is None or not 0 <= request.offset <= end_offset:
+            raise InvalidRequestError(
+                f"Cannot skip to offset {request.offset}: partition {partition} has the offsets 0 to {end_offset}."
+            )
+        await sender.give_up(request.offset, GapCause.SKIPPED)
+    await _update_times(sender)
+    return msgspec.msgpack.encode(ControlResponse(describe_channel(sender), sender.blocked_end))
+
+
+async def _wait(sender: ChannelSender, request: ControlRequest) -> ControlResponse:
+    channel, failure_count = sender.channel, sender.failure_count
+    if (awaited_end := request.offset) is None:
+        await wait_for_barrier(channel.shard)
+        awaited_end = channel.chain.newest.committed_offset
+
+    def is_delivered() -> bool:
+        state = channel.committed
+        return state.is_open and state.divergence is None and state.position.offset >= awaited_end
+
+    def is_stopped() -> bool:
+        is_blocked = sender.failure is not None and get_state(sender.failure.cause) is SyncState.BLOCKED
+        has_failed = is_blocked and sender.failure_count > failure_count
+        return has_failed or sender.record.is_paused or channel.committed.divergence is not None
+
+    if not is_delivered():
+        sender.hurry(awaited_end)
+    await sender.changes.wait_until(lambda: is_delivered() or is_stopped() or not channel.is_led, request.timeout_s)
+    if not channel.is_led:
+        raise NotLeaderError
+    await _update_times(sender)
+    return ControlResponse(describe_channel(sender), sender.blocked_end, awaited_end, is_delivered(), is_stopped())
+
+
+async def _update_times(sender: ChannelSender) -> None:
+    # The sender reports these errors, and the status must be available to show them.
+    with suppress(OffsetNotAvailableError, StoreError, RaftError, OSError):
+        await sender.times.update(sender.channel.state.position.offset)
+
+
+def describe_channel(sender: ChannelSender) -> OutboundStatus:
+    """Return a channel's status. Its gaps include those that the cloud does not know yet."""
+    channel, problem = sender.channel, sender.problem
+    state, split = channel.committed, channel.chain.newest
+    offset = max(state.unsent_offset, split.log_start)
+    unsent_count, gaps = max(0, split.committed_offset - offset), state.gaps
+    for gap in (pending := list_pending_gaps(state, split.log_start)):
+        gaps = append_gap(gaps, gap)
+    if sender.record.is_paused and state.divergence is None:
+        sync_state, problem = SyncState.PAUSED, None
+    elif problem is not None:
+        sync_state = get_state(problem.cause)
+    else:
+        sync_state = SyncState.SENDING if unsent_count or pending or not state.is_open else SyncState.CAUGHT_UP
+    return OutboundStatus(
+        partition=sender.partition,
+        state=sync_state,
+        problem=problem,
+        offset=state.position.offset,
+        end_offset=split.committed_offset,
+        unsent_count=unsent_count,
+        unsent_bytes=measure_bytes(channel.shard, channel.chain, offset),
+        oldest_unsent_ms=sender.times.find_least_ms(offset) if unsent_count else None,
+        contact_ms=sender.contact_ms,
+        gap_offset_count=state.gap_offset_count + sum(one.end - one.start for one in pending),
+        gaps=[*gaps],
+    )

@@ -1,0 +1,389 @@
+"""Delivers one partition from its leader, with one request in flight (docs/decisions/0061).
+
+Each step sends the one delivery that the channel's state calls for: the opening, the fence of an unresolved offer, a
+gap, records, or a heartbeat. An offer is sent only once. After a failure it is fenced, and the next offer reads its
+records again, so no record stays in memory during an outage or is sent again after its erasure.
+"""
+
+import asyncio
+import logging
+import math
+from collections import Counter
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from random import Random
+from typing import Final
+
+from raft.errors import RaftError
+from store.errors import BatchError, InvalidQueryError, StoreError
+from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN
+
+from ..api.sources import GapCause, Position
+from ..api.sync import Destination, SyncCause, SyncProblem, Uplink, UplinkError
+from ..cluster.catalog import TopicRecord
+from ..cluster.cluster import ChangeNotifier
+from ..cluster.shard_access import ShardAccess
+from ..cluster.sync_catalog import DestinationRecord
+from ..errors import InvalidRequestError, OffsetNotAvailableError, ShardingError, StorageFullError
+from ..shards.commands.ticks import Fence
+from ..shards.partition import Partition
+from ..shards.read_barriers import try_skip_barriers, wait_for_barrier
+from ..streams.local_topics import StreamTopic
+from ..streams.schema_lookup import SchemaLookup
+from ..topics.configs import get_int_config
+from . import channel_rules as rules
+from .backlog import BacklogTimes, find_offset_within
+from .delivery_slots import DeliverySlots
+from .led_channel import LedChannel
+from .messages import ID_BYTES, Delivery, Receipt, decode_receipt, encode_message
+from .pacing import BACKOFF_MAX_S, DeliverySize, compute_backoff_s
+from .problems import explain_divergence, explain_failure
+from .record_filter import RecordFilter
+from .record_reader import Excerpt, UnsendableRecordError, read_excerpt
+
+HEARTBEAT_MIN_S: Final = 1.0
+# The pause after an error that a leader change or a concurrent deletion of records explains.
+RETRY_S: Final = 0.2
+REJECTION_CHARACTERS_MAX: Final = 500
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SenderContext:
+    """What the senders of a node share. `is_opening` returns whether a channel of a topic is about to be opened.
+
+    Deliveries without records have their own slots, so that heartbeats and probes do not wait behind a backlog.
+    `changes` is notified whenever a channel has been opened or has failed to open.
+    """
+
+    access: ShardAccess
+    uplink: Uplink
+    get_partition: Callable[[bytes, int], Partition]
+    get_schemas: Callable[[], SchemaLookup]
+    is_opening: Callable[[bytes], bool]
+    random: Random
+    logger: logging.Logger
+    record_slots: DeliverySlots = field(default_factory=lambda: DeliverySlots(8, 4))
+    empty_slots: DeliverySlots = field(default_factory=lambda: DeliverySlots(48, 16))
+    changes: ChangeNotifier = field(default_factory=ChangeNotifier)
+    counts: Counter[str] = field(default_factory=Counter[str])
+
+
+class _BlockedError(Exception):
+    """The channel cannot continue. Skipping to `end_offset`, if there is one, would resolve that."""
+
+    def __init__(self, cause: SyncCause, message: str, end_offset: int | None = None) -> None:
+        super().__init__(message)
+        self.cause = cause
+        self.end_offset = end_offset
+
+
+class ChannelSender:
+    """The sender of one channel. `run` may be cancelled and called again.
+
+    `failure` is the problem of the last attempt, and `blocked_end` the end offset of the records that caused it.
+    `changes` is notified after each step and each change of the partition.
+    """
+
+    def __init__(self, context: SenderContext, channel: LedChannel, record: DestinationRecord) -> None:
+        self.channel = channel
+        self.record = record
+        self.topic_id, self.partition = channel.chain.newest.topic_id, channel.chain.newest.partition
+        self.times = BacklogTimes(channel.shard, channel.chain)
+        self.changes = ChangeNotifier()
+        self.failure: SyncProblem | None = None
+        self.failure_count = 0
+        self.blocked_end: int | None = None
+        self.contact_ms: int | None = None
+        self._context = context
+        self._topic_name = self._topic.name
+        self._size = DeliverySize()
+        self._watermark_ms = TIMESTAMP_MS_MIN
+        self._consecutive_failures = 0
+        self._is_hurried = False
+        # Records below this offset are awaited, and are delivered without lingering.
+        self._awaited_end = 0
+        # The next delivery ends here without records, so that a rejected record is alone in its range.
+        self._empty_end = 0
+        self._retry_from_s = -math.inf
+
+    @property
+    def _topic(self) -> TopicRecord:
+        return self._context.access.catalog.topics[self.topic_id]
+
+    @property
+    def _destination(self) -> Destination:
+        return self.record.destination
+
+    @property
+    def problem(self) -> SyncProblem | None:
+        if (state := self.channel.committed).divergence is not None:
+            return explain_divergence(state, self._topic_name, self.partition, self._destination)
+        return self.failure
+
+    @property
+    def is_opening(self) -> bool:
+        state = self.channel.state
+        return not state.is_open and state.divergence is None and self.failure is None
+
+    def hurry(self, end_offset: int = 0) -> None:
+        """End the current pause, unless the cloud has asked for it, and do not linger below `end_offset`."""
+        self._is_hurried, self._awaited_end = True, max(self._awaited_end, end_offset)
+        self.changes.notify()
+
+    async def resume(self) -> None:
+        state, self._consecutive_failures = self.channel.state, 0
+        if state.divergence is not None:
+            self.channel.state = rules.replace_diverged(state, self._context.random.randbytes(ID_BYTES))
+            offset = self.channel.state.position.offset
+            self._log(logging.WARNING, f"continues from offset {offset}. The cloud may get some records twice.")
+        self.hurry()
+        await self.channel.commit()
+
+    async def give_up(self, end_offset: int, cause: GapCause) -> None:
+        before = self.channel.state
+        self.channel.state = rules.give_up(before, end_offset, cause)
+        if self.channel.state != before and (cause is GapCause.SKIPPED or not before.given_up):
+            self._log(logging.WARNING, f"gives up the records from offset {before.unsent_offset} ({cause}).")
+        if self.blocked_end is not None and end_offset >= self.blocked_end:
+            self.failure, self.blocked_end, self._consecutive_failures = None, None, 0
+            self.hurry()
+        await self.channel.commit()
+
+    async def limit_backlog(self) -> None:
+        """Give up the oldest records beyond `unsent_bytes_max`."""
+        if (bytes_max := self._destination.unsent_bytes_max) >= 0:
+            channel = self.channel
+            offset = max(channel.state.unsent_offset, channel.chain.newest.log_start)
+            if (end_offset := find_offset_within(channel.shard, channel.chain, offset, bytes_max)) > offset:
+                await self.give_up(end_offset, GapCause.UNSENT_BYTES)
+
+    async def run(self) -> None:
+        unwatch = self.channel.shard.watch(self.channel.chain, self.changes.notify)
+        try:
+            while self.channel.is_led:
+                await self._attempt()
+        finally:
+            unwatch()
+
+    async def _attempt(self) -> None:
+        self._is_hurried = False
+        try:
+            await asyncio.sleep(max(0.0, self._retry_from_s - asyncio.get_running_loop().time()))
+            await self._step()
+        except UplinkError as error:
+            self._retry_from_s = asyncio.get_running_loop().time() + (error.retry_after_s or 0.0)
+            await self._back_off(error.cause, str(error))
+        except _BlockedError as error:
+            await self._back_off(error.cause, str(error), error.end_offset)
+        except (StorageFullError, OffsetNotAvailableError, StoreError, OSError) as error:
+            await self._back_off(SyncCause.LOCAL_DISK, f"This device cannot read or write the topic: {error}")
+        except (ShardingError, RaftError) as error:
+            self._log(logging.DEBUG, f"repeats a step: {error}")
+            await asyncio.sleep(RETRY_S)
+
+    async def _step(self) -> None:
+        channel, context = self.channel, self._context
+        state = channel.state
+        if state.divergence is not None or self.record.is_paused:
+            await channel.commit()
+            await self._pause(BACKOFF_MAX_S)
+        elif not state.is_open or state.offer is not None:
+            end = rules.compute_fence(state.position) if state.is_open else state.position
+            await self._send_empty(end)
+            # A fence that wins shows only that small requests pass.
+            if channel.state.position.offset != state.position.offset or not state.is_open:
+                self._clear_failure()
+        elif gaps := rules.list_pending_gaps(state, channel.chain.newest.log_start):
+            await self._send_empty(self._offer(gaps[0].end, gaps[0].cause))
+            self._clear_failure()
+        elif state.position.offset < self._empty_end:
+            end_offset, self._empty_end = self._empty_end, 0
+            await self._send_empty(self._offer(end_offset))
+        elif not self._has_records():
+            await self._send_empty(state.position)
+            self._clear_failure()
+            await self._linger()
+        elif context.is_opening(self.topic_id):
+            await context.changes.wait(HEARTBEAT_MIN_S)
+        elif await self._send_records():
+            await self._linger()
+
+    def _has_records(self) -> bool:
+        return self.channel.state.position.offset < self.channel.chain.last_stable_offset
+
+    def _offer(self, end_offset: int, gap_cause: str = "") -> Position:
+        token = self._context.random.randbytes(ID_BYTES)
+        self.channel.state = state = rules.make_offer(self.channel.state, end_offset, token, gap_cause)
+        assert state.offer is not None
+        return state.offer.end
+
+    async def _send_empty(self, end: Position) -> None:
+        await self.channel.commit()
+        async with self._context.empty_slots.hold(self.topic_id, self._watermark_ms):
+            _, elapsed_s = await self._send(end)
+        self._size.on_round_trip(elapsed_s)
+        await self.channel.commit()
+
+    async def _send_records(self) -> bool:
+        """Send the next records, and return whether that has caught up."""
+        channel = self.channel
+        async with self._context.record_slots.hold(self.topic_id, self._watermark_ms):
+            offset = channel.state.position.offset
+            excerpt = await self._read(offset)
+            if channel.state.given_up:
+                return False
+            end = self._offer(excerpt.end_offset)
+            try:
+                receipt, elapsed_s = await self._send(end, excerpt.records)
+            except UplinkError as error:
+                if error.cause is SyncCause.TOO_LARGE and excerpt.records:
+                    self._on_rejected(offset, excerpt, error.cause, str(error))
+                    return False
+                if error.cause is SyncCause.UNREACHABLE and excerpt.records:
+                    self._size.on_timeout(excerpt.size_bytes)
+                raise
+        if channel.state.position != end:
+            if receipt.rejection and excerpt.records:
+                reason = "".join(filter(str.isprintable, receipt.rejection[:REJECTION_CHARACTERS_MAX]))
+                self._on_rejected(offset, excerpt, SyncCause.REJECTED_RECORD, reason)
+            return False
+        self._context.counts["record_count"] += excerpt.record_count
+        if excerpt.records:
+            self._size.on_delivered(excerpt.size_bytes, elapsed_s)
+        self._clear_failure()
+        if excerpt.is_last or offset < self._awaited_end <= end.offset:
+            await channel.commit()
+        return excerpt.is_last
+
+    async def _read(self, offset: int) -> Excerpt:
+        """Raises: _BlockedError, and the errors of a fetch."""
+        record_filter, schemas = None, self._context.get_schemas()
+        if where := self._destination.where:
+            try:
+                record_filter = RecordFilter(where, StreamTopic.from_record(self._topic).schema, schemas.registered)
+            except InvalidQueryError as error:
+                raise _BlockedError(SyncCause.FILTER, f"The filter no longer fits the topic. {error}") from error
+        partition = self._context.get_partition(self.topic_id, self.partition)
+        try:
+            return await read_excerpt(partition, offset, self._size.bytes_max, record_filter)
+        except UnsendableRecordError as error:
+            if not error.missing_schemas:
+                cause = SyncCause.LOCAL_DISK if isinstance(error.__cause__, BatchError) else SyncCause.TOO_LARGE
+                raise _BlockedError(cause, str(error), error.end_offset) from error
+            if await schemas.wait_for_any(error.missing_schemas):
+                raise ShardingError("A writer schema has arrived.") from error
+            schema_id = next(iter(error.missing_schemas))
+            message = f"{error}, which needs writer schema {schema_id}: {schemas.explain_missing(schema_id)}."
+            raise _BlockedError(SyncCause.FILTER, message, error.end_offset) from error
+
+    def _on_rejected(self, offset: int, excerpt: Excerpt, cause: SyncCause, reason: str) -> None:
+        """Narrow the next delivery down. Raises _BlockedError if this one was a single record."""
+        self._size.on_rejected(excerpt.size_bytes, excerpt.record_count)
+        if excerpt.record_count == 1 and excerpt.first_offset > offset:
+            self._empty_end = excerpt.first_offset
+        elif excerpt.record_count == 1:
+            message = f"The cloud rejected the record at offset {offset} of partition {self.partition}: {reason}"
+            raise _BlockedError(cause, message, offset + 1)
+
+    async def _send(self, end: Position, records: bytes = b"") -> tuple[Receipt, float]:
+        """Commit the state, send a delivery and apply its receipt. Return the receipt and the request's duration."""
+        channel, context, loop = self.channel, self._context, asyncio.get_running_loop()
+        await self._commit_and_measure(end.offset)
+        state = channel.state
+        delivery = Delivery(
+            partition=self.partition,
+            partition_count=self._topic.partition_count,
+            start=state.position,
+            end=end,
+            watermark_ms=self._watermark_ms,
+            backlog_count=max(0, channel.chain.newest.committed_offset - end.offset),
+            is_opening=not state.is_open,
+            replaced_id=state.replaced_id,
+            gap_cause=state.offer.gap_cause if state.offer is not None and state.offer.end == end else "",
+            records=records,
+        )
+        body, started_s = encode_message(delivery), loop.time()
+        context.counts["wire_bytes"] += len(body)
+        try:
+            receipt = decode_receipt(await context.uplink.deliver(self._destination, body))
+        except InvalidRequestError as error:
+            raise UplinkError(SyncCause.REJECTED_REQUEST, f"{self._destination.url} sent no receipt. {error}") from None
+        context.counts["delivery_count"] += 1
+        self.contact_ms = context.access.now_ms()
+        channel.state = rules.apply_receipt(channel.state, receipt)
+        elapsed_s = loop.time() - started_s
+        if (offset := channel.state.position.offset) < state.position.offset:
+            self._empty_end, self._watermark_ms = 0, TIMESTAMP_MS_MIN
+            self._log(logging.WARNING, f"goes back to offset {offset}, because the cloud was restored.")
+        if channel.state.divergence is not None:
+            self._empty_end, self.failure, self.blocked_end = 0, None, None
+            # A deposed leader also finds positions that it does not know, but cannot commit.
+            await channel.commit()
+            if (problem := self.problem) is not None:
+                self._log(logging.ERROR, f"has stopped. {problem.message} {problem.next_step}")
+        if not state.is_open:
+            context.changes.notify()
+        return receipt, elapsed_s
+
+    async def _commit_and_measure(self, end_offset: int) -> None:
+        """Commit the state, and compute the watermark of the records from `end_offset` on.
+
+        The watermark must be below every record that arrived in time before the clock was read. Those may still be in
+        a write buffer, uncommitted, or on a newer leader.
+        """
+        channel, shard, chain = self.channel, self.channel.shard, self.channel.chain
+        clock_ms = self._context.access.now_ms() - get_int_config(self._topic.configs, "lateness.ms") - 1
+        shard.flush_buffers(shard, Fence(self.topic_id, self.partition, 0, clock_ms))
+        admitted_end, has_entry = chain.newest.next_offset, channel.state != chain.outbound
+        await channel.commit()
+        if not has_entry and not try_skip_barriers([shard]):
+            await wait_for_barrier(shard)
+        is_complete = chain.newest.committed_offset >= admitted_end
+        await self.times.update(channel.state.position.offset, end_offset)
+        least_ms = self.times.find_least_ms(max(end_offset, channel.state.unsent_offset))
+        watermark_ms = clock_ms if is_complete else min(clock_ms, self._watermark_ms)
+        watermark_ms = watermark_ms if least_ms is None else min(watermark_ms, least_ms - 1)
+        self._watermark_ms = min(max(watermark_ms, TIMESTAMP_MS_MIN), TIMESTAMP_MS_MAX)
+
+    async def _linger(self) -> None:
+        """Wait until the next delivery or heartbeat is due."""
+        state, linger_s = self.channel.state, self._destination.linger_ms / 1000
+
+        def is_due() -> bool:
+            return self._is_hurried or (state.position.offset < self._awaited_end and self._has_records())
+
+        # A receipt may have moved the position back.
+        if state.lost_end <= state.position.offset and not await self.changes.wait_until(is_due, linger_s):
+            await self.changes.wait_until(lambda: self._is_hurried or self._has_records(), HEARTBEAT_MIN_S - linger_s)
+
+    async def _pause(self, duration_s: float) -> None:
+        await self.changes.wait_until(lambda: self._is_hurried, duration_s)
+
+    async def _back_off(self, cause: SyncCause, message: str, blocked_end: int | None = None) -> None:
+        if blocked_end is not None and blocked_end <= self.channel.state.unsent_offset:
+            return  # The records were skipped during the attempt.
+        skipped = None if blocked_end is None else (self.partition, blocked_end)
+        problem = explain_failure(cause, message, self._topic_name, self._destination, skipped)
+        try:
+            # The position that was accepted last may still be waiting for the next offer.
+            await self.channel.commit()
+        except ShardingError as error:
+            self._log(logging.DEBUG, f"cannot commit its position yet: {error}")
+        if self.failure is None or (self.failure.cause, self.blocked_end) != (cause, blocked_end):
+            self._log(logging.WARNING, f"is interrupted. {problem.message} {problem.next_step}")
+        self.failure, self.blocked_end = problem, blocked_end
+        self.failure_count += 1
+        self._consecutive_failures += 1
+        self._context.counts["failure_count"] += 1
+        self.changes.notify()
+        self._context.changes.notify()
+        await self._pause(compute_backoff_s(self._consecutive_failures, self._context.random.random()))
+
+    def _clear_failure(self) -> None:
+        if self.failure is not None:
+            self._log(logging.INFO, "continues.")
+        self.failure, self.blocked_end, self._consecutive_failures = None, None, 0
+        self.changes.notify()
+
+    def _log(self, level: int, text: str) -> None:
+        self._context.logger.log(level, "The sync of partition %d of %r %s", self.partition, self._topic_name, text)
