@@ -34,6 +34,7 @@ from ..runtime.rpc import CallKind, encode_body
 from ..shards.disk_allowance import DiskAllowance
 from ..shards.shard import Shard
 from ..streams.runs.retention import HistoryBounds
+from ..sync.backlog import measure_bytes
 from ..topics.configs import get_config, get_int_config, makes_runs
 from . import disk_messages
 from .disk_by_event_time import SizedRange, compute_bytes_by_time
@@ -241,8 +242,18 @@ class DiskBudget:
         if self._cluster.catalog_shard.state.section(AccessState).acls:
             largest = []
         self._allowance.rejection_reason = disk_messages.format_disk_full(
-            self.space.free_bytes, self.reserve_bytes, largest[:NAMED_TOPICS_MAX]
+            self.space.free_bytes, self.reserve_bytes, largest[:NAMED_TOPICS_MAX], self._measure_unsent_bytes()
         )
+
+    def _measure_unsent_bytes(self) -> int:
+        catalog, size_bytes = self._cluster.catalog, 0
+        for topic_id in catalog.sync.destinations:
+            for partition, shard_id in enumerate(catalog.topics[topic_id].shards):
+                shard = self._cluster.shards.get(shard_id)
+                if shard is not None and (chain := shard.state.chains.get((topic_id, partition))) is not None:
+                    offset = catalog.sync.find_unsent_offset(topic_id, partition, chain.outbound) or 0
+                    size_bytes += measure_bytes(shard, chain, max(offset, chain.newest.log_start))
+        return size_bytes
 
     def _find_quorum_rejection(self, shard: Shard) -> str:
         full = self._cluster.full_nodes

@@ -90,14 +90,24 @@ def format_span(span_ms: int) -> str:
     return f"{span_ms} ms"
 
 
-def format_disk_full(free_bytes: int, reserve_bytes: int, largest: Sequence[tuple[str, int, RetentionLimits]]) -> str:
-    """Return the error message for a full disk. `largest` lists the largest topics with their sizes and limits."""
+def format_disk_full(
+    free_bytes: int, reserve_bytes: int, largest: Sequence[tuple[str, int, RetentionLimits]], unsent_bytes: int = 0
+) -> str:
+    """Return the error message for a full disk. `largest` lists the largest topics with their sizes and limits.
+
+    `unsent_bytes` is the size, as produced, of the records that edge sync keeps.
+    """
+    unsent = (
+        f" Retention cannot delete {format_size(unsent_bytes)} of unsent records; run `timesplit sync status`."
+        if unsent_bytes
+        else ""
+    )
     named = ", ".join(f"{name} with {format_size(size)} ({limits})" for name, size, limits in largest)
     lead_in = f"The largest topics are {named}. Lower their" if named else "Lower the"
     return (
         f"The disk is full: {format_size(free_bytes)} are free, and {format_size(reserve_bytes)} are reserved for reads"
         f" and deletions (disk_reserve_bytes). {lead_in} retention, or delete records or topics. Run `timesplit"
-        " cluster disk` for details."
+        f" cluster disk` for details.{unsent}"
     )
 
 

@@ -105,6 +105,7 @@ class Maintenance:
                 free_end=self._free_end,
                 peers=peers,
                 get_configs=self._get_configs,
+                find_unsent_offset=self._find_unsent_offset,
                 on_compacted=self._on_compacted,
                 now_ms=self.common_time,
                 limiter=limiter,

@@ -126,7 +126,8 @@ class PackRewriter:
 
     `shards` returns the shards whose packs are loaded. `get_configs` returns a topic's settings, or None if it was
     deleted. The lock `swap_lock` is held while packs are added or removed. `kept_from` returns the offset below which a
-    partition's records are no longer needed. `on_compacted` is called with the topic's id after a compaction.
+    partition's records are no longer needed, and `find_unsent_offset` the one from which edge sync still needs them.
+    `on_compacted` is called with the topic's id after a compaction.
     """
 
     def __init__(  # noqa: PLR0913 - one parameter per dependency
@@ -138,6 +139,7 @@ class PackRewriter:
         *,
         swap_lock: anyio.Lock,
         kept_from: Callable[[tuple[bytes, int], Chain], int],
+        find_unsent_offset: Callable[[Chain], int | None],
         on_compacted: Callable[[bytes], None],
         now_ms: Callable[[], int],
         limiter: anyio.CapacityLimiter,
@@ -149,6 +151,7 @@ class PackRewriter:
         self._get_folder = get_folder
         self._swap_lock = swap_lock
         self._kept_from = kept_from
+        self._find_unsent_offset = find_unsent_offset
         self._on_compacted = on_compacted
         self._now_ms = now_ms
         self._limiter = limiter
@@ -220,12 +223,13 @@ class PackRewriter:
         topic_id, known = keys[0][0], shard.state.chains
         chains = {key[1]: known[key] for key in keys if key in known}
         starts = {partition: self._kept_from((topic_id, partition), chain) for partition, chain in chains.items()}
+        unsent = {at: end for at, chain in chains.items() if (end := self._find_unsent_offset(chain)) is not None}
         now_ms, applied = self._now_ms(), shard.applied
         seen = self._seen.get((shard.shard_id, topic_id), ())
 
         def plan_job() -> PackJob | None:
             nonlocal seen
-            plan = _plan_compaction(shard, chains, rules, packs, now_ms) if rules.is_compacted else None
+            plan = _plan_compaction(shard, chains, rules, packs, now_ms, unsent=unsent) if rules.is_compacted else None
             if plan is not None:
                 # Transactions that end after a still open one keep their frames dirty, so repeating the same compaction
                 # would gain nothing.
@@ -311,30 +315,44 @@ def _packs_by_topic(history: PackHistory) -> dict[bytes, list[PackInfo]]:
 
 
 def _plan_compaction(
-    shard: Shard, chains: Mapping[int, Chain], rules: RewriteRules, packs: Sequence[PackInfo], now_ms: int
+    shard: Shard,
+    chains: Mapping[int, Chain],
+    rules: RewriteRules,
+    packs: Sequence[PackInfo],
+    now_ms: int,
+    *,
+    unsent: dict[int, int],
 ) -> RewritePlan | None:
+    """Plan a compaction if one is due. `unsent` has the first unsent offset of each partition that is synced."""
     # Arrival times come from clock entries in the log, which lag by up to `CLOCK_MS`.
     eligible_ms = now_ms - rules.lag_ms - CLOCK_MS
     eligible = [
         one
-        for one in (_find_eligible(shard, chain, eligible_ms, now_ms) for _, chain in sorted(chains.items()))
+        for one in (
+            _find_eligible(shard, chain, eligible_ms, now_ms, unsent.get(at)) for at, chain in sorted(chains.items())
+        )
         if len(one.rows)
     ]
     stable_ends = {partition: chain.stable_end for partition, chain in chains.items() if chain.transactions.has_records}
+    stable_ends |= {partition: min(end, stable_ends.get(partition, end)) for partition, end in unsent.items()}
     counts = [count_bytes(shard.history.footer(pack.path), eligible_ms, stable_ends) for pack in packs]
     counts += [CompactionBytes(0, int(one.rows[:, 2].sum()), int(one.rows[0, -1])) for one in eligible]
     if not is_compaction_due(counts, rules, now_ms):
         return None
     seen = sum(one.dirty for one in counts), *(chain.stable_end for _, chain in sorted(chains.items()))
-    return RewritePlan(packs, eligible, CompactionPolicy(now_ms, eligible_ms, rules.tombstones_ms), seen)
+    return RewritePlan(packs, eligible, CompactionPolicy(now_ms, eligible_ms, rules.tombstones_ms, unsent), seen)
 
 
-def _find_eligible(shard: Shard, chain: Chain, eligible_ms: int, now_ms: int) -> EligibleBatches:
+def _find_eligible(
+    shard: Shard, chain: Chain, eligible_ms: int, now_ms: int, unsent_offset: int | None
+) -> EligibleBatches:
     newest = chain.newest
     key = newest.topic_id, newest.partition
     rows = find_unpacked(shard.history, key, chain.index, END_OF_LOG, newest.log_start)
-    # Stop at the first open transaction: later records would all be kept, and be read again by every compaction.
-    rows = rows[: int(rows[:, 4].searchsorted(chain.stable_end, "right"))]
+    # Stop at the first open transaction or unsent record: later records would all be kept, and be read again by every
+    # compaction.
+    end = chain.stable_end if unsent_offset is None else min(chain.stable_end, unsent_offset)
+    rows = rows[: int(rows[:, 4].searchsorted(end, "right"))]
     arrived = shard.state.clocks.find_arrival_times(rows[:, 0], rows[:, 1], now_ms)
     return EligibleBatches(
         newest.partition, np.column_stack([rows, arrived])[: int(arrived.searchsorted(eligible_ms, "right"))]
@@ -344,8 +362,8 @@ def _find_eligible(shard: Shard, chain: Chain, eligible_ms: int, now_ms: int) ->
 def count_bytes(footer: PackFooter, eligible_ms: int, stable_ends: Mapping[int, int]) -> CompactionBytes:
     """Count the clean and dirty bytes of a pack. Frames that arrived after `eligible_ms` are not dirty yet.
 
-    `stable_ends` has the last stable offset of each partition with an open transaction; frames beyond it are not dirty
-    either.
+    `stable_ends` has the last stable offset of each partition with an open transaction, or its first unsent offset if
+    that is lower; frames beyond it are not dirty either.
     """
     raw, arrived, is_clean = (
         footer.column("raw_bytes"),

@@ -95,6 +95,7 @@ class Packer:
         free_end: Callable[[bytes, int], int | None],
         peers: NodePeers | None,
         get_configs: Callable[[bytes], Mapping[str, str] | None],
+        find_unsent_offset: Callable[[Chain], int | None],
         on_compacted: Callable[[bytes], None],
         now_ms: Callable[[], int],
         limiter: anyio.CapacityLimiter,
@@ -104,8 +105,8 @@ class Packer:
 
         The log of `catalog` has no records, so it is only truncated. `expire` applies retention to a shard, so that
         expired records need not be packed. `free_end(topic_id, partition)` returns the offset from which this node must
-        keep records even below the log start, or None if there is no such offset. `get_configs` and `on_compacted` are
-        passed to `PackRewriter`.
+        keep records even below the log start, or None if there is no such offset. `get_configs`,
+        `find_unsent_offset` and `on_compacted` are passed to `PackRewriter`.
         """
         self._shards = shards
         self._catalog = catalog
@@ -140,6 +141,7 @@ class Packer:
             self._get_folder,
             swap_lock=self._swap_lock,
             kept_from=self._kept_from,
+            find_unsent_offset=find_unsent_offset,
             on_compacted=on_compacted,
             now_ms=now_ms,
             limiter=anyio.CapacityLimiter(1),

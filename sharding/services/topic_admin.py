@@ -9,11 +9,13 @@ from store.model.schema import EXTENDED_SYNTAX_MIN_FORMAT, has_extended_syntax
 from store.model.ticks import LatePolicy
 
 from ..api.configs import ConfigEntry
+from ..api.sources import CHANNELS_MAX
 from ..api.topics import OFFSETS_TOPIC, NewTopic, Topic
 from ..backups.checks import check_origin, check_restoring_change
 from ..cluster.catalog import REASSIGNMENT_MIN_FORMAT, TopicRecord, check_new_name
 from ..cluster.catalog_commands import SetConfig
 from ..cluster.catalog_follower import CatalogFollower, NodeSettings
+from ..cluster.destination_commands import make_channel_limit_error
 from ..cluster.node_configs import NodeConfigs
 from ..cluster.replicas.reassignment_plan import check_not_draining, check_replica_lists, check_replication_factor
 from ..cluster.source_commands import make_late_policy_error
@@ -139,11 +141,7 @@ class TopicAdmin:
                     f"The topic {name} currently has {current_count} partition(s);"
                     f" {partition_count} would not be an increase."
                 )
-            if partition_count > self._settings.partitions_max:
-                raise InvalidPartitionsError(
-                    f"Topic {name!r} cannot have {partition_count} partitions. The maximum is"
-                    f" {self._settings.partitions_max}."
-                )
+            self._check_partition_limits(topic, partition_count)
             chosen = [tuple(one) for one in replicas or ()]
             if replicas is not None:
                 if len(chosen) != (count := partition_count - current_count):
@@ -164,6 +162,15 @@ class TopicAdmin:
                     return
             except UnknownTopicIdError:
                 raise UnknownTopicError(f"Topic {name!r} does not exist.") from None
+
+    def _check_partition_limits(self, topic: Topic, partition_count: int) -> None:
+        if partition_count > self._settings.partitions_max:
+            raise InvalidPartitionsError(
+                f"Topic {topic.name!r} cannot have {partition_count} partitions. The maximum is"
+                f" {self._settings.partitions_max}."
+            )
+        if partition_count > CHANNELS_MAX and topic.topic_id.bytes in self._catalog.sync.destinations:
+            raise make_channel_limit_error(topic.name, partition_count)
 
     async def delete_topic(self, name: str) -> None:
         topic = self._topics.get(name)

@@ -107,7 +107,7 @@ async def _wait(sender: ChannelSender, request: ControlRequest) -> ControlRespon
 async def _update_times(sender: ChannelSender) -> None:
     # The sender reports these errors, and the status must be available to show them.
     with suppress(OffsetNotAvailableError, StoreError, RaftError, OSError):
-        await sender.times.update(sender.channel.state.position.offset)
+        await sender.times.update(sender.channel.state.unsent_offset)
 
 
 def describe_channel(sender: ChannelSender) -> OutboundStatus:

@@ -193,6 +193,8 @@ class ChannelSender:
             # A fence that wins shows only that small requests pass.
             if channel.state.position.offset != state.position.offset or not state.is_open:
                 self._clear_failure()
+            elif channel.state.offer is not None:
+                await asyncio.sleep(RETRY_S)  # The cloud is still committing an earlier request.
         elif gaps := rules.list_pending_gaps(state, channel.chain.newest.log_start):
             await self._send_empty(self._offer(gaps[0].end, gaps[0].cause))
             self._clear_failure()
@@ -313,7 +315,7 @@ class ChannelSender:
         channel.state = rules.apply_receipt(channel.state, receipt)
         elapsed_s = loop.time() - started_s
         if (offset := channel.state.position.offset) < state.position.offset:
-            self._empty_end, self._watermark_ms = 0, TIMESTAMP_MS_MIN
+            self._empty_end, self._watermark_ms, self._is_hurried = 0, TIMESTAMP_MS_MIN, True
             self._log(logging.WARNING, f"goes back to offset {offset}, because the cloud was restored.")
         if channel.state.divergence is not None:
             self._empty_end, self.failure, self.blocked_end = 0, None, None
@@ -339,7 +341,7 @@ class ChannelSender:
         if not has_entry and not try_skip_barriers([shard]):
             await wait_for_barrier(shard)
         is_complete = chain.newest.committed_offset >= admitted_end
-        await self.times.update(channel.state.position.offset, end_offset)
+        await self.times.update(channel.state.unsent_offset, end_offset)
         least_ms = self.times.find_least_ms(max(end_offset, channel.state.unsent_offset))
         watermark_ms = clock_ms if is_complete else min(clock_ms, self._watermark_ms)
         watermark_ms = watermark_ms if least_ms is None else min(watermark_ms, least_ms - 1)
@@ -352,8 +354,7 @@ class ChannelSender:
         def is_due() -> bool:
             return self._is_hurried or (state.position.offset < self._awaited_end and self._has_records())
 
-        # A receipt may have moved the position back.
-        if state.lost_end <= state.position.offset and not await self.changes.wait_until(is_due, linger_s):
+        if not await self.changes.wait_until(is_due, linger_s):
             await self.changes.wait_until(lambda: self._is_hurried or self._has_records(), HEARTBEAT_MIN_S - linger_s)
 
     async def _pause(self, duration_s: float) -> None:

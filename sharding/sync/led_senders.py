@@ -138,7 +138,7 @@ class LedSenders:
                 if sender in self._running:
                     await sender.limit_backlog()
                 if sender.problem is not None or sender.record.is_paused:
-                    await sender.times.update(sender.channel.state.position.offset)
+                    await sender.times.update(sender.channel.state.unsent_offset)
         destinations = self._access.catalog.sync.destinations
         for key, shard in [*self._leftovers.items()]:
             with suppress(ShardingError):

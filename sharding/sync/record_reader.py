@@ -43,7 +43,7 @@ class Excerpt:
 
 
 class UnsendableRecordError(Exception):
-    """The records below `end_offset` cannot be sent. The cause is a BatchError, or a MessageTooLargeError if any."""
+    """The records below `end_offset` cannot be sent. Unless schemas are missing, `__cause__` is the reason."""
 
     def __init__(self, message: str, end_offset: int, missing_schemas: Collection[SchemaId] = ()) -> None:
         super().__init__(message)

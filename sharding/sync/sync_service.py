@@ -254,8 +254,7 @@ class SyncService:
     async def _get_synced(self, name: str) -> tuple[Topic, DestinationRecord]:
         topic = self._node.topics.find(name)
         if topic is None or topic.topic_id.bytes not in self._catalog.sync.destinations:
-            with suppress(*_LEADER_ERRORS):
-                await self._access.catalog_barrier()
+            await self._access.catalog_barrier()
             topic = self._node.topics.get(name)
         return topic, _require(self._catalog.sync.destinations.get(topic.topic_id.bytes), name)
 

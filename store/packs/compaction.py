@@ -7,6 +7,7 @@
   transaction's records remains. Aborted records are removed.
 - Everything from the first record of an open transaction on is kept and supersedes nothing, because a read-committed
   consumer stops there and must see the newest values up to that point.
+- A batch that has a record from `kept_from` on is kept, because edge sync has not delivered it yet.
 - Abort markers are kept. The partition still reports the aborted transaction to consumers, which without the marker
   would treat all later records of its producer as aborted.
 - The last record is always kept, because clients wait until they have reached the end offset.
@@ -49,11 +50,15 @@ COMMIT: Final = 1
 
 
 class CompactionPolicy(msgspec.Struct, array_like=True, frozen=True):
-    """Compaction times: records that arrived by `eligible_ms` may be removed; tombstones last `tombstones_ms`."""
+    """Compaction times: records that arrived by `eligible_ms` may be removed; tombstones last `tombstones_ms`.
+
+    `kept_from` has, by partition, the offset from which no record may be removed.
+    """
 
     now_ms: int
     eligible_ms: int
     tombstones_ms: int
+    kept_from: dict[int, int] = {}
 
     @property
     def stamp_ms(self) -> int:
@@ -74,7 +79,9 @@ class StoredBatch(NamedTuple):
 BatchReader = Callable[[], Iterator[StoredBatch]]
 
 
-def compact_batches(read: BatchReader, policy: CompactionPolicy, keys_max: int = KEYS_MAX) -> Iterator[ArrivedBatch]:
+def compact_batches(
+    read: BatchReader, policy: CompactionPolicy, keys_max: int = KEYS_MAX, *, partition: int = 0
+) -> Iterator[ArrivedBatch]:
     """Yield the batches of a partition that survive compaction, without their superseded records.
 
     `read` must iterate from the beginning on every call. Its errors propagate.
@@ -86,6 +93,8 @@ def compact_batches(read: BatchReader, policy: CompactionPolicy, keys_max: int =
         header = stored.header
         if stored.arrived_ms > policy.eligible_ms or header.base_offset >= survey.stable_end:
             result = _keep_unchanged(stored, NEVER)
+        elif header.last_offset >= policy.kept_from.get(partition, OFFSET_MAX):
+            result = _keep_unchanged(stored, stored.compacted_ms)
         elif header.is_control:
             result = _compact_marker(
                 stored, policy, survey, is_alone=retained.isdisjoint(survey.ended[header.base_offset])

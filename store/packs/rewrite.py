@@ -60,7 +60,8 @@ def rewrite_packs(folder: Path, rewrite: PackRewrite, *, level: int) -> Iterator
         elif rewrite.compaction is None:
             yield from _join_small_frames(partition, inputs, rewrite.span_ms, level=level)
         else:
-            pieces = _fill_gaps(inputs, compact_batches(lambda inputs=inputs: _batches(inputs), rewrite.compaction))
+            survivors = compact_batches(lambda inputs=inputs: _batches(inputs), rewrite.compaction, partition=partition)
+            pieces = _fill_gaps(inputs, survivors)
             yield from build_frames(partition, pieces, level=level, span_ms=rewrite.span_ms)
 
 

@@ -11,10 +11,18 @@ from sharding.api.sync import Destination
 from sharding.api.topics import NewTopic
 from store.model.schema import Schema
 from tests.support.node_cluster import NodeCluster
-from tests.support.stream_cluster import _run_without_thread
 from tests.support.sync_link import SyncLink
 
 SCHEMA = Schema.of({"n": "long", "s": "string"}, [])
+
+
+async def _run_without_thread(work, *arguments, **_):
+    await asyncio.sleep(0)
+    return work(*arguments)
+
+
+def numbered(first, end):
+    return [b'{"n": %d}' % number for number in range(first, end)]
 
 
 def make_destination(**fields):
