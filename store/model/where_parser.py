@@ -10,8 +10,7 @@ Keywords are recognized by their position, so an attribute may be called `or` or
 import re
 from typing import Final
 
-from store.errors import InvalidQueryError
-
+from ..errors import InvalidQueryError
 from .identifiers import QUOTED, unquote_name
 from .queries import AnyOf, Condition, Constant, Filter
 
