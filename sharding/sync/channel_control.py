@@ -92,7 +92,10 @@ async def _wait(sender: ChannelSender, request: ControlRequest) -> ControlRespon
 
     def is_stopped() -> bool:
         is_blocked = sender.failure is not None and get_state(sender.failure.cause) is SyncState.BLOCKED
-        has_failed = is_blocked and sender.failure_count > failure_count
+        # The user may have removed the cause just before the wait. Its later steps accept any failure, because an
+        # attempt can outlast a step.
+        is_outdated = sender.is_failure_outdated and request.offset is None
+        has_failed = is_blocked and sender.failure_count > failure_count and not is_outdated
         return has_failed or sender.record.is_paused or channel.committed.divergence is not None
 
     if not is_delivered():

@@ -81,6 +81,7 @@ class ChannelSender:
     """The sender of one channel. `run` may be cancelled and called again.
 
     `failure` is the problem of the last attempt, and `blocked_end` the end offset of the records that caused it.
+    `is_failure_outdated` means that this attempt began before a call of `hurry`, so another one follows at once.
     `changes` is notified after each step and each change of the partition.
     """
 
@@ -92,6 +93,7 @@ class ChannelSender:
         self.changes = ChangeNotifier()
         self.failure: SyncProblem | None = None
         self.failure_count = 0
+        self.is_failure_outdated = False
         self.blocked_end: int | None = None
         self.contact_ms: int | None = None
         self._context = context
@@ -374,6 +376,7 @@ class ChannelSender:
             self._log(logging.WARNING, f"is interrupted. {problem.message} {problem.next_step}")
         self.failure, self.blocked_end = problem, blocked_end
         self.failure_count += 1
+        self.is_failure_outdated = self._is_hurried
         self._consecutive_failures += 1
         self._context.counts["failure_count"] += 1
         self.changes.notify()

@@ -4,6 +4,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from random import Random
 from typing import Final, Protocol
 from uuid import UUID
@@ -178,14 +179,18 @@ class SyncService:
             tasks.add(start_awaited("wait for a channel", self._wait_for_channel(found, index, record, deadline_s)))
             for index in range(found.partition_count)
         }
-        is_delivered = True
+        undelivered: list[int] = []
         try:
-            while pending and is_delivered:
+            while pending and not undelivered:
                 done, pending = await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
-                is_delivered = all(await asyncio.gather(*done))
+                undelivered = [index for index, is_delivered in await asyncio.gather(*done) if not is_delivered]
         finally:
             await tasks.close()
-        return is_delivered, await self.get_status(topic)
+        status = await self.get_status(topic)
+        if undelivered and (channel := status.channels[undelivered[0]]).state is status.state:
+            # The other channels may still show the cause of an earlier attempt.
+            status = replace(status, problem=channel.problem)
+        return not undelivered, status
 
     async def pause(self, topic: str) -> SyncStatus:
         await self._set_paused(topic, is_paused=True)
@@ -285,7 +290,9 @@ class SyncService:
         channels = await gather_all([control(index) for index in range(topic.partition_count)])
         return _summarize(name, self._catalog.sync.destinations.get(topic.topic_id.bytes, record).destination, channels)
 
-    async def _wait_for_channel(self, topic: Topic, index: int, record: DestinationRecord, deadline_s: float) -> bool:
+    async def _wait_for_channel(
+        self, topic: Topic, index: int, record: DestinationRecord, deadline_s: float
+    ) -> tuple[int, bool]:
         loop, awaited_end = asyncio.get_running_loop(), None
         while True:
             step_s = min(max(0.0, deadline_s - loop.time()), WAIT_STEP_S)
@@ -295,10 +302,10 @@ class SyncService:
                 await asyncio.sleep(RETRY_PAUSE_S)
             else:
                 if response.is_delivered or response.is_stopped:
-                    return response.is_delivered
+                    return index, response.is_delivered
                 awaited_end = response.awaited_end
             if loop.time() >= deadline_s:
-                return False
+                return index, False
 
     async def _call(self, topic: Topic, index: int, request: ControlRequest) -> ControlResponse:
         if self._is_closed:

@@ -107,7 +107,6 @@ class NodeAssembly:
             await self.node.close()
         finally:
             self.registry.close()
-            await self.uplink.close()
             await self.host.close()
             if self.peering is not None:
                 await self.peering.close()
@@ -194,7 +193,7 @@ def wire_node(
         new_id=lambda: str(uuid.uuid4()),
         logger=logging.getLogger("timesplit.groups"),
     )
-    uplink = NodeUplink(settings)
+    uplink = NodeUplink(settings, is_embedded=is_embedded)
     node = Node(
         NodeSettings(
             node_id=directory.node_id,

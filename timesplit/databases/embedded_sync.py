@@ -15,9 +15,7 @@ _NEXT_STEPS: Final[Mapping[SyncCause, str]] = {
     SyncCause.CREDENTIALS: (
         "Call sync() with the right user and password. They are not stored, so pass them each time the database opens."
     ),
-    SyncCause.TLS: (
-        "Call sync() with the right url and ca_file. It is not stored, so pass it each time the database opens."
-    ),
+    SyncCause.TLS: ("Call sync() with the right url and ca_file each time the database opens, and check the clock."),
     SyncCause.REJECTED_RECORD: "Change the cloud's topic so that it accepts the record, or call skip() to give it up.",
     SyncCause.TOO_LARGE: "Raise the size limit of the cloud or its proxy, or call skip() to give up the record.",
     SyncCause.FILTER: "Call sync() with a filter that fits the topic's schema.",

@@ -36,6 +36,21 @@ async def stall(_delivery):
     await asyncio.Event().wait()
 
 
+async def test_a_wait_ignores_the_failure_of_an_attempt_that_began_before_it():
+    async def reject_slowly(_delivery):
+        edge.link.intercept = None
+        await asyncio.sleep(2)
+        raise UplinkError(SyncCause.CREDENTIALS, "The password was wrong.")
+
+    async with synced_nodes() as (edge, cloud):
+        await edge.append("t", *numbered(0, 1))
+        edge.link.intercept = reject_slowly
+        await edge.add()
+        await edge.until(lambda: edge.link.sent)
+        await edge.drain()
+        assert cloud.values() == numbered(0, 1)
+
+
 async def test_a_backlog_and_later_records_arrive_in_order():
     async with synced_nodes() as (edge, cloud):
         await edge.append("t", *numbered(0, 3_000))

@@ -12,6 +12,7 @@ import logging
 import ssl
 from base64 import b64encode
 from collections.abc import AsyncIterator, Iterable, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 from urllib.parse import SplitResult, quote, unquote, urlsplit
@@ -77,14 +78,16 @@ class HttpsClient:
         self._next_send_s = 0.0
         self._proxies = proxies
         self._passwords: dict[str, str] = {}
+        self._has_checked_mode = False
         self._contexts: dict[str, ssl.SSLContext] = {}
         self._outdated_ca_files = set[str]()
         self._pools: dict[tuple[str, bool], httpcore.AsyncConnectionPool] = {}
 
     async def post(self, destination: Destination, login: UplinkLogin, body: bytes) -> bytes:
         """Post a delivery and return the receipt. Raises: UplinkError."""
+        password = await self._get_password(login)
         try:
-            return await self._post(destination, login, body)
+            receipt = await self._post(destination, login, password, body)
         except UplinkError as error:
             # An operator may correct these files while the node runs.
             if error.cause is SyncCause.CREDENTIALS:
@@ -92,12 +95,15 @@ class HttpsClient:
             elif error.cause is SyncCause.TLS and login.ca_file:
                 self._outdated_ca_files.add(login.ca_file)
             raise
+        if login.password_file:
+            self._passwords[login.password_file] = password
+        return receipt
 
     async def close(self) -> None:
         while self._pools:
             await self._pools.popitem()[1].aclose()
 
-    async def _post(self, destination: Destination, login: UplinkLogin, body: bytes) -> bytes:
+    async def _post(self, destination: Destination, login: UplinkLogin, password: str, body: bytes) -> bytes:
         url = urlsplit(destination.url)
         # Plain HTTP is for loopback addresses only, and must not take the password to a proxy.
         is_proxied = (
@@ -112,7 +118,7 @@ class HttpsClient:
             "User-Agent": f"timesplit/{__version__}",
         }
         if login.user:
-            credentials = f"{login.user}:{await self._get_password(login)}"
+            credentials = f"{login.user}:{password}"
             headers["Authorization"] = f"Basic {b64encode(credentials.encode()).decode()}"
         await self._pace(len(destination.url) + sum(len(name) + len(value) for name, value in headers.items()))
         route = destination.url + (" through the proxy in HTTPS_PROXY" if is_proxied else "")
@@ -161,11 +167,16 @@ class HttpsClient:
             await anyio.sleep_until(turn_s)
 
     async def _get_password(self, login: UplinkLogin) -> str:
+        """Return the password. A file is read for each request until the cloud has accepted its content."""
         if not login.password_file:
             return login.password
         if (password := self._passwords.get(login.password_file)) is None:
-            password = await anyio.to_thread.run_sync(_read_password, Path(login.password_file))
-            self._passwords[login.password_file] = password
+            path = Path(login.password_file)
+            password = await anyio.to_thread.run_sync(_read_password, path)
+            if not self._has_checked_mode:
+                self._has_checked_mode = True
+                with suppress(OSError):
+                    warn_if_world_accessible(path, _logger)
         return password
 
     async def _get_pool(self, ca_file: str, *, is_proxied: bool) -> httpcore.AsyncConnectionPool:
@@ -217,7 +228,6 @@ def _parse_proxy(text: str) -> httpcore.Proxy:
 
 def _read_password(path: Path) -> str:
     try:
-        warn_if_world_accessible(path, _logger)
         with path.open("rb") as file:
             return file.read(PASSWORD_BYTES_MAX).decode().rstrip("\r\n")
     except OSError as error:
