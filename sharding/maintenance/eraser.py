@@ -22,6 +22,7 @@ import anyio.to_thread
 import msgspec
 import numpy as np
 
+from oscompat.folders import find_paths
 from raft.errors import RaftError
 from raft.interfaces import GroupId
 from raft.storage.segments import segment_indexes
@@ -525,5 +526,5 @@ def _has_old_files(shard: Shard) -> bool:
         return False
     first = segments[0][0]
     folder = Path(shard.group.segment_path(first)).parent
-    names = [path.name for path in folder.iterdir()] if folder.is_dir() else []
+    names = [path.name for path in find_paths(folder)]
     return any(one < first for one in segment_indexes(names)) or any(name.endswith(FETCHED_SUFFIX) for name in names)

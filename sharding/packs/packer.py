@@ -21,6 +21,7 @@ import anyio
 import anyio.to_thread
 import numpy as np
 
+from oscompat.folders import find_paths
 from raft.errors import InstallFailedError, RaftError
 from raft.interfaces import GroupId, Index, NodeId
 from raft.tasks import start_service
@@ -259,12 +260,12 @@ class Packer:
 
     async def has_files(self, shard_id: int) -> bool:
         """Return whether this node stores any pack of a shard, open or not. Raises: OSError."""
-        return await anyio.to_thread.run_sync(lambda: any(self._get_folder(shard_id).glob("*")), limiter=self._limiter)
+        return bool(await anyio.to_thread.run_sync(find_paths, self._get_folder(shard_id), limiter=self._limiter))
 
     async def unlisted_files(self, shard: Shard, topic_id: bytes) -> set[Path]:
         """List a topic's files that the history lacks: temporary files and unreadable packs. Raises: OSError."""
         folder, pattern = self._get_folder(shard.shard_id), f"{UUID(bytes=topic_id)}.*"
-        found = await anyio.to_thread.run_sync(lambda: {*folder.glob(pattern)}, limiter=self._limiter)
+        found = await anyio.to_thread.run_sync(find_paths, folder, pattern, limiter=self._limiter)
         return {path for path in found if INTENT_SUFFIX not in path.suffixes} - {
             path for path, _ in shard.history.files()
         }

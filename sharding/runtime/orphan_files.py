@@ -15,6 +15,7 @@ from typing import Final
 import anyio
 import anyio.to_thread
 
+from oscompat.folders import find_paths
 from raft.tasks import start_service
 
 from ..errors import ShardingError
@@ -83,7 +84,7 @@ class OrphanFileSweeper:
 
 
 def _list_files(folder: Path) -> list[PurePath]:
-    return [path.relative_to(folder) for path in folder.rglob("*") if path.is_file()]
+    return [path.relative_to(folder) for path in find_paths(folder, "**/*") if path.is_file()]
 
 
 def _remove(folder: Path, path: PurePath) -> None:

@@ -20,6 +20,7 @@ from uuid import UUID
 import anyio
 import anyio.to_thread
 
+from oscompat.folders import find_paths
 from raft.interfaces import Role, RoleChange
 from raft.tasks import start_service
 from store.decoding.schema_cache import NO_SCHEMAS, SchemaCache, SchemaId
@@ -297,12 +298,12 @@ class TimeServices:
 
     def run_paths(self, topic_id: bytes) -> Sequence[Path]:
         """List a topic's run files, including those of Iceberg exports. See `maintenance.eraser.RunsApi`."""
-        runs = sorted((self._topics_folder / str(UUID(bytes=topic_id))).glob("*/*.parquet"))
+        runs = find_paths(self._topics_folder / str(UUID(bytes=topic_id)), "*/*.parquet")
         return [*runs, *files_to_search(exports_folder(self._topics_folder, topic_id), runs)]
 
     def has_files(self, topic_id: bytes) -> bool:
         """Return whether this node stores any run of a topic, or a partial copy of one. Blocks. Raises: OSError."""
-        return any((self._topics_folder / str(UUID(bytes=topic_id))).glob("*/*")) or bool(self.run_paths(topic_id))
+        return bool(find_paths(self._topics_folder / str(UUID(bytes=topic_id)), "*/*") or self.run_paths(topic_id))
 
     async def erase_runs(self, topic_id: bytes, paths: Sequence[Path]) -> None:
         """Have the runs at `paths` rewritten without erased records. See `maintenance.eraser.RunsApi`.

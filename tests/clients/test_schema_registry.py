@@ -7,6 +7,7 @@ import confluent_kafka
 import pyarrow.parquet as pq
 import pytest
 
+from oscompat.folders import find_paths
 from sharding.streams.schema_lookup import NO_REGISTRY_HINT
 from tests.support.registry_fixtures import TRADE, avro, prefix, protobuf, serialized, trade_file
 from tests.support.schema_registry import LocalRegistry, Registered, local_registry
@@ -83,7 +84,7 @@ def check_with_registry(node: NodeProcess, registry: LocalRegistry) -> None:
     seal(node, "trades")
     assert total(node) == (6, 18)
     assert node.get_json("/api/v1/topics/trades/unread")["unread"] == []
-    (run,) = node.data.glob("topics/*/0/main*.parquet")
+    (run,) = find_paths(node.data, "topics/*/0/main*.parquet")
     rows = pq.read_table(run, columns=[*SCHEMA]).to_pylist()
     assert len(rows) == 6
     assert all(row == rows[0] for row in rows)

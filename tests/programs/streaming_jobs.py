@@ -14,6 +14,7 @@ from pathlib import Path
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
+from oscompat.folders import find_paths
 from tests.support.polling import wait_until
 from tests.support.server_process import NodeProcess
 
@@ -120,7 +121,7 @@ def _wait_for_checkpoint(engine: str, folder: Path) -> None:
 
 def _last(folder: Path, pattern: str) -> int:
     """Return the highest checkpoint number among the matching files, or -1 if there is none."""
-    numbers = (re.search(r"(?:chk-|offsets/|commits/)(\d+)", str(one)) for one in folder.glob(pattern))
+    numbers = (re.search(r"(?:chk-|offsets/|commits/)(\d+)", str(one)) for one in find_paths(folder, pattern))
     return max((int(number[1]) for number in numbers if number), default=-1)
 
 

@@ -1,7 +1,6 @@
 """Searches the files of a data directory for a byte string, including the compressed data of packs and runs."""
 
 from collections.abc import Iterator
-from contextlib import suppress
 from pathlib import Path
 
 import pyarrow.parquet as pq
@@ -9,24 +8,13 @@ import pyarrow.parquet as pq
 from store.packs.names import PACK_SUFFIX
 from store.packs.reader import PackFile
 from store.records.batches import locate_records, split_batches
-
-ATTEMPTS_MAX = 20
+from tests.support.live_files import read_files
 
 
 def files_with(folder: Path, needle: bytes) -> list[str]:
     """Return the files that contain `needle`. The search restarts if a running node renames or deletes a file."""
-    for _ in range(ATTEMPTS_MAX - 1):
-        with suppress(FileNotFoundError):
-            return _search(folder, needle)
-    return _search(folder, needle)
-
-
-def _search(folder: Path, needle: bytes) -> list[str]:
-    return [
-        str(path.relative_to(folder))
-        for path in sorted(folder.rglob("*"))
-        if path.is_file() and any(needle in part for part in _contents(path))
-    ]
+    found = read_files(folder, "**/*", lambda path: any(needle in part for part in _contents(path)))
+    return [str(path.relative_to(folder)) for path, has_needle in found.items() if has_needle]
 
 
 def _contents(path: Path) -> Iterator[bytes]:

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import psutil
 
+from tests.support.live_files import list_files
 from tests.support.out_of_order_stream import OutOfOrderStream
 from tests.support.polling import wait_until
 from tests.support.server_process import NodeProcess
@@ -104,8 +105,7 @@ def check_files(data: Path, client: TopicClient, where: str) -> None:
 
     def files_match() -> bool:
         found.clear()
-        with contextlib.suppress(FileNotFoundError):  # the node may be deleting the folder right now
-            found.update((path.parent.name, path.name) for path in (data / "topics").glob("*/**/*") if path.is_file())
+        found.update((path.parent.name, path.name) for path in list_files(data, "topics/*/**/*"))
         return found == named
 
     try:

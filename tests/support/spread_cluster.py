@@ -13,6 +13,7 @@ from store.index.tick_emission import ViewKind
 from store.model.queries import AggregateQuery, EventsQuery, Function, Measure
 from store.model.ticks import Tick
 from tests.sharding.packs.test_packer import pack_in_thread
+from tests.support.live_files import list_files, read_files
 from tests.support.query_cluster import QueryCluster
 from tests.support.time_nodes import DEADLINE_S
 
@@ -153,14 +154,14 @@ class SpreadCluster(QueryCluster):
                 await member.node.balancer._run_round()
 
     def list_stored_splits(self, node_id: int) -> set[int]:
-        return {int(path.parent.name) for path in (self.folder / f"node{node_id}" / "topics").glob("*/*/main*.parquet")}
+        return {int(path.parent.name) for path in list_files(self.folder, f"node{node_id}/topics/*/*/main*.parquet")}
 
     def list_stored_keys(self) -> set[bytes]:
         """Return the keys in the Parquet files of all nodes."""
         import pyarrow.parquet as pq
 
-        paths = self.folder.glob("node*/topics/**/*.parquet")
-        return {key for path in paths for key in pq.ParquetFile(path).read(["_key"]).column(0).to_pylist()}
+        tables = read_files(self.folder, "node*/topics/**/*.parquet", lambda path: pq.ParquetFile(path).read(["_key"]))
+        return {key for table in tables.values() for key in table.column(0).to_pylist()}
 
 
 @asynccontextmanager

@@ -10,10 +10,11 @@ run or the copy, and never ends between the two.
 
 import re
 from collections.abc import Callable, Iterable, Sequence
-from contextlib import suppress
 from pathlib import Path, PurePath
 from typing import Final, NamedTuple
 from uuid import UUID
+
+from oscompat.folders import find_paths
 
 EXPORTS_NAME: Final = "exports"
 """The folder in a data directory that holds the data files of Iceberg tables."""
@@ -62,7 +63,7 @@ def files_to_search(folder: Path, runs: Sequence[Path]) -> list[Path]:
     """
     by_name = {ExportedName.from_run(run): run for run in runs}
     found: list[Path] = []
-    for path in _list_children(_list_children([folder])):
+    for path in find_paths(folder, "*/*"):
         if (name := ExportedName.parse(path.name)) is None:
             continue
         run = by_name.get(ExportedName(name.split, name.run_stem))
@@ -84,18 +85,6 @@ def make_export_filter(topic_ids: Iterable[bytes]) -> Callable[[PurePath], bool]
     """Return a test for paths under `exports/`: whether they belong to one of these topics."""
     names = {str(UUID(bytes=topic_id)) for topic_id in topic_ids}
     return lambda path: path.parts[0] in names
-
-
-def _list_children(folders: Iterable[Path]) -> list[Path]:
-    """List the entries of these folders.
-
-    Unlike `glob`, this raises for an unreadable folder, which an erasure must not mistake for an empty one.
-    """
-    found: list[Path] = []
-    for folder in folders:
-        with suppress(FileNotFoundError, NotADirectoryError):
-            found += folder.iterdir()
-    return found
 
 
 def _is_same_file(path: Path, run: Path) -> bool:

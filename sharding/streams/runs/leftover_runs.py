@@ -11,6 +11,7 @@ from uuid import UUID
 
 import anyio.to_thread
 
+from oscompat.folders import find_paths
 from store.jobs.verification import RUN_SUFFIX
 
 from ..local_topics import LocalTopics, TimeNode
@@ -49,7 +50,7 @@ class LeftoverRuns:
         The input of another topic's seal counts because it links entire log segments of the shard.
         """
         folder = self._topics_folder / str(UUID(bytes=topic_id))
-        own = await anyio.to_thread.run_sync(lambda: {one for one in folder.glob("*/*") if one.suffix != RUN_SUFFIX})
+        own = {one for one in await anyio.to_thread.run_sync(find_paths, folder, "*/*") if one.suffix != RUN_SUFFIX}
         return own | {path for path, shard_ids in self._sealer.input_folders.items() if shard_id in shard_ids}
 
     async def list_doubtful_files(self, topic_id: bytes) -> set[Path]:

@@ -8,6 +8,7 @@ from typing import Final, NamedTuple, Self
 
 import msgspec
 
+from oscompat.folders import find_paths
 from store.index.tick_emission import Totals
 from store.jobs.base import INPUT_SUFFIX
 from store.jobs.seal_job import AbortedTransaction, LogSlice, MergeJob
@@ -166,7 +167,7 @@ class _InputLinks:
 
     def __init__(self, folder: Path) -> None:
         # A node seals one split at a time, so existing links belong to a killed attempt, possibly of an earlier term.
-        for stale in folder.parent.glob(f".*{INPUT_SUFFIX}"):
+        for stale in find_paths(folder.parent, f".*{INPUT_SUFFIX}"):
             shutil.rmtree(stale, ignore_errors=True)
         folder.mkdir(parents=True)
         self._folder = folder
@@ -188,7 +189,7 @@ class _InputLinks:
 
 def delete_input_folders(topics_folder: Path) -> None:
     """Delete the input links that killed seals have left. No seal may be running. Blocks. Raises: OSError."""
-    for folder in list(topics_folder.glob(f"*/*/.*{INPUT_SUFFIX}")):
+    for folder in find_paths(topics_folder, f"*/*/.*{INPUT_SUFFIX}"):
         shutil.rmtree(folder)
 
 

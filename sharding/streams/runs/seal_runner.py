@@ -14,6 +14,7 @@ from typing import Final
 import anyio
 import anyio.to_thread
 
+from oscompat.folders import find_paths
 from store.jobs.seal_job import MergeJob
 from store.runs.manifest import SplitManifest
 
@@ -185,7 +186,7 @@ class SealRunner:
 
 def _delete_output(paths: Sequence[Path]) -> None:
     """Delete runs and what a killed worker has left of them, and their split's and topic's folders if empty."""
-    for path in [found for one in paths for found in one.parent.glob(f"*{one.name}*")]:
+    for path in [found for one in paths for found in find_paths(one.parent, f"*{one.name}*")]:
         shutil.rmtree(path, ignore_errors=True) if path.is_dir() else path.unlink(missing_ok=True)
     with suppress(OSError):
         paths[0].parent.rmdir()

@@ -13,6 +13,8 @@ from uuid import UUID
 import anyio
 import anyio.to_thread
 
+from oscompat.folders import find_paths
+
 from ...cluster.catalog import NO_COMPACTED_RUNS_MIN_FORMAT
 from ...errors import ShardingError
 from ..local_topics import LocalTopics, TimeNode
@@ -77,6 +79,6 @@ def _list_splits(topics_folder: Path, topic_ids: Sequence[bytes]) -> list[tuple[
     return [
         (topic_id, int(path.name))
         for topic_id in topic_ids
-        for path in sorted((topics_folder / str(UUID(bytes=topic_id))).glob("*"))
+        for path in find_paths(topics_folder / str(UUID(bytes=topic_id)))
         if path.name.isdecimal()
     ]

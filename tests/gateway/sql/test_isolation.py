@@ -17,6 +17,7 @@ from gateway.sql.sandboxes import UNRESTRICTED, Sandboxes
 from gateway.sql.statement import Statement
 from gateway.sql.syntax_tree import walk
 from gateway.sql.table_names import TableResolver
+from oscompat.folders import find_paths
 from sharding.access.interfaces import AclFilter, Principal, Requester
 from sharding.api.topics import NewTopic
 from sharding.errors import TopicForbiddenError
@@ -65,7 +66,7 @@ class TwoUserSetup:
 
     def forbidden_files(self):
         payroll, orders = self.folder("payroll"), self.folder("orders")
-        (run, *_) = sorted(payroll.glob("*/main*.parquet"))
+        (run, *_) = find_paths(payroll, "*/main*.parquet")
         return [
             str(run),
             f"file://{run}",

@@ -16,6 +16,7 @@ from gateway.sql import service as service_module
 from gateway.sql.engine import SqlEngine, SqlSettings
 from gateway.sql.service import Parameters, SqlService
 from gateway.sql.tables import deduplicate_names
+from oscompat.folders import find_paths
 from sharding.access.interfaces import ANONYMOUS, Requester
 from sharding.api.topics import NewTopic
 from sharding.errors import TimedOutError
@@ -288,7 +289,7 @@ async def test_the_data_folder_can_have_any_name(tmp_path: Path, name: str) -> N
 async def test_a_damaged_file_is_not_reported_as_a_statement_error(tmp_path: Path) -> None:
     async with time_node(tmp_path, FakeClock(START_MS + 86_400_000)) as node, run_sql_service(node, tmp_path) as sql:
         await fill_topic(node)
-        (run,) = (tmp_path / "topics").glob("*/*/*.parquet")
+        (run,) = find_paths(tmp_path / "topics", "*/*/*.parquet")
         original = run.read_bytes()
         run.write_bytes(original[:4] + bytes(len(original) - 8) + original[-4:])
         with pytest.raises(DamagedRunError) as raised:

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from oscompat.folders import find_paths
 from sharding.api.topics import NewTopic
 from sharding.errors import InvalidReplicasError
 from sharding.maintenance.eraser import ResidueLocation
@@ -54,7 +55,7 @@ async def test_partial_and_unpublished_copies_of_runs_are_deleted(tmp_path: Path
         await nodes.until(lambda: all(one.node.time.run_times() for one in nodes.running))
         key = b"k%d" % events[3][0]
         for node_id in (1, 2):
-            (run,) = (tmp_path / f"node{node_id}" / "topics").glob("*/0/main*.parquet")
+            (run,) = find_paths(tmp_path / f"node{node_id}" / "topics", "*/0/main*.parquet")
             names = "main-77.parquet", ".main-78.parquet.0123.part", ".main-79.parquet.scratch"
             nodes.node(node_id).time.copies.expect(topic.topic_id.bytes, 0, names)
             shutil.copy(run, run.with_name(names[0]))
@@ -120,7 +121,7 @@ async def test_leftovers_of_packs_and_snapshots_are_deleted_and_an_unreadable_pa
         segment.with_name(f"{segment.name}.fetched").write_bytes(KEY)
         await node.erasures.erase("t", KEY)
         await until_only_unsearchable_files_are_left(node, topic)
-        await cluster.until(lambda: [*pack.parent.glob(f"{pack.name}*")] == [pack])
+        await cluster.until(lambda: find_paths(pack.parent, f"{pack.name}*") == [pack])
         pack.unlink()
         await wait_for_erasure(cluster)
         assert files_with(tmp_path, KEY) == []

@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+from oscompat.folders import find_paths
 from sharding.maintenance.repair import FileKind
 from sharding.maintenance.scrub import ScrubProgress, ScrubSettings
 from store.model.queries import EventsQuery
@@ -31,8 +32,8 @@ async def test_corrupted_run_is_copied_again(tmp_path: Path) -> None:
             await nodes.insert(1, topic, [now_ms - number for number in range(50)])
             await nodes.seal(topic)
             folder = tmp_path / str(size) / "node1" / "topics"
-            await nodes.until(lambda folder=folder: [*folder.rglob("main*.parquet")], what="the run is here")
-            (path,) = folder.rglob("main*.parquet")
+            await nodes.until(lambda folder=folder: find_paths(folder, "**/main*.parquet"), what="the run is here")
+            (path,) = find_paths(folder, "**/main*.parquet")
             intact = path.read_bytes()
             path.write_bytes(intact[:200] + bytes([intact[200] ^ 4]) + intact[201:])
             scrubber = nodes.node(1).maintenance.scrubber

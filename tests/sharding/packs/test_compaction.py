@@ -22,6 +22,7 @@ from store.records.batches import NO_PRODUCER, Producer, build_marker, encode_ba
 from tests.sharding.packs.test_packer import packing_node, read_records
 from tests.sharding.streams.test_streams import CONFIGS, query_events
 from tests.support.fake_clock import FakeClock
+from tests.support.live_files import list_files
 from tests.support.node_cluster import NodeInstance
 from tests.support.partitions import append
 from tests.support.time_node import TimeNode
@@ -117,7 +118,7 @@ async def test_readers_get_the_newest_values_in_random_histories(
             clock.advance(3 * MINUTE)
             await node.node.maintenance.packer.rewriter.rewrite_due()
             assert await table.check(node, topic) <= 2 * (12 + 1)
-            packs = [path for path in (tmp_path / "packs").rglob("*") if path.is_file()]
+            packs = list_files(tmp_path / "packs")
             assert len({path.parent for path in packs}) == len([path for path in packs if path.suffix == ".pack"])
         assert sum(map(len, table.rows)) > 100 * life
 
@@ -222,7 +223,7 @@ async def test_operations_incompatible_with_compaction_are_rejected(tmp_path: Pa
 
 
 def run_files(folder):
-    return list(folder.rglob("*.parquet"))
+    return list_files(folder, "**/*.parquet")
 
 
 async def sealed_table(node, clock):

@@ -12,6 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from oscompat.folders import find_paths
 from sharding.api.partitions import FetchResult, PartitionApi
 from sharding.api.topics import NewTopic, Topic
 from sharding.errors import OffsetOutOfRangeError, SealingError
@@ -30,6 +31,7 @@ from store.packs.names import PackName
 from store.runs.manifest import SplitManifest
 from tests.sharding.streams.test_streams import CONFIGS, Workload, check_views, query_events
 from tests.support.fake_clock import FakeClock
+from tests.support.live_files import list_files, read_files
 from tests.support.partitions import all_records, append
 from tests.support.tiers import sampled
 from tests.support.time_node import TimeNode, merge_in_thread, time_node
@@ -131,7 +133,7 @@ async def test_truncated_records_can_be_fetched_sealed_and_viewed(tmp_path: Path
         await node.settle(topic)
         await check_partitions(node, topic, workload)
         assert await query_events(node, topic, EventsQuery()) == sorted(workload.events)
-    assert sum(path.stat().st_size for path in (tmp_path / "shards").rglob("*.log")) < 150_000
+    assert sum(read_files(tmp_path, "shards/**/*.log", lambda path: path.stat().st_size).values()) < 150_000
 
 
 async def test_expired_records_are_gone_from_all_results_and_from_the_disk(tmp_path: Path) -> None:
@@ -155,7 +157,7 @@ async def test_expired_records_are_gone_from_all_results_and_from_the_disk(tmp_p
         assert await query_events(node, topic, EventsQuery()) == [(clock.now_ms(), 0, 60)]
         for _ in range(2):
             await node.node.maintenance.packer._sweep()
-        assert list((tmp_path / "packs").rglob("*.pack")) == []
+        assert find_paths(tmp_path / "packs", "**/*.pack") == []
     missing = [one.what for one in check_directory(tmp_path).findings if "neither the packs nor the log" in one.what]
     assert missing == [], "Expired records must not be reported as missing."
     async with packing_node(tmp_path, clock) as node:
@@ -296,7 +298,7 @@ async def test_output_of_a_failed_job_is_not_loaded_as_a_pack_after_a_restart(tm
         await node.until(lambda: is_log_truncated(node), what="the log is truncated")
         await check_partitions(node, topic, workload)
     known = {path for shard in node.node.shards.values() for path, _ in shard.history.files()}
-    assert {*(tmp_path / "packs").rglob("*.pack")} == known
+    assert {*find_paths(tmp_path / "packs", "**/*.pack")} == known
 
 
 async def test_merge_keeps_reading_inputs_that_log_and_packs_have_deleted(tmp_path: Path) -> None:
@@ -312,12 +314,12 @@ async def test_merge_keeps_reading_inputs_that_log_and_packs_have_deleted(tmp_pa
         topic = await node.create(**CONFIGS)
         await workload.append(node, topic, 30)
         assert (await node.seal(topic)).count == len(workload.events)
-    assert [path.suffix for path in (tmp_path / "topics").rglob("*") if path.is_file()] == [".parquet"] * 2
-    assert not [*(tmp_path / "topics").rglob(".*")]
+    assert [path.suffix for path in list_files(tmp_path / "topics")] == [".parquet"] * 2
+    assert not find_paths(tmp_path / "topics", "**/.*")
 
 
 def inputs_in(folder: str) -> list[str]:
-    return [path.name for path in Path(folder).glob("*.input")]
+    return [path.name for path in find_paths(Path(folder), "*.input")]
 
 
 async def test_merge_releases_the_inputs_of_a_merge_killed_in_an_earlier_term(tmp_path: Path) -> None:
@@ -353,7 +355,7 @@ async def test_merge_that_finds_a_damaged_pack_releases_its_inputs(
         monkeypatch.setattr(PackHistory, "locate_frames", damaged)
         with pytest.raises(SealingError, match="as the test wants"):
             await node.seal(topic)
-        assert not [*(tmp_path / "topics").rglob("*.input")]
+        assert not find_paths(tmp_path / "topics", "**/*.input")
 
 
 async def test_packing_deletes_no_segments_if_the_log_was_replaced_meanwhile(tmp_path: Path) -> None:

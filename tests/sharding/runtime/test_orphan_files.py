@@ -7,6 +7,7 @@ from uuid import uuid4
 import anyio
 import pytest
 
+from oscompat.folders import find_paths
 from sharding.errors import NotLeaderError
 from sharding.packs.referenced_files import make_pack_filter
 from sharding.runtime.orphan_files import OrphanFileSweeper
@@ -25,7 +26,7 @@ def create_files(folder: Path, *names: str) -> list[Path]:
 
 
 def list_paths(folder: Path) -> set[str]:
-    return {str(path.relative_to(folder)) for path in folder.rglob("*")}
+    return {str(path.relative_to(folder)) for path in find_paths(folder, "**/*")}
 
 
 async def test_a_file_that_is_unreferenced_in_two_sweeps_is_deleted_with_its_empty_folders(tmp_path: Path) -> None:
@@ -71,12 +72,12 @@ async def test_a_running_node_deletes_run_files_that_no_manifest_references(tmp_
         orphans = create_files(folder, "0/main-7.parquet", "1/.main.parquet.abc.part", "x/main.parquet", "main.parquet")
         orphans += create_files(tmp_path / "topics" / str(uuid4()), "0/main.parquet")
         in_progress = create_files(folder, "2/main-3.parquet")
-        before = [path for path in folder.rglob("*.parquet") if path not in orphans]
+        before = [path for path in find_paths(folder, "**/*.parquet") if path not in orphans]
         await node.services.sweep.sweep()
         assert all(path.exists() for path in orphans)
         await node.services.sweep.sweep()
         assert not any(path.exists() for path in orphans)
-        assert {*before, *in_progress} == {*folder.rglob("*.parquet")}
+        assert {*before, *in_progress} == {*find_paths(folder, "**/*.parquet")}
         assert await query_events(node, topic, EventsQuery()) == sorted(model.events)
 
 

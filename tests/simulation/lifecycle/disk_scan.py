@@ -8,6 +8,7 @@ import pyarrow.parquet as pq
 from store.errors import DamagedPackError
 from store.packs.format import FILE_MAGIC
 from store.packs.reader import PackFile
+from tests.support.live_files import list_files, read_files
 
 from ..process import NodeProcess
 
@@ -19,12 +20,12 @@ def find_key(process: NodeProcess, folder: Path, key: bytes) -> list[str]:
 
 
 def find_key_in_folder(folder: Path, key: bytes) -> list[str]:
-    files = sorted(path for path in folder.rglob("*") if path.is_file())
-    return [str(path.relative_to(folder.parent)) for path in files if key in _decompress(path)]
+    found = read_files(folder, "**/*", lambda path: key in _decompress(path))
+    return [str(path.relative_to(folder.parent)) for path, has_key in found.items() if has_key]
 
 
 def find_runs(process: NodeProcess, folder: Path, topic_id: str) -> list[str]:
-    paths = (folder / process.host_name / "topics" / topic_id).rglob("*.parquet")
+    paths = list_files(folder / process.host_name / "topics" / topic_id, "**/*.parquet")
     return sorted(str(path.relative_to(folder)) for path in paths)
 
 

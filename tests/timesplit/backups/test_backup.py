@@ -20,6 +20,7 @@ import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
+from oscompat.folders import find_paths
 from store.encoding.compression import Compression
 from store.model.events import Record
 from store.records.batches import decode_records, encode_batch
@@ -122,7 +123,7 @@ def test_a_plain_topic_is_restored_with_its_offsets_settings_and_groups(node: No
     with BlockingKafka(node.kafka) as kafka, KafkaCluster(Servers([node.kafka])) as cluster:
         fill(kafka, "plain", 3, rng)
         assert "new offsets" in run_ok(node, "backup", folder, "plain")
-        sizes = {path: path.stat().st_mtime_ns for path in folder.glob("topics/*/*")}
+        sizes = {path: path.stat().st_mtime_ns for path in find_paths(folder, "topics/*/*")}
         fill(kafka, "plain", 2, rng)
         commits = [Commit("plain", 0, 7, "where I was"), Commit("plain", 1, 2, "")]
         assert cluster.commit("billing", commits) == 0
@@ -292,7 +293,7 @@ def test_a_damaged_file_is_named_and_nothing_is_restored(node: NodeProcess, tmp_
         fill(kafka, "fragile", 1, random.Random(4))
     run_ok(node, "backup", folder, "fragile")
     assert run_ok(node, "backup", folder, "--verify").endswith("No damage found.\n")
-    (pack,) = folder.glob("topics/*/*.pack")
+    (pack,) = find_paths(folder, "topics/*/*.pack")
     content = bytearray(pack.read_bytes())
     content[len(content) // 2] ^= 1
     pack.write_bytes(content)
@@ -429,9 +430,9 @@ def test_killing_backups_and_nodes_loses_no_acknowledged_record(tmp_path: Path) 
 
 def wait_until_writing(backup: subprocess.Popen[str], folder: Path) -> None:
     """Wait until the backup writes a file, or has exited because it was too fast to be killed."""
-    left = set(folder.glob("topics/*/*"))
+    left = set(find_paths(folder, "topics/*/*"))
     wait_until(
-        lambda: backup.poll() is not None or set(folder.glob("topics/*/*")) - left,
+        lambda: backup.poll() is not None or set(find_paths(folder, "topics/*/*")) - left,
         what="the backup writes a file",
         deadline_s=100,
     )

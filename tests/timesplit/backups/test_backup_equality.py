@@ -10,6 +10,7 @@ import msgspec
 import pyarrow.parquet as pq
 import pytest
 
+from oscompat.folders import find_paths
 from sharding.api.topics import NewTopic
 from sharding.streams.runs import sealer as sealing
 from store.model.events import Record
@@ -36,7 +37,7 @@ def make_records(*keys: str | None, value: bytes | None = b"{}") -> list[Record]
 
 def saved_keys(nodes: BackupNodes) -> list[bytes | None]:
     """Return the keys in every pack of the folder, whether the manifest names it or not."""
-    packed = PackedTopic(sorted(nodes.backup_folder.glob("topics/*/*.pack")))
+    packed = PackedTopic(find_paths(nodes.backup_folder, "topics/*/*.pack"))
     return [row.key for batch in packed.batches(0, 0, 1000) for row in decode_records(batch.content)]
 
 
@@ -126,7 +127,7 @@ async def test_runs_in_milliseconds_and_in_microseconds_are_restored_with_their_
             monkeypatch.setattr(sealing, "MICROSECONDS_FROM", first_format)
             await nodes.produce("t", 0, [Record(0, T0 + row, None, b'{"at": %d}' % (T0 - row))])
             await nodes.http("POST", "/topics/t/splits/seal")
-        runs = sorted(tmp_path.glob("node1/topics/*/*/main*.parquet"))
+        runs = find_paths(tmp_path, "node1/topics/*/*/main*.parquet")
         assert [microsecond_columns(pq.read_metadata(run)) for run in runs] == [set(), {"_ts", "at"}]
         await nodes.apply_retention("t", "retention.ms")
         assert await nodes.read_log("t", 1) == [(2, 2, [])], "only the runs have the records"

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.live_files import read_files
 from tests.support.server_process import NodeProcess
 from tests.timesplit.commands.test_commands import ROOT, Run, alone
 
@@ -46,8 +47,7 @@ def test_a_user_s_password_comes_from_a_file_the_environment_or_standard_input(
     assert run("users", "rm", "ann").out == "Removed user ann.\n"
     assert "'ann' does not exist" in run("users", "remove", "ann").err
     # Neither the node's log nor its data files contain a password.
-    for file in [served.log, *(one for one in served.data.rglob("*") if one.is_file())]:
-        content = file.read_bytes()
+    for content in [served.log.read_bytes(), *read_files(served.data, "**/*", Path.read_bytes).values()]:
         assert b"from a file" not in content
         assert b"from the environment" not in content
 

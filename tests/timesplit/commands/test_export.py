@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from oscompat.folders import find_paths
 from sharding.streams.time_services import TimeServices
 from store.model.events import Record
 from tests.support.backup_nodes import backup_nodes
@@ -125,7 +126,8 @@ async def test_the_table_has_the_rows_that_a_query_shows(tmp_path, monkeypatch):
             )
             names = {*nodes.node(node_id).streams.get("t").splits()[0].files}
             await nodes.until(
-                lambda: names <= {one.name for one in folder.glob("topics/*/*/*")}, what="the runs are on the node"
+                lambda: names <= {one.name for one in find_paths(folder, "topics/*/*/*")},
+                what="the runs are on the node",
             )
             arguments = ["t", "--http", nodes.addresses[node_id][1], "--data", str(folder), "--catalog", catalog]
             await asyncio.to_thread(export.iceberg.main, arguments, standalone_mode=False)

@@ -9,6 +9,7 @@ import pytest
 import timesplit
 from gateway.http.python_rows import RowStyle
 from gateway.http.text_rows import format_rows
+from oscompat.folders import find_paths
 from timesplit.config.settings import Settings
 from timesplit.errors import InvalidQueryError, TopicExistsError
 
@@ -143,7 +144,7 @@ def test_a_run_keeps_precise_times_if_another_time_forces_milliseconds(database,
     database.insert("far", [timesplit.Record({"far": NS[0], "us": US[0]}, timestamp=T0)])
     database.seal("far", watermark=T0 + 1)
     assert database.events("far").select(["far", "us"]).to_pylist() == [{"far": NS[0], "us": US[0]}]
-    (path,) = data.glob(f"topics/{topic.topic_id}/0/main*.parquet")
+    (path,) = find_paths(data, f"topics/{topic.topic_id}/0/main*.parquet")
     assert [pq.read_schema(path).field(name).type.unit for name in ("far", "us")] == ["ms", "us"]
 
 

@@ -12,6 +12,7 @@ import pyarrow.parquet as pq
 import pytest
 from pyiceberg.manifest import ManifestContent, ManifestEntryStatus
 
+from oscompat.folders import find_paths
 from sharding.streams.runs.exported_files import ExportedName, exports_folder, files_to_search
 from store.model.schema import Schema
 from store.runs.timestamp_units import microsecond_columns
@@ -64,7 +65,7 @@ def manifests_with(folder, text):
         with path.open("rb") as file:
             return repr([*fastavro.reader(file)])
 
-    return [path for path in folder.rglob("*.avro") if text in records(path)]
+    return [path for path in find_paths(folder, "**/*.avro") if text in records(path)]
 
 
 def test_new_runs_are_linked_and_old_ones_copied_in_microseconds(catalog, runs):
@@ -103,7 +104,7 @@ def test_neither_the_node_nor_a_purge_deletes_the_files_of_the_other(catalog, ru
     assert holds_rows(catalog.load_table(NAME), 3 * EVENTS)
     catalog.purge_table(NAME)
     assert all(path.exists() for path in runs.current)
-    assert not [*runs.exports.glob("*/*")]
+    assert not find_paths(runs.exports, "*/*")
 
 
 def holds_rows(table, count):
@@ -297,7 +298,7 @@ def test_an_export_that_erasure_could_not_reach_is_rejected(catalog, runs, tmp_p
         runs.export(catalog)
     assert str(runs.exports) in str(raised.value)
     assert not catalog.table_exists(NAME)
-    assert [*tmp_path.rglob("*.parquet")] == [run]
+    assert find_paths(tmp_path, "**/*.parquet") == [run]
 
 
 def test_a_copy_does_not_survive_an_erasure_that_ends_while_it_is_written(catalog, runs, monkeypatch):
@@ -306,15 +307,15 @@ def test_a_copy_does_not_survive_an_erasure_that_ends_while_it_is_written(catalo
     def copy_during_erasure(*arguments):
         copy(*arguments)
         assert files_to_search(runs.exports, [path]) == []
-        assert [*runs.exports.glob("*/*")], "the copy continues while the node has the run"
+        assert find_paths(runs.exports, "*/*"), "the copy continues while the node has the run"
         path.unlink()
         assert files_to_search(runs.exports, []) == []
-        assert not [*runs.exports.glob("*/*")]
+        assert not find_paths(runs.exports, "*/*")
 
     monkeypatch.setattr(data_files, "_copy", copy_during_erasure)
     with pytest.raises(IcebergError, match=path.name):
         runs.export(catalog)
-    assert not [*runs.exports.glob("*/*")]
+    assert not find_paths(runs.exports, "*/*")
 
 
 async def test_an_erasure_and_a_deletion_reach_the_files_of_exports(catalog, tmp_path, monkeypatch):
@@ -334,7 +335,7 @@ async def test_an_erasure_and_a_deletion_reach_the_files_of_exports(catalog, tmp
         await story.append(node, topic, 10)
         await node.seal(topic)
         export_now()
-        untouched = [*exports.glob("*/*")]
+        untouched = find_paths(exports, "*/*")
         # One run in milliseconds, which is copied, and one that is linked.
         with monkeypatch.context() as patch:
             patch.setattr(node.node.shard_access, "may_use", lambda number: number < 7)

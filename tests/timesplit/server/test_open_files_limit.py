@@ -12,6 +12,7 @@ from contextlib import ExitStack, contextmanager
 import pytest
 
 import timesplit
+from oscompat.folders import find_paths
 from sharding.streams.runs import merger as run_merges
 from sharding.streams.runs import seal_runner
 from store.jobs import seal_job as merge_job
@@ -43,7 +44,7 @@ def write_runs(data, run_count, monkeypatch):
             rows = [{"at": FIRST_MS + 1000 * n, "n": n, "word": f"w{n}"} for n in (first, first + 1)]
             db.insert("t", rows, time="at")
             db.seal("t", watermark=rows[-1]["at"])
-    assert len(list(data.glob("topics/*/*/*.parquet"))) == run_count
+    assert len(find_paths(data, "topics/*/*/*.parquet")) == run_count
 
 
 @contextmanager

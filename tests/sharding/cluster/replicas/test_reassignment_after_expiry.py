@@ -5,6 +5,7 @@ from uuid import uuid4
 
 import pytest
 
+from oscompat.folders import find_paths
 from raft.settings import RaftSettings
 from sharding.api.topics import NewTopic, Topic
 from sharding.packs.packer import PackingSettings
@@ -39,7 +40,7 @@ class PackingTimeNodes(TimeNodes):
 def files(nodes: TimeNodes, node_id: int, shard_id: int) -> set[str]:
     """Return the names of the shard's log and pack files on a node."""
     folder = nodes.folder / f"node{node_id}"
-    return {path.name for kind in ("shards", "packs") for path in (folder / kind / str(shard_id)).glob("*")}
+    return {path.name for kind in ("shards", "packs") for path in find_paths(folder / kind / str(shard_id))}
 
 
 async def check_run_cleanup(nodes: TimeNodes, topic: Topic, old: int, new: int) -> None:

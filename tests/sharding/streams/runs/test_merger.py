@@ -30,6 +30,7 @@ from tests.sharding.streams.test_streams import (
     read_view,
 )
 from tests.support.fake_clock import FakeClock
+from tests.support.live_files import list_files
 from tests.support.tiers import sampled
 from tests.support.time_node import TimeNode, merge_runs_in_thread, time_node
 
@@ -136,7 +137,7 @@ async def append_and_seal(node: TimeNode, topic: Topic, workload: Workload, coun
 
 def files(folder: Path, topic: Topic) -> set[str]:
     root = folder / "topics" / str(topic.topic_id)
-    return {str(path.relative_to(root)) for path in root.rglob("*") if path.is_file()}
+    return {str(path.relative_to(root)) for path in list_files(root)}
 
 
 def published_files(node: TimeNode) -> set[str]:

@@ -1,7 +1,6 @@
 """Merging splits on three replicas: runs are copied before they are published, and the first merge wins."""
 
 import asyncio
-import os
 from pathlib import Path
 from uuid import UUID
 
@@ -12,6 +11,7 @@ from store.jobs.run_merge_job import RunMergeJob
 from store.runs.manifest import SplitManifest
 from tests.sharding.streams.runs.test_transfer import find_manifest
 from tests.sharding.streams.test_time_on_cluster import CONFIGS, Workload, check_queries, check_views
+from tests.support.live_files import list_files
 from tests.support.time_cluster import TimeCluster, time_cluster
 from tests.support.time_node import merge_runs_in_thread
 
@@ -37,8 +37,7 @@ def numbers(cluster: TimeCluster, node_id: int, topic: Topic) -> list[int]:
 
 def files(cluster: TimeCluster, node_id: int, topic: Topic) -> set[str]:
     root = cluster.memory.nodes[node_id].folder / "topics" / str(topic.topic_id)
-    # Folders may be deleted during the walk.
-    return {f"{Path(folder).name}/{name}" for folder, _, names in os.walk(root) for name in names}
+    return {f"{path.parent.name}/{path.name}" for path in list_files(root)}
 
 
 def published_files(cluster: TimeCluster, topic: Topic) -> set[str]:

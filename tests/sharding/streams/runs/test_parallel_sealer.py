@@ -6,6 +6,7 @@ from pathlib import Path
 import anyio
 import pytest
 
+from oscompat.folders import find_paths
 from sharding.streams.runs import parallel_sealer, seal_runner
 from store.errors import JobError
 from tests.support.query_cluster import SCHEMA
@@ -50,7 +51,7 @@ async def wait_for_splits(nodes, count):
 
 
 def list_files(folder: Path, node_id):
-    return sorted((folder / f"node{node_id}" / "topics").glob("*/*/*"))
+    return find_paths(folder / f"node{node_id}" / "topics", "*/*/*")
 
 
 @pytest.mark.parametrize("replicas", [[[1], [2], [3]], [[1, 2, 3], [2, 3, 1]]], ids=["spread", "whole"])
