@@ -75,9 +75,9 @@ def add(  # noqa: PLR0913 - one parameter per option
         types = client.request_object("GET", make_path("topics", topic))["columns"]
         where = localize_conditions(where, cast("Mapping[str, str]", types))
     # A new URL must not silently drop the filter.
-    current: Row = next((cast("Row", one["destination"]) for one in _fetch(client, None) if one["topic"] == topic), {})
+    destinations = {one["topic"]: cast("Row", one["destination"]) for one in _fetch(client, None)}
     given = {"topic": to_topic, "where": where, "linger_ms": linger_ms, "unsent_bytes_max": unsent_bytes}
-    body = {**current, "url": url, "source": source, "start": start}
+    body = {**destinations.get(topic, {}), "url": url, "source": source, "start": start}
     body |= {name: value for name, value in given.items() if value is not None}
     found = client.request_object("PUT", _make_sync_path(topic), body=body)
     if is_json:

@@ -373,6 +373,7 @@ def test_watermark_shows_the_clients_and_holds_that_affect_it(
         "transaction",
         "aborted",
         "recovery",
+        "source",
     }
     ahead = {"partition": 1, "client_id": "\x1b[2J", "last_ms": T0 + 1000}
     found = {"tick": 1, "watermark": T0, "cut": [1], "late_count": 0, "ahead": ahead, "held_by": None}
@@ -393,6 +394,8 @@ def test_watermark_shows_the_clients_and_holds_that_affect_it(
     hold = {"cause": "restart", "remaining_ms": 215}
     monkeypatch.setattr(NodeClient, "request_object", lambda *_, **__: {**found, "recovery": hold})
     assert alone("watermark", "trades").out.splitlines()[-1].split() == ["recovery", "restart", "215"]
+    monkeypatch.setattr(NodeClient, "request_object", lambda *_, **__: {**found, "source": "plant-7"})
+    assert alone("watermark", "trades").out.splitlines()[-1].split() == ["source", "plant-7"]
 
 
 def test_splits_are_listed_and_sealed(run: Run) -> None:

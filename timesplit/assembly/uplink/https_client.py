@@ -14,7 +14,7 @@ from base64 import b64encode
 from collections.abc import AsyncIterator, Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, cast
 from urllib.parse import SplitResult, quote, unquote, urlsplit
 from urllib.request import proxy_bypass_environment  # pyright: ignore[reportAttributeAccessIssue, reportUnknownVariableType] - missing from the stubs
 
@@ -54,7 +54,7 @@ _TRANSPORT_ERRORS: Final = (
 _logger = logging.getLogger("timesplit.sync")
 
 
-class _Backend(httpcore.AnyIOBackend):
+class _Backend(httpcore.AsyncNetworkBackend):
     """Sets the socket options itself, because httpcore omits them for a connection to a proxy."""
 
     async def connect_tcp(
@@ -66,7 +66,8 @@ class _Backend(httpcore.AnyIOBackend):
         socket_options: Iterable[httpcore.SOCKET_OPTION] | None = None,
     ) -> httpcore.AsyncNetworkStream:
         options = [*(socket_options or ()), *list_dead_link_options(STALL_TIMEOUT_S)]
-        return await super().connect_tcp(host, port, timeout, local_address, options)
+        backend = cast("httpcore.AsyncNetworkBackend", httpcore.AnyIOBackend())
+        return await backend.connect_tcp(host, port, timeout, local_address, options)
 
 
 class HttpsClient:
