@@ -21,6 +21,7 @@ from sharding.access.interfaces import (
     ScramCredential,
 )
 from sharding.api.balancing import MoveCause
+from sharding.api.sync import Destination
 from sharding.cluster.access_commands import (
     AddAcls,
     ChangeQuotas,
@@ -54,6 +55,9 @@ from sharding.cluster.catalog_commands import (
     UpgradeFormat,
 )
 from sharding.cluster.data_shards import DATA_COMMANDS
+from sharding.cluster.destination_commands import SetDestination
+from sharding.cluster.source_commands import RegisterSource, RetireSource
+from sharding.cluster.sync_catalog import DestinationRecord
 from sharding.shards.commands.append import Append
 from sharding.shards.commands.command import Buffer, Command, CommandPosition, StructCommand, UnknownCommandError
 from sharding.shards.commands.erase import ERASURES_MAX, TOO_MANY, Erase
@@ -87,6 +91,7 @@ SAMPLES: list[StructCommand] = [
     RaiseLogStart(TOPIC_ID, 0, 12, is_deletion=True),
     Erase(TOPIC_ID, 0, Erasure.of(b"key", b"s" * 16, 7), is_over=True),
 ]
+DESTINATION = Destination(url="https://cloud", topic="t", source="plant")
 ACL = Acl(
     ResourceType.TOPIC, "t", PatternType.PREFIXED, "User:alice", "*", Operation.DESCRIBE_CONFIGS, Permission.ALLOW
 )
@@ -120,6 +125,9 @@ CATALOG_SAMPLES: list[StructCommand] = [
     RemoveCredential("alice", Mechanism.SCRAM_SHA_256),
     ChangeQuotas(QuotaEntity("alice", ""), {QuotaKey.PRODUCER_BYTE_RATE: 1024.0, QuotaKey.REQUEST_PERCENTAGE: None}),
     ChangeSettings(None, {"num.partitions": "3", "log.retention.ms": None}),
+    RegisterSource(TOPIC_ID, "plant", "User:edge", 5),
+    RetireSource(TOPIC_ID, "plant"),
+    SetDestination(TOPIC_ID, None, DestinationRecord(sync_id=b"s", destination=DESTINATION, start_offsets=(3,))),
 ]
 
 
