@@ -12,6 +12,7 @@
 # make simulate NEW=1        Simulate new seeds, derived from the current commit.
 # make simulate LIFECYCLE=1 SEEDS=1000   Simulate backup, restore, erasure, compaction and outages. Resumable.
 # make simulate SCALE_OUT=1 SEEDS=1000   Simulate queries on any of 5 to 7 nodes that join, drain and fail. Resumable.
+# make simulate SYNC=1 SEEDS=1000        Simulate edges that deliver to a cluster, with faults on both sides. Resumable.
 # make shake ONLY=tests/browser          Run tests with random pauses and a slow replica, to expose races.
 # make fuzz FUZZ_MINUTES=60  Fuzz the store's C and Python kernels under sanitizers, with new seeds on each run.
 # make hostile FRAMES=1000000            Send hostile requests and measure the effect on a normal client. Resumable.
@@ -128,8 +129,8 @@ study: $(STAMPS)/dev
 		$(BIN)/python -m benchmarks.curves $(if $(ANEW),--anew) && exit $$code
 
 simulate: $(STAMPS)/dev
-	$(BIN)/python -m tests.simulation $(if $(LIFECYCLE),--lifecycle) $(if $(SCALE_OUT),--scale-out) \
-		--engine $(or $(ENGINE),$(if $(LIFECYCLE)$(SCALE_OUT),seeded,both)) \
+	$(BIN)/python -m tests.simulation $(if $(LIFECYCLE),--lifecycle) $(if $(SCALE_OUT),--scale-out) $(if $(SYNC),--sync) \
+		--engine $(or $(ENGINE),$(if $(LIFECYCLE)$(SCALE_OUT)$(SYNC),seeded,both)) \
 		$(if $(NEW),--new --for-s $(or $(FOR_S),600),$(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),100)) \
 		--first $(or $(FIRST),0))
 

@@ -5,6 +5,7 @@ A history is one simulated run, and its seed determines it completely. Checkers 
 Run `python -m tests.simulation --help` or `make simulate SEEDS=100`. `run.simulate(seed, engine)` runs one history.
 `make simulate LIFECYCLE=1` runs the histories of `lifecycle/`, which back up, restore, erase, delete and compact.
 `make simulate SCALE_OUT=1` runs those of `scale_out/`, which query every node of a cluster that grows and shrinks.
+`make simulate SYNC=1` runs those of `sync/`, in which edges deliver to a cluster over an unreliable link.
 
 These cases are not simulated: links that violate TCP's guarantees while nodes join, deletion of a stream under load,
 and bit rot in closed log segments.

@@ -4,7 +4,7 @@
 --new [--for-s 12]                                     run seeds that are specific to this commit, for this long
 --seed 17 [--engine trio]                              replay one seed and print its trace
 --mutants [--only words]                               report how many seeds it takes to find each planted bug
---lifecycle, --scale-out                               with --seeds, --seed or --mutants: use that subpackage
+--lifecycle, --scale-out, --sync                       with --seeds, --seed or --mutants: use that subpackage
 """
 
 import argparse
@@ -28,6 +28,9 @@ from .run import Outcome, simulate
 from .scale_out import plan as scale_out_plan
 from .scale_out.mutants import SCALE_OUT_MUTANTS
 from .scale_out.story import simulate_scale_out
+from .sync import plan as sync_plan
+from .sync.mutants import SYNC_MUTANTS
+from .sync.story import simulate_sync
 
 NEW_SEEDS_MAX = 1_000
 NEW_SEEDS_S = 12.0
@@ -43,6 +46,7 @@ KINDS = {
     "nodes": HistoryKind(simulate, draw_options, MUTANTS),
     "lifecycle": HistoryKind(simulate_lifecycle, lifecycle_plan.draw_plan, LIFECYCLE_MUTANTS),
     "scale-out": HistoryKind(simulate_scale_out, scale_out_plan.draw_plan, SCALE_OUT_MUTANTS),
+    "sync": HistoryKind(simulate_sync, sync_plan.draw_plan, SYNC_MUTANTS),
 }
 
 
@@ -57,7 +61,7 @@ def main() -> int:
     parser.add_argument("--new", action="store_true")
     parser.add_argument("--for-s", type=float, default=float("inf"))
     kinds = parser.add_mutually_exclusive_group()
-    for name in ("lifecycle", "scale-out"):
+    for name in ("lifecycle", "scale-out", "sync"):
         kinds.add_argument(f"--{name}", dest="kind", action="store_const", const=name, default="nodes")
     args = parser.parse_args()
     kind, engines = KINDS[args.kind], list(ENGINES) if args.engine == "both" else [args.engine]

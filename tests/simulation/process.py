@@ -31,6 +31,7 @@ from raft.settings import RaftSettings
 from raft.storage.damage_marker import accept_doubt
 from raft.transport.rpc import Peers
 from sharding.api.cluster import NodeAddress
+from sharding.api.sync import Uplink
 from sharding.cluster.shard_access import ShardAccess
 from sharding.groups.service import GroupService
 from sharding.groups.values import GroupLimits
@@ -226,6 +227,7 @@ class NodeProcess:
         self.incarnation: Incarnation | None = None
         self.startup_error: Exception | None = None
         self.run_files: RunFiles | None = None
+        self.uplink: Uplink | None = None
         self.on_hard_state: Callable[[NodeProcess], None] = lambda _: None
         self.on_written: Callable[[], None] = lambda: None
         # Runs in the node's loop before the node registers, to open further listeners.
@@ -521,6 +523,7 @@ class NodeProcess:
                 ),
                 packing=self._make_packing_settings(incarnation),
                 time=self._make_time_factory(incarnation) if options.has_time else None,
+                uplink=self.uplink,
             ),
             peers=peers,
         )

@@ -79,6 +79,12 @@ class RunFiles:
             sync()
         disk.cut_power_if(is_last)
 
+    def sync_all(self, host: str) -> None:
+        """Make all of a node's files durable, as they are after its disk was written from an image."""
+        for path in (self.folder / host).rglob("*"):
+            self._names.add(_name(path))
+            self._synced[_inode(path)] = _content(path)
+
     def cut_power(self, host: str, rng: random.Random) -> int:
         """Apply a power cut to a node's folder, and return the number of damaged files and folders."""
         self._merging.pop(host, None)

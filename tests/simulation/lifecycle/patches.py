@@ -1,7 +1,7 @@
 """The patches that let erasure, compaction and retention run in a short simulated history."""
 
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path, PurePath
 from unittest.mock import patch
@@ -13,9 +13,8 @@ from sharding.shards.shard import Shard
 from sharding.streams.runs import seal_job as merging
 from store.jobs import erasure_search_job as search_job
 
-from ..cluster import Cluster
 from ..disk import SimDisk
-from ..process import DIRECTORY
+from ..process import DIRECTORY, NodeProcess
 from ..worker_threads import get_process_loop
 
 # Background work that runs once a minute or less would make a history hundreds of times as expensive. The
@@ -47,15 +46,13 @@ def short_intervals() -> Iterator[None]:
 
 
 @contextmanager
-def logs_on_simulated_disks(cluster: Cluster, folder: Path) -> Iterator[None]:
+def logs_on_simulated_disks(processes: Sequence[NodeProcess], folder: Path) -> Iterator[None]:
     """Redirect the places where sealing and erasure open log segments by path to the disk of the running node."""
     real_search, real_hold = search_job.run, merging._InputLinks.pin
 
     def running_disk() -> SimDisk:
         loop = get_process_loop()
-        return next(
-            one.disk for one in cluster.processes if one.incarnation is not None and one.incarnation.loop is loop
-        )
+        return next(one.disk for one in processes if one.incarnation is not None and one.incarnation.loop is loop)
 
     def search(job: search_job.SearchJob) -> list[search_job.ErasureHit]:
         with tempfile.TemporaryDirectory(dir=folder) as log:

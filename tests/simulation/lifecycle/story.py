@@ -83,7 +83,7 @@ class LifecycleScenario(PhasedScenario):
             self._backups,
             short_intervals(),
             simulated_blocking_calls(self.cluster.sockets),
-            logs_on_simulated_disks(self.cluster, self._folder),
+            logs_on_simulated_disks(self.cluster.processes, self._folder),
         ):
             yield
 

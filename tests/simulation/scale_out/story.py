@@ -116,7 +116,7 @@ class ScaleOutScenario(PhasedScenario):
             ExitStack() as stack,
             short_intervals(),
             simulated_blocking_calls(self.cluster.sockets),
-            logs_on_simulated_disks(self.cluster, self._folder),
+            logs_on_simulated_disks(self.cluster.processes, self._folder),
         ):
             for name, value in INTERVALS.items():
                 stack.enter_context(patch(name, value))

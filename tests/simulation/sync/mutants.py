@@ -1,0 +1,177 @@
+"""Planted bugs, each of which removes one rule of edge sync. The checker that a bug names must find it."""
+
+import asyncio
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from unittest.mock import AsyncMock, patch
+
+from msgspec.structs import replace
+
+from sharding.maintenance.service import Maintenance
+from sharding.shards.commands.sources import Delivered
+from sharding.shards.inbound_channels import InboundChannels
+from sharding.shards.shard import Shard
+from sharding.shards.source_holds import iter_marks
+from sharding.sync import channel_rules
+from sharding.sync.channel_sender import ChannelSender
+from sharding.sync.messages import ID_BYTES, Receipt
+from sharding.sync.receiver import Receiver
+
+from ..mutants import BugPatch, Mutant
+from .plan import SHORT_HOLD_MS, WEEK_MS, EdgePlan, Plan
+from .story import simulate_sync
+
+SEEDS_MAX = 20
+SECOND_ENTRY_S = 0.005
+
+
+def positions_have_no_token() -> BugPatch:
+    """A token that follows from the offset says no more than the offset."""
+    make_offer = channel_rules.make_offer
+
+    def make_offer_without_token(channel, end_offset, _token, gap_cause=""):
+        return make_offer(channel, end_offset, end_offset.to_bytes(ID_BYTES), gap_cause)
+
+    return patch.object(channel_rules, "make_offer", make_offer_without_token)
+
+
+def position_in_a_second_log_entry() -> BugPatch:
+    submit = Shard.submit
+
+    def submit_position_later(shard, command, *arguments, **options):
+        if not isinstance(command, Delivered) or not command.advance.record_count:
+            return submit(shard, command, *arguments, **options)
+        # The leader still counts the delivery as in flight, so only its failure exposes the bug.
+        shard.state.chains[command.topic_id, command.partition].inbound.admit(command.advance)
+
+        async def submit_later():
+            await asyncio.sleep(SECOND_ENTRY_S)
+            return await submit(shard, command, *arguments, **options)
+
+        return asyncio.ensure_future(submit_later())
+
+    return patch.object(Shard, "submit", submit_position_later)
+
+
+@contextmanager
+def response_before_the_commit() -> Iterator[None]:
+    def make_receipt(partition, source, delivery, rejection=""):
+        return Receipt(partition.chain.inbound.find_admitted(source, delivery.partition), False, rejection)
+
+    with patch.object(Receiver, "_commit", AsyncMock()), patch("sharding.sync.receiver._make_receipt", make_receipt):
+        yield
+
+
+def retention_ignores_unsent_records() -> BugPatch:
+    return patch.object(Maintenance, "_find_retention_end", Maintenance._free_end)
+
+
+def compaction_ignores_unsent_records() -> BugPatch:
+    return patch.object(Maintenance, "_find_unsent_offset", lambda *_: None)
+
+
+def offer_replaced_without_a_fence() -> BugPatch:
+    step = ChannelSender._step
+
+    async def step_without_offer(sender):
+        sender.channel.state = replace(sender.channel.state, offer=None)
+        await step(sender)
+
+    return patch.object(ChannelSender, "_step", step_without_offer)
+
+
+def offer_sent_before_it_is_committed() -> BugPatch:
+    commit_and_measure = ChannelSender._commit_and_measure
+
+    async def measure_without_offer(sender, end_offset):
+        offer = sender.channel.state.offer
+        sender.channel.state = replace(sender.channel.state, offer=None)
+        try:
+            await commit_and_measure(sender, end_offset)
+        finally:
+            sender.channel.state = replace(sender.channel.state, offer=offer)
+
+    return patch.object(ChannelSender, "_commit_and_measure", measure_without_offer)
+
+
+def channel_watermark_falls() -> BugPatch:
+    commit = InboundChannels.commit
+
+    def commit_any_watermark(channels, advance):
+        commit(channels, advance)
+        channels.put(replace(channels.find(advance.source, advance.partition), watermark_ms=advance.watermark_ms))
+
+    return patch.object(InboundChannels, "commit", commit_any_watermark)
+
+
+@contextmanager
+def deliveries_end_idleness() -> Iterator[None]:
+    observe_commands = Shard.observe_commands
+
+    def observe_others(shard, kind, observer):
+        return observe_commands(shard, kind, (lambda *_: None) if kind is Delivered else observer)
+
+    with patch.object(Shard, "observe_commands", observe_others):
+        yield
+
+
+def stalled_channel_holds_forever() -> BugPatch:
+    def iter_unstalled_marks(*arguments, **options):
+        return (replace(mark, is_stalled=False) for mark in iter_marks(*arguments, **options))
+
+    return patch("sharding.streams.source_marks.iter_marks", iter_unstalled_marks)
+
+
+def sources_hold_nothing() -> BugPatch:
+    return patch("sharding.streams.source_marks.iter_marks", lambda *_, **__: ())
+
+
+def _mutant(plant: Callable[[], BugPatch], rule: str, plan: Plan, first_seed: int = 0) -> Mutant:
+    """`first_seed` is known to find the bug. The following ones are tried if a change has altered its history."""
+
+    def run(seed: int, engine: str, **fixed: object):
+        return simulate_sync(first_seed + seed, engine, **fixed)
+
+    return Mutant(plant.__name__.replace("_", " "), plant, SEEDS_MAX, plan.to_fields(), run, rule)
+
+
+TWO_EDGES = (EdgePlan(), EdgePlan())
+SYNC_MUTANTS = (
+    _mutant(positions_have_no_token, "lost record", Plan(edges=(EdgePlan(copy="clone"),) * 2, delivery_bytes_max=1), 6),
+    _mutant(position_in_a_second_log_entry, "duplicate record", Plan(edges=TWO_EDGES, aimed_power_cuts="cloud")),
+    _mutant(response_before_the_commit, "needless divergence", Plan(edges=TWO_EDGES, aimed_power_cuts="cloud"), 4),
+    _mutant(
+        retention_ignores_unsent_records,
+        "gap without a cause",
+        Plan(edges=(EdgePlan(cleanup="retention"),), has_link_outages=True),
+    ),
+    _mutant(
+        compaction_ignores_unsent_records,
+        "lost record",
+        Plan(edges=(EdgePlan(cleanup="compaction"), EdgePlan()), hold_ms=SHORT_HOLD_MS, has_dead_source=True),
+    ),
+    _mutant(offer_replaced_without_a_fence, "needless divergence", Plan(edges=TWO_EDGES, link_unreliability=0.15)),
+    _mutant(offer_sent_before_it_is_committed, "needless divergence", Plan(edges=TWO_EDGES, aimed_power_cuts="edge")),
+    _mutant(sources_hold_nothing, "late within the hold", Plan(edges=TWO_EDGES, has_link_outages=True)),
+    _mutant(
+        channel_watermark_falls,
+        "late within the hold",
+        Plan(edges=(EdgePlan(odd_records=("backdated",)),) * 3, has_link_outages=True, delivery_bytes_max=1),
+        1,
+    ),
+    _mutant(
+        deliveries_end_idleness,
+        "holds the watermark too long",
+        Plan(
+            edges=(EdgePlan(), EdgePlan(clock_offset_ms=-WEEK_MS)),
+            partitions=2,
+            hold_ms=SHORT_HOLD_MS,
+            has_dead_source=True,
+        ),
+    ),
+    _mutant(
+        stalled_channel_holds_forever,
+        "holds the watermark too long",
+        Plan(edges=TWO_EDGES, hold_ms=SHORT_HOLD_MS, has_dead_source=True),
+    ),
+)

@@ -1,0 +1,77 @@
+"""Fixed edge sync histories. Replay one with `simulate_sync(seed, echo=print, **plan.to_fields())`."""
+
+import os
+import subprocess
+import sys
+from collections import Counter
+
+import pytest
+
+from tests.simulation.ledger import ROOT
+from tests.simulation.mutants import search_for_bug
+from tests.simulation.sync.mutants import SYNC_MUTANTS
+from tests.simulation.sync.plan import SHORT_HOLD_MS, EdgePlan, Plan
+from tests.simulation.sync.story import simulate_sync
+
+pytestmark = pytest.mark.timeout(240)
+
+# The seed, its plan, and what must have happened in it.
+HISTORIES = {
+    "faults": (
+        0,
+        Plan(
+            edges=(EdgePlan(partitions=2, cleanup="retention"), EdgePlan(has_transactions=True)),
+            partitions=2,
+            edge_faults=("power cut",),
+            link_unreliability=0.15,
+            aimed_power_cuts="cloud",
+        ),
+        ["power cut", "power cuts of the cloud in a delivery", "responses lost", "records within the hold"],
+    ),
+    "copies": (
+        0,
+        Plan(edges=(EdgePlan(copy="clone"), EdgePlan(copy="image"))),
+        ["devices cloned", "images restored", "channels diverged"],
+    ),
+    "dead source": (
+        0,
+        Plan(
+            edges=(EdgePlan(odd_records=("future", "large")), EdgePlan(has_filter=True, odd_records=("large",))),
+            hold_ms=SHORT_HOLD_MS,
+            has_dead_source=True,
+        ),
+        ["watermarks that passed a dead source", "late events", "gaps: skipped", "final queries with rows"],
+    ),
+}
+
+
+@pytest.mark.parametrize("name", HISTORIES)
+def test_a_history_is_clean_and_its_operations_take_effect(name):
+    seed, plan, expected = HISTORIES[name]
+    outcome = simulate_sync(seed, **plan.to_fields())
+    assert outcome.problems == []
+    happened = outcome.counts + Counter(outcome.metrics)
+    assert [operation for operation in expected if not happened[operation]] == []
+
+
+@pytest.mark.evidence
+@pytest.mark.parametrize("seed", range(20))
+def test_a_random_history_is_clean(seed):
+    """Replay with `make simulate SYNC=1 SEED=…`."""
+    assert simulate_sync(seed).problems == []
+
+
+@pytest.mark.evidence
+@pytest.mark.parametrize("mutant", SYNC_MUTANTS, ids=lambda mutant: mutant.name)
+def test_a_planted_bug_is_found_in_a_history_that_is_clean_without_it(mutant):
+    found = search_for_bug(mutant)
+    assert found is not None, f"not found in {mutant.seeds_max} seeds"
+    assert simulate_sync(found[1].seed, **mutant.fixed).problems == []
+
+
+@pytest.mark.evidence
+def test_a_seed_gives_the_same_trace_in_another_process():
+    program = "from tests.simulation.sync.story import simulate_sync; print(simulate_sync(1).digest)"
+    environment = {**os.environ, "PYTHONHASHSEED": "4242", "PYTHONPATH": str(ROOT)}
+    printed = subprocess.check_output([sys.executable, "-c", program], cwd=ROOT, env=environment, text=True)
+    assert printed.strip() == simulate_sync(1).digest
