@@ -37,7 +37,7 @@ Respond = Callable[[bytes | UplinkError], None]
 
 
 class Link:
-    """`offline` has the sources that cannot reach the cloud. `quiet_s` is when the last delayed request arrives.
+    """`offline` has the sources that cannot reach the cloud.
 
     `aimed_power_cuts` and `unreliability` are as in the plan. No edge may begin to send a record with one of the
     `forbidden_keys` of its name.
@@ -48,17 +48,25 @@ class Link:
         self.aimed_power_cuts: str | None = None
         self.offline: set[str] = set()
         self.forbidden_keys: set[tuple[str, bytes]] = set()
-        self.quiet_s = 0.0
         self.world = cloud.world
         self._cloud = cloud
         self._model = model
         self._random = cloud.world.random("link")
         self._aimed_count = 0
+        self._last_delayed_s = 0.0
+        self._served: list[asyncio.Task[None]] = []
         self._sent: set[tuple[bytes, bytes | None]] = set()
 
     def heal(self) -> None:
         self.unreliability, self.aimed_power_cuts = 0.0, None
         self.offline.clear()
+
+    async def drain(self) -> None:
+        """Wait until the cloud has finished with the requests that were sent before, even those of a dead device."""
+        await asyncio.sleep(max(self._last_delayed_s - self.world.now, LATENCY_S[1]))
+        for task in [*self._served]:
+            while not task.done() and not task.get_loop().is_dead:  # noqa: ASYNC110 - the task belongs to another loop
+                await asyncio.sleep(LATENCY_S[1])
 
     def send(self, device: Device, destination: Destination, body: bytes, respond: Respond) -> None:
         delivery = decode_delivery(body)
@@ -90,7 +98,7 @@ class Link:
         delay_s = self._random.uniform(*LATENCY_S)
         if self._draw_fault(f"{kind} delayed"):
             delay_s = self._random.uniform(0, DELAY_S_MAX)
-            self.quiet_s = max(self.quiet_s, self.world.now + delay_s)
+            self._last_delayed_s = max(self._last_delayed_s, self.world.now + delay_s)
         self.world.after(delay_s, arrive)
 
     def _arrive(self, destination: Destination, delivery: Delivery, body: bytes, respond: Respond) -> None:
@@ -98,7 +106,7 @@ class Link:
         if (node := process.live_node) is None:
             respond(UplinkError(SyncCause.UNREACHABLE, f"{process.host_name} refused the connection."))
             return
-        process.incarnation.loop.start(self._serve(node, destination, delivery, body, respond))
+        self._served.append(process.incarnation.loop.start(self._serve(node, destination, delivery, body, respond)))
 
     async def _serve(
         self, node: Node, destination: Destination, delivery: Delivery, body: bytes, respond: Respond

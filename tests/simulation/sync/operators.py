@@ -11,7 +11,7 @@ from sharding.node import Node
 from ..client import TransientError
 from .calls import call, call_until_done
 from .devices import Device
-from .link import Link
+from .link import TIMEOUT_S, Link
 from .model import Written
 from .plan import AHEAD_MS_MAX, CLOUD_TOPIC, EDGE_TOPIC, FILTER_LEVEL, LATENESS_MS, LINGER_MS
 from .writers import Sensors
@@ -67,12 +67,17 @@ class EdgeOperator:
                 await call(self.device, self._react)
 
     async def catch_up(self) -> SyncStatus:
-        """Return once the cloud has confirmed everything, and no channel has a problem."""
+        """Return once the cloud has confirmed everything, and no channel has a problem.
+
+        A channel without a backlog learns of another disk's deliveries, or of a restore, only from its next heartbeat.
+        """
+        since_ms = self.device.wall_ms() + int(TIMEOUT_S * 1000)
         while True:
             is_delivered, status = await self._repeat(lambda node: node.sync.wait(EDGE_TOPIC, 0.5))
-            if is_delivered and status.state is SyncState.CAUGHT_UP and not status.unsent_count:
+            is_fresh = all((one.contact_ms or 0) > since_ms for one in status.channels)
+            if is_delivered and is_fresh and status.state is SyncState.CAUGHT_UP and not status.unsent_count:
                 return status
-            await asyncio.sleep(0.05)
+            await asyncio.sleep(WATCH_S)
 
     def describe(self) -> str:
         node = self.device.live_node

@@ -24,7 +24,7 @@ from .cloud import SAMPLE_S, Cloud
 from .devices import Device, Fleet
 from .link import TIMEOUT_S, Link, SimUplink
 from .model import Model, Timeline
-from .operators import WATCH_S, EdgeOperator
+from .operators import EdgeOperator
 from .patches import fast_sender
 from .plan import LINGER_MS, Plan, draw_plan
 from .writers import Sensors, TransactionalWriter
@@ -235,9 +235,9 @@ class SyncScenario(PhasedScenario):
     async def _catch_up(self) -> None:
         self._sensors.silent |= self._sources
         self._switch_off_clones()
-        await asyncio.sleep(max(self._link.quiet_s - self.world.now, WATCH_S))
 
         async def catch_up() -> None:
+            await self._link.drain()
             statuses = await asyncio.gather(*(one.catch_up() for one in self._operators))
             for operator, status in zip(self._operators, statuses, strict=True):
                 operator.device.timeline.status = status
