@@ -1,0 +1,33 @@
+"""examples/edge_to_cloud delivers an edge app's results to a cluster exactly once, across an outage of the link."""
+
+import os
+import re
+import signal
+import subprocess
+import sys
+from contextlib import suppress
+
+import pytest
+
+from tests.support.markdown import ROOT
+from tests.support.ports import free_ports
+
+pytestmark = [pytest.mark.clients, pytest.mark.timeout(300)]
+
+
+def test_the_cloud_gets_every_result_once_after_an_outage_and_no_reading() -> None:
+    command = [sys.executable, "-m", "examples.edge_to_cloud", "--peer-ports", *map(str, free_ports(3))]
+    environment = {name: value for name, value in os.environ.items() if name != "PYTHONDONTWRITEBYTECODE"}
+    with subprocess.Popen(
+        command, cwd=ROOT, env=environment, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, process_group=0
+    ) as example:
+        try:
+            output, _ = example.communicate(timeout=280)
+        finally:
+            with suppress(ProcessLookupError):
+                os.killpg(example.pid, signal.SIGKILL)
+    print(output)  # After a failure, it has the logs of all processes.
+    assert example.returncode == 0
+    assert re.findall(r"has (\d+) aggregates and (\d+) alerts", output) == [("9", "4"), ("9", "4"), ("30", "13")]
+    assert re.findall(r"^(\w+) +offline ", output, re.MULTILINE) == ["alerts", "minutes"]
+    assert "The cloud's topics are alerts and minutes." in output
