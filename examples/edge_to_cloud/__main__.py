@@ -27,6 +27,9 @@ from .processes import Processes
 MINUTE_MS = 60_000
 SENSORS = ["bearing", "inlet", "motor"]
 READINGS = {"sensor": "string", "temp": "double"}
+# An edge promises that no record reaches its topic more than `lateness.ms` after its event time, and the next layer
+# waits accordingly. This example replays old readings, so the readings and their results are up to 12 minutes behind.
+DELAYED = {"lateness.ms": 15 * MINUTE_MS}
 RESULTS = {
     "minutes": {"sensor": "string", "count": "long", "mean(temp)": "double as mean_temp"},
     "alerts": {"sensor": "string"},
@@ -115,17 +118,16 @@ def main(stack, folder, peer_ports):
     edge.create_topic("readings", schema=READINGS)
     for topic, schema in RESULTS.items():
         cloud.create_topic(topic, schema={**schema, "site": "string"}, configs={"sync.source.field": "site"})
-        # A row is published after its event time. The lateness covers that delay, so the cloud waits for the row.
-        edge.create_topic(topic, schema=schema, configs={"lateness.ms": 2 * MINUTE_MS})
+        edge.create_topic(topic, schema=schema, configs=DELAYED)
     to_cloud = edge.sync(f"https://{link.address}", topics=list(RESULTS), source="plant-7", linger="1s")
     app = [str(Path(__file__).with_name("app.py")), "worker", "--without-web"]
     processes.start("app", app, BROKER=addresses["kafka"])
 
     device = stack.enter_context(timesplit.open(folder / "device"))
-    device.create_topic("readings", schema=READINGS)
+    device.create_topic("readings", schema=READINGS, configs=DELAYED)
     to_edge = device.sync(edge_url, topics="readings", source="pump-1")
 
-    # The sensors replay the last ten minutes, so that nobody has to wait for the clock.
+    # The sensors replay ten recent minutes, so that the example need not wait for the clock.
     start_ms = (time.time_ns() // 1_000_000 // MINUTE_MS - 11) * MINUTE_MS
     readings = make_readings(start_ms, 10)
 
@@ -134,7 +136,7 @@ def main(stack, folder, peer_ports):
         first_ms, end_ms = start_ms + first_minute * MINUTE_MS, start_ms + end_minute * MINUTE_MS
         device.insert("readings", [one for one in readings if first_ms <= one["at"] < end_ms], time="at", key="sensor")
         to_edge.wait(60)
-        edge.seal("readings", watermark=end_ms - 1)  # With live sensors, the next readings close the last window.
+        edge.seal("readings", watermark=end_ms - 1)  # With live sensors, the watermark advances by itself.
         so_far = [one for one in readings if one["at"] < end_ms]
         counts = {topic: len(rows) for topic, rows in compute_results(so_far).items()}
         processes.wait_until(lambda: all(len(edge.events(name)) >= counts[name] for name in counts), "the app's rows")

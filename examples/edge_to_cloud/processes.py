@@ -24,7 +24,7 @@ class Processes:
 
     def __exit__(self, error_type, *_):
         # The data is temporary, so nothing needs a graceful shutdown.
-        for name, process in self._running.items():
+        for name, process in reversed(self._running.items()):
             process.kill()
             process.wait()
             if error_type not in {None, KeyboardInterrupt}:
