@@ -143,3 +143,28 @@ groups:
           summary: "{{ $labels.instance }} has a certificate that expires in {{ $value | humanizeDuration }}"
           description: Renew the certificate in place. The node reloads it automatically.
           manual: docs/operations/monitoring.md#metrics-to-watch
+      - alert: TimesplitSyncStopped
+        expr: sum by (job, instance, topic) (timesplit_sync_channels{state=~"blocked|diverged"}) > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has stopped delivering {{ $labels.topic }} to the cloud, and needs an operator"
+          description: Run `timesplit sync status {{ $labels.topic }}` on the edge. It gives the cause and the next step.
+          manual: docs/operations/monitoring.md#edge-sync-alerts
+      - alert: TimesplitSyncBacklogOld
+        expr: timesplit_sync_oldest_unsent_seconds > 3600
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has an unsent record of {{ $labels.topic }} that is {{ $value | humanizeDuration }} old"
+          description: Run `timesplit sync status {{ $labels.topic }}` on the edge. Check its link to the cloud, and its free disk space.
+          manual: docs/operations/monitoring.md#edge-sync-alerts
+      - alert: TimesplitSourceSilent
+        # One alert per topic, however many of its sources are silent and whichever nodes lead them.
+        expr: max by (job, topic) (timesplit_topic_source_silence_max_seconds) > 3600
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A source of {{ $labels.topic }} has not been in contact for {{ $value | humanizeDuration }}"
+          description: Find it with `timesplit sources {{ $labels.topic }}`. Check the device, or retire it if it is gone for good.
+          manual: docs/operations/monitoring.md#edge-sync-alerts

@@ -117,7 +117,7 @@ def build_app(  # noqa: PLR0913 - all but one are keyword-only
     queries = CepQueryEndpoint(history, node.access, admission, settings, http_metrics, now_ms)
     alter_topic = AlterTopicEndpoint(node, admission)
     ticks, backups = TickEndpoints(node, admission), BackupEndpoints(node, admission)
-    sources, sync = SourceEndpoints(node, admission), SyncEndpoints(node, admission)
+    sources, sync = SourceEndpoints(node, admission, http_metrics), SyncEndpoints(node, admission)
     erasures = ErasureEndpoints(node.erasures, admission)
     group_calls = group_calls or GroupRpcs(node, None)
     groups, topic_lag = GroupEndpoints(node, group_calls, lag_tracker), ConsumerLagEndpoint(node, lag_tracker, now_ms)

@@ -79,6 +79,29 @@ FIRING = {
         {"timesplit_certificate_remaining_seconds": "86400x180"},
         {"timesplit_certificate_remaining_seconds": "8640000x180"},
     ),
+    "TimesplitSyncStopped": (
+        {
+            'timesplit_sync_channels{state="blocked",topic="t"}': "1x177 0x3",
+            'timesplit_sync_channels{state="diverged",topic="t"}': "0x177 1x3",
+        },
+        {
+            'timesplit_sync_channels{state="blocked",topic="t"}': "0x180",
+            'timesplit_sync_channels{state="offline",topic="t"}': "1x180",
+        },
+    ),
+    "TimesplitSyncBacklogOld": (
+        {'timesplit_sync_oldest_unsent_seconds{topic="t"}': "0+60x180"},
+        # Records with old timestamps were loaded a few minutes ago.
+        {'timesplit_sync_oldest_unsent_seconds{topic="t"}': "5x175 86400x5"},
+    ),
+    "TimesplitSourceSilent": (
+        # The leader of the source's partition has just moved.
+        {
+            'timesplit_topic_source_silence_max_seconds{instance="a",topic="t"}': "0+60x177 stale",
+            'timesplit_topic_source_silence_max_seconds{instance="b",topic="t"}': "_x178 10680+60x2",
+        },
+        {'timesplit_topic_source_silence_max_seconds{topic="t"}': "5x130 0+60x50"},
+    ),
 }
 
 

@@ -6,6 +6,7 @@ from dataclasses import fields
 from pathlib import Path
 
 import click
+import httpx
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
 from prometheus_client import Metric
@@ -100,6 +101,18 @@ def names_and_labels(family: Metric) -> Iterator[tuple[str, str]]:
         yield family.name if is_histogram else one.name, " ".join(label for label in one.labels if label != "le")
 
 
+def sync_to_itself(node: NodeProcess) -> None:
+    """Give a node a source and a blocked channel, without which some metrics have no series."""
+    node.post_json("/api/v1/topics", {"name": "central"})
+    for topic, destination in (("figures", "central"), ("timed", "missing")):
+        url, path = f"http://{node.http}", f"/api/v1/topics/{topic}/sync"
+        body = {"url": url, "topic": destination, "source": "plant"}
+        httpx.put(url + path, json=body, timeout=60, trust_env=False).raise_for_status()
+        node.post_json(f"{path}/wait", {})
+    assert node.metric("timesplit_http_rows_inserted_total") == 4, "two records were inserted, and then delivered"
+    assert [one["kind"] for one in node.get_json("/health/ready")["reasons"]] == ["sync"]
+
+
 @pytest.mark.clients
 def test_every_exported_metric_is_documented(tmp_path: Path) -> None:
     node = NodeProcess(tmp_path / "data").start()
@@ -112,6 +125,7 @@ def test_every_exported_metric_is_documented(tmp_path: Path) -> None:
         admin = AdminClient({"bootstrap.servers": node.kafka})
         rejected = admin.create_topics([NewTopic("figures", 1)])["figures"].exception(30)
         assert rejected is not None, "the error counter appears only after the first error"
+        sync_to_itself(node)
         text = node.get("/metrics", accept="text/plain").decode()
         openmetrics = node.get("/metrics", accept="application/openmetrics-text; version=1.0.0").decode()
     finally:

@@ -3,11 +3,13 @@
 They never name topics, because /health needs no authentication.
 """
 
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Iterable, Iterator
 from itertools import islice
 
 from gateway.http.health_reason import Reason
 from sharding.api.buffers import BufferState
+from sharding.api.sync import SyncState, SyncStatus
 from sharding.buffers.rules import OVERDUE_MS
 from sharding.cluster.catalog_follower import CATALOG_GROUP
 from sharding.maintenance.disk_rules import DiskState
@@ -70,7 +72,23 @@ def collect_health_reasons(node: Node, *, is_ready: bool, is_stopping: bool) -> 
             found.append(Reason("index", f"{unindexed} records are not indexed yet."))
         if all(one.kind == "buffer" for one in found):
             found.append(Reason("start", "The node is starting."))
-    return [*found, *_cluster_reasons(node)]
+    return [*found, *_cluster_reasons(node), *find_stopped_channels(node.sync.list_led_statuses())]
+
+
+def find_stopped_channels(statuses: Iterable[SyncStatus]) -> Iterator[Reason]:
+    """Report the sync channels that need an operator, by cause. Their messages are left out, as they name topics."""
+    causes = Counter(
+        channel.problem.cause
+        for status in statuses
+        for channel in status.channels
+        if channel.problem is not None and channel.state in {SyncState.BLOCKED, SyncState.DIVERGED}
+    )
+    for cause, count in sorted(causes.items()):
+        channels = "1 channel" if count == 1 else f"{count} channels"
+        yield Reason(
+            "sync",
+            f"Edge sync has stopped on {channels} (cause: {cause}). Run `timesplit sync status` for the next step.",
+        )
 
 
 def _buffer_reasons(state: BufferState) -> Iterator[Reason]:

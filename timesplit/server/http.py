@@ -45,6 +45,8 @@ from ..observability.readiness import collect_health_reasons
 from ..observability.record_counters import WrittenRecordCounter, collect_unusable_times
 from ..observability.security_warnings import find_security_warnings
 from ..observability.shard_metrics import collect_shard_metrics
+from ..observability.source_metrics import collect_source_metrics
+from ..observability.sync_metrics import collect_sync_metrics
 from ..observability.telemetry import LoopProbe
 from ..observability.worker_metrics import WorkerMetricsMiddleware
 from .security import ListenerSecurity
@@ -108,6 +110,8 @@ def wire_http(  # noqa: PLR0913 - all but two are keyword-only
     exposition.add(lambda: collect_stream_metrics(node))
     exposition.add(lambda: collect_transaction_metrics(node, wall_ms()))
     exposition.add(lambda: collect_group_metrics(lag_tracker))
+    exposition.add(lambda: collect_source_metrics(node.sources.list_led_sources(), wall_ms()))
+    exposition.add(lambda: collect_sync_metrics(node.sync.list_led_statuses(), node.sync.counts, wall_ms()))
     exposition.add(lambda: collect_disk_metrics(node))
     exposition.add(lambda: collect_memory_metrics(node))
     exposition.add(lambda: collect_buffer_metrics(node))

@@ -22,6 +22,7 @@ from sharding.sync.messages import BODY_BYTES_MAX, CONTENT_TYPE, check_source_na
 
 from ..admission import Admission
 from ..authorization import audit_success, filter_describable, get_requester
+from ..metrics import HttpMetrics
 from ..problems import HttpError
 from ..request_access import get_request_access
 from ..sync_models import SourceResponse, SourcesResponse, TopicSources, TopicSourcesResponse, render_model
@@ -37,6 +38,7 @@ class SourceRequest(msgspec.Struct, forbid_unknown_fields=True):
 class SourceEndpoints:
     node: NodeApi
     admission: Admission
+    metrics: HttpMetrics
 
     async def deliver(self, request: Request) -> Response:
         topic, source = _parse_names(request)
@@ -45,6 +47,7 @@ class SourceEndpoints:
             access.recheck()
             with _report_overload_as_unavailable():
                 result = await self.node.sources.deliver(topic, source, str(access.requester.principal), body)
+        self.metrics.rows_inserted += result.record_count
         # The quota counts the decompressed size.
         request.state.body_bytes = max(len(body), result.size_bytes)
         return Response(result.response, media_type=CONTENT_TYPE)

@@ -1,4 +1,4 @@
-// The searchable, paged lists of the Access and Schemas screens, and the cache that keeps long lists from being polled.
+// The searchable, paged lists of the administration screens, and the cache that keeps long lists from being polled.
 
 import { updateView } from "./url_state.js";
 import { announce, make, replace, whenPointerReleased } from "./dom.js";
@@ -7,7 +7,7 @@ import { formatNumber, pluralize } from "./format.js";
 
 const PAGE_ROWS = 50;
 /** A list is fetched again after this time per row, so 100,000 ACLs are fetched every 100 s and not every 2 s. */
-const TTL_PER_ROW_MS = 1;
+export const TTL_PER_ROW_MS = 1;
 /** Every denial is written to the audit log, so a denied request is repeated less often. */
 const DENIAL_TTL_MS = 30_000;
 

@@ -1,6 +1,6 @@
 // The header of each screen: the time range controls, the watermark and the overview strip.
 
-import { updateView, view } from "./url_state.js";
+import { updateView, view, viewUrl } from "./url_state.js";
 import { LatestRequest, callApi, unlessForbidden } from "./api.js";
 import { byId, make, render } from "./dom.js";
 import { formatSpan, isLive, rangePicker, toRangeParams } from "./range.js";
@@ -12,7 +12,7 @@ const DENSITY_MS = 10_000, DAY_MS = 864e5;
 const density = new LatestRequest();
 let cached = { path: "", rows: [] };
 
-function drawRange({ span, range, now, watermark }) {
+function drawRange({ span, range, now, topic, watermark }) {
   const pick = (found) => updateView(toRangeParams(found));
   const button = (text, label, key, run, isOff = false) => make("button", {
     type: "button", "aria-label": label, title: `${label} (${key})`, "data-key": key, disabled: isOff, onclick: run,
@@ -22,13 +22,15 @@ function drawRange({ span, range, now, watermark }) {
   const shift = (by) => pick(ends().map((ms, _, [first, end]) => ms + by * (end - first)));
   const scale = (by) => pick(ends().map((ms, index, [first, end]) => ms + (index ? 1 : -1) * (by - 1) * (end - first) / 2));
   const mark = watermark?.watermark ?? null, ago = mark === null ? 0 : now - mark;
+  const source = watermark?.source && make("a", { href: viewUrl({ screen: "sources", topic: topic.name, section: "", source: watermark.source }), "data-key": "awaited source" }, watermark.source);
   render(byId("range"), rangePicker(range, span, (found) => updateView(found)),
     make("span.joined", {}, button("‹", "earlier", "[", () => shift(-0.5)), button("›", "later", "]", () => shift(0.5), isLive(range)),
       button("−", "zoom out", "-", () => scale(2)), button("+", "zoom in", "+", () => scale(0.5))),
     isLive(range) && make("span.live", {}, "live"),
     make("span.exact", {}, formatSpan(span), make("small", {}, ` ${zone.name}`)),
-    mark !== null && make("span.final.right", { title: "the watermark: events that arrive with an older timestamp are late" },
-      make("i.watermark"), ago < DAY_MS && ago >= 0 ? `final up to ${formatClock(mark)}, ${formatDuration(ago)} ago` : `final up to ${formatTimestamp(mark)}`));
+    (mark !== null || source) && make("span.final.right", { title: "the watermark: events that arrive with an older timestamp are late" },
+      make("i.watermark"), mark === null ? "nothing is final yet" : ago < DAY_MS && ago >= 0 ? `final up to ${formatClock(mark)}, ${formatDuration(ago)} ago` : `final up to ${formatTimestamp(mark)}`,
+      source && [", waiting for the source ", source]));
 }
 
 /** Draw the header. `context` is the object that screens receive. */

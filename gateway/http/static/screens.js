@@ -20,8 +20,9 @@ export const SCREENS = {
   manage: { title: "Manage", load: () => import("./manage.js") },
   schemas: { title: "Schemas", load: () => import("./schemas.js") },
   access: { title: "Access", load: () => import("./access.js") },
+  sources: { title: "Sources", load: () => import("./sources.js") },
   load: { title: "New topic", tab: "", load: () => import("./load.js") },
 };
 
-/** The screens in the navigation bar. The keys 1 to 9 open them. */
+/** The screens in the navigation bar. The keys 1 to 9 open the first nine. */
 export const TABS = Object.keys(SCREENS).filter((name) => !("tab" in SCREENS[name]));

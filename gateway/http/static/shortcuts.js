@@ -5,7 +5,7 @@ import { byId, make } from "./dom.js";
 import { TABS } from "./screens.js";
 
 const KEYS = [
-  [`1 … ${TABS.length}`, "switch screens"], ["t", "choose the range"], ["[ ]", "earlier, later"], ["+ -", "zoom in, out"], ["0", "all time"],
+  ["1 … 9", "switch screens"], ["t", "choose the range"], ["[ ]", "earlier, later"], ["+ -", "zoom in, out"], ["0", "all time"],
   ["/", "find and filter"], ["l", "live tail"], ["↑ ↓", "move through the records; Esc closes a record"], ["← →", "move along a chart, announced to screen readers"], ["?", "this list"],
 ];
 const areEnabled = () => localStorage.getItem("keys") !== "off";
