@@ -17,6 +17,7 @@
 # make fuzz FUZZ_MINUTES=60  Fuzz the store's C and Python kernels under sanitizers, with new seeds on each run.
 # make hostile FRAMES=1000000            Send hostile requests and measure the effect on a normal client. Resumable.
 # make kills FAULTS=200      Kill, stop and freeze cep workers, against Timesplit and Apache Kafka. Resumable.
+# make sync-kills FAULTS=200             Kill an edge and the nodes of its cloud, and cut their connections. Resumable.
 # make newest                Run `make demo ONCE=1` in a fresh environment with the newest dependencies.
 # make study                 Measure cost curves and inserts for docs/performance/ (20 minutes). Resumable.
 SHELL := /bin/bash
@@ -41,7 +42,7 @@ QUICK_TESTS := $(addprefix tests/,raft/core cep/model cep/dsl cep/operators time
 SOURCES := timesplit gateway cep sharding raft store oscompat
 KERNEL_SOURCES := $(wildcard store/native/*.[ch])
 
-.PHONY: demo quick test test-types test-suite shake simulate fuzz hostile kills study evidence newest lint style install tools messages flight-messages docs python-api clean
+.PHONY: demo quick test test-types test-suite shake simulate fuzz hostile kills sync-kills study evidence newest lint style install tools messages flight-messages docs python-api clean
 
 $(BIN)/python:
 	$(PYTHON) -m venv $(VENV)
@@ -143,6 +144,9 @@ hostile: $(STAMPS)/dev
 kills: $(STAMPS)/dev $(STAMPS)/tools
 	for broker in timesplit kafka; do $(BIN)/python -m tests.evidence.killed_workers --broker $$broker \
 		--faults $(or $(FAULTS),200) --results $(STAMPS)/kills.jsonl || exit; done
+
+sync-kills: $(STAMPS)/dev
+	$(BIN)/python -m tests.evidence.killed_sync --faults $(or $(FAULTS),200) --results $(STAMPS)/sync-kills.jsonl
 
 messages: $(STAMPS)/dev
 	$(BIN)/python -m gateway.wire.generate
