@@ -87,6 +87,12 @@ class DecodedCache:
         self.recent.resize(share)
         self.columns.resize(share)
 
+    def register(self, owner: object) -> int:
+        """Return the id that begins the keys of an owner's entries, which are removed when the owner is collected."""
+        owner_id = next(_IDS)
+        finalize(owner, self.release, owner_id).atexit = False
+        return owner_id
+
     def release(self, run_id: int) -> None:
         """Mark a run's entries for removal. This takes no lock, because a finalizer may interrupt a lock's holder."""
         self._released.append(run_id)
@@ -154,7 +160,7 @@ class RunColumns:
         self._remote = remote
         self._size_bytes = size_bytes
         self._cache = cache
-        self._id = next(_IDS)
+        self._id = cache.register(self)
         # An Arrow file reader is not thread-safe. Decoding releases the GIL while this lock is held.
         self._lock = Lock()
         self._reader: CachedHandle[pq.ParquetFile] = CachedHandle()
@@ -165,7 +171,6 @@ class RunColumns:
         self._dictionaries_lock = Lock()
         # The string columns with too many values for a shared dictionary.
         self._unshared: set[str] = set()
-        finalize(self, cache.release, self._id).atexit = False
 
     @lazy_property
     def file(self) -> pq.ParquetFile:

@@ -22,7 +22,7 @@ from store.index.filtered_source import FilteredSource
 from store.index.tick_emission import Totals, no_totals
 from store.limits.lazy import lazy_property
 from store.model.block_merge import take_rows
-from store.model.blocks import Block, Column, Int64Array
+from store.model.blocks import Block, Int64Array
 from store.model.events import ALL_TIME, TimeRange
 from store.model.schema import Schema
 from store.model.sources import Source
@@ -36,9 +36,8 @@ from store.runs.schema_evolution import EvolvedRun, adapt_run
 
 from ...api.backups import Origin
 from ...cluster.catalog import ManifestRecord
-from ..views.rank_ranges import SOURCE, RankRange, group_late_by_tick
-
-TICK_COLUMN = "_tick"
+from ..views.rank_ranges import RankRange
+from ..views.sealed_late_events import FIRST_LATE_SOURCE, SealedLateEvents
 
 
 def split_folder(topics_folder: Path, topic_id: bytes, number: int) -> Path:
@@ -67,6 +66,7 @@ class HistoricSplit:
         self.manifest = manifest
         # Cached, because every query checks the time range of every split.
         self.span = manifest.span
+        self._cache = cache
         self._registered = registered
         self.opened: OpenSplit = open_split(folder, manifest, cache)
         self.totals_before: Totals = manifest.totals_before.totals()
@@ -230,25 +230,9 @@ class HistoricSplit:
         late_runs = [run for run in self.opened.runs if run.is_late]
         sources: list[Source] = [main, gaps, *late_runs]
         reads = [main.table, None, *(run.table for run in late_runs)]
-        parts = [
-            (source, block, block.columns[TICK_COLUMN].values)
-            for source in range(2, len(sources))
-            for block in sources[source].blocks(ALL_TIME, (TICK_COLUMN,))
-        ]
-        if len(gaps.late):
-            parts.append((1, gaps.late, gaps.late_ticks))
         ledger = main.ledger()
-        if not parts:
-            return RankRange(ledger, {}, sources, reads, 2, is_by_partition=False)
-        ticks: Int64Array = np.concatenate([ticks for _, _, ticks in parts]).astype(np.int64)
-        codes = np.repeat(np.array([source for source, _, _ in parts], np.int32), [len(block) for _, block, _ in parts])
-        late = Block(
-            np.concatenate([block.timestamps for _, block, _ in parts]),
-            np.concatenate([block.partitions for _, block, _ in parts]),
-            np.concatenate([block.offsets for _, block, _ in parts]),
-            {SOURCE: Column(codes)},
-        )
-        return RankRange(ledger, group_late_by_tick(ledger, ticks, late), sources, reads, 2, is_by_partition=False)
+        late = SealedLateEvents(ledger, late_runs, (gaps.late, gaps.late_ticks), self._cache)
+        return RankRange(ledger, late, sources, reads, FIRST_LATE_SOURCE, is_by_partition=False)
 
 
 class TopicHistory:
