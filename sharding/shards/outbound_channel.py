@@ -27,7 +27,8 @@ class OutboundChannel(msgspec.Struct, array_like=True, frozen=True, kw_only=True
 
     `replaced_id` is the cloud's channel that the opening replaces. `lost_end` is the highest offset from which the
     channel was rewound. `given_up` has the ranges after `position` that are not to be sent, and `gaps` the most recent
-    ranges that the cloud has confirmed as gaps.
+    ranges that the cloud has confirmed as gaps. `resumed_offset` is the lowest offset at which a diverged channel was
+    replaced. From there on, an earlier channel may have delivered other records under the same offsets.
     """
 
     sync_id: bytes
@@ -41,6 +42,7 @@ class OutboundChannel(msgspec.Struct, array_like=True, frozen=True, kw_only=True
     given_up: tuple[Gap, ...] = ()
     gap_offset_count: int = 0
     gaps: tuple[Gap, ...] = ()
+    resumed_offset: int | None = None
 
     @property
     def unsent_offset(self) -> int:

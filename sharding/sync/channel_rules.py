@@ -49,15 +49,19 @@ def replace_diverged(channel: OutboundChannel, channel_id: bytes) -> OutboundCha
     if (divergence := channel.divergence) is None:
         return channel
     found, offset = divergence.position, channel.position.offset
+    resumed_offset = offset if channel.resumed_offset is None else channel.resumed_offset
     if found is None:
         offset = channel.first_offset
-    elif found.channel_id == channel.position.channel_id or (divergence.is_restored and channel.is_open):
+    elif found.channel_id == channel.position.channel_id:
         offset = max(channel.first_offset, min(offset, found.offset))
+    elif divergence.is_restored and channel.is_open:
+        offset = max(channel.first_offset, min(offset, found.offset, resumed_offset))
     return replace(
         _move_back(channel, Position(channel_id, offset, channel_id)),
         is_open=False,
         replaced_id=b"" if found is None else found.channel_id,
         divergence=None,
+        resumed_offset=min(resumed_offset, offset),
     )
 
 
