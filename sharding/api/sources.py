@@ -36,7 +36,10 @@ class Position(msgspec.Struct, array_like=True, frozen=True):
 
 
 class GapCause(StrEnum):
-    """Why records were not delivered. `LOST`: the cloud was restored, and the edge no longer had the records."""
+    """Why records were not delivered.
+
+    `LOST`: the edge no longer had the records after the cloud was restored, or after its own recovery.
+    """
 
     DELETED = "deleted"
     SKIPPED = "skipped"

@@ -27,6 +27,7 @@ from .catalog_reset import reset_catalog
 from .coordinators import end_transactions, rewind_offsets
 from .report import RecoveryReport
 from .surviving_shard import SurvivingShard, choose_next_index, find_best_log, replay_log
+from .sync import reconcile_sync
 from .topics import SurvivingTopic
 
 SKIPPED_TERMS: Final = 100_000
@@ -98,6 +99,8 @@ def plan_recovery(survivors: Mapping[Path, NodeFile], peer: Peer, release: Relea
                 " just before the failure."
             )
     _drop_other_partitions(shards.values(), topics)
+    for topic in topics:
+        reconcile_sync(catalog, topic, now_ms)
     end_transactions(shards.values(), topics, now_ms)
     rewind_offsets(shards.values(), topics)
     slots = catalog.slots.get("group", [])

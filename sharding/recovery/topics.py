@@ -34,7 +34,8 @@ class SurvivingTopic:
     """A topic during a recovery. Creating it changes the state of its partitions in `shards`.
 
     `record` is its new catalog record. `boundary` is the last tick of the kept history, with the view counts `totals`,
-    and `ticks` are the surviving ticks after it.
+    and `ticks` are the surviving ticks after it. By partition, `holes` has the half-open offset ranges whose packs are
+    missing, and `skipped` the range by which the log was advanced to the kept history.
     """
 
     def __init__(
@@ -53,7 +54,9 @@ class SurvivingTopic:
             SurvivingPartition(shards[shard_id], (record.topic_id, index), term)
             for index, shard_id in enumerate(record.shards)
         ]
-        self._has_lost_start = False
+        self.has_lost_start = False
+        self.holes: dict[int, list[tuple[int, int]]] = {}
+        self.skipped: dict[int, tuple[int, int]] = {}
         self._absent = [one.key[1] for one in self.partitions if one.key not in one.shard.state.chains]
         published = [locate_split(folders, SplitManifest.unpack(one.manifest)) for _, one in sorted(manifests.items())]
         self.history = select_history(published, self._is_stored)
@@ -184,7 +187,7 @@ class SurvivingTopic:
         if partition.key[1] in self._absent:
             return unsealed
         holes = [first for first, end in partition.shard.find_holes(partition.key) if end > unsealed]
-        is_cut_off = self._has_lost_start and partition.chain.first_offset > unsealed
+        is_cut_off = self.has_lost_start and partition.chain.first_offset > unsealed
         return min([unsealed if is_cut_off else partition.end_offset, *holes])
 
     def _find_confirmed_end(self, partition: SurvivingPartition, ticks: Mapping[int, TickState]) -> int:
@@ -209,7 +212,7 @@ class SurvivingTopic:
                 continue
             split.retained_from = min(split.retained_from, max(first, partition.shard.find_first_stored(partition.key)))
             if split.retained_from > first:
-                self._has_lost_start = True
+                self.has_lost_start = True
                 self.report.losses.append(
                     f"Partition {index}: offsets {first} to {split.retained_from - 1} are in neither a run nor the log."
                 )
@@ -218,12 +221,14 @@ class SurvivingTopic:
         """Report a partition's holes, which `writer` fills, and advance its end to the kept history's cut."""
         index = partition.key[1]
         for first, end in partition.shard.find_holes(partition.key):
+            self.holes.setdefault(index, []).append((first, end))
             self.report.losses.append(f"Partition {index}: the packs of offsets {first} to {end - 1} are missing.")
         if (cut := self.boundary.cut_offset(index)) > partition.end_offset:
             self.report.losses.append(
                 f"Partition {index}: the log lacks offsets {partition.end_offset} to {cut - 1}, so its consumers skip"
                 " them. Queries and views keep those that are sealed."
             )
+            self.skipped[index] = partition.end_offset, cut
             partition.skip_to(cut)
 
     @cached_property

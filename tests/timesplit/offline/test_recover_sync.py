@@ -1,0 +1,200 @@
+"""Recovery on either side of edge sync, with a real sender. A survivor that is behind is an older copy of a node."""
+
+import shutil
+from contextlib import asynccontextmanager
+
+import anyio
+import pytest
+
+from sharding.api.sources import Gap
+from sharding.api.sync import SyncState
+from sharding.api.topics import NewTopic
+from sharding.services.inserts import Inserts
+from sharding.streams.runs import seal_runner
+from sharding.topics.batch_builder import NewRecord
+from tests.support.sync_link import SyncLink
+from tests.support.synced_nodes import SCHEMA, Cloud, Edge, make_destination, numbered
+from tests.support.time_node import merge_in_thread
+from tests.support.wired_nodes import WiredNodes
+from tests.timesplit.offline.test_recover import get_topic, read_topic, recover, settle
+from timesplit.assembly import wiring
+
+STREAM = {"lateness.ms": "0", "idle.ms": "10", "tick.ms": "10", "sync.hold.ms": "0"}
+
+
+class Survivor(WiredNodes):
+    """Node 1 with the topic `t`, and the copies of its directory."""
+
+    is_up = False
+
+    def find_node(self):
+        return self[1] if self.is_up else None
+
+    async def boot(self):
+        await self.start(1, members=f"1@{self.peers[1]}")
+        await self.on_any(lambda node: node.shard_access.catalog_barrier())
+        self.is_up = True
+
+    async def halt(self):
+        self.is_up = False
+        await self.stop(1)
+
+    async def keep_copy(self):
+        await self.halt()
+        shutil.copytree(self.data(1), self.folder / "copy")
+        await self.boot()
+
+    async def recover(self, *, older=(), lost=()):
+        """Recover with the `older` shards from the copy and without the `lost` ones. They are "catalog" or "data"."""
+        shard_ids = {"catalog": 0, "data": self[1].catalog.find_topic("t").shards[0]}
+        await self.halt()
+        for name in (*older, *lost):
+            shutil.rmtree(self.data(1) / (path := f"shards/{shard_ids[name]}"))
+            if name in older:
+                shutil.copytree(self.folder / "copy" / path, self.data(1) / path)
+        report = get_topic(recover(self.data(1)))
+        await self.boot()
+        return report
+
+    async def seal(self):
+        await settle(self[1])
+        assert await self[1].streams.get("t").seal() is not None
+
+    async def values(self):
+        return [one.value for one in await self.on_any(lambda node: read_topic(node, "t"))]
+
+
+@pytest.fixture(autouse=True)
+def _seal_in_threads(monkeypatch):
+    monkeypatch.setattr(seal_runner, "merge_in_process", lambda job, _timeout_ms: merge_in_thread(job))
+
+
+@asynccontextmanager
+async def survivor_with(folder, other):
+    async with Survivor(folder) as survivor:
+        try:
+            await other.start(1)
+            await other.create()
+            await survivor.boot()
+            await survivor[1].topic_admin.create_topic(NewTopic(name="t", partitions=1, schema=SCHEMA, configs=STREAM))
+            yield survivor
+        finally:
+            await other.close()
+
+
+@asynccontextmanager
+async def cloud_survivor(folder):
+    edge = Edge(None, shards_per_node=1, balance_ms=0)
+    async with survivor_with(folder, edge) as cloud:
+        edge.link.get_node = cloud.find_node
+        yield edge.running[0].node, cloud
+
+
+@asynccontextmanager
+async def edge_survivor(folder, monkeypatch):
+    cloud = Cloud(1, shards_per_node=1, balance_ms=0)
+    monkeypatch.setattr(wiring, "NodeUplink", lambda *_, **__: SyncLink(lambda: cloud.running[0].node))
+    async with survivor_with(folder, cloud) as edge:
+        yield edge, cloud
+
+
+async def insert(node, first, end):
+    inserts = Inserts(node, now_ms=wiring.wall_ms, limiter=anyio.CapacityLimiter(1))
+    rows = [NewRecord(value, timestamp_ms=1_000 + number) for number, value in enumerate(numbered(first, end), first)]
+    for result in await inserts.insert(node.topics.get("t"), rows):
+        assert not isinstance(result, Exception), result
+
+
+async def deliver(node, first, end):
+    """Insert records at the edge, and return its status once they are delivered or it has stopped."""
+    await insert(node, first, end)
+    return (await node.sync.wait("t", 60))[1]
+
+
+async def resume(node):
+    await node.sync.resume("t")
+    is_delivered, status = await node.sync.wait("t", 60)
+    assert is_delivered, status.problem
+    return status
+
+
+async def test_an_edge_sends_again_what_a_cloud_survivor_lacks(tmp_path):
+    async with cloud_survivor(tmp_path) as (edge, cloud):
+        await edge.sync.add("t", make_destination())
+        await deliver(edge, 0, 2)
+        await cloud.keep_copy()
+        await deliver(edge, 2, 4)
+        assert "plant" in "".join((await cloud.recover(older=["data"])).notes)
+        assert (await deliver(edge, 4, 5)).state is SyncState.CAUGHT_UP
+        assert await cloud.values() == numbered(0, 5)
+
+
+async def test_a_source_that_the_surviving_catalog_lacks_keeps_its_position(tmp_path):
+    async with cloud_survivor(tmp_path) as (edge, cloud):
+        await cloud.keep_copy()
+        await edge.sync.add("t", make_destination())
+        await deliver(edge, 0, 2)
+        assert "--owner" in "".join((await cloud.recover(older=["catalog"])).notes)
+        assert (await deliver(edge, 2, 3)).state is SyncState.CAUGHT_UP
+        assert await cloud.values() == numbered(0, 3)
+
+
+@pytest.mark.parametrize("is_sealed", [False, True], ids=["lost partition", "log behind the sealed history"])
+async def test_an_edge_diverges_if_its_position_does_not_fit_the_surviving_records(tmp_path, is_sealed):
+    async with cloud_survivor(tmp_path) as (edge, cloud):
+        await edge.sync.add("t", make_destination())
+        await deliver(edge, 0, 2)
+        await cloud.keep_copy()
+        await deliver(edge, 2, 4)
+        if is_sealed:
+            await cloud.seal()
+        report = await (cloud.recover(older=["data"]) if is_sealed else cloud.recover(lost=["data"]))
+        assert "timesplit sync resume" in "".join(report.notes)
+        assert (await deliver(edge, 4, 5)).state is SyncState.DIVERGED
+        await resume(edge)
+        assert await cloud.values() == numbered(0, 5)
+
+
+async def test_an_edge_survivor_that_has_everything_continues(tmp_path, monkeypatch):
+    async with edge_survivor(tmp_path, monkeypatch) as (edge, cloud):
+        await edge[1].sync.add("t", make_destination())
+        await deliver(edge[1], 0, 2)
+        assert "timesplit sync status t" in "".join((await edge.recover()).notes)
+        assert (await deliver(edge[1], 2, 3)).state is SyncState.CAUGHT_UP
+        assert cloud.values() == numbered(0, 3)
+
+
+@pytest.mark.parametrize("damage", ["older", "lost"])
+async def test_an_edge_survivor_diverges_instead_of_skipping_reused_offsets(tmp_path, monkeypatch, damage):
+    async with edge_survivor(tmp_path, monkeypatch) as (edge, cloud):
+        await insert(edge[1], 100, 102)
+        await edge[1].sync.add("t", make_destination(), start="latest")
+        await deliver(edge[1], 0, 2)
+        await edge.keep_copy()
+        await deliver(edge[1], 2, 4)
+        await edge.recover(**{damage: ["data"]})
+        assert (await deliver(edge[1], 4, 9)).state is SyncState.DIVERGED
+        await resume(edge[1])
+        assert cloud.values() == numbered(0, 9)
+
+
+async def test_unsent_records_that_only_the_runs_of_an_edge_survivor_have_become_a_gap(tmp_path, monkeypatch):
+    async with edge_survivor(tmp_path, monkeypatch) as (edge, cloud):
+        await edge[1].sync.add("t", make_destination())
+        await deliver(edge[1], 0, 2)
+        await edge[1].sync.pause("t")
+        await edge.keep_copy()
+        await insert(edge[1], 2, 4)
+        await edge.seal()
+        assert "offsets 2 to 3 cannot be synced" in "".join((await edge.recover(older=["data"])).losses)
+        await insert(edge[1], 4, 5)
+        assert (await resume(edge[1])).channels[0].gaps == [Gap(2, 4, "lost")]
+        assert cloud.values() == numbered(0, 2) + numbered(4, 5)
+
+
+async def test_a_destination_that_the_surviving_catalog_lacks_is_reported(tmp_path, monkeypatch):
+    async with edge_survivor(tmp_path, monkeypatch) as (edge, _):
+        await edge.keep_copy()
+        await edge[1].sync.add("t", make_destination())
+        await deliver(edge[1], 0, 1)
+        assert "timesplit sync add t" in "".join((await edge.recover(older=["catalog"])).notes)
