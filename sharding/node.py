@@ -173,14 +173,15 @@ class Node:
             settings, follower, self.topics, configs, on_deleted=self.partitions.forget, now_ms=now_ms, random=random
         )
         self.streams = StreamService(self.topics, self._get_time, lambda: self.part_service)
-        self.erasures = ErasureService(
-            cluster, self.topics, follower.formats, self.maintenance.erasure_progress, random
-        )
         self.storage = StorageService(settings.folder, self.maintenance.disk, self._get_time)
         self.forwarding = InsertForwarder(self, peers)
         self.partition_reads = PartitionReads(self, peers)
-        self.backups = BackupService(self)
+        self.backups = BackupService(self, follower.changes)
         self.sources = SourceService(self, follower.changes, follower.formats, self._get_time)
+        progress = self.maintenance.erasure_progress
+        self.erasures = ErasureService(
+            cluster, self.topics, follower.formats, progress, random, sources=self.sources, now_ms=now_ms
+        )
         self.sync = SyncService(self, follower.changes, follower.formats, random, logger)
         self.buffers = BufferService(
             self, bytes_max=settings.shard.inflight_bytes, folder=settings.folder, logger=logger

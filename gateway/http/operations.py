@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from sharding.api.backups import HiddenEvents, HistoryState, PartitionState
+from sharding.api.backups import HiddenEvents, HistoryState, PartitionSources, PartitionState
 from sharding.api.buffers import Flushed
 from sharding.sync.messages import CONTENT_TYPE as DELIVERY_MEDIA_TYPE
 from store.inspection.proposal import Proposal
@@ -42,6 +42,7 @@ from .routes.backups import (
     BATCHES_OPTIONAL_NAMES,
     HIDDEN_NAMES,
     PARTITION_NAMES,
+    LoadSourcesRequest,
     LoadTicksRequest,
     LogStartRequest,
     LogStartResponse,
@@ -259,6 +260,12 @@ OPERATIONS: Final[Mapping[str, ApiOperation]] = {
     "GET /topics/{topic}/backup/hidden": ApiOperation(
         "Get the positions of deleted and erased events", HiddenEvents, parameters=HIDDEN_NAMES, required=HIDDEN_NAMES
     ),
+    "GET /topics/{topic}/backup/sources": ApiOperation(
+        "Get the sources of a partition and their positions",
+        PartitionSources,
+        parameters=PARTITION_NAMES,
+        required=PARTITION_NAMES,
+    ),
     "POST /topics/{topic}/restore/batches": ApiOperation(
         "Load record batches at their own offsets",
         status=204,
@@ -273,9 +280,12 @@ OPERATIONS: Final[Mapping[str, ApiOperation]] = {
     "POST /topics/{topic}/restore/start": ApiOperation(
         "Set the log start of a partition", LogStartResponse, body=LogStartRequest, other_statuses=(507,)
     ),
+    "POST /topics/{topic}/restore/sources": ApiOperation(
+        "Load sources and their positions", status=204, body=LoadSourcesRequest, other_statuses=(507,)
+    ),
     "GET /topics/{topic}/erasures": ApiOperation("Get the progress of a topic's erasures", models.ErasuresAnswer),
     "POST /topics/{topic}/erasures": ApiOperation(
-        "Erase the records of a key", models.ErasureAnswer, 202, body=ErasureWanted, other_statuses=WRITE_STATUSES
+        "Erase the records of a key", models.StartedErasure, 202, body=ErasureWanted, other_statuses=WRITE_STATUSES
     ),
     "GET /topics/{topic}/sources": ApiOperation("List the edges that deliver to a topic", sync_models.SourcesResponse),
     "POST /topics/{topic}/sources/{source}": ApiOperation(

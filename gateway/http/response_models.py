@@ -80,6 +80,16 @@ class ErasureAnswer(msgspec.Struct):
     nodes: list[ErasureNode]
 
 
+class LaggingSource(msgspec.Struct):
+    name: str
+    watermark_ms: int | None
+    backlog_count: int
+
+
+class StartedErasure(ErasureAnswer):
+    lagging_sources: list[LaggingSource]
+
+
 class ErasuresAnswer(msgspec.Struct):
     erasures: list[ErasureAnswer]
 

@@ -9,11 +9,15 @@ from store.index.tick_emission import Totals
 from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN
 from store.model.ticks import LatePolicy, Tick
 
+from .sources import CHANNELS_MAX, GAPS_MAX, Gap
+
 RESTORE_FROM: Final = 7
 """The data format version that added the setting `restoring`, topic origins, erasure counts and offset gaps."""
 
 Count = Annotated[int, msgspec.Meta(ge=0, lt=1 << 62)]
 Watermark = Annotated[int, msgspec.Meta(gt=TIMESTAMP_MS_MIN, le=TIMESTAMP_MS_MAX)]
+_Timestamp = Annotated[int, msgspec.Meta(ge=TIMESTAMP_MS_MIN, le=TIMESTAMP_MS_MAX)]
+_Total = Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
 
 
 class TickRecord(msgspec.Struct, frozen=True):
@@ -57,6 +61,7 @@ class PartitionState(msgspec.Struct, frozen=True):
 
     Queries and views hide records below `deleted_end`. `erasure_count` rises with every erasure. `is_compacted` means
     that compaction may have removed records above `log_start`. `tick` is the topic's last tick, in partition 0 only.
+    `has_sources` and `has_destination` say whether the topic takes part in edge sync.
     """
 
     log_start: int
@@ -64,6 +69,40 @@ class PartitionState(msgspec.Struct, frozen=True):
     erasure_count: int
     is_compacted: bool
     tick: int
+    has_sources: bool = False
+    has_destination: bool = False
+
+
+class SavedChannel(msgspec.Struct, frozen=True, kw_only=True):
+    """The position and the counts of one partition of an edge. See `sharding.shards.inbound_channels`."""
+
+    partition: Annotated[int, msgspec.Meta(ge=0, lt=CHANNELS_MAX)]
+    partition_count: Annotated[int, msgspec.Meta(ge=1, le=CHANNELS_MAX)]
+    channel_id: bytes
+    offset: Count
+    token: bytes
+    watermark_ms: _Timestamp
+    contact_ms: _Timestamp
+    backlog_count: Count
+    delivered_count: Count
+    late_count: Count
+    gap_offset_count: _Total
+    gaps: Annotated[tuple[Gap, ...], msgspec.Meta(max_length=GAPS_MAX)]
+
+
+class SavedSource(msgspec.Struct, frozen=True):
+    name: str
+    owner: str | None
+    registered_ms: _Timestamp
+    is_retired: bool
+    channels: Annotated[list[SavedChannel], msgspec.Meta(max_length=CHANNELS_MAX)]
+
+
+class PartitionSources(msgspec.Struct, frozen=True):
+    """The sources that deliver to a partition. Their positions account for exactly the records below `end_offset`."""
+
+    end_offset: int
+    sources: list[SavedSource]
 
 
 class HistoryState(msgspec.Struct, frozen=True):
@@ -94,6 +133,7 @@ class BackupsApi(Protocol):
     """Reads for backups and writes for restores. See `sharding.backups.service.BackupService` for the methods."""
 
     async def read_partition_state(self, name: str, index: int) -> PartitionState: ...
+    async def read_sources(self, name: str, index: int) -> PartitionSources: ...
     async def read_history(self, name: str) -> HistoryState: ...
     async def read_ticks(self, name: str, after: int) -> list[TickRecord]: ...
     async def read_hidden_events(self, name: str, index: int, offset: int) -> HiddenEvents: ...
@@ -106,4 +146,7 @@ class BackupsApi(Protocol):
     async def load_log_start(
         self, name: str, index: int, log_start: int, deleted_end: int, restore_id: str = ""
     ) -> int: ...
+    async def load_sources(
+        self, name: str, index: int, sources: Sequence[SavedSource], restore_id: str = ""
+    ) -> None: ...
     async def check_restored(self, name: str) -> None: ...

@@ -6,6 +6,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
+from .sources import SourceStatus
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ErasureOnNode:
@@ -25,13 +27,15 @@ class ErasureOnNode:
 class ErasureDescription:
     """An erasure of one key's records below `end_offsets`, which has an offset per partition.
 
-    `is_over` means that no reachable node has any of these records.
+    `is_over` means that no reachable node has any of these records. `lagging_sources`, which only `erase` sets, has
+    the active sources whose watermark was older than the erasure, oldest first. They may still deliver the key.
     """
 
     erasure_id: str
     end_offsets: Mapping[int, int]
     is_over: bool
     nodes: Sequence[ErasureOnNode]
+    lagging_sources: Sequence[SourceStatus] = ()
 
 
 class ErasuresApi(Protocol):

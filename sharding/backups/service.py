@@ -18,11 +18,14 @@ import numpy as np
 from store.model.events import ALL_TIME
 from store.model.ticks import Tick
 
-from ..api.backups import HiddenEvents, HistoryState, Origin, PartitionState, TickRecord
+from ..api.backups import HiddenEvents, HistoryState, Origin, PartitionSources, PartitionState, SavedSource, TickRecord
 from ..api.topics import TopicsApi
 from ..cluster.catalog import TopicRecord
+from ..cluster.metadata_changes import MetadataChanges
 from ..cluster.shard_access import ShardAccess
-from ..errors import InvalidRequestError, NotLeaderError, NotReplicatedHereError, UnknownPartitionError
+from ..cluster.source_commands import RestoreSources
+from ..errors import InvalidRequestError, NotLeaderError, NotReplicatedHereError, ShardingError, UnknownPartitionError
+from ..shards.commands.sources import RestoreChannels
 from ..shards.commands.splits import RaiseLogStart
 from ..shards.commands.ticks import CommitTick as TickCommand
 from ..shards.commands.ticks import Fence
@@ -32,11 +35,13 @@ from ..shards.shard_state import Chain
 from ..streams.local_topics import LocalTopic
 from ..streams.tick_replay import find_manifest_after
 from ..streams.time_services import TimeServices
+from ..sync.messages import check_owner, check_position, check_source_name
 from ..topics.configs import get_config, is_compacted, is_restoring, makes_runs
 from .batches import LogBatch, cover_offsets
 from .checks import check_not_restoring
 from .hidden_events import HiddenEventReader, find_first_event_offset
 from .sealed_ticks import SealedTicks
+from .sources import restore_channels, restore_records, save_sources
 from .spread_hidden_events import SpreadHiddenEvents
 
 PAGE_TICKS_MAX: Final = 10_000
@@ -60,8 +65,9 @@ class BackupService:
     Every method may raise UnknownTopicError, InvalidRequestError, NotLeaderError and NotReplicatedHereError.
     """
 
-    def __init__(self, node: BackupNode) -> None:
+    def __init__(self, node: BackupNode, changes: MetadataChanges) -> None:
         self._node = node
+        self._changes = changes
         self._limiter = anyio.CapacityLimiter(1)
         self._spread: SpreadHiddenEvents | None = None
         self._sealed_ticks: SealedTicks | None = None
@@ -76,7 +82,7 @@ class BackupService:
         record = await self._find_topic(name)
         shard, chain = self._find_led_partition(record, index)
         await wait_for_barrier(shard)
-        split = chain.newest
+        split, sync = chain.newest, self._node.shard_access.catalog.sync
         was_compacted = shard.history.compacted_end(record.topic_id, index) > split.log_start
         return PartitionState(
             log_start=split.log_start,
@@ -84,6 +90,20 @@ class BackupService:
             erasure_count=chain.erasure_count,
             is_compacted=was_compacted or is_compacted(record.configs),
             tick=split.ticks[-1].number if split.ticks else 0,
+            has_sources=bool(sync.get_sources(record.topic_id)),
+            has_destination=record.topic_id in sync.destinations,
+        )
+
+    async def read_sources(self, name: str, index: int) -> PartitionSources:
+        """Return a partition's sources and its end offset as of one log entry. Only the partition's leader responds."""
+        record, access = await self._find_topic(name), self._node.shard_access
+        shard, chain = self._find_led_partition(record, index)
+        await wait_for_barrier(shard)
+        end_offset, channels = chain.newest.committed_offset, chain.inbound.snapshot()
+        # A source is registered before it delivers, so after this the catalog has the source of every channel.
+        await access.catalog_barrier()
+        return PartitionSources(
+            end_offset, save_sources(index, access.catalog.sync.get_sources(record.topic_id), channels)
         )
 
     async def read_history(self, name: str) -> HistoryState:
@@ -210,6 +230,22 @@ class BackupService:
         await shard.submit(RaiseLogStart(record.topic_id, index, deleted_end, is_deletion=True))
         await shard.submit(RaiseLogStart(record.topic_id, index, log_start))
         return chain.newest.log_start
+
+    async def load_sources(self, name: str, index: int, sources: Sequence[SavedSource], restore_id: str = "") -> None:
+        """Add sources to a partition whose records and ticks are loaded. Raises: also PolicyViolationError."""
+        record = await self._find_restoring_topic(name, restore_id)
+        shard, chain = self._find_led_partition(record, index)
+        access = self._node.shard_access
+        channels = restore_channels(sources, watermark_ms=chain.newest.fence_ms, now_ms=access.now_ms())
+        for source in sources:
+            check_source_name(source.name)
+            check_owner(source.owner)
+        for channel in channels:
+            check_position(channel.position)
+        command = RestoreSources(record.topic_id, restore_records(index, sources))
+        if isinstance(result := await self._changes.submit(command, may_repeat=True), ShardingError):
+            raise result
+        await shard.submit(RestoreChannels(record.topic_id, index, channels))
 
     async def check_restored(self, name: str) -> None:
         """Raise OffsetNotAvailableError unless the restore has ended, which this node may not have learned yet."""

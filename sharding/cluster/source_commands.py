@@ -41,9 +41,7 @@ class RegisterSource(StructCommand, frozen=True):
         sources = catalog.sync.get_sources(self.topic_id)
         if (record := sources.get(self.name)) is None:
             if len(sources) >= SOURCES_MAX:
-                return PolicyViolationError(
-                    f"Topic {topic.name!r} has {SOURCES_MAX} sources, which is the limit. Deliver to another topic."
-                )
+                return _make_limit_error(topic.name)
             partition = catalog.sync.choose_partition(self.topic_id, topic.partition_count)
             record = SourceRecord(partition=partition, owner=self.owner, registered_ms=self.now_ms)
         elif self.is_explicit:
@@ -73,6 +71,35 @@ class RetireSource(StructCommand, frozen=True):
         return True
 
 
+class RestoreSources(StructCommand, frozen=True):
+    """Add sources from a backup, and keep existing ones. The result is True or an error."""
+
+    TYPE: ClassVar[int] = 199
+
+    topic_id: bytes
+    records: dict[str, SourceRecord]
+
+    def execute(self, state: "ShardState", at: CommandPosition) -> bool | ShardingError:
+        catalog = state.section(Catalog)
+        if (topic := catalog.topics.get(self.topic_id)) is None:
+            return UnknownTopicError("The topic was deleted.")
+        if late_policy(topic.configs) is LatePolicy.REJECT:
+            return make_late_policy_error(topic.name)
+        sources = catalog.sync.get_sources(self.topic_id)
+        added = {name: record for name, record in self.records.items() if name not in sources}
+        if len(sources) + len(added) > SOURCES_MAX:
+            return _make_limit_error(topic.name)
+        if added:
+            catalog.change_sync(self.topic_id).sources.setdefault(self.topic_id, {}).update(added)
+        return True
+
+
+def _make_limit_error(topic_name: str) -> PolicyViolationError:
+    return PolicyViolationError(
+        f"Topic {topic_name!r} has {SOURCES_MAX} sources, which is the limit. Deliver to another topic."
+    )
+
+
 def make_late_policy_error(topic_name: str) -> PolicyViolationError:
     return PolicyViolationError(
         f"Topic {topic_name!r} cannot have both sources and late.policy=reject, because the first late record would"
@@ -80,4 +107,4 @@ def make_late_policy_error(topic_name: str) -> PolicyViolationError:
     )
 
 
-SOURCE_COMMANDS: Final = (RegisterSource, RetireSource)
+SOURCE_COMMANDS: Final = (RegisterSource, RetireSource, RestoreSources)

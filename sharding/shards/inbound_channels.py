@@ -74,6 +74,10 @@ class InboundChannels:
     def admit(self, advance: Advance) -> None:
         self._admitted[advance.source, advance.partition] = advance.position
 
+    def admit_restored(self, channel: InboundChannel) -> None:
+        if self.find_admitted(channel.source, channel.partition) is None:
+            self._admitted[channel.source, channel.partition] = channel.position
+
     def reset_admission(self) -> None:
         self._admitted.clear()
 

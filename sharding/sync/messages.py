@@ -21,6 +21,7 @@ ID_BYTES: Final = 8
 BODY_BYTES_MAX: Final = 17 << 20
 """It leaves room for `record_codec.INFLATED_BYTES_MAX` that do not compress."""
 OFFSET_MAX: Final = (1 << 62) - 1
+OWNER_CHARACTERS_MAX: Final = 1_024
 
 _SOURCE_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 _GAP_CAUSES: Final = frozenset({"", *GapCause})
@@ -71,6 +72,16 @@ def check_source_name(name: str) -> None:
             f"Invalid source name {name[:80]!r}. Use 1 to 64 letters, digits, '.', '_' and '-', starting with a letter"
             " or a digit."
         )
+
+
+def check_position(position: Position) -> None:
+    if not _is_valid(position):
+        raise InvalidRequestError(f"Invalid position: its channel id and its token must have {ID_BYTES} bytes each.")
+
+
+def check_owner(owner: str | None) -> None:
+    if owner is not None and not (0 < len(owner) <= OWNER_CHARACTERS_MAX and owner.isprintable()):
+        raise InvalidRequestError(f"An owner must have 1 to {OWNER_CHARACTERS_MAX} printable characters.")
 
 
 def encode_message(message: Delivery | Receipt) -> bytes:

@@ -32,10 +32,9 @@ from ..streams.time_services import TimeServices
 from ..topics.configs import is_restoring
 from ..topics.schemas_topic import check_client_write
 from .leader_calls import LeaderCalls
-from .messages import Receipt, check_source_name, decode_delivery, encode_message
+from .messages import Receipt, check_owner, check_source_name, decode_delivery, encode_message
 from .receiver import Outcome, Receiver
 
-OWNER_CHARACTERS_MAX: Final = 1_024
 _OUTCOME: Final = msgspec.msgpack.Decoder(Outcome)
 _STATUSES: Final = msgspec.msgpack.Decoder(list[SourceStatus])
 
@@ -110,8 +109,7 @@ class SourceService:
 
     async def add(self, topic: str, source: str, *, owner: str | None = None) -> None:
         check_source_name(source)
-        if owner is not None and not (0 < len(owner) <= OWNER_CHARACTERS_MAX and owner.isprintable()):
-            raise InvalidRequestError(f"An owner must have 1 to {OWNER_CHARACTERS_MAX} printable characters.")
+        check_owner(owner)
         topic_id = (await self._get_writable(topic)).topic_id.bytes
         await self._submit(RegisterSource(topic_id, source, owner, self._access.now_ms(), is_explicit=True))
 

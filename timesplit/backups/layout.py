@@ -8,6 +8,7 @@
 
 Format 1 has no labels in its file names, no hidden events, no `SavedHistory`, and only the ticks that determine the
 order of views. It is still written for clusters below data format 7. A topic keeps that form until it is saved again.
+Format 3 adds sources. Only a backup that has some uses it, so that no older release restores it without them.
 
 A file gets its final name once it is complete and durable, and is never changed. A backup adds files and then replaces
 `backup.json` with one rename. Until then the previous backup remains valid, with all of its files. Files that
@@ -26,13 +27,14 @@ from uuid import UUID
 import msgspec
 
 from oscompat.files import sync_file
-from sharding.api.backups import Origin
+from sharding.api.backups import Origin, SavedSource
 from store.runs.writer import make_folder, sync_folder
 
 from .errors import BackupError, DamagedBackupError
 
 FIRST_FORMAT: Final = 1
-FORMAT: Final = 2
+EXACT_FORMAT: Final = 2
+FORMAT: Final = 3
 MANIFEST: Final = "backup.json"
 LOCK: Final = "lock"
 PACK_SUFFIX: Final = ".pack"
@@ -58,13 +60,14 @@ class SavedPartition(msgspec.Struct, frozen=True):
     """The saved offset range [first_offset, end_offset) of a partition. The first offset may be inside a batch.
 
     A topic with runs may have records below its `log_start`. DeleteRecords was called up to `deleted_end`. Both are 0
-    in other topics, whose log starts at `first_offset`.
+    in other topics, whose log starts at `first_offset`. The positions of `sources` are those at `end_offset`.
     """
 
     first_offset: int
     end_offset: int
     log_start: int = 0
     deleted_end: int = 0
+    sources: list[SavedSource] = []
 
 
 class SavedHistory(msgspec.Struct, frozen=True):
@@ -92,7 +95,8 @@ class SavedCommit(msgspec.Struct, frozen=True):
 class SavedTopic(msgspec.Struct, frozen=True):
     """A topic as of `saved_ms`. `configs` includes its schema, and `tick` is its last tick, or 0 without ticks.
 
-    `default_header_ids` is the default of `schema.ids.headers` for a topic with a schema.
+    `default_header_ids` is the default of `schema.ids.headers` for a topic with a schema. `has_destination` means that
+    the topic was synced; the destination itself is not saved.
     """
 
     name: str
@@ -107,6 +111,7 @@ class SavedTopic(msgspec.Struct, frozen=True):
     files: list[SavedFile]
     history: SavedHistory | None = None
     default_header_ids: bool = False
+    has_destination: bool = False
 
     @property
     def packs(self) -> list[SavedFile]:
@@ -164,7 +169,7 @@ class BackupFolder:
             if hashlib.sha256(envelope.backup).hexdigest() != envelope.sha256:
                 raise DamagedBackupError(f"{self.path / MANIFEST} is damaged: its SHA-256 does not match.")
             version = msgspec.json.decode(envelope.backup, type=dict[str, object])["format"]
-            if version not in (FIRST_FORMAT, FORMAT):
+            if version not in (FIRST_FORMAT, EXACT_FORMAT, FORMAT):
                 raise BackupError(
                     f"{self.path / MANIFEST} has format {version}, but this release reads formats {FIRST_FORMAT} to"
                     f" {FORMAT}. Use a newer release."

@@ -1,7 +1,7 @@
 """`timesplit restore`: recreates topics of a backup in a running cluster.
 
 An existing topic is never changed. A new topic is created with the saved settings, overridden by `LOAD_CONFIGS`, and
-gets exactly the saved settings once its records, ticks and group offsets are in place.
+gets exactly the saved settings once its records, ticks, sources and group offsets are in place.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -22,6 +22,7 @@ from ..clients.listener_selection import select_servers
 from ..clients.node_client import ClientError, NodeClient, Row, fetch_topics, get_rows, make_path
 from .errors import BackupError, DamagedBackupError
 from .layout import BackupFolder, SavedTopic, translate_disk_errors
+from .sync_notes import list_sync_notes
 from .topic_loader import TopicLoader
 
 # Nothing expires during the load, and splits end only where the loader ends them.
@@ -141,7 +142,7 @@ def _restore_topic(client: NodeClient, kafka: KafkaCluster, loader: TopicLoader,
     group_count = _commit_offsets(kafka, topic, name, topic_id, notes)
     notes += loader.load()
     _finish_restore(client, loader)
-    return RestoredTopic(name, loader.record_count, group_count, notes)
+    return RestoredTopic(name, loader.record_count, group_count, [*notes, *list_sync_notes(topic, name)])
 
 
 def _finish_restore(client: NodeClient, loader: TopicLoader) -> None:

@@ -5,7 +5,8 @@ the ticks, and then the ends of all partitions at once. Records are copied up to
 meanwhile. So the backup has every record that was acknowledged before, no group is ahead of its topic, and no tick is
 ahead of its records.
 
-Only committed transactions are saved. A partition ends where its oldest open transaction begins.
+Only committed transactions are saved. A partition ends where its oldest open transaction begins. A partition with
+sources instead ends at the offset that their positions belong to, once the transactions below it have ended.
 """
 
 import time
@@ -29,6 +30,7 @@ from ..clients.node_client import ClientError, NodeClient, fetch_topics, get_row
 from .errors import BackupError, SourceChangedError
 from .flush import flush
 from .layout import (
+    EXACT_FORMAT,
     FIRST_FORMAT,
     FORMAT,
     Backup,
@@ -88,7 +90,9 @@ def save(
                     f" Saving it needs Read and DescribeConfigs on the topic {SCHEMAS_TOPIC!r}."
                 )
         topics = sorted({**known, **saved}.values(), key=lambda one: (one.name, one.saved_ms))
-        version = max(FORMAT if is_exact else FIRST_FORMAT, 0 if previous is None else previous.format)
+        version = max(EXACT_FORMAT if is_exact else FIRST_FORMAT, 0 if previous is None else previous.format)
+        if any(partition.sources for topic in topics for partition in topic.partitions):
+            version = FORMAT
         backup = Backup(version, cluster_id, _now_ms(), topics)
         folder.write(backup)
         return backup
@@ -165,7 +169,12 @@ class _BackupJob:
         bounds = self._kafka.fetch_bounds(
             [partition for saver in savers for partition in saver.source.partitions], is_read_committed=True
         )
+        ready: list[TopicSaver] = []
         for saver in savers:
+            with self._tolerate_changes(saver.source):
+                saver.read_sources()
+                ready.append(saver)
+        for saver in ready:
             with self._tolerate_changes(source := saver.source):
                 progress = saver.save_records(bounds, commits.get(source.name, []), saved_ms)
                 self._saved[source.topic_id] = progress.topic

@@ -1,12 +1,13 @@
 """One topic of the cluster that is being backed up, read through the Kafka and HTTP APIs."""
 
+import time
 from collections.abc import Iterator, Mapping
 from http import HTTPStatus
-from typing import TypeVar, cast
+from typing import Final, TypeVar, cast
 
 import msgspec
 
-from sharding.api.backups import HiddenEvents, HistoryState, PartitionState, TickRecord
+from sharding.api.backups import HiddenEvents, HistoryState, PartitionSources, PartitionState, TickRecord
 
 from ..clients.http_api import ProblemError
 from ..clients.kafka import BelowLogStartError, KafkaCluster, RawBatch, TopicPartition
@@ -15,6 +16,9 @@ from .errors import BackupError
 from .expired_records import read_batches_from_runs
 from .packs import trim_batch
 
+# Twice the default `transaction.timeout.ms` of Kafka's producers, after which an abandoned transaction is aborted.
+TRANSACTION_WAIT_S: Final = 120.0
+TRANSACTION_POLL_S: Final = 0.1
 T = TypeVar("T")
 
 
@@ -46,7 +50,25 @@ class SourceTopic:
         Partition 0 is read last, so that its tick has sealed everything that retention has deleted from the others.
         """
         indexes = reversed(range(len(self.partitions)))
-        return [self._get(PartitionState, "partition", partition=index) for index in indexes][::-1]
+        return [self.read_state(index) for index in indexes][::-1]
+
+    def read_state(self, index: int) -> PartitionState:
+        return self._get(PartitionState, "partition", partition=index)
+
+    def read_sources(self, index: int) -> PartitionSources:
+        return self._get(PartitionSources, "sources", partition=index)
+
+    def wait_until_stable(self, index: int, end: int) -> None:
+        """Wait until no transaction is open below an offset. Raises: BackupError."""
+        deadline_s = time.monotonic() + TRANSACTION_WAIT_S
+        while (stable_end := self.read_end(index)) < end:
+            if time.monotonic() >= deadline_s:
+                raise BackupError(
+                    f"Partition {index} of topic {self.name} has sources, so it must be saved up to offset {end}, but"
+                    f" the transaction at offset {stable_end} is still open after {TRANSACTION_WAIT_S:g} s. Run the"
+                    " backup again when it has ended."
+                )
+            time.sleep(TRANSACTION_POLL_S)
 
     def read_history(self) -> HistoryState:
         return self._get(HistoryState, "history")

@@ -1,4 +1,4 @@
-"""Loads the records and ticks of one saved topic into a new topic that has the setting `restoring`.
+"""Loads the records, ticks and sources of one saved topic into a new topic that has the setting `restoring`.
 
 Records keep their offsets and ticks their numbers, so the views come out the same. Records and ticks are loaded
 alternately, and splits are sealed along the way, because unsealed events occupy the nodes' memory.
@@ -12,7 +12,7 @@ from typing import Final, cast
 
 import msgspec
 
-from sharding.api.backups import TickRecord
+from sharding.api.backups import SavedSource, TickRecord
 from sharding.topics.configs import is_compacted, late_policy
 
 from ..clients.kafka import RawBatch
@@ -27,6 +27,7 @@ from .ticks import read_ticks
 REQUEST_BYTES: Final = 2 << 20
 REQUEST_TICKS_MAX: Final = 2_000
 REQUEST_CUT_OFFSETS_MAX: Final = 50_000
+REQUEST_SOURCES_BYTES: Final = 256 << 10
 # Ticks are sent at least this often, so that a node that is short of memory can seal early.
 OFFSETS_BETWEEN_TICKS: Final = 100_000
 # A split that was merged from many in the source is restored as several of at most about this size.
@@ -66,7 +67,13 @@ class TopicLoader:
         for index, partition in enumerate(self.topic.partitions):
             self._load_records(index, partition.end_offset)
         self._wait_until_sealed()
-        return self._hide_placeholders()
+        notes = self._hide_placeholders()
+        # Last, so that no hold on the watermark applies to the load.
+        for index, partition in enumerate(self.topic.partitions):
+            for page in _split_sources(partition.sources):
+                body = {"partition": index, "sources": msgspec.to_builtins(page), "restore_id": self.restore_id}
+                self._client.request("POST", self._path("restore", "sources"), body=body)
+        return notes
 
     def _find_first_offset(self, index: int) -> int:
         partition = self.topic.partitions[index]
@@ -207,3 +214,13 @@ class TopicLoader:
 
     def _path(self, *parts: str) -> str:
         return make_path("topics", self.name, *parts)
+
+
+def _split_sources(sources: Sequence[SavedSource]) -> Iterator[Sequence[SavedSource]]:
+    """Yield pages of sources that each fit a request."""
+    first = size = 0
+    for end, source in enumerate(sources, 1):
+        size += len(msgspec.json.encode(source))
+        if size >= REQUEST_SOURCES_BYTES or end == len(sources):
+            yield sources[first:end]
+            first, size = end, 0

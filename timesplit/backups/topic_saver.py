@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from sharding.api.backups import HistoryState
+from sharding.api.backups import HistoryState, PartitionSources
 from sharding.streams.runs.retention import SAME_AS_TOPIC
 from sharding.topics.configs import has_events, makes_runs
 from store.model.events import TIMESTAMP_MS_MIN
@@ -46,7 +46,7 @@ class TopicBackupResult(NamedTuple):
 
 
 class TopicSaver:
-    """Call `save_ticks`, read the bounds of the partitions, and then call `save_records`.
+    """Call `save_ticks`, read the bounds of the partitions, and then call `read_sources` and `save_records`.
 
     `is_exact` is false for a cluster below data format 7, which reports neither erasures nor all of its ticks.
     """
@@ -61,6 +61,7 @@ class TopicSaver:
         self._tick = self._states[0].tick if is_exact else 0
         self._watermark_ms: int | None = None
         self._tick_files: list[SavedFile] = []
+        self._sources: dict[int, PartitionSources] = {}
         self._is_compacted = any(state.is_compacted for state in self._states)
         self._has_ticks = has_events(source.configs) or (
             self._tick > 0 and not self._is_compacted and source.has_readable_history()
@@ -89,6 +90,24 @@ class TopicSaver:
             if len(tick.cut) > len(self.source.partitions):
                 raise SourceChangedError(f"Topic {self.source.name} gained partitions")
             self._tick, self._watermark_ms = tick.tick, tick.watermark
+
+    def read_sources(self) -> None:
+        """Read the positions of the sources. A partition that has none by now has no delivery below its bounds."""
+        if self._states and self.source.read_state(0).has_sources:
+            for index in range(len(self.source.partitions)):
+                self._read_partition_sources(index)
+
+    def _read_partition_sources(self, index: int) -> None:
+        if (found := self.source.read_sources(index)).sources:
+            self._sources[index] = found
+
+    def _settle_end(self, index: int, stable_end: int) -> int:
+        """Return the offset up to which a partition is saved, once all records below it are decided."""
+        if (found := self._sources.get(index)) is None:
+            return stable_end
+        if found.end_offset > stable_end:
+            self.source.wait_until_stable(index, found.end_offset)
+        return found.end_offset
 
     def save_records(
         self, bounds: Mapping[TopicPartition, Bounds], commits: list[SavedCommit], saved_ms: int
@@ -123,10 +142,12 @@ class TopicSaver:
             files=[*files, *self._retained_tick_files(history)],
             history=None if history is None else self._saved_history(history),
             default_header_ids=history is not None and history.default_header_ids,
+            has_destination=any(state.has_destination for state in self._states),
         )
         return self._make_result(topic)
 
     def _plan_partition(self, index: int, bounds: Bounds, history: HistoryState | None) -> SavedPartition:
+        bounds = bounds._replace(end=self._settle_end(index, bounds.end))
         previous = [] if self._previous is None else self._previous.partitions
         if index < len(previous) and bounds.end < previous[index].end_offset:
             raise BackupError(
@@ -145,7 +166,8 @@ class TopicSaver:
         first = planned.first_offset
         if not self._has_runs:
             first = max(first, self.source.moved_log_starts.get(index, 0))
-        return SavedPartition(first, end, planned.log_start, planned.deleted_end)
+        sources = self._sources[index].sources if index in self._sources else []
+        return SavedPartition(first, end, planned.log_start, planned.deleted_end, sources)
 
     @property
     def _generation(self) -> str | None:
@@ -193,7 +215,9 @@ class TopicSaver:
             yield from self.source.read_batches(index, starts[index], ends[index], has_runs=self._has_runs)
             if self._is_compacted:
                 # Compaction may have dropped a key's value meanwhile in favour of one that came after the end.
-                start, ends[index] = ends[index], max(ends[index], self.source.read_end(index))
+                stable_end = self.source.read_end(index)
+                self._read_partition_sources(index)
+                start, ends[index] = ends[index], max(ends[index], self._settle_end(index, stable_end))
                 yield from self.source.read_batches(index, start, ends[index], has_runs=False)
 
         def new_frames() -> Iterator[PackFrame]:

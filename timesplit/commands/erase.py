@@ -11,9 +11,11 @@ from ..clients.node_address import NodeTarget
 from ..clients.node_client import RetryingClient, Row, get_rows, make_path
 from .connection_options import node_options, topic_argument
 from .tables import show_json, show_table
+from .time_options import format_timestamp
 
 POLL_INTERVAL_S: Final = 1.0
 TIMEOUT_S: Final = 3_600.0
+SHOWN_SOURCES_MAX: Final = 20
 
 
 @click.command(name="erase")
@@ -42,6 +44,8 @@ def command(
     client = RetryingClient(address)
     path = make_path("topics", topic, "erasures")
     erasure = client.request_object("POST", path, body={"key_base64": b64encode(key_bytes).decode()})
+    # An older node does not have the field.
+    sources: Sequence[Row] = get_rows(erasure, "lagging_sources") if "lagging_sources" in erasure else []
     deadline = time.monotonic() + (0 if no_wait else TIMEOUT_S)
     while not erasure["is_over"] and time.monotonic() < deadline:
         time.sleep(POLL_INTERVAL_S)
@@ -51,9 +55,10 @@ def command(
         elif not any(_list_unreachable(one) for one in listed if not one["is_over"]):
             erasure = _mark_complete(erasure)
     if is_json:
-        show_json(erasure)
+        show_json({**erasure, "lagging_sources": sources})
     else:
         _show(topic, erasure)
+        _show_sources(topic, sources)
     return 0 if erasure["is_over"] or no_wait else 1
 
 
@@ -83,6 +88,24 @@ def _show(topic: str, erasure: Row) -> None:
             f"These nodes are unreachable and may still have the records on disk: {unreachable}. Each erases them"
             " when it returns. Wipe the disk of a node that does not return."
         )
+
+
+def _show_sources(topic: str, sources: Sequence[Row]) -> None:
+    if not sources:
+        return
+    click.echo("\nThese sources had delivered only up to their watermark, so their backlog can bring the key back:")
+    rows: list[Row] = []
+    for one in sources[:SHOWN_SOURCES_MAX]:
+        watermark_ms = cast("int | None", one["watermark_ms"])
+        watermark = "no delivery yet" if watermark_ms is None else format_timestamp(watermark_ms)
+        rows.append({"source": one["name"], "watermark": watermark, "backlog": one["backlog_count"]})
+    show_table(rows)
+    if len(sources) > SHOWN_SOURCES_MAX:
+        click.echo(f"{len(sources) - SHOWN_SOURCES_MAX:,} more sources are less far behind. --json lists all.")
+    click.echo(
+        "If they have records of the key after their watermark, run `timesplit erase` on those edges. Then erase here"
+        f" again, once `timesplit sources {topic}` shows watermarks after the key's last record."
+    )
 
 
 def _list_unreachable(erasure: Row) -> list[object]:

@@ -9,7 +9,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from sharding.access.interfaces import Operation, ResourceType
-from sharding.api.backups import Count, TickRecord
+from sharding.api.backups import Count, SavedSource, TickRecord
 from sharding.api.node import NodeApi
 
 from ..admission import Admission
@@ -45,6 +45,14 @@ class LogStartRequest(msgspec.Struct, forbid_unknown_fields=True):
     restore_id: str = ""
 
 
+class LoadSourcesRequest(msgspec.Struct, forbid_unknown_fields=True):
+    """Body of POST /topics/{topic}/restore/sources."""
+
+    partition: Count
+    sources: list[SavedSource]
+    restore_id: str = ""
+
+
 class LogStartResponse(msgspec.Struct):
     log_start: int
 
@@ -57,6 +65,10 @@ class BackupEndpoints:
     async def read_partition_state(self, request: Request) -> Response:
         index = _parse_numbers(request, PARTITION_NAMES)["partition"]
         return _respond(await self.node.backups.read_partition_state(request.path_params["topic"], index))
+
+    async def read_sources(self, request: Request) -> Response:
+        index = _parse_numbers(request, PARTITION_NAMES)["partition"]
+        return _respond(await self.node.backups.read_sources(request.path_params["topic"], index))
 
     async def read_history(self, request: Request) -> Response:
         return _respond(await self.node.backups.read_history(request.path_params["topic"]))
@@ -94,6 +106,11 @@ class BackupEndpoints:
             name, body.partition, body.log_start, body.deleted_end, body.restore_id
         )
         return _respond(LogStartResponse(log_start))
+
+    async def load_sources(self, request: Request) -> Response:
+        name, body = request.path_params["topic"], await self.admission.read_json(request, LoadSourcesRequest)
+        await self.node.backups.load_sources(name, body.partition, body.sources, body.restore_id)
+        return Response(status_code=204)
 
 
 def _parse_numbers(request: Request, names: frozenset[str], others: frozenset[str] = frozenset()) -> dict[str, int]:

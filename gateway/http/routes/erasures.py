@@ -1,7 +1,7 @@
 """HTTP endpoints for erasures, which remove all records with a given key from a topic.
 
 - `POST /topics/{topic}/erasures` takes `{"key": "text"}` or `{"key_base64": "…"}`. The records are already hidden when
-  it responds with 202.
+  it responds with 202. `lagging_sources` names the edges whose backlog may bring the key back.
 - `GET /topics/{topic}/erasures` returns the progress on each node.
 """
 
@@ -33,7 +33,11 @@ class ErasureEndpoints:
     async def start_erasure(self, request: Request) -> Response:
         body = await self.admission.read_json(request, ErasureWanted)
         found = await self.erasures.erase(request.path_params["topic"], _parse_key(body))
-        return JSONResponse(_erasure_json(found), 202)
+        sources = [
+            {"name": one.name, "watermark_ms": one.watermark_ms, "backlog_count": one.backlog_count}
+            for one in found.lagging_sources
+        ]
+        return JSONResponse({**_erasure_json(found), "lagging_sources": sources}, 202)
 
     async def list_erasures(self, request: Request) -> Response:
         found = await self.erasures.list_erasures(request.path_params["topic"])

@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING, ClassVar
 
-from ..inbound_channels import Advance
+from ..inbound_channels import Advance, InboundChannel
 from ..outbound_channel import OutboundChannel
 from .command import CommandPosition, StructCommand
 
@@ -49,3 +49,24 @@ class SetOutbound(StructCommand, frozen=True):
         chain.outbound = self.channel
         state.mark_changed(self.topic_id, self.partition)
         return True
+
+
+class RestoreChannels(StructCommand, frozen=True):
+    """Adds channels from a backup. It keeps existing ones, so a delayed repetition cannot undo a delivery."""
+
+    TYPE: ClassVar[int] = 98
+
+    topic_id: bytes
+    partition: int
+    channels: list[InboundChannel]
+
+    def on_append(self, state: "ShardState") -> None:
+        if (chain := state.chains.get((self.topic_id, self.partition))) is not None:
+            for channel in self.channels:
+                chain.inbound.admit_restored(channel)
+
+    def execute(self, state: "ShardState", at: CommandPosition) -> None:
+        if (chain := state.chains.get((self.topic_id, self.partition))) is not None:
+            for channel in self.channels:
+                if chain.inbound.find(channel.source, channel.partition) is None:
+                    chain.inbound.put(channel)

@@ -15,7 +15,7 @@ from .clock import RecordArrivalTime
 from .command import COMMAND_HEAD, Buffer, Command, UnknownCommandError
 from .erase import Erase
 from .outage import ReportOutage
-from .sources import Delivered, SetOutbound
+from .sources import Delivered, RestoreChannels, SetOutbound
 from .splits import Close, Drop, Open, RaiseLogStart
 from .ticks import CommitTick, Fence, ForgetTicks, WidenTicks
 from .transactions import Begin, Mark
@@ -34,7 +34,7 @@ COMMANDS: CommandTable = make_table(
         Append, Open, Close, Drop, RaiseLogStart, RecordArrivalTime, Begin, Mark,
         Fence, CommitTick, ForgetTicks, WidenTicks, ReportOutage,
         Erase,
-        Delivered, SetOutbound,
+        Delivered, SetOutbound, RestoreChannels,
     ]
 )  # fmt: skip
 

@@ -16,8 +16,8 @@ def test_a_key_is_erased_and_each_node_reports_its_progress() -> None:
         "nodes": [{"node_id": 7, "is_live": True, "found": 2, "left": ["records in packs"]}],
     }
     response = post(ERASURES, {"key": "Zoë"}, api)
-    assert (response.status, response.json()) == (202, {"id": "Zoë".encode().hex(), **expected})
-    assert post(ERASURES, {"key_base64": "/wA="}, api).json() == {"id": "ff00", **expected}
+    assert (response.status, response.json()) == (202, {"id": "Zoë".encode().hex(), **expected, "lagging_sources": []})
+    assert post(ERASURES, {"key_base64": "/wA="}, api).json() == {"id": "ff00", **expected, "lagging_sources": []}
     assert api.node.erased == ["Zoë".encode(), b"\xff\x00"]
     assert [one["id"] for one in get(ERASURES, "", api).json()["erasures"]] == ["Zoë".encode().hex(), "ff00"]
 
