@@ -56,8 +56,8 @@ from sharding.cluster.catalog_commands import (
 )
 from sharding.cluster.data_shards import DATA_COMMANDS
 from sharding.cluster.destination_commands import SetDestination
-from sharding.cluster.source_commands import RegisterSource, RetireSource
-from sharding.cluster.sync_catalog import DestinationRecord
+from sharding.cluster.source_commands import RegisterSource, RestoreSources, RetireSource
+from sharding.cluster.sync_catalog import DestinationRecord, SourceRecord
 from sharding.shards.commands.append import Append
 from sharding.shards.commands.command import Buffer, Command, CommandPosition, StructCommand, UnknownCommandError
 from sharding.shards.commands.erase import ERASURES_MAX, TOO_MANY, Erase
@@ -127,6 +127,7 @@ CATALOG_SAMPLES: list[StructCommand] = [
     ChangeSettings(None, {"num.partitions": "3", "log.retention.ms": None}),
     RegisterSource(TOPIC_ID, "plant", "User:edge", 5),
     RetireSource(TOPIC_ID, "plant"),
+    RestoreSources(TOPIC_ID, {"plant": SourceRecord(partition=0, owner=None, registered_ms=5)}),
     SetDestination(TOPIC_ID, None, DestinationRecord(sync_id=b"s", destination=DESTINATION, start_offsets=(3,))),
 ]
 
