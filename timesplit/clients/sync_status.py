@@ -50,6 +50,8 @@ def wait_until_delivered(
 
 def describe_undelivered(status: SyncStatus) -> str:
     """Say why a wait ended before the topic was delivered."""
-    state = f"{status.state} ({status.problem.cause})" if status.problem else status.state
-    summary = f"Topic {status.topic!r} is {state}, with {status.unsent_count:,} unsent records."
+    has_cause = status.problem is not None and str(status.problem.cause) != str(status.state)
+    state = f"{status.state} ({status.problem.cause})" if status.problem and has_cause else status.state
+    noun = "record" if status.unsent_count == 1 else "records"
+    summary = f"Topic {status.topic!r} is {state}, with {status.unsent_count:,} unsent {noun}."
     return f"{summary} {status.problem.message}" if status.problem else summary
