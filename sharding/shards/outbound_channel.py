@@ -25,8 +25,8 @@ class Divergence(msgspec.Struct, array_like=True, frozen=True):
 class OutboundChannel(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
     """One partition's channel for the destination `sync_id`. Once it `is_open`, the cloud has confirmed `position`.
 
-    `replaced_id` is the cloud's channel that the opening replaces. `lost_end` is the highest offset from which the
-    channel was rewound. `given_up` has the ranges after `position` that are not to be sent, and `gaps` the most recent
+    `replaced_id` is the cloud's channel that the opening replaces. `lost_end` is the highest `unsent_offset` before
+    a rewind. `given_up` has the ranges after `position` that are not to be sent, and `gaps` the most recent
     ranges that the cloud has confirmed as gaps. `resumed_offset` is the lowest offset at which a diverged channel was
     replaced. From there on, an earlier channel may have delivered other records under the same offsets.
     """

@@ -289,7 +289,8 @@ class LocalTopics:
         return self.by_id.get(topic_id)
 
     def get_history(self, topic: StreamTopic) -> TopicHistory:
-        local = self.find_local(topic.topic_id)
+        """Raises UnknownTopicIdError if the topic was deleted after the caller looked it up."""
+        local = self.find_local(self.get(topic.topic_id).topic_id)
         assert local is not None, f"Topic {topic.name!r} is in the catalog but has no local state."
         return local.history
 

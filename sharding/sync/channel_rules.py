@@ -108,7 +108,7 @@ def _move_back(channel: OutboundChannel, position: Position) -> OutboundChannel:
         channel,
         position=position,
         offer=None,
-        lost_end=max(channel.lost_end, channel.position.offset),
+        lost_end=max(channel.lost_end, channel.unsent_offset),
         given_up=(),
         gap_offset_count=channel.gap_offset_count - undone_count,
         gaps=tuple(replace(one, end=min(one.end, offset)) for one in channel.gaps if one.start < offset),

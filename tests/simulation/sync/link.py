@@ -8,7 +8,7 @@ from collections.abc import Callable
 from functools import partial
 
 from sharding.api.sync import Destination, SyncCause, UplinkError
-from sharding.errors import MessageTooLargeError, StorageFullError, UnknownTopicError
+from sharding.errors import MessageTooLargeError, OffsetNotAvailableError, StorageFullError, UnknownTopicError
 from sharding.node import Node
 from sharding.sync.messages import Delivery, decode_delivery
 from sharding.sync.record_codec import decode_records
@@ -116,7 +116,7 @@ class Link:
             self._cut_power_soon(self._random.choice([leaders, self._cloud.processes]), CLOUD_CUT_S)
         try:
             outcome = (await node.sources.deliver(destination.topic, destination.source, PRINCIPAL, body)).response
-        except (*TRANSIENT_ERRORS, MessageTooLargeError) as error:
+        except (*TRANSIENT_ERRORS, MessageTooLargeError, OffsetNotAvailableError) as error:
             outcome = UplinkError(CAUSES.get(type(error), SyncCause.CLOUD_UNAVAILABLE), str(error))
         except Exception as error:  # noqa: BLE001 - any other failure would block the edge
             if not asyncio.get_running_loop().is_dead:

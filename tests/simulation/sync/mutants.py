@@ -1,13 +1,16 @@
 """Planted bugs, each of which removes one rule of edge sync. The checker that a bug names must find it."""
 
 import asyncio
+from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from unittest.mock import AsyncMock, patch
 
 from msgspec.structs import replace
 
+from sharding.backups.sources import save_sources
 from sharding.maintenance.service import Maintenance
+from sharding.services.erasures import ErasureService
 from sharding.shards.commands.sources import Delivered
 from sharding.shards.inbound_channels import InboundChannels
 from sharding.shards.shard import Shard
@@ -15,6 +18,7 @@ from sharding.shards.source_holds import iter_marks
 from sharding.sync import channel_rules
 from sharding.sync.channel_sender import ChannelSender
 from sharding.sync.messages import ID_BYTES, Receipt
+from sharding.sync.origin import build_batch
 from sharding.sync.receiver import Receiver
 
 from ..mutants import BugPatch, Mutant
@@ -126,6 +130,36 @@ def sources_hold_nothing() -> BugPatch:
     return patch("sharding.streams.source_marks.iter_marks", lambda *_, **__: ())
 
 
+@contextmanager
+def backup_derives_positions_from_headers() -> Iterator[None]:
+    """The saved offset follows the last record that a reader of the topic can still see."""
+    keys: dict[tuple[str, int], dict[int, bytes]] = defaultdict(dict)
+    erased: set[bytes] = set()
+    erase = ErasureService.erase
+
+    def note_batch(table, source, partition, **options):
+        keys[source, partition].update(zip(table.offsets, table.keys, strict=True))
+        return build_batch(table, source, partition, **options)
+
+    def note_erasure(service, name, key):
+        erased.add(key)
+        return erase(service, name, key)
+
+    def derive_position(channel):
+        visible = [offset for offset, key in keys[channel.source, channel.partition].items() if key not in erased]
+        return replace(channel, position=replace(channel.position, offset=max(visible, default=-1) + 1))
+
+    def save_derived(partition, records, channels):
+        return save_sources(partition, records, map(derive_position, channels))
+
+    with (
+        patch("sharding.sync.receiver.build_batch", note_batch),
+        patch.object(ErasureService, "erase", note_erasure),
+        patch("sharding.backups.service.save_sources", save_derived),
+    ):
+        yield
+
+
 def _mutant(plant: Callable[[], BugPatch], rule: str, plan: Plan, first_seed: int = 0) -> Mutant:
     """`first_seed` is known to find the bug. The following ones are tried if a change has altered its history."""
 
@@ -173,5 +207,8 @@ SYNC_MUTANTS = (
         stalled_channel_holds_forever,
         "holds the watermark too long",
         Plan(edges=TWO_EDGES, hold_ms=SHORT_HOLD_MS, has_dead_source=True),
+    ),
+    _mutant(
+        backup_derives_positions_from_headers, "erased record is back", Plan(erases_in_cloud=True, restores_cloud=True)
     ),
 )

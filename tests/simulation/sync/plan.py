@@ -64,7 +64,7 @@ class Plan:
     # After the faults, the first edge stays offline until the watermark has passed it.
     has_dead_source: bool = False
     erases_in_cloud: bool = False
-    # The cloud's topic is backed up under load, and later deleted and restored.
+    # The cloud's topic is deleted and restored. Its backup follows the erasure, or is taken under load without one.
     restores_cloud: bool = False
 
     def to_fields(self) -> dict[str, object]:
@@ -111,7 +111,7 @@ def draw_plan(seed: int, **fixed: object) -> Plan:
         "aimed_power_cuts": random.choice([None, None, "cloud", "edge"]),
         "has_dead_source": random.random() < 0.5 and hold_ms == SHORT_HOLD_MS,
         "erases_in_cloud": random.random() < 0.15,
-        "restores_cloud": False,
+        "restores_cloud": random.random() < 0.15,
     }
     return Plan(**drawn | fixed)
 

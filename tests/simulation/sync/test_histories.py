@@ -33,6 +33,7 @@ HISTORIES = {
         Plan(edges=(EdgePlan(copy="clone"), EdgePlan(copy="image"))),
         ["devices cloned", "images restored", "channels diverged"],
     ),
+    "restore": (0, Plan(restores_cloud=True), ["restores of the cloud"]),
     "dead source": (
         0,
         Plan(

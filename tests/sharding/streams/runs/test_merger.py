@@ -10,6 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from sharding.api.topics import Topic
+from sharding.errors import UnknownTopicIdError
 from sharding.packs import compactor as pack_rewriting
 from sharding.streams.runs import merger as run_merges
 from sharding.streams.runs.merger import RUN_BYTES_MAX, TICKS_MAX, choose_merge_inputs
@@ -288,3 +289,12 @@ async def test_rewrites_get_new_names_although_the_clock_stands_still(tmp_path: 
                 assert not published_files(node) & seen
                 assert files(tmp_path, topic) >= published_files(node)
                 assert await query_events(node, topic, EventsQuery()) == sorted(workload.events)
+
+
+async def test_a_merge_that_outlives_its_topic_finds_the_topic_unknown(tmp_path: Path) -> None:
+    async with time_node(tmp_path, FakeClock()) as node:
+        topics = node.services.topics
+        topic = topics.get((await node.create(**CONFIGS)).topic_id.bytes)
+        await node.node.topic_admin.delete_topic("t")
+        with pytest.raises(UnknownTopicIdError):
+            topics.get_history(topic)
