@@ -20,7 +20,13 @@ from store import errors as store
 from tests.support.kafka_listener import served
 
 # Errors of features that only the other listeners offer.
-NON_KAFKA_ERRORS = {sharding.SchemaUnavailableError, sharding.SealingError, sharding.SnapshotGoneError}
+NON_KAFKA_ERRORS = {
+    sharding.NotSyncedError,
+    sharding.SchemaUnavailableError,
+    sharding.SealingError,
+    sharding.SnapshotGoneError,
+    sharding.UnknownSourceError,
+}
 CLOSES = {
     listener.KafkaListenerError,
     listener.MalformedFrameError,
