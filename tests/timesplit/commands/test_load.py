@@ -161,7 +161,8 @@ def test_a_killed_load_resumes_without_duplicates(node: NodeProcess, timesplit: 
     assert json.loads(done.out)["stored_before"] > 0, done.err
     assert stored_count() == count
     assert sorted(row["number"] for row in events(node, "many", "number")) == list(range(count))
-    assert node.get_json("/api/v1/topics/many/groups")["groups"] == []
+    # This route reuses a recent measurement of consumer lag.
+    wait_until(lambda: not node.get_json("/api/v1/topics/many/groups")["groups"], what="the group is deleted")
 
 
 T0 = 1_767_605_400_000  # 2026-01-05T09:30:00Z
