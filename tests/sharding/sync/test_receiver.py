@@ -182,7 +182,7 @@ async def test_a_source_belongs_to_its_first_user_until_an_administrator_changes
         await edge.send(VALUE)
         assert (len(stored(cloud)), (await status(cloud)).owner) == (2, "User:other")
         with pytest.raises(UnknownSourceError):
-            await sources.retire("in", "nobody")
+            await sources.retire("in", "unknown")
 
 
 async def test_sources_are_spread_over_the_partitions_and_late_records_are_counted(tmp_path):
@@ -210,7 +210,7 @@ async def test_topics_that_cannot_have_sources_say_so(tmp_path):
             await node.sources.add("in", "a/b")
 
 
-async def test_edges_are_told_to_retry_until_all_nodes_are_upgraded(tmp_path):
+async def test_deliveries_get_a_retriable_error_until_all_nodes_are_upgraded(tmp_path):
     async with stream_cluster(tmp_path, 1, release=Release(lowest=3, highest=6)) as cloud:
         with pytest.raises(OverloadedError, match="format 7"):
             await ScriptedEdge(lambda: cloud.node(1)).open()
