@@ -6,9 +6,12 @@ from typing import Final
 
 import msgspec
 
+from store.decoding.lenient_json import REGISTRY_PREFIX_BYTES, is_too_deep, strip_prefix, try_parse_object
+from store.decoding.registry_framing import SCHEMA_ID_HEADERS
 from store.encoding.compression import Compression, compress
 from store.encoding.varints import encode_varint, read_varint
 from store.errors import BatchError
+from store.model.field_paths import RecordPart
 from store.records import batches
 from store.records.headers import read_headers
 from store.records.tables import RecordTable
@@ -19,7 +22,10 @@ from ..errors import InvalidRecordError
 _NO_HEADERS: Final = b"\0"
 _JSON_SPACE: Final = b" \t\r\n"
 # Stricter than "{", so that a binary value is not mistaken for JSON. Group 1 is the end of an empty object.
-_OBJECT_START: Final = re.compile(rb'(?:\xef\xbb\xbf)?[ \t\r\n]*\{[ \t\r\n]*(?:"|(\}))')
+_OBJECT_START: Final = re.compile(
+    rb'(?s)(?:\xef\xbb\xbf|\0.{%d})?[ \t\r\n]*\{[ \t\r\n]*(?:"|(\}))' % (REGISTRY_PREFIX_BYTES - 1)
+)
+_SCHEMA_ID_HEADER: Final = SCHEMA_ID_HEADERS[RecordPart.VALUE].encode()
 
 
 def build_batch(
@@ -29,7 +35,7 @@ def build_batch(
 
     It is compressed only if it exceeds `bytes_max`. Raises: InvalidRecordError.
     """
-    values = add_member(table.values, source_field, source) if source_field else table.values
+    values = add_member(table.values, table.headers, source_field, source) if source_field else table.values
     headers = _add_origin_headers(table, f"{source}/{partition}:")
     try:
         batch = batches.build_table(RecordTable([*range(len(table))], table.timestamps, table.keys, values, headers))
@@ -43,18 +49,28 @@ def build_batch(
     return memoryview(batches.assemble_batch(header, body)), len(batch)
 
 
-def add_member(values: Sequence[bytes | None], name: str, text: str) -> list[bytes | None]:
-    """Append a member to each JSON object. It overrides an earlier one with that name, because the last one counts."""
+def add_member(values: Sequence[bytes | None], headers: Sequence[bytes], name: str, text: str) -> list[bytes | None]:
+    """Append a member to each JSON object. It overrides an earlier one with that name, because the last one counts.
+
+    A value with a schema id, in a prefix or in its `headers`, may be Avro that merely resembles JSON: `{}` encodes the
+    integers -62 and -63. It is changed only if it parses as an object with members.
+    """
     only = msgspec.json.encode({name: text})[1:]
     further = b"," + only
 
-    def add(value: bytes | None) -> bytes | None:
+    def add(value: bytes | None, section: bytes) -> bytes | None:
         if value is None or (start := _OBJECT_START.match(value)) is None:
+            return value
+        if (value[0] == 0 or _SCHEMA_ID_HEADER in section) and not _has_members(strip_prefix(value)):
             return value
         stripped = value.rstrip(_JSON_SPACE)
         return stripped[:-1] + (only if start.lastindex else further) if stripped.endswith(b"}") else value
 
-    return [*map(add, values)]
+    return [*map(add, values, headers)]
+
+
+def _has_members(value: bytes) -> bool:
+    return not is_too_deep(value) and bool(try_parse_object(value))
 
 
 def _add_origin_headers(table: RecordTable[bytes], prefix: str) -> list[bytes]:

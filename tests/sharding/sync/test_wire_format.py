@@ -13,6 +13,7 @@ from sharding.sync.messages import Delivery, Receipt, decode_delivery, decode_re
 from sharding.sync.origin import add_member
 from sharding.sync.record_codec import INFLATED_BYTES_MAX, decode_records, encode_records
 from store.encoding.compression import Compression, compress, decompress
+from store.records.batches import encode_headers
 from store.records.tables import RecordTable
 
 START, END = Position(b"channel!", 5, b"token--1"), Position(b"channel!", 7, b"token--2")
@@ -89,12 +90,20 @@ def test_both_sides_limit_the_decompressed_size():
 
 @pytest.mark.parametrize("value", [b"{}", b" { \n}\r\n", b'{"a":{}}', b'\xef\xbb\xbf{\n "s\\"": "x", "a": NaN}\n'])
 def test_every_json_object_gets_the_source_field(value):
-    (added,) = add_member([value], 's"', "plant")
+    (added,) = add_member([value], [b"\0"], 's"', "plant")
     assert repr(json.loads(added)) == repr({**json.loads(value), 's"': "plant"})
 
 
 @pytest.mark.parametrize(
-    "value", [None, b"", b"[{}]", b'"{}"', b"{\x01\x02}", b'\0\0\0\0\1{"a":1}', b'{"a":', b"m a=1"]
+    "value", [None, b"", b"[{}]", b'"{}"', b"{\x01\x02}", b"\0\0\0\0\1{}", b'\0\0\0\0\1{"abc}', b'{"a":', b"m a=1"]
 )
 def test_other_values_stay_as_they_are(value):
-    assert add_member([value], "site", "plant") == [value]
+    assert add_member([value], [b"\0"], "site", "plant") == [value]
+
+
+def test_json_with_a_schema_id_gets_the_source_field_and_avro_that_resembles_it_does_not():
+    prefix, by_header = b"\0\0\0\0\n", encode_headers([("__value_schema_id", b"\0\0\0\0\1")])
+    values = [prefix + b'{"site":"other"}', b'{"site":"other"}', b"{}", b'{"abc}']
+    stamped = b'{"site":"other","site":"plant"}'
+    added = add_member(values, [b"\0", *[by_header] * 3], "site", "plant")
+    assert added == [prefix + stamped, stamped, *values[2:]]
