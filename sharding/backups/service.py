@@ -35,7 +35,7 @@ from ..shards.shard_state import Chain
 from ..streams.local_topics import LocalTopic
 from ..streams.tick_replay import find_manifest_after
 from ..streams.time_services import TimeServices
-from ..sync.messages import check_owner, check_position, check_source_name
+from ..sync.messages import check_gap, check_owner, check_position, check_source_name
 from ..topics.configs import get_config, is_compacted, is_restoring, makes_runs
 from .batches import LogBatch, cover_offsets
 from .checks import check_not_restoring
@@ -242,6 +242,8 @@ class BackupService:
             check_owner(source.owner)
         for channel in channels:
             check_position(channel.position)
+            for gap in channel.gaps:
+                check_gap(gap)
         command = RestoreSources(record.topic_id, restore_records(index, sources))
         if isinstance(result := await self._changes.submit(command, may_repeat=True), ShardingError):
             raise result

@@ -11,7 +11,7 @@ import msgspec
 
 from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN
 
-from ..api.sources import CHANNELS_MAX, GapCause, Position
+from ..api.sources import CHANNELS_MAX, Gap, GapCause, Position
 from ..errors import InvalidRequestError
 
 VERSION: Final = 1
@@ -77,6 +77,11 @@ def check_source_name(name: str) -> None:
 def check_position(position: Position) -> None:
     if not _is_valid(position):
         raise InvalidRequestError(f"Invalid position: its channel id and its token must have {ID_BYTES} bytes each.")
+
+
+def check_gap(gap: Gap) -> None:
+    if not (0 <= gap.start < gap.end <= OFFSET_MAX and gap.cause and gap.cause in _GAP_CAUSES):
+        raise InvalidRequestError(f"Invalid gap: it needs a range of offsets and a cause of {', '.join(GapCause)}.")
 
 
 def check_owner(owner: str | None) -> None:

@@ -157,6 +157,8 @@ async def test_sources_are_loaded_only_into_a_restoring_topic_and_only_once(tmp_
             ("new", {**saved, "owner": ""}, "owner"),
             ("new", with_channel(token=""), "token"),
             ("new", with_channel(offset=-1), "offset"),
+            ("new", with_channel(gaps=[{"start": 2, "end": 1, "cause": "lost"}]), "gap"),
+            ("new", with_channel(gaps=[{"start": 1, "end": 2, "cause": "other"}]), "gap"),
         ]:
             with pytest.raises(ClientError, match=fact):
                 await load(name, one)
