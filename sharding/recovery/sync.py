@@ -66,8 +66,13 @@ def _mark_positions(catalog: Catalog, topic: SurvivingTopic) -> None:
             " that has delivered more stops as diverged. Run `timesplit sync resume` there, after which queries may"
             " show some events twice."
         )
-    if sources and (topic.history.abandoned or topic.holes or topic.has_lost_start):
-        report.losses.append("Edges do not send lost records again that lie before the end offsets.")
+    # Only the lost records themselves had their edge offsets, so this loss cannot be recorded as a gap.
+    is_everywhere = topic.history.abandoned or topic.has_lost_start
+    if affected := [name for name, one in sources.items() if is_everywhere or one.partition in topic.holes]:
+        report.losses.append(
+            f"The lost records before the end offsets may come from these sources: {_join(affected)}. Their edges do"
+            " not send them again, and `timesplit sources` shows no gap for them."
+        )
 
 
 def _reconcile_destination(catalog: Catalog, topic: SurvivingTopic) -> None:

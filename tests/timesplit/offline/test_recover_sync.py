@@ -44,7 +44,7 @@ class Survivor(WiredNodes):
         shutil.copytree(self.data(1), self.folder / "copy")
         await self.boot()
 
-    async def recover(self, *, older=(), lost=()):
+    async def recover(self, *, older=(), lost=(), lost_folders=()):
         """Recover with the `older` shards from the copy and without the `lost` ones. They are "catalog" or "data"."""
         shard_ids = {"catalog": 0, "data": self[1].catalog.find_topic("t").shards[0]}
         await self.halt()
@@ -52,6 +52,9 @@ class Survivor(WiredNodes):
             shutil.rmtree(self.data(1) / (path := f"shards/{shard_ids[name]}"))
             if name in older:
                 shutil.copytree(self.folder / "copy" / path, self.data(1) / path)
+        for pattern in lost_folders:
+            (folder,) = self.data(1).glob(pattern.format(**shard_ids))
+            shutil.rmtree(folder)
         report = get_topic(recover(self.data(1)))
         await self.boot()
         return report
@@ -153,6 +156,21 @@ async def test_an_edge_diverges_if_its_position_does_not_fit_the_surviving_recor
         assert (await deliver(edge, 4, 5)).state is SyncState.DIVERGED
         await resume(edge)
         assert await cloud.values() == numbered(0, 5)
+
+
+@pytest.mark.parametrize("has_runs", [True, False], ids=["missing packs", "abandoned split"])
+async def test_a_loss_before_the_end_offset_names_the_source_and_repeats_no_record(tmp_path, has_runs):
+    async with cloud_survivor(tmp_path) as (edge, cloud):
+        await edge.sync.add("t", make_destination())
+        for first in (0, 2):
+            await deliver(edge, first, first + 2)
+            await cloud.seal()
+        assert not (await cloud.recover()).losses  # A recovery moves the log's records into packs.
+        report = await cloud.recover(lost_folders=["packs/{data}", *([] if has_runs else ["topics/*/0"])])
+        assert (report.sealed_events, "sources: plant." in report.losses[-1]) == (4 if has_runs else 2, True)
+        status = await deliver(edge, 4, 5)
+        assert (status.state, status.channels[0].gaps) == (SyncState.CAUGHT_UP, [])
+        assert await cloud.values() == numbered(4, 5)
 
 
 async def test_an_edge_survivor_that_has_everything_continues(tmp_path, monkeypatch):
