@@ -200,6 +200,10 @@ class HandingOverError(OverloadedError):
     """Leadership is being transferred. Nothing was admitted, and the client should look up the new leader."""
 
 
+class SourceAheadError(OverloadedError):
+    """A source must wait for a slower one, because its records could only wait in memory. Nothing was admitted."""
+
+
 class WriterSchemaPendingError(OverloadedError):
     """A batch's event times need a writer schema that the schema registry has not delivered. Nothing was admitted."""
 

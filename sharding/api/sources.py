@@ -111,8 +111,8 @@ class SourcesApi(Protocol):
         """Commit a delivery (`sharding.sync.messages`), and register the source if it is new.
 
         A rejected record is reported in the receipt. Also raises ForbiddenError if the source belongs to another
-        principal, PolicyViolationError if it is retired or the topic cannot have it, StorageFullError and
-        OverloadedError.
+        principal, PolicyViolationError if it is retired or the topic cannot have it, StorageFullError,
+        SourceAheadError and OverloadedError.
         """
         ...
 

@@ -16,6 +16,9 @@ class InboundChannel(msgspec.Struct, array_like=True, frozen=True, kw_only=True)
 
     `watermark_ms` never falls. `risen_ms` and `contact_ms` are the leader's clock when it last rose and at the last
     delivery. `is_restored` is set from a restore or a recovery until the next delivery.
+
+    `replay_ms` is the last delivery's watermark for a replay (see `source_holds`), and has had that value since
+    `replay_changed_ms`.
     """
 
     source: str
@@ -31,6 +34,13 @@ class InboundChannel(msgspec.Struct, array_like=True, frozen=True, kw_only=True)
     gap_offset_count: int = 0
     gaps: tuple[Gap, ...] = ()
     is_restored: bool = False
+    replay_ms: int | None = None
+    replay_changed_ms: int = 0
+
+    @property
+    def is_obsolete(self) -> bool:
+        """Whether the source was replaced by one that lacks this partition."""
+        return self.partition >= self.partition_count
 
 
 class Advance(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
@@ -46,6 +56,7 @@ class Advance(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
     record_count: int = 0
     late_count: int = 0
     gap: Gap | None = None
+    replay_ms: int | None = None
 
 
 _NO_CHANNELS: Final[dict[int, InboundChannel]] = {}
@@ -94,7 +105,12 @@ class InboundChannels:
             risen_ms=advance.now_ms,
             contact_ms=advance.now_ms,
         )
-        gap = advance.gap
+        if before.position.channel_id != advance.position.channel_id:
+            # The new device or topic may have fewer partitions, and would never replace the other channels.
+            for other in [*self.by_source[advance.source].values()]:
+                if other.partition_count > advance.partition_count:
+                    self.put(msgspec.structs.replace(other, partition_count=advance.partition_count))
+        gap, is_replay_changed = advance.gap, advance.replay_ms != before.replay_ms
         self.put(
             msgspec.structs.replace(
                 before,
@@ -109,6 +125,8 @@ class InboundChannels:
                 gap_offset_count=add_gap_offsets(before.gap_offset_count, gap),
                 gaps=append_gap(before.gaps, gap),
                 is_restored=False,
+                replay_ms=advance.replay_ms,
+                replay_changed_ms=advance.now_ms if is_replay_changed else before.replay_changed_ms,
             )
         )
 

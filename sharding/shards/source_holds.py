@@ -5,6 +5,10 @@ than `sync.hold.ms` behind the candidate, or when its watermark has not risen fo
 topic that has gone quiet, whose candidate never moves away from a dead source.
 
 The margin is for the ticks that are needed only for their cut, each of which advances the watermark by 1 ms.
+
+A channel *replays* when it has records at or below its own watermark, for example during an import of old events. It
+then has a second watermark, which follows those records and holds only while the topic has not passed it. Otherwise
+each delivery would raise the topic's watermark to its highest timestamp, and make part of the next one late.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -12,6 +16,8 @@ from dataclasses import dataclass
 from typing import Final
 
 import msgspec
+
+from store.model.events import TIMESTAMP_MS_MIN
 
 from .inbound_channels import InboundChannel
 
@@ -25,6 +31,7 @@ class ChannelMark(msgspec.Struct, array_like=True, frozen=True, gc=False):
     source: str
     watermark_ms: int
     is_stalled: bool
+    is_replay: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +61,17 @@ def compute_margin_ms(lateness_ms: int) -> int:
     return max(lateness_ms, MARGIN_MS_MIN)
 
 
+def compute_replay_ms(channel_ms: int, reported_ms: int, greatest_ms: int | None, fence_ms: int) -> int | None:
+    """Return the watermark of a replay, or None if the channel does not replay or the fence has passed its records.
+
+    `channel_ms` is the channel's watermark before a delivery, which has the watermark `reported_ms` and the highest
+    timestamp `greatest_ms`. The first covers the unsent records. The second covers those that the edge has yet to
+    receive, as it does for an ordinary producer.
+    """
+    bounds = (reported_ms,) if greatest_ms is None else (reported_ms, greatest_ms - 1)
+    return min((one for one in bounds if max(fence_ms, TIMESTAMP_MS_MIN + 1) <= one < channel_ms), default=None)
+
+
 def iter_marks(
     source: str, registered_ms: int, channels: Mapping[int, InboundChannel], *, hold_ms: int, now_ms: int
 ) -> Iterator[ChannelMark]:
@@ -63,11 +81,14 @@ def iter_marks(
         # A time far in the future comes from a former leader with a wrong clock.
         return hold_ms != UNLIMITED and abs(now_ms - risen_ms) >= hold_ms
 
-    expected_count = 1
+    open_count, expected_count = 0, 1
     for channel in channels.values():
-        expected_count = max(expected_count, channel.partition_count)
-        yield ChannelMark(source, channel.watermark_ms, is_stalled(channel.risen_ms))
-    if len(channels) < expected_count:
+        if not channel.is_obsolete:
+            open_count, expected_count = open_count + 1, max(expected_count, channel.partition_count)
+            yield ChannelMark(source, channel.watermark_ms, is_stalled(channel.risen_ms))
+            if channel.replay_ms is not None:
+                yield ChannelMark(source, channel.replay_ms, is_stalled(channel.replay_changed_ms), is_replay=True)
+    if open_count < expected_count:
         yield ChannelMark(source, registered_ms, is_stalled(registered_ms))
 
 
@@ -77,6 +98,8 @@ def is_holding(mark: ChannelMark, *, hold_ms: int, candidate_ms: int, watermark_
     Stalled marks are reported only while their partition's leader is new. Such a source may have been unable to
     deliver, so it keeps holding unless the watermark has passed it already.
     """
+    if mark.is_replay and mark.watermark_ms < watermark_ms:
+        return False
     if hold_ms == UNLIMITED:
         return True
     return candidate_ms - mark.watermark_ms <= hold_ms and (not mark.is_stalled or mark.watermark_ms >= watermark_ms)

@@ -29,12 +29,13 @@ from ..errors import (
     MessageTooLargeError,
     NotLeaderError,
     OverloadedError,
+    SourceAheadError,
     UnknownTopicIdError,
 )
 from ..shards.commands.sources import Delivered
 from ..shards.inbound_channels import Advance
 from ..shards.partition import Partition
-from ..shards.source_holds import compute_margin_ms
+from ..shards.source_holds import compute_margin_ms, compute_replay_ms
 from ..topics.batch_validation import validate_produced_batch
 from ..topics.configs import get_config, get_int_config
 from .messages import Delivery, Receipt, decode_delivery
@@ -109,8 +110,11 @@ class Receiver:
         if channel is None or not self._is_crowded(partition.topic.topic_id.bytes):
             return
         margin_ms = compute_margin_ms(get_int_config(partition.topic.configs, "lateness.ms"))
-        if channel.watermark_ms - margin_ms > partition.chain.newest.fence_ms:
-            raise OverloadedError(
+        fence_ms, replay_ms = partition.chain.newest.fence_ms, channel.replay_ms
+        # A replay that holds the watermark must continue, or nothing would ever leave memory.
+        watermark_ms = replay_ms if replay_ms is not None and replay_ms >= fence_ms else channel.watermark_ms
+        if watermark_ms - margin_ms > fence_ms:
+            raise SourceAheadError(
                 f"Topic {partition.topic.name!r} waits for a slower source without a limit (sync.hold.ms=-1), and has"
                 " no memory for further events. `timesplit watermark` names that source."
             )
@@ -142,27 +146,31 @@ class Receiver:
         if batch is not None and not split.is_admitting:
             # The shard would defer the batch, and so separate it from its position.
             raise HandingOverError("The partition is between two splits. Retry.")
+        start, end, watermark_ms = delivery.start, delivery.end, min(delivery.watermark_ms, now_ms)
+        replay_ms = None
+        if (channel := partition.chain.inbound.find(source, delivery.partition)) is not None:
+            greatest_ms = None if batch is None else batch.times.greatest_ms
+            replay_ms = compute_replay_ms(channel.watermark_ms, watermark_ms, greatest_ms, split.admitted_fence_ms)
+        # This comes first, because nothing may fail between the batch and its position.
+        advance = Advance(
+            source=source,
+            partition=delivery.partition,
+            partition_count=delivery.partition_count,
+            position=end,
+            watermark_ms=watermark_ms,
+            now_ms=now_ms,
+            backlog_count=delivery.backlog_count,
+            record_count=0 if batch is None else batch.header.record_count,
+            late_count=0 if batch is None else _count_late(partition, batch),
+            gap=Gap(start.offset, end.offset, delivery.gap_cause) if delivery.gap_cause else None,
+            replay_ms=replay_ms,
+        )
         with shard.one_entry():
-            late_count = 0
             if batch is not None:
                 # A delivery does not end a partition's idleness, because the channel's watermark speaks for it.
                 last_append_ms = split.last_append_ms
                 partition.append(batch, acks=-1, now_ms=now_ms, on_done=_ignore_result, client_id=source)
                 split.last_append_ms = last_append_ms
-                late_count = _count_late(partition, batch)
-            start, end = delivery.start, delivery.end
-            advance = Advance(
-                source=source,
-                partition=delivery.partition,
-                partition_count=delivery.partition_count,
-                position=end,
-                watermark_ms=min(delivery.watermark_ms, now_ms),
-                now_ms=now_ms,
-                backlog_count=delivery.backlog_count,
-                record_count=0 if batch is None else batch.header.record_count,
-                late_count=late_count,
-                gap=Gap(start.offset, end.offset, delivery.gap_cause) if delivery.gap_cause else None,
-            )
             return shard.submit(Delivered(split.topic_id, split.partition, advance))
 
     @staticmethod
@@ -206,7 +214,7 @@ def _build_batch(
 
 
 def _count_late(partition: Partition, batch: CheckedBatch) -> int:
-    """Count the records of an appended batch that a fence has already passed."""
+    """Count the records of a batch that a fence has already passed."""
     fence_ms = partition.chain.newest.admitted_fence_ms
     if batch.times.least_ms > fence_ms or get_config(partition.topic.configs, "message.timestamp.type") != "CreateTime":
         return 0

@@ -194,6 +194,7 @@ def _make_status(
     name: str, record: SourceRecord, channels: Iterable[InboundChannel], *, is_holding: bool
 ) -> SourceStatus:
     channels = sorted(channels, key=lambda one: one.partition)
+    current = [one for one in channels if not one.is_obsolete]
     return SourceStatus(
         name=name,
         partition=record.partition,
@@ -201,9 +202,9 @@ def _make_status(
         is_retired=record.is_retired,
         registered_ms=record.registered_ms,
         contact_ms=max((one.contact_ms for one in channels), default=None),
-        watermark_ms=min((one.watermark_ms for one in channels), default=None),
+        watermark_ms=min((one.watermark_ms for one in current), default=None),
         is_holding=is_holding,
-        backlog_count=_add_counts(one.backlog_count for one in channels),
+        backlog_count=_add_counts(one.backlog_count for one in current),
         delivered_count=sum(one.delivered_count for one in channels),
         late_count=sum(one.late_count for one in channels),
         gap_offset_count=_add_counts(one.gap_offset_count for one in channels),

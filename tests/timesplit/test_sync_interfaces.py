@@ -104,7 +104,7 @@ def environment(monkeypatch):
 
 
 @pytest.fixture
-def run(alone, edge, monkeypatch):  # noqa: F811
+def run(alone, edge, monkeypatch):  # noqa: F811 - the fixture
     monkeypatch.setenv("TIMESPLIT_HTTP", edge.http)
     return alone
 

@@ -17,7 +17,7 @@ from starlette.responses import Response
 
 from sharding.access.interfaces import ResourceType
 from sharding.api.node import NodeApi
-from sharding.errors import NotLeaderError, OverloadedError, TimedOutError, UnknownTopicError
+from sharding.errors import NotLeaderError, OverloadedError, SourceAheadError, TimedOutError, UnknownTopicError
 from sharding.sync.messages import BODY_BYTES_MAX, CONTENT_TYPE, check_source_name
 
 from ..admission import Admission
@@ -105,5 +105,7 @@ def _report_overload_as_unavailable() -> Generator[None]:
     """Respond with 503 instead of 429 during an upgrade or between splits, which no slower client would avoid."""
     try:
         yield
+    except SourceAheadError:
+        raise
     except OverloadedError as error:
         raise HttpError(503, str(error)) from error

@@ -192,7 +192,7 @@ class ProgressReader:
         return progress
 
     def list_marks(self, progress: TopicProgress) -> list[ChannelMark]:
-        """Return the watermarks of all sources that may hold a topic. They never fall, so outdated ones are safe."""
+        """Return the watermarks of all sources that may hold a topic. They are at least as new as `progress`."""
         topic = progress.topic
         shards = self._topics.list_local_shards(topic) if self.sources.has_holds(topic) else ()
         return [*progress.remote_marks, *(mark for one in shards for mark in self.sources.list_marks(topic, one))]

@@ -25,6 +25,7 @@ NON_KAFKA_ERRORS = {
     sharding.SchemaUnavailableError,
     sharding.SealingError,
     sharding.SnapshotGoneError,
+    sharding.SourceAheadError,
     sharding.UnknownSourceError,
 }
 CLOSES = {

@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from sharding.errors import OverloadedError
+from sharding.errors import SourceAheadError
 from sharding.maintenance.memory_budget import MemoryBudget, MemorySettings
 from sharding.streams.watermark_timekeeper import TickRequest
 from tests.support.node_cluster import wall_ms
@@ -142,6 +142,68 @@ async def test_a_source_holds_from_its_registration_until_all_its_channels_are_o
         assert await fleet.lag_ms() < 5_000
 
 
+@pytest.mark.parametrize("hold_ms", [30_000, -1])
+async def test_the_channels_that_a_replaced_device_lacks_stop_holding(tmp_path, hold_ms):
+    async with fleet_of(tmp_path, hold_ms=hold_ms) as fleet:
+        old = [
+            await ScriptedEdge(fleet.a.get_node, "c", topic="in", partition=one, partition_count=2).open(
+                backlog_count=9
+            )
+            for one in range(2)
+        ]
+        new = await ScriptedEdge(fleet.a.get_node, "c", topic="in").open(replaced_id=old[0].position.channel_id)
+        await fleet.run(10, fleet.a, fleet.b, new)
+        source = (await fleet.cloud.node(1).sources.list_sources("in"))[-1]
+        assert (await fleet.lag_ms() < 5_000, source.backlog_count) == (True, 0)
+        assert source.watermark_ms == source.channels[0].watermark_ms > source.channels[1].watermark_ms
+
+
+@asynccontextmanager
+async def importing_fleet(folder, size=1, hold_ms=30_000, **options):
+    """Yield a fleet with an empty topic whose source `a` has reported the present, and a time one week ago."""
+    async with stream_cluster(folder, size, recovery_ms=0) as cloud:
+        await cloud.create("in", sync_hold_ms=str(hold_ms), lateness_ms="1000", **options)
+        fleet = Fleet(cloud)
+        await fleet.b.open()
+        await fleet.a.open()
+        await asyncio.sleep(10)
+        yield fleet, wall_ms() - WEEK_MS
+
+
+@pytest.mark.parametrize(("size", "options"), [(1, {}), (2, {"replicas": [[1], [2]]})], ids=["one", "spread"])
+async def test_a_replay_of_old_events_is_on_time_and_becomes_final_after_a_heartbeat(tmp_path, size, options):
+    async with importing_fleet(tmp_path, size, **options) as (fleet, old_ms):
+        # The first delivery has a backlog of older records. The others are caught up, and within `lateness.ms`.
+        await fleet.a.send(VALUE, ts=old_ms + 9_000, watermark_ms=old_ms - 1, backlog_count=2)
+        for timestamps in ([0, 9_000], [9_000, 12_000], [11_500, 12_000]):
+            await asyncio.sleep(4)
+            await fleet.a.send(VALUE, VALUE, ts=[old_ms + one for one in timestamps])
+        await asyncio.sleep(4)
+        held = await fleet.describe()
+        assert (await fleet.late_count(), held.source, held.watermark_ms) == (0, "a", old_ms + 10_999)
+        await fleet.a.send()
+        await asyncio.sleep(4)
+        assert (await fleet.describe()).watermark_ms == old_ms + 12_000
+
+
+async def test_a_blocked_replay_holds_only_for_the_bound(tmp_path):
+    async with importing_fleet(tmp_path) as (fleet, old_ms):
+        await fleet.a.send(VALUE, ts=old_ms, watermark_ms=old_ms - 1)
+        for _ in range(7):
+            await asyncio.sleep(5)
+            await fleet.a.send(watermark_ms=old_ms - 1, backlog_count=1)
+        assert (await fleet.describe()).watermark_ms == old_ms
+
+
+@pytest.mark.parametrize("hold_ms", [30_000, -1])
+async def test_a_replay_that_the_watermark_has_passed_holds_nothing(tmp_path, hold_ms):
+    async with fleet_of(tmp_path, hold_ms=hold_ms) as fleet:
+        for _ in range(5):
+            await fleet.run(2, fleet.a)
+            await fleet.b.send(VALUE, ts=wall_ms() - 9_000)
+        assert (await fleet.late_count(), await fleet.lag_ms() < 7_000) == (5, True)
+
+
 async def test_a_fast_clock_at_the_edge_does_not_end_its_hold(tmp_path):
     async with fleet_of(tmp_path) as fleet:
         await fleet.b.send(watermark_ms=wall_ms() + WEEK_MS)
@@ -198,7 +260,16 @@ async def test_an_unlimited_hold_slows_the_sources_that_are_ahead_instead(tmp_pa
         await fleet.run(20, fleet.a)
         async with short_memory(fleet.cloud[1]):
             await asyncio.sleep(3)
-            with pytest.raises(OverloadedError, match=r"sync\.hold\.ms"):
+            with pytest.raises(SourceAheadError, match=r"sync\.hold\.ms"):
                 await fleet.a.send(VALUE)
             await fleet.b.send(VALUE, ts=offline_ms)
         assert await fleet.late_count() == 0
+
+
+async def test_an_unlimited_hold_does_not_slow_the_replay_that_it_waits_for(tmp_path):
+    async with importing_fleet(tmp_path, hold_ms=-1) as (fleet, old_ms):
+        await fleet.a.send(VALUE, ts=old_ms)
+        async with short_memory(fleet.cloud[1]):
+            await asyncio.sleep(5)
+            assert fleet.cloud[1].services.progress.sources.crowded_topics
+            assert (await fleet.a.send(VALUE, ts=old_ms + 1)).position.offset == 2

@@ -192,6 +192,13 @@ async def test_the_quota_counts_the_decompressed_records(tmp_path):
         assert ((await cloud.deliver(VALUE)).status, cloud.count()) == (200, 2)
 
 
+async def test_a_source_that_must_wait_for_a_slower_one_is_throttled(tmp_path):
+    async with open_cloud(tmp_path) as cloud:
+        topic_id = cloud.node.topics.get("in").topic_id.bytes
+        cloud.cluster[1].services.progress.sources.crowded_topics.add(topic_id)
+        assert_problem(await cloud.deliver(VALUE), 429, "slower source")
+
+
 async def test_a_delivery_may_outlast_the_body_deadline_unless_it_pauses_or_trickles(tmp_path):
     async with open_cloud(tmp_path) as cloud:
         body = encode_message(cloud.edge.make(random.Random(1).randbytes(5_000)))
