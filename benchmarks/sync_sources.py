@@ -144,7 +144,7 @@ def main() -> None:
 
 def measure(folder: Path, workload: Workload) -> SourcesResult:
     topic = {"schema": SCHEMA, "partitions": workload.partition_count}
-    with start_cloud(folder, topic, http_connections_max=2 * workload.source_count + 100) as cloud:
+    with start_cloud(folder, topic, http_connections_max=workload.source_count + 100) as cloud:
         return uvloop.run(_measure(cloud, workload))
 
 

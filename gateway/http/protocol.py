@@ -67,6 +67,8 @@ class BoundedProtocol(HttpToolsProtocol):
     _certificate_subject = ""
     """The subject of the client certificate, which the application reads from the ASGI TLS extension."""
     _connections_max = 0
+    _is_admitted = False
+    """Whether this connection has been within the limit. Further connections then cannot displace it."""
     _head_bytes = 0
     _is_reading_head = True
     _head_deadline: asyncio.TimerHandle | None = None
@@ -119,7 +121,8 @@ class BoundedProtocol(HttpToolsProtocol):
         self._is_reading_head = False
         self._cancel_head_deadline()
         limit, previous = self._connections_max, self.cycle
-        if limit and max(len(self.connections), len(self.tasks)) >= limit:
+        self._is_admitted = self._is_admitted or len(self.connections) < limit
+        if limit and not (self._is_admitted and self._has_room_for_request()):
             text = f"The limit of {limit} connections is reached. Retry later."
             self.app = problem_response(503, "TOO_MANY_CONNECTIONS", text)
         else:
@@ -131,6 +134,13 @@ class BoundedProtocol(HttpToolsProtocol):
 
     def send_400_response(self, msg: str) -> None:
         self._reject(400, "INVALID_REQUEST", msg)
+
+    def _has_room_for_request(self) -> bool:
+        """Limit running requests too, because they can outlive their connections."""
+        if len(self.tasks) >= self._connections_max:
+            # Uvicorn forgets a finished task one loop iteration later, when its client may have sent the next request.
+            self.tasks.difference_update([task for task in self.tasks if task.done()])
+        return len(self.tasks) < self._connections_max
 
     def _reject(self, status: int, code: str, detail: str) -> None:
         """Respond without involving the application, and close the connection."""

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import os
 import re
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
@@ -123,6 +124,37 @@ async def test_a_connection_over_the_limit_is_rejected_with_a_problem_response()
         _, first = await asyncio.open_connection(host, port)
         assert parse_problem(await exchange(host, port, send_request)) == (503, "TOO_MANY_CONNECTIONS")
         first.close()
+
+
+async def test_a_connection_over_the_limit_does_not_displace_an_earlier_one() -> None:
+    async with run_server(HttpSettings(connections_max=2)) as (host, port):
+        async with httpx.AsyncClient(trust_env=False) as first, httpx.AsyncClient(trust_env=False) as second:
+            statuses = [(await one.get(f"http://{host}:{port}/")).status_code for one in (first, second, first, second)]
+        assert statuses == [200, 503, 200, 503]
+
+
+async def test_finished_requests_do_not_count_towards_the_limit() -> None:
+    """Each client sends its next request in the loop iteration that finishes its previous one, as on a busy node."""
+    client_count = 8
+    barrier, writers = asyncio.Barrier(client_count), {}
+
+    async def respond(scope: Scope, receive: Receive, send: Send) -> None:
+        if scope["path"] == "/first":
+            await barrier.wait()
+        await app(scope, receive, send)
+        if scope["path"] == "/first":
+            request = b"GET /second HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"
+            os.write(writers[scope["client"]].get_extra_info("socket").fileno(), request)
+
+    async with run_server(HttpSettings(connections_max=client_count + 1), app=respond) as (host, port):
+        streams = [await asyncio.open_connection(host, port) for _ in range(client_count)]
+        for _, writer in streams:
+            writers[writer.get_extra_info("sockname")] = writer
+            writer.write(b"GET /first HTTP/1.1\r\nHost: a\r\n\r\n")
+        responses = [await reader.read() for reader, _ in streams]
+        for _, writer in streams:
+            writer.close()
+    assert [one.count(b"HTTP/1.1 200") for one in responses] == [2] * client_count
 
 
 @pytest.mark.parametrize("sent", [b"", b"GET / HTTP/1.1\r\nHost:", b"GET / HTTP/1.1\r\nHost: a\r\n\r\nGET / HT"])
