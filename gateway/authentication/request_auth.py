@@ -31,6 +31,8 @@ from .sessions import expiry_ms, find_session_user
 CACHE_SIZE: Final = 10_000
 TOKEN_CACHE_MS: Final = 60_000
 """A verified token is cached for at most this long."""
+# Iterating over an enum is slow, and happens for every request.
+_MECHANISMS: Final = tuple(Mechanism)
 
 
 def _monotonic_ms() -> int:
@@ -145,7 +147,7 @@ class RequestAuthenticator:
     def _is_valid(self, login: VerifiedLogin) -> bool:
         if login.credential is None:
             return self._wall_ms() < login.ends_ms
-        return any(self._access.find_credential(login.principal.name, one) == login.credential for one in Mechanism)
+        return login.credential in [self._access.find_credential(login.principal.name, one) for one in _MECHANISMS]
 
     async def _verify_throttled(self, verify: _Verify, name: str, host: str) -> VerifiedLogin:
         throttle = self._parts.throttle

@@ -176,8 +176,6 @@ def build_app(  # noqa: PLR0913 - all but one are keyword-only
 
     topic_path = "/topics/{topic}"
     api = [
-        # This route comes first, because edges call it often and `LookupRouter` cannot match it.
-        route("POST", topic_path + "/sources/{source}", sources.deliver),
         route("GET", "/login", console_login.get_user),
         route("POST", "/login", console_login.log_in),
         route("DELETE", "/login", console_login.log_out),
@@ -216,6 +214,7 @@ def build_app(  # noqa: PLR0913 - all but one are keyword-only
         route("GET", topic_path + "/erasures", erasures.list_erasures),
         route("POST", topic_path + "/erasures", erasures.start_erasure),
         route("GET", topic_path + "/sources", sources.list_sources),
+        route("POST", topic_path + "/sources/{source}", sources.deliver),
         route("PUT", topic_path + "/sources/{source}", sources.add),
         route("DELETE", topic_path + "/sources/{source}", sources.retire),
         route("GET", "/sources", sources.list_all_sources),

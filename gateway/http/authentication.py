@@ -47,12 +47,13 @@ class HttpAuthenticator:
         return proof.principal, create_session(proof.principal.name, proof.credential, expires_ms)
 
     async def _identify(self, request: Request, host: str) -> RequestIdentity:
-        names = dict[bytes, bytes](request.scope["headers"]).keys()
+        # The first of several headers with the same name counts.
+        headers: dict[bytes, bytes] = dict(reversed(request.scope["headers"]))
         # An Authorization header that this node has no way to verify is ignored, because it may be meant for a proxy.
-        header = request.headers["authorization"] if b"authorization" in names else ""
+        header = headers.get(b"authorization", b"").decode("latin-1")
         if header and (identity := await self._logins.verify_header(header, host)) is not None:
             return identity
-        session = request.cookies.get(self.cookie) if b"cookie" in names else None
+        session = request.cookies.get(self.cookie) if b"cookie" in headers else None
         if session is not None and (identity := self._logins.verify_session(session, CONSOLE_PURPOSE)) is not None:
             return identity
         # `protocol.BoundedProtocol` stores the subject of the client certificate here.

@@ -9,26 +9,32 @@ from starlette.routing import BaseRoute, Match, Mount, Route
 from starlette.types import Receive, Scope, Send
 
 TOPIC: Final = "{topic}"
+SOURCE: Final = "{source}"
 
 
 class LookupRouter(BaseRoute):
     """Matches routes by dictionary lookup if they have no path parameter, or only that of /topics/{topic}.
 
-    Other requests fall through to the normal routes.
+    A topic's route may also end with {source}. Other requests fall through to the normal routes.
     """
 
     def __init__(self, prefix: str, routes: Sequence[Route]) -> None:
         self._fixed_routes: dict[tuple[str, str], Route] = {}
         self._topic_routes: dict[tuple[str, ...], Route] = {}
+        self._source_routes: dict[tuple[str, ...], Route] = {}
         self._topic_index = f"{prefix}/topics/{TOPIC}".count("/")
         for route in routes:
             path = f"{prefix}{route.path}"
             segments = path.split("/")
             is_by_topic = segments[self._topic_index : self._topic_index + 1] == [TOPIC]
-            if path.count("{") != (1 if is_by_topic else 0):
+            is_by_source = is_by_topic and segments[-1] == SOURCE
+            if path.count("{") != is_by_topic + is_by_source:
                 continue
             prefixed = Route(path, route.endpoint, methods=list(route.methods or ()))
-            if is_by_topic:
+            if is_by_source:
+                del segments[self._topic_index], segments[-1]
+                self._source_routes |= {(method, *segments): prefixed for method in prefixed.methods or ()}
+            elif is_by_topic:
                 del segments[self._topic_index]
                 self._topic_routes |= {(method, *segments): prefixed for method in prefixed.methods or ()}
             else:
@@ -41,9 +47,13 @@ class LookupRouter(BaseRoute):
             return Match.FULL, {"route": route, "endpoint": route.endpoint, "path_params": {}}
         segments: list[str] = scope["path"].split("/")
         topic = segments.pop(self._topic_index) if len(segments) > self._topic_index else ""
-        if not topic or (route := self._topic_routes.get((scope["method"], *segments))) is None:
+        parameters = {"topic": topic}
+        if (route := self._topic_routes.get((scope["method"], *segments))) is None:
+            parameters["source"] = segments.pop()
+            route = self._source_routes.get((scope["method"], *segments))
+        if route is None or not all(parameters.values()):
             return Match.NONE, {}
-        return Match.FULL, {"route": route, "endpoint": route.endpoint, "path_params": {"topic": topic}}
+        return Match.FULL, {"route": route, "endpoint": route.endpoint, "path_params": parameters}
 
     async def handle(self, scope: Scope, receive: Receive, send: Send) -> None:
         response = await scope["endpoint"](Request(scope, receive, send))

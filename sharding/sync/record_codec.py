@@ -8,13 +8,14 @@ bytes, and so on. Differences start from 0 and wrap around. Headers are encoded 
 """
 
 import struct
+from io import BytesIO
+from operator import lt
 from typing import Final
 
 import numpy as np
 
 from store.encoding.compression import Compression, compress, decompress
 from store.errors import BatchError, InflatedTooLargeError
-from store.model.byte_spans import Spans
 from store.records.tables import RecordTable
 
 from ..errors import InvalidRequestError, MessageTooLargeError
@@ -59,19 +60,20 @@ def decode_records(
     texts_start = _COUNT.size + _COLUMN_COUNT * 8 * count
     if not 0 < count <= RECORDS_MAX or texts_start > len(payload):
         raise InvalidRequestError(f"Invalid delivery: it must have 1 to {RECORDS_MAX} complete records.")
-    planes = np.frombuffer(payload[_COUNT.size : texts_start], np.uint8).reshape(_COLUMN_COUNT, 8, count)
+    # Most deliveries are small, and each numpy call costs as much as many records, so lists do the rest.
+    planes = np.ndarray((_COLUMN_COUNT, 8, count), np.uint8, payload, _COUNT.size)
     columns = planes.transpose(0, 2, 1).copy().view("<i8").reshape(_COLUMN_COUNT, count)
-    offsets, timestamps = np.cumsum(columns[:2], axis=1)
-    if offsets[0] < start_offset or offsets[-1] >= end_offset or not np.all(offsets[1:] > offsets[:-1]):
+    offsets: list[int]
+    offsets, timestamps = columns[:2].cumsum(axis=1).tolist()
+    if offsets[0] < start_offset or offsets[-1] >= end_offset or not all(map(lt, offsets, offsets[1:])):
         raise InvalidRequestError("Invalid delivery: its offsets must increase between its two positions.")
-    lengths = columns[2:].ravel()
-    sizes = np.clip(lengths, 0, len(payload) + 1)
-    ends = texts_start + np.cumsum(sizes)
-    if lengths.min() < -1 or columns[-1].min() < 1 or ends[-1] != len(payload):
+    lengths: list[int] = columns[2:].ravel().tolist()
+    texts_bytes = sum(lengths) + lengths.count(-1)
+    if min(lengths) < -1 or min(lengths[2 * count :]) < 1 or texts_start + texts_bytes != len(payload):
         raise InvalidRequestError("Invalid delivery: the lengths of its records do not match its size.")
-    cells = Spans(payload, np.where(lengths < 0, -1, ends - sizes), np.where(lengths < 0, -1, ends)).to_list()
-    headers = [cell or b"" for cell in cells[2 * count :]]
-    return RecordTable(offsets.tolist(), timestamps.tolist(), cells[:count], cells[count : 2 * count], headers)
+    read = BytesIO(payload[texts_start:]).read
+    cells = [None if length < 0 else read(length) for length in lengths[: 2 * count]]
+    return RecordTable(offsets, timestamps, cells[:count], cells[count:], [*map(read, lengths[2 * count :])])
 
 
 def _make_too_large_error() -> MessageTooLargeError:
