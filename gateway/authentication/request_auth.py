@@ -5,7 +5,7 @@ password changes. Failed logins are delayed as on the Kafka listener, and all li
 """
 
 import binascii
-import hmac
+import hashlib
 import secrets
 import time
 from base64 import b64decode
@@ -132,7 +132,8 @@ class RequestAuthenticator:
             raise TurnedAwayError(str(error)) from error
 
     async def _verify_cached(self, header: str, host: str, name: str, verify: _Verify) -> RequestIdentity:
-        key = hmac.digest(self._secret, header.encode(), "sha256")
+        # Keyed BLAKE2 is a MAC like HMAC, without OpenSSL's setup for each call.
+        key = hashlib.blake2b(header.encode(), key=self._secret, digest_size=32).digest()
         login = self._cache.get(key)
         if login is None or not self._is_valid(login):
             self._cache.pop(key, None)

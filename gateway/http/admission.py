@@ -142,7 +142,7 @@ class Admission:
                     reserved_bytes += len(chunk)
                     self._metrics.body_bytes_buffered += len(chunk)
                     chunks.append(chunk)
-                    if may_be_slow:
+                    if may_be_slow and chunk:
                         now_s = anyio.current_time()
                         scope.deadline = min(now_s + deadline_s, slow_from_s + reserved_bytes / SLOW_BYTES_PER_S_MIN)
                         if now_s > slow_from_s:

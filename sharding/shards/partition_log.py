@@ -228,6 +228,8 @@ def extract_records(decoded: RecordPositions, rows: Int64Array) -> RecordTable[H
     """Copy the records at these ascending row numbers of a decoded batch into a table."""
     if not len(rows):
         return RecordTable()
+    if len(rows) == 1:
+        return _extract_record(decoded, rows.item())
     first = int(decoded.record_ends[rows[0] - 1]) if rows[0] else 0
     ends = decoded.record_ends[rows]
     end = int(ends[-1])
@@ -250,6 +252,23 @@ def extract_records(decoded: RecordPositions, rows: Int64Array) -> RecordTable[H
         slice_fields(decoded.key_starts, decoded.key_ends),
         slice_fields(decoded.value_starts, decoded.value_ends),
         headers,
+    )
+
+
+def _extract_record(decoded: RecordPositions, row: int) -> RecordTable[Headers]:
+    """Copy one record without the fixed cost of array operations. Reads by time often need one of each small batch."""
+    end = decoded.record_ends.item(row)
+    charge_read(end - (decoded.record_ends.item(row - 1) if row else 0))
+
+    def copy_field(starts: Int64Array, ends: Int64Array) -> bytes | None:
+        return None if (start := starts.item(row)) < 0 else bytes(decoded.payload[start : ends.item(row)])
+
+    return RecordTable(
+        [decoded.offsets.item(row)],
+        [decoded.timestamps.item(row)],
+        [copy_field(decoded.key_starts, decoded.key_ends)],
+        [copy_field(decoded.value_starts, decoded.value_ends)],
+        [decoded.headers(row) if end - decoded.headers_starts.item(row) > 1 else ()],
     )
 
 

@@ -1,5 +1,6 @@
 """Implements `SourcesApi`: registers sources in the catalog, and routes their deliveries to the partition's leader."""
 
+import asyncio
 from collections.abc import Callable, Iterable
 from typing import Final, Protocol
 
@@ -35,6 +36,10 @@ from .leader_calls import LeaderCalls
 from .messages import Receipt, check_owner, check_source_name, decode_delivery, encode_message
 from .receiver import Outcome, Receiver
 
+# In a topic with many sources, deliveries without a backlog wait for the next multiple of `ROUND_S`. Those of a round
+# share log entries, an fsync and a pass of the indexer, whose fixed costs far exceed those of a few records.
+ROUND_S: Final = 0.1
+ROUND_SOURCES_MIN: Final = 100
 _OUTCOME: Final = msgspec.msgpack.Decoder(Outcome)
 _STATUSES: Final = msgspec.msgpack.Decoder(list[SourceStatus])
 
@@ -70,14 +75,16 @@ class SourceService:
 
     async def deliver(self, topic: str, source: str, principal: str, body: bytes) -> DeliveryResult:
         check_source_name(source)
-        is_opening = decode_delivery(body).is_opening
+        delivery = decode_delivery(body)
         topic_id = (await self._get_writable(topic)).topic_id.bytes
+        if not delivery.backlog_count and len(self._catalog.sync.get_sources(topic_id)) >= ROUND_SOURCES_MIN:
+            await asyncio.sleep(ROUND_S - asyncio.get_running_loop().time() % ROUND_S)
         record = self._find_record(topic_id, source)
         if record is None or record.is_retired or record.owner != principal:
             # This node's catalog may be behind, and each of the following outcomes stops the edge.
             await self._access.catalog_barrier()
             topic_id = (await self._get_writable(topic)).topic_id.bytes
-            if (record := self._find_record(topic_id, source)) is None and not is_opening:
+            if (record := self._find_record(topic_id, source)) is None and not delivery.is_opening:
                 return DeliveryResult(response=encode_message(Receipt(None)))
             if record is None or record.owner is None:
                 await self._submit(RegisterSource(topic_id, source, principal, self._access.now_ms()))

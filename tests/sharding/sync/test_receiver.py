@@ -20,6 +20,7 @@ from sharding.errors import (
 )
 from sharding.shards.commands.append import Append
 from sharding.shards.commands.sources import Delivered
+from sharding.sync import source_service
 from sharding.sync.messages import Receipt
 from tests.support.node_cluster import wall_ms
 from tests.support.scripted_edge import ScriptedEdge
@@ -58,6 +59,27 @@ async def test_repeated_concurrent_and_delayed_deliveries_are_stored_once(tmp_pa
             (value, (("timesplit.source", b"plant/0:%d" % offset),)) for offset, value in enumerate([b"a", b"b", b"c"])
         ]
         assert (await status(cloud)).delivered_count == 3
+
+
+@pytest.mark.parametrize(
+    ("source_count", "backlog_count", "entry_count"), [(3, 0, 1), (3, 1, 3), (2, 0, 2)], ids=["many", "backlog", "few"]
+)
+async def test_deliveries_of_many_sources_share_an_entry_unless_they_have_a_backlog(
+    tmp_path, monkeypatch, source_count, backlog_count, entry_count
+):
+    monkeypatch.setattr(source_service, "ROUND_SOURCES_MIN", 3)
+    monkeypatch.setattr(source_service, "ROUND_S", 10.0)
+    async with cloud_with_edge(tmp_path) as (cloud, first):
+        edges = [first, *[await make_edge(cloud, f"other-{at}").open() for at in range(1, source_count)]]
+        await first.send()  # A round has just ended.
+        shard, entries = cloud.leader("in").partition("in").shard, set()
+        shard.observe_commands(Delivered, lambda _command, _result, at: entries.add(at.entry_index))
+        async with asyncio.TaskGroup() as tasks:
+            for edge in edges:
+                tasks.create_task(edge.send(edge.source.encode(), backlog_count=backlog_count))
+                await asyncio.sleep(1)
+        assert len(entries) == entry_count
+        assert [edge.position.offset for edge in edges] == [1] * source_count
 
 
 async def test_records_and_position_share_one_entry_even_if_they_fill_the_buffer(tmp_path):
