@@ -130,6 +130,14 @@ class OffsetOutOfRangeError(ShardingError):
 class OffsetNotAvailableError(ShardingError): ...
 
 
+class RemoteStorageError(OffsetNotAvailableError):
+    """The object store is unreachable, rejects a request, or is not configured. The request can be retried."""
+
+
+class MissingObjectError(RemoteStorageError):
+    """The object store responds, but an object does not exist or has the wrong content."""
+
+
 class SchemaUnavailableError(OffsetNotAvailableError):
     """A final result needs a writer schema that the schema registry has not delivered. The query can be retried."""
 

@@ -46,6 +46,8 @@ from .groups.group_list import GroupList
 from .groups.service import GroupService
 from .maintenance.service import Maintenance, MaintenanceSettings
 from .parts.service import PartService
+from .remote.service import RemoteService
+from .remote.storage import RemoteSettings, RemoteStorage
 from .runtime.rpc import NodePeers
 from .services.cluster_info import ClusterService
 from .services.coordinators import CoordinatorService
@@ -76,6 +78,7 @@ class NodeParts(MaintenanceSettings):
     transactions: Callable[[ShardAccess], TransactionCoordinator] | None = None
     time: Callable[[ShardAccess], TimeServices] | None = None
     uplink: Uplink | None = None
+    remote: RemoteSettings = RemoteSettings()  # noqa: RUF009 - it is frozen
 
 
 class Node:
@@ -124,6 +127,17 @@ class Node:
             wait_for_format=follower.formats.wait_for_format,
             barrier=cluster.barrier,
         )
+        configs = NodeConfigs(settings, self.access.dynamic_settings, cluster.count_failure_domains)
+        storage = RemoteStorage(
+            self._parts.remote,
+            cluster,
+            follower.changes,
+            cluster_id=settings.cluster_id,
+            get_rate=configs.get_number,
+            now_ms=lambda: self.maintenance.common_time(),  # noqa: PLW0108 - it is created below
+            random=random,
+        )
+        self.remote = RemoteService(storage)
         self.maintenance = Maintenance(
             self._parts,
             follower,
@@ -167,10 +181,16 @@ class Node:
         )
         self.rack_reads = RackReadService(cluster, self.partitions, follower.event_history)
         self.leaders = LeaderLookup(cluster, self.topics, self.partitions.remote_epochs, now_ms)
-        configs = NodeConfigs(settings, self.access.dynamic_settings, cluster.count_failure_domains)
         self.configs = NodeConfigService(configs, self.catalog, self.access)
         self.topic_admin = TopicAdmin(
-            settings, follower, self.topics, configs, on_deleted=self.partitions.forget, now_ms=now_ms, random=random
+            settings,
+            follower,
+            self.topics,
+            configs,
+            remote=storage,
+            on_deleted=self.partitions.forget,
+            now_ms=now_ms,
+            random=random,
         )
         self.streams = StreamService(self.topics, self._get_time, lambda: self.part_service)
         self.storage = StorageService(settings.folder, self.maintenance.disk, self._get_time)
@@ -193,6 +213,7 @@ class Node:
         """Start all services, and return once the node can serve. Raises DataDirectoryError or OSError."""
         await self.buffers.start()
         await self._follower.start()
+        await self.remote.start(is_read_only=self.is_read_only)
         await self.maintenance.start_files(is_read_only=self.is_read_only)
         if self._parts.time is not None:
             self.time = self._parts.time(self.shard_access)
@@ -228,6 +249,7 @@ class Node:
         if self.time is not None:
             await self.time.close()
         await self.maintenance.close_files()
+        await self.remote.close()
         if self._groups is not None:
             self._groups.close()
         self.partitions.close()

@@ -42,6 +42,8 @@ CODES: Final[Mapping[type[Exception], ErrorCode]] = {
     sharding.PolicyViolationError: ErrorCode.POLICY_VIOLATION,
     sharding.OffsetOutOfRangeError: ErrorCode.OFFSET_OUT_OF_RANGE,
     sharding.OffsetNotAvailableError: ErrorCode.OFFSET_NOT_AVAILABLE,
+    sharding.RemoteStorageError: ErrorCode.KAFKA_STORAGE_ERROR,
+    sharding.MissingObjectError: ErrorCode.KAFKA_STORAGE_ERROR,
     sharding.FencedLeaderEpochError: ErrorCode.FENCED_LEADER_EPOCH,
     sharding.UnknownLeaderEpochError: ErrorCode.UNKNOWN_LEADER_EPOCH,
     sharding.InvalidTimestampError: ErrorCode.INVALID_TIMESTAMP,

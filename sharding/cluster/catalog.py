@@ -24,9 +24,18 @@ from store.model.ticks import LatePolicy
 from ..api.backups import Origin
 from ..api.cluster import Endpoint
 from ..errors import InvalidReplicasError, InvalidTopicError, ShardingError, TopicExistsError
-from ..topics.configs import HISTORY_REPLICATION, get_history_replication, is_compacted, late_policy, needs_colocation
+from ..topics.configs import (
+    HISTORY_REPLICATION,
+    REMOTE_STORAGE,
+    get_history_replication,
+    is_compacted,
+    is_tiered,
+    late_policy,
+    needs_colocation,
+)
 from ..topics.names import INTERNAL_NAMES, check_topic_name
 from .balancing.state import BALANCING_MIN_FORMAT, BalancingState, MoveRecord
+from .remote_catalog import REMOTE_MIN_FORMAT, RemoteCatalog
 from .sync_catalog import SyncCatalog
 from .view_names import split_view_name
 
@@ -203,6 +212,7 @@ class _CatalogSnapshot(msgspec.Struct, array_like=True, frozen=True):
     balancing: BalancingState = msgspec.field(default_factory=BalancingState)
     holders: list[tuple[bytes, list[tuple[int, HolderRecord]]]] = []
     sync: SyncCatalog = msgspec.field(default_factory=SyncCatalog)
+    remote: RemoteCatalog = msgspec.field(default_factory=RemoteCatalog)
 
 
 _encoder = msgspec.msgpack.Encoder()
@@ -235,6 +245,7 @@ class Catalog:
         self.removed_nodes: list[tuple[int, bytes]] = []
         self.balancing = BalancingState()
         self.sync = SyncCatalog()
+        self.remote = RemoteCatalog()
         self.shards: dict[int, ShardRecord] = {}
         self.topics: dict[bytes, TopicRecord] = {}
         # Coordinator kind -> the shard of each slot. Empty until the slots are assigned.
@@ -262,6 +273,11 @@ class Catalog:
         """Return `sync` to a command that is about to change a topic's destination or sources."""
         self._record_change(topic_id)
         return self.sync
+
+    def change_remote(self, topic_id: bytes | None = None) -> RemoteCatalog:
+        """Return `remote` to a command that is about to change it, for one topic or in general."""
+        self._record_change(topic_id)
+        return self.remote
 
     def find_topic(self, name: str) -> TopicRecord | None:
         topic_id = self._ids_by_name.get(name)
@@ -457,6 +473,11 @@ class Catalog:
             for topic in [] if is_new else [one for one in self.topics.values() if HISTORY_REPLICATION in one.configs]:
                 configs = {name: text for name, text in topic.configs.items() if name != HISTORY_REPLICATION}
                 self._put(msgspec.structs.replace(topic, configs=configs))
+        if self.format < REMOTE_MIN_FORMAT <= number:
+            # Early releases stored this setting and ignored it, and it must not start to evict history now.
+            for topic in [one for one in self.topics.values() if is_tiered(one.configs)]:
+                configs = {name: text for name, text in topic.configs.items() if name != REMOTE_STORAGE}
+                self._put(msgspec.structs.replace(topic, configs=configs))
         self.format = number
         if self.allows_spread_streams:
             self.stream_counts.clear()
@@ -546,6 +567,7 @@ class Catalog:
             self.manifests.pop(topic_id, None)
             self.holders.pop(topic_id, None)
             self.sync.remove_topic(topic_id)
+            self.remote.remove_topic(topic_id)
         return topic
 
     def set_configs(
@@ -557,8 +579,8 @@ class Catalog:
         """Change a topic's settings and return the new record. A value of None deletes a setting.
 
         Return None if the topic does not exist, if a setting differs from its value in `expected`, or if the change
-        would enable compaction on a topic that has runs (from data format 7 on) or `late.policy=reject` on one that has
-        sources.
+        would enable compaction on a topic that has runs (from data format 7 on) or uses the bucket, or
+        `late.policy=reject` on one that has sources.
         """
         topic = self.topics.get(topic_id)
         if topic is None or any(topic.configs.get(name) != text for name, text in expected):
@@ -570,6 +592,9 @@ class Catalog:
             else:
                 configs[name] = text
         if self.manifests.get(topic_id) and self._forbids_runs(configs) and not is_compacted(topic.configs):
+            return None
+        is_remote = topic_id in self.remote.topics or (self.format >= REMOTE_MIN_FORMAT and is_tiered(configs))
+        if is_remote and is_compacted(configs):
             return None
         if topic_id in self.sync.sources and late_policy(configs) is LatePolicy.REJECT:
             return None
@@ -633,6 +658,7 @@ class Catalog:
         manifests[number] = record
         self._count(topic)
         self._put_holders(topic_id, {number: holders})
+        self.remote.drop_splits(topic_id, [number])
         return True
 
     def replace_runs(
@@ -657,6 +683,7 @@ class Catalog:
         remaining = {number: record for number, record in manifests.items() if number == last or number not in current}
         self.manifests[topic_id] = {**remaining, last: ManifestRecord(current[last] + 1, manifest)}
         self._put_holders(topic_id, {**dict.fromkeys(current), last: holders})
+        self.remote.drop_splits(topic_id, current)
         return True
 
     def set_holders(
@@ -691,6 +718,7 @@ class Catalog:
         if old:
             self._record_change(topic_id)
             self._put_holders(topic_id, dict.fromkeys(old))
+            self.remote.drop_splits(topic_id, old)
         for number in old:
             del manifests[number]
         return len(old)
@@ -731,6 +759,7 @@ class Catalog:
                 self.balancing,
                 [(topic_id, sorted(records.items())) for topic_id, records in sorted(self.holders.items())],
                 self.sync,
+                self.remote,
             )
         )
 
@@ -744,6 +773,7 @@ class Catalog:
         self.removed_nodes = saved.left
         self.balancing = saved.balancing
         self.sync = saved.sync
+        self.remote = saved.remote
         self.shards = {shard.shard_id: shard for shard in saved.shards}
         self.topics = {topic.topic_id: topic for topic in saved.topics}
         self.slots = saved.slots

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from ..api.configs import ConfigEntry
 from ..errors import InvalidConfigError, InvalidRequestError
-from ..topics.configs import broker_entries
+from ..topics.configs import LONG_MAX, broker_entries
 from ..transactions.transaction_coordinator import TIMEOUT_MAX_MS
 from .catalog_follower import NodeSettings
 
@@ -20,6 +20,8 @@ REPLICATION_FACTOR: Final = "default.replication.factor"
 RETENTION_MS: Final = "log.retention.ms"
 CONNECTIONS: Final = "max.connections"
 CONNECTIONS_PER_IP: Final = "max.connections.per.ip"
+COPY_RATE: Final = "remote.log.manager.copy.max.bytes.per.second"
+FETCH_RATE: Final = "remote.log.manager.fetch.max.bytes.per.second"
 
 _NUMBER: Final = re.compile(r"-?[0-9]{1,19}")
 
@@ -48,6 +50,8 @@ DYNAMIC_CONFIGS: Final[Mapping[str, DynamicConfig]] = {
     CONNECTIONS_PER_IP: DynamicConfig(
         "int", (1, 1_000_000), "Maximum number of Kafka connections from one IP address."
     ),
+    COPY_RATE: DynamicConfig("long", (1, LONG_MAX), "Maximum bytes per second that a node uploads to the bucket."),
+    FETCH_RATE: DynamicConfig("long", (1, LONG_MAX), "Maximum bytes per second that a node reads from the bucket."),
 }
 """The dynamic settings. All others, such as memory and disk limits, ports and files, are read once at startup."""
 
@@ -78,6 +82,9 @@ class NodeConfigs:
     @property
     def retention_ms(self) -> int:
         return int(self._get_value(RETENTION_MS))
+
+    def get_number(self, name: str) -> int:
+        return int(self._get_value(name))
 
     def find_override(self, name: str) -> str | None:
         """Return this node's override of a setting, else the cluster-wide override, else None."""
@@ -145,6 +152,8 @@ def _get_startup_value(name: str, settings: NodeSettings) -> str:
         RETENTION_MS: str(settings.retention_ms),
         CONNECTIONS: str(settings.connections_max),
         CONNECTIONS_PER_IP: str(settings.connections_per_ip_max),
+        COPY_RATE: str(LONG_MAX),
+        FETCH_RATE: str(LONG_MAX),
     }[name]
 
 

@@ -7,6 +7,7 @@ from uuid import UUID
 
 from store.model.schema import EXTENDED_SYNTAX_MIN_FORMAT, has_extended_syntax
 from store.model.ticks import LatePolicy
+from store.runs.manifest import SplitManifest
 
 from ..api.configs import ConfigEntry
 from ..api.sources import CHANNELS_MAX
@@ -17,6 +18,7 @@ from ..cluster.catalog_commands import SetConfig
 from ..cluster.catalog_follower import CatalogFollower, NodeSettings
 from ..cluster.destination_commands import make_channel_limit_error
 from ..cluster.node_configs import NodeConfigs
+from ..cluster.remote_catalog import REMOTE_MIN_FORMAT
 from ..cluster.replicas.reassignment_plan import check_not_draining, check_replica_lists, check_replication_factor
 from ..cluster.source_commands import make_late_policy_error
 from ..cluster.topics import TopicCache, make_topic
@@ -27,18 +29,23 @@ from ..errors import (
     InvalidReplicasError,
     InvalidRequestError,
     InvalidTopicError,
+    RemoteStorageError,
     TopicExistsError,
     UnknownTopicError,
     UnknownTopicIdError,
 )
+from ..remote.storage import RemoteStorage
+from ..remote.uploads import OBJECT_BYTES_MAX
 from ..topics.configs import (
     HEADER_IDS_MIN_FORMAT,
     INDEXES_MIN_FORMAT,
     RECOVERY_MS_MIN_FORMAT,
+    REMOTE_STORAGE,
     apply_config_changes,
     config_entries,
     is_compacted,
     is_restoring,
+    is_tiered,
     late_policy,
     needs_colocation,
     parse_topic_schema,
@@ -63,6 +70,7 @@ class TopicAdmin:
         topics: TopicCache,
         configs: NodeConfigs,
         *,
+        remote: RemoteStorage,
         on_deleted: Callable[[str], None],
         now_ms: Callable[[], int],
         random: Random,
@@ -70,6 +78,7 @@ class TopicAdmin:
         self._settings = settings
         self._topics = topics
         self._configs = configs
+        self._remote = remote
         self._on_deleted = on_deleted
         self._now_ms = now_ms
         self._random = random
@@ -217,6 +226,7 @@ class TopicAdmin:
             )
         await self._check_schema(after)
         await self._formats.check_settings(after)
+        await self._check_remote_storage(topic.configs, after, topic.topic_id.bytes)
         self._check_policy(topic, after)
         check_managed_settings(name, after, topic.partition_count)
         check_restoring_change(topic, after)
@@ -263,6 +273,7 @@ class TopicAdmin:
         checked = apply_config_changes({}, configs)
         await self._check_schema(checked)
         await self._formats.check_settings(checked)
+        await self._check_remote_storage({}, checked, b"")
         check_origin(request.origin, checked, partition_count)
         check_managed_settings(request.name, checked, partition_count)
         if (error := self._catalog.find_name_conflict(request.name)) is not None:
@@ -288,6 +299,26 @@ class TopicAdmin:
             return make_topic(record)
         await self._changes.create(record, replicas)
         return self._topics.get(record.name)
+
+    async def _check_remote_storage(self, before: Mapping[str, str], after: Mapping[str, str], topic_id: bytes) -> None:
+        if topic_id in self._catalog.remote.topics and is_compacted(after):
+            raise InvalidConfigError("Cannot enable compaction until the topic has no data in the object store.")
+        if not is_tiered(after) or is_tiered(before):
+            return
+        if not await self._formats.wait_for_format(REMOTE_MIN_FORMAT):
+            raise InvalidConfigError(
+                f"The setting {REMOTE_STORAGE} needs data format {REMOTE_MIN_FORMAT}. Upgrade all nodes first."
+            )
+        try:
+            _ = self._remote.bucket
+        except RemoteStorageError as error:
+            raise InvalidConfigError(f"Cannot set {REMOTE_STORAGE}=true. {error}") from None
+        manifests = (SplitManifest.unpack(one.manifest) for one in self._catalog.get_manifests(topic_id).values())
+        if (size_bytes := max((run.size_bytes for one in manifests for run in one.runs), default=0)) > OBJECT_BYTES_MAX:
+            raise InvalidConfigError(
+                f"Cannot set {REMOTE_STORAGE}=true, because the topic has a file of {size_bytes} bytes, and the limit"
+                f" is {OBJECT_BYTES_MAX}. Copy the topic to a new one with `timesplit topics copy`."
+            )
 
     def _must_colocate(self, configs: Mapping[str, str]) -> bool:
         return needs_colocation(configs) and not self._catalog.allows_spread_streams

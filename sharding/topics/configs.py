@@ -31,6 +31,8 @@ SKIP_DENIED: Final = "denied"
 IDLE_ADVANCE_RECOVERY_MS: Final = 30_000
 AUTO_TIME_FORMAT: Final = "auto"
 HISTORY_REPLICATION: Final = "history.replication"
+REMOTE_STORAGE: Final = "remote.storage.enable"
+TIERED_FILE_BYTES_MAX: Final = 1 << 30
 
 Check = Callable[[str], str | None]
 
@@ -230,20 +232,24 @@ _KAFKA_SETTINGS = (
     ),
     _long(
         "local.retention.ms", -2,
-        "How long this node keeps the log after its data has become historic, in ms; -2 means retention.ms.",
-        minimum=-2,
+        "With remote storage, how long nodes keep their copies of uploaded data, in ms; -2 means as long as retention.",
+        minimum=-2, has_effect=True,
     ),
     _long(
         "local.retention.bytes", -2,
-        "How much log this node keeps after its data has become historic, in bytes; -2 means retention.bytes.",
-        minimum=-2,
+        "With remote storage, how much uploaded data nodes keep, in bytes per partition, for records and for Parquet"
+        " files alike; -2 means as much as retention.",
+        minimum=-2, has_effect=True,
     ),
-    TopicSetting(
-        "remote.storage.enable", "boolean", "false", _one_of("false"), False,
-        "Not needed, because historic data is stored in runs.",
+    _flag(REMOTE_STORAGE, "false", "Whether older data is uploaded to the object store.", has_effect=True),
+    _flag(
+        "remote.log.copy.disable", "false", "Stops uploads and evictions. Uploaded data stays readable.",
+        has_effect=True,
     ),
-    _flag("remote.log.copy.disable", "false", "Not needed, because historic data is stored in runs."),
-    _flag("remote.log.delete.on.disable", "false", "Not needed, because historic data is stored in runs."),
+    _flag(
+        "remote.log.delete.on.disable", "false",
+        "Allows remote storage to be disabled, which deletes the data that only the object store has.", has_effect=True,
+    ),
     _int(
         "segment.bytes", 1_073_741_824,
         "Files with older records are merged up to this size, in bytes.", minimum=1_048_576, has_effect=True,
@@ -508,6 +514,7 @@ def apply_config_changes(configs: Mapping[str, str], changes: Mapping[str, str |
         )
     _check_runs(after)
     _check_idle_advance(after)
+    _check_remote_storage(configs, after)
     if get_config(after, "event.time.path") and get_config(after, "message.timestamp.type") == "LogAppendTime":
         raise InvalidConfigError(
             "event.time.path cannot be combined with message.timestamp.type=LogAppendTime, because both replace the"
@@ -528,6 +535,24 @@ def _check_idle_advance(configs: Mapping[str, str]) -> None:
             f"idle.advance.ms={advance_ms} is less than lateness.ms={lateness_ms}, so it would make events late that"
             " are within the allowed lateness. Raise idle.advance.ms, or lower lateness.ms."
         )
+
+
+def _check_remote_storage(before: Mapping[str, str], after: Mapping[str, str]) -> None:
+    if not is_tiered(after):
+        if is_tiered(before) and get_config(after, "remote.log.delete.on.disable").lower() != "true":
+            raise InvalidConfigError(
+                "Disabling remote storage deletes the data that only the object store has. Set"
+                " remote.log.delete.on.disable=true to confirm, or set remote.log.copy.disable=true to keep that data."
+            )
+        return
+    if is_compacted(after):
+        raise InvalidConfigError(f"{REMOTE_STORAGE}=true cannot be combined with cleanup.policy=compact.")
+    for name in ("segment.bytes", "split.bytes"):
+        if get_int_config(after, name) > TIERED_FILE_BYTES_MAX:
+            raise InvalidConfigError(
+                f"With remote storage, {name} must not exceed {TIERED_FILE_BYTES_MAX}, because each file is uploaded in"
+                " one request."
+            )
 
 
 def _check_runs(configs: Mapping[str, str]) -> None:
@@ -605,6 +630,15 @@ def get_recovery_ms(configs: Mapping[str, str], default_ms: int) -> int:
 
 def is_compacted(configs: Mapping[str, str]) -> bool:
     return "compact" in get_config(configs, "cleanup.policy")
+
+
+def is_tiered(configs: Mapping[str, str]) -> bool:
+    return configs.get(REMOTE_STORAGE, "").lower() == "true"
+
+
+def is_uploaded(configs: Mapping[str, str]) -> bool:
+    """Return whether the topic's files are uploaded and evicted."""
+    return is_tiered(configs) and get_config(configs, "remote.log.copy.disable").lower() != "true"
 
 
 def is_restoring(configs: Mapping[str, str]) -> bool:

@@ -41,6 +41,7 @@ from sharding.maintenance.disk_budget import DiskSettings
 from sharding.maintenance.scrub import ScrubSettings
 from sharding.node import Node, NodeParts, NodeSettings
 from sharding.packs.packer import PackingSettings
+from sharding.remote.storage import RemoteSettings
 from sharding.shards.shard import Shard, ShardSettings
 from sharding.streams.runs.sealer import SealingSettings
 from sharding.streams.time_services import TimeServices, TimeSettings
@@ -90,6 +91,7 @@ class NodeInstance(HostInstance):
         budget: DiskSettings | None = None,
         scrub: ScrubSettings | None = None,
         schemas: Mapping[str, object] | None = None,
+        remote: RemoteSettings | None = None,
         **host: object,
     ) -> None:
         super().__init__(peer, disk, dependencies, raft, **host)
@@ -120,6 +122,7 @@ class NodeInstance(HostInstance):
                 disk=budget,
                 scrub=scrub,
                 time=time,
+                remote=remote or RemoteSettings(),
             ),
             peers=self.peers,
         )
@@ -146,6 +149,7 @@ class NodeInstance(HostInstance):
         if self.links is not None:
             self.links.disconnect()
         await self.node.sync.close()
+        await self.node.remote.close()
         if self.node.part_service is not None:
             await self.node.part_service.close()
         if self.node.time is not None:
@@ -205,16 +209,19 @@ class NodeCluster:
         hosts: str = "",
         racks: str = "",
         workers: Collection[int] = (),
+        remote: RemoteSettings | None = None,
         **settings: object,
     ) -> None:
         """`hosts` has one letter per node that names its host; by default each node has its own host.
 
-        `racks` names their racks in the same way. `workers` lists the nodes that run under a supervisor.
+        `racks` names their racks in the same way. `workers` lists the nodes that run under a supervisor. With a
+        `folder`, each node gets its own cache folder for `remote`.
         """
         self.folder = folder
         self._hosts = dict(enumerate(hosts, 1))
         self.racks = dict(enumerate(racks, 1))
         self._workers = workers
+        self.remote = remote
         self.network = Network()
         self.members: dict[int, NodeInstance] = {}
         self.disks: dict[int, FaultyDisk] = {at: FaultyDisk(at) for at in range(1, size + 1)}
@@ -266,6 +273,9 @@ class NodeCluster:
             options = {"raft": replace(SETTINGS, commit_notice_ms=5_000)}
         if self.folder is not None:
             disk, dependencies, options = LocalDisk(), HostDependencies(clock=LoopClock()), self._node_options(node_id)
+        if self.remote is not None:
+            cache_folder = self.folder and self.folder / f"node{node_id}" / "remote-cache"
+            options = {**options, "remote": replace(self.remote, cache_folder=cache_folder)}
         return NodeInstance(peer, disk, dependencies, settings, random=Random(seed), network=self.network, **options)
 
     def _node_options(self, node_id: int) -> dict[str, object]:

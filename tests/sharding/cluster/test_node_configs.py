@@ -26,6 +26,8 @@ def test_node_configs_override_cluster_configs_which_override_startup_settings()
         "log.retention.ms": ("604800000", "default"),
         "max.connections": ("4096", "default"),
         "max.connections.per.ip": ("9", "start"),
+        "remote.log.manager.copy.max.bytes.per.second": (str(2**63 - 1), "default"),
+        "remote.log.manager.fetch.max.bytes.per.second": (str(2**63 - 1), "default"),
     }
     assert summarize(configs.entries()) == at_start
     assert len({one.name for one in configs.entries()}) == len(configs.entries())

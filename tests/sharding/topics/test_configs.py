@@ -79,7 +79,7 @@ def test_an_unknown_name_or_an_invalid_value_is_rejected(name: str, text: str) -
         ("compression.lz4.level", ["1", "17"], ["0", "18"]),
         ("compression.zstd.level", ["-131072", "0", "22"], ["-131073", "23"]),
         ("leader.replication.throttled.replicas", ["*", "", "0:1", "0:1,1:2"], ["x", "none", "0:", "*,0:1", "0:*"]),
-        ("remote.storage.enable", ["false"], ["true"]),
+        ("remote.storage.enable", ["false", "true"], ["x"]),
         ("remote.log.copy.disable", ["true"], ["x"]),
         ("remote.log.delete.on.disable", ["true"], ["x"]),
         ("min.cleanable.dirty.ratio", ["1e-1", " .5", "1"], ["nan", "inf", "0_1", ""]),

@@ -1,0 +1,176 @@
+"""The catalog's records of the objects in the bucket. They need data format 7. Pure.
+
+An object is *pending* from before its PUT, *listed* once it is verified and belongs to a split or a pack, and *retired*
+until it is deleted. A key is never reused. Every replica inserts records in log order, so snapshots are equal.
+"""
+
+from collections.abc import Iterable, Iterator
+from enum import IntEnum
+from typing import Final
+from uuid import UUID
+
+import msgspec
+
+REMOTE_MIN_FORMAT: Final = 7
+DELETION_DELAY_MS: Final = 86_400_000
+"""How long a retired object stays, so that running queries and outside readers can finish."""
+
+
+class ObjectState(IntEnum):
+    PENDING = 0
+    LISTED = 1
+    RETIRED = 2
+
+
+class RemoteObject(msgspec.Struct, array_like=True, frozen=True):
+    """A verified object. `is_versioned` means that the bucket will keep its content after a deletion."""
+
+    key: str
+    size_bytes: int
+    sha256: str
+    is_versioned: bool = False
+
+
+class ObjectRecord(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
+    """The state of one key. `stored` is None unless the object has been listed.
+
+    Until `put_deadline_ms`, an unfinished PUT may still create the object. `marker_number` is the catalog's at the time
+    of listing. A retired object is deleted from `delete_ms` on, which is None until the next marker supplies a time.
+    """
+
+    topic_id: bytes
+    state: ObjectState = ObjectState.PENDING
+    put_deadline_ms: int = 0
+    stored: RemoteObject | None = None
+    marker_number: int = 0
+    delete_ms: int | None = None
+
+
+class RemoteSplit(msgspec.Struct, array_like=True, frozen=True):
+    """The objects of a manifest's runs, in the manifest's order. Nodes keep no copy of a split that `is_evicted`."""
+
+    version: int
+    objects: tuple[RemoteObject, ...]
+    is_evicted: bool = False
+
+
+class RemoteRange(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
+    """A gapless, half-open offset range of one partition in an uploaded pack.
+
+    `newest_ms` is the later of its newest timestamp and arrival time, and `raw_bytes` its size as produced.
+    """
+
+    partition: int
+    first_offset: int
+    end_offset: int
+    least_ms: int
+    greatest_ms: int
+    newest_ms: int
+    raw_bytes: int
+
+
+class RemotePack(msgspec.Struct, array_like=True, frozen=True):
+    """An uploaded pack. Where packs overlap, they have the same batches."""
+
+    stored: RemoteObject
+    ranges: tuple[RemoteRange, ...]
+
+
+class RemoteTopic(msgspec.Struct, array_like=True, frozen=True):
+    """A topic's listed objects, with splits by number. Each change makes a new record, so threads may read it."""
+
+    splits: dict[int, RemoteSplit] = {}
+    packs: tuple[RemotePack, ...] = ()
+
+    def iter_objects(self) -> Iterator[RemoteObject]:
+        yield from (one for split in self.splits.values() for one in split.objects)
+        yield from (pack.stored for pack in self.packs)
+
+
+NO_OBJECTS: Final = RemoteTopic()
+
+
+class Marker(msgspec.Struct, array_like=True, frozen=True):
+    """The empty object by which this catalog recognizes the bucket as its own (`remote.ownership`)."""
+
+    number: int = 0
+    token: str = ""
+
+    @property
+    def name(self) -> str:
+        return f"{self.number}-{self.token}"
+
+
+class RemoteCatalog(msgspec.Struct, array_like=True):
+    """`url` and `prefix` locate the objects, and are empty until the first topic uses the bucket.
+
+    `conflict` is the name of another cluster's marker. While it is set, nothing is uploaded, evicted or deleted.
+    `needs_marker` means that objects were listed or retired after the current marker.
+    """
+
+    url: str = ""
+    prefix: str = ""
+    marker: Marker = Marker()
+    needs_marker: bool = False
+    conflict: str = ""
+    objects: dict[str, ObjectRecord] = {}
+    topics: dict[bytes, RemoteTopic] = {}
+
+    @property
+    def topics_prefix(self) -> str:
+        return f"{self.prefix}/topics/"
+
+    @property
+    def markers_prefix(self) -> str:
+        return f"{self.prefix}/markers/"
+
+    def make_key(self, topic_id: bytes, token: str, name: str) -> str:
+        return f"{self.topics_prefix}{UUID(bytes=topic_id)}/{token}-{name}"
+
+    def get_topic(self, topic_id: bytes) -> RemoteTopic:
+        return self.topics.get(topic_id, NO_OBJECTS)
+
+    def find_split(self, topic_id: bytes, key: tuple[int, int]) -> RemoteSplit | None:
+        """Return the objects of the manifest with this number and version, if it is uploaded."""
+        split = self.get_topic(topic_id).splits.get(key[0])
+        return split if split is not None and split.version == key[1] else None
+
+    def has_state(self, key: str, state: ObjectState) -> bool:
+        return (record := self.objects.get(key)) is not None and record.state is state
+
+    def list_keys(self, topic_id: bytes, state: ObjectState) -> list[str]:
+        return [key for key, one in self.objects.items() if one.topic_id == topic_id and one.state is state]
+
+    def put_topic(self, topic_id: bytes, topic: RemoteTopic) -> None:
+        """Replace a topic's record: list its new objects, which must be pending, and retire those that it lacks."""
+        kept = {one.key: one for one in topic.iter_objects()}
+        self.retire(one.key for one in self.get_topic(topic_id).iter_objects() if one.key not in kept)
+        for key, stored in kept.items():
+            if self.has_state(key, ObjectState.PENDING):
+                self.needs_marker = True
+                self.objects[key] = ObjectRecord(
+                    topic_id=topic_id, state=ObjectState.LISTED, stored=stored, marker_number=self.marker.number
+                )
+        if kept:
+            self.topics[topic_id] = topic
+        else:
+            self.topics.pop(topic_id, None)
+
+    def retire(self, keys: Iterable[str]) -> None:
+        """Schedule deletions. An object that was never listed has no readers, so it only waits for its PUT."""
+        for key in keys:
+            record = self.objects[key]
+            delete_ms = record.put_deadline_ms if record.stored is None else None
+            self.objects[key] = msgspec.structs.replace(record, state=ObjectState.RETIRED, delete_ms=delete_ms)
+            self.needs_marker |= delete_ms is None
+
+    def drop_splits(self, topic_id: bytes, numbers: Iterable[int]) -> None:
+        """Retire the objects of splits whose manifests were replaced or dropped."""
+        topic = self.get_topic(topic_id)
+        if dropped := topic.splits.keys() & numbers:
+            splits = {number: one for number, one in topic.splits.items() if number not in dropped}
+            self.put_topic(topic_id, msgspec.structs.replace(topic, splits=splits))
+
+    def remove_topic(self, topic_id: bytes) -> None:
+        self.put_topic(topic_id, NO_OBJECTS)
+        self.retire(self.list_keys(topic_id, ObjectState.PENDING))

@@ -1,0 +1,240 @@
+"""The catalog's log commands for the bucket, types 200 to 219. They need data format 7, and may be repeated."""
+
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, ClassVar, Final
+
+import msgspec
+
+from ..shards.commands.command import CommandPosition, StructCommand
+from ..topics.configs import is_tiered, is_uploaded
+from .catalog import Catalog
+from .remote_catalog import DELETION_DELAY_MS, Marker, ObjectRecord, ObjectState, RemoteObject, RemotePack, RemoteSplit
+
+if TYPE_CHECKING:
+    from ..shards.shard_state import ShardState
+
+
+class BindBucket(StructCommand, frozen=True):
+    """Record the bucket's location, unless another one has objects. The result is whether it is now `url`."""
+
+    TYPE: ClassVar[int] = 200
+
+    url: str
+    prefix: str
+
+    def execute(self, state: "ShardState", at: CommandPosition) -> bool:
+        catalog = state.section(Catalog)
+        if catalog.remote.url != self.url and not catalog.remote.objects:
+            remote = catalog.change_remote()
+            remote.url, remote.prefix, remote.conflict = self.url, self.prefix, ""
+        return catalog.remote.url == self.url
+
+
+class BeginUpload(StructCommand, frozen=True):
+    """Record new keys as pending, before their PUTs. The result is whether the upload may start.
+
+    `split` is the number and version of the manifest whose runs these are. With `is_rewrite`, the objects replace
+    listed ones, which is allowed while copying is disabled.
+    """
+
+    TYPE: ClassVar[int] = 201
+
+    url: str
+    topic_id: bytes
+    keys: tuple[str, ...]
+    put_deadline_ms: int
+    split: tuple[int, int] | None = None
+    is_rewrite: bool = False
+
+    def execute(self, state: "ShardState", at: CommandPosition) -> bool:
+        catalog = state.section(Catalog)
+        remote, topic = catalog.remote, catalog.topics.get(self.topic_id)
+        if topic is None or remote.conflict or remote.url != self.url:
+            return False
+        if not (self.is_rewrite or is_uploaded(topic.configs)):
+            return False
+        if self.split is not None and not _is_published(catalog, self.topic_id, self.split):
+            return False
+        record = ObjectRecord(topic_id=self.topic_id, put_deadline_ms=self.put_deadline_ms)
+        for key in self.keys:
+            catalog.change_remote(self.topic_id).objects.setdefault(key, record)
+        return all(remote.has_state(key, ObjectState.PENDING) for key in self.keys)
+
+
+class AbortUpload(StructCommand, frozen=True):
+    """Retire those of `keys` that were never listed. With `has_ended`, their uploader has no PUT in flight."""
+
+    TYPE: ClassVar[int] = 202
+
+    keys: tuple[str, ...]
+    has_ended: bool = False
+
+    def execute(self, state: "ShardState", at: CommandPosition) -> None:
+        catalog = state.section(Catalog)
+        for key in self.keys:
+            if (record := catalog.remote.objects.get(key)) is not None and record.stored is None:
+                remote = catalog.change_remote(record.topic_id)
+                if self.has_ended:
+                    remote.objects[key] = msgspec.structs.replace(record, put_deadline_ms=0)
+                remote.retire([key])
+
+
+class ListSplit(StructCommand, frozen=True):
+    """List the uploaded runs of a manifest. The result is whether the manifest now has these objects.
+
+    They replace earlier objects of the same manifest, as after a repair.
+    """
+
+    TYPE: ClassVar[int] = 203
+
+    topic_id: bytes
+    split: tuple[int, int]
+    objects: tuple[RemoteObject, ...]
+
+    def execute(self, state: "ShardState", at: CommandPosition) -> bool:
+        catalog = state.section(Catalog)
+        current = catalog.remote.find_split(self.topic_id, self.split)
+        if not _may_list(catalog, self.topic_id, self.objects) or not _is_published(catalog, self.topic_id, self.split):
+            return current is not None and current.objects == self.objects
+        topic, (number, version) = catalog.remote.get_topic(self.topic_id), self.split
+        split = RemoteSplit(version, self.objects, current is not None and current.is_evicted)
+        splits = dict(sorted({**topic.splits, number: split}.items()))
+        catalog.change_remote(self.topic_id).put_topic(self.topic_id, msgspec.structs.replace(topic, splits=splits))
+        return True
+
+
+class EvictSplit(StructCommand, frozen=True):
+    """Make the bucket the only holder of a split, whose objects must still be `keys`. The result is whether it is."""
+
+    TYPE: ClassVar[int] = 204
+
+    topic_id: bytes
+    split: tuple[int, int]
+    keys: tuple[str, ...]
+
+    def execute(self, state: "ShardState", at: CommandPosition) -> bool:
+        catalog = state.section(Catalog)
+        current = catalog.remote.find_split(self.topic_id, self.split)
+        if current is None or tuple(one.key for one in current.objects) != self.keys:
+            return False
+        if current.is_evicted or catalog.remote.conflict or not is_tiered(catalog.topics[self.topic_id].configs):
+            return current.is_evicted
+        topic = catalog.remote.get_topic(self.topic_id)
+        splits = {**topic.splits, self.split[0]: msgspec.structs.replace(current, is_evicted=True)}
+        catalog.change_remote(self.topic_id).put_topic(self.topic_id, msgspec.structs.replace(topic, splits=splits))
+        return True
+
+
+class ReplacePacks(StructCommand, frozen=True):
+    """List the `added` packs and retire the `removed` ones, all or nothing. The result is whether that is done."""
+
+    TYPE: ClassVar[int] = 205
+
+    topic_id: bytes
+    added: tuple[RemotePack, ...] = ()
+    removed: tuple[str, ...] = ()
+
+    def execute(self, state: "ShardState", at: CommandPosition) -> bool:
+        catalog = state.section(Catalog)
+        topic = catalog.remote.get_topic(self.topic_id)
+        listed, removed = {one.stored.key for one in topic.packs}, {*self.removed}
+        added = [one.stored for one in self.added]
+        if not removed <= listed or (added and not _may_list(catalog, self.topic_id, added, is_rewrite=bool(removed))):
+            return listed.isdisjoint(removed) and all(one.key in listed for one in added)
+        packs = (*(one for one in topic.packs if one.stored.key not in removed), *self.added)
+        catalog.change_remote(self.topic_id).put_topic(self.topic_id, msgspec.structs.replace(topic, packs=packs))
+        return True
+
+
+class ExpediteDeletions(StructCommand, frozen=True):
+    """Abort a topic's uploads, and have its retired objects deleted without the usual delay."""
+
+    TYPE: ClassVar[int] = 206
+
+    topic_id: bytes
+
+    def execute(self, state: "ShardState", at: CommandPosition) -> None:
+        remote = state.section(Catalog).change_remote(self.topic_id)
+        remote.retire(remote.list_keys(self.topic_id, ObjectState.PENDING))
+        for key in remote.list_keys(self.topic_id, ObjectState.RETIRED):
+            record = remote.objects[key]
+            remote.objects[key] = msgspec.structs.replace(record, delete_ms=record.put_deadline_ms)
+
+
+class ForgetObjects(StructCommand, frozen=True):
+    """Remove the records of retired objects that have been deleted."""
+
+    TYPE: ClassVar[int] = 207
+
+    keys: tuple[str, ...]
+
+    def execute(self, state: "ShardState", at: CommandPosition) -> None:
+        catalog = state.section(Catalog)
+        for key in self.keys:
+            if catalog.remote.has_state(key, ObjectState.RETIRED):
+                del catalog.change_remote(catalog.remote.objects[key].topic_id).objects[key]
+
+
+class SetMarker(StructCommand, frozen=True):
+    """Record the next marker before it is written, and start the delay of the objects that were retired since the last.
+
+    It must follow the current marker. With `is_adoption`, any higher number is accepted, and a conflict ends. The
+    result is whether it is the current marker.
+    """
+
+    TYPE: ClassVar[int] = 208
+
+    marker: Marker
+    now_ms: int
+    is_adoption: bool = False
+
+    def execute(self, state: "ShardState", at: CommandPosition) -> bool:
+        catalog = state.section(Catalog)
+        step = self.marker.number - catalog.remote.marker.number
+        if step > 0 if self.is_adoption else step == 1 and not catalog.remote.conflict:
+            remote = catalog.change_remote()
+            remote.marker, remote.needs_marker, remote.conflict = self.marker, False, ""
+            for key, record in remote.objects.items():
+                if record.state is ObjectState.RETIRED and record.delete_ms is None:
+                    remote.objects[key] = msgspec.structs.replace(record, delete_ms=self.now_ms + DELETION_DELAY_MS)
+        return catalog.remote.marker == self.marker
+
+
+class ReportConflict(StructCommand, frozen=True):
+    """Record another cluster's marker, unless the catalog has had a new marker since the listing."""
+
+    TYPE: ClassVar[int] = 209
+
+    own: Marker
+    name: str
+
+    def execute(self, state: "ShardState", at: CommandPosition) -> None:
+        catalog = state.section(Catalog)
+        if catalog.remote.marker == self.own:
+            catalog.change_remote().conflict = self.name
+
+
+def _is_published(catalog: Catalog, topic_id: bytes, split: tuple[int, int]) -> bool:
+    manifest = catalog.get_manifests(topic_id).get(split[0])
+    return manifest is not None and manifest.version == split[1]
+
+
+def _may_list(catalog: Catalog, topic_id: bytes, objects: Iterable[RemoteObject], *, is_rewrite: bool = False) -> bool:
+    topic, remote = catalog.topics.get(topic_id), catalog.remote
+    if topic is None or remote.conflict or not (is_rewrite or is_tiered(topic.configs)):
+        return False
+    return all(remote.has_state(one.key, ObjectState.PENDING) for one in objects)
+
+
+REMOTE_COMMANDS: Final = (
+    BindBucket,
+    BeginUpload,
+    AbortUpload,
+    ListSplit,
+    EvictSplit,
+    ReplacePacks,
+    ExpediteDeletions,
+    ForgetObjects,
+    SetMarker,
+    ReportConflict,
+)

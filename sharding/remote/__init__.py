@@ -1,0 +1,1 @@
+"""Remote storage: runs and packs in an object store (docs/decisions/0062)."""

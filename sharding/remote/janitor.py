@@ -1,0 +1,103 @@
+"""On the catalog's leader: keeps the marker current, deletes retired objects, and sweeps away unknown ones.
+
+Every key is committed before its PUT. An object without a record is therefore a PUT that arrived after its deletion.
+"""
+
+from collections.abc import Collection
+from itertools import islice
+from typing import Final
+
+import anyio
+
+from ..cluster.remote_catalog import ObjectState
+from ..cluster.remote_commands import AbortUpload, ForgetObjects
+from ..errors import ShardingError
+from ..topics.configs import is_tiered
+from .ownership import Ownership
+from .storage import RemoteStorage
+
+POLL_S: Final = 0.5
+IDLE_POLL_S: Final = 2.0
+RETRY_S: Final = 5.0
+SCAN_S: Final = 10.0
+SWEEP_S: Final = 86_400.0
+# An upload is verified after its PUT, so it may rightly be pending for a while after its deadline.
+ABANDONED_AFTER_MS: Final = 3_600_000
+# A round is short, because the markers are checked only before it.
+ROUND_KEYS_MAX: Final = 100
+
+
+class Janitor:
+    """`step` is a periodic task on every node. `missing_keys` are the listed objects that the last sweep missed."""
+
+    def __init__(self, storage: RemoteStorage, ownership: Ownership) -> None:
+        self._storage = storage
+        self._ownership = ownership
+        self._swept_s: float | None = None
+        self._scanned = (-1, 0.0)
+        self._dropped_change_count = -1
+        self._problem = ""
+        self.missing_keys: Collection[str] = ()
+
+    async def step(self) -> float:
+        """Do the work that is due, and return the seconds until the next call."""
+        storage, catalog = self._storage, self._storage.cluster.catalog
+        if storage.cache.size_bytes and self._dropped_change_count != catalog.change_count:
+            change_count = catalog.change_count
+            await storage.drop_unlisted_blocks()
+            self._dropped_change_count = change_count
+        is_used = storage.records.url or any(is_tiered(one.configs) for one in catalog.topics.values())
+        if not is_used or not storage.cluster.catalog_shard.is_leader or storage.records.conflict:
+            self._ownership.reset()
+            self._problem = ""
+            return POLL_S if is_used else IDLE_POLL_S
+        try:
+            if self._ownership.is_marker_due:
+                await self._ownership.write_marker()
+            if self._ownership.has_waited:
+                await self._delete_due()
+                if self._swept_s is None or anyio.current_time() - self._swept_s >= SWEEP_S:
+                    await self.sweep()
+        except ShardingError as error:
+            if self._problem != str(error):
+                storage.logger.warning("Cannot maintain the object store yet; will retry: %s", error)
+            self._problem = str(error)
+            return RETRY_S
+        self._problem = ""
+        return POLL_S
+
+    async def sweep(self) -> None:
+        """Delete the objects of topics that have no record. Raises: ShardingError."""
+        storage = self._storage
+        unseen = {key for key, one in storage.records.objects.items() if one.state is ObjectState.LISTED}
+        async for page in storage.bucket.list_pages(storage.records.topics_prefix):
+            unseen.difference_update(one.key for one in page)
+            unknown = iter([one.key for one in page if one.key not in storage.records.objects])
+            while keys := [*islice(unknown, ROUND_KEYS_MAX)]:
+                await self._ownership.confirm()  # This includes a read barrier.
+                for key in (one for one in keys if one not in storage.records.objects):
+                    await storage.bucket.delete(key)
+                    storage.logger.info("Deleted the object %s, which the catalog does not know.", key)
+                if self._ownership.is_marker_due:
+                    await self._ownership.write_marker()
+        self.missing_keys = {key for key in unseen if storage.is_listed(key)}
+        self._swept_s = anyio.current_time()
+
+    async def _delete_due(self) -> None:
+        storage, now_s = self._storage, anyio.current_time()
+        change_count, now_ms = storage.cluster.catalog.change_count, storage.now_ms()
+        if self._scanned[0] == change_count and now_s - self._scanned[1] < SCAN_S:
+            return
+        records = storage.records.objects.items()
+        pending = ((key, one.put_deadline_ms) for key, one in records if one.state is ObjectState.PENDING)
+        overdue = (key for key, deadline_ms in pending if deadline_ms + ABANDONED_AFTER_MS <= now_ms)
+        if abandoned := tuple(islice(overdue, ROUND_KEYS_MAX)):
+            await storage.submit(AbortUpload(abandoned))
+        records = storage.records.objects.items()
+        due = (key for key, one in records if one.delete_ms is not None and one.delete_ms <= now_ms)
+        if keys := tuple(islice(due, ROUND_KEYS_MAX)):
+            await self._ownership.confirm()
+            for key in keys:
+                await storage.bucket.delete(key)
+            await storage.submit(ForgetObjects(keys))
+        self._scanned = change_count, now_s

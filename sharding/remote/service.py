@@ -1,0 +1,31 @@
+"""Creates, starts and stops the parts of a node that every use of the bucket shares."""
+
+import anyio.to_thread
+
+from raft.tasks import TaskSet, start_periodic
+
+from .block_cache import clear_cache_folder
+from .janitor import Janitor
+from .ownership import Ownership
+from .storage import RemoteStorage
+from .uploads import Uploader
+
+
+class RemoteService:
+    def __init__(self, storage: RemoteStorage) -> None:
+        self.storage = storage
+        self.uploader = Uploader(storage)
+        self.ownership = Ownership(storage)
+        self.janitor = Janitor(storage, self.ownership)
+        self._tasks = TaskSet()
+
+    async def start(self, *, is_read_only: bool) -> None:
+        """Empty the cache and start the background task. This does not wait for the bucket. Raises: OSError."""
+        self.storage.start()
+        if (folder := self.storage.settings.cache_folder) is not None:
+            await anyio.to_thread.run_sync(clear_cache_folder, folder, limiter=self.storage.limiter)
+        if self.storage.client is not None and not is_read_only:
+            self._tasks.add(start_periodic("object store maintenance", self.janitor.step))
+
+    async def close(self) -> None:
+        await self._tasks.close()

@@ -1,0 +1,200 @@
+"""A node's access to the bucket, which the uploaders, readers and cleaners of runs and packs share."""
+
+import asyncio
+import hashlib
+import logging
+import time
+from collections.abc import AsyncIterator, Callable, Iterable
+from dataclasses import dataclass
+from pathlib import Path
+from random import Random
+from typing import Final
+
+import anyio
+import anyio.to_thread
+
+from store.limits.nonblocking import before_long_work
+
+from ..api.bucket import Bucket
+from ..cluster.cluster import Cluster
+from ..cluster.metadata_changes import MetadataChanges
+from ..cluster.node_configs import COPY_RATE, FETCH_RATE
+from ..cluster.remote_catalog import ObjectState, RemoteCatalog, RemoteObject
+from ..cluster.remote_commands import BindBucket
+from ..errors import MissingObjectError, RemoteStorageError
+from ..shards.commands.command import Command
+from .bandwidth import BandwidthLimit
+from .block_cache import BLOCK_BYTES, BlockCache, RemoteFile
+from .guarded_bucket import GuardedBucket
+
+CHUNK_BYTES: Final = 8 << 20
+THROTTLE_POLL_S: Final = 0.1
+THROTTLED_READ_MAX_S: Final = 30.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RemoteSettings:
+    """`bucket` is None on a node without `remote_url`. See `remote.ownership` for the last two settings."""
+
+    bucket: Bucket | None = None
+    cache_folder: Path | None = None
+    cache_bytes: int = 1 << 30
+    block_bytes: int = BLOCK_BYTES
+    marker_ms: int = 60_000
+    ownership_wait_ms: int = 120_000
+
+
+class RemoteStorage:
+    """Every node has one. Without the right bucket, each request raises a RemoteStorageError that says so.
+
+    `get_rate` returns the value of `COPY_RATE` or `FETCH_RATE`, and `now_ms` is the clock for retention.
+    """
+
+    def __init__(  # noqa: PLR0913 - one parameter per dependency
+        self,
+        settings: RemoteSettings,
+        cluster: Cluster,
+        changes: MetadataChanges,
+        *,
+        cluster_id: str,
+        get_rate: Callable[[str], int],
+        now_ms: Callable[[], int],
+        random: Random,
+    ) -> None:
+        self.settings = settings
+        self.cluster = cluster
+        self.now_ms = now_ms
+        self.logger: logging.Logger = cluster.logger
+        self.limiter = anyio.CapacityLimiter(2)
+        self._changes = changes
+        self._cluster_id = cluster_id
+        self._random = random
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self.client = None if settings.bucket is None else GuardedBucket(settings.bucket, self._monotonic)
+        self.copy_limit = BandwidthLimit(lambda: get_rate(COPY_RATE), self._monotonic)
+        self._fetch_limit = BandwidthLimit(lambda: get_rate(FETCH_RATE), time.monotonic)
+        self.cache = BlockCache(
+            settings.cache_folder or Path(),
+            0 if settings.cache_folder is None else settings.cache_bytes,
+            fetch=self._fetch,
+            is_listed=self.is_listed,
+            block_bytes=settings.block_bytes,
+        )
+
+    def start(self) -> None:
+        self._loop = asyncio.get_running_loop()
+
+    @property
+    def records(self) -> RemoteCatalog:
+        return self.cluster.catalog.remote
+
+    @property
+    def bucket(self) -> GuardedBucket:
+        """The bucket that the catalog's keys refer to. Raises: RemoteStorageError."""
+        records = self.records
+        if self.client is None:
+            location = f"={records.url}" if records.url else ""
+            raise RemoteStorageError(
+                f"Node {self.cluster.node_id} has no object store. Restart it with the setting remote_url{location}."
+            )
+        if records.objects and records.url != self.client.url:
+            raise RemoteStorageError(
+                f"Node {self.cluster.node_id} has remote_url={self.client.url}, but the cluster's objects are in"
+                f" {records.url}. Restart it with that URL."
+            )
+        return self.client
+
+    def is_listed(self, key: str) -> bool:
+        return self.records.has_state(key, ObjectState.LISTED)
+
+    def make_token(self) -> str:
+        return f"{self._random.getrandbits(96):024x}"
+
+    async def submit(self, command: Command) -> object:
+        """Commit a repeatable command to the catalog, and return its result. Raises: ShardingError."""
+        return await self._changes.submit(command, may_repeat=True)
+
+    async def prepare_write(self) -> GuardedBucket:
+        """Return the bucket for a write or a deletion, after recording it in the catalog. Raises: ShardingError."""
+        if self.records.url != (url := self.bucket.url):
+            await self.submit(BindBucket(url, self._cluster_id))
+        if self.records.conflict:
+            raise RemoteStorageError(describe_conflict(self.records))
+        return self.bucket
+
+    def open(self, stored: RemoteObject) -> RemoteFile:
+        """Return an object as a closed file, without any I/O."""
+        return RemoteFile(self.cache, stored)
+
+    async def drop_unlisted_blocks(self) -> None:
+        """Delete the cached blocks of the objects that are no longer listed. Raises: OSError."""
+        await anyio.to_thread.run_sync(self.cache.drop_unlisted, limiter=self.limiter)
+
+    async def read_verified(self, stored: RemoteObject) -> AsyncIterator[memoryview]:
+        """Yield an object's content in chunks, bypassing the cache.
+
+        Raises MissingObjectError at the end if its SHA-256 differs, and RemoteStorageError.
+        """
+        digest = hashlib.sha256()
+        if (size_bytes := await self.bucket.head(stored.key)) != stored.size_bytes:
+            raise MissingObjectError(f"{self._locate(stored)} has {size_bytes} bytes instead of {stored.size_bytes}.")
+        for position in range(0, size_bytes, CHUNK_BYTES):
+            chunk = await self.bucket.read(stored.key, position, min(CHUNK_BYTES, size_bytes - position))
+            await anyio.to_thread.run_sync(digest.update, chunk, limiter=self.limiter)
+            yield chunk
+        if digest.hexdigest() != stored.sha256:
+            raise MissingObjectError(f"{self._locate(stored)} does not have the SHA-256 of the uploaded file.")
+
+    async def download(self, stored: RemoteObject, path: Path) -> None:
+        """Write a verified copy of an object, without syncing it. Raises: RemoteStorageError, OSError."""
+        try:
+            with path.open("wb") as file:
+                async for chunk in self.read_verified(stored):
+                    await self._fetch_limit.reserve(len(chunk))
+                    await anyio.to_thread.run_sync(file.write, chunk, limiter=self.limiter)
+        except BaseException:
+            path.unlink(missing_ok=True)  # noqa: ASYNC240 - this must also run after a cancellation
+            raise
+
+    async def confirm_evictable(self, objects: Iterable[RemoteObject]) -> bool:
+        """Return whether the node copies of these objects may be deleted now. Raises: RemoteStorageError.
+
+        The objects must exist, and so must a marker that is newer than their records. A copy of the data directory that
+        lacks those records then lacks the marker too, and does not sweep them away.
+        """
+        records, objects = self.records, [*objects]
+        marker = records.marker
+        if records.conflict or not all(self.is_listed(one.key) for one in objects):
+            return False
+        if any(records.objects[one.key].marker_number >= marker.number for one in objects):
+            return False
+        try:
+            await self.bucket.head(records.markers_prefix + marker.name)
+        except MissingObjectError:
+            return False
+        for one in objects:
+            if (size_bytes := await self.bucket.head(one.key)) != one.size_bytes:
+                raise MissingObjectError(f"{self._locate(one)} has {size_bytes} bytes instead of {one.size_bytes}.")
+        return not self.records.conflict and all(self.is_listed(one.key) for one in objects)
+
+    def _fetch(self, key: str, position: int, length: int) -> memoryview:
+        deadline_s = time.monotonic() + THROTTLED_READ_MAX_S
+        while delay_s := self._fetch_limit.try_reserve(length):
+            before_long_work()
+            if time.monotonic() > deadline_s:
+                raise RemoteStorageError(f"A read waited {THROTTLED_READ_MAX_S:.0f} s for {FETCH_RATE}. Raise it.")
+            time.sleep(min(delay_s, THROTTLE_POLL_S))
+        return self.bucket.read_blocking(key, position, length)
+
+    def _locate(self, stored: RemoteObject) -> str:
+        return f"The object {self.records.url}/{stored.key}"
+
+    def _monotonic(self) -> float:
+        return 0.0 if self._loop is None else self._loop.time()
+
+
+def describe_conflict(records: RemoteCatalog) -> str:
+    return (
+        f"Another copy of this cluster has written to {records.url}/{records.prefix}, so uploads, evictions and"
+        " deletions have stopped. Stop the unwanted copy, and run `timesplit remote adopt` on the other."
+    )
