@@ -79,6 +79,7 @@ class NodeParts(MaintenanceSettings):
     time: Callable[[ShardAccess], TimeServices] | None = None
     uplink: Uplink | None = None
     remote: RemoteSettings = RemoteSettings()  # noqa: RUF009 - it is frozen
+    is_embedded: bool = False
 
 
 class Node:
@@ -226,7 +227,7 @@ class Node:
         if self._transactions is not None:
             self._transactions.start()
         if self._parts.uplink is not None and not self.is_read_only:
-            self.sync.start(self._parts.uplink)
+            self.sync.start(self._parts.uplink, is_embedded=self._parts.is_embedded)
 
     async def hand_over(self) -> None:
         """Drain the write buffers and transfer leadership before `close`, while still serving clients."""

@@ -48,5 +48,5 @@ def make_channel_limit_error(topic_name: str, partition_count: int) -> InvalidPa
 def make_synced_topic_error(topic_name: str) -> PolicyViolationError:
     return PolicyViolationError(
         f"Cannot delete {topic_name!r} while it is synced, because it may have unsent records. First run"
-        f" `timesplit sync remove {topic_name}`."
+        f" `timesplit sync remove {topic_name}`, or call remove() on the handle of sync()."
     )

@@ -4,16 +4,18 @@ Both come from the offset index and the footers of packs. Each offset is examine
 not grow with the backlog.
 """
 
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
 import anyio
 import numpy as np
 
-from store.errors import BatchError
+from store.errors import BatchError, InflatedTooLargeError
 from store.model.blocks import Int64Array
 from store.model.events import ALL_TIME, TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN
-from store.records.batches import time_bounds
+from store.records.batch_windows import OversizedRecord, iter_windows
+from store.records.batches import BatchHeader, Buffer, time_bounds
 
 from ..errors import OffsetNotAvailableError
 from ..shards.pack_reads import find_missing_ranges
@@ -21,6 +23,8 @@ from ..shards.partition_log import DecodedBatchCache
 from ..shards.shard import Shard
 from ..shards.shard_state import Chain
 from ..streams.log_scans import PartitionPieceReader
+from .record_codec import INFLATED_BYTES_MAX, RECORDS_MAX
+from .record_reader import SMALL_BYTES_MAX
 
 STEPS_MAX: Final = 1_024
 
@@ -94,10 +98,18 @@ def _read_least_ms(reader: PartitionPieceReader, first_offset: int, end_offset: 
     for batch, header in reader.read(first_offset, end_offset):
         if header.record_count and not header.is_control:
             try:
-                least_ms = min(least_ms, time_bounds(batch, header).least_ms)
+                least_ms = min(least_ms, _find_batch_least_ms(batch, header))
             except BatchError:
                 continue  # This batch is never sent: it blocks the channel until it is skipped.
     return least_ms
+
+
+def _find_batch_least_ms(batch: Buffer, header: BatchHeader) -> int:
+    with suppress(InflatedTooLargeError):
+        return time_bounds(batch, header, SMALL_BYTES_MAX).least_ms
+    windows = iter_windows(batch, header, count_max=RECORDS_MAX, record_bytes_max=INFLATED_BYTES_MAX)
+    times = (int(one.timestamps.min()) for one in windows if not isinstance(one, OversizedRecord))
+    return min(times, default=TIMESTAMP_MS_MAX)
 
 
 def measure_bytes(shard: Shard, chain: Chain, offset: int) -> int:

@@ -98,7 +98,7 @@ async def _wait(sender: ChannelSender, request: ControlRequest) -> ControlRespon
         has_failed = is_blocked and sender.failure_count > failure_count and not is_outdated
         return has_failed or sender.record.is_paused or channel.committed.divergence is not None
 
-    if not is_delivered():
+    if not is_delivered() or sender.failure is not None:
         sender.hurry(awaited_end)
     await sender.changes.wait_until(lambda: is_delivered() or is_stopped() or not channel.is_led, request.timeout_s)
     if not channel.is_led:

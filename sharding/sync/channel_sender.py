@@ -32,7 +32,7 @@ from ..streams.local_topics import StreamTopic
 from ..streams.schema_lookup import SchemaLookup
 from ..topics.configs import get_int_config
 from . import channel_rules as rules
-from .backlog import BacklogTimes, find_offset_within
+from .backlog import BacklogTimes, find_offset_within, measure_bytes
 from .delivery_slots import DeliverySlots
 from .led_channel import LedChannel
 from .messages import ID_BYTES, Delivery, Receipt, decode_receipt, encode_message
@@ -52,7 +52,8 @@ class SenderContext:
     """What the senders of a node share. `is_opening` returns whether a channel of a topic is about to be opened.
 
     Deliveries without records have their own slots, so that heartbeats and probes do not wait behind a backlog.
-    `changes` is notified whenever a channel has been opened or has failed to open.
+    `changes` is notified whenever a channel has been opened or has failed to open. `large_read_lock` lets one sender
+    at a time read a large batch. With `is_embedded`, messages name methods instead of commands.
     """
 
     access: ShardAccess
@@ -62,6 +63,8 @@ class SenderContext:
     is_opening: Callable[[bytes], bool]
     random: Random
     logger: logging.Logger
+    is_embedded: bool = False
+    large_read_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     record_slots: DeliverySlots = field(default_factory=lambda: DeliverySlots(8, 4))
     empty_slots: DeliverySlots = field(default_factory=lambda: DeliverySlots(48, 16))
     changes: ChangeNotifier = field(default_factory=ChangeNotifier)
@@ -102,6 +105,7 @@ class ChannelSender:
         self._watermark_ms = TIMESTAMP_MS_MIN
         self._consecutive_failures = 0
         self._is_hurried = False
+        self._is_lingering = False
         # Records below this offset are awaited, and are delivered without lingering.
         self._awaited_end = 0
         # The next delivery ends here without records, so that a rejected record is alone in its range.
@@ -119,7 +123,9 @@ class ChannelSender:
     @property
     def problem(self) -> SyncProblem | None:
         if (state := self.channel.committed).divergence is not None:
-            return explain_divergence(state, self._topic_name, self.partition, self._destination)
+            return explain_divergence(
+                state, self._topic_name, self.partition, self._destination, is_embedded=self._context.is_embedded
+            )
         return self.failure
 
     @property
@@ -152,14 +158,17 @@ class ChannelSender:
         await self.channel.commit()
 
     async def limit_backlog(self) -> None:
-        """Give up the oldest records beyond `unsent_bytes_max`."""
+        """Give up the oldest records beyond `unsent_bytes_max`, unless they only wait for the linger time to end."""
         if (bytes_max := self._destination.unsent_bytes_max) >= 0:
             channel = self.channel
             offset = max(channel.state.unsent_offset, channel.chain.newest.log_start)
-            if (end_offset := find_offset_within(channel.shard, channel.chain, offset, bytes_max)) > offset:
+            if self._is_lingering and measure_bytes(channel.shard, channel.chain, offset) > bytes_max // 2:
+                self.hurry()
+            elif (end_offset := find_offset_within(channel.shard, channel.chain, offset, bytes_max)) > offset:
                 await self.give_up(end_offset, GapCause.UNSENT_BYTES)
 
     async def run(self) -> None:
+        self._empty_end = 0  # The filter may have changed.
         unwatch = self.channel.shard.watch(self.channel.chain, self.changes.notify)
         try:
             while self.channel.is_led:
@@ -168,20 +177,23 @@ class ChannelSender:
             unwatch()
 
     async def _attempt(self) -> None:
-        self._is_hurried = False
+        self._is_hurried, failure = False, None
         try:
             await asyncio.sleep(max(0.0, self._retry_from_s - asyncio.get_running_loop().time()))
             await self._step()
         except UplinkError as error:
             self._retry_from_s = asyncio.get_running_loop().time() + (error.retry_after_s or 0.0)
-            await self._back_off(error.cause, str(error))
+            failure = error.cause, str(error), None
         except _BlockedError as error:
-            await self._back_off(error.cause, str(error), error.end_offset)
+            failure = error.cause, str(error), error.end_offset
         except (StorageFullError, OffsetNotAvailableError, StoreError, OSError) as error:
-            await self._back_off(SyncCause.LOCAL_DISK, f"This device cannot read or write the topic: {error}")
+            failure = SyncCause.LOCAL_DISK, f"This device cannot read or write the topic: {error}", None
         except (ShardingError, RaftError) as error:
             self._log(logging.DEBUG, f"repeats a step: {error}")
             await asyncio.sleep(RETRY_S)
+        # Inside a handler, the error's traceback would keep the records in memory during the pause.
+        if failure is not None:
+            await self._back_off(*failure)
 
     async def _step(self) -> None:
         channel, context = self.channel, self._context
@@ -243,7 +255,8 @@ class ChannelSender:
                 if error.cause is SyncCause.TOO_LARGE and excerpt.records:
                     self._on_rejected(offset, excerpt, error.cause, str(error))
                     return False
-                if error.cause is SyncCause.UNREACHABLE and excerpt.records:
+                # A reverse proxy reports its own timeout as a server error.
+                if error.cause in {SyncCause.UNREACHABLE, SyncCause.CLOUD_UNAVAILABLE} and excerpt.records:
                     self._size.on_timeout(excerpt.size_bytes)
                 raise
         if channel.state.position != end:
@@ -269,7 +282,9 @@ class ChannelSender:
                 raise _BlockedError(SyncCause.FILTER, f"The filter no longer fits the topic. {error}") from error
         partition = self._context.get_partition(self.topic_id, self.partition)
         try:
-            return await read_excerpt(partition, offset, self._size.bytes_max, record_filter)
+            return await read_excerpt(
+                partition, offset, self._size.bytes_max, record_filter, self._context.large_read_lock
+            )
         except UnsendableRecordError as error:
             if not error.missing_schemas:
                 cause = SyncCause.LOCAL_DISK if isinstance(error.__cause__, BatchError) else SyncCause.TOO_LARGE
@@ -356,17 +371,26 @@ class ChannelSender:
         def is_due() -> bool:
             return self._is_hurried or (state.position.offset < self._awaited_end and self._has_records())
 
-        if not await self.changes.wait_until(is_due, linger_s):
-            await self.changes.wait_until(lambda: self._is_hurried or self._has_records(), HEARTBEAT_MIN_S - linger_s)
+        def is_wanted() -> bool:
+            return self._is_hurried or self._has_records()
+
+        self._is_lingering = True
+        try:
+            if not await self.changes.wait_until(is_due, linger_s):
+                await self.changes.wait_until(is_wanted, HEARTBEAT_MIN_S - linger_s)
+        finally:
+            self._is_lingering = False
 
     async def _pause(self, duration_s: float) -> None:
         await self.changes.wait_until(lambda: self._is_hurried, duration_s)
 
-    async def _back_off(self, cause: SyncCause, message: str, blocked_end: int | None = None) -> None:
+    async def _back_off(self, cause: SyncCause, message: str, blocked_end: int | None) -> None:
         if blocked_end is not None and blocked_end <= self.channel.state.unsent_offset:
             return  # The records were skipped during the attempt.
         skipped = None if blocked_end is None else (self.partition, blocked_end)
-        problem = explain_failure(cause, message, self._topic_name, self._destination, skipped)
+        problem = explain_failure(
+            cause, message, self._topic_name, self._destination, skipped, is_embedded=self._context.is_embedded
+        )
         try:
             # The position that was accepted last may still be waiting for the next offer.
             await self.channel.commit()

@@ -1,5 +1,6 @@
 """Explains why a channel is not delivering, and names the next step. Pure."""
 
+from collections.abc import Mapping
 from typing import Final
 
 from ..api.sync import Destination, SyncCause, SyncProblem, SyncState
@@ -8,31 +9,67 @@ from ..shards.outbound_channel import OutboundChannel
 _OFFLINE_CAUSES: Final = frozenset(
     {SyncCause.UNREACHABLE, SyncCause.CLOUD_UNAVAILABLE, SyncCause.THROTTLED, SyncCause.NO_LEADER}
 )
-_RETRY: Final = "Then run `timesplit sync resume {topic}` to retry at once."
+# Each action at the edge, as a command and as a call in the program of an embedded database.
+_ACTIONS: Final = {
+    "add": ("run `timesplit sync add {topic} URL --source NAME`", "call sync()"),
+    "status": ("run `timesplit sync status {topic}`", "call status()"),
+    "wait": ("run `timesplit sync wait {topic}`", "call wait()"),
+    "resume": ("run `timesplit sync resume {topic}`", "call resume()"),
+    "remove": ("run `timesplit sync remove {topic}`", "call remove()"),
+    "discard": ("run `timesplit sync remove {topic} --discard-unsent`", "call remove(discard_unsent=True)"),
+    "skip": (
+        "run `timesplit sync skip {topic} --partition {partition} --to-offset {end_offset}`",
+        "call skip({topic!r}, partition={partition}, to_offset={end_offset})",
+    ),
+    "change_url": ("change the URL with `timesplit sync add`", "call sync() with another URL"),
+    "change_filter": (
+        "change the filter with `timesplit sync add {topic} URL --source NAME --where FILTER`",
+        "call sync() with another filter",
+    ),
+    "change_source": ("add the topic again with another --source", "call sync() with another source"),
+    "check_ca": ("the CA certificates in sync_ca_file", "the ca_file of sync()"),
+    "correct_login": (
+        "Correct sync_user or the password in sync_password_file, and run `timesplit sync resume {topic}`.",
+        "Call sync() with the right user and password, each time the database is opened.",
+    ),
+    "check_leader": ("Run `timesplit cluster` to see why not.", "See the log for the cause."),
+    "repair_disk": (
+        "Run `timesplit cluster disk` on this device, and free space or repair the disk.",
+        "Free space on this device, or repair its disk.",
+    ),
+}
+_RETRY: Final = "Then {resume} to retry at once."
 _NEXT_STEPS: Final = {
     SyncCause.UNREACHABLE: (
-        "Deliveries continue when the link returns. If it should be up, check the network and the URL, and run"
-        " `timesplit sync wait {topic}`."
+        "Deliveries continue when the link returns. If it should be up, check the network and the URL, and {wait}."
     ),
     SyncCause.CLOUD_UNAVAILABLE: (
         "Deliveries continue when the cloud recovers. If this persists, run `timesplit cluster` in the cloud."
     ),
     SyncCause.THROTTLED: "Deliveries continue at a lower rate. To see the limit, run `timesplit quotas` in the cloud.",
-    SyncCause.NO_LEADER: "Deliveries continue when the partition has a leader. Run `timesplit cluster` to see why not.",
-    SyncCause.TLS: f"Check the URL, this device's clock, and the CA certificates in sync_ca_file. {_RETRY}",
-    SyncCause.CREDENTIALS: f"Correct sync_user or the password in sync_password_file. {_RETRY}",
+    SyncCause.NO_LEADER: "Deliveries continue when the partition has a leader. {check_leader}",
+    SyncCause.TLS: f"Check the URL, this device's clock, and {{check_ca}}. {_RETRY}",
+    SyncCause.CREDENTIALS: "{correct_login}",
     SyncCause.FORBIDDEN: (
         "In the cloud, allow this user to write to {cloud_topic!r} with `timesplit acls`, and check the owner of"
         f" {{source!r}} with `timesplit sources {{cloud_topic}}`. {_RETRY}"
     ),
     SyncCause.UNKNOWN_TOPIC: f"Run `timesplit topics create {{cloud_topic}}` in the cloud. {_RETRY}",
-    SyncCause.REJECTED_REQUEST: f"Correct this in the cloud, or change the URL with `timesplit sync add`. {_RETRY}",
+    SyncCause.REJECTED_REQUEST: f"Correct this in the cloud, or {{change_url}}. {_RETRY}",
     SyncCause.REJECTED_RECORD: "Change the settings of {cloud_topic!r} in the cloud so that it accepts the record.",
-    SyncCause.TOO_LARGE: "Raise the limit on the size of requests in the cloud or in its proxy.",
+    SyncCause.TOO_LARGE: "If the cloud or its proxy has rejected the request, raise its limit on the size of requests.",
     SyncCause.CLOUD_DISK_FULL: f"Run `timesplit cluster disk` in the cloud, and free space there. {_RETRY}",
-    SyncCause.LOCAL_DISK: "Run `timesplit cluster disk` on this device, and free space or repair the disk.",
-    SyncCause.FILTER: "Correct the topic's schema, or change the filter with `timesplit sync add {topic} URL --where`.",
+    SyncCause.LOCAL_DISK: "{repair_disk}",
+    SyncCause.FILTER: "Correct the topic's schema, or {change_filter}.",
 }
+
+
+def name_actions(topic: str, *, is_embedded: bool, skipped: tuple[int, int] = (0, 0)) -> Mapping[str, str]:
+    """Return the phrase for each action on a topic. `skipped` has the partition and the end offset of a skip."""
+    return {
+        name: phrases[is_embedded].format(topic=topic, partition=skipped[0], end_offset=skipped[1])
+        for name, phrases in _ACTIONS.items()
+    }
 
 
 def get_state(cause: SyncCause) -> SyncState:
@@ -42,32 +79,39 @@ def get_state(cause: SyncCause) -> SyncState:
 
 
 def explain_failure(
-    cause: SyncCause, message: str, topic: str, destination: Destination, skipped: tuple[int, int] | None = None
+    cause: SyncCause,
+    message: str,
+    topic: str,
+    destination: Destination,
+    skipped: tuple[int, int] | None = None,
+    *,
+    is_embedded: bool,
 ) -> SyncProblem:
     """Add the next step to a failure. `skipped` has the partition and the end offset of the records that block it."""
-    next_step = _NEXT_STEPS[cause].format(topic=topic, cloud_topic=destination.topic, source=destination.source)
+    actions = name_actions(topic, is_embedded=is_embedded, skipped=skipped or (0, 0))
+    next_step = _NEXT_STEPS[cause].format(cloud_topic=destination.topic, source=destination.source, **actions)
     if skipped is not None:
-        next_step += (
-            f" To give it up instead, run `timesplit sync skip {topic} --partition {skipped[0]} --to-offset"
-            f" {skipped[1]}`."
-        )
+        next_step += f" To give it up instead, {actions['skip']}."
     return SyncProblem(cause=cause, message=message, next_step=next_step)
 
 
-def explain_divergence(channel: OutboundChannel, topic: str, partition: int, destination: Destination) -> SyncProblem:
+def explain_divergence(
+    channel: OutboundChannel, topic: str, partition: int, destination: Destination, *, is_embedded: bool
+) -> SyncProblem:
     assert channel.divergence is not None, "The channel has not diverged."
     own, found = channel.position, channel.divergence.position
-    source, resume = f"source {destination.source!r}", f"`timesplit sync resume {topic}`"
+    actions = name_actions(topic, is_embedded=is_embedded)
+    source, resume = f"source {destination.source!r}", actions["resume"]
     rename = (
-        f"If another device uses this name, run `timesplit sync remove {topic} --discard-unsent` and add the topic"
-        f" again with another --source. Otherwise run {resume}, which may deliver some records twice."
+        f"If another device uses this name, {actions['discard']} and {actions['change_source']}. Otherwise {resume},"
+        " which may deliver some records twice."
     )
     if found is None:
         message = (
             f"The cloud has no position for partition {partition} of {source}. Its topic {destination.topic!r} was"
             " recreated, or the URL leads to another cluster."
         )
-        next_step = f"Check the URL, and run {resume} to deliver again all records that this device still has."
+        next_step = f"Check the URL, and {resume} to deliver again all records that this device still has."
     elif not channel.is_open:
         message = (
             f"The cloud already has a position for partition {partition} of {source}. Another device uses this name,"
@@ -79,7 +123,7 @@ def explain_divergence(channel: OutboundChannel, topic: str, partition: int, des
             f"The cloud is behind: it has partition {partition} of {source} up to offset {found.offset}, but had"
             f" confirmed offset {own.offset}. Its data was replaced with an older copy."
         )
-        next_step = f"Run {resume} to deliver the missing records again."
+        next_step = f"To deliver the missing records again, {resume}."
     elif found.channel_id != own.channel_id:
         message = f"Another device has taken over partition {partition} of {source}."
         next_step = rename

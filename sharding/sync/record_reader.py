@@ -1,6 +1,11 @@
-"""Reads the records of one delivery from the partition's leader, as a read_committed consumer does."""
+"""Reads the records of one delivery from the partition's leader, as a read_committed consumer does.
 
+A stored batch may decompress to 128 MiB. A large one is therefore read in windows, and by one sender at a time.
+"""
+
+import asyncio
 from collections.abc import Collection, Iterator
+from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
@@ -8,15 +13,16 @@ from typing import Final
 import numpy as np
 
 from store.decoding.schema_cache import SchemaId
-from store.errors import BatchError
+from store.errors import BatchError, InflatedTooLargeError
 from store.records.aborted_transactions import AbortedRanges
-from store.records.batches import BatchHeader, RecordPositions, locate_records, split_batches
+from store.records.batch_windows import OversizedRecord, iter_windows
+from store.records.batches import BatchHeader, RecordPositions, check_crc, locate_records, split_batches
 from store.records.tables import RecordTable
 
 from ..api.partitions import FetchResult
 from ..errors import MessageTooLargeError, OffsetNotAvailableError
 from ..shards.partition import Partition
-from .record_codec import RECORDS_MAX, encode_records
+from .record_codec import INFLATED_BYTES_MAX, RECORDS_MAX, encode_records
 from .record_filter import RecordColumns, RecordFilter
 
 # A record counts with this many bytes besides its key, value and headers, so that empty records have a size too.
@@ -24,6 +30,9 @@ RECORD_BYTES: Final = 16
 FILTERED_READ_BYTES: Final = 512 << 10
 # A delivery ends after this many reads, even if the filter has let few records pass.
 READS_MAX: Final = 32
+# A batch is large if it exceeds one of these after decompression.
+SMALL_BYTES_MAX: Final = 2 << 20
+SMALL_RECORDS_MAX: Final = 30_000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -43,7 +52,7 @@ class Excerpt:
 
 
 class UnsendableRecordError(Exception):
-    """The records below `end_offset` cannot be sent. Unless schemas are missing, `__cause__` is the reason."""
+    """The records below `end_offset` cannot be sent. `__cause__` is a BatchError if they are damaged."""
 
     def __init__(self, message: str, end_offset: int, missing_schemas: Collection[SchemaId] = ()) -> None:
         super().__init__(message)
@@ -51,8 +60,12 @@ class UnsendableRecordError(Exception):
         self.missing_schemas = missing_schemas
 
 
+class _LargeBatchError(Exception):
+    """The next batch is large, and the reader does not hold the lock."""
+
+
 async def read_excerpt(
-    partition: Partition, offset: int, bytes_max: int, record_filter: RecordFilter | None
+    partition: Partition, offset: int, bytes_max: int, record_filter: RecordFilter | None, large_read_lock: asyncio.Lock
 ) -> Excerpt:
     """Read from an offset below the last stable one. The result covers at least one offset.
 
@@ -60,16 +73,20 @@ async def read_excerpt(
     """
     builder = _ExcerptBuilder(partition.index, offset, bytes_max, record_filter)
     stable_offset = partition.last_stable_offset
-    for _ in range(READS_MAX):
-        reached = builder.offset
-        fetched = partition.read(reached, builder.read_bytes)
-        fetched = fetched if isinstance(fetched, FetchResult) else await fetched
-        await partition.shard.run_blocking(partial(builder.add, fetched))
-        if builder.is_full or builder.offset >= stable_offset or builder.offset == reached:
-            break
-    if builder.offset == offset:
-        raise builder.obstacle or OffsetNotAvailableError(f"No batch on this node has offset {offset}.")
-    return await partition.shard.run_blocking(partial(builder.build, stable_offset))
+    async with AsyncExitStack() as held:
+        for _ in range(READS_MAX):
+            reached = builder.offset
+            fetched = partition.read(reached, builder.read_bytes)
+            fetched = fetched if isinstance(fetched, FetchResult) else await fetched
+            if not await partition.shard.run_blocking(partial(builder.add, fetched)):
+                del fetched
+                await held.enter_async_context(large_read_lock)
+                builder.may_read_large = True
+            elif builder.is_full or builder.offset >= stable_offset or builder.offset == reached:
+                break
+        if builder.offset == offset:
+            raise builder.obstacle or OffsetNotAvailableError(f"No batch on this node has offset {offset}.")
+        return await partition.shard.run_blocking(partial(builder.build, stable_offset))
 
 
 class _ExcerptBuilder:
@@ -78,6 +95,7 @@ class _ExcerptBuilder:
     def __init__(self, partition: int, offset: int, bytes_max: int, record_filter: RecordFilter | None) -> None:
         self.offset = offset
         self.is_full = False
+        self.may_read_large = False
         self.obstacle: UnsendableRecordError | None = None
         self._partition = partition
         self._bytes_max = bytes_max
@@ -89,29 +107,64 @@ class _ExcerptBuilder:
     def read_bytes(self) -> int:
         return max(1, self._bytes_max - self._size_bytes) if self._filter is None else FILTERED_READ_BYTES
 
-    def add(self, fetched: FetchResult) -> None:
-        """Add batches until about `read_bytes` are decompressed, which bounds the memory of one call."""
-        aborted, batches = AbortedRanges(fetched.aborted), list[RecordPositions]()
-        end_offset, left_bytes, left_count = self.offset, self.read_bytes, RECORDS_MAX
+    def add(self, fetched: FetchResult) -> bool:
+        """Add records until about `read_bytes` are decompressed. Return False, adding none, if it needs the lock."""
+        batches, end_offset, left_bytes, left_count = list[RecordPositions](), self.offset, self.read_bytes, RECORDS_MAX
         obstacle: UnsendableRecordError | None = None
-        for batch, header in _iter_batches(fetched):
-            is_aborted = header.is_transactional and aborted.is_aborted(header.producer_id, header.base_offset)
-            if header.record_count and not header.is_control and not is_aborted and header.last_offset >= end_offset:
-                try:
-                    batches.append(positions := locate_records(batch, header))
-                except BatchError as error:
-                    message = f"The batch at offset {header.base_offset} cannot be decoded: {error}"
-                    obstacle = UnsendableRecordError(message, header.last_offset + 1)
-                    obstacle.__cause__ = error
+        try:
+            for end_offset, positions in self._iter_records(fetched):  # noqa: B007 - it is used after the loop
+                if positions is not None:
+                    batches.append(positions)
+                    left_bytes, left_count = left_bytes - len(positions.payload), left_count - len(positions.offsets)
+                if left_bytes <= 0 or left_count <= 0:
                     break
-                left_bytes, left_count = left_bytes - len(positions.payload), left_count - header.record_count
-            end_offset = max(end_offset, header.last_offset + 1)
-            if left_bytes <= 0 or left_count <= 0:
-                break
+        except UnsendableRecordError as error:
+            # Tracebacks would form a cycle with this builder, which would keep the batch in memory.
+            obstacle = error.with_traceback(None)
+            if error.__cause__ is not None:
+                error.__cause__.with_traceback(None)
+        except _LargeBatchError:
+            return False
         if batches:
             self._add_records(_concat(batches))
         if not self.is_full:
             self.offset, self.obstacle, self.is_full = end_offset, obstacle, obstacle is not None
+        return True
+
+    def _iter_records(self, fetched: FetchResult) -> Iterator[tuple[int, RecordPositions | None]]:
+        """Yield the end offset of each batch or window after `offset`, with its records if they are to be sent."""
+        aborted = AbortedRanges(fetched.aborted)
+        for batch, header in _iter_batches(fetched):
+            if header.last_offset < self.offset:
+                continue
+            is_aborted = header.is_transactional and aborted.is_aborted(header.producer_id, header.base_offset)
+            try:
+                # The cloud computes a new CRC, so its consumers could not detect the damage.
+                check_crc(batch, header)
+                if not header.record_count or header.is_control or is_aborted:
+                    yield header.last_offset + 1, None
+                elif (positions := _locate_if_small(batch, header)) is not None:
+                    yield header.last_offset + 1, positions
+                else:
+                    yield from self._iter_large(batch, header)
+            except BatchError as error:
+                message = f"The batch at offset {header.base_offset} cannot be decoded: {error}"
+                raise UnsendableRecordError(message, header.last_offset + 1) from error
+
+    def _iter_large(self, batch: memoryview, header: BatchHeader) -> Iterator[tuple[int, RecordPositions | None]]:
+        if not self.may_read_large:
+            raise _LargeBatchError
+        for window in iter_windows(batch, header, count_max=RECORDS_MAX, record_bytes_max=INFLATED_BYTES_MAX):
+            if not isinstance(window, OversizedRecord):
+                if (end_offset := int(window.offsets[-1]) + 1) > self.offset:
+                    yield end_offset, window
+            elif window.offset >= self.offset:
+                raise UnsendableRecordError(
+                    f"The record at offset {window.offset} has {window.size_bytes} bytes. A delivery is limited to"
+                    f" {INFLATED_BYTES_MAX} bytes before compression.",
+                    window.offset + 1,
+                )
+        yield header.last_offset + 1, None
 
     def _add_records(self, records: RecordColumns) -> None:
         records = records.take(slice(int(records.offsets.searchsorted(self.offset)), None))
@@ -160,6 +213,13 @@ def _iter_batches(fetched: FetchResult) -> Iterator[tuple[memoryview, BatchHeade
     for view in fetched.records:
         for position, header in split_batches(view):
             yield view[position : position + header.length_bytes], header
+
+
+def _locate_if_small(batch: memoryview, header: BatchHeader) -> RecordPositions | None:
+    if header.length_bytes <= SMALL_BYTES_MAX and header.record_count <= SMALL_RECORDS_MAX:
+        with suppress(InflatedTooLargeError):
+            return locate_records(batch, header, SMALL_BYTES_MAX)
+    return None
 
 
 def _concat(batches: list[RecordPositions]) -> RecordColumns:

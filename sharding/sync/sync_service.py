@@ -49,7 +49,7 @@ from .destination_rules import check_destination
 from .leader_calls import RETRY_PAUSE_S, LeaderCalls
 from .led_senders import LedSenders
 from .messages import ID_BYTES
-from .problems import explain_failure
+from .problems import explain_failure, name_actions
 from .record_filter import RecordFilter
 
 ATTEMPTS_MAX: Final = 5
@@ -96,10 +96,15 @@ class SyncService:
         self._logger = logger
         self._senders: LedSenders | None = None
         self._is_closed = False
+        self._is_embedded = False
         self._calls = LeaderCalls(self._access, CallKind.CONTROL_CHANNEL, self._serve)
 
-    def start(self, uplink: Uplink) -> None:
-        """Start delivering the partitions that this node leads. `close` closes the uplink."""
+    def start(self, uplink: Uplink, *, is_embedded: bool = False) -> None:
+        """Start delivering the partitions that this node leads. `close` closes the uplink.
+
+        With `is_embedded`, messages name methods instead of commands.
+        """
+        self._is_embedded = is_embedded
         self._senders = LedSenders(
             SenderContext(
                 access=self._access,
@@ -109,6 +114,7 @@ class SyncService:
                 is_opening=self._is_opening,
                 random=self._random,
                 logger=self._logger,
+                is_embedded=is_embedded,
             )
         )
         self._senders.start()
@@ -144,7 +150,7 @@ class SyncService:
             if (before.topic, before.source) != (destination.topic, destination.source):
                 raise InvalidConfigError(
                     f"Topic {topic!r} is already synced to topic {before.topic!r} as source {before.source!r}. To"
-                    f" change either, first run `timesplit sync remove {topic}`."
+                    f" change either, first {self._name_action('remove', topic)}."
                 )
             return msgspec.structs.replace(record, destination=destination)
 
@@ -216,8 +222,8 @@ class SyncService:
             ends = {one.status.partition: one.blocked_end for one in responses if one.blocked_end is not None}
         if not ends:
             raise InvalidRequestError(
-                f"No record blocks the sync of {topic!r}. See `timesplit sync status {topic}`, or name a partition and"
-                " the offset to skip to."
+                f"No record blocks the sync of {topic!r}. Name a partition and the offset to skip to, or"
+                f" {self._name_action('status', topic)}."
             )
         await gather_all([self._call(found, at, ControlRequest(Action.SKIP, record, end)) for at, end in ends.items()])
         return await self.get_status(topic)
@@ -232,8 +238,8 @@ class SyncService:
             )
             if unsent_count := sum(one.status.unsent_count for one in responses):
                 raise PolicyViolationError(
-                    f"Topic {topic!r} has {unsent_count} unsent records. Run `timesplit sync wait {topic}` first, or"
-                    f" `timesplit sync remove {topic} --discard-unsent`."
+                    f"Topic {topic!r} has {unsent_count} unsent records. First {self._name_action('wait', topic)}, or"
+                    f" {self._name_action('discard', topic)}."
                 )
         await self._change(found, lambda _record: None)
         body = msgspec.msgpack.encode(ControlRequest(Action.RELEASE, None))
@@ -261,11 +267,11 @@ class SyncService:
         if topic is None or topic.topic_id.bytes not in self._catalog.sync.destinations:
             await self._access.catalog_barrier()
             topic = self._node.topics.get(name)
-        return topic, _require(self._catalog.sync.destinations.get(topic.topic_id.bytes), name)
+        return topic, self._require(self._catalog.sync.destinations.get(topic.topic_id.bytes), name)
 
     async def _set_paused(self, name: str, *, is_paused: bool) -> None:
         topic, _ = await self._get_synced(name)
-        await self._change(topic, lambda record: msgspec.structs.replace(_require(record, name), is_paused=is_paused))
+        await self._change(topic, lambda one: msgspec.structs.replace(self._require(one, name), is_paused=is_paused))
 
     async def _change(self, topic: Topic, change: Change) -> None:
         topic_id = topic.topic_id.bytes
@@ -285,7 +291,7 @@ class SyncService:
             try:
                 return (await self._call(topic, index, ControlRequest(action, record))).status
             except _LEADER_ERRORS:
-                return _describe_leaderless(name, index, record.destination)
+                return _describe_leaderless(name, index, record.destination, is_embedded=self._is_embedded)
 
         channels = await gather_all([control(index) for index in range(topic.partition_count)])
         return _summarize(name, self._catalog.sync.destinations.get(topic.topic_id.bytes, record).destination, channels)
@@ -328,19 +334,21 @@ class SyncService:
         assert self._senders is not None, "Only senders call this."
         return any(one.is_opening for one in self._senders.by_topic.get(topic_id, {}).values())
 
+    def _require(self, record: DestinationRecord | None, name: str) -> DestinationRecord:
+        if record is None:
+            raise NotSyncedError(f"Topic {name!r} is not synced. To start, {self._name_action('add', name)}.")
+        return record
 
-def _require(record: DestinationRecord | None, name: str) -> DestinationRecord:
-    if record is None:
-        raise NotSyncedError(f"Topic {name!r} is not synced. Start with `timesplit sync add {name} URL --source NAME`.")
-    return record
+    def _name_action(self, action: str, topic: str) -> str:
+        return name_actions(topic, is_embedded=self._is_embedded)[action]
 
 
-def _describe_leaderless(topic: str, partition: int, destination: Destination) -> OutboundStatus:
+def _describe_leaderless(topic: str, partition: int, destination: Destination, *, is_embedded: bool) -> OutboundStatus:
     message = f"Partition {partition} has no leader that responds, so its backlog is unknown."
     return OutboundStatus(
         partition=partition,
         state=SyncState.OFFLINE,
-        problem=explain_failure(SyncCause.NO_LEADER, message, topic, destination),
+        problem=explain_failure(SyncCause.NO_LEADER, message, topic, destination, is_embedded=is_embedded),
         offset=0,
         end_offset=0,
         unsent_count=0,

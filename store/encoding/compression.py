@@ -14,7 +14,7 @@ import gzip
 import io
 import struct
 import zlib
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from enum import IntEnum
 from typing import Final
@@ -35,6 +35,7 @@ MEASURED_PIECE_BYTES: Final = 1 << 20
 ZSTD_MAGIC: Final = 0xFD2FB528
 LZ4_MAGIC: Final = b"\x04\x22\x4d\x18"
 LZ4_INDEPENDENT: Final = 0x20  # a bit in the flags byte, which follows the magic
+WHOLE_BYTES_MAX: Final = 8 << 20
 WINDOW_BYTES_MIN: Final = 8 << 20  # every zstd decoder must accept windows up to this size (RFC 8878)
 
 _INT32 = struct.Struct(">i")
@@ -93,21 +94,48 @@ def inflated_size(codec: Compression, data: Buffer, limit_bytes: int) -> int:
     return size
 
 
+def iter_decompressed(codec: Compression, data: Buffer) -> Iterator[memoryview]:
+    """Yield the decompressed data in pieces of at most 1 MiB. Raises CorruptBatchError.
+
+    At most `WHOLE_BYTES_MAX` are in memory at once, or one snappy block if that is larger.
+    """
+    try:
+        for block in _iter_blocks(codec, memoryview(data)):
+            for start in range(0, len(block), MEASURED_PIECE_BYTES):
+                yield memoryview(block)[start : start + MEASURED_PIECE_BYTES]
+    except (OSError, EOFError, zlib.error) as error:
+        raise CorruptBatchError(f"Cannot decompress {codec.name.lower()} data: {error}") from error
+
+
+def _iter_blocks(codec: Compression, data: memoryview) -> Iterable[Buffer]:
+    if codec is Compression.SNAPPY:
+        return (_decompress_snappy(block, 64 * len(block)) for block in _snappy_blocks(data))
+    # The streaming decoders need pyarrow, which takes more memory than this.
+    with suppress(InflatedTooLargeError):
+        return [decompress(codec, data, WHOLE_BYTES_MAX)]
+    return _stream_frames(codec, data)
+
+
 def _piece_sizes(codec: Compression, data: memoryview) -> Iterator[int]:
     match codec:
         case Compression.NONE:
             yield len(data)
         case Compression.SNAPPY:
             yield from (cramjam.snappy.decompress_raw_len(block) for block in _snappy_blocks(data))
-        case Compression.GZIP:
-            with gzip.GzipFile(fileobj=io.BytesIO(data)) as file:
-                yield from map(len, iter(lambda: file.read(MEASURED_PIECE_BYTES), b""))
-        case Compression.LZ4 | Compression.ZSTD:
-            import pyarrow as pa  # cramjam has no streaming decoder with bounded output
+        case Compression.GZIP | Compression.LZ4 | Compression.ZSTD:
+            yield from map(len, _stream_frames(codec, data))
 
-            name = "lz4" if codec is Compression.LZ4 else "zstd"
-            with pa.CompressedInputStream(pa.BufferReader(pa.py_buffer(data)), name) as stream:
-                yield from map(len, iter(lambda: stream.read(MEASURED_PIECE_BYTES), b""))
+
+def _stream_frames(codec: Compression, data: memoryview) -> Iterator[bytes]:
+    if codec is Compression.GZIP:
+        with gzip.GzipFile(fileobj=io.BytesIO(data)) as file:
+            yield from iter(lambda: file.read(MEASURED_PIECE_BYTES), b"")
+    else:
+        import pyarrow as pa  # cramjam has no streaming decoder with bounded output
+
+        name = "lz4" if codec is Compression.LZ4 else "zstd"
+        with pa.CompressedInputStream(pa.BufferReader(pa.py_buffer(data)), name) as stream:
+            yield from iter(lambda: stream.read(MEASURED_PIECE_BYTES), b"")
 
 
 def check_lz4_blocks(data: Buffer) -> None:

@@ -8,6 +8,7 @@ from datetime import timedelta
 import pytest
 
 import timesplit
+from sharding.sync.sync_service import SyncService
 from tests.support.certificates import Authority
 from tests.support.polling import wait_until
 from tests.support.server_process import NodeProcess
@@ -243,7 +244,7 @@ def test_a_reopened_database_keeps_its_destination_and_needs_its_credentials_aga
     assert not [path for path in tmp_path.rglob("*") if path.is_file() and b"-secret" in path.read_bytes()]
 
 
-def test_an_embedded_database_reports_each_cause_and_skips_a_rejected_record(cloud, tmp_path):
+def test_an_embedded_database_reports_each_cause_and_skips_a_rejected_record(cloud, tmp_path, caplog):
     cloud.create("in-small", **{"max.message.bytes": 2_000})
     cloud.create("private")
     with timesplit.open(tmp_path) as database:
@@ -255,13 +256,36 @@ def test_an_embedded_database_reports_each_cause_and_skips_a_rejected_record(clo
             fail(database.sync(cloud.url, topics="t", source="a", to_topic="private", **cloud.login)).cause
             == "forbidden"
         )
+        with pytest.raises(PolicyViolationError, match=r"remove\(discard_unsent=True\)"):
+            sync.remove()
         sync.remove(discard_unsent=True)
         sync = database.sync(cloud.url, topics="t", source="a", to_topic="in-small", **cloud.login)
         error = fail(sync)
-        assert (error.cause, "skip()" in error.next_step) == ("rejected_record", True)
+        assert (error.cause, "skip('t', partition=0, to_offset=2)" in error.next_step) == ("rejected_record", True)
         sync.skip()
         sync.wait(60)
     assert cloud.read("in-small") == [1, 3]
+    assert ("call resume()" in caplog.text, "timesplit sync" in caplog.text) == (True, False)
+
+
+def test_a_reopened_database_sends_nothing_with_its_previous_filter(cloud, tmp_path, monkeypatch):
+    cloud.create("in-filter")
+    monkeypatch.setattr(node_uplink, "LOGIN_WAIT_S", 600)
+    options = {"topics": "in-filter", "source": "a", "linger": "1h", **cloud.login}
+    with timesplit.open(tmp_path) as database:
+        database.create_topic("in-filter", schema=SCHEMA)
+        database.sync(cloud.url, **options).wait(60)
+        insert(database, "in-filter", 1, 90)
+    add = SyncService.add
+
+    async def add_without_a_login(service, topic, destination, **fields):
+        assert not service._senders.context.uplink._logins
+        return await add(service, topic, destination, **fields)
+
+    monkeypatch.setattr(SyncService, "add", add_without_a_login)
+    with timesplit.open(tmp_path) as database:
+        database.sync(cloud.url, where="temp>80", **options).wait(60)
+    assert cloud.read("in-filter") == [90]
 
 
 def test_a_clone_diverges_and_resumes_with_a_warning(cloud, tmp_path, monkeypatch, caplog):
@@ -285,7 +309,7 @@ def test_a_clone_diverges_and_resumes_with_a_warning(cloud, tmp_path, monkeypatc
             sync.resume()
         sync.wait(60)
     assert cloud.read("in-clone") == [1, 2, 3]
-    assert "certificate" not in caplog.text, "a reopened database waits for its login"
+    assert "has not been called" not in caplog.text, "a reopened database waits for its login"
 
 
 async def test_an_async_database_has_the_same_handle_and_rejects_invalid_arguments(cloud, tmp_path):

@@ -244,6 +244,7 @@ def wire_node(
             memory=_memory_settings(settings, is_embedded=is_embedded),
             scrub=_scrub_settings(settings, directory),
             uplink=uplink,
+            is_embedded=is_embedded,
             # The node calls this when it starts, after `registry` is assigned below.
             time=lambda node: _wire_time(
                 settings, directory, node, registry, is_embedded=is_embedded, is_read_only=is_read_only

@@ -162,8 +162,7 @@ def resume(topic: str, address: NodeTarget, *, is_json: bool) -> None:
     for channel in before.channels:
         if channel.state is SyncState.DIVERGED:
             click.echo(
-                f"Warning: partition {channel.partition} had diverged. Its records from offset {channel.offset} on are"
-                " sent again, so the cloud may have some of them twice.",
+                f"Warning: partition {channel.partition} had diverged, so the cloud may get some of its records twice.",
                 err=True,
             )
     _report(found, f"Resumed {topic}.", is_json=is_json)

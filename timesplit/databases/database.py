@@ -421,9 +421,9 @@ class Database:
         - With `start="latest"`, a new destination gets only the records that are inserted from now on.
 
         The call does not wait for the cloud, so it works offline. The destination is stored, but the credentials are
-        not: repeat the call each time the database is opened. Until then, retention still keeps the unsent records,
-        and `sync_status` shows if a login is missing. A repeated call may change all options but `source` and
-        `to_topic`, and continues where the delivery stopped.
+        not: repeat the call each time the database is opened. Until then, an embedded database sends nothing and keeps
+        its unsent records. A repeated call may change all options but `source` and `to_topic`, and continues where the
+        delivery stopped.
 
         Raises InvalidArgumentError, InvalidConfigError, InvalidRequestError or UnknownTopicError.
         """

@@ -20,6 +20,8 @@ from sharding.errors import (
 )
 from sharding.sync.record_codec import decode_records
 from store.model.events import Record
+from store.model.schema import Schema
+from tests.sharding.buffers.test_service import buffer
 from tests.support.node_cluster import FORMAT_6, wall_ms
 from tests.support.partitions import append
 from tests.support.synced_nodes import SCHEMA, Edge, numbered, synced_nodes
@@ -129,6 +131,16 @@ async def test_the_watermark_stays_below_all_unsent_records_and_channels_open_fi
         assert times[-1] < last < wall_ms() - 2_000
 
 
+async def test_the_watermark_stays_below_buffered_records():
+    async with synced_nodes(buffer_ms=60_000) as (edge, cloud):
+        await edge.add()
+        await edge.drain()
+        await buffer(edge[1], ts := wall_ms())
+        await asyncio.sleep(20)
+        assert [one.timestamp_ms for one in cloud.records()] == [ts]
+        assert max(one.watermark_ms for _, one in edge.link.sent if one.end.offset == 0) < ts
+
+
 async def test_a_trickle_is_delivered_once_per_linger_time():
     async with synced_nodes() as (edge, cloud):
         await edge.add()
@@ -208,6 +220,19 @@ async def test_deliveries_shrink_below_the_limit_of_a_proxy():
         assert cloud.values() == numbered(0, 1_000)
 
 
+async def test_deliveries_shrink_until_a_reverse_proxy_no_longer_times_out():
+    async def time_out(delivery):
+        if len(delivery.records) > 3_000:
+            raise UplinkError(SyncCause.CLOUD_UNAVAILABLE, "HTTP status 504.")
+
+    async with synced_nodes() as (edge, cloud):
+        edge.link.intercept, random = time_out, Random(1)
+        await edge.append("t", *(values := [random.randbytes(100) for _ in range(100)]))
+        await edge.add()
+        await edge.drain(timeout_s=60)
+        assert cloud.values() == values
+
+
 async def test_a_filter_advances_without_records_and_a_change_keeps_the_position():
     async with synced_nodes(schema=SCHEMA) as (edge, cloud):
         await edge.append("t", *numbered(0, 100))
@@ -219,6 +244,37 @@ async def test_a_filter_advances_without_records_and_a_change_keeps_the_position
         await edge.append("t", *numbered(110, 111))
         assert (await edge.drain()).gap_offset_count == 0
         assert cloud.values() == [*numbered(10, 12), *numbered(110, 111)]
+
+
+async def test_a_filter_whose_attribute_was_removed_blocks_the_channel_and_drops_nothing():
+    async with synced_nodes(schema=SCHEMA) as (edge, cloud):
+        await edge.add(where="n > 2")
+        await edge.drain()
+        node = edge.node(1)
+        configs = {**node.topics.get("t").configs, "schema": Schema.of({"s": "string"}, []).schema_text()}
+        await node.topic_admin.set_topic_configs("t", configs)
+        await edge.append("t", *numbered(0, 5))
+        status = await edge.until_stopped()
+        assert (status.problem.cause, status.unsent_count) == (SyncCause.FILTER, 5)
+        await edge.add()
+        await edge.drain()
+        assert cloud.values() == numbered(0, 5)
+
+
+async def test_a_new_filter_applies_to_the_records_before_a_rejected_one():
+    async def stall_after_the_rejection(delivery):
+        if list_sent(edge) and not delivery.records:
+            await stall(delivery)
+
+    async with synced_nodes(schema=SCHEMA, cloud_configs={"max_message_bytes": 2_000}) as (edge, cloud):
+        await edge.append("t", *numbered(0, 3), b'{"n": 9, "s": "%s"}' % Random(1).randbytes(5_000).hex().encode())
+        edge.link.intercept = stall_after_the_rejection
+        await edge.add(where="n > 5")
+        await asyncio.sleep(1)
+        edge.link.intercept = None
+        await edge.add(where="n < 5")
+        await edge.drain()
+        assert cloud.values() == numbered(0, 3)
 
 
 async def test_a_missing_writer_schema_blocks_a_filter_at_its_record():
@@ -264,6 +320,16 @@ async def test_retention_keeps_unsent_records_up_to_their_limit_while_a_request_
         assert (len(cloud.values()), [*(await cloud.source()).channels[0].gaps]) == (3, [Gap(0, 7, "unsent_bytes")])
         await expire()
         assert partition.log_start == 10
+
+
+async def test_lingering_does_not_give_up_records_that_a_working_link_could_deliver():
+    async with synced_nodes() as (edge, cloud):
+        await edge.add(unsent_bytes_max=3_500, linger_ms=60_000)
+        await edge.drain()
+        for _ in range(10):
+            await edge.append("t", bytes(1_000))
+            await asyncio.sleep(0.7)
+        assert ((await edge.drain()).gap_offset_count, len(cloud.values())) == (0, 10)
 
 
 async def test_a_synced_topic_is_deleted_only_after_its_removal_which_releases_its_records():

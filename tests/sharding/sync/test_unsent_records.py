@@ -7,6 +7,7 @@ from sharding.cluster.sync_catalog import DestinationRecord, SyncCatalog
 from sharding.maintenance.disk_messages import format_disk_full
 from sharding.sync.channel_rules import make_channel
 from store.model.events import Record
+from tests.sharding.maintenance.test_disk_budget import FULL, start_cluster
 from tests.sharding.packs.test_compaction import MINUTE, SOON
 from tests.sharding.packs.test_packer import packing_node, read_records
 from tests.support.fake_clock import FakeClock
@@ -86,6 +87,17 @@ def test_a_replica_keeps_unsent_records_if_either_its_catalog_or_its_partition_i
     assert current.find_unsent_offset(b"t", 1, None) == 0
 
 
-def test_the_message_for_a_full_disk_names_unsent_records():
+async def test_the_error_of_a_full_disk_counts_only_unsent_records(tmp_path):
+    async with start_cluster(tmp_path, 1) as cluster:
+        node = cluster.node(1)
+        node.sync.start(SyncLink(lambda: None))
+        topic = await node.topic_admin.create_topic(NewTopic(name="t", partitions=2))
+        for index in (0, 0, 0, 1):
+            await cluster.append(topic, bytes(100), index=index)
+        batch_bytes = (await node.sync.add("t", make_destination())).channels[1].unsent_bytes
+        await node.sync.skip("t", partition=0, to_offset=1)
+        cluster.spaces[1] = FULL
+        await node.storage.describe_disks()
+        await cluster.until(lambda: cluster.leader_and_rejection(topic)[1], what="records are rejected")
+        assert f"{3 * batch_bytes} bytes of unsent records" in cluster.leader_and_rejection(topic)[1]
     assert "unsent" not in format_disk_full(1, 2, [])
-    assert "3.0 MiB of unsent records" in format_disk_full(1, 2, [], 3 << 20)

@@ -9,6 +9,7 @@ import ssl
 from base64 import b64encode
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
+from functools import partial
 
 import anyio
 import pytest
@@ -16,7 +17,8 @@ import pytest
 from sharding.api.sync import Destination, SyncCause, UplinkError
 from sharding.sync.messages import CONTENT_TYPE
 from tests.support.certificates import Authority
-from timesplit.assembly.uplink import https_client
+from timesplit.assembly.uplink import connections, https_client, node_uplink
+from timesplit.assembly.uplink.login import UplinkLogin
 from timesplit.assembly.uplink.node_uplink import NodeUplink
 from timesplit.config.settings import Settings
 
@@ -115,8 +117,8 @@ def authority(tmp_path_factory):
 
 
 @asynccontextmanager
-async def linked(authority, *, has_tls=True, **settings):
-    uplink = NodeUplink(Settings(**{"sync_ca_file": str(authority.ca), **settings}))
+async def linked(authority, *, has_tls=True, is_embedded=False, **settings):
+    uplink = NodeUplink(Settings(**{"sync_ca_file": str(authority.ca), **settings}), is_embedded=is_embedded)
     async with listening(Server(), authority.certificate if has_tls else None) as server:
         try:
             yield uplink, server
@@ -176,7 +178,7 @@ async def test_each_response_other_than_a_receipt_has_a_cause_and_a_short_printa
 
 async def test_retry_after_is_reported_within_bounds(authority):
     async with linked(authority) as (uplink, server):
-        for text, seconds in {"7": 7, "9" * 400: 3_600, "-1": None, "Fri, 31 Dec 1999 23:59:59 GMT": None}.items():
+        for text, seconds in {"7": 7, "9" * 400: 60, "-1": None, "Fri, 31 Dec 1999 23:59:59 GMT": None}.items():
             server.response = make_problem(429, "THROTTLING_QUOTA_EXCEEDED", extra=f"Retry-After: {text}\r\n")
             assert (await fail(uplink, server.destination())).retry_after_s == seconds
 
@@ -250,6 +252,80 @@ async def test_the_proxy_tunnels_deliveries_and_its_password_stays_out_of_errors
         assert connect.startswith(f"CONNECT 127.0.0.1:{server.port} ")
         assert b64encode(b"ann:p@ss").decode() in connect
         assert "Proxy-Authorization" not in server.requests[0][0]
+
+
+async def test_failed_handshakes_in_tunnels_do_not_use_up_the_connections(authority, monkeypatch):
+    monkeypatch.setattr(https_client, "CONNECTIONS_MAX", 2)
+    async with (
+        listening(Server(), authority.issue("x", "other.test")) as other,
+        listening(Proxy()) as proxy,
+        linked(authority) as (uplink, server),
+    ):
+        monkeypatch.setenv("HTTPS_PROXY", f"127.0.0.1:{proxy.port}")
+        proxy.target_port = other.port
+        for _ in range(3):
+            assert (await fail(uplink, server.destination())).cause is SyncCause.TLS
+        proxy.target_port = server.port
+        assert await uplink.deliver(server.destination(), b"body") == b"receipt"
+
+
+async def test_an_ipv6_address_is_named_to_the_proxy_in_brackets(authority, monkeypatch):
+    async with listening(Proxy()) as proxy, linked(authority) as (uplink, server):
+        monkeypatch.setenv("HTTPS_PROXY", f"127.0.0.1:{proxy.port}")
+        await fail(uplink, server.destination("https://[::1]:{}"))
+        assert proxy.requests[0].startswith(f"CONNECT [::1]:{server.port} HTTP/1.1\r\nHost: [::1]:{server.port}\r\n")
+
+
+@pytest.mark.parametrize("is_trusted", [True, False])
+async def test_a_proxy_with_tls_is_used_only_if_the_system_trusts_it(authority, monkeypatch, tmp_path, is_trusted):
+    issuer = Authority(tmp_path, "proxies")
+    monkeypatch.setenv("SSL_CERT_FILE", str((issuer if is_trusted else authority).ca))
+    async with listening(Proxy(), issuer.issue("proxy")) as proxy, linked(authority) as (uplink, server):
+        monkeypatch.setenv("HTTPS_PROXY", f"https://ann:secret@127.0.0.1:{proxy.port}")
+        proxy.target_port = server.port
+        if is_trusted:
+            for _ in range(2):
+                assert await uplink.deliver(server.destination(), b"body") == b"receipt"
+            assert len(proxy.requests) == 1
+        else:
+            error = await fail(uplink, server.destination())
+            assert (error.cause, proxy.requests) == (SyncCause.TLS, [])
+            assert all(fact in str(error) for fact in ("of the proxy", "operating system"))
+
+
+@pytest.mark.parametrize("is_proxied", [True, False])
+async def test_connections_use_tcp_keepalive(authority, monkeypatch, is_proxied):
+    streams, connect = [], connections.DirectBackend.connect_tcp
+
+    async def connect_and_keep(*arguments, **options):
+        streams.append(await connect(*arguments, **options))
+        return streams[-1]
+
+    monkeypatch.setattr(connections.DirectBackend, "connect_tcp", connect_and_keep)
+    async with listening(Proxy()) as proxy, linked(authority) as (uplink, server):
+        proxy.target_port = server.port
+        if is_proxied:
+            monkeypatch.setenv("HTTPS_PROXY", f"127.0.0.1:{proxy.port}")
+        await uplink.deliver(server.destination(), b"body")
+        (stream,) = streams
+        get = partial(stream.get_extra_info("socket").getsockopt, socket.IPPROTO_TCP)
+        assert stream.get_extra_info("socket").getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
+        idle_s = get(getattr(socket, "TCP_KEEPIDLE", None) or socket.TCP_KEEPALIVE)
+        assert idle_s + get(socket.TCP_KEEPINTVL) * get(socket.TCP_KEEPCNT) == 60
+        assert not hasattr(socket, "TCP_USER_TIMEOUT") or get(socket.TCP_USER_TIMEOUT) == 60_000
+
+
+@pytest.mark.parametrize("has_user", [True, False])
+async def test_an_embedded_database_sends_nothing_without_a_login(authority, monkeypatch, tmp_path, has_user):
+    monkeypatch.setattr(node_uplink, "LOGIN_WAIT_S", 0)
+    (path := tmp_path / "password").write_text("secret")
+    settings = {"sync_user": "default", "sync_password_file": str(path)} if has_user else {}
+    async with linked(authority, has_tls=False, is_embedded=True, **settings) as (uplink, server):
+        destination = server.destination("http://127.0.0.1:{}")
+        error = await fail(uplink, destination)
+        assert (error.cause, "sync()" in str(error), server.connections) == (SyncCause.CREDENTIALS, True, [])
+        uplink.set_login(destination, UplinkLogin(user="pump", password="not UTF-8: \udcff"))
+        assert await uplink.deliver(destination, b"body") == b"receipt"
 
 
 @pytest.mark.parametrize(("scheme", "no_proxy"), [("https", "example.test, 127.0.0.1"), ("https", "*"), ("http", "")])

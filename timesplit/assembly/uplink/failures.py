@@ -16,7 +16,8 @@ from sharding.api.sync import Destination, SyncCause, UplinkError
 from .login import UplinkLogin
 
 DETAIL_CHARACTERS_MAX: Final = 500
-RETRY_AFTER_S_MAX: Final = 3_600
+RETRY_AFTER_S_MAX: Final = 60
+"""Nothing ends this pause early, and a longer one would let any proxy silence a source beyond its hold."""
 CAUSES_MAX: Final = 10
 
 _STATUS_CAUSES: Final = {
@@ -82,12 +83,12 @@ def _explain_detour(status: int, headers: Mapping[str, str], url: str) -> Uplink
     return UplinkError(SyncCause.UNREACHABLE, f"{message} The network may have a login page, or the URL may be wrong.")
 
 
-def explain_transport_error(error: Exception, route: str, login: UplinkLogin) -> UplinkError:
+def explain_transport_error(error: Exception, route: str, ca_file: str) -> UplinkError:
     """Return the error for a request without a complete response. `route` names the URL, and the proxy if any."""
     causes = list(_walk_causes(error))
     for cause in causes:
         if isinstance(cause, ssl.SSLCertVerificationError):
-            trusted = login.ca_file or "the operating system"
+            trusted = ca_file or "the operating system"
             return UplinkError(
                 SyncCause.TLS,
                 f"The certificate of {route} is not trusted ({cause.verify_message.rstrip('.')}). It was checked"

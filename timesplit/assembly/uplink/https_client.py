@@ -11,28 +11,27 @@ A node imports this module, and httpcore with it, at its first delivery.
 import logging
 import ssl
 from base64 import b64encode
-from collections.abc import AsyncIterator, Iterable, Mapping
+from collections.abc import AsyncIterator, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, cast
-from urllib.parse import SplitResult, quote, unquote, urlsplit
+from typing import Final
+from urllib.parse import SplitResult, quote, urlsplit
 from urllib.request import proxy_bypass_environment  # pyright: ignore[reportAttributeAccessIssue, reportUnknownVariableType] - missing from the stubs
 
 import anyio
 import anyio.to_thread
 import httpcore
 
-from oscompat.sockets import list_dead_link_options
 from sharding.api.sync import Destination, SyncCause, UplinkError
 from sharding.sync.messages import CONTENT_TYPE
 
 from ...config.secret_files import warn_if_world_accessible
 from ...version import __version__
+from .connections import STALL_TIMEOUT_S, DirectBackend, TunnelBackend
 from .failures import explain_response, explain_transport_error
 from .login import UplinkLogin
 
 CONNECT_TIMEOUT_S: Final = 20.0
-STALL_TIMEOUT_S: Final = 60
 LINK_BYTES_PER_S_MIN: Final = 2_000
 """The rate at which buffered bytes are assumed to drain: a quarter of a link of 64 kbit/s."""
 BUFFERED_BYTES_MAX: Final = 8 << 20
@@ -52,22 +51,6 @@ _TRANSPORT_ERRORS: Final = (
     UnicodeError,  # a host name that IDNA cannot encode
 )
 _logger = logging.getLogger("timesplit.sync")
-
-
-class _Backend(httpcore.AsyncNetworkBackend):
-    """Sets the socket options itself, because httpcore omits them for a connection to a proxy."""
-
-    async def connect_tcp(
-        self,
-        host: str,
-        port: int,
-        timeout: float | None = None,  # noqa: ASYNC109 - httpcore's signature
-        local_address: str | None = None,
-        socket_options: Iterable[httpcore.SOCKET_OPTION] | None = None,
-    ) -> httpcore.AsyncNetworkStream:
-        options = [*(socket_options or ()), *list_dead_link_options(STALL_TIMEOUT_S)]
-        backend = cast("httpcore.AsyncNetworkBackend", httpcore.AnyIOBackend())
-        return await backend.connect_tcp(host, port, timeout, local_address, options)
 
 
 class HttpsClient:
@@ -119,8 +102,8 @@ class HttpsClient:
             "User-Agent": f"timesplit/{__version__}",
         }
         if login.user:
-            credentials = f"{login.user}:{password}"
-            headers["Authorization"] = f"Basic {b64encode(credentials.encode()).decode()}"
+            credentials = f"{login.user}:{password}".encode(errors="surrogatepass")
+            headers["Authorization"] = f"Basic {b64encode(credentials).decode()}"
         await self._pace(len(destination.url) + sum(len(name) + len(value) for name, value in headers.items()))
         route = destination.url + (" through the proxy in HTTPS_PROXY" if is_proxied else "")
         content = bytearray()
@@ -138,7 +121,7 @@ class HttpsClient:
                         if len(content) > RESPONSE_BYTES_MAX:
                             break
         except _TRANSPORT_ERRORS as error:
-            raise explain_transport_error(error, route, login) from error
+            raise explain_transport_error(error, route, login.ca_file) from error
         received = {name.decode("latin-1").lower(): value.decode("latin-1") for name, value in response.headers}
         if (
             response.status == 200
@@ -195,10 +178,9 @@ class HttpsClient:
         if (ca_file, is_proxied) not in self._pools:
             self._pools[ca_file, is_proxied] = httpcore.AsyncConnectionPool(
                 ssl_context=self._contexts[ca_file],
-                proxy=_parse_proxy(self._proxies["https"]) if is_proxied else None,
                 max_connections=CONNECTIONS_MAX,
                 keepalive_expiry=IDLE_S,
-                network_backend=_Backend(),
+                network_backend=TunnelBackend(self._proxies["https"]) if is_proxied else DirectBackend(),
             )
         return self._pools[ca_file, is_proxied]
 
@@ -207,24 +189,6 @@ def _make_url(base: SplitResult, destination: Destination) -> httpcore.URL:
     prefix = quote(base.path.rstrip("/"), safe="/%")
     target = f"{prefix}/api/v1/topics/{quote(destination.topic, safe='')}/sources/{quote(destination.source, safe='')}"
     return httpcore.URL(scheme=base.scheme, host=(base.hostname or "").encode("idna"), port=base.port, target=target)
-
-
-def _parse_proxy(text: str) -> httpcore.Proxy:
-    """Parse the value of HTTPS_PROXY. The error does not quote it, because it may contain a password."""
-    invalid = UplinkError(SyncCause.UNREACHABLE, "HTTPS_PROXY must have the form http://[USER:PASSWORD@]HOST:PORT.")
-    try:
-        url = urlsplit(text if "://" in text else f"http://{text}")
-        host, port = (url.hostname or "").encode("idna"), url.port
-    except ValueError:
-        raise invalid from None
-    if url.scheme not in {"http", "https"} or not host:
-        raise invalid
-    auth = None if url.username is None else (unquote(url.username).encode(), unquote(url.password or "").encode())
-    return httpcore.Proxy(
-        httpcore.URL(scheme=url.scheme, host=host, port=port, target="/"),
-        auth,
-        ssl_context=ssl.create_default_context() if url.scheme == "https" else None,
-    )
 
 
 def _read_password(path: Path) -> str:

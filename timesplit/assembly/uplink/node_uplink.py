@@ -3,7 +3,7 @@
 import asyncio
 from typing import TYPE_CHECKING, Final
 
-from sharding.api.sync import Destination
+from sharding.api.sync import Destination, SyncCause, UplinkError
 from sharding.cluster.cluster import ChangeNotifier
 
 from ...config.settings import Settings
@@ -13,11 +13,15 @@ if TYPE_CHECKING:
     from .https_client import HttpsClient
 
 LOGIN_WAIT_S: Final = 5.0
-"""How long a reopened database waits for `db.sync()` before it delivers without a login, which may be rejected."""
+"""How long a delivery of an embedded database waits for `db.sync()` before it reports that the call is missing."""
 
 
 class NodeUplink:
-    """Delivers with the node's sync settings, or with the login that `db.sync()` gave for a destination."""
+    """Delivers with the node's sync settings, or in an embedded database with the login that `db.sync()` gave.
+
+    An embedded database sends nothing before that call. Another login could make the wrong user the owner of its
+    source, and a program that only reads a copy of the directory would deliver as a clone of the device.
+    """
 
     def __init__(self, settings: Settings, *, is_embedded: bool = False) -> None:
         self.default_login = UplinkLogin(
@@ -27,14 +31,16 @@ class NodeUplink:
         self._logins: dict[tuple[str, str, str], UplinkLogin] = {}
         self._client: HttpsClient | None = None
         self._login_changes = ChangeNotifier()
-        expects_logins = is_embedded and not settings.sync_user
-        self._login_deadline_s = asyncio.get_running_loop().time() + (LOGIN_WAIT_S if expects_logins else 0.0)
+        self._is_embedded = is_embedded
+        self._login_deadline_s = 0.0
+        self.expect_login()
 
-    def find_login(self, destination: Destination) -> UplinkLogin | None:
-        return self._logins.get(_make_key(destination))
+    def expect_login(self) -> None:
+        """Let deliveries that have no login wait for `set_login`, from now on for `LOGIN_WAIT_S`."""
+        self._login_deadline_s = asyncio.get_running_loop().time() + LOGIN_WAIT_S
 
     def set_login(self, destination: Destination, login: UplinkLogin | None) -> None:
-        """Set the login for a destination. None restores the default."""
+        """Set the login for a destination. None removes it."""
         if login is None:
             self._logins.pop(_make_key(destination), None)
         else:
@@ -42,8 +48,7 @@ class NodeUplink:
             self._login_changes.notify()
 
     async def deliver(self, destination: Destination, body: bytes) -> bytes:
-        if (wait_s := self._login_deadline_s - asyncio.get_running_loop().time()) > 0:
-            await self._login_changes.wait_until(lambda: self.find_login(destination) is not None, wait_s)
+        login = await self._wait_for_login(destination) if self._is_embedded else self.default_login
         if self._client is None:
             # Most nodes sync no topic, and need no HTTP client.
             from urllib.request import getproxies_environment
@@ -51,11 +56,17 @@ class NodeUplink:
             from .https_client import HttpsClient
 
             self._client = HttpsClient(self._bytes_per_s, getproxies_environment())
-        return await self._client.post(destination, self.find_login(destination) or self.default_login, body)
+        return await self._client.post(destination, login, body)
 
     async def close(self) -> None:
         if self._client is not None:
             await self._client.close()
+
+    async def _wait_for_login(self, destination: Destination) -> UplinkLogin:
+        key, wait_s = _make_key(destination), self._login_deadline_s - asyncio.get_running_loop().time()
+        if not await self._login_changes.wait_until(lambda: key in self._logins, wait_s):
+            raise UplinkError(SyncCause.CREDENTIALS, "sync() has not been called since the database was opened.")
+        return self._logins[key]
 
 
 def _make_key(destination: Destination) -> tuple[str, str, str]:
