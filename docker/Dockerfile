@@ -16,7 +16,7 @@ RUN python3 -m venv --without-pip /opt/timesplit \
         project = tomllib.load(open("pyproject.toml", "rb"))["project"]; \
         extras = [line for name in sys.argv[1:] for line in project["optional-dependencies"][name]]; \
         print(*project["dependencies"], *(line for line in extras if not line.startswith("timesplit")), sep="\n")' \
-        certificates excel flight iceberg oauth registry sketches sql telemetry > needs.txt \
+        certificates excel flight iceberg oauth registry s3 sketches sql telemetry > needs.txt \
     && pip --python /opt/timesplit install --no-cache-dir --constraint constraints.txt --requirement needs.txt \
     && find /opt/timesplit -type d -name tests -prune -exec rm -r {} + \
     && cd /opt/timesplit/lib/python3*/site-packages/pyarrow \

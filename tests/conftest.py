@@ -9,7 +9,10 @@ from hypothesis import HealthCheck, settings
 
 from tests.support import FIXED_PLACEMENT_DELAY_MS
 from tests.support.async_tests import DEADLINE_S, run_test
+from tests.support.s3_servers import moto_bucket, moto_server, seaweed_bucket, seaweed_server
 from tests.support.server_process import DEFAULT_ENVIRONMENT
+
+__all__ = ["moto_bucket", "moto_server", "seaweed_bucket", "seaweed_server"]
 
 DEFAULT_ENVIRONMENT["TIMESPLIT_BALANCE_DELAY_MS"] = str(FIXED_PLACEMENT_DELAY_MS)
 

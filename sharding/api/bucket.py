@@ -1,4 +1,4 @@
-"""The interface of an object store. `timesplit.assembly` implements it for S3."""
+"""The interface of an object store. `sharding.remote.s3_bucket` implements it for S3."""
 
 from collections.abc import AsyncIterator, Sequence
 from typing import NamedTuple, Protocol

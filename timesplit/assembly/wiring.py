@@ -62,6 +62,7 @@ from ..config.settings import Settings, host_label
 from ..errors import DataDirectoryError
 from . import struct_types
 from .peering import Peering
+from .remote import make_remote_settings
 from .uplink.node_uplink import NodeUplink
 
 # A shard's segment and in-flight sizes are limited to this fraction of the disk, so that even many shards together stay
@@ -167,7 +168,10 @@ def wire_node(
 
     For a cluster member, pass a `peering` whose `find_cluster` has returned. `is_embedded` means that the node runs
     inside a user's program. With `is_read_only`, a member serves its stored data and takes no part in Raft.
+
+    Raises: SettingsError.
     """
+    remote = make_remote_settings(settings, Path(directory.path))
     host = (
         ReadOnlyHost(f"{directory.path}/shards")
         if is_read_only
@@ -245,6 +249,7 @@ def wire_node(
             scrub=_scrub_settings(settings, directory),
             uplink=uplink,
             is_embedded=is_embedded,
+            remote=remote,
             # The node calls this when it starts, after `registry` is assigned below.
             time=lambda node: _wire_time(
                 settings, directory, node, registry, is_embedded=is_embedded, is_read_only=is_read_only

@@ -102,6 +102,7 @@ def load_settings(
     _check_peer_tls(settings)
     _check_log(settings)
     _check_sync(settings)
+    _check_remote(settings, environment)
     if settings.schema_registry_url:
         _check_registry_url(settings.schema_registry_url)
     return LoadedSettings(settings, origins)
@@ -192,6 +193,20 @@ def _check_sync(settings: Settings) -> None:
             f"sync_bytes_per_s is {settings.sync_bytes_per_s}, but must be at least {SYNC_BYTES_PER_S_MIN}, or 0 for no"
             " limit."
         )
+
+
+def _check_remote(settings: Settings, environment: Mapping[str, str]) -> None:
+    if not settings.remote_url:
+        if settings.remote_endpoint or settings.remote_region:
+            raise SettingsError("remote_endpoint and remote_region require remote_url, such as s3://BUCKET/PREFIX.")
+        return
+    from sharding.errors import InvalidRequestError  # keeps the node out of the start of commands
+    from sharding.remote.s3_location import S3Location
+
+    try:
+        S3Location.parse(settings.remote_url, settings.remote_endpoint, settings.remote_region, environment)
+    except InvalidRequestError as error:
+        raise SettingsError(f"Cannot use remote_url: {error}") from None
 
 
 def _check_listeners(settings: Settings) -> None:

@@ -342,6 +342,23 @@ class Settings:
         0, "bytes/s", 0, 2**40, "Rate limit of this node's deliveries after compression, at least 1000. 0 means none."
     )
 
+    remote_url: str = _text("", "Object store for the history of topics: s3://BUCKET/PREFIX. Empty disables it.")
+    remote_endpoint: str = _text(
+        "", "URL of the S3 server, such as https://HOST:9000. Empty means AWS_ENDPOINT_URL, or else Amazon S3."
+    )
+    remote_region: str = _text("", "Region of the bucket. Empty means AWS_REGION, or else us-east-1.")
+    remote_cache_bytes: int = _count(
+        -1, "bytes", -1, 2**62, "Size of the disk cache for remote reads. -1 means 1/16 of the disk, at most 1 GiB."
+    )
+    remote_marker_ms: int = _count(
+        60_000,
+        "ms",
+        100,
+        3_600_000,
+        "Interval of the checks for bucket access and for a copy of the cluster. A new catalog leader waits twice as"
+        " long before it deletes objects.",
+    )
+
     group_session_min_ms: int = _count(
         6_000, "ms", 1, 3_600_000, "Minimum session timeout of a consumer (group.min.session.timeout.ms)."
     )

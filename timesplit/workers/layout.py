@@ -58,6 +58,7 @@ def _derive_settings(settings: Settings, number: int, step: int, first_peer: str
         join=settings.join if is_first else first_peer,
         memory_bytes_max=settings.memory_bytes_max // settings.workers,
         disk_bytes_max=settings.disk_bytes_max // settings.workers,
+        remote_cache_bytes=settings.remote_cache_bytes // settings.workers,  # -1 stays -1
         sync_bytes_per_s=settings.sync_bytes_per_s // settings.workers,
     )
 

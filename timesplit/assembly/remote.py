@@ -1,0 +1,48 @@
+"""Wiring of remote storage, for both the server and the embedded database."""
+
+import os
+from pathlib import Path
+from typing import Final
+
+from sharding.errors import InvalidRequestError
+from sharding.maintenance.disk_usage import measure_space
+from sharding.remote.s3_bucket import S3Bucket
+from sharding.remote.s3_location import S3Location
+from sharding.remote.storage import RemoteSettings
+
+from ..config.settings import Settings
+from ..errors import SettingsError
+
+CACHE_NAME: Final = "remote-cache"
+DEFAULT_CACHE_BYTES_MAX: Final = 1 << 30
+DEFAULT_CACHE_SHARE: Final = 16
+"""By default, the cache takes at most the disk's size divided by this number."""
+
+
+def open_bucket(settings: Settings) -> S3Bucket | None:
+    """Return the bucket in `remote_url`, if any, without sending a request. Raises: SettingsError."""
+    if not settings.remote_url:
+        return None
+    try:
+        return S3Bucket(
+            S3Location.parse(settings.remote_url, settings.remote_endpoint, settings.remote_region, os.environ)
+        )
+    except InvalidRequestError as error:
+        raise SettingsError(f"Cannot use remote_url: {error}") from None
+
+
+def make_remote_settings(settings: Settings, folder: Path) -> RemoteSettings:
+    """Return the settings for the node with this data directory. Raises: SettingsError."""
+    cache_bytes = settings.remote_cache_bytes
+    if cache_bytes < 0:
+        # `disk_bytes_max` is already divided among the workers, but the file system is shared.
+        share_bytes = measure_space(folder).total_bytes // settings.workers
+        own_bytes = min(share_bytes, settings.disk_bytes_max or share_bytes)
+        cache_bytes = min(DEFAULT_CACHE_BYTES_MAX, own_bytes // DEFAULT_CACHE_SHARE)
+    return RemoteSettings(
+        bucket=open_bucket(settings),
+        cache_folder=folder / CACHE_NAME,
+        cache_bytes=cache_bytes,
+        marker_ms=settings.remote_marker_ms,
+        ownership_wait_ms=2 * settings.remote_marker_ms,
+    )
