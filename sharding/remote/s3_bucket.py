@@ -103,7 +103,7 @@ class S3Bucket:
 
     async def list_pages(self, prefix: str) -> AsyncIterator[Sequence[ListedObject]]:
         with self._request(RequestKind.LIST, prefix) as store:
-            pages = store.list(prefix, chunk_size=PAGE_OBJECTS_MAX)  # pyright: ignore[reportUnknownMemberType]
+            pages = store.list(prefix, chunk_size=PAGE_OBJECTS_MAX)  # pyright: ignore[reportUnknownMemberType] - the stubs name arro3
         while True:
             with self._request(RequestKind.LIST, prefix):
                 page = await anext(pages, None)

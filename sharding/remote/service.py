@@ -1,9 +1,12 @@
 """Creates, starts and stops the parts of a node that every use of the bucket shares."""
 
+from collections.abc import Callable, Mapping
+
 import anyio.to_thread
 
 from raft.tasks import TaskSet, start_periodic
 
+from ..api.remote import UploadLag
 from .block_cache import clear_cache_folder
 from .janitor import Janitor
 from .ownership import Ownership
@@ -17,6 +20,8 @@ class RemoteService:
         self.uploader = Uploader(storage)
         self.ownership = Ownership(storage)
         self.janitor = Janitor(storage, self.ownership)
+        # Each returns the lag by topic id, for the uploads that this node is responsible for. They do no I/O.
+        self.lag_sources: list[Callable[[], Mapping[bytes, UploadLag]]] = []
         self._tasks = TaskSet()
 
     async def start(self, *, is_read_only: bool) -> None:

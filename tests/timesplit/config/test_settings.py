@@ -20,6 +20,7 @@ from timesplit.errors import SettingsError
 ROOT = Path(__file__).parents[3]
 WIRING = (
     "assembly/wiring",
+    "assembly/remote",
     "assembly/uplink/node_uplink",
     "observability/logs",
     "server/security",
