@@ -66,7 +66,8 @@ class Cluster:
 
     `me` is this node, and `shards` are the data shards with a replica here. `peers` is None for a standalone node.
     `notifier` fires whenever the catalog, a partition's splits or a leader changed. `full_nodes` are the nodes that are
-    reported to have no disk space for records (`maintenance.disk_budget`).
+    reported to have no disk space for records (`maintenance.disk_budget`), and `short_nodes` those whose uploaded files
+    should be evicted.
     """
 
     me: Member
@@ -78,6 +79,7 @@ class Cluster:
     notifier: ChangeNotifier
     logger: logging.Logger
     full_nodes: set[int] = field(default_factory=set[int])
+    short_nodes: set[int] = field(default_factory=set[int])
 
     @property
     def node_id(self) -> int:

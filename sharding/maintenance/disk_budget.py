@@ -12,7 +12,7 @@ import time
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 import anyio
 import anyio.to_thread
@@ -47,6 +47,7 @@ from .disk_rules import (
     compute_reserve,
     has_quorum_space,
     limit_space,
+    needs_eviction,
 )
 from .disk_usage import (
     DiskUsage,
@@ -109,6 +110,13 @@ class DiskStateReport(msgspec.Struct, array_like=True, frozen=True):
     state: int
     wants_usage: bool = False
     now_ms: int = 0
+    needs_eviction: bool = False
+
+
+class _PeerState(NamedTuple):
+    state: DiskState
+    needs_eviction: bool
+    valid_until_s: float
 
 
 class DiskBudget:
@@ -142,7 +150,9 @@ class DiskBudget:
         self._allowance = DiskAllowance()
         # The thread CPU time that the latest check took.
         self._check_s = 0.0
-        self._peer_states: dict[int, tuple[DiskState, float]] = {}
+        self._peer_states: dict[int, _PeerState] = {}
+        self._needs_eviction = False
+        self._report_due = ChangeNotifier()
         self._logged_state, self._logged_s = DiskState.ROOMY, -LOG_INTERVAL_S
         # Signalled when `state` changes.
         self._state_changed = ChangeNotifier()
@@ -184,6 +194,9 @@ class DiskBudget:
         self._allowance.remaining_bytes = -1 if self.state is DiskState.FULL else free - reserve
         # Packing needs space itself: a pack is written before its part of the log is deleted.
         self._reclaimers.hurry(None if self.state is DiskState.ROOMY else max(1, min(free, reserve) // 2))
+        needed_eviction, self._needs_eviction = self._needs_eviction, needs_eviction(free, reserve)
+        if self.state is not before or (self._needs_eviction != needed_eviction and self._cluster.catalog.remote.url):
+            self._report_due.notify()
         if self.state is not before:
             self._state_changed.notify()
             self._update_rejection()
@@ -223,12 +236,12 @@ class DiskBudget:
 
     def _update_shards(self) -> None:
         cluster, now_s = self._cluster, self._now_s()
+        states = {node_id: one for node_id, one in self._peer_states.items() if now_s < one.valid_until_s}
+        states[cluster.node_id] = _PeerState(self.state, self._needs_eviction, now_s)
         cluster.full_nodes.clear()
-        cluster.full_nodes.update(
-            one for one, (state, until_s) in self._peer_states.items() if state is DiskState.FULL and now_s < until_s
-        )
-        if self.state is DiskState.FULL:
-            cluster.full_nodes.add(cluster.node_id)
+        cluster.full_nodes.update(node_id for node_id, one in states.items() if one.state is DiskState.FULL)
+        cluster.short_nodes.clear()
+        cluster.short_nodes.update(node_id for node_id, one in states.items() if one.needs_eviction)
         for shard in cluster.shards.values():
             shard.disk_allowance = self._allowance
             shard.replica_disk_error = self._find_quorum_rejection(shard)
@@ -375,8 +388,10 @@ class DiskBudget:
         ]
 
     async def _report_state(self) -> float:
+        reported = self.state, self._needs_eviction
         await self._call_peers(wants_usage=False)
-        await self._state_changed.wait(REPORT_INTERVAL_S)
+        if reported == (self.state, self._needs_eviction):
+            await self._report_due.wait(REPORT_INTERVAL_S)
         return 0
 
     async def _call_peers(self, *, wants_usage: bool) -> Sequence[DiskDescription | None]:
@@ -387,25 +402,29 @@ class DiskBudget:
     async def _call_peer(self, node_id: int, *, wants_usage: bool) -> DiskDescription | None:
         peers = self._cluster.peers
         assert peers is not None, "A node without peers sends no disk reports."
-        body = encode_body(DiskStateReport(int(self.state), wants_usage, self._common_time.local_ms))
+        body = encode_body(
+            DiskStateReport(int(self.state), wants_usage, self._common_time.local_ms, self._needs_eviction)
+        )
         try:
             response = await peers.call(NodeId(node_id), CallKind.DESCRIBE_DISK, body, RPC_TIMEOUT_MS)
         except (PeerUnreachableError, CallRefusedError, TimeoutError) as error:
             self._logger.debug("Node %d did not report its disk state: %s", node_id, error)
             return None
         found = msgspec.msgpack.decode(response, type=DiskDescription)
-        self._record_peer_state(node_id, found.state, found.now_ms)
+        is_short = needs_eviction(found.free_bytes, found.reserve_bytes)
+        self._record_peer_state(node_id, found.state, found.now_ms, is_short=is_short)
         return found
 
     async def _on_report(self, sender: Peer, body: memoryview) -> Sequence[Buffer]:
         report = msgspec.msgpack.decode(body, type=DiskStateReport)
-        self._record_peer_state(int(sender.node_id), report.state, report.now_ms)
+        self._record_peer_state(int(sender.node_id), report.state, report.now_ms, is_short=report.needs_eviction)
         description = await self._describe_with_usage() if report.wants_usage else self._make_description(())
         return (msgspec.msgpack.encode(description),)
 
-    def _record_peer_state(self, node_id: int, state: int, at_ms: int) -> None:
+    def _record_peer_state(self, node_id: int, state: int, at_ms: int, *, is_short: bool) -> None:
         self._common_time.record(node_id, at_ms)
-        self._peer_states[node_id] = DiskState(min(state, DiskState.FULL)), self._now_s() + REPORT_TTL_S
+        valid_until_s = self._now_s() + REPORT_TTL_S
+        self._peer_states[node_id] = _PeerState(DiskState(min(state, DiskState.FULL)), is_short, valid_until_s)
         self._update_shards()
 
     async def _describe_with_usage(self) -> DiskDescription:

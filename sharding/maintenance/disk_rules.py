@@ -2,7 +2,8 @@
 
 The *reserve* is the part of the disk that records never fill. It keeps reads, commits and ticks working, and above all
 the deletions that free space. When less than twice the reserve is free, everything that can be freed is freed
-immediately.
+immediately. Uploaded files are evicted earlier, below three times the reserve, so that a node whose history is in the
+object store does not stay nearly full.
 """
 
 from collections.abc import Collection, Sequence
@@ -18,6 +19,10 @@ RESERVE_MAX: Final = 20 * GIB
 SMALL_SHARE: Final = 8
 # The reserve of an embedded node, which shares the disk with the user's other data.
 EMBEDDED_RESERVE: Final = 64 * MIB
+
+EVICTION_RESERVES: Final = 3
+# The block cache keeps this share of the reserve, because remote reads are slow without read-ahead.
+CACHE_RESERVE_SHARE: Final = 4
 
 # The assumed maximum fill rate. The check intervals aim to let at most a quarter of the reserve fill between two
 # checks.
@@ -73,6 +78,17 @@ def compute_disk_state(free_bytes: int, reserve_bytes: int, before: DiskState) -
         if free_bytes < bound + (reserve_bytes // 8 if before >= state else 0):
             return state
     return DiskState.ROOMY
+
+
+def needs_eviction(free_bytes: int, reserve_bytes: int) -> bool:
+    return free_bytes < EVICTION_RESERVES * reserve_bytes
+
+
+def compute_cache_limit(free_bytes: int, reserve_bytes: int, cached_bytes: int) -> int:
+    """Return the size up to which the block cache may grow, or to which it must shrink, before files are evicted."""
+    # The margin keeps the cache's own growth from starting an eviction.
+    margin_bytes = reserve_bytes // CACHE_RESERVE_SHARE
+    return max(margin_bytes, cached_bytes + free_bytes - EVICTION_RESERVES * reserve_bytes - margin_bytes)
 
 
 def compute_pause_s(free_bytes: int, reserve_bytes: int, check_s: float) -> float:
