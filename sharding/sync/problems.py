@@ -51,10 +51,12 @@ _NEXT_STEPS: Final = {
     SyncCause.TLS: f"Check the URL, this device's clock, and {{check_ca}}. {_RETRY}",
     SyncCause.CREDENTIALS: "{correct_login}",
     SyncCause.FORBIDDEN: (
-        "In the cloud, allow this user to write to {cloud_topic!r} with `timesplit acls`, and check the owner of"
-        f" {{source!r}} with `timesplit sources {{cloud_topic}}`. {_RETRY}"
+        "In the cloud, run `timesplit acls add --allow USER --operation Write --topic {cloud_topic}`, or check the"
+        f" owner of {{source!r}} with `timesplit sources {{cloud_topic}}`. {_RETRY}"
     ),
-    SyncCause.UNKNOWN_TOPIC: f"Run `timesplit topics create {{cloud_topic}}` in the cloud. {_RETRY}",
+    SyncCause.UNKNOWN_TOPIC: (
+        f"Run `timesplit topics create {{cloud_topic}}` in the cloud, with a --schema for its attributes. {_RETRY}"
+    ),
     SyncCause.REJECTED_REQUEST: f"Correct this in the cloud, or {{change_url}}. {_RETRY}",
     SyncCause.REJECTED_RECORD: "Change the settings of {cloud_topic!r} in the cloud so that it accepts the record.",
     SyncCause.TOO_LARGE: "If the cloud or its proxy has rejected the request, raise its limit on the size of requests.",
@@ -92,7 +94,9 @@ def explain_failure(
     next_step = _NEXT_STEPS[cause].format(cloud_topic=destination.topic, source=destination.source, **actions)
     if skipped is not None:
         next_step += f" To give it up instead, {actions['skip']}."
-    return SyncProblem(cause=cause, message=message, next_step=next_step)
+    # The message may end with the text of another error, and the next step is printed right after it.
+    sentence = message if message.endswith((".", "?")) else f"{message}."
+    return SyncProblem(cause=cause, message=sentence, next_step=next_step)
 
 
 def explain_divergence(
@@ -102,10 +106,10 @@ def explain_divergence(
     own, found = channel.position, channel.divergence.position
     actions = name_actions(topic, is_embedded=is_embedded)
     source, resume = f"source {destination.source!r}", actions["resume"]
-    rename = (
-        f"If another device uses this name, {actions['discard']} and {actions['change_source']}. Otherwise {resume},"
-        " which may deliver some records twice."
+    choice = (
+        f"If another device uses this name, {actions['discard']} and {actions['change_source']}. Otherwise {resume}"
     )
+    rename = f"{choice}, which may deliver some records twice."
     if found is None:
         message = (
             f"The cloud has no position for partition {partition} of {source}. Its topic {destination.topic!r} was"
@@ -116,8 +120,9 @@ def explain_divergence(
         message = (
             f"The cloud already has a position for partition {partition} of {source}. Another device uses this name,"
             " this device was reimaged, or its topic or destination was removed and added again."
+            f" This device would start at offset {own.offset}."
         )
-        next_step = rename
+        next_step = f"{choice}, which delivers all records from there on, even those that the cloud already has."
     elif found.offset < own.offset and (found.channel_id == own.channel_id or channel.divergence.is_restored):
         message = (
             f"The cloud is behind: it has partition {partition} of {source} up to offset {found.offset}, but had"

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shutil
 from datetime import timedelta
 
@@ -155,7 +156,7 @@ def test_an_operator_sets_up_repairs_and_ends_a_delivery_with_commands(run, clou
     assert run("sync", "skip", "readings", *skip).code == 0
     assert run("sync", "resume", "readings").err == ""
     insert(database, "readings", 99)
-    assert "in gaps" in run("sync", "wait").out
+    assert "1 offset in a gap" in run("sync", "wait").out
     assert cloud.read("in-plant") == [81, 90, 99]
     assert "skipped" in run("sync", "status", "readings").out
 
@@ -172,6 +173,35 @@ def test_an_operator_sets_up_repairs_and_ends_a_delivery_with_commands(run, clou
     assert not [
         path for path in [edge.log, *edge.data.rglob("*")] if path.is_file() and b"-secret" in path.read_bytes()
     ]
+
+
+def test_the_next_step_for_a_missing_acl_works_as_printed(run, cloud, edge):
+    edge.password_file.write_text(PASSWORD)
+    cloud.create("denied")
+    timesplit.connect(edge.http).create_topic("denied", schema=SCHEMA)
+    run("sync", "add", "denied", cloud.url, "--source", "a")
+    # The cloud's denial ends without a full stop.
+    (command,) = re.findall(r"'denied'\. In the cloud, run `timesplit (.+?)`", run("sync", "wait", "denied").err)
+    assert run(*command.replace("USER", "edge").split(), *cloud.options).code == 0
+    assert run("sync", "wait", "denied").code == 0
+    assert run("sync", "remove", "denied").code == 0
+
+
+def test_a_destination_that_is_added_again_warns_that_resume_repeats_all_records(run, cloud, edge):
+    edge.password_file.write_text(PASSWORD)
+    cloud.create("in-again")
+    database = timesplit.connect(edge.http)
+    database.create_topic("in-again", schema=SCHEMA, partitions=2)
+    insert(database, "in-again", 1, 2)
+    add = ("sync", "add", "in-again", cloud.url, "--source", "a")
+    for command in (add, ("sync", "wait", "in-again"), ("sync", "remove", "in-again"), add):
+        assert run(*command).code == 0
+    wait_until(lambda: all(one.state == "diverged" for one in database.sync_status()["in-again"].channels))
+    shown = run("sync", "status", "in-again").out
+    assert (shown.count("start at offset 0"), shown.count("Next step"), "all records" in shown) == (2, 1, True)
+    for action in ("resume", "wait", "remove"):
+        assert run("sync", action, "in-again").code == 0
+    assert cloud.read("in-again") == [1, 1, 2, 2]
 
 
 @pytest.mark.parametrize(

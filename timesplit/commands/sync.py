@@ -135,7 +135,8 @@ def wait(topic: str | None, timeout: str, address: NodeTarget, *, is_json: bool)
         if not is_delivered:
             click.echo(f"timesplit: {describe_undelivered(found)} {_find_next_step(found)}", err=True)
         elif not is_json:
-            gaps = f", except for {found.gap_offset_count:,} offsets in gaps" if found.gap_offset_count else ""
+            noun = "offset in a gap" if found.gap_offset_count == 1 else "offsets in gaps"
+            gaps = f", except for {found.gap_offset_count:,} {noun}" if found.gap_offset_count else ""
             click.echo(f"Topic {name} is delivered to {found.destination.url}{gaps}.")
     if is_json:
         show_json({"topics": results} if topic is None else results[0])
@@ -266,6 +267,11 @@ def _show_channels(found: SyncStatus) -> None:
 
 
 def _show_problems(found: SyncStatus) -> None:
+    """Print each distinct problem, and a next step only once if several partitions share it."""
+    lines_by_step: dict[str, list[str]] = {}
     for problem in dict.fromkeys([found.problem, *(one.problem for one in found.channels)]):
         if problem is not None:
-            click.echo(f"\n{found.topic} ({problem.cause}): {problem.message}\nNext step: {problem.next_step}")
+            line = f"{found.topic} ({problem.cause}): {problem.message}"
+            lines_by_step.setdefault(problem.next_step, []).append(line)
+    for next_step, lines in lines_by_step.items():
+        click.echo("\n".join(["", *lines, f"Next step: {next_step}"]))
