@@ -11,8 +11,11 @@ from tests.support.markdown import DOCS, ROOT
 PAGES = [*sorted(ROOT.glob("*.md")), *sorted(DOCS.rglob("*.md"))]
 # The migration guide needs Apache Kafka, so `tests/programs/test_mirror_maker.py` runs it.
 RUNNABLE_PAGES = [page for page in PAGES if "```console\n" in page.read_text() and page.stem != "migrate"]
-# These pages start several Faust workers. tests/cep covers their behaviour in `make test`.
-SLOW_PAGES = [DOCS / "cep" / f"{name}.md" for name in ("deployment", "operators", "patterns", "windows")]
+# These pages start several Faust workers or nodes. Other tests cover their behaviour in `make test`.
+SLOW_PAGES = [
+    *(DOCS / "cep" / f"{name}.md" for name in ("deployment", "operators", "patterns", "windows")),
+    DOCS / "guides" / "edge-sync.md",
+]
 LINK = re.compile(r"\]\(([^)#\s]*)(?:#([^)\s]+))?\)")
 
 
