@@ -46,6 +46,7 @@ from .groups.group_list import GroupList
 from .groups.service import GroupService
 from .maintenance.service import Maintenance, MaintenanceSettings
 from .parts.service import PartService
+from .remote.pack_service import RemotePackService
 from .remote.service import RemoteService
 from .remote.storage import RemoteSettings, RemoteStorage
 from .runtime.rpc import NodePeers
@@ -149,6 +150,10 @@ class Node:
             now_ms=now_ms,
             logger=logger,
         )
+        self.remote_packs = RemotePackService(
+            storage, self.remote.uploader, self.maintenance.packer, self.maintenance.find_sealed_end
+        )
+        self.remote.lag_sources.append(self.remote_packs.measure_lag)
         self.producer_ids = ProducerIdAllocator(follower.changes)
         self.shard_access = ShardAccess(
             follower,
@@ -224,6 +229,8 @@ class Node:
                 logger = self._follower.cluster.logger
                 self.part_service = PartService(self.shard_access, self.topics, self.time.streams, calls, logger)
         self.maintenance.start(is_read_only=self.is_read_only)
+        if not self.is_read_only:
+            self.remote_packs.start()
         if self._transactions is not None:
             self._transactions.start()
         if self._parts.uplink is not None and not self.is_read_only:
@@ -244,6 +251,7 @@ class Node:
         if self._transactions is not None:
             await self._transactions.close()
         await self._endpoints.close()
+        await self.remote_packs.close()
         await self.maintenance.close()
         if self.part_service is not None:
             await self.part_service.close()
@@ -297,3 +305,4 @@ class Node:
 
     def _on_shards_changed(self) -> None:
         self.partitions.clear_cache()
+        self.remote_packs.attach_shards()

@@ -83,7 +83,7 @@ class BackupService:
         shard, chain = self._find_led_partition(record, index)
         await wait_for_barrier(shard)
         split, sync = chain.newest, self._node.shard_access.catalog.sync
-        was_compacted = shard.history.compacted_end(record.topic_id, index) > split.log_start
+        was_compacted = shard.find_compacted_end(record.topic_id, index) > split.log_start
         return PartitionState(
             log_start=split.log_start,
             deleted_end=split.deleted_end,

@@ -57,7 +57,8 @@ class RemoteSplit(msgspec.Struct, array_like=True, frozen=True):
 class RemoteRange(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
     """A gapless, half-open offset range of one partition in an uploaded pack.
 
-    `newest_ms` is the later of its newest timestamp and arrival time, and `raw_bytes` its size as produced.
+    `newest_ms` is the later of its newest timestamp and arrival time, and `raw_bytes` its size as produced. The other
+    fields are those of `store.packs.directory.PackSpan`.
     """
 
     partition: int
@@ -67,13 +68,19 @@ class RemoteRange(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
     greatest_ms: int
     newest_ms: int
     raw_bytes: int
+    arrived_ms: int = 0
+    compacted_end: int = 0
 
 
 class RemotePack(msgspec.Struct, array_like=True, frozen=True):
-    """An uploaded pack. Where packs overlap, they have the same batches."""
+    """An uploaded pack. Where packs overlap, they have the same batches.
+
+    A pack that `is_abandoned` is readable, but its shard's leader is about to give it up (`remote.pack_evictor`).
+    """
 
     stored: RemoteObject
     ranges: tuple[RemoteRange, ...]
+    is_abandoned: bool = False
 
 
 class RemoteTopic(msgspec.Struct, array_like=True, frozen=True):

@@ -141,9 +141,26 @@ class ReplacePacks(StructCommand, frozen=True):
         added = [one.stored for one in self.added]
         if not removed <= listed or (added and not _may_list(catalog, self.topic_id, added, is_rewrite=bool(removed))):
             return listed.isdisjoint(removed) and all(one.key in listed for one in added)
-        packs = (*(one for one in topic.packs if one.stored.key not in removed), *self.added)
+        is_abandoned = any(one.is_abandoned for one in topic.packs if one.stored.key in removed)
+        new = (msgspec.structs.replace(one, is_abandoned=is_abandoned) for one in self.added)
+        packs = (*(one for one in topic.packs if one.stored.key not in removed), *new)
         catalog.change_remote(self.topic_id).put_topic(self.topic_id, msgspec.structs.replace(topic, packs=packs))
         return True
+
+
+class AbandonPacks(StructCommand, frozen=True):
+    """Mark a topic's packs as abandoned, unless its remote storage has been enabled again."""
+
+    TYPE: ClassVar[int] = 212
+
+    topic_id: bytes
+
+    def execute(self, state: "ShardState", at: CommandPosition) -> None:
+        catalog = state.section(Catalog)
+        if (record := catalog.topics.get(self.topic_id)) is not None and not is_tiered(record.configs):
+            topic = catalog.remote.get_topic(self.topic_id)
+            packs = tuple(msgspec.structs.replace(one, is_abandoned=True) for one in topic.packs)
+            catalog.change_remote(self.topic_id).put_topic(self.topic_id, msgspec.structs.replace(topic, packs=packs))
 
 
 class ExpediteDeletions(StructCommand, frozen=True):
@@ -233,6 +250,7 @@ REMOTE_COMMANDS: Final = (
     ListSplit,
     EvictSplit,
     ReplacePacks,
+    AbandonPacks,
     ExpediteDeletions,
     ForgetObjects,
     SetMarker,

@@ -102,7 +102,7 @@ class Maintenance:
                 follower.catalog_shard,
                 settings.packing,
                 expire=self.retention.expire_shard,
-                free_end=self._free_end,
+                free_end=self.find_sealed_end,
                 peers=peers,
                 get_configs=self._get_configs,
                 find_unsent_offset=self._find_unsent_offset,
@@ -123,7 +123,7 @@ class Maintenance:
             self.eraser = Eraser(
                 self._shards,
                 self.packer,
-                free_end=self._free_end,
+                free_end=self.find_sealed_end,
                 time=time,
                 discard_fetched=host.discard_fetched,
                 now_ms=now_ms,
@@ -225,7 +225,7 @@ class Maintenance:
         retention_ms = int(record.configs.get("retention.ms", record.retention_ms))
         return RetentionBounds(retention_ms, get_int_config(record.configs, "retention.bytes"))
 
-    def _free_end(self, topic_id: bytes, partition: int) -> int | None:
+    def find_sealed_end(self, topic_id: bytes, partition: int) -> int | None:
         """Return the offset from which a partition's records must be kept because they are not in local runs yet.
 
         Return None if no records have to be kept for sealing.
@@ -243,12 +243,12 @@ class Maintenance:
         return None if offset is None else max(offset, split.log_start)
 
     def _find_retention_end(self, topic_id: bytes, partition: int) -> int | None:
-        """Return the offset from which records must not expire. Unlike `_free_end`, it does not delay erasures."""
+        """Return the offset from which records must not expire. Sync's part of it does not delay erasures."""
         record = self._catalog.topics.get(topic_id)
         shard = self._shards.get(record.shards[partition]) if record and partition < len(record.shards) else None
         if shard is None or (chain := shard.state.chains.get((topic_id, partition))) is None:
             return 0
-        ends = self._free_end(topic_id, partition), self._find_unsent_offset(chain)
+        ends = self.find_sealed_end(topic_id, partition), self._find_unsent_offset(chain)
         return min((one for one in ends if one is not None), default=None)
 
     def _has_history(self, topic_id: bytes) -> bool:

@@ -37,11 +37,13 @@ from store.records.erasures import Erasure
 from ..shards.pack_reads import find_unpacked
 from ..shards.shard import CLOCK_MS, Shard
 from ..shards.shard_state import Chain
-from ..topics.configs import get_config, get_int_config, is_compacted
+from ..topics.configs import get_config, get_int_config, is_compacted, is_tiered
 
 MIB: Final = 1 << 20
 CHECK_INTERVAL_S: Final = 10.0
 MERGED_COUNT: Final = 8
+# The size up to which packs are merged with remote storage, so that eviction frees space in small steps.
+TIERED_PACK_BYTES: Final = 64 * MIB
 # The dirty ratio is considered only from this many dirty bytes on.
 DIRTY_BYTES_MIN: Final = MIB
 # A consumer that lags by less than this sees every record.
@@ -69,8 +71,9 @@ class RewriteRules(NamedTuple):
 
     @staticmethod
     def of(configs: Mapping[str, str]) -> "RewriteRules":
+        segment_bytes = get_int_config(configs, "segment.bytes")
         return RewriteRules(
-            pack_bytes_max=get_int_config(configs, "segment.bytes"),
+            pack_bytes_max=min(segment_bytes, TIERED_PACK_BYTES) if is_tiered(configs) else segment_bytes,
             is_compacted=is_compacted(configs),
             lag_ms=max(LAG_MS_MIN, get_int_config(configs, "min.compaction.lag.ms")),
             lag_ms_max=get_int_config(configs, "max.compaction.lag.ms"),

@@ -12,7 +12,7 @@ import shutil
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from itertools import pairwise
+from itertools import pairwise, takewhile
 from pathlib import Path
 from typing import Final
 from uuid import UUID
@@ -46,6 +46,7 @@ from ..shards.shard_state import Chain
 from ..topics.configs import is_compacted
 from .compactor import ROWS_SUFFIX, PackRewriter
 from .transfer import PART_SUFFIX, PackTransfer
+from .upload_files import UploadFiles
 
 MIB: Final = 1 << 20
 CATALOG_GROUP: Final = 0
@@ -111,7 +112,7 @@ class Packer:
         """
         self._shards = shards
         self._catalog = catalog
-        # Held while packs are deleted or replaced.
+        # Held while packs are added, deleted or replaced.
         self._swap_lock = anyio.Lock()
         self._transfer = (
             None
@@ -121,7 +122,7 @@ class Packer:
                 peers,
                 self._get_folder,
                 is_compacted=lambda topic_id: is_compacted(get_configs(topic_id) or {}),
-                is_loaded=lambda shard: shard in self._ready,
+                is_loaded=self.is_loaded,
                 swap_lock=self._swap_lock,
                 limiter=limiter,
                 logger=logger,
@@ -148,11 +149,13 @@ class Packer:
             limiter=anyio.CapacityLimiter(1),
             logger=logger,
         )
+        self.upload_files = UploadFiles(self._run_job, self._get_folder)
         # Shards whose logs contain erased records, which must be removed from disk soon.
         self.urgent: set[Shard] = set()
-        self._cache = PackCache()
-        self.caches = self._cache.packs, self._cache.frames
+        self.cache = PackCache()
+        self.caches = self.cache.packs, self.cache.frames
         self._pending_deletion: set[Path] = set()
+        self._pending_eviction: set[Path] = set()
         self._jobs: list[PackJob] = []
         self._normal_settings = settings
         self._swept_s = -SWEEP_S
@@ -217,6 +220,9 @@ class Packer:
         await self._load_new()
         await self._transfer.fetch_missing(shard, leader)
 
+    def is_loaded(self, shard: Shard) -> bool:
+        return shard in self._ready
+
     def is_fetching(self, shard: Shard) -> bool:
         """Return whether packs of the shard are being copied from another node. They may predate recent changes."""
         return self._transfer is not None and self._transfer.incoming[shard.shard_id] > 0
@@ -232,7 +238,7 @@ class Packer:
         self._ready &= self._loaded
         for shard in [one for one in self._shards.values() if one not in self._loaded]:
             self._loaded.add(shard)
-            shard.history.cache = self._cache
+            shard.history.cache = self.cache
             await anyio.to_thread.run_sync(self._load, shard.shard_id, shard.history, limiter=self._limiter)
             self._ready.add(shard)
 
@@ -320,7 +326,8 @@ class Packer:
         )
         if job.topics:
             written = await self._run_job(job)
-            await anyio.to_thread.run_sync(self._publish, shard, written, limiter=self._limiter)
+            async with self._swap_lock:
+                await anyio.to_thread.run_sync(self._publish, shard, written, limiter=self._limiter)
         await self._truncate_log(shard, chains, indexes, new_start)
         return True
 
@@ -457,6 +464,41 @@ class Packer:
                 self._pending_deletion |= found
                 shard.save_checkpoint()
 
+    async def delete_evicted(self) -> None:
+        """Delete the packs below the local starts that the previous call has found, as `_sweep` does. Raises: OSError.
+
+        It runs in a separate task, because a busy shard is packed without a pause, and packing needs the space.
+        """
+        pending, self._pending_eviction = self._pending_eviction, set[Path]()
+        for shard in [one for one in self._shards.values() if one in self._ready]:
+            if not self._list_evicted(shard):
+                continue
+            async with self._swap_lock:
+                evicted = self._list_evicted(shard)
+                for path in sorted(evicted & pending):
+                    shard.history.remove(path)
+                    await anyio.to_thread.run_sync(path.unlink, limiter=self._limiter)
+            if (found := evicted - pending) and not shard.group.is_stopped:
+                self._pending_eviction |= found
+                shard.save_checkpoint()
+
+    def _list_evicted(self, shard: Shard) -> set[Path]:
+        chains, history = shard.state.chains, shard.history
+        paths = {
+            span.path
+            for key, chain in chains.items()
+            if chain.local_start
+            for span in takewhile(lambda one, end=chain.local_start: one.first_offset < end, history.spans(*key))
+        }
+
+        def is_evicted(path: Path) -> bool:
+            ranges = history.ranges(path)
+            return bool(ranges) and all(
+                key in chains and end <= self._kept_from(key, chains[key]) for key, _, end in ranges
+            )
+
+        return set(filter(is_evicted, paths))
+
     def _is_dead(self, shard: Shard, present: Collection[bytes], path: Path) -> bool:
         """Return whether a pack is no longer needed. `present` has the ids of the shard's topics."""
         chains, name = shard.state.chains, PackName.parse(path.name)
@@ -468,8 +510,8 @@ class Packer:
         return name.last_entry <= shard.applied
 
     def _kept_from(self, key: Key, chain: Chain) -> int:
-        free = self._free_end(*key)
-        return chain.newest.retained_from if free is None else min(free, chain.newest.retained_from)
+        free, needed = self._free_end(*key), max(chain.newest.retained_from, chain.local_start)
+        return needed if free is None else min(free, needed)
 
 
 def find_new_log_start(segments: Sequence[tuple[int, int]], applied: int, settings: PackingSettings) -> int | None:

@@ -18,12 +18,12 @@ import numpy as np
 
 from raft.tasks import start_service
 from store.model.blocks import Int64Array
-from store.packs.directory import PackHistory
-from store.records.offset_index import OffsetIndex
+from store.packs.directory import PackIndex
 
 from ..errors import ShardingError
 from ..shards.arrival_times import ArrivalTimes
 from ..shards.commands.splits import RaiseLogStart
+from ..shards.history_reads import HistoryReader
 from ..shards.shard import Shard
 from ..shards.shard_state import Chain
 
@@ -134,7 +134,7 @@ class Retention:
             return
 
         def find_expired() -> tuple[int, Sequence[Extents]]:
-            pieces = list_extents(shard.history, (topic_id, partition), chain.index, clocks, log_start)
+            pieces = list_extents(shard, chain, clocks, log_start)
             return compute_log_start(log_start, pieces, bounds, now_ms), pieces
 
         new_start, pieces = log_start, ()
@@ -152,14 +152,25 @@ class Retention:
             self.expired_bytes += sum(int(one.bytes[one.end_offsets <= new_start].sum()) for one in pieces)
 
 
-def list_extents(
-    history: PackHistory, key: tuple[bytes, int], index: OffsetIndex, clocks: ArrivalTimes, log_start: int
-) -> list[Extents]:
-    """Return a partition's data from its log start: the frames of each pack, then the batches in the log.
+def list_extents(shard: Shard, chain: Chain, clocks: ArrivalTimes, log_start: int) -> list[Extents]:
+    """Return a partition's data from its log start: evicted ranges, the frames of each pack, and the log's batches.
 
-    Raises: DamagedPackError, OSError.
+    The evicted ranges come from the catalog, so the object store is not needed. Raises: OffsetNotAvailableError,
+    DamagedPackError, OSError.
     """
-    found = [Extents(*columns) for columns in history.frames_from(*key, log_start)]
+    key, index = (chain.newest.topic_id, chain.newest.partition), chain.index
+
+    def list_packed(packs: PackIndex, first: int, end: int) -> list[Extents]:
+        if packs is shard.history:
+            return [Extents(*columns) for columns in packs.frames_from(*key, first)]
+        rows: list[tuple[int, int, int]] = []
+        for span in packs.spans(*key):
+            if max(first, span.first_offset) < (stop := min(end, span.end_offset)):
+                rows.append((stop, span.newest_ms, span.estimate_bytes(first, stop)))
+                first = stop
+        return [Extents(*np.array(rows, np.int64).T)]
+
+    found = [one for part in HistoryReader(shard, chain).visit(list_packed, log_start, END_OF_LOG) for one in part]
     reached = int(found[-1].end_offsets[-1]) if found else log_start
     rows = index.columns_before(END_OF_LOG, reached)
     if len(rows):

@@ -221,7 +221,7 @@ class PartServer:
                 deleted_end=chain.newest.deleted_end,
                 erasures=chain.erasures,
                 split_number=chain.newest.number,
-                was_compacted=bool(shard.history.compacted_end(request.topic_id, number)),
+                was_compacted=bool(shard.find_compacted_end(request.topic_id, number)),
             )
             if number == 0:
                 tick = TickValue.of(topics.last_tick(local.topic))

@@ -6,7 +6,7 @@ from store.model.events import TIMESTAMP_MS_MIN
 from store.records.batches import split_batches
 
 from ..api.partitions import OffsetAndTimestamp
-from .pack_reads import PartitionPackReader
+from .history_reads import HistoryReader
 from .shard import Shard
 from .shard_state import Chain
 from .timestamp_search import find_first_in_batch
@@ -15,16 +15,13 @@ BATCHES_MAX = 16
 """The number of reads without an event (such as transaction markers) after which a lookup by offset gives up."""
 
 
-def make_pack_reader(shard: Shard, chain: Chain) -> PartitionPackReader:
-    return PartitionPackReader(shard.history, chain.newest.topic_id, chain.newest.partition)
-
-
 async def find_by_timestamp(shard: Shard, chain: Chain, timestamp_ms: int) -> OffsetAndTimestamp | None:
     """Find the first record that is not deleted and has a timestamp at or after `timestamp_ms`."""
-    first = chain.newest.log_start
-    if first < (logged_from := shard.first_log_offset(chain)):
-        search = partial(make_pack_reader(shard, chain).find_by_timestamp, timestamp_ms, first)
-        if (found := await shard.run_blocking(search)) is not None:
+    first, packed = chain.newest.log_start, HistoryReader(shard, chain)
+    # The log may be truncated during a search.
+    while first < (logged_from := shard.first_log_offset(chain)):
+        search = partial(packed.find_by_timestamp, timestamp_ms, first, logged_from)
+        if (found := await packed.run(first, search)) is not None:
             return found
         first = logged_from
     for indexed in chain.index.at_or_after(timestamp_ms, first):
@@ -36,13 +33,13 @@ async def find_by_timestamp(shard: Shard, chain: Chain, timestamp_ms: int) -> Of
 
 async def find_by_offset(shard: Shard, chain: Chain, offset: int) -> OffsetAndTimestamp | None:
     """Find the first record at or after `offset`. Return None if there is none within `BATCHES_MAX` reads."""
-    offset = max(offset, chain.newest.log_start)
+    offset, packed = max(offset, chain.newest.log_start), HistoryReader(shard, chain)
     for _ in range(BATCHES_MAX):
         end = chain.newest.committed_offset
         if offset >= end:
             return None
         if offset < shard.first_log_offset(chain):
-            views = await shard.run_blocking(partial(make_pack_reader(shard, chain).read, offset, 1, end))
+            views = await packed.run(offset, partial(packed.read, offset, 1, end))
         else:
             views = shard.read_batches(chain, offset, 1, end)
         if not views:

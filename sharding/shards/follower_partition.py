@@ -46,6 +46,10 @@ class FollowerPartition:
         return self._partition.log_start
 
     @property
+    def local_start(self) -> int:
+        return self._partition.local_start
+
+    @property
     def high_watermark(self) -> int:
         return self._partition.high_watermark
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar
 import numpy as np
 
 from store.model.blocks import Int64Array
-from store.packs.directory import PackHistory
+from store.packs.directory import OFFSET_END, PackHistory, PackIndex
 from store.records.batches import split_batches
 from store.records.offset_index import OffsetIndex
 
@@ -26,7 +26,7 @@ T = TypeVar("T")
 class PartitionPackReader(NamedTuple):
     """Reads one partition from packs. Where packs and the log overlap, they hold the same batches."""
 
-    history: PackHistory
+    history: PackIndex
     topic_id: bytes
     partition: int
 
@@ -35,7 +35,7 @@ class PartitionPackReader(NamedTuple):
 
         Raises: OffsetNotAvailableError if no pack on this node has the offset, DamagedPackError, OSError.
         """
-        found = _retry_if_replaced(lambda: self.history.read(*self[1:], offset, bytes_max, end_offset))
+        found = retry_if_replaced(lambda: self.history.read(*self[1:], offset, bytes_max, end_offset))
         if found is None:
             raise OffsetNotAvailableError(
                 f"Offset {offset} of partition {self.partition} has not been copied to this node yet. Retry later."
@@ -44,19 +44,18 @@ class PartitionPackReader(NamedTuple):
 
     def find_covered_end(self, offset: int) -> int:
         """Return the first offset at or after `offset` that no pack covers."""
-        for first, covered_end in self.history.covered(self.topic_id, self.partition):
-            if first <= offset:
-                offset = max(offset, covered_end)
-        return offset
+        return self.history.find_covered_end(self.topic_id, self.partition, offset)
 
-    def find_by_timestamp(self, timestamp_ms: int, first_offset: int) -> OffsetAndTimestamp | None:
+    def find_by_timestamp(
+        self, timestamp_ms: int, first_offset: int, end_offset: int = OFFSET_END
+    ) -> OffsetAndTimestamp | None:
         """Find the first packed record at or after both `timestamp_ms` and `first_offset`.
 
-        Raises: DamagedPackError, OSError.
+        Packs that begin at or after `end_offset` are not searched. Raises: DamagedPackError, OSError.
         """
-        return _retry_if_replaced(lambda: next(self._iter_matches(timestamp_ms, first_offset), None))
+        return retry_if_replaced(lambda: next(self._iter_matches(timestamp_ms, first_offset, end_offset), None))
 
-    def find_latest(self, first_offset: int) -> OffsetAndTimestamp | None:
+    def find_latest(self, first_offset: int, end_offset: int = OFFSET_END) -> OffsetAndTimestamp | None:
         """Find the first packed record with the highest timestamp, among those at or after `first_offset`.
 
         Raises: DamagedPackError, OSError.
@@ -64,16 +63,16 @@ class PartitionPackReader(NamedTuple):
 
         def search() -> OffsetAndTimestamp | None:
             # If the log start falls inside a frame, the frame's maximum timestamp may belong to a deleted record.
-            cut, greatest_ms = self.history.greatest_from(*self[1:], first_offset)
+            cut, greatest_ms = self.history.greatest_from(*self[1:], first_offset, end_offset)
             found = [find_latest_in_batch(raw, first_offset) for raw in _iter_batches(cut)] if cut is not None else []
             if greatest_ms is not None:
-                found.append(next(self._iter_matches(greatest_ms, first_offset), None))
+                found.append(next(self._iter_matches(greatest_ms, first_offset, end_offset), None))
             return pick_latest(found)
 
-        return _retry_if_replaced(search)
+        return retry_if_replaced(search)
 
-    def _iter_matches(self, timestamp_ms: int, first_offset: int) -> Iterator[OffsetAndTimestamp]:
-        for frame in self.history.frames_at_or_after(*self[1:], timestamp_ms, first_offset):
+    def _iter_matches(self, timestamp_ms: int, first_offset: int, end_offset: int) -> Iterator[OffsetAndTimestamp]:
+        for frame in self.history.frames_at_or_after(*self[1:], timestamp_ms, first_offset, end_offset):
             for batch in _iter_batches(frame.raw):
                 if (found := find_first_in_batch(batch, timestamp_ms, first_offset)) is not None:
                     yield found
@@ -82,9 +81,9 @@ class PartitionPackReader(NamedTuple):
 def find_missing_ranges(
     chains: Mapping[tuple[bytes, int], "Chain"], history: PackHistory
 ) -> Iterator[tuple[bytes, int, int, int]]:
-    """Yield (topic id, partition, first offset, end offset) for each retained range in neither log nor packs."""
+    """Yield (topic id, partition, first offset, end offset) for each range that this replica should have but lacks."""
     for (topic_id, partition), chain in chains.items():
-        offset, end = chain.first_offset, chain.index.first_offset
+        offset, end = chain.first_local_offset, chain.index.first_offset
         for first, covered_end in history.covered(topic_id, partition):
             if first > offset and offset < end:
                 yield topic_id, partition, offset, min(first, end)
@@ -114,7 +113,7 @@ def _iter_batches(raw: memoryview) -> Iterator[memoryview]:
         yield raw[position : position + header.length_bytes]
 
 
-def _retry_if_replaced(work: Callable[[], T]) -> T:
+def retry_if_replaced(work: Callable[[], T]) -> T:
     """Call `work`, and retry once if a pack file is missing. The retry finds the pack that replaced it."""
     try:
         return work()

@@ -54,8 +54,8 @@ from .aborted_transactions import AbortedTransactions
 from .admission import TopicPolicy, check_records, check_times
 from .commands.splits import RaiseLogStart
 from .describe_producers import describe_producers
-from .event_times import find_by_timestamp, make_pack_reader
-from .pack_reads import PartitionPackReader
+from .event_times import find_by_timestamp
+from .history_reads import HistoryReader
 from .read_barriers import ConfirmedRejections, wait_for_barrier
 from .retimer import Retimer
 from .shard import OnDone, Shard
@@ -132,6 +132,17 @@ class Partition:
     @property
     def log_start(self) -> int:
         return self._chain.newest.log_start
+
+    @property
+    def local_start(self) -> int:
+        return max(self._chain.local_start, self.log_start)
+
+    @property
+    def uploaded_end(self) -> int | None:
+        index = self._shard.remote_packs.get_index(self.topic.topic_id.bytes)
+        if not self._chain.local_start and not index.spans(self.topic.topic_id.bytes, self.index):
+            return None
+        return end if (end := self._packed.find_uploaded_end()) > self.log_start else None
 
     @property
     def high_watermark(self) -> int:
@@ -323,7 +334,7 @@ class Partition:
         covered_end = self._packed.find_covered_end(bounds.offset)
         # A limit of 0 bytes would read nothing, which would look as if no records existed.
         read = partial(self._packed.read, bounds.offset, max(bytes_max, 1), bounds.end)
-        views = await self._shard.run_blocking(read)
+        views = await self._packed.run(bounds.offset, read)
         if not views and (end := min(covered_end, bounds.end)) > bounds.offset:
             # Compaction removed these records, and their newer values follow an open transaction. An empty batch
             # advances the consumer to the start of that transaction.
@@ -359,15 +370,15 @@ class Partition:
 
     async def find_max_timestamp(self) -> OffsetAndTimestamp | None:
         self._check_leading()
-        first = self.log_start
-        packed: OffsetAndTimestamp | None = None
-        if first < (logged_from := self._shard.first_log_offset(self._chain)):
-            packed = await self._shard.run_blocking(partial(self._packed.find_latest, first))
-            first = logged_from
+        log_start = self.log_start
+        first = max(log_start, self._shard.first_log_offset(self._chain))
         candidates = _find_latest_candidates(self._chain.index, first, self.high_watermark)
-        return pick_latest(
-            [packed, *(find_latest_in_batch(self._read_batch(indexed), first) for indexed in candidates)]
-        )
+        logged = pick_latest(find_latest_in_batch(self._read_batch(indexed), first) for indexed in candidates)
+        if log_start == first:
+            return logged
+        least_ms = TIMESTAMP_MS_MIN if logged is None else logged.timestamp_ms
+        search = partial(self._packed.find_latest, log_start, first, least_ms)
+        return pick_latest([await self._packed.run(log_start, search), logged])
 
     def find_epoch_end(self, leader_epoch: int) -> tuple[int, int]:
         self._check_leading()
@@ -421,8 +432,8 @@ class Partition:
         return NotLeaderError(None if leader is None else int(leader), epoch, is_rejected=True)
 
     @property
-    def _packed(self) -> PartitionPackReader:
-        return make_pack_reader(self._shard, self._chain)
+    def _packed(self) -> HistoryReader:
+        return HistoryReader(self._shard, self._chain)
 
     def _read_batch(self, indexed: IndexedBatch) -> memoryview:
         return self._shard.group.read(indexed.segment, indexed.position, indexed.length)

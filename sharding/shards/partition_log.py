@@ -18,7 +18,7 @@ from store.records.tables import Headers, RecordTable, table_to_records
 
 from ..errors import NotLeaderError, UnknownPartitionError
 from .aborted_transactions import HiddenBatches
-from .pack_reads import PartitionPackReader
+from .history_reads import HistoryReader
 from .shard import Shard
 from .shard_state import Chain
 
@@ -63,7 +63,6 @@ class PartitionLog:
         self._shard = shard
         self._key = topic_id, partition
         self._decoded = decoded
-        self._packed = PartitionPackReader(shard.history, topic_id, partition)
 
     @property
     def chain(self) -> Chain:
@@ -74,6 +73,10 @@ class PartitionLog:
                 " The topic may have been deleted."
             )
         return chain
+
+    @property
+    def packed(self) -> HistoryReader:
+        return HistoryReader(self._shard, self.chain)
 
     @property
     def exists(self) -> bool:
@@ -107,8 +110,7 @@ class PartitionLog:
 
     def covers(self, offset: int) -> bool:
         """Return whether the log or a pack reaches back to `offset`. Offsets not yet written count as covered."""
-        covered = self._packed.history.covered(*self._key)
-        return offset >= self.chain.index.first_offset or any(first <= offset < end for first, end in covered)
+        return offset >= self.chain.index.first_offset or self.packed.find_covered_end(offset) > offset
 
     def find_sender(self, offset: int) -> str | None:
         """Return the Kafka client id that produced a record. Only the leader knows it, and only for recent records."""
@@ -134,7 +136,7 @@ class PartitionLog:
             with suppress(SegmentReleasedError):  # A snapshot is replacing the log, and its packs have arrived.
                 views = self._shard.read_batches(chain, offset, bytes_max, end_offset)
         if views is None:
-            views = await self._shard.run_blocking(partial(self._packed.read, offset, bytes_max, end_offset))
+            views = await self.packed.run(offset, partial(self.packed.read, offset, bytes_max, end_offset))
         return [
             (view[position : position + header.length_bytes], header)
             for view in views
@@ -220,7 +222,7 @@ class PartitionLog:
         return found.base_offset, found.last_offset + 1, read
 
     def _read_packed_batch(self, offset: int) -> memoryview:
-        (batch,) = self._packed.read(offset, 1, self.chain.newest.committed_offset)
+        (batch,) = self.packed.read(offset, 1, self.chain.newest.committed_offset)
         return batch
 
 

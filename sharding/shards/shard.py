@@ -75,6 +75,7 @@ from .decompression_budget import DecompressionBudget
 from .disk_allowance import DiskAllowance
 from .idempotent_producers import ProducerSequence
 from .observers import AppendObserver, C, RoleObserver, ShardObservers
+from .remote_packs import NoRemotePacks, RemotePacks
 from .shard_state import Chain, Section, ShardState
 from .write_split import NOTHING_SENT, WriteSplit
 
@@ -201,6 +202,7 @@ class Shard:
         # All writes acknowledged before this event loop time are applied on this replica (see `read_barriers`).
         self.caught_up_at_s = -math.inf
         self.history = PackHistory()
+        self.remote_packs: RemotePacks = NoRemotePacks()
         self.repair_packs: Callable[[], Awaitable[bool]] = _cannot_repair
         # Called before a command is submitted, and with None when leadership ends, so that records with `ack=buffer`
         # are flushed first (see `sharding.buffers`).
@@ -759,6 +761,11 @@ class Shard:
             if not await self.repair_packs():
                 raise
         return await anyio.to_thread.run_sync(work, limiter=self._readers)
+
+    def find_compacted_end(self, topic_id: bytes, partition: int) -> int:
+        """Return the offset below which a partition's packs, local or evicted, were compacted, or 0."""
+        chain = self.state.chains.get((topic_id, partition))
+        return max(self.history.compacted_end(topic_id, partition), 0 if chain is None else chain.evicted_compacted_end)
 
     def first_log_offset(self, chain: Chain) -> int:
         """Return the offset from which a partition is read from the log. Lower offsets are read from packs.

@@ -56,16 +56,19 @@ class Chain:
     threads read it while it grows, so it is replaced rather than modified when its oldest entries are dropped.
     `erasures` lists the erasures whose records may still be on a replica's disk. `inbound` has the positions of the
     edges that deliver to the partition, and `outbound` its own position in the cloud. `watchers` are local callbacks
-    (see `Shard.watch`) and are not replicated.
+    (see `Shard.watch`) and are not replicated. Replicas need no packs below `local_start`, because the object store has
+    those records. `evicted_compacted_end` is the offset below which those were compacted, or 0.
     """
 
     __slots__ = (
         "applied_erasure_count",
         "erasure_count",
         "erasures",
+        "evicted_compacted_end",
         "inbound",
         "index",
         "is_dropped",
+        "local_start",
         "outbound",
         "splits",
         "transactions",
@@ -83,6 +86,8 @@ class Chain:
         self.transactions = OpenTransactions()
         self.inbound = InboundChannels()
         self.outbound: OutboundChannel | None = None
+        self.local_start = 0
+        self.evicted_compacted_end = 0
         # Set when the topic is deleted. Code that still references the chain must not serve it.
         self.is_dropped = False
         self.watchers: list[Callable[[], None]] = []
@@ -95,6 +100,11 @@ class Chain:
     def first_offset(self) -> int:
         """The first offset that ticks, merges and live indexes count."""
         return max(self.splits[0].first_offset, self.splits[-1].retained_from)
+
+    @property
+    def first_local_offset(self) -> int:
+        """The first offset that every replica must have in its packs or its log."""
+        return max(self.first_offset, self.local_start)
 
     @property
     def stable_end(self) -> int:
@@ -206,8 +216,21 @@ class _Checkpoint(msgspec.Struct, array_like=True, frozen=True):
     outbound: list[_OutboundState] = []
 
 
+class _EvictionState(msgspec.Struct, array_like=True, frozen=True):
+    topic_id: bytes
+    partition: int
+    local_start: int
+    compacted_end: int
+
+
+class _EvictedCheckpoint(_Checkpoint, array_like=True, frozen=True):
+    """The state of a shard with evicted records. Other shards omit the field, so their checkpoints are unchanged."""
+
+    evictions: list[_EvictionState] = []
+
+
 _checkpoint_encoder = msgspec.msgpack.Encoder()
-_checkpoint_decoder = msgspec.msgpack.Decoder(_Checkpoint)
+_checkpoint_decoder = msgspec.msgpack.Decoder(_EvictedCheckpoint)
 
 
 class ShardState:
@@ -294,11 +317,13 @@ class ShardState:
             if chain.inbound.by_source
         ]
         outbound = [_OutboundState(*key, one.outbound) for key, one in self.chains.items() if one.outbound is not None]
-        return _checkpoint_encoder.encode(
-            _Checkpoint(
-                CHECKPOINT_VERSION, splits, sections, indexes, clocks, erasures, transactions, inbound, outbound
-            )
-        )
+        fields = CHECKPOINT_VERSION, splits, sections, indexes, clocks, erasures, transactions, inbound, outbound
+        evictions = [
+            _EvictionState(*key, one.local_start, one.evicted_compacted_end)
+            for key, one in self.chains.items()
+            if one.local_start
+        ]
+        return _checkpoint_encoder.encode(_EvictedCheckpoint(*fields, evictions) if evictions else _Checkpoint(*fields))
 
     def restore(self, state: bytes) -> None:
         """Replace the entire state with a snapshot."""
@@ -316,6 +341,9 @@ class ShardState:
         transactions = {(one.topic_id, one.partition): one.transactions for one in checkpoint.transactions}
         inbound = {(one.topic_id, one.partition): one.channels for one in checkpoint.inbound}
         outbound = {(one.topic_id, one.partition): one.channel for one in checkpoint.outbound}
+        evictions = {
+            (one.topic_id, one.partition): (one.local_start, one.compacted_end) for one in checkpoint.evictions
+        }
         self.clocks = ArrivalTimes(checkpoint.clocks)
         previous, self.chains = self.chains, {}
         for key, splits in restored.items():
@@ -329,6 +357,7 @@ class ShardState:
             chain.transactions = OpenTransactions(transactions.get(key))
             chain.inbound = InboundChannels(inbound.get(key, ()))
             chain.outbound = outbound.get(key)
+            chain.local_start, chain.evicted_compacted_end = evictions.get(key, (0, 0))
             self.chains[key] = chain
         for chain in previous.values():
             chain.drop()

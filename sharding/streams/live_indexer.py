@@ -179,7 +179,9 @@ class LiveIndexer:
         log = PartitionLog(shard, topic.topic_id, index, self._decoded)
         # An erased event still takes an offset in views, but once it is sealed, only its run records that.
         may_lack_erased = history.awaited and (chain.erasures or history.misses_erased_events)
-        if may_lack_erased or (start is not None and not log.covers(start)):
+        # Copying the awaited runs is cheaper than indexing their records from the object store.
+        is_evicted = history.awaited and (start or 0) < chain.local_start
+        if may_lack_erased or is_evicted or (start is not None and not log.covers(start)):
             raise NotReplicatedHereError(f"a run of topic {topic.name!r}", self._topics.other_replicas(topic.topic_id))
         return LivePartition(
             log,

@@ -455,7 +455,7 @@ class LocalTopics:
         """Return whether the topic can be sealed into runs, which is false if it is or ever was compacted."""
         shards = [self._node.shards.get(shard_id) for shard_id in topic.shards]
         return not topic.is_compacted and not any(
-            shard is not None and shard.history.compacted_end(topic.topic_id, partition)
+            shard is not None and shard.find_compacted_end(topic.topic_id, partition)
             for partition, shard in enumerate(shards)
         )
 

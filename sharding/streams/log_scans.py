@@ -4,9 +4,9 @@ A stream's live index pays off over many queries and its views. Other topics are
 would keep all their records in memory for an occasional query.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from typing import Final, TypeVar
+from typing import Final
 
 import numpy as np
 
@@ -24,19 +24,17 @@ from store.packs.time_scan import (
     find_log_pieces,
     find_pack_pieces,
 )
-from store.records.batches import BatchHeader, read_header, split_batches
+from store.records.batches import BatchHeader, last_header, read_header, split_batches
 from store.records.erasures import erase_from_batch, erasure_end_offset
 
 from ..errors import NotReplicatedHereError, OffsetNotAvailableError
-from ..shards.pack_reads import PartitionPackReader, find_missing_ranges
+from ..shards.pack_reads import find_missing_ranges
 from ..shards.partition_log import DecodedBatchCache, PartitionLog
 from ..shards.shard import Shard
 from .local_topics import LocalTopic, LocalTopics
 
 # The partitions of a topic share the limit on buffered events, but each gets at least this many.
 HELD_EVENTS_MIN: Final = 1 << 14
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,7 +101,7 @@ class PartitionPieceReader:
         self._shard = shard
         self._key = topic_id, partition
         self._log = PartitionLog(shard, topic_id, partition, decoded)
-        self._packed = PartitionPackReader(shard.history, topic_id, partition)
+        self._packed = self._log.packed
         self._erasures = self._log.erasures
         self._txn_snapshot = self._log.chain.txn_snapshot
 
@@ -112,10 +110,10 @@ class PartitionPieceReader:
         # The order matters: any batch that leaves the offset index after this point is already in a pack.
         index, logged_from = chain.index, self._shard.first_log_offset(chain)
         middle = min(max(first_offset, logged_from), end_offset)
-        packed = _retry_if_replaced(
-            lambda: find_pack_pieces(self._shard.history, *self._key, span, (first_offset, middle))
+        packed = self._packed.visit(
+            lambda packs, first, end: find_pack_pieces(packs, *self._key, span, (first, end)), first_offset, middle
         )
-        found = concat_pieces([packed, find_log_pieces(index, span, (middle, end_offset))])
+        found = concat_pieces([*packed, find_log_pieces(index, span, (middle, end_offset))])
         has_gaps = found.first_offsets < erasure_end_offset(self._erasures)
         aborted = np.array(self._txn_snapshot.aborted.find_overlapping(first_offset, end_offset), np.int64).reshape(
             -1, 3
@@ -166,12 +164,6 @@ class PartitionPieceReader:
                 offset = min(chain.newest.log_start, stop)
                 continue
             yield from views
-            offset = stop
-
-
-def _retry_if_replaced(work: Callable[[], T]) -> T:
-    """Call `work`, and retry once if a pack file is missing. The retry finds the pack that replaced it."""
-    try:
-        return work()
-    except FileNotFoundError:
-        return work()
+            # A remote read stops at the local start.
+            is_remote = bool(views) and offset < chain.local_start
+            offset = last_header(views[-1]).last_offset + 1 if is_remote else stop

@@ -18,6 +18,7 @@ from store.records.batch_windows import OversizedRecord, iter_windows
 from store.records.batches import BatchHeader, Buffer, time_bounds
 
 from ..errors import OffsetNotAvailableError
+from ..shards.history_reads import HistoryReader
 from ..shards.pack_reads import find_missing_ranges
 from ..shards.partition_log import DecodedBatchCache
 from ..shards.shard import Shard
@@ -69,7 +70,8 @@ class BacklogTimes:
                 raise OffsetNotAvailableError("Some unsent records have not been copied to this node yet.")
             reader = PartitionPieceReader(self._shard, *key, DecodedBatchCache(0))
             bounds = start, min(max(start, boundary), end_offset), end_offset
-            self._ends, self._least_ms = await self._shard.run_blocking(partial(self._extend, reader, bounds))
+            extend = partial(self._extend, reader, bounds)
+            self._ends, self._least_ms = await HistoryReader(self._shard, self._chain).run(start, extend)
             self._end_offset = end_offset
 
     def _extend(self, reader: PartitionPieceReader, bounds: tuple[int, int, int]) -> tuple[Int64Array, Int64Array]:
@@ -114,13 +116,7 @@ def _find_batch_least_ms(batch: Buffer, header: BatchHeader) -> int:
 
 def measure_bytes(shard: Shard, chain: Chain, offset: int) -> int:
     """Return the size, as produced, of the records from `offset` on. Within a pack it is interpolated."""
-    newest, logged_from = chain.newest, shard.first_log_offset(chain)
-    size_bytes = chain.index.size_from(max(offset, logged_from), newest.committed_offset)
-    for span in shard.history.spans(newest.topic_id, newest.partition) if offset < logged_from else ():
-        if (count := min(span.end_offset, logged_from) - max(span.first_offset, offset)) > 0:
-            size_bytes += span.raw_bytes * count // (span.end_offset - span.first_offset)
-            offset = span.end_offset
-    return size_bytes
+    return HistoryReader(shard, chain).measure_bytes(offset)
 
 
 def find_offset_within(shard: Shard, chain: Chain, offset: int, bytes_max: int) -> int:

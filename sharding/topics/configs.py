@@ -258,7 +258,8 @@ _KAFKA_SETTINGS = (
     _long("segment.jitter.ms", 0, "The maximum random jitter of segment.ms."),
     _long(
         "segment.ms", 604_800_000,
-        "The age at which a segment is rolled. Timesplit uses split.ms instead.", minimum=1,
+        "With remote storage, the age at which records are uploaded even if they do not fill a file, in ms.",
+        minimum=1, has_effect=True,
     ),
     _flag("unclean.leader.election.enable", "false", "A replica that lacks acknowledged records is never elected."),
 )  # fmt: skip

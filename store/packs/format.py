@@ -99,13 +99,18 @@ def compress_frame(raw: Buffer, level: int = DEFAULT_LEVEL) -> tuple[Compression
     return Compression.NONE, bytes(raw)
 
 
-def decompress_frame(head: FrameHeader, body: Buffer) -> memoryview:
-    """Verify and decompress a frame's body, and return its batches. Raises DamagedPackError."""
+def verify_frame(head: FrameHeader, body: Buffer) -> None:
+    """Raise DamagedPackError unless a frame's body has the size and the CRC in its header."""
     if len(body) != head.stored_bytes or crc32c(body) != head.stored_crc:
         raise DamagedPackError(
             f"The frame with offsets {head.first_offset} to {head.end_offset - 1} of partition {head.partition} is"
             " damaged."
         )
+
+
+def decompress_frame(head: FrameHeader, body: Buffer) -> memoryview:
+    """Verify and decompress a frame's body, and return its batches. Raises DamagedPackError."""
+    verify_frame(head, body)
     try:
         raw = memoryview(decompress(Compression(head.codec), body, head.raw_bytes))
     except (BatchError, ValueError) as error:

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import numpy as np
 
+from ..closed_files import ClosedFile
 from ..errors import DamagedPackError, UnreadablePackError
 from .format import (
     FILE_HEAD,
@@ -34,11 +35,14 @@ class PackFile:
     headers.
     """
 
-    def __init__(self, path: Path) -> None:
-        """Load the pack's footer, rebuilding it if necessary. Raises DamagedPackError or OSError."""
+    def __init__(self, path: Path, remote: tuple[ClosedFile, int] | None = None) -> None:
+        """Load the pack's footer, rebuilding it if necessary. Raises DamagedPackError or OSError.
+
+        With `remote`, a file and its size, `path` only names the pack, and a damaged footer is not rebuilt.
+        """
         self.path = path
-        self.size_bytes = path.stat().st_size
-        has_magic = self._bytes(0, FILE_HEAD.size) == FILE_HEAD.pack(FILE_MAGIC, FORMAT)
+        self._remote, self.size_bytes = remote or (None, path.stat().st_size)
+        has_magic = remote is not None or self._bytes(0, FILE_HEAD.size) == FILE_HEAD.pack(FILE_MAGIC, FORMAT)
         self.is_recovered = not has_magic
         try:
             self.footer = self._footer()
@@ -46,6 +50,8 @@ class PackFile:
             # Do not rebuild through mmap: touching an unreadable page would kill the process.
             raise
         except DamagedPackError as error:
+            if remote is not None:
+                raise
             if not has_magic:
                 raise DamagedPackError(f"{path.name} is not a pack: {error}") from error
             with path.open("rb") as file:
@@ -105,6 +111,8 @@ class PackFile:
         return PackFooter.unpack(tail, self._bytes(self.size_bytes - TAIL.size - length, length))
 
     def _bytes(self, position: int, length: int) -> bytes:
+        if self._remote is not None:
+            return self._remote.read(position, length)
         descriptor = os.open(self.path, os.O_RDONLY)
         try:
             parts: list[bytes] = []

@@ -29,7 +29,7 @@ from ..model.summaries import Summary
 from ..model.ticks import Tick
 from ..records.batches import BatchHeader, locate_records
 from ..records.offset_index import OffsetIndex
-from .directory import PackHistory
+from .directory import PackIndex
 from .format import FRAME_BYTES, NEVER
 
 BUFFERED_EVENTS_MAX: Final = 1 << 20
@@ -280,7 +280,7 @@ class PackSource:
 
 
 def find_pack_pieces(
-    history: PackHistory, topic_id: bytes, partition: int, span: TimeRange, offsets: tuple[int, int]
+    history: PackIndex, topic_id: bytes, partition: int, span: TimeRange, offsets: tuple[int, int]
 ) -> Pieces:
     """Return the pack frames that overlap both a time range and a half-open offset range, as pieces.
 

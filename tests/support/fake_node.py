@@ -78,6 +78,7 @@ class FakePartition:
         self.node, self.topic, self.index = node, topic, index
         self.leader_epoch = 5
         self.log_start = 0
+        self.uploaded_end = None
         self.next_offset = 0
         self.high_watermark = 0
         self.batches: list[tuple[int, memoryview]] = []
@@ -159,6 +160,10 @@ class FakePartition:
         await asyncio.sleep(0)
         if self.deposed_by is not None:
             raise NotLeaderError(self.deposed_by)
+
+    @property
+    def local_start(self) -> int:
+        return self.log_start
 
     async def raise_log_start(self, offset: int) -> int:
         if offset > self.high_watermark:

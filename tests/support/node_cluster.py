@@ -149,6 +149,7 @@ class NodeInstance(HostInstance):
         if self.links is not None:
             self.links.disconnect()
         await self.node.sync.close()
+        await self.node.remote_packs.close()
         await self.node.remote.close()
         if self.node.part_service is not None:
             await self.node.part_service.close()

@@ -3,6 +3,9 @@
 Fetch sessions are declined (`session_id` is 0 in every response), so every request is a full fetch. A waiting request
 uses no task: it watches its partitions and holds one timer.
 
+A read from the object store delays the other partitions only until the deadline. The response then has no records for
+its partition, and the next fetch finds them in the block cache.
+
 Source: KIP-74 (limits), KIP-320 (epochs), KIP-227 (sessions), KIP-392 (racks), KIP-516 (topic ids), KIP-951 (leader
 hints).
 """
@@ -13,11 +16,13 @@ from itertools import islice
 from time import perf_counter_ns
 from typing import cast
 
+import anyio
+
 from sharding.access.interfaces import Operation, ResourceType
 from sharding.api.partitions import FetchResult, PartitionApi, PartitionReader
 from sharding.api.rack_reads import FollowerApi
 from sharding.api.topics import Topic
-from sharding.errors import OffsetNotAvailableError
+from sharding.errors import OffsetNotAvailableError, RemoteStorageError
 
 from ...wire.error_codes import ErrorCode
 from ...wire.messages.fetch import (
@@ -43,6 +48,10 @@ INLINE_PARTITIONS_MAX = 500
 """A request with more partitions than this is read in time slices."""
 FOLLOWER_RECHECK_S = 1.0
 """How often a waiting request reads again from followers, in case they have stopped learning of commits."""
+REMOTE_WAIT_MS_MIN = 50
+"""Remote reads get at least this long, so that cached records are served even to a client that does not wait."""
+REMOTE_ONLY_WAIT_MS = 5_000
+"""How much longer than its deadline a request waits for remote reads if it has no records at all."""
 FALLBACK_CODES = frozenset(
     {ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.OFFSET_NOT_AVAILABLE, ErrorCode.OFFSET_OUT_OF_RANGE}
 )
@@ -62,6 +71,11 @@ def _deduplicate(request: FetchRequest) -> Iterator[tuple[FetchTopic, Collection
         _, partitions = topics.setdefault((topic.topic, topic.topic_id), (topic, {}))
         partitions.update((one.partition, one) for one in topic.partitions)
     return ((topic, partitions.values()) for topic, partitions in topics.values())
+
+
+def _is_urgent(error: Exception | None) -> bool:
+    """Return whether an error ends the wait. Clients would repeat a fetch in a tight loop during an outage."""
+    return error is not None and not isinstance(error, RemoteStorageError)
 
 
 class _PartitionFetch:
@@ -96,9 +110,12 @@ class _FetchOperation:
         "_entries",
         "_is_committed_only",
         "_is_finished",
+        "_is_overdue",
         "_is_step_due",
         "_leaders",
         "_reading_count",
+        "_remote_bytes",
+        "_remote_reads",
         "_started_ns",
         "_timer",
         "_topics",
@@ -125,6 +142,9 @@ class _FetchOperation:
         self._timer: asyncio.TimerHandle | None = None
         self._unwatch_callbacks: list[Callable[[], None]] = []
         self._reading_count = 0
+        self._remote_reads: dict[_PartitionFetch, anyio.CancelScope | None] = {}
+        self._remote_bytes = 0
+        self._is_overdue = False
         self._is_step_due = False
         self._is_finished = False
 
@@ -170,7 +190,7 @@ class _FetchOperation:
 
     def _is_done(self) -> bool:
         """Return whether the response can be sent without waiting."""
-        return not self._reading_count and (self._is_enough() or not self._wait_ms or not self._entries)
+        return not self._reading_count and (self._is_enough() or not self._may_wait() or not self._entries)
 
     def _continue_waiting(self) -> object:
         self._context.finish_now = self._finish
@@ -203,6 +223,8 @@ class _FetchOperation:
         if not entry.is_due or entry.error is not None or partition is None:
             return
         entry.is_due = False
+        if entry in self._remote_reads:
+            return
         available_bytes = self._bytes_left + entry.reserved_bytes
         is_first = available_bytes == self._bytes_max
         if available_bytes <= 0 and not is_first:
@@ -215,6 +237,8 @@ class _FetchOperation:
             return
         if isinstance(result, FetchResult):
             self._store_result(entry, result)
+        elif partition.log_start <= entry.spec.fetch_offset < partition.local_start:
+            self._read_remote(entry, result, limit)
         else:
             self._reserve(entry, limit)
             self._read_later(entry, result)
@@ -233,6 +257,25 @@ class _FetchOperation:
         except EXPECTED_ERRORS as error:
             self._store_error(entry, error)
         self._reading_count -= 1
+        if not self._reading_count and not self._is_finished:
+            self._respond_or_wait()
+
+    def _read_remote(self, entry: _PartitionFetch, read: Awaitable[FetchResult], limit: int) -> None:
+        """Start a read that may wait for the object store. It reserves nothing, so that it blocks no other read."""
+        has_room = self._remote_bytes < max(self._bytes_max, 1)
+        if has_room and self._context.run(self._await_remote(entry, read)):
+            self._remote_reads[entry] = None
+            self._remote_bytes += max(limit, 1)
+        elif isinstance(read, Coroutine):
+            read.close()
+
+    async def _await_remote(self, entry: _PartitionFetch, read: Awaitable[FetchResult]) -> None:
+        with anyio.CancelScope() as self._remote_reads[entry]:
+            try:
+                self._store_result(entry, await read)
+            except EXPECTED_ERRORS as error:
+                self._store_error(entry, error)
+        del self._remote_reads[entry]
         if not self._reading_count and not self._is_finished:
             self._respond_or_wait()
 
@@ -256,20 +299,30 @@ class _FetchOperation:
 
     # Waiting
 
+    def _may_wait(self) -> bool:
+        return bool(self._remote_reads) or (self._wait_ms > 0 and not self._is_overdue)
+
     def _is_enough(self) -> bool:
+        if self._remote_reads:
+            return self._is_overdue and self._has_news()
         if self._bytes_min <= 0 or self._bytes_max - self._bytes_left >= self._bytes_min:
             return True
         # Waiting cannot help after an error or a read that a size limit truncated: the client must fetch again.
         return any(
-            entry.error is not None or (entry.fetched is not None and entry.fetched.is_truncated)
+            _is_urgent(entry.error) or (entry.fetched is not None and entry.fetched.is_truncated)
             for entry in self._entries
         )
+
+    def _has_news(self) -> bool:
+        """Return whether any partition has records, or an error on which the client must act."""
+        return any(_is_urgent(one.error) or (one.fetched is not None and one.reserved_bytes) for one in self._entries)
 
     def _wait(self) -> None:
         """Start the timer and watch all partitions, once. Mark those that have grown since they were read as due."""
         if self._timer is None:
             loop = asyncio.get_running_loop()
-            self._timer = loop.call_later(self._wait_ms / 1000, self._expire)
+            wait_ms = max(self._wait_ms, REMOTE_WAIT_MS_MIN) if self._remote_reads else self._wait_ms
+            self._timer = loop.call_later(wait_ms / 1000, self._expire)
             for entry in self._entries:
                 if entry.partition is not None:
                     try:
@@ -308,7 +361,7 @@ class _FetchOperation:
             self._context.fail(error)
 
     def _respond_or_wait(self) -> None:
-        if self._is_enough() or not self._wait_ms:
+        if self._is_enough() or not self._may_wait():
             self._finish()
             return
         self._wait()
@@ -319,7 +372,11 @@ class _FetchOperation:
 
     def _expire(self) -> None:
         self._started_ns = 0  # not measured: the time reflects the client's max wait, not node latency
-        self._finish()
+        if self._remote_reads and not self._is_overdue and not self._has_news():
+            self._is_overdue = True
+            self._timer = asyncio.get_running_loop().call_later(REMOTE_ONLY_WAIT_MS / 1000, self._finish)
+        else:
+            self._finish()
 
     def _finish(self) -> None:
         """Respond with the data that has been read so far."""
@@ -331,6 +388,8 @@ class _FetchOperation:
         self._context.finish_now = None
         if self._timer is not None:
             self._timer.cancel()
+        for scope in filter(None, self._remote_reads.values()):
+            scope.cancel()  # A read that has a thread finishes, and fills the cache.
         for unwatch in self._unwatch_callbacks:
             unwatch()
         if self._context.node.access.has_acls:

@@ -80,10 +80,11 @@ async def _find_offset(
     if timestamp == LATEST:
         return OffsetAndTimestamp(end, -1, partition.leader_epoch)
     if timestamp in {EARLIEST, EARLIEST_LOCAL}:
-        # All retained records are served locally, so the local log start equals the log start.
-        return OffsetAndTimestamp(partition.log_start, -1, -1)
+        return OffsetAndTimestamp(partition.log_start if timestamp == EARLIEST else partition.local_start, -1, -1)
     if timestamp in {LATEST_TIERED, EARLIEST_NOT_UPLOADED}:
-        return NO_OFFSET
+        if (uploaded_end := partition.uploaded_end) is None:
+            return NO_OFFSET
+        return OffsetAndTimestamp(uploaded_end - 1 if timestamp == LATEST_TIERED else uploaded_end, -1, -1)
     result = await _find_by_timestamp(partition, timestamp)
     return result if result is not None and result.offset < end else NO_OFFSET
 

@@ -104,3 +104,22 @@ class RaiseLogStart(StructCommand, frozen=True):
         chain.transactions.aborted = chain.transactions.aborted.drop_before(split.retained_from)
         state.mark_changed(self.topic_id, self.partition)
         return split.log_start
+
+
+class RaiseLocalStart(StructCommand, frozen=True):
+    """Lets replicas delete their packs below `offset`, because the object store has them. It needs data format 7.
+
+    `compacted_end` is the offset below which those packs were compacted, if the topic was compacted earlier.
+    """
+
+    TYPE: ClassVar[int] = 40
+
+    topic_id: bytes
+    partition: int
+    offset: int
+    compacted_end: int = 0
+
+    def execute(self, state: "ShardState", at: CommandPosition) -> None:
+        if (chain := state.chains.get((self.topic_id, self.partition))) is not None:
+            chain.local_start = max(chain.local_start, min(self.offset, chain.newest.committed_offset))
+            chain.evicted_compacted_end = max(chain.evicted_compacted_end, self.compacted_end)

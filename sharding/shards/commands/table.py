@@ -3,9 +3,9 @@
 To add a command, add a class to this package and list it in `COMMANDS`. `sharding.cluster.data_shards` adds the
 commands of the shard's sections.
 
-Type numbers are 1-15 for splits, 16-23 for ticks, 24-31 for erasures, 32-63 for groups, 64-95 for transactions and
-96-111 for edge sync. The catalog's log uses 128 and above (`sharding.cluster.catalog_commands`), so that one kind of
-log is never misread as the other. Both kinds use `encode` and `decode_body`.
+Type numbers are 1-15 for splits, 16-23 for ticks, 24-31 for erasures, 32-39 for groups, 40-43 for remote storage, 64-95
+for transactions and 96-111 for edge sync. The catalog's log uses 128 and above (`sharding.cluster.catalog_commands`),
+so that one kind of log is never misread as the other. Both kinds use `encode` and `decode_body`.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -16,7 +16,7 @@ from .command import COMMAND_HEAD, Buffer, Command, UnknownCommandError
 from .erase import Erase
 from .outage import ReportOutage
 from .sources import Delivered, RestoreChannels, SetOutbound
-from .splits import Close, Drop, Open, RaiseLogStart
+from .splits import Close, Drop, Open, RaiseLocalStart, RaiseLogStart
 from .ticks import CommitTick, Fence, ForgetTicks, WidenTicks
 from .transactions import Begin, Mark
 
@@ -33,7 +33,7 @@ COMMANDS: CommandTable = make_table(
     [
         Append, Open, Close, Drop, RaiseLogStart, RecordArrivalTime, Begin, Mark,
         Fence, CommitTick, ForgetTicks, WidenTicks, ReportOutage,
-        Erase,
+        Erase, RaiseLocalStart,
         Delivered, SetOutbound, RestoreChannels,
     ]
 )  # fmt: skip

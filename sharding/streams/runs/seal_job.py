@@ -3,6 +3,7 @@
 import shutil
 from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple, Self
 
@@ -13,11 +14,12 @@ from store.index.tick_emission import Totals
 from store.jobs.base import INPUT_SUFFIX
 from store.jobs.seal_job import AbortedTransaction, LogSlice, MergeJob
 from store.model.ticks import Tick
-from store.packs.directory import FrameLocation
+from store.packs.directory import FrameLocation, PackIndex
 from store.runs.manifest import SplitManifest, TickValue, TotalsValue
 
 from ...errors import SealingError
 from ...runtime.subprocess_jobs import run_in_subprocess
+from ...shards.history_reads import HistoryReader
 from ...shards.shard import Shard
 from ...shards.shard_state import Chain
 from ..local_topics import StreamTopic, TimeNode
@@ -101,7 +103,8 @@ class SplitToSeal:
 
         A split may have many batches, so this belongs in a worker thread.
 
-        Raises: FileNotFoundError if input has moved to another file meanwhile, DamagedPackError, OSError.
+        Raises: FileNotFoundError if input has moved to another file meanwhile, DamagedPackError, OSError, and
+        ShardingError if evicted records cannot be downloaded.
         """
         schema, plan = self.topic.schema, self.plan
         main, late = plan.list_run_paths(topics_folder, self.topic.topic_id)
@@ -150,10 +153,11 @@ class SplitToSeal:
         for partition, (shard, chain) in self.chains.items():
             reached, end, index = self.plan.firsts[partition], self.plan.ticks[-1].cut[partition], chain.index
             if reached < index.first_offset:
-                packed_end = min(end, index.first_offset)
-                for frame in shard.history.locate_frames(self.topic.topic_id, partition, reached, packed_end):
-                    slices.append(_to_slice(frame, links.pin(frame.path)))
-                    reached = frame.head.end_offset
+                locate = partial(_locate_packed, links, shard, (self.topic.topic_id, partition))
+                for part in HistoryReader(shard, chain).visit(locate, reached, min(end, index.first_offset)):
+                    for frame in part:
+                        slices.append(_to_slice(frame))
+                        reached = frame.head.end_offset
             for batch in index.between(reached, end):
                 key = shard.shard_id, batch.segment
                 if key not in paths:
@@ -186,6 +190,14 @@ class _InputLinks:
             self._links[path] = str(link.absolute())
         return self._links[path]
 
+    def add_frame(self, frame: FrameLocation, body: bytes) -> FrameLocation:
+        """Store a downloaded frame, and return its new location. Raises: OSError."""
+        # The file is opened each time, so that a download ends when a cancelled seal deletes the folder.
+        with (path := self._folder.absolute() / "evicted").open("ab") as file:
+            position = file.tell()
+            file.write(body)
+        return frame._replace(path=path, position=position)
+
 
 def delete_input_folders(topics_folder: Path) -> None:
     """Delete the input links that killed seals have left. No seal may be running. Blocks. Raises: OSError."""
@@ -198,10 +210,25 @@ def release_input(folder: Path) -> None:
     shutil.rmtree(folder, ignore_errors=True)
 
 
-def _to_slice(frame: FrameLocation, path: str) -> LogSlice:
+def _locate_packed(
+    links: _InputLinks, shard: Shard, key: tuple[bytes, int], packs: PackIndex, first_offset: int, end_offset: int
+) -> list[FrameLocation]:
+    """Return the frames of an offset range as locations in the input folder, to which evicted ones are downloaded."""
+    frames = [*packs.locate_frames(*key, first_offset, end_offset)]
+    if packs is shard.history:
+        return [one._replace(path=Path(links.pin(one.path))) for one in frames]
+    if (size_bytes := sum(one.head.stored_bytes for one in frames)) > shard.disk_allowance.remaining_bytes:
+        raise SealingError(
+            f"Sealing needs {size_bytes} bytes of disk space for records of partition {key[1]} that only the object"
+            " store has. Add space, or delete older records."
+        )
+    return [links.add_frame(one, packs.read_stored(one)) for one in frames]
+
+
+def _to_slice(frame: FrameLocation) -> LogSlice:
     head = frame.head
     return LogSlice(
-        path,
+        str(frame.path),
         frame.position,
         head.stored_bytes,
         head.partition,

@@ -281,7 +281,7 @@ def _describe_shard(
                 size_bytes=split.size_bytes,
                 record_count=split.record_count,
                 split_end=None if split_number is None else _find_split_end(chain, split_number),
-                was_compacted=bool(shard.history.compacted_end(topic.topic_id, number)),
+                was_compacted=bool(shard.find_compacted_end(topic.topic_id, number)),
             )
     return ShardProgress(partitions=partitions, has_leader=shard.group.leader_id is not None)
 

@@ -153,6 +153,14 @@ class ViewPartition:
         return self._chain.newest.leader_epoch(self._shard.term)
 
     @property
+    def local_start(self) -> int:
+        return self.log_start
+
+    @property
+    def uploaded_end(self) -> None:
+        return None
+
+    @property
     def log_start(self) -> int:
         history = self.viewed.history
         if not history.is_whole and history.published:

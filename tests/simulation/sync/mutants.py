@@ -67,7 +67,7 @@ def response_before_the_commit() -> Iterator[None]:
 
 
 def retention_ignores_unsent_records() -> BugPatch:
-    return patch.object(Maintenance, "_find_retention_end", Maintenance._free_end)
+    return patch.object(Maintenance, "_find_retention_end", Maintenance.find_sealed_end)
 
 
 def compaction_ignores_unsent_records() -> BugPatch:
