@@ -168,3 +168,39 @@ groups:
           summary: "A source of {{ $labels.topic }} has not been in contact for {{ $value | humanizeDuration }}"
           description: Find it with `timesplit sources {{ $labels.topic }}`. Check the device, or retire it if it is gone for good.
           manual: docs/operations/monitoring.md#edge-sync-alerts
+      - alert: TimesplitRemoteFailing
+        expr: timesplit_remote_problems > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has a problem with the object store"
+          description: Run `timesplit remote check`. It gives the cause and the next step.
+          manual: docs/operations/troubleshooting.md#the-object-store-fails
+      - alert: TimesplitRemoteUploadsLate
+        # One alert per topic, whichever nodes upload it.
+        expr: max by (job, topic) (timesplit_remote_upload_lag_seconds) > 900
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Data of {{ $labels.topic }} has waited {{ $value | humanizeDuration }} for its upload"
+          description: Run `timesplit remote`. The data stays on the nodes' disks until it is uploaded, so check their free space.
+          manual: docs/operations/monitoring.md#object-store-alerts
+      - alert: TimesplitRemoteConflict
+        expr: max by (job) (timesplit_remote_conflict) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Another copy of the cluster in the job {{ $labels.job }} has written to its bucket"
+          description: Uploads, evictions and deletions have stopped. Stop the unwanted copy, and run `timesplit remote adopt` on the other.
+          manual: docs/operations/troubleshooting.md#another-copy-of-the-cluster-uses-the-bucket
+      - alert: TimesplitRemoteCacheTooSmall
+        expr: >-
+          rate(timesplit_remote_cache_misses_total[10m]) > 1
+          and rate(timesplit_remote_cache_misses_total[10m]) > rate(timesplit_remote_cache_hits_total[10m])
+          and timesplit_remote_cache_bytes >= 0.9 * timesplit_remote_cache_limit_bytes
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "Most remote reads of {{ $labels.instance }} miss its cache"
+          description: Raise remote_cache_bytes, or local.retention.ms of the topics that are read. A single long read needs no action.
+          manual: docs/operations/monitoring.md#object-store-alerts

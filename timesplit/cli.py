@@ -31,6 +31,7 @@ COMMANDS: Mapping[str, tuple[str, str]] = MappingProxyType(
         "watermark": ("watermark", "Show the watermark and the partition that holds it back."),
         "splits": ("splits", "List a topic's time splits, or seal the open one."),
         "cluster": ("cluster", "Inspect, balance and drain nodes, or create certificates."),
+        "remote": ("remote", "Show the state of the object store, or test access to it."),
         "groups": ("groups", "List, describe, reset and delete consumer groups."),
         "users": ("users", "Manage users and their passwords."),
         "acls": ("acls", "Manage access control lists (ACLs)."),

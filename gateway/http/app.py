@@ -63,6 +63,7 @@ from .routes.previews import preview_handler
 from .routes.proposal import proposal_handler
 from .routes.quotas import QuotaEndpoints
 from .routes.registry import RegistryEndpoints
+from .routes.remote import RemoteEndpoints
 from .routes.reset_offsets import ResetOffsetsEndpoint
 from .routes.sources import SourceEndpoints
 from .routes.sql import SqlEndpoint
@@ -123,7 +124,7 @@ def build_app(  # noqa: PLR0913 - all but one are keyword-only
     groups, topic_lag = GroupEndpoints(node, group_calls, lag_tracker), ConsumerLagEndpoint(node, lag_tracker, now_ms)
     offset_reset = ResetOffsetsEndpoint(node, group_calls, lag_tracker, admission, now_ms)
     cluster, balancing = ClusterEndpoints(node, admission, now_ms), BalancingEndpoints(node, admission)
-    partitions = PartitionEndpoints(node)
+    partitions, remote = PartitionEndpoints(node), RemoteEndpoints(node)
     apps = AppEndpoints(node, admission, now_ms)
     users, acls, quotas = (
         UserEndpoints(node.access, admission),
@@ -259,6 +260,10 @@ def build_app(  # noqa: PLR0913 - all but one are keyword-only
         route("DELETE", "/cluster/nodes/{node:id}", balancing.unregister),
         route("POST", "/cluster/unpin", balancing.unpin),
         route("POST", "/cluster/prune", balancing.prune),
+        route("GET", "/cluster/remote", remote.describe),
+        route("POST", "/cluster/remote/check", remote.check),
+        route("GET", "/cluster/remote/adoption", remote.preview_adoption),
+        route("POST", "/cluster/remote/adoption", remote.adopt),
         *(Route(f"/{path}", not_implemented, methods=["GET", "POST"]) for path in NOT_IMPLEMENTED_PATHS),
     ]
     app = Starlette(

@@ -167,6 +167,10 @@ ROUTE_PERMISSIONS: Final[Mapping[str, RequiredPermission | str]] = {
     "DELETE /cluster/nodes/{node}": cluster(Operation.ALTER),
     "POST /cluster/unpin": cluster(Operation.ALTER),
     "POST /cluster/prune": cluster(Operation.ALTER),
+    "GET /cluster/remote": cluster(Operation.DESCRIBE),
+    "POST /cluster/remote/check": cluster(Operation.ALTER),
+    "GET /cluster/remote/adoption": cluster(Operation.ALTER),
+    "POST /cluster/remote/adoption": cluster(Operation.ALTER),
 }
 
 ROUTE_QUOTAS: Final[Mapping[str, QuotaKey]] = {

@@ -11,6 +11,7 @@ import msgspec
 
 from sharding.api.backups import HiddenEvents, HistoryState, PartitionSources, PartitionState
 from sharding.api.buffers import Flushed
+from sharding.api.remote import RemoteCheck, RemoteStatus
 from sharding.sync.messages import CONTENT_TYPE as DELIVERY_MEDIA_TYPE
 from store.inspection.proposal import Proposal
 from store.inspection.time_survey import TimeSurvey
@@ -54,6 +55,7 @@ from .routes.cluster import GrowthWanted, ReplicasWanted
 from .routes.erasures import ErasureWanted
 from .routes.previews import PREVIEW_NAMES
 from .routes.quotas import ENTITY_NAMES, QuotaWanted
+from .routes.remote import AdoptionResponse
 from .routes.reset_offsets import Move
 from .routes.sources import SourceRequest
 from .routes.sql import SQL_NAMES, Asked
@@ -443,5 +445,13 @@ OPERATIONS: Final[Mapping[str, ApiOperation]] = {
     ),
     "POST /cluster/prune": ApiOperation(
         "Remove empty shards", models.ChangedShards, other_statuses=(400, *WRITE_STATUSES)
+    ),
+    "GET /cluster/remote": ApiOperation("Get the upload lag, contents and problems of the object store", RemoteStatus),
+    "POST /cluster/remote/check": ApiOperation("Test every node's access to the object store", RemoteCheck),
+    "GET /cluster/remote/adoption": ApiOperation(
+        "Compare the object store with the catalog", AdoptionResponse, other_statuses=(400,)
+    ),
+    "POST /cluster/remote/adoption": ApiOperation(
+        "Take over the objects from another copy of this cluster", status=204, other_statuses=(400, *WRITE_STATUSES)
     ),
 }

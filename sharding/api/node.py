@@ -25,6 +25,7 @@ from .partitions import (
     PartitionsApi,
 )
 from .rack_reads import RackReadsApi
+from .remote import RemoteApi
 from .sources import SourcesApi
 from .storage import StorageApi
 from .streams import (
@@ -78,6 +79,8 @@ class NodeApi(Protocol):
     def configs(self) -> NodeConfigsApi: ...
     @property
     def storage(self) -> StorageApi: ...
+    @property
+    def remote(self) -> RemoteApi: ...
     @property
     def cluster(self) -> ClusterApi: ...
     @property

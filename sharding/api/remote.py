@@ -1,6 +1,8 @@
 """The state of remote storage, as operators see it."""
 
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
+
+import msgspec
 
 
 class UploadLag(NamedTuple):
@@ -13,3 +15,88 @@ class UploadLag(NamedTuple):
     size_bytes: int = 0
     oldest_ms: int | None = None
     error: str = ""
+
+
+class RemoteTopicStatus(msgspec.Struct, kw_only=True):
+    """A topic's objects, and its data that has waited for upload for up to `lag_ms`."""
+
+    topic: str
+    object_count: int
+    stored_bytes: int
+    lag_bytes: int
+    lag_ms: int
+    errors: list[str]
+
+
+class RemoteCacheStatus(msgspec.Struct, frozen=True):
+    """A node's block cache. The counts are those since the node started."""
+
+    size_bytes: int
+    limit_bytes: int
+    hit_count: int
+    miss_count: int
+
+
+class RemoteNodeStatus(msgspec.Struct, kw_only=True):
+    """A node's access to the bucket. `url` is null if it has none. `cache` is null if the node did not respond."""
+
+    node_id: int
+    url: str | None = None
+    cache: RemoteCacheStatus | None = None
+    problems: list[str]
+
+
+class PendingDeletions(msgspec.Struct, frozen=True):
+    """The retired objects. The delay of `due_count` of them has passed."""
+
+    object_count: int
+    size_bytes: int
+    due_count: int
+
+
+class RemoteStatus(msgspec.Struct, kw_only=True):
+    """The cluster's use of the bucket. `url` is null until a topic uses it, and `conflict` explains a conflict."""
+
+    url: str | None
+    conflict: str | None
+    object_count: int
+    stored_bytes: int
+    deletions: PendingDeletions
+    topics: list[RemoteTopicStatus]
+    nodes: list[RemoteNodeStatus]
+
+
+class RemoteCheck(msgspec.Struct, kw_only=True):
+    """The result of a test of every node's access. `is_ok` means that there is no conflict and no problem."""
+
+    is_ok: bool
+    conflict: str | None
+    nodes: list[RemoteNodeStatus]
+
+
+class AdoptionPreview(NamedTuple):
+    """The listed objects that the bucket lacks, and the objects without a record, which a sweep would delete."""
+
+    missing_count: int
+    unknown_count: int
+    unknown_bytes: int
+
+
+class RemoteApi(Protocol):
+    """Every node serves these calls for the whole cluster. The first two also work without a quorum."""
+
+    async def describe(self) -> RemoteStatus:
+        """Collect the state of all nodes, without a request to the bucket."""
+        ...
+
+    async def check(self) -> RemoteCheck:
+        """Have every node write, read, list and delete an object."""
+        ...
+
+    async def preview_adoption(self) -> AdoptionPreview:
+        """Compare the bucket with the catalog. Raises: InvalidRequestError, RemoteStorageError."""
+        ...
+
+    async def adopt(self) -> None:
+        """End a conflict in favor of this cluster. Raises: InvalidRequestError, RemoteStorageError."""
+        ...

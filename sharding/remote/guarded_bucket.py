@@ -1,5 +1,6 @@
 """A bucket with a circuit breaker for each kind of request, so that an outage does not tie up threads and tasks."""
 
+import math
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Generator, Sequence
 from contextlib import contextmanager
@@ -50,6 +51,11 @@ class GuardedBucket:
         is_open = self._consecutive_failures[kind] >= FAILURES_MAX
         if is_open and self._monotonic() < self._trial_s[kind] and (cause := self.errors.get(kind)) is not None:
             raise RemoteStorageError(cause)
+
+    def allow_trial(self, kind: RequestKind) -> None:
+        """Let the next request of this kind reach the bucket, however recently one has failed."""
+        with self._lock:
+            self._trial_s[kind] = -math.inf
 
     async def put(self, key: str, data: memoryview, *, timeout_s: float = 30.0) -> str | None:
         with self._guard(RequestKind.WRITE, len(data)):

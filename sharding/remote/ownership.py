@@ -10,10 +10,11 @@ other marker appeared also writes a *dispute*, which stops the other side. A new
 """
 
 import re
-from typing import Final, NamedTuple
+from typing import Final
 
 import anyio
 
+from ..api.remote import AdoptionPreview
 from ..cluster.remote_catalog import Marker, ObjectState
 from ..cluster.remote_commands import ReportConflict, SetMarker
 from ..errors import InvalidRequestError, RemoteStorageError
@@ -22,14 +23,6 @@ from .storage import RemoteStorage, describe_conflict
 DISPUTE: Final = "dispute"
 _MARKER_NAME: Final = re.compile(rf"(\d{{1,18}})-(?:{DISPUTE}-)?[0-9a-f]+")
 _EMPTY: Final = memoryview(b"")
-
-
-class AdoptionPreview(NamedTuple):
-    """The listed objects that the bucket lacks, and the objects without a record, which a sweep would delete."""
-
-    missing_count: int
-    unknown_count: int
-    unknown_bytes: int
 
 
 class Ownership:

@@ -6,10 +6,12 @@ import anyio.to_thread
 
 from raft.tasks import TaskSet, start_periodic
 
-from ..api.remote import UploadLag
+from ..api.remote import AdoptionPreview, RemoteCheck, RemoteStatus, UploadLag
 from .block_cache import clear_cache_folder
 from .janitor import Janitor
+from .monitor import RemoteMonitor
 from .ownership import Ownership
+from .probe import AccessProbe
 from .storage import RemoteStorage
 from .uploads import Uploader
 
@@ -22,6 +24,8 @@ class RemoteService:
         self.janitor = Janitor(storage, self.ownership)
         # Each returns the lag by topic id, for the uploads that this node is responsible for. They do no I/O.
         self.lag_sources: list[Callable[[], Mapping[bytes, UploadLag]]] = []
+        self._probe = AccessProbe(storage)
+        self.monitor = RemoteMonitor(storage, self._probe, self.lag_sources)
         self._tasks = TaskSet()
 
     async def start(self, *, is_read_only: bool) -> None:
@@ -31,6 +35,20 @@ class RemoteService:
             await anyio.to_thread.run_sync(clear_cache_folder, folder, limiter=self.storage.limiter)
         if self.storage.client is not None and not is_read_only:
             self._tasks.add(start_periodic("object store maintenance", self.janitor.step))
+            if self.storage.settings.probe_ms is not None:
+                self._tasks.add(start_periodic("object store probe", self._probe.step))
 
     async def close(self) -> None:
         await self._tasks.close()
+
+    async def describe(self) -> RemoteStatus:
+        return await self.monitor.describe()
+
+    async def check(self) -> RemoteCheck:
+        return await self.monitor.check()
+
+    async def preview_adoption(self) -> AdoptionPreview:
+        return await self.ownership.preview_adoption()
+
+    async def adopt(self) -> None:
+        await self.ownership.adopt()

@@ -34,12 +34,16 @@ THROTTLED_READ_MAX_S: Final = 30.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RemoteSettings:
-    """`bucket` is None on a node without `remote_url`. See `remote.ownership` for the last two settings."""
+    """`bucket` is None on a node without `remote_url`. See `remote.ownership` for the last two settings.
+
+    `probe_ms` is the interval of the node's test of its access (`remote.probe`), or None to test only on request.
+    """
 
     bucket: Bucket | None = None
     cache_folder: Path | None = None
     cache_bytes: int = 1 << 30
     block_bytes: int = BLOCK_BYTES
+    probe_ms: int | None = None
     marker_ms: int = 60_000
     ownership_wait_ms: int = 120_000
 
@@ -67,7 +71,7 @@ class RemoteStorage:
         self.logger: logging.Logger = cluster.logger
         self.limiter = anyio.CapacityLimiter(2)
         self._changes = changes
-        self._cluster_id = cluster_id
+        self.cluster_id = cluster_id
         self._random = random
         self._loop: asyncio.AbstractEventLoop | None = None
         self.client = None if settings.bucket is None else GuardedBucket(settings.bucket, self._monotonic)
@@ -117,7 +121,7 @@ class RemoteStorage:
     async def prepare_write(self) -> GuardedBucket:
         """Return the bucket for a write or a deletion, after recording it in the catalog. Raises: ShardingError."""
         if self.records.url != (url := self.bucket.url):
-            await self.submit(BindBucket(url, self._cluster_id))
+            await self.submit(BindBucket(url, self.cluster_id))
         if self.records.conflict:
             raise RemoteStorageError(describe_conflict(self.records))
         return self.bucket

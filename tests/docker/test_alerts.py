@@ -24,6 +24,12 @@ def produces(*, of_1000: int) -> dict[str, str]:
     return {name.format(bound): f"0+{count}x180" for bound, count in up_to.items()}
 
 
+def remote_cache(*, hits: int) -> dict[str, str]:
+    """Return a full block cache with 600 misses and `hits` hits a minute."""
+    series = {"misses_total": "0+600x180", "hits_total": f"0+{hits}x180", "bytes": "99x180", "limit_bytes": "100x180"}
+    return {f"timesplit_remote_cache_{name}": values for name, values in series.items()}
+
+
 # For each alert: series that must fire it, and similar ones that must not. Promtool notation, one sample a minute.
 FIRING = {
     "TimesplitNodeDown": ({"up": "0x180"}, {"up": "1x180", "timesplit_ready": "1x180"}),
@@ -94,6 +100,13 @@ FIRING = {
         # Records with old timestamps were loaded a few minutes ago.
         {'timesplit_sync_oldest_unsent_seconds{topic="t"}': "5x175 86400x5"},
     ),
+    "TimesplitRemoteFailing": ({"timesplit_remote_problems": "1x180"}, {"timesplit_remote_problems": "0x177 1x3"}),
+    "TimesplitRemoteUploadsLate": (
+        {'timesplit_remote_upload_lag_seconds{topic="t"}': "0+60x180"},
+        {'timesplit_remote_upload_lag_seconds{topic="t"}': "0x170 0+60x10"},
+    ),
+    "TimesplitRemoteConflict": ({"timesplit_remote_conflict": "0x177 1x3"}, {"timesplit_remote_conflict": "1x177 0x3"}),
+    "TimesplitRemoteCacheTooSmall": (remote_cache(hits=60), remote_cache(hits=6_000)),
     "TimesplitSourceSilent": (
         # The leader of the source's partition has just moved.
         {

@@ -16,6 +16,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from sharding.topics.configs import TOPIC_SETTINGS, TopicSetting
 from tests.support.markdown import DOCS
 from tests.support.metric_names import lint_metric
+from tests.support.s3_servers import ServedBucket
 from tests.support.server_process import NodeProcess
 from timesplit.cli import COMMANDS, program
 from timesplit.config.settings import Settings, get_setting_spec
@@ -114,9 +115,10 @@ def sync_to_itself(node: NodeProcess) -> None:
 
 
 @pytest.mark.clients
-def test_every_exported_metric_is_documented(tmp_path: Path) -> None:
-    node = NodeProcess(tmp_path / "data").start()
+def test_every_exported_metric_is_documented(tmp_path: Path, moto_bucket: ServedBucket) -> None:
+    node = NodeProcess(tmp_path / "data", environment=moto_bucket.node_environment()).start()
     try:
+        node.post_json("/api/v1/topics", {"name": "tiered", "configs": {"remote.storage.enable": "true"}})
         node.post_json("/api/v1/topics", {"name": "figures", "schema": {"x": "long"}})
         node.post_json("/api/v1/topics", {"name": "timed", "configs": {"event.time.path": "ts"}})
         node.post_json("/api/v1/topics/figures/records", {"records": [{"value": {"x": 1}}, {"value": "no object"}]})

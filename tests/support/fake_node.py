@@ -66,6 +66,7 @@ from store.records.batches import BatchHeader, decode_records, stamp, time_bound
 
 from .fake_balancer import FakeBalancer
 from .fake_cluster_admin import FakeClusterAdmin
+from .fake_remote import FakeRemote
 from .memory_access import memory_access
 
 FORBIDDEN = {"", ".", ".."}
@@ -777,6 +778,7 @@ class FakeNode:
         self.transaction_admin = FakeTransactionAdmin()
         self.cluster_admin = FakeClusterAdmin()
         self.balancer = FakeBalancer()
+        self.remote = FakeRemote()
         self.described: ClusterDescription | None = None
         self.placed: list[list[int]] = []
         self.has_transactions = True

@@ -43,6 +43,7 @@ def make_remote_settings(settings: Settings, folder: Path) -> RemoteSettings:
         bucket=open_bucket(settings),
         cache_folder=folder / CACHE_NAME,
         cache_bytes=cache_bytes,
+        probe_ms=settings.remote_marker_ms,
         marker_ms=settings.remote_marker_ms,
         ownership_wait_ms=2 * settings.remote_marker_ms,
     )

@@ -72,7 +72,8 @@ def collect_health_reasons(node: Node, *, is_ready: bool, is_stopping: bool) -> 
             found.append(Reason("index", f"{unindexed} records are not indexed yet."))
         if all(one.kind == "buffer" for one in found):
             found.append(Reason("start", "The node is starting."))
-    return [*found, *_cluster_reasons(node), *find_stopped_channels(node.sync.list_led_statuses())]
+    found += [*_cluster_reasons(node), *find_stopped_channels(node.sync.list_led_statuses())]
+    return [*found, *_remote_reasons(node)]
 
 
 def find_stopped_channels(statuses: Iterable[SyncStatus]) -> Iterator[Reason]:
@@ -89,6 +90,16 @@ def find_stopped_channels(statuses: Iterable[SyncStatus]) -> Iterator[Reason]:
             "sync",
             f"Edge sync has stopped on {channels} (cause: {cause}). Run `timesplit sync status` for the next step.",
         )
+
+
+def _remote_reasons(node: Node) -> Iterator[Reason]:
+    """Report what this node last learned about the bucket. Errors of uploads are only counted, as they name topics."""
+    monitor = node.remote.monitor
+    problems = [*filter(None, [monitor.conflict]), *monitor.list_problems()]
+    yield from (Reason("remote", one) for one in problems)
+    if not problems and (count := sum(bool(one.errors) for one in monitor.measure_lag().values())):
+        topics = "1 topic" if count == 1 else f"{count} topics"
+        yield Reason("remote", f"Uploads of {topics} are failing. Run `timesplit remote` for the cause.")
 
 
 def _buffer_reasons(state: BufferState) -> Iterator[Reason]:

@@ -43,6 +43,7 @@ from ..observability.process_metrics import collect_process_metrics
 from ..observability.prometheus import Exposition
 from ..observability.readiness import collect_health_reasons
 from ..observability.record_counters import WrittenRecordCounter, collect_unusable_times
+from ..observability.remote_metrics import collect_remote_metrics
 from ..observability.security_warnings import find_security_warnings
 from ..observability.shard_metrics import collect_shard_metrics
 from ..observability.source_metrics import collect_source_metrics
@@ -112,6 +113,7 @@ def wire_http(  # noqa: PLR0913 - all but two are keyword-only
     exposition.add(lambda: collect_group_metrics(lag_tracker))
     exposition.add(lambda: collect_source_metrics(node.sources.list_led_sources(), wall_ms()))
     exposition.add(lambda: collect_sync_metrics(node.sync.list_led_statuses(), node.sync.counts, wall_ms()))
+    exposition.add(lambda: collect_remote_metrics(node))
     exposition.add(lambda: collect_disk_metrics(node))
     exposition.add(lambda: collect_memory_metrics(node))
     exposition.add(lambda: collect_buffer_metrics(node))

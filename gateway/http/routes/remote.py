@@ -1,0 +1,50 @@
+"""HTTP endpoints of remote storage. Every node serves them for the whole cluster.
+
+- `GET /cluster/remote` returns the contents of the object store, the upload lag, and each node's cache and problems.
+- `POST /cluster/remote/check` has every node test its access. A problem is a result, so the status is 200.
+- `GET /cluster/remote/adoption` shows what an adoption would lose, and `POST` ends the conflict.
+"""
+
+from dataclasses import dataclass
+
+import msgspec
+from starlette.requests import Request
+from starlette.responses import Response
+
+from sharding.api.node import NodeApi
+
+from ..authorization import audit_success
+from ..request_access import get_request_access
+from ..sync_models import render_model
+
+
+class AdoptionResponse(msgspec.Struct):
+    """The catalog's objects that the bucket lacks, and the objects without a record, which an adoption deletes."""
+
+    missing_count: int
+    unknown_count: int
+    unknown_bytes: int
+
+
+@dataclass(frozen=True, slots=True)
+class RemoteEndpoints:
+    node: NodeApi
+
+    async def describe(self, request: Request) -> Response:
+        status = await self.node.remote.describe()
+        may_describe = get_request_access(request).may_describe
+        status.topics = [one for one in status.topics if may_describe(one.topic)]
+        return render_model(status)
+
+    async def check(self, request: Request) -> Response:
+        del request
+        return render_model(await self.node.remote.check())
+
+    async def preview_adoption(self, request: Request) -> Response:
+        del request
+        return render_model(AdoptionResponse(*await self.node.remote.preview_adoption()))
+
+    async def adopt(self, request: Request) -> Response:
+        await self.node.remote.adopt()
+        audit_success(request, "adopt the objects in the object store")
+        return Response(status_code=204)

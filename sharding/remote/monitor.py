@@ -1,0 +1,205 @@
+"""The operator's view of remote storage: each node's problems and upload lag, and their collection from all nodes.
+
+The RPCs `DESCRIBE_REMOTE` and `CHECK_REMOTE` have no request body, and return a `NodeReport` in msgpack.
+"""
+
+import asyncio
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Final, NamedTuple
+
+import msgspec
+
+from raft.configuration import Peer
+from raft.errors import CallRefusedError, PeerUnreachableError
+from raft.interfaces import Buffer, NodeId
+
+from ..api.remote import (
+    PendingDeletions,
+    RemoteCacheStatus,
+    RemoteCheck,
+    RemoteNodeStatus,
+    RemoteStatus,
+    RemoteTopicStatus,
+    UploadLag,
+)
+from ..cluster.remote_catalog import REMOTE_MIN_FORMAT, ObjectState
+from ..runtime.rpc import CallKind, encode_body
+from ..topics.configs import is_tiered
+from .probe import RUN_S_MAX, AccessProbe
+from .storage import RemoteStorage, describe_conflict
+
+DEADLINES_MS: Final = {CallKind.DESCRIBE_REMOTE: 3_000, CallKind.CHECK_REMOTE: int(2_000 * RUN_S_MAX) + 3_000}
+
+
+class TopicLag(msgspec.Struct, array_like=True, frozen=True):
+    """The upload lag of one topic, as an age, so that the reports of different nodes can be combined."""
+
+    size_bytes: int = 0
+    age_ms: int = 0
+    errors: tuple[str, ...] = ()
+
+    def combine(self, other: "TopicLag") -> "TopicLag":
+        errors = tuple(dict.fromkeys((*self.errors, *other.errors)))
+        return TopicLag(self.size_bytes + other.size_bytes, max(self.age_ms, other.age_ms), errors)
+
+
+class NodeReport(msgspec.Struct, array_like=True, frozen=True):
+    status: RemoteNodeStatus
+    lags: dict[bytes, TopicLag] = {}
+
+
+class Inventory(NamedTuple):
+    """The catalog's listed objects by topic id, and its retired ones."""
+
+    counts: Counter[bytes]
+    sizes: Counter[bytes]
+    deletions: PendingDeletions
+
+
+class RemoteMonitor:
+    """Only `check` sends requests to the bucket."""
+
+    def __init__(
+        self,
+        storage: RemoteStorage,
+        probe: AccessProbe,
+        lag_sources: Sequence[Callable[[], Mapping[bytes, UploadLag]]],
+    ) -> None:
+        self._storage = storage
+        self._cluster = storage.cluster
+        self._probe = probe
+        self._lag_sources = lag_sources
+        if (peers := storage.cluster.peers) is not None:
+            peers.serve(CallKind.DESCRIBE_REMOTE, self._on_describe)
+            peers.serve(CallKind.CHECK_REMOTE, self._on_check)
+
+    @property
+    def conflict(self) -> str | None:
+        return describe_conflict(self._storage.records) if self._storage.records.conflict else None
+
+    def list_topics(self) -> dict[bytes, str]:
+        """Return the names, by id, of the topics that use the bucket or still have objects."""
+        stored, topics = self._storage.records.topics, self._cluster.catalog.topics
+        return {one.topic_id: one.name for one in topics.values() if one.topic_id in stored or is_tiered(one.configs)}
+
+    def list_problems(self) -> list[str]:
+        """Return this node's problems, other than a conflict and the errors of single topics. They name no topic."""
+        client, records = self._storage.client, self._storage.records
+        if client is None:
+            return [_describe_missing_url(records.url)] if records.objects or self.list_topics() else []
+        problems = self._probe.list_problems()
+        if records.url not in {"", client.url}:
+            problems.insert(0, _describe_other_url(client.url, records.url))
+        return problems
+
+    def measure_lag(self) -> dict[bytes, TopicLag]:
+        """Return the lag, by topic id, of the uploads that this node is responsible for."""
+        lags: dict[bytes, TopicLag] = {}
+        for measure in self._lag_sources:
+            for topic_id, one in measure().items():
+                age_ms = 0 if one.oldest_ms is None else max(0, self._storage.now_ms() - one.oldest_ms)
+                lag = TopicLag(one.size_bytes, age_ms, (one.error,) if one.error else ())
+                lags[topic_id] = lags.get(topic_id, TopicLag()).combine(lag)
+        return lags
+
+    def take_inventory(self) -> Inventory:
+        counts, sizes, now_ms = Counter[bytes](), Counter[bytes](), self._storage.now_ms()
+        retired_count = retired_bytes = due_count = 0
+        for one in self._storage.records.objects.values():
+            size_bytes = 0 if one.stored is None else one.stored.size_bytes
+            if one.state is ObjectState.LISTED:
+                counts[one.topic_id] += 1
+                sizes[one.topic_id] += size_bytes
+            elif one.state is ObjectState.RETIRED:
+                retired_count += 1
+                retired_bytes += size_bytes
+                due_count += one.delete_ms is not None and one.delete_ms <= now_ms
+        return Inventory(counts, sizes, PendingDeletions(retired_count, retired_bytes, due_count))
+
+    async def describe(self) -> RemoteStatus:
+        reports = await self._collect(CallKind.DESCRIBE_REMOTE)
+        inventory = self.take_inventory()
+        topics = [_describe_topic(name, topic_id, inventory, reports) for topic_id, name in self.list_topics().items()]
+        return RemoteStatus(
+            url=self._storage.records.url or None,
+            conflict=self.conflict,
+            object_count=inventory.counts.total(),
+            stored_bytes=inventory.sizes.total(),
+            deletions=inventory.deletions,
+            topics=sorted(topics, key=lambda one: one.topic),
+            nodes=[one.status for one in reports],
+        )
+
+    async def check(self) -> RemoteCheck:
+        nodes = [one.status for one in await self._collect(CallKind.CHECK_REMOTE)]
+        # Until a topic uses the bucket, the catalog has no URL with which a node could compare its own.
+        urls = Counter(one.url for one in nodes if one.url is not None)
+        expected = self._storage.records.url or next((url for url, _ in urls.most_common()), "")
+        for node in (one for one in nodes if one.cache is not None and one.url != expected):
+            problem = _describe_missing_url(expected) if node.url is None else _describe_other_url(node.url, expected)
+            node.problems = [*dict.fromkeys([problem, *node.problems])]
+        is_ok = self.conflict is None and not any(one.problems for one in nodes)
+        return RemoteCheck(is_ok=is_ok, conflict=self.conflict, nodes=nodes)
+
+    async def _collect(self, kind: CallKind) -> list[NodeReport]:
+        return await asyncio.gather(*(self._fetch_report(one, kind) for one in self._cluster.members()))
+
+    async def _fetch_report(self, node_id: int, kind: CallKind) -> NodeReport:
+        if node_id == self._cluster.node_id or (peers := self._cluster.peers) is None:
+            return await self._make_report(kind)
+        if self._cluster.catalog.format < REMOTE_MIN_FORMAT:
+            problem = (
+                f"The node cannot report until the cluster uses data format {REMOTE_MIN_FORMAT}. Upgrade all nodes."
+            )
+        else:
+            try:
+                response = await peers.call(NodeId(node_id), kind, (), DEADLINES_MS[kind])
+                return msgspec.msgpack.decode(response, type=NodeReport)
+            except (PeerUnreachableError, CallRefusedError, TimeoutError):
+                problem = "The node did not respond, so its access and its lag are unknown. Run `timesplit cluster`."
+        return NodeReport(RemoteNodeStatus(node_id=node_id, problems=[problem]))
+
+    async def _make_report(self, kind: CallKind) -> NodeReport:
+        if kind is CallKind.CHECK_REMOTE:
+            await self._probe.run()
+        client, cache = self._storage.client, self._storage.cache
+        status = RemoteNodeStatus(
+            node_id=self._cluster.node_id,
+            url=None if client is None else client.url,
+            cache=RemoteCacheStatus(cache.size_bytes, cache.bytes_max, cache.hit_count, cache.miss_count),
+            problems=self.list_problems(),
+        )
+        return NodeReport(status, self.measure_lag())
+
+    async def _on_describe(self, caller: Peer, body: memoryview) -> Sequence[Buffer]:
+        del caller, body
+        return encode_body(await self._make_report(CallKind.DESCRIBE_REMOTE))
+
+    async def _on_check(self, caller: Peer, body: memoryview) -> Sequence[Buffer]:
+        del caller, body
+        return encode_body(await self._make_report(CallKind.CHECK_REMOTE))
+
+
+def _describe_topic(
+    name: str, topic_id: bytes, inventory: Inventory, reports: Iterable[NodeReport]
+) -> RemoteTopicStatus:
+    lag = TopicLag()
+    for report in reports:
+        lag = lag.combine(report.lags.get(topic_id, TopicLag()))
+    return RemoteTopicStatus(
+        topic=name,
+        object_count=inventory.counts[topic_id],
+        stored_bytes=inventory.sizes[topic_id],
+        lag_bytes=lag.size_bytes,
+        lag_ms=lag.age_ms,
+        errors=[*lag.errors],
+    )
+
+
+def _describe_missing_url(expected: str) -> str:
+    return f"The node has no object store. Restart it with the setting remote_url={expected or 's3://BUCKET/PREFIX'}."
+
+
+def _describe_other_url(url: str, expected: str) -> str:
+    return f"The node has remote_url={url}, but the cluster uses {expected}. Restart it with that URL."

@@ -1,0 +1,46 @@
+"""A `RemoteApi` with a fixed state: one topic `t`, and a conflict until it is adopted."""
+
+from sharding.api.remote import (
+    AdoptionPreview,
+    PendingDeletions,
+    RemoteCacheStatus,
+    RemoteCheck,
+    RemoteNodeStatus,
+    RemoteStatus,
+    RemoteTopicStatus,
+)
+
+
+class FakeRemote:
+    def __init__(self) -> None:
+        self.conflict: str | None = "Another copy of this cluster has written."
+        self.nodes = [
+            RemoteNodeStatus(node_id=7, url="s3://b/p", cache=RemoteCacheStatus(1 << 20, 1 << 30, 5, 2), problems=[]),
+            RemoteNodeStatus(node_id=8, problems=["The node did not respond."]),
+        ]
+        self.topics = [
+            RemoteTopicStatus(
+                topic="t", object_count=3, stored_bytes=3 << 20, lag_bytes=2_048, lag_ms=90_000, errors=["It is down."]
+            )
+        ]
+
+    async def describe(self):
+        return RemoteStatus(
+            url="s3://b/p",
+            conflict=self.conflict,
+            object_count=3,
+            stored_bytes=3 << 20,
+            deletions=PendingDeletions(2, 4_096, 1),
+            topics=self.topics,
+            nodes=self.nodes,
+        )
+
+    async def check(self):
+        is_ok = self.conflict is None and not any(one.problems for one in self.nodes)
+        return RemoteCheck(is_ok=is_ok, conflict=self.conflict, nodes=self.nodes)
+
+    async def preview_adoption(self):
+        return AdoptionPreview(1, 4, 5 << 30)
+
+    async def adopt(self):
+        self.conflict = None

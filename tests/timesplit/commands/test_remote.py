@@ -1,0 +1,86 @@
+"""The `timesplit remote` commands against the HTTP application of a fake node, and against real servers."""
+
+import io
+import json
+
+import pytest
+
+from tests.support.polling import wait_until
+from tests.support.s3_proxy import DENIED, S3Proxy
+from tests.support.server_process import NodeProcess
+from tests.timesplit.commands import test_cluster
+from tests.timesplit.commands.test_cluster import alone, api, find_row
+from timesplit.commands import remote
+
+__all__ = ["alone", "api"]
+connected = test_cluster.run
+
+
+@pytest.fixture
+def run(connected, alone):
+    return lambda *arguments: alone("remote", *arguments)
+
+
+def test_the_status_shows_lag_deletions_caches_and_every_problem(run):
+    shown = run()
+    lines = "\n".join(filter(None, shown.out.splitlines()))
+    assert shown.code == 0
+    assert find_row(lines, "t") == "t 3 3.0 MiB 2.0 KiB 1.5 minutes"
+    assert find_row(lines, "7") == "7 ok s3://b/p 1.0 MiB of 1.0 GiB 5 2"
+    assert find_row(lines, "8") == "8 unknown"
+    for fact in "2 objects, 4.0 KiB (1 due)", "Another copy", "Node 8: The node did not", "Topic t: It is down.":
+        assert fact in lines
+    assert run("--json").json()["topics"][0]["lag_ms"] == 90_000
+
+
+def test_a_check_exits_with_1_on_any_problem(run, api):
+    for node in api.node.remote.nodes:
+        node.problems = ["No access."]
+    shown = run("check")
+    assert (shown.code, "Nodes 7, 8: No access." in shown.out, run("check", "--json").code) == (1, True, 1)
+    api.node.remote.nodes[:], api.node.remote.conflict = [], None
+    assert run("check").code == 0
+
+
+def test_an_adoption_shows_its_losses_and_needs_confirmation(run, api, monkeypatch):
+    shown = run("adopt")
+    assert (shown.code, "4 objects, 5.0 GiB" in shown.out, "--accept-data-loss" in shown.err) == (1, True, True)
+    monkeypatch.setattr(remote, "_is_interactive", lambda: True)
+    monkeypatch.setattr("sys.stdin", io.StringIO("\ny\n"))
+    assert run("adopt").code != 0
+    assert api.node.remote.conflict
+    assert (run("adopt").code, api.node.remote.conflict) == (0, None)
+    assert "nothing to adopt" in run("adopt").err
+    api.node.remote.conflict = "Again."
+    assert run("adopt", "--accept-data-loss", "--json").json()["unknown_count"] == 4
+    assert api.node.remote.conflict is None
+
+
+@pytest.mark.evidence
+def test_an_idle_server_reports_a_real_bucket_s_problems_and_stays_ready(alone, seaweed_bucket, tmp_path):
+    def wait_for_reason(fact):
+        wait_until(lambda: fact in json.dumps(node.get_json("/health").get("reasons", "none")), pause_s=0.1)
+
+    with S3Proxy(seaweed_bucket.endpoint) as proxy:
+        proxy.stall()
+        node = NodeProcess(tmp_path / "data", environment=seaweed_bucket.through(proxy.endpoint).node_environment())
+        try:
+            node.start()
+            wait_for_reason("did not")
+            proxy.heal()
+            assert alone("remote", "check", "--http", node.http).code == 0
+            wait_for_reason('"none"')
+            proxy.failing["delete"] = DENIED
+            wait_for_reason("s3:DeleteObject")
+            proxy.heal()
+            seaweed_bucket.enable_versioning()
+            shown = alone("remote", "check", "--http", node.http)
+            assert (shown.code, "keeps versions" in shown.out) == (1, True)
+            assert node.metric("timesplit_remote_problems") == 1
+            proxy.stall()
+            count = len(proxy.requests)
+            wait_until(lambda: len(proxy.requests) > count)
+        finally:
+            code = node.stop()
+    assert code == 0
+    assert seaweed_bucket.secret_key not in node.log.read_text()
