@@ -176,7 +176,7 @@ class PartitionLog:
         for decoded in self._iter_batches_with(ordered):
             batch_offsets = ordered[len(found) : int(ordered.searchsorted(int(decoded.offsets[-1]), "right"))]
             rows = decoded.offsets.searchsorted(batch_offsets)
-            if not np.array_equal(decoded.offsets[rows], batch_offsets):
+            if decoded.offsets[rows].tolist() != batch_offsets.tolist():
                 break
             found.extend(extract_records(decoded, rows))
         if len(found) < len(ordered):

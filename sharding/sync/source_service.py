@@ -38,7 +38,7 @@ from .receiver import Outcome, Receiver
 
 # In a topic with many sources, deliveries without a backlog wait for the next multiple of `ROUND_S`. Those of a round
 # share log entries, an fsync and a pass of the indexer, whose fixed costs far exceed those of a few records.
-ROUND_S: Final = 0.1
+ROUND_S: Final = 0.2
 ROUND_SOURCES_MIN: Final = 100
 _OUTCOME: Final = msgspec.msgpack.Decoder(Outcome)
 _STATUSES: Final = msgspec.msgpack.Decoder(list[SourceStatus])
