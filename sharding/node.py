@@ -223,7 +223,7 @@ class Node:
         await self.maintenance.start_files(is_read_only=self.is_read_only)
         if self._parts.time is not None:
             self.time = self._parts.time(self.shard_access)
-            await self.time.start()
+            await self.time.start(self.remote)
             self.backups.start()
             if (calls := self.time.replica_calls) is not None:
                 logger = self._follower.cluster.logger

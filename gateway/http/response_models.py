@@ -164,6 +164,8 @@ class SplitAnswer(msgspec.Struct):
     first_number: int
     has_schema: bool
     holders: list[int]
+    storage: str
+    objects: list[str]
 
 
 class SplitsAnswer(msgspec.Struct):

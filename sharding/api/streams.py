@@ -42,7 +42,8 @@ class SplitDescription:
     `first_ms` and `last_ms` are None while the split is empty, and `end_offsets` has one offset per partition. Merged
     historic splits are described together, from `first_number` to `number`. `has_schema` is true if the files have the
     topic's current attributes and indexes; otherwise they are being rewritten, and queries read more data until then.
-    `holders` are the nodes to which the files of a historic split are assigned.
+    `holders` are the nodes to which the files of a historic split are assigned. `storage` is `local`, `uploaded` if
+    the object store has the files too, or `remote` if only it has them. `objects` are their URLs there.
     """
 
     number: int
@@ -58,6 +59,8 @@ class SplitDescription:
     first_number: int
     has_schema: bool = True
     holders: Sequence[int] = ()
+    storage: str = "local"
+    objects: Sequence[str] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

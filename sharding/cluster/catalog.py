@@ -340,7 +340,9 @@ class Catalog:
         return self.holders.get(topic_id, {}).get(number)
 
     def list_holders(self, topic_id: bytes, number: int) -> tuple[int, ...]:
-        """Return the nodes that should store a split's runs."""
+        """Return the nodes that should store a split's runs, of which an evicted split has none."""
+        if (uploaded := self.remote.get_topic(topic_id).splits.get(number)) is not None and uploaded.is_evicted:
+            return ()
         record = self.find_holder_record(topic_id, number)
         return self.list_home_nodes(topic_id) if record is None else record.nodes
 
@@ -600,7 +602,18 @@ class Catalog:
             return None
         self._record_change(topic_id)
         self._expect_holders(topic_id, configs)
+        if not is_tiered(configs) and self.remote.get_topic(topic_id).splits:
+            self._give_up_remote_splits(topic_id)
         return self._put(msgspec.structs.replace(topic, configs=configs))
+
+    def _give_up_remote_splits(self, topic_id: bytes) -> None:
+        """Drop the evicted splits and all older ones, since history has no gaps, and retire the other objects."""
+        splits = self.remote.get_topic(topic_id).splits
+        self.drop_runs(topic_id, max((number + 1 for number, one in splits.items() if one.is_evicted), default=0))
+        topic = self.remote.get_topic(topic_id)
+        # After a recovery, the newest split may be evicted.
+        kept = {number: one for number, one in topic.splits.items() if one.is_evicted}
+        self.remote.put_topic(topic_id, msgspec.structs.replace(topic, splits=kept, evicted_end=0))
 
     def _expect_holders(self, topic_id: bytes, configs: Mapping[str, str]) -> None:
         """List a topic in `holders` before any node can get a copy of a run, which may never be published.
@@ -699,8 +712,21 @@ class Catalog:
             return False
         if holders is not None and not (holders.nodes and {*holders.nodes} <= {*self.nodes, *expected}):
             return False
+        if self.remote.is_evicted(topic_id, key):
+            return False
         self._record_change(topic_id)
         self._put_holders(topic_id, {number: holders})
+        return True
+
+    def evict(self, topic_id: bytes, number: int) -> bool:
+        """Make the bucket the only holder of an uploaded split. Return False for the topic's newest split."""
+        if number == max(self.manifests[topic_id]):
+            return False
+        topic = self.remote.get_topic(topic_id)
+        splits = {**topic.splits, number: msgspec.structs.replace(topic.splits[number], is_evicted=True)}
+        topic = msgspec.structs.replace(topic, splits=splits, evicted_end=max(topic.evicted_end, number + 1))
+        self.change_remote(topic_id).put_topic(topic_id, topic)
+        self._put_holders(topic_id, {number: None})
         return True
 
     def _put_holders(self, topic_id: bytes, changes: Mapping[int, HolderRecord | None]) -> None:

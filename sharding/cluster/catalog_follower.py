@@ -59,6 +59,7 @@ from .format_version import FormatVersion, PersistFormat
 from .local_shards import GroupHost, LocalShards
 from .metadata_changes import MetadataChanges
 from .reconciler import Reconciler
+from .remote_commands import EvictSplit, ListSplit
 from .replicas.cleanup import ReplicaCleanup
 from .replicas.membership import Membership
 from .replicas.placement import Member
@@ -432,7 +433,7 @@ class CatalogFollower:
             shard.observe_commands(kind, lambda _command, _result, _at: self._on_nodes_changed())
         shard.observe_commands(SetDestination, lambda _command, _result, _at: self._notify_topic_observers())
         # These commands change which partitions and runs of a topic belong on this node.
-        for kind in (SetReplicas, StartMove, SetHolders, UpgradeFormat):
+        for kind in (SetReplicas, StartMove, SetHolders, UpgradeFormat, ListSplit, EvictSplit):
             shard.observe_commands(kind, lambda _command, _result, _at: self._notify_topic_observers())
         self.event_history.follow(shard)
         shard.observe_restores(self._on_catalog_replaced)

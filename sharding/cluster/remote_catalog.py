@@ -84,10 +84,14 @@ class RemotePack(msgspec.Struct, array_like=True, frozen=True):
 
 
 class RemoteTopic(msgspec.Struct, array_like=True, frozen=True):
-    """A topic's listed objects, with splits by number. Each change makes a new record, so threads may read it."""
+    """A topic's listed objects, with splits by number. Each change makes a new record, so threads may read it.
+
+    A split below `evicted_end` has been evicted, or is older than one that has. It is evicted again after a rewrite.
+    """
 
     splits: dict[int, RemoteSplit] = {}
     packs: tuple[RemotePack, ...] = ()
+    evicted_end: int = 0
 
     def iter_objects(self) -> Iterator[RemoteObject]:
         yield from (one for split in self.splits.values() for one in split.objects)
@@ -141,6 +145,9 @@ class RemoteCatalog(msgspec.Struct, array_like=True):
         """Return the objects of the manifest with this number and version, if it is uploaded."""
         split = self.get_topic(topic_id).splits.get(key[0])
         return split if split is not None and split.version == key[1] else None
+
+    def is_evicted(self, topic_id: bytes, key: tuple[int, int]) -> bool:
+        return (split := self.find_split(topic_id, key)) is not None and split.is_evicted
 
     def has_state(self, key: str, state: ObjectState) -> bool:
         return (record := self.objects.get(key)) is not None and record.state is state

@@ -104,7 +104,10 @@ class ListSplit(StructCommand, frozen=True):
 
 
 class EvictSplit(StructCommand, frozen=True):
-    """Make the bucket the only holder of a split, whose objects must still be `keys`. The result is whether it is."""
+    """Make the bucket the only holder of a split, whose objects must still be `keys`. The result is whether it is.
+
+    The newest split is never evicted. It cannot be dropped, so remote storage could otherwise not be disabled.
+    """
 
     TYPE: ClassVar[int] = 204
 
@@ -119,10 +122,7 @@ class EvictSplit(StructCommand, frozen=True):
             return False
         if current.is_evicted or catalog.remote.conflict or not is_tiered(catalog.topics[self.topic_id].configs):
             return current.is_evicted
-        topic = catalog.remote.get_topic(self.topic_id)
-        splits = {**topic.splits, self.split[0]: msgspec.structs.replace(current, is_evicted=True)}
-        catalog.change_remote(self.topic_id).put_topic(self.topic_id, msgspec.structs.replace(topic, splits=splits))
-        return True
+        return catalog.evict(self.topic_id, self.split[0])
 
 
 class ReplacePacks(StructCommand, frozen=True):

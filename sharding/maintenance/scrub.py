@@ -262,9 +262,8 @@ class Scrubber:
     def _runs(self) -> Mapping[tuple[bytes, int], SplitManifest]:
         time = self._time()
         topics = {} if time is None else time.topics.by_id
-        return {
-            (topic_id, one.manifest.number): one.manifest for topic_id in topics for one in topics[topic_id].historic
-        }
+        stored = (split.manifest for local in topics.values() for split in local.history.stored)
+        return {(one.topic_id, one.number): one for one in stored}
 
     async def _find_corrupt_run(self, item: ScrubItem) -> Path | None:
         time, manifest = self._time(), self._runs().get((bytes.fromhex(item.owner), int(item.name)))

@@ -268,7 +268,7 @@ class Maintenance:
         # Any node may have temporary files of a topic whose splits are placed individually.
         placed = [time.topics.by_id.get(one) for one in topic_ids if one in self._catalog.holders]
         others = [one for one in topic_ids if one not in self._catalog.holders]
-        count = sum(local is not None and bool(local.history.splits) for local in placed)
+        count = sum(local is not None and bool(local.history.stored) for local in placed)
         return count + await anyio.to_thread.run_sync(lambda: sum(map(time.has_files, others)))
 
     def _read_disk(self) -> DiskReading:

@@ -54,7 +54,7 @@ class Placement:
         return nodes
 
     def list_holders(self, topic: StreamTopic, manifest: SplitManifest) -> Sequence[int]:
-        """Return the nodes that should have a split's runs."""
+        """Return the nodes that should have a split's runs. The home nodes serve an evicted split."""
         record = self._node.catalog.find_holder_record(topic.topic_id, manifest.number)
         return self._get_replicas(topic.shards[0]) if record is None else record.nodes
 

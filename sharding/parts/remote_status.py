@@ -118,10 +118,7 @@ class RemoteStatus:
         opened_ms = {one.number: one.opened_ms for one in partitions[0].splits}
         historic = [
             describe_historic(
-                one,
-                opened_ms.get(one.numbers.start, 0),
-                local.topic.schema,
-                self._coordinator.streams.topics.list_holders(one),
+                one, opened_ms.get(one.numbers.start, 0), local.topic.schema, self._coordinator.streams.topics
             )
             for one in published
         ]

@@ -22,6 +22,7 @@ from store.runs.manifest import SplitManifest
 from ..api.backups import Origin
 from ..cluster.catalog import Catalog, HolderRecord, TopicRecord
 from ..cluster.catalog_commands import ReplaceRuns
+from ..cluster.remote_catalog import RemoteSplit
 from ..errors import (
     NotLeaderError,
     NotReplicatedHereError,
@@ -41,6 +42,7 @@ from ..topics.configs import (
     get_int_config,
     is_compacted,
     is_restoring,
+    is_tiered,
     is_view_enabled,
     makes_runs,
     needs_colocation,
@@ -148,6 +150,7 @@ class StreamTopic:
     event_time: EventTimeRule | None = None
     reads_lines: bool = False
     source_hold_ms: int = 0
+    is_tiered: bool = False
 
     @property
     def is_live(self) -> bool:
@@ -184,6 +187,7 @@ class StreamTopic:
             event_time=EventTimeRule.from_configs(configs),
             reads_lines=reads_lines(configs),
             source_hold_ms=get_int_config(configs, "sync.hold.ms"),
+            is_tiered=is_tiered(configs),
         )
 
 
@@ -196,7 +200,7 @@ class LocalTopic:
         self.live_index: LiveTopic | None = None
         # Set while a failed index waits to be rebuilt.
         self.is_failed = False
-        # The remote shards and the holders for which `history` was last updated.
+        # The remote shards, the holders and the uploaded splits for which `history` was last updated.
         self.placement: object = None
         # Consecutive unsealed ticks, copied from another node because partition 0 is remote (`spread.mirror`).
         self.copied_ticks: list[Tick] = []
@@ -507,8 +511,20 @@ class LocalTopics:
         topic = self.find(topic_id)
         return topic is not None and self.node_id in self.list_home_nodes(topic)
 
+    def find_uploaded(self, manifest: SplitManifest) -> RemoteSplit | None:
+        return self._node.catalog.remote.find_split(manifest.topic_id, manifest.key)
+
+    def is_evicted(self, manifest: SplitManifest) -> bool:
+        return self._node.catalog.remote.is_evicted(manifest.topic_id, manifest.key)
+
+    def list_object_urls(self, manifest: SplitManifest) -> list[str]:
+        uploaded, url = self.find_uploaded(manifest), self._node.catalog.remote.url
+        return [] if uploaded is None else [f"{url}/{one.key}" for one in uploaded.objects]
+
     def list_holders(self, manifest: SplitManifest) -> Sequence[int]:
-        """Return the nodes that should store a published split's runs."""
+        """Return the nodes that should store a published split's runs, of which an evicted split has none."""
+        if self.is_evicted(manifest):
+            return ()
         if (record := self._node.catalog.find_holder_record(manifest.topic_id, manifest.number)) is not None:
             return record.nodes
         topic = self.find(manifest.topic_id)

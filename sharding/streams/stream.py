@@ -187,18 +187,16 @@ class TopicStream:
         return self.decode_failures()
 
     def describe_sealed_splits(self) -> list[SplitDescription]:
-        schema, list_holders = self._local.topic.schema, self._topics.list_holders
-        return [describe_historic(one, 0, schema, list_holders(one)) for one in self._local.history.published]
+        return [
+            describe_historic(one, 0, self._local.topic.schema, self._topics) for one in self._local.history.published
+        ]
 
     def splits(self) -> list[SplitDescription]:
         chains = self._topics.open_chains(self._local.topic)
         opened_ms = {split.number: split.opened_ms for split in chains[0].splits}
         historic = [
             describe_historic(
-                manifest,
-                opened_ms.get(manifest.numbers.start, 0),
-                self._local.topic.schema,
-                self._topics.list_holders(manifest),
+                manifest, opened_ms.get(manifest.numbers.start, 0), self._local.topic.schema, self._topics
             )
             for manifest in self._local.history.published
         ]
@@ -451,7 +449,7 @@ def compute_offset_spans(view: QuerySnapshot, span: TimeRange) -> list[Partition
 
 
 def describe_historic(
-    manifest: SplitManifest, opened_ms: int, schema: Schema | None, holders: Sequence[int]
+    manifest: SplitManifest, opened_ms: int, schema: Schema | None, topics: LocalTopics
 ) -> SplitDescription:
     """Describe a sealed split. `schema` is the topic's current schema."""
     declared = {} if schema is None else schema.declared()
@@ -459,7 +457,7 @@ def describe_historic(
     is_decoded_alike = schema is None or (
         manifest.reads_header_ids == schema.reads_header_ids and manifest.reads_lines == schema.reads_lines
     )
-    has_rows = manifest.row_count > 0
+    has_rows, objects = manifest.row_count > 0, topics.list_object_urls(manifest)
     return SplitDescription(
         number=manifest.number,
         state="historic",
@@ -471,7 +469,9 @@ def describe_historic(
         files=[run.name for run in manifest.runs],
         opened_ms=opened_ms,
         sha256=dict(manifest.sha256),
-        holders=sorted(holders),
+        holders=sorted(topics.list_holders(manifest)),
+        storage="remote" if topics.is_evicted(manifest) else "uploaded" if objects else "local",
+        objects=objects,
         first_number=manifest.numbers.start,
         has_schema=has_indexes and is_decoded_alike and declared.items() <= dict(manifest.attributes).items(),
     )

@@ -22,7 +22,7 @@ import anyio.to_thread
 
 from oscompat.folders import find_paths
 from raft.interfaces import Role, RoleChange
-from raft.tasks import start_service
+from raft.tasks import start_periodic, start_service
 from store.decoding.schema_cache import NO_SCHEMAS, SchemaCache, SchemaId
 from store.runs.columns import CACHE_BYTES_MAX, DecodedCache
 from store.runs.manifest import ManifestKey, SplitManifest
@@ -32,6 +32,7 @@ from ..api.streams import StreamApi
 from ..api.topics import Topic
 from ..cluster.catalog import ManifestRecord
 from ..errors import UnknownTopicIdError
+from ..remote.service import RemoteService
 from ..runtime.orphan_files import OrphanFileSweeper
 from ..runtime.replica_calls import ReplicaCalls
 from ..shards.commands.append import Append
@@ -55,6 +56,7 @@ from .outages import POLL_MS, OutageMonitor
 from .query_snapshots import QuerySnapshots
 from .record_samples import RecordSampler
 from .runs.cleanup import MovedRunCleaner
+from .runs.evictor import RunEvictor
 from .runs.expiry import RunExpiry
 from .runs.exported_files import delete_files, exports_folder, files_to_search, make_export_filter
 from .runs.file_removal import FileRemover
@@ -62,10 +64,12 @@ from .runs.historic_splits import HistoricSplit, TopicHistory, split_folder
 from .runs.leftover_runs import LeftoverRuns
 from .runs.merger import RunMerger
 from .runs.referenced_files import make_reference_filter
+from .runs.remote_runs import RemoteRuns
 from .runs.seal_runner import SealRunner
 from .runs.sealer import Sealer, SealingSettings
 from .runs.transfer import RunReplicator
 from .runs.unpublished_runs import UnpublishedRuns
+from .runs.uploader import RunUploader
 from .schema_lookup import BuiltInRegistry, SchemaLookup, SchemaRegistry
 from .silences import SilenceMonitor
 from .spread.calls import StreamCalls
@@ -149,10 +153,12 @@ class TimeServices:
         )
         self.mirror = StreamMirror(topics, calls, self.indexes, decoded, logger=logger)
         self.visible_ticks.confirm_remote_ticks = partial(self.mirror.copy_ticks, is_linearizable=True)
+        self.remote_runs = RemoteRuns(topics)
         self.copies = RunReplicator(
             node,
             topics,
             self._topics_folder,
+            remote=self.remote_runs,
             on_copied=self._follow,
             limiter=anyio.CapacityLimiter(2),
             logger=logger,
@@ -181,6 +187,8 @@ class TimeServices:
         )
         self.notifier = TimekeeperNotifier(node, topics, calls, self.timekeeper, self.sealer, logger=logger)
         self.expiry = RunExpiry(node, topics, progress, logger=logger)
+        self.uploads = RunUploader(node, topics, self.copies, self.remote_runs, self._topics_folder, logger=logger)
+        self.evictions = RunEvictor(node, topics, self.remote_runs, logger=logger)
         self.removals = FileRemover(monotonic=time.monotonic, limiter=background, logger=logger)
         self.run_merges = RunMerger(
             node, topics, self.copies, self.sealer, self.removals, settings.sealing, progress=progress, logger=logger
@@ -256,7 +264,7 @@ class TimeServices:
         return [
             (run.span.first_ms, run.span.end_ms - 1, run.size_bytes)
             for local in self.topics.by_id.values()
-            for split in local.history.splits
+            for split in local.history.stored
             for run in split.manifest.runs
             if run.row_count
         ]
@@ -282,12 +290,13 @@ class TimeServices:
         is_holder = self.topics.is_holder
         missing = [manifest for one in histories for manifest in one.missing if is_holder(manifest)]
         unavailable = (one for one in missing if (one.topic_id, one.key) in self.copies.unavailable)
-        surplus = (split.manifest for one in histories for split in one.splits if not is_holder(split.manifest))
+        surplus = (split.manifest for one in histories for split in one.stored if not is_holder(split.manifest))
         return _sum_sizes(missing), _sum_sizes(unavailable), _sum_sizes(surplus)
 
     def _is_arriving(self, manifest: SplitManifest) -> bool:
         is_placed = manifest.topic_id in self._node.catalog.holders
-        return not self.copies.is_local(manifest) and (not is_placed or self.topics.is_holder(manifest))
+        is_wanted = self.topics.is_holder(manifest) if is_placed else not self.topics.is_evicted(manifest)
+        return is_wanted and not self.copies.is_local(manifest)
 
     def is_sealing(self, topic_id: bytes) -> bool:
         """Return whether the sealer is working on the topic. See `maintenance.eraser.RunsApi`."""
@@ -342,8 +351,9 @@ class TimeServices:
     def _on_schemas(self, _found: Collection[SchemaId]) -> None:
         self._missing_schemas.on_found()
 
-    async def start(self) -> None:
+    async def start(self, remote: RemoteService | None = None) -> None:
         """Start the background tasks that index local topics, and that tick and seal the topics this node leads."""
+        self.remote_runs.attach(remote)
         self.indexes.is_waiting_for_runs = True
         await self.sealer.delete_stale_inputs()
         self._unsubscribers.append(self._node.observe_topics(self._on_catalog_changed))
@@ -376,6 +386,10 @@ class TimeServices:
             ("staleness checks", self.levels.run),
         ):
             self._tasks.append(start_service(name, work))
+        if remote is not None and remote.storage.client is not None and not self._is_read_only:
+            remote.lag_sources.append(self.uploads.measure_lag)
+            self._tasks.append(start_periodic("run uploads", self.uploads.step))
+            self._tasks.append(start_periodic("run evictions", self.evictions.step))
 
     async def close(self) -> None:
         for task in self._tasks:
@@ -446,8 +460,9 @@ class TimeServices:
             if local is not None:
                 self._release_topic(self.topics.by_id.pop(topic_id))
             return
-        manifests = self._node.catalog.get_manifests(topic_id)
-        placement = self.topics.list_remote_shards(topic), self._node.catalog.holders.get(topic_id)
+        catalog = self._node.catalog
+        manifests, uploaded = catalog.get_manifests(topic_id), catalog.remote.get_topic(topic_id).splits
+        placement = self.topics.list_remote_shards(topic), catalog.holders.get(topic_id), uploaded
         is_due = local is None or local.topic is not topic or not local.history.has_all(manifests)
         if is_due or local is None or local.placement != placement or (topic.is_live and local.live_index is None):
             self._update_topic(topic, manifests)
@@ -469,7 +484,12 @@ class TimeServices:
         local = self.topics.by_id.get(topic.topic_id)
         if local is None:
             history = TopicHistory(
-                self._topics_folder, topic.topic_id, self._cache, self.schemas.registered, topic.origin
+                self._topics_folder,
+                topic.topic_id,
+                self._cache,
+                self.schemas.registered,
+                topic.origin,
+                open_object=self.remote_runs.open,
             )
             self.topics.by_id[topic.topic_id] = local = LocalTopic(topic, history)
         elif local.topic is not topic:
@@ -479,10 +499,14 @@ class TimeServices:
         self._silences.on_topic_changed(topic)
         before, splits = local.history.known_manifests(), local.history.splits
         is_changed = local.history.follow(
-            manifests, self.copies.is_local, is_assigned_whole=self.topics.is_assigned_whole(topic)
+            manifests,
+            self.copies.is_local,
+            uploaded=self._node.catalog.remote.get_topic(topic.topic_id).splits,
+            is_assigned_whole=self.topics.is_assigned_whole(topic),
         )
         replaced = self._remove_replaced(local.history, before, splits)
         if is_changed:
+            self._remove_evicted(local.history, splits)
             # A query that began before the newest split was published may still need its ticks.
             last = local.history.last_published
             local.copied_ticks = [
@@ -500,7 +524,7 @@ class TimeServices:
                         ),
                     )
             for split in {*local.history.splits}.difference(splits):
-                if split.manifest.number not in replaced and not self._is_read_only:
+                if split.manifest.number not in replaced and not (self._is_read_only or split.is_evicted):
                     self.copies.request_cleanup(split.manifest)
         for manifest in local.history.published:
             self.schemas.request(manifest.missing_schemas)
@@ -521,7 +545,7 @@ class TimeServices:
         if is_placed or self.topics.is_home(topic_id):
             for manifest in filter(is_holder, local.history.missing):
                 self.copies.request_fetch(manifest)
-        if is_placed and not all(is_holder(one.manifest) for one in local.history.splits):
+        if is_placed and not all(is_holder(one.manifest) for one in local.history.stored):
             self.moved_runs.check_now()
 
     def _remove_replaced(
@@ -544,6 +568,20 @@ class TimeServices:
             if not is_shared:
                 self.copies.forget_split(manifest.topic_id, manifest.number)
         return {manifest.number for manifest in removed}
+
+    def _remove_evicted(self, history: TopicHistory, before: Sequence[HistoricSplit]) -> None:
+        """Schedule the removal of the local runs of the splits that were not open as evicted ones `before`."""
+        opened = {split.manifest.key: split for split in before}
+        unopened: list[SplitManifest] = []
+        for manifest in () if self._is_read_only else (one.manifest for one in history.splits if one.is_evicted):
+            if (split := opened.get(manifest.key)) is None:
+                unopened.append(manifest)
+            elif not split.is_evicted:
+                self.copies.release(manifest)
+                delete = partial(self.copies.delete_evicted, [manifest])
+                self.removals.when_unused(split.opened.runs, delete, is_urgent=True)
+        if unopened:
+            self.removals.when_unused((), partial(self.copies.delete_evicted, unopened))
 
     def _observe(self, shard: Shard) -> None:
         self._observed.add(shard.shard_id)

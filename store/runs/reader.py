@@ -507,10 +507,13 @@ class OpenSplit:
         return next(run for run in self.runs if not run.is_late)
 
 
-def open_split(folder: Path, manifest: SplitManifest, cache: DecodedCache | None = None) -> OpenSplit:
-    """Create readers for the runs of a split, without doing any I/O yet."""
+def open_split(
+    folder: Path, manifest: SplitManifest, cache: DecodedCache | None = None, remote: Sequence[ClosedFile] = ()
+) -> OpenSplit:
+    """Create readers for the runs of a split, without doing any I/O yet. `remote` has one file per run, or none."""
     cache = cache or DecodedCache()
-    return OpenSplit(manifest, [RunFile(folder / run.name, run, cache) for run in manifest.runs])
+    runs = zip(manifest.runs, remote or [None] * len(manifest.runs), strict=True)
+    return OpenSplit(manifest, [RunFile(folder / run.name, run, cache, file) for run, file in runs])
 
 
 def describe_run(path: Path) -> RunDescription:

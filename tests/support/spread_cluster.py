@@ -8,6 +8,7 @@ from unittest.mock import patch
 
 from sharding.errors import NotReplicatedHereError
 from sharding.packs.packer import PackingSettings
+from sharding.remote.storage import RemoteSettings
 from sharding.streams.runs import merger
 from store.index.tick_emission import ViewKind
 from store.model.queries import AggregateQuery, EventsQuery, Function, Measure
@@ -165,8 +166,9 @@ class SpreadCluster(QueryCluster):
 
 
 @asynccontextmanager
-async def spread_cluster(folder: Path, size: int) -> AsyncIterator[SpreadCluster]:
+async def spread_cluster(folder: Path, size: int, remote: RemoteSettings | None = None) -> AsyncIterator[SpreadCluster]:
     nodes = SpreadCluster(folder, size)
+    nodes.remote = remote
     try:
         with patch.object(merger, "CHECK_S", 3_600):
             await nodes.start(*range(1, size + 1))

@@ -22,6 +22,7 @@ from sharding.errors import NotLeaderError
 from sharding.maintenance.disk_budget import DiskSettings
 from sharding.node import NodeSettings
 from sharding.packs.packer import PackingSettings
+from sharding.remote.storage import RemoteSettings
 from sharding.streams.runs.sealer import SealingSettings
 from store.index.tick_emission import ViewKind
 from store.jobs import run_merge_job as run_merging
@@ -157,6 +158,7 @@ async def time_node(
     packing: PackingSettings | None = None,
     budget: DiskSettings | None = None,
     schemas: Mapping[str, object] | None = None,
+    remote: RemoteSettings | None = None,
     **sealing: object,
 ) -> AsyncIterator[TimeNode]:
     settings = SealingSettings(
@@ -182,6 +184,7 @@ async def time_node(
         packing=packing,
         budget=budget,
         schemas=schemas,
+        remote=remote,
         directory=str(folder / "shards"),
     )
     try:

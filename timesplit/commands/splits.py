@@ -44,10 +44,9 @@ def command(topic: str, address: NodeTarget, *, is_json: bool, is_seal: bool, wa
     if is_json:
         show_json(found)
     else:
-        show_table(
-            [{**split, "state": format_state(split)} for split in get_rows(found, "splits")],
-            ["number", "state", "first_ms", "last_ms", "count", "bytes", "files", "first_number", "holders"],
-        )
+        rows = [{**split, "state": format_state(split)} for split in get_rows(found, "splits")]
+        columns = ["number", "state", "first_ms", "last_ms", "count", "bytes", "files", "first_number", "holders"]
+        show_table(rows, [*columns, "storage"] if any(split.get("objects") for split in rows) else columns)
 
 
 def format_state(split: Row) -> object:

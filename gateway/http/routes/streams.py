@@ -221,6 +221,8 @@ def split_json(split: SplitDescription) -> dict[str, object]:
         "first_number": split.first_number,
         "has_schema": split.has_schema,
         "holders": list(split.holders),
+        "storage": split.storage,
+        "objects": list(split.objects),
     }
 
 

@@ -123,7 +123,9 @@ class RunPlanner:
                 yield from ((topic_id, number, None) for number in records)
                 continue
             count = max(1, min(count, len(staying)))
-            for number in manifests:
+            for number, manifest in manifests.items():
+                if catalog.remote.is_evicted(topic_id, (number, manifest.version)):
+                    continue
                 record = records.get(number)
                 if record is None or len(record.nodes) != count or not staying.issuperset(record.nodes):
                     yield topic_id, number, count

@@ -122,7 +122,8 @@ def count_files(catalog: Catalog) -> Counter[int]:
     for topic_id, manifests in catalog.manifests.items():
         placed = catalog.holders.get(topic_id, {})
         counts.update(node_id for record in placed.values() for node_id in record.nodes + record.previous)
-        counts.update(dict.fromkeys(catalog.list_home_nodes(topic_id), len(manifests) - len(placed)))
+        evicted_count = sum(one.is_evicted for one in catalog.remote.get_topic(topic_id).splits.values())
+        counts.update(dict.fromkeys(catalog.list_home_nodes(topic_id), len(manifests) - len(placed) - evicted_count))
     return counts
 
 

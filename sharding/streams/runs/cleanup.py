@@ -10,6 +10,7 @@ it deletes only if the split's holders have not changed since before it asked th
 import logging
 from collections.abc import Callable
 from contextlib import suppress
+from itertools import filterfalse
 from pathlib import Path
 from typing import Final
 from uuid import UUID
@@ -97,7 +98,7 @@ class MovedRunCleaner:
         """Hand over the splits that this node stores although it is not their holder."""
         if (local := self._topics.by_id.get(topic_id)) is None:
             return
-        surplus = [one.manifest for one in local.history.splits if not self._topics.is_holder(one.manifest)]
+        surplus = [one.manifest for one in local.history.stored if not self._topics.is_holder(one.manifest)]
         # An interrupted copy leaves files of a split that was never open here.
         missing = [one for one in local.history.missing if (topic_id, one.key) not in self._releasing]
         elsewhere = [one for one in missing if not self._topics.is_holder(one)]
@@ -137,7 +138,7 @@ class MovedRunCleaner:
         """Return the catalog record that names a published split's holders. Each change makes a new object."""
         catalog = self._node.catalog
         current = catalog.get_manifests(manifest.topic_id).get(manifest.number)
-        if current is None or current.version != manifest.version:
+        if current is None or current.version != manifest.version or self._topics.is_evicted(manifest):
             return None
         return catalog.find_holder_record(manifest.topic_id, manifest.number) or catalog.shards[local.topic.shards[0]]
 
@@ -149,7 +150,7 @@ class MovedRunCleaner:
         history, replicas = self._topics.get_history(topic), self._topics.list_home_nodes(topic)
         # Include splits that are incomplete here, because some of their runs may exist nowhere else.
         stored = await anyio.to_thread.run_sync(self._copies.select_stored, history.published)
-        for manifest in stored:
+        for manifest in filterfalse(self._topics.is_evicted, stored):
             await self._copies.replicate(manifest, replicas, to_all=True)
         # A busy stream has published further splits by now, which matter only if they are stored here.
         published = history.published

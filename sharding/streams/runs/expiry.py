@@ -11,6 +11,8 @@ from uuid import UUID
 
 import anyio
 
+from store.runs.manifest import SplitManifest
+
 from ...errors import ShardingError
 from ..local_topics import LocalTopics, StreamTopic, TimeNode
 from ..spread.progress import ProgressReader, TopicProgress
@@ -67,10 +69,16 @@ class RunExpiry:
 
 def list_sealed_splits(topics: LocalTopics, progress: TopicProgress) -> Sequence[SealedSplit]:
     """Describe a topic's published splits for the retention rules. Raises: NotReplicatedHereError, NotLeaderError."""
-    topic = progress.topic
-    closed_ms = {split.number: split.closed_ms for split in topics.shard_and_chain(topic, 0)[1].splits}
     # Retention by age and size must not wait for an unavailable shard.
     deleted_ends = [one.deleted_end for one in progress.partitions] if progress.is_complete else []
+    return describe_splits(topics, progress.topic, topics.get_history(progress.topic).published, deleted_ends)
+
+
+def describe_splits(
+    topics: LocalTopics, topic: StreamTopic, manifests: Sequence[SplitManifest], deleted_ends: Sequence[int] = ()
+) -> Sequence[SealedSplit]:
+    """Describe some splits on a replica of partition 0. Raises: NotReplicatedHereError, NotLeaderError."""
+    closed_ms = {split.number: split.closed_ms for split in topics.shard_and_chain(topic, 0)[1].splits}
     return [
         SealedSplit(
             manifest.number,
@@ -78,5 +86,5 @@ def list_sealed_splits(topics: LocalTopics, progress: TopicProgress) -> Sequence
             manifest.size_bytes,
             is_deleted=any(deleted_ends) and manifest.is_below(deleted_ends),
         )
-        for manifest in topics.get_history(topic).published
+        for manifest in manifests
     ]

@@ -4,11 +4,14 @@ A run is opened only when it is first read, so an open descriptor cannot be reli
 files stay until the last query releases the runs, but at most for `DELAY_MAX_S`.
 """
 
+import asyncio
+import gc
 import logging
 import shutil
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
+from math import inf
 from pathlib import Path
 from typing import Final, NamedTuple
 from weakref import ref
@@ -20,6 +23,9 @@ from store.runs.reader import RunFile
 
 CHECK_S: Final = 1.0
 DELAY_MAX_S: Final = 3_600.0
+# How long an urgent removal waits before garbage is collected, and the least pause between two collections.
+COLLECT_AFTER_S: Final = 5.0
+COLLECT_PAUSE_S: Final = 60.0
 
 
 class _PendingRemoval(NamedTuple):
@@ -27,6 +33,7 @@ class _PendingRemoval(NamedTuple):
     readers: list[ref[RunFile]]
     until_s: float
     paths: Sequence[Path]
+    collect_s: float
 
 
 class FileRemover:
@@ -40,6 +47,7 @@ class FileRemover:
         self._logger = logger
         self._pending: list[_PendingRemoval] = []
         self._lock = anyio.Lock()
+        self._next_collection_s = -inf
 
     def add(self, paths: Sequence[Path], runs: Iterable[RunFile]) -> None:
         """Schedule files and entire folders for deletion once no query references these runs."""
@@ -50,11 +58,20 @@ class FileRemover:
         return any(path.is_relative_to(pending_path) for one in self._pending for pending_path in one.paths)
 
     def when_unused(
-        self, runs: Iterable[RunFile], remove: Callable[[], Awaitable[None]], paths: Sequence[Path] = ()
+        self,
+        runs: Iterable[RunFile],
+        remove: Callable[[], Awaitable[None]],
+        paths: Sequence[Path] = (),
+        *,
+        is_urgent: bool = False,
     ) -> None:
-        """Schedule `remove` to be awaited once no query references these runs."""
+        """Schedule `remove` to be awaited once no query references these runs.
+
+        The traceback of a failed query references them until garbage is collected, which `is_urgent` brings forward.
+        """
+        collect_s = asyncio.get_running_loop().time() + COLLECT_AFTER_S if is_urgent else inf
         self._pending.append(
-            _PendingRemoval(remove, [ref(run) for run in runs], self._monotonic() + DELAY_MAX_S, paths)
+            _PendingRemoval(remove, [ref(run) for run in runs], self._monotonic() + DELAY_MAX_S, paths, collect_s)
         )
 
     async def run(self) -> None:
@@ -66,6 +83,7 @@ class FileRemover:
     async def remove_unused(self) -> None:
         """Delete the files that are no longer referenced. A concurrent call waits until those deletions are done."""
         async with self._lock:
+            self._collect_garbage()
             now_s = self._monotonic()
             due = [
                 removal
@@ -75,6 +93,12 @@ class FileRemover:
             for removal in due:
                 self._pending.remove(removal)
                 await removal.remove()
+
+    def _collect_garbage(self) -> None:
+        now_s = asyncio.get_running_loop().time()
+        if now_s >= self._next_collection_s and any(now_s >= one.collect_s for one in self._pending):
+            self._next_collection_s = now_s + COLLECT_PAUSE_S
+            gc.collect()
 
     async def _remove(self, paths: Sequence[Path]) -> None:
         await anyio.to_thread.run_sync(_remove, paths, limiter=self._limiter)

@@ -5,6 +5,8 @@ those of all earlier splits. Until then, the live index keeps its events, so tha
 
 That applies to a node that has the *whole* topic. Any other node treats a split as historic once it is published, and
 reads the runs that it lacks through their holders.
+
+An *evicted* split has no holder. Every node opens it with its runs in the bucket, and counts it as being here.
 """
 
 from bisect import bisect_left
@@ -16,6 +18,7 @@ from uuid import UUID
 
 import numpy as np
 
+from store.closed_files import ClosedFile
 from store.decoding.attributes import DECODER_VERSION
 from store.decoding.schema_cache import NO_SCHEMAS, SchemaCache, SchemaId, SchemaKind
 from store.index.filtered_source import FilteredSource
@@ -36,6 +39,7 @@ from store.runs.schema_evolution import EvolvedRun, adapt_run
 
 from ...api.backups import Origin
 from ...cluster.catalog import ManifestRecord
+from ...cluster.remote_catalog import RemoteObject, RemoteSplit
 from ..views.rank_ranges import RankRange
 from ..views.sealed_late_events import FIRST_LATE_SOURCE, SealedLateEvents
 
@@ -58,17 +62,26 @@ class _VisibleRuns:
 
 
 class HistoricSplit:
-    """One published split whose runs are on this node."""
+    """One published split whose runs are on this node, or else are the `objects`, which `remote` reads."""
 
     def __init__(
-        self, folder: Path, manifest: SplitManifest, cache: DecodedCache, registered: SchemaCache = NO_SCHEMAS
+        self,
+        folder: Path,
+        manifest: SplitManifest,
+        cache: DecodedCache,
+        registered: SchemaCache = NO_SCHEMAS,
+        *,
+        objects: Sequence[RemoteObject] = (),
+        remote: Sequence[ClosedFile] = (),
     ) -> None:
         self.manifest = manifest
+        self.objects = objects
+        self.is_evicted = bool(objects)
         # Cached, because every query checks the time range of every split.
         self.span = manifest.span
         self._cache = cache
         self._registered = registered
-        self.opened: OpenSplit = open_split(folder, manifest, cache)
+        self.opened: OpenSplit = open_split(folder, manifest, cache, remote)
         self.totals_before: Totals = manifest.totals_before.totals()
         self.totals: Totals = manifest.totals.totals()
         self.first_tick = manifest.boundary.number + 1
@@ -111,9 +124,10 @@ class HistoricSplit:
     def is_outdated(self, schema: Schema) -> bool:
         """Return whether the runs should be rewritten for the schema, or have nulls that can now be decoded.
 
-        This reads file footers and writer schemas. Raises: DamagedRunError.
+        This reads writer schemas, and the footers of local runs. Raises: DamagedRunError.
         """
-        return is_decoded_differently(self.manifest, schema, self._registered) or self._is_reader_outdated()
+        is_different = is_decoded_differently(self.manifest, schema, self._registered)
+        return is_different or (not self.is_evicted and self._is_reader_outdated())
 
     @lazy_property
     def _has_old_nulls(self) -> bool:
@@ -242,7 +256,7 @@ class TopicHistory:
     one. Several splits may have been merged (`merger`). Until the merged runs are on this node, the replaced ones still
     serve queries.
 
-    `splits` lists the splits whose runs are on this node, and `damaged` the numbers of those that cannot be read.
+    `splits` lists the splits that are evicted or on this node, and `damaged` the numbers of those that cannot be read.
     `is_whole` means that this node has all partitions and is a holder of all splits. `splits` then has no gaps.
     `removed_count` is the number of individual events that were removed from published splits.
 
@@ -256,8 +270,12 @@ class TopicHistory:
         cache: DecodedCache,
         registered: SchemaCache = NO_SCHEMAS,
         origin: Origin | None = None,
+        *,
+        open_object: Callable[[SplitManifest, RemoteObject], ClosedFile],
     ) -> None:
         """For a restored topic, `origin` describes the history that had already expired in the source."""
+        self._open_object = open_object
+        self._uploaded: Mapping[int, RemoteSplit] = {}
         self._origin = (no_tick(0), no_totals(0)) if origin is None else (origin.last_tick.to_tick(), origin.totals())
         self._registered = registered
         self._topics_folder = topics_folder
@@ -271,6 +289,11 @@ class TopicHistory:
         self.damaged: set[int] = set()
         self.removed_count = 0
         self.is_whole = True
+
+    @property
+    def stored(self) -> Sequence[HistoricSplit]:
+        """The splits whose runs are on this node's disk."""
+        return [split for split in self.splits if not split.is_evicted]
 
     @property
     def last_published(self) -> SplitManifest | None:
@@ -322,9 +345,10 @@ class TopicHistory:
         records: Mapping[int, ManifestRecord],
         is_local: Callable[[SplitManifest], bool],
         *,
+        uploaded: Mapping[int, RemoteSplit],
         is_assigned_whole: bool = True,
     ) -> bool:
-        """Adopt the catalog's manifests, and open the splits whose runs are on this node.
+        """Adopt the catalog's manifests, and open the splits that are evicted or whose runs are on this node.
 
         `is_assigned_whole` takes effect only once all runs are here, because `sealed` must never decrease. Return
         whether `splits` or `sealed` changed.
@@ -338,15 +362,16 @@ class TopicHistory:
             ]
             self._known = dict(records)
             self.removed_count = count_removed(self.published)
-        self._followed = records
-        self.is_whole = is_assigned_whole and (self.is_whole or all(map(is_local, self.published)))
+        self._followed, self._uploaded = records, uploaded
+        are_here = (self._list_evicted_objects(one) or is_local(one) for one in self.published)
+        self.is_whole = is_assigned_whole and (self.is_whole or all(are_here))
         before = {split.manifest.number: split for split in self.splits}
         splits: list[HistoricSplit] = []
         for manifest in self.published:
-            existing = before.get(manifest.number)
-            if existing is not None and existing.manifest is manifest:
+            existing, objects = before.get(manifest.number), self._list_evicted_objects(manifest)
+            if existing is not None and existing.manifest is manifest and existing.objects == objects:
                 splits.append(existing)
-            elif is_local(manifest):
+            elif objects or is_local(manifest):
                 splits.append(self.open_split(manifest))
                 self.damaged.difference_update(manifest.numbers)
             elif self.is_whole:
@@ -401,8 +426,9 @@ class TopicHistory:
 
     def release(self) -> Sequence[HistoricSplit]:
         """Release and return the local splits of a topic that has moved away. The manifests remain known."""
-        splits, self.splits, self._is_complete = self.splits, (), not self.published
-        return splits
+        stored, self.splits = self.stored, [split for split in self.splits if split.is_evicted]
+        self._is_complete = not self.missing
+        return stored
 
     def release_split(self, split: HistoricSplit) -> None:
         """Close a split that this node no longer holds."""
@@ -436,7 +462,7 @@ class TopicHistory:
 
     def on_damaged(self, number: int) -> None:
         """Mark a split as damaged, because one of its runs does not match the manifest."""
-        if any(split.manifest.number == number for split in self.splits):
+        if any(split.manifest.number == number for split in self.stored):
             self.damaged.add(number)
 
     def on_copied(self, number: int) -> None:
@@ -449,9 +475,15 @@ class TopicHistory:
         ]
 
     def open_split(self, manifest: SplitManifest) -> HistoricSplit:
-        """Return a new reader of a split's local runs, which shares no search for erasures with others."""
+        """Return a new reader of a split's runs, which shares no search for erasures with others."""
         folder = split_folder(self._topics_folder, self._topic_id, manifest.number)
-        return HistoricSplit(folder, manifest, self._cache, self._registered)
+        objects = self._list_evicted_objects(manifest)
+        remote = [self._open_object(manifest, one) for one in objects]
+        return HistoricSplit(folder, manifest, self._cache, self._registered, objects=objects, remote=remote)
+
+    def _list_evicted_objects(self, manifest: SplitManifest) -> Sequence[RemoteObject]:
+        found = self._uploaded.get(manifest.number)
+        return found.objects if found is not None and found.is_evicted and found.version == manifest.version else ()
 
 
 def count_removed(published: Sequence[SplitManifest]) -> int:

@@ -306,6 +306,9 @@ class RunMerger:
         self._copies.expect(inputs[-1].topic_id, inputs[-1].number, [job.main_name, job.late_name, *temporary])
         scratch, downloads = (Path(job.folder) / name for name in temporary)
         remote = [one for one in inputs if not self._topics.is_holder(one)]
+        # These references keep the files of an input that is evicted during the merge.
+        history = self._topics.get_history(self._topics.get(inputs[0].topic_id))
+        readers = [*map(history.find_split, inputs)]
         self.scratch_folders |= dict.fromkeys((scratch, downloads), inputs)
         try:
             job = await self._fetch_inputs(job, remote, downloads)
@@ -320,7 +323,7 @@ class RunMerger:
             if remote:
                 with anyio.CancelScope(shield=True):
                     await anyio.to_thread.run_sync(partial(shutil.rmtree, downloads, ignore_errors=True))
-            del self.scratch_folders[scratch], self.scratch_folders[downloads]
+            del self.scratch_folders[scratch], self.scratch_folders[downloads], readers
         return manifest, lost
 
     async def _fetch_inputs(self, job: RunMergeJob, remote: Sequence[SplitManifest], downloads: Path) -> RunMergeJob:

@@ -1,6 +1,6 @@
 """Retention rules for a topic's sealed history: entire splits expire, oldest first. Does no I/O."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple, Self
 
 from ...cluster.catalog import TopicRecord
@@ -28,6 +28,11 @@ class HistoryBounds(NamedTuple):
         if retention_bytes == SAME_AS_TOPIC:
             retention_bytes = get_int_config(configs, "retention.bytes")
         return cls(retention_ms, retention_bytes)
+
+    @classmethod
+    def from_local_retention(cls, configs: Mapping[str, str]) -> Self:
+        """Read how much uploaded history nodes keep. -2 sets no limit, because retention applies anyway."""
+        return cls(get_int_config(configs, "local.retention.ms"), get_int_config(configs, "local.retention.bytes"))
 
 
 class SealedSplit(NamedTuple):

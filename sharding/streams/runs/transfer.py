@@ -5,7 +5,8 @@ it replaced other runs, and the manifest has its SHA-256. A copy therefore just 
 file next to it. The part file is synced and its SHA-256 checked, and only then is it durably renamed. An interrupted
 copy resumes at the end of the part file. A file with the wrong SHA-256 is discarded and fetched from the next node.
 
-After startup, every node verifies its runs against the manifests once, and fetches damaged ones again.
+After startup, every node verifies its runs against the manifests once, and fetches damaged ones again. If no node
+can supply an uploaded run, it comes from the bucket.
 """
 
 import logging
@@ -16,6 +17,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import filterfalse
 from pathlib import Path
 from uuid import UUID
 
@@ -33,11 +35,12 @@ from store.runs.manifest import ManifestKey, RunDescription, SplitManifest
 from store.runs.writer import compute_sha256, make_folder, sync_folder
 
 from ...cluster.catalog import HolderRecord
-from ...errors import SealingError
+from ...errors import RemoteStorageError, SealingError
 from ...runtime.rpc import CallKind, encode_body
 from ..local_topics import LocalTopics, StreamTopic, TimeNode
 from .exported_files import exports_folder
 from .historic_splits import split_folder
+from .remote_runs import RemoteRuns
 from .seal_job import FIRST_VERSION, remove_unlisted
 
 CHUNK_BYTES_MAX = 1 << 20
@@ -77,12 +80,13 @@ class CopySplit(msgspec.Struct, array_like=True, frozen=True):
 class RunReplicator:
     """Copies runs between replicas, tracks which runs are on this node, and fetches missing or damaged ones."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - one parameter per dependency
         self,
         node: TimeNode,
         topics: LocalTopics,
         topics_folder: Path,
         *,
+        remote: RemoteRuns,
         on_copied: Callable[[], None],
         limiter: anyio.CapacityLimiter,
         logger: logging.Logger,
@@ -90,6 +94,7 @@ class RunReplicator:
         """`on_copied` is called when the runs of a published split have arrived or have been repaired."""
         self._topics = topics
         self._node = node
+        self._remote = remote
         self._peers = peers = node.peers
         self._topics_folder = topics_folder
         self._on_copied = on_copied
@@ -124,7 +129,12 @@ class RunReplicator:
 
     async def scan_local(self, manifests: Iterable[SplitManifest]) -> None:
         """Register the runs that exist with the right name and size, and queue them for a SHA-256 check."""
-        unknown = [manifest for manifest in manifests if not self.is_local(manifest)]
+        unknown: list[SplitManifest] = []
+        for manifest in filterfalse(self._topics.is_evicted, manifests):
+            if self._peers is None:
+                self.request_check(manifest)
+            elif not self.is_local(manifest):
+                unknown.append(manifest)
 
         def find_present() -> list[SplitManifest]:
             return [one for one in unknown if all(_has_size(self._path(one, run), run) for run in one.runs)]
@@ -158,8 +168,11 @@ class RunReplicator:
             self._wake.set()
 
     def request_check(self, manifest: SplitManifest) -> bool:
-        """Queue a split's runs for verification and repair. Return False if no other replica could supply them."""
-        if self._peers is None or not self._topics.other_holders(manifest):
+        """Queue a split's runs for verification and repair. Return False if there is no other copy of them."""
+        if self._topics.is_evicted(manifest):
+            return False
+        has_peers = self._peers is not None and self._topics.other_holders(manifest)
+        if not has_peers and self._topics.find_uploaded(manifest) is None:
             return False
         self._to_verify.append(manifest)
         self._wake.set()
@@ -184,9 +197,9 @@ class RunReplicator:
         return await anyio.to_thread.run_sync(find_mismatch)
 
     def request_check_all(self, topic_id: bytes) -> bool:
-        """Queue all runs of a topic for verification. Return False if no other replica could supply them."""
+        """Queue all runs of a topic for verification. Return False if there is no other copy of them."""
         local, has_others = self._topics.by_id.get(topic_id), False
-        for split in local.historic if local is not None else ():
+        for split in local.history.stored if local is not None else ():
             has_others |= self.request_check(split.manifest)
         return has_others
 
@@ -255,6 +268,16 @@ class RunReplicator:
     async def delete_released(self, manifest: SplitManifest) -> None:
         async with self._locks.setdefault((manifest.topic_id, manifest.number), anyio.Lock()):
             if not self.is_local(manifest):
+                await anyio.to_thread.run_sync(_delete_runs, self._list_paths(manifest), limiter=self._limiter)
+
+    async def delete_evicted(self, manifests: Sequence[SplitManifest]) -> None:
+        """Delete this node's copies of evicted splits, including those that are still being fetched."""
+        locks = ((one, self._locks.get((one.topic_id, one.number))) for one in manifests)
+        busy = [one for one, lock in locks if lock is not None and lock.locked()]
+        stored = await anyio.to_thread.run_sync(self.select_stored, manifests, limiter=self._limiter)
+        for manifest in [*stored, *busy]:
+            async with self._locks.setdefault((manifest.topic_id, manifest.number), anyio.Lock()):
+                self.release(manifest)
                 await anyio.to_thread.run_sync(_delete_runs, self._list_paths(manifest), limiter=self._limiter)
 
     def select_stored(self, manifests: Iterable[SplitManifest]) -> list[SplitManifest]:
@@ -379,7 +402,7 @@ class RunReplicator:
             # The runs are intact, or have been replaced in the meantime.
             return
         self._logger.error(
-            "Run %s of split %d is damaged and will be fetched again from another replica.", name, manifest.number
+            "Run %s of split %d is damaged and will be fetched again from another copy.", name, manifest.number
         )
         self._local_runs.pop((manifest.topic_id, manifest.number), None)
         if (local := self._topics.by_id.get(manifest.topic_id)) is not None:
@@ -418,12 +441,16 @@ class RunReplicator:
     ) -> None:
         part = path.with_name(make_part_name(run))
         problem: Exception | str = "no other node has the topic"
-        for source in sources:
+        pulls = [] if self._peers is None else [partial(self._pull, one, manifest, run) for one in sources]
+        if (uploaded := self._topics.find_uploaded(manifest)) is not None:
+            download = partial(self._remote.download, uploaded.objects[manifest.runs.index(run)])
+            pulls = [download] if uploaded.is_evicted else [*pulls, download]
+        for pull in pulls:
             self.part_files.add(part.absolute())
             try:
-                await self._pull(source, manifest, run, part)
+                await pull(part)
                 await anyio.to_thread.run_sync(_commit_part, part, path, run, limiter=self._limiter)
-            except (PeerUnreachableError, CallRefusedError, TimeoutError, DamagedRunError) as error:
+            except (PeerUnreachableError, CallRefusedError, TimeoutError, DamagedRunError, RemoteStorageError) as error:
                 problem = error
             else:
                 return

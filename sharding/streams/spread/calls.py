@@ -80,8 +80,8 @@ class StreamCalls:
     async def call_holder(
         self, topic: StreamTopic, manifest: SplitManifest, kind: CallKind, request: TopicRequest, response_type: type[T]
     ) -> T:
-        """Call a node that has a split's runs, which may be this one."""
-        holders: Sequence[int] = self._topics.list_holders(manifest)
+        """Call a node that has a split's runs, which may be this one. Any node can read an evicted split."""
+        holders: Sequence[int] = self._topics.list_holders(manifest) or [self._node.node_id]
         name = f"split {manifest.number} of topic {topic.name!r}"
         target = Target(topic.topic_id, name, lambda: holders, may_be_elsewhere=True)
         return await self._call(target, kind, request, response_type, None)

@@ -1,0 +1,162 @@
+"""Sealed splits are uploaded and evicted, and every reader then gets the same results from the bucket."""
+
+import shutil
+
+import pytest
+
+from sharding.cluster.remote_catalog import ObjectState
+from sharding.errors import RemoteStorageError
+from sharding.remote import guarded_bucket, janitor
+from sharding.streams.runs import evictor, file_removal, transfer, uploader
+from store.model.events import TimeRange
+from store.model.queries import EventsQuery
+from tests.support.fake_clock import FakeClock
+from tests.support.memory_bucket import KINDS, MemoryBucket
+from tests.support.query_cluster import SCHEMA, collect
+from tests.support.spread_cluster import COLUMNS, SUM, spread_cluster
+from tests.support.time_node import time_node
+
+EVENTS = EventsQuery(columns=COLUMNS)
+
+
+@pytest.fixture(autouse=True)
+def short_pauses(monkeypatch):
+    for module in (janitor, uploader, evictor):
+        monkeypatch.setattr(module, "POLL_S", 0.02)
+    for module in (janitor, uploader, evictor, transfer):
+        monkeypatch.setattr(module, "RETRY_S", 0.02)
+    monkeypatch.setattr(janitor, "IDLE_POLL_S", 0.02)
+    monkeypatch.setattr(file_removal, "CHECK_S", 0.02)
+    monkeypatch.setattr(file_removal, "COLLECT_AFTER_S", 0.2)
+    monkeypatch.setattr(file_removal, "COLLECT_PAUSE_S", 0.5)
+    monkeypatch.setattr(guarded_bucket, "TRIAL_S", 0)
+
+
+async def create_history(nodes, split_count, replicas=((1,), (1,)), **configs):
+    replicas = [[*one] for one in replicas]
+    topic = await nodes.create_on("s", replicas, schema=SCHEMA, remote_storage_enable="true", **configs)
+    await seal_splits(nodes, range(split_count))
+    return topic
+
+
+async def seal_splits(nodes, numbers):
+    for number in numbers:
+        await nodes.write("s", 10, 1_000 * number + 800, 1_000 * number + 2_000)
+        await nodes.seal(nodes.topic("s"))
+
+
+async def configure(nodes, **configs):
+    changes = {name.replace("_", "."): text for name, text in configs.items()}
+    await nodes.running[0].node.topic_admin.set_topic_configs("s", changes)
+
+
+def list_storage(nodes, node_id=1):
+    return [one.storage for one in nodes.stream(node_id, "s").describe_sealed_splits()]
+
+
+async def wait_for_storage(nodes, *expected):
+    """Wait until every node lists the splits like this, and has deleted its copies of the remote ones."""
+
+    def is_reached(node_id):
+        published = zip(nodes.history(node_id, "s").published, expected, strict=False)
+        kept = {one.number for one, storage in published if storage != "remote"}
+        topics = nodes[node_id].services.topics
+        listed = [
+            "remote" if topics.is_evicted(one) else "uploaded" if topics.find_uploaded(one) else "local"
+            for one in nodes.history(node_id, "s").published
+        ]
+        return listed == [*expected] and nodes.list_stored_splits(node_id) <= kept
+
+    await nodes.until(lambda: all(is_reached(one.node_id) for one in nodes.running), limit_s=20, what=str(expected))
+
+
+async def test_evicted_splits_give_the_same_results_also_after_a_restart_and_fail_clearly_in_an_outage(tmp_path):
+    async with spread_cluster(tmp_path, 1, (bucket := MemoryBucket()).settings()) as nodes:
+        await create_history(nodes, 3)
+        await wait_for_storage(nodes, "uploaded", "uploaded", "uploaded")
+        running = await nodes.stream(1, "s").events(EVENTS)
+        await configure(nodes, local_retention_ms="0")
+        await nodes.until(lambda: list_storage(nodes) == ["remote", "remote", "uploaded"])
+        await nodes[1].services.removals.remove_unused()
+        assert await collect(running) == nodes.expect("s", EVENTS)
+        del running
+        await wait_for_storage(nodes, "remote", "remote", "uploaded")
+        oldest = nodes.stream(1, "s").describe_sealed_splits()[0]
+        assert not oldest.holders
+        assert len(bucket.objects[oldest.objects[0].removeprefix(f"{bucket.url}/")]) <= oldest.bytes
+        await nodes.check_queries("s")
+        await nodes.check_views("s")
+
+        await nodes.stop(1)
+        bucket.failing |= KINDS
+        await nodes.start(1)
+        await seal_splits(nodes, [3])
+        recent = EventsQuery(columns=COLUMNS, span=TimeRange(first_ms=3_000))
+        assert await nodes.events(1, "s", recent) == nodes.expect("s", recent)
+        with pytest.raises(RemoteStorageError, match=r"topic 's' \(1970-01-01T00:00:0.* to 1970.*bucket is down"):
+            await nodes.events(1, "s", EVENTS)
+        measure_lag = nodes[1].services.uploads.measure_lag
+        await nodes.until(lambda: any("bucket is down" in one.error for one in measure_lag().values()))
+        assert [one.size_bytes for one in measure_lag().values()] == [nodes.history(1, "s").published[3].size_bytes]
+        assert not nodes.history(1, "s").damaged
+
+        bucket.failing.clear()
+        await wait_for_storage(nodes, "remote", "remote", "remote", "uploaded")
+        assert not measure_lag()
+        await nodes.check_queries("s")
+
+
+async def test_a_standalone_node_fetches_a_lost_run_from_the_bucket(tmp_path):
+    clock, remote = FakeClock(), MemoryBucket().settings()
+    async with time_node(tmp_path, clock, remote=remote) as node:
+        topic = await node.create(**{"remote.storage.enable": "true"})
+        await node.append(topic, 0, [1, 2, 3])
+        await node.seal(topic)
+        await node.until(lambda: node.node.catalog.remote.topics)
+    (run,) = tmp_path.glob("topics/*/0/main*.parquet")
+    content = run.read_bytes()
+    shutil.rmtree(run.parent)
+    async with time_node(tmp_path, clock, remote=remote) as node:
+        await node.until(lambda: node.services.copies.repaired_count == 1)
+        assert run.read_bytes() == content
+        assert len(await collect(await node.node.streams.get("t").events(EVENTS))) == 3
+
+
+async def test_holders_upload_placed_splits_and_a_short_disk_evicts_only_its_own(tmp_path):
+    async with spread_cluster(tmp_path, 3, MemoryBucket().settings()) as nodes:
+        topic = await create_history(nodes, 4, [[1], [2]], history_replication="1")
+        await wait_for_storage(nodes, *["uploaded"] * 4)
+        catalog, topic_id = nodes.node(1).catalog, topic.topic_id.bytes
+        holders = [catalog.list_holders(topic_id, number) for number in range(3)]
+        nodes.node(1).remote.storage.cluster.short_nodes.update(holders[1])
+        await wait_for_storage(
+            nodes, *["remote" if at < 2 or holders[2] == holders[1] else "uploaded" for at in range(3)], "uploaded"
+        )
+        await configure(nodes, local_retention_bytes="0")
+        await wait_for_storage(nodes, "remote", "remote", "remote", "uploaded")
+        await nodes.run_manager()
+        assert [*catalog.holders[topic_id]] == [3]
+        assert all(one.services.measure_run_moves() == (0, 0, 0) for one in nodes.running)
+        await nodes.check_queries("s")
+        await nodes.check_views("s")
+
+
+async def test_disabling_drops_the_evicted_splits_and_retires_all_objects_during_an_outage(tmp_path):
+    async with spread_cluster(tmp_path, 1, (bucket := MemoryBucket()).settings()) as nodes:
+        topic = await create_history(nodes, 2, local_retention_ms="0")
+        await wait_for_storage(nodes, "remote", "uploaded")
+        await configure(nodes, remote_log_copy_disable="true")
+        await seal_splits(nodes, [2])
+        await nodes[1].services.uploads.step()
+        await nodes[1].services.evictions.step()
+        assert list_storage(nodes) == ["remote", "uploaded", "local"]
+        await nodes.check_queries("s")
+
+        bucket.failing |= KINDS
+        await configure(nodes, remote_storage_enable="false", remote_log_delete_on_disable="true")
+        await wait_for_storage(nodes, "local", "local")
+        assert not nodes.node(1).catalog.remote.list_keys(topic.topic_id.bytes, ObjectState.LISTED)
+        total = (await nodes.stream(1, "s").aggregate(SUM)).table.column(0)[0].as_py()
+        rows = await nodes.events(1, "s", EVENTS)
+        assert 0 < len(rows) < len(nodes.rows["s"])
+        assert total == sum(row["n"] for row in rows)
