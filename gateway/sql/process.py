@@ -87,11 +87,13 @@ class SqlProcess:
             ACCEPT_FLAG,
         ]
         command = make_module_command(WORKER, arguments)
+        # This process runs users' SQL, and never needs the credentials of the object store.
+        environment = {name: value for name, value in command.environment.items() if not name.startswith("AWS_")}
         with worker_end:
             self._process = subprocess.Popen(  # noqa: S603 - our own program
                 command.argv,
                 cwd=command.folder,
-                env={**command.environment, **ENVIRONMENT},
+                env={**environment, **ENVIRONMENT},
                 stdin=subprocess.DEVNULL,
                 pass_fds=[worker_end.fileno()],
                 start_new_session=True,  # Ctrl-C in a terminal must reach only the node.

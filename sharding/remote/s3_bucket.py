@@ -13,7 +13,7 @@ from ..api.bucket import ListedObject
 from ..errors import InvalidRequestError, MissingObjectError, RemoteStorageError
 from .guarded_bucket import RequestKind
 from .s3_failures import S3Failure
-from .s3_location import S3Location
+from .s3_location import ENDPOINT_VARIABLES, S3Location
 
 if TYPE_CHECKING:
     from obstore.store import ClientConfig, RetryConfig, S3Config, S3Store
@@ -139,8 +139,10 @@ def _open_stores(location: S3Location, environment: Mapping[str, str]) -> tuple[
 
     # Not every server has the request that deletes several objects.
     config: S3Config = {"region": location.region, "disable_bulk_delete": True, **_find_credentials(environment)}
-    if location.endpoint:
-        config |= {"endpoint": location.endpoint, "aws_endpoint_url_s3": location.endpoint}
+    # obstore would take an empty variable, as Compose files often define them, for the endpoint.
+    if location.endpoint or not environment.keys().isdisjoint(ENDPOINT_VARIABLES):
+        endpoint = location.endpoint or f"https://s3.{location.region}.amazonaws.com"
+        config |= {"endpoint": endpoint, "aws_endpoint_url_s3": endpoint}
     is_plain = location.endpoint.startswith("http://")
     options: ClientConfig = {"allow_http": is_plain, "connect_timeout": timedelta(seconds=CONNECT_TIMEOUT_S)}
     if not is_plain and (bundle := environment.get("AWS_CA_BUNDLE")):

@@ -11,6 +11,8 @@
 | complete nodes with time services, files, listeners | `time_node`, `time_nodes` | all but the network between nodes |
 | the files of complete nodes | `wired_nodes` | all but the listeners |
 | server processes | `server_process`, `server_cluster` | everything |
+| remote storage | `memory_bucket` | all but the S3 client; the test injects faults |
+| the S3 client, or processes with a bucket | `s3_servers`, `s3_proxy` | the client; moto, or SeaweedFS for evidence |
 | upgrades | `next_commands`, or `next_release` for processes | everything but the additions of the next release |
 | the container image | `image` | everything but the container engine |
 | invariants under random faults | `tests/simulation` | nodes without their sockets; a seed decides the faults |

@@ -15,6 +15,7 @@ import anyio
 import duckdb
 import numpy as np
 import pandas as pd
+import psutil
 import pyarrow as pa
 import pytest
 
@@ -76,6 +77,13 @@ def test_the_workers_socket_ends_stay_open_until_it_has_accepted_them(engine: Sq
         assert select.select([requests, pulls], [], [], 0)[0] == [], "the copies in transit were the only ones"
     with requests, pulls:
         assert requests.recv(1) == b""
+
+
+async def test_the_worker_gets_no_credentials_of_the_object_store(engine: SqlEngine, monkeypatch) -> None:
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "test-secret-key")
+    assert await query_rows(engine, "SELECT 1 AS a") == [{"a": 1}]
+    names = psutil.Process(engine.ensure_process().pid).environ().keys()
+    assert ("PYTHONPATH" in names, "AWS_SECRET_ACCESS_KEY" in names) == (True, False)
 
 
 def held_bytes(engine: SqlEngine) -> int:

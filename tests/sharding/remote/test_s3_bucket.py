@@ -157,6 +157,14 @@ async def test_without_usable_credentials_no_client_is_created(proxy, monkeypatc
     await assert_all_fail(S3Bucket(S3Location.parse("s3://history", proxy.endpoint, "", {}), environment), fact)
 
 
+def test_an_empty_endpoint_variable_means_amazon_s3(monkeypatch):
+    configs = []
+    monkeypatch.setattr("obstore.store.S3Store", lambda *_, config, **__: configs.append(config))
+    environment = ServedBucket("", "history").aws_environment
+    S3Bucket(S3Location.parse("s3://history", "", "eu-west-1", environment), environment)
+    assert {one["aws_endpoint_url_s3"] for one in configs} == {"https://s3.eu-west-1.amazonaws.com"}
+
+
 def test_a_missing_extra_is_named(monkeypatch):
     monkeypatch.setitem(sys.modules, "obstore.exceptions", None)
     with pytest.raises(InvalidRequestError, match="s3 extra"):
