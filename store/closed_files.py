@@ -1,7 +1,7 @@
 """Closed files, which never change and are read by position, from a local disk or from elsewhere."""
 
 import io
-from typing import Protocol
+from typing import Protocol, runtime_checkable
 
 
 class ClosedFile(Protocol):
@@ -13,6 +13,13 @@ class ClosedFile(Protocol):
         Raises WouldWaitError in non-blocking mode. An OSError means that the file is damaged, so an implementation
         raises an error of its own if the file is only unreachable.
         """
+        ...
+
+
+@runtime_checkable
+class PrefetchableFile(ClosedFile, Protocol):
+    def prefetch(self, position: int, length: int) -> None:
+        """Start to fetch bytes that will be read soon. This neither blocks nor fails, and may do nothing."""
         ...
 
 

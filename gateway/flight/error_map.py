@@ -36,6 +36,7 @@ STATUSES: Final[tuple[tuple[type[Exception], StatusCode], ...]] = (
     (sharding.SpreadTopicError, StatusCode.INVALID_ARGUMENT),
     (sharding.NotReplicatedHereError, StatusCode.UNAVAILABLE),
     (sharding.SchemaUnavailableError, StatusCode.UNAVAILABLE),
+    (sharding.RemoteStorageError, StatusCode.UNAVAILABLE),
     (sharding.ClosingError, StatusCode.UNAVAILABLE),
     (sharding.ShardStoppedError, StatusCode.UNAVAILABLE),
     (sharding.ShardingError, StatusCode.INTERNAL),

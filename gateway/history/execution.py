@@ -18,6 +18,7 @@ from store.model.events import TIMESTAMP_MS_MIN, TimeRange
 from store.model.queries import AnyOf, Complete, EventsQuery, Filter
 from store.query.arrow_results import EventsStream
 from store.query.planner import ScanPlan, intersect
+from store.query.prefetch import RunPrefetcher
 from store.runs.predicate_pushdown import EVENT_KEY_COLUMNS, KEY
 
 from .errors import HistoryEndedError
@@ -109,9 +110,11 @@ class HistoryExecutor:
         span = self._selection.span
         if self._selection.complete is Complete.WATERMARK:
             span = intersect(span, TimeRange(end_ms=settled_ms + 1))
+        prefetcher = RunPrefetcher(sources, descending=False)
         for time_slice in iter_time_slices(sources, span):
             if self.is_cancelled:
                 raise HistoryEndedError
+            prefetcher.on_reached(time_slice.end_ms)
             trimmed = time_slice if process.has_pending else self._trim_to_first_start(time_slice)
             if trimmed is None:
                 continue

@@ -21,6 +21,7 @@ from store.model.sources import Source
 from store.query.arrow_results import PAYLOAD_COLUMNS, EventsStream
 from store.query.block_access import scan_unordered
 from store.query.planner import ScanPlan
+from store.query.prefetch import iter_prefetched
 from store.runs.format import run_schema
 from store.runs.predicate_pushdown import Conditions
 from store.runs.reader import RunFile
@@ -170,7 +171,7 @@ class StreamedSources:
     def _read_blocks(self) -> Iterator[Block]:
         attributes = [name for name in self._needed.values() if name not in COLUMNS]
         everything = Conditions((), self._scan.schema)
-        for source in self.sources:
+        for source in iter_prefetched(self.sources):
             if isinstance(source, IndexSnapshot) and source.count > ORDERED_EVENTS_MAX:
                 for blocks in scan_unordered(self._scan, source, self._span, attributes, everything):
                     yield from (_clip(block, self._span) for block in blocks)
@@ -181,7 +182,7 @@ class StreamedSources:
         import pyarrow as pa
 
         query = EventsQuery(columns=list(self._needed.values()), span=self._span)
-        for source in self.sources:
+        for source in iter_prefetched(self.sources):
             single = ScanPlan(
                 sources=[source], schema=self._scan.schema, tick=self._scan.tick, counts=self._scan.counts
             )

@@ -177,6 +177,7 @@ class Maintenance:
         time, disk = self._time(), self.disk
         if time is not None and disk is not None:
             time.run_merges.get_disk_bytes = lambda: disk.space.total_bytes
+            time.run_merges.get_spare_bytes = lambda: disk.space.free_bytes - disk.reserve_bytes
         if self._settings.memory is not None:
             caches = [cache for part in (time, self.packer) if part is not None for cache in part.caches]
             self.memory = MemoryBudget(self._settings.memory, self._shards, time, caches, logger=self._logger)

@@ -20,7 +20,7 @@ from store.runs.manifest import TickValue
 
 from ..api.consistency import ConsistencyLevel
 from ..cluster.topics import TopicCache
-from ..errors import NotLeaderError, OffsetNotAvailableError, ShardingError, TimedOutError
+from ..errors import NotLeaderError, OffsetNotAvailableError, RemoteStorageError, ShardingError, TimedOutError
 from ..runtime.expiring_cache import ExpiringCache
 from ..runtime.replica_calls import FINAL_ERRORS, Cause, NodeFailedError, ReplicaCalls
 from ..runtime.rpc import CallKind
@@ -115,6 +115,8 @@ class PartServer:
         except FINAL_ERRORS as error:
             class_name = next(one for one in type(error).__mro__ if one in FINAL_ERRORS).__name__
             raise NodeFailedError(Cause.FINAL, str(error), class_name) from error
+        except RemoteStorageError as error:
+            raise NodeFailedError(Cause.UNAVAILABLE, str(error), RemoteStorageError.__name__) from error
         except (ShardingError, StoreError, RaftError, OSError) as error:
             raise NodeFailedError(self._find_cause(local, partitions, error), str(error)) from error
 

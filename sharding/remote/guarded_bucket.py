@@ -36,6 +36,7 @@ class GuardedBucket:
         self._lock = Lock()
         self._consecutive_failures: Counter[RequestKind] = Counter()
         self._trial_s: dict[RequestKind, float] = {}
+        self._has_read_trial = False
         self.errors: dict[RequestKind, str] = {}
         self.request_counts: Counter[RequestKind] = Counter()
         self.failure_counts: Counter[RequestKind] = Counter()
@@ -49,7 +50,9 @@ class GuardedBucket:
     def check(self, kind: RequestKind) -> None:
         """Raise RemoteStorageError if a request of this kind would fail at once."""
         is_open = self._consecutive_failures[kind] >= FAILURES_MAX
-        if is_open and self._monotonic() < self._trial_s[kind] and (cause := self.errors.get(kind)) is not None:
+        if not is_open or (cause := self.errors.get(kind)) is None:
+            return
+        if self._monotonic() < self._trial_s[kind] or (kind is RequestKind.READ and self._has_read_trial):
             raise RemoteStorageError(cause)
 
     def allow_trial(self, kind: RequestKind) -> None:
@@ -90,6 +93,9 @@ class GuardedBucket:
     def _guard(self, kind: RequestKind, size_bytes: int = 0) -> Generator[None]:
         with self._lock:
             self.check(kind)
+            # A stalled trial takes longer than `TRIAL_S`, and overlapping ones would tie up every thread.
+            if is_trial := self._consecutive_failures[kind] >= FAILURES_MAX and kind is RequestKind.READ:
+                self._has_read_trial = True
             self._trial_s[kind] = self._monotonic() + TRIAL_S
             self.request_counts[kind] += 1
         try:
@@ -104,6 +110,9 @@ class GuardedBucket:
                 self._consecutive_failures[kind] += 1
                 self._trial_s[kind] = self._monotonic() + TRIAL_S
             raise
+        finally:
+            if is_trial:
+                self._has_read_trial = False
         self._on_response(kind, size_bytes)
 
     def _on_response(self, kind: RequestKind, size_bytes: int) -> None:

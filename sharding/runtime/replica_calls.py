@@ -26,7 +26,7 @@ from store import errors as store_errors
 from store.errors import InvalidQueryError, InvalidTimeError, QueryTooLargeError
 
 from .. import errors
-from ..errors import InvalidConfigError, NotLeaderError, SchemaUnavailableError, SnapshotGoneError
+from ..errors import InvalidConfigError, NotLeaderError, RemoteStorageError, SchemaUnavailableError, SnapshotGoneError
 from .expiring_cache import ExpiringCache
 from .rpc import CallKind, NodePeers, check_may_serve_peers
 
@@ -163,7 +163,7 @@ class ReplicaCalls:
     ) -> tuple[int, Buffer]:
         """Send a request to one node after another, beginning with `first`, and return the node and its response.
 
-        Raises: PartUnavailableError, or one of FINAL_ERRORS.
+        Raises: PartUnavailableError, RemoteStorageError, or one of FINAL_ERRORS.
         """
         try:
             body = msgspec.msgpack.encode(request)
@@ -294,7 +294,10 @@ def _make_final_error(failure: NodeFailedError) -> Exception:
     return kind(str(failure))
 
 
-def _make_unavailable_error(target: Target, failures: dict[int, NodeFailedError]) -> PartUnavailableError:
+def _make_unavailable_error(target: Target, failures: dict[int, NodeFailedError]) -> Exception:
+    for failure in failures.values():
+        if failure.class_name == RemoteStorageError.__name__:
+            return RemoteStorageError(str(failure))
     causes = " ".join(f"Node {node_id}: {failure}" for node_id, failure in sorted(failures.items()))
     message = (
         f"Cannot read {target.name}. {causes or 'No node has all of it.'} Retry, and see /health if this persists."

@@ -63,13 +63,20 @@ class QuerySnapshot:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class QuerySnapshots:
-    """Takes query snapshots of this node's topics. `limiter` bounds the query threads."""
+    """Takes query snapshots of this node's topics. `limiter` bounds the query threads.
+
+    Topics with remote storage use `tiered_limiter`, so that a slow bucket does not delay the queries of other topics.
+    """
 
     topics: LocalTopics
     indexes: LiveIndexer
     copies: RunReplicator
     scans: LogScanner
     limiter: anyio.CapacityLimiter
+    tiered_limiter: anyio.CapacityLimiter
+
+    def get_limiter(self, local: LocalTopic) -> anyio.CapacityLimiter:
+        return self.tiered_limiter if local.topic.is_tiered else self.limiter
 
     async def take_fresh(self, local: LocalTopic, span: TimeRange, after: Sequence[int] | None = None) -> QuerySnapshot:
         """Take a snapshot with all writes acknowledged before the call, omitting records below the `after` offsets.
@@ -135,7 +142,7 @@ class QuerySnapshots:
         Raises NotReplicatedHereError if a file is damaged and the topic has other replicas.
         """
         try:
-            return await anyio.to_thread.run_sync(work, limiter=self.limiter)
+            return await anyio.to_thread.run_sync(work, limiter=self.get_limiter(local))
         except (DamagedRunError, DamagedPackError) as error:
             if (redirect := self.report_damage(local, error)) is not None:
                 raise redirect from error
@@ -250,6 +257,9 @@ class QuerySnapshots:
             raise self.topics.make_not_local_error(local.topic)
         # Before data format 7, a topic with runs could become compacted. Its runs still have the superseded values.
         splits = () if local.topic.is_compacted else history.splits
+        if history.last_evicted is not None:
+            # A run with hidden events is read just to find its time range, which must not need the bucket in vain.
+            splits = [split for split in splits if not split.is_evicted or overlaps(split.span, span)]
         numbers = [split.manifest.number for split in select_overlapping(splits, span)] if history.damaged else []
         damaged = [number for number in numbers if number in history.damaged]
         if damaged and not may_lack:

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple, TypeVar
 import numpy as np
 
 from store.inspection.samples import Sample, SampledRecord
-from store.model.events import ALL_TIME
+from store.model.events import ALL_TIME, TimeRange
 from store.model.queries import EventsQuery, Order
 from store.query.event_executor import scan_events
 from store.query.planner import ScanPlan
@@ -77,8 +77,11 @@ class RecordSampler:
         wanted = min(count, RUN_RECORDS_MAX)
         if len(found) >= wanted or not has_expired or not local.history.splits:
             return found
-        plan = (await snapshots.take_local(local, ALL_TIME)).reading
-        return max(found, await snapshots.run_in_thread(local, partial(_read_events, plan, wanted)), key=len)
+        # Queries wait for their warnings, so a sample never reads the bucket.
+        evicted_ends = [one.span.end_ms for one in local.history.splits if one.is_evicted and not one.span.is_empty]
+        span = TimeRange(first_ms=max(evicted_ends)) if evicted_ends else ALL_TIME
+        plan = (await snapshots.take_local(local, span)).reading
+        return max(found, await snapshots.run_in_thread(local, partial(_read_events, plan, span, wanted)), key=len)
 
     async def read_logs(self, local: LocalTopic, partitions: Sequence[int], count: int) -> list[SampledRecord]:
         """Return up to `count` of the newest records in the logs and packs of these local partitions."""
@@ -130,18 +133,18 @@ def _iter_batches_backwards(part: _PartitionRange, offset_count: int) -> Iterato
                 yield locate_records(batch, header)
 
 
-def _read_events(plan: ScanPlan, count: int) -> list[SampledRecord]:
+def _read_events(plan: ScanPlan, span: TimeRange, count: int) -> list[SampledRecord]:
     found: list[SampledRecord] = []
     size_bytes = 0
-    for one in _iter_newest_events(plan, count):
+    for one in _iter_newest_events(plan, span, count):
         found.append(one)
         if (size_bytes := size_bytes + one.size_bytes) > SAMPLE_BYTES_MAX:
             break
     return sorted(found, key=lambda one: (one.partition, one.record.offset))
 
 
-def _iter_newest_events(plan: ScanPlan, count: int) -> Iterator[SampledRecord]:
-    for rows in scan_events(plan, EventsQuery(columns=(), order=Order.TIME_DESCENDING, limit_count=count)):
+def _iter_newest_events(plan: ScanPlan, span: TimeRange, count: int) -> Iterator[SampledRecord]:
+    for rows in scan_events(plan, EventsQuery(columns=(), span=span, order=Order.TIME_DESCENDING, limit_count=count)):
         for start in range(0, len(rows), RUN_STEP_RECORDS):
             part = rows.slice_rows(start, min(start + RUN_STEP_RECORDS, len(rows)))
             for number in map(int, np.unique(part.sources)):

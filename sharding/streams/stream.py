@@ -332,7 +332,11 @@ class TopicStream:
     def _replay(self) -> TickReplay:
         streams = self._streams
         return TickReplay(
-            streams.topics, streams.progress, streams.timekeeper, streams.sealer, streams.snapshots.limiter
+            streams.topics,
+            streams.progress,
+            streams.timekeeper,
+            streams.sealer,
+            streams.snapshots.get_limiter(self._local),
         )
 
     def unsealed_numbers(self) -> range:

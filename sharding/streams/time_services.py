@@ -121,6 +121,8 @@ class TimeServices:
         self.caches = self._cache, decoded.cache
         self._topics_folder = settings.sealing.topics_folder
         queries = anyio.CapacityLimiter(settings.threads)
+        # These threads spend much of their time waiting for the bucket.
+        tiered_queries = anyio.CapacityLimiter(2 * settings.threads)
         # Separate threads keep background work and queries from delaying each other.
         background = anyio.CapacityLimiter(2)
         self.schemas = SchemaLookup(
@@ -193,6 +195,7 @@ class TimeServices:
         self.run_merges = RunMerger(
             node, topics, self.copies, self.sealer, self.removals, settings.sealing, progress=progress, logger=logger
         )
+        self.evictions.needs_space = lambda: self.run_merges.is_waiting_for_space
         self.moved_runs = MovedRunCleaner(
             node, topics, self.copies, self.removals, self._topics_folder, is_sealing=self.is_sealing, logger=logger
         )
@@ -222,7 +225,12 @@ class TimeServices:
         )
         self.heap_trimmer = HeapTrimmer(background)
         self.snapshots = snapshots = QuerySnapshots(
-            topics=topics, indexes=self.indexes, copies=self.copies, scans=LogScanner(topics, decoded), limiter=queries
+            topics=topics,
+            indexes=self.indexes,
+            copies=self.copies,
+            scans=LogScanner(topics, decoded),
+            limiter=queries,
+            tiered_limiter=tiered_queries,
         )
         self._views = ViewRegistry(
             topics,
@@ -231,6 +239,7 @@ class TimeServices:
             progress=progress,
             remote_splits=RemoteSplits(calls, snapshots),
             limiter=queries,
+            tiered_limiter=tiered_queries,
         )
         self.levels = ConsistencyLevels(topics, snapshots)
         self._missing_schemas = MissingSchemas(topics, snapshots, self.rebuild_index)
@@ -395,7 +404,7 @@ class TimeServices:
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
-        for part in (self._monitor, self.notifier, self.mirror, self.replica_calls):
+        for part in (self._monitor, self.notifier, self.mirror, self.remote_runs, self.replica_calls):
             if part is not None:
                 await part.close()
         for unsubscribe in self._unsubscribers:

@@ -8,7 +8,7 @@ variance. Under `complete=watermark`, a live source is also scanned if it has la
 A simple query with a single row needs no table (`range_totals`).
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial, reduce
 from itertools import compress
@@ -45,6 +45,7 @@ from ..runs.predicate_pushdown import KEY, Conditions, column_type, validate_gro
 from ..runs.predicates import is_string_lookup
 from .block_access import scan_unordered
 from .planner import ScanPlan, count_in, data_span, intersect
+from .prefetch import iter_prefetched
 from .range_totals import try_compute_totals
 
 # The summary of a window costs about as much as scanning this many events that are in memory.
@@ -199,18 +200,23 @@ class SourceReader:
             before_long_work()
         summarized: dict[int, list[tuple[Source, TimeRange]]] = {}
         scanned: dict[TimeRange, list[Source]] = {}
+        filtered: list[tuple[Source, TimeRange]] = []
         for source, visible, part, prefers_summaries in work:
             has_unsettled = self._record_unsettled(source, part) and self.query.complete is Complete.WATERMARK
             if has_unsettled or self._conditions.uses_lateness or self._conditions.search is not None:
-                self._fold_filtered(source, part)
+                filtered.append((source, part))
             elif prefers_summaries:
                 for start, window in self._split_into_windows(part):
                     summarized.setdefault(start, []).append((source, window))
             else:
                 scanned.setdefault(visible, []).append(source)
+        # The summary of an entire run is in its manifest.
+        cut = [*{id(one): one for own in summarized.values() for one, window in own if window != one.span}.values()]
+        for source, (_, part) in zip(iter_prefetched([one for one, _ in filtered]), filtered, strict=True):
+            self._fold_filtered(source, part)
         for visible, sources in scanned.items():
             self._fold_scan(sources, visible)
-        summaries = {start: self._summarize(own) for start, own in summarized.items()}
+        summaries = dict(self._summarize_windows(summarized, cut))
         self.table.fold_summaries({start: one for start, one in summaries.items() if one is not None})
 
     def _visible_range(self, source: Source, span: TimeRange) -> TimeRange:
@@ -254,6 +260,18 @@ class SourceReader:
         for start, end in zip(starts, windows.window_ends(starts), strict=True):
             yield start, intersect(span, TimeRange(first_ms=start, end_ms=end))
 
+    def _summarize_windows(
+        self, parts: Mapping[int, Sequence[tuple[Source, TimeRange]]], cut: Sequence[Source]
+    ) -> Iterator[tuple[int, Summary | None]]:
+        """Yield each window's start and summary. The windows read the files of `cut`, in that order."""
+        unread, ahead = {*map(id, cut)}, iter_prefetched(cut)
+        for start, own in parts.items():
+            for source, _ in own:
+                if id(source) in unread:
+                    unread.remove(id(source))
+                    next(ahead)
+            yield start, self._summarize(own)
+
     def _summarize(self, parts: Sequence[tuple[Source, TimeRange]]) -> Summary | None:
         """Merge the summaries of one window. Return None if it is empty, or has been scanned for a precise variance."""
         names, has_edges = list(self.table.attributes), self.table.has_edges
@@ -283,7 +301,7 @@ class SourceReader:
             before_long_work()
         pending: list[Block] = []
         event_count, is_resident = 0, True
-        for source in sources:
+        for source in iter_prefetched(sources):
             for blocks in scan_unordered(self.scan_plan, source, span, names, self._conditions):
                 pending += blocks
                 event_count += sum(map(len, [block.timestamps for block in blocks]))

@@ -26,6 +26,7 @@ from ..runs.reader import RunFile
 from ..runs.schema_evolution import StoredRun
 from .block_pruning import may_match_strings, prune_leaves
 from .planner import ScanPlan, add_virtual_columns, has_virtual_columns, required_columns, time_slices
+from .prefetch import RunPrefetcher
 
 # The approximate limits on the number of values and on the number of events in one list of blocks.
 LIST_VALUES_MAX: Final = 4 << 20
@@ -95,9 +96,12 @@ def scan_by_time(
             blocks = scan_source_by_time(plan, source, span, conditions, descending=descending)
             heap.append((1 - own.end_ms if descending else own.first_ms, number, None, blocks))
     heapify(heap)
+    prefetcher = RunPrefetcher([sources[entry[1]] for entry in heap], descending=descending)
     while heap:
         _, number, block, blocks = heap[0]
-        if block is not None:
+        if block is None:
+            prefetcher.on_opening(sources[number])
+        else:
             yield block
         if (block := next(blocks, None)) is None:
             heappop(heap)

@@ -35,6 +35,7 @@ from ..runs.reader import ROW_NUMBER
 from .latest_per_group import LatestSearch
 from .ordered_scan import OrderedScan, count_below, count_to
 from .planner import ScanPlan, count_in, data_span, intersect
+from .prefetch import iter_prefetched
 from .row_selection import SOURCE_NUMBER, RowSelector, has_stored_blocks
 
 ARRIVAL_EVENTS_MAX: Final = 2_000_000
@@ -191,7 +192,7 @@ class _EventScan:
         buffered_max = ARRIVAL_EVENTS_MAX if limit is None else min(ARRIVAL_EVENTS_MAX, 2 * limit + BLOCK_EVENTS)
         buffered: list[Block] = []
         buffered_count = 0
-        for number, source in enumerate(self._scan_plan.sources):
+        for number, source in enumerate(iter_prefetched(self._scan_plan.sources)):
             for block in self.scan_source(number, source, span):
                 remaining = block if cursor is None else take_rows(block, _is_arrived_after(block, cursor))
                 buffered.append(remaining)

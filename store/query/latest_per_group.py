@@ -31,6 +31,7 @@ from ..model.sources import Source
 from ..runs.predicate_pushdown import KEY, TEXT, Conditions, column_type
 from .block_access import PendingBlock, list_values, scan_source_by_time
 from .planner import ScanPlan, intersect
+from .prefetch import RunPrefetcher
 from .row_selection import KEY_WORK, MatchedBlock, RowSelector, Selection, has_stored_blocks
 
 TIME: Final = "_ts"
@@ -88,9 +89,11 @@ class LatestSearch:
         heap = [(1 - source.span.end_ms, number) for number, source in enumerate(sources)]
         heapify(heap)
         scans: dict[int, _SourceScan] = {}
+        prefetcher = RunPrefetcher(sources, descending=True)
         while heap and (limit is None or not self._has_enough(limit, -heap[0][0])):
             number = heap[0][1]
             if (scan := scans.get(number)) is None:
+                prefetcher.on_opening(sources[number])
                 blocks = scan_source_by_time(plan, sources[number], span, conditions, descending=True)
                 scan = scans[number] = _SourceScan(blocks, *self._list_groups(sources[number], span, only))
             if self._advance(scan, -heap[0][0], span) and scan.next_block is not None:

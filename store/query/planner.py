@@ -218,10 +218,10 @@ class ScanPlan:
         Without `has_edges`, first and last values may be missing.
         """
         if isinstance(source, StoredRun):
-            whole, cut = source.plan(span)
-            if whole == source.group_count and not cut and covers(span, source.span):
+            if covers(span, source.span):
                 self.counts.roots += 1
             else:
+                whole, cut = source.plan(span)
                 self.counts.nodes += whole
                 self.counts.row_groups += cut
         self.counts.live += not source.is_historic

@@ -15,7 +15,8 @@ from ..model.blocks import Column
 from ..model.queries import AggregateQuery, Complete, Function, Measure
 from ..model.schema import AttributeType
 from ..model.summaries import AttributeSummary, Summary, empty, merge
-from .planner import ScanPlan, intersect
+from .planner import ScanPlan, covers, intersect
+from .prefetch import prefetch
 
 FUNCTIONS: Final = frozenset((Function.COUNT, Function.SUM, Function.MEAN, Function.MIN, Function.MAX))
 LONG_END: Final = 1 << 63
@@ -50,6 +51,8 @@ def try_compute_totals(
     if is_filtered and (tick is None or has_late_events or span.end_ms > tick.watermark_ms + 1):
         return None
     names = list(kinds)
+    # The summary of an entire run is in its manifest.
+    prefetch([one for one in sources if one.is_historic and not covers(span, one.span)][1:])
     summaries = [plan.summary(one, intersect(span, one.span), names, has_edges=False) for one in sources]
     summary = reduce(merge, summaries) if summaries else empty(names)
     return Totals([_make_column(one, kinds, summary) for one in query.measures], has_late_events)

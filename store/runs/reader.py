@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, cast
 import msgspec
 import numpy as np
 
-from ..closed_files import ClosedFile
+from ..closed_files import ClosedFile, PrefetchableFile
 from ..encoding.int_columns import unpack_columns
 from ..errors import DamagedIndexError, DamagedRunError
 from ..index.tick_emission import Ledger
@@ -74,6 +74,8 @@ if TYPE_CHECKING:
 ROW_NUMBER = "_row"
 # The estimated memory of one attribute in a summary.
 SUMMARY_BYTES = 512
+# Arrow begins to open a file by reading this much of its end.
+TAIL_BYTES = 64 << 10
 
 NO_EVENTS = Block(np.empty(0, np.int64), np.empty(0, np.int32), np.empty(0, np.int64))
 
@@ -94,6 +96,7 @@ class RunFile:
         remote: ClosedFile | None = None,
     ) -> None:
         self.is_local = remote is None
+        self._to_prefetch = remote if remote is not None and isinstance(remote, PrefetchableFile) else None
         self._path = path
         self._description = description
         self._columns = RunColumns(path, description.size_bytes, cache or DecodedCache(), remote)
@@ -128,6 +131,11 @@ class RunFile:
     @property
     def group_count(self) -> int:
         return len(self._footer.groups)
+
+    def prefetch(self) -> None:
+        """Start to fetch the footer of a remote run, unless it has been read. This does not block."""
+        if self._to_prefetch is not None and "_footer" not in vars(self):
+            self._to_prefetch.prefetch(max(0, self._description.size_bytes - TAIL_BYTES), TAIL_BYTES)
 
     def has_nulls(self, attributes: Sequence[str]) -> bool:
         """Return whether any of these attributes may have nulls, by Parquet statistics. Raises DamagedRunError."""

@@ -37,6 +37,7 @@ class EvolvedRun:
 
     def __init__(self, run: RunFile, missing: Schema, registered: SchemaCache) -> None:
         self._run = run
+        self.is_local = run.is_local
         self._missing = missing
         self._registered = registered
         # The writer schemas that were missing when values were last decoded.
@@ -57,6 +58,9 @@ class EvolvedRun:
     @property
     def group_count(self) -> int:
         return self._run.group_count
+
+    def prefetch(self) -> None:
+        self._run.prefetch()
 
     def plan(self, span: TimeRange) -> tuple[int, int]:
         return self._run.plan(span)

@@ -5,7 +5,7 @@ its oldest splits are due too. The newest split of a topic always stays on its h
 """
 
 import logging
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final
 
 import anyio
@@ -39,6 +39,8 @@ class RunEvictor:
         self._logger = logger
         self._skipped_until_s: dict[tuple[bytes, ManifestKey], float] = {}
         self._is_failing = False
+        # Returns whether this node needs more space than the disk budget frees.
+        self.needs_space: Callable[[], bool] = lambda: False
 
     async def step(self) -> float:
         """Evict the splits that are due, and return the seconds until the next call."""
@@ -60,6 +62,8 @@ class RunEvictor:
 
     def _list_due(self) -> list[SplitManifest]:
         short_nodes = self._remote.service.storage.cluster.short_nodes
+        if self.needs_space():
+            short_nodes = {*short_nodes, self._node.node_id}
         due, spare = list[SplitManifest](), list[tuple[int, SplitManifest]]()
         for topic in self._topics.all():
             if not topic.is_tiered or self._topics.find_led(topic.topic_id) is None:

@@ -152,9 +152,10 @@ class HistoricSplit:
 
         Raises: DamagedRunError.
         """
-        gaps = self.opened.main.gaps()
-        yield gaps.late
-        yield from gaps.blocks(ALL_TIME, ())
+        if not self.is_evicted or count_removed([self.manifest]):
+            gaps = self.opened.main.gaps()
+            yield gaps.late
+            yield from gaps.blocks(ALL_TIME, ())
         for run, erased in zip(self.opened.runs, self._erased[1], strict=False):
             for block in run.blocks(ALL_TIME, ()) if partition in erased else ():
                 yield take_rows(block, np.isin(block.offsets, erased[partition]))
@@ -258,7 +259,8 @@ class TopicHistory:
 
     `splits` lists the splits that are evicted or on this node, and `damaged` the numbers of those that cannot be read.
     `is_whole` means that this node has all partitions and is a holder of all splits. `splits` then has no gaps.
-    `removed_count` is the number of individual events that were removed from published splits.
+    `removed_count` is the number of individual events that were removed from published splits, and `last_evicted` is
+    the newest of `splits` that is read from the bucket.
 
     A split has as many partitions as the cut of its last tick. Partitions that were added later are not part of it.
     """
@@ -288,6 +290,7 @@ class TopicHistory:
         self.splits: Sequence[HistoricSplit] = ()
         self.damaged: set[int] = set()
         self.removed_count = 0
+        self.last_evicted: SplitManifest | None = None
         self.is_whole = True
 
     @property
@@ -383,6 +386,7 @@ class TopicHistory:
             return self.sealed.number != sealed_before
         # A query that still reads a replaced run keeps it open. The file is closed with the last reference.
         self.splits = splits
+        self.last_evicted = next((split.manifest for split in reversed(splits) if split.is_evicted), None)
         self.damaged &= {split.manifest.number for split in splits}
         return True
 

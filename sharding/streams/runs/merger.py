@@ -13,16 +13,19 @@ dropped, deleted or merged by another node in the meantime therefore has no effe
 Inputs that this node does not hold are fetched into a temporary folder first. A split that no node can supply is left
 out for a while, so that the others are still merged.
 
+Evicted inputs are downloaded the same way, once the disk has room and earlier outputs are back in the bucket. Only
+small ones are merged, because a larger one gains too little for its download.
+
 A merged split expires as a unit. It spans at most a tenth of the topic's retention, so its oldest events are kept at
 most a tenth longer.
 """
 
 import logging
 import shutil
-from collections.abc import Callable, Container, Mapping, Sequence
+from collections.abc import Callable, Collection, Container, Mapping, Sequence
 from functools import partial
 from itertools import groupby
-from math import ceil
+from math import ceil, inf
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -45,13 +48,14 @@ from ...cluster.catalog_commands import ReplaceRuns
 from ...errors import SealingError, ShardingError
 from ...packs.compactor import FOREVER_MS, MERGED_COUNT, choose_merge_range
 from ...runtime.subprocess_jobs import run_in_subprocess
+from ...topics.configs import is_uploaded
 from ..local_topics import LocalTopics, StreamTopic, TimeNode
 from ..spread.progress import ProgressReader
 from .expiry import list_sealed_splits
 from .file_removal import FileRemover
 from .historic_splits import HistoricSplit, is_decoded_differently, split_folder
 from .retention import HistoryBounds, SealedSplit
-from .seal_job import AttemptNumbers
+from .seal_job import FIRST_VERSION, AttemptNumbers
 from .sealer import Sealer, SealingSettings
 from .transfer import RUN_NAME, RunReplicator
 
@@ -67,6 +71,14 @@ RETRY_MS: Final = 600_000
 RETRY_MS_MAX: Final = 86_400_000
 # How long a split that could not be downloaded is left out of merges.
 SKIP_MS: Final = 3_600_000
+EVICTED_INPUT_BYTES_MAX: Final = 16 << 20
+# How long all evicted splits of a topic are left out after one could not be downloaded.
+EVICTED_SKIP_MS: Final = 300_000
+# The disk space for a merge of evicted splits, in sizes of its input: the download, the output and sorted late events.
+SPACE_FACTOR: Final = 2.5
+PENDING_OUTPUT_BYTES_MAX: Final = 64 << 20
+SPACE_WAIT_S: Final = 120.0
+SPACE_POLL_S: Final = 0.2
 
 
 class _Backoff(NamedTuple):
@@ -113,8 +125,16 @@ class RunMerger:
         self._erasing = anyio.Lock()
         # Returns the size of this node's disk, or 0 if that is unknown.
         self.get_disk_bytes: Callable[[], int] = lambda: 0
+        # Returns the free space above the disk's reserve.
+        self.get_spare_bytes: Callable[[], float] = lambda: inf
+        self._space_waiter_count = 0
+        self._evicted_skipped_until_ms: dict[bytes, int] = {}
         # The time in the file names of the last merge.
         self._attempts = AttemptNumbers(node)
+
+    @property
+    def is_waiting_for_space(self) -> bool:
+        return self._space_waiter_count > 0
 
     async def run(self) -> None:
         """Check for due merges periodically until cancelled."""
@@ -124,7 +144,7 @@ class RunMerger:
 
     async def check(self) -> None:
         """Run all due merges of the topics that this node leads, in round-robin order. Sealing has priority."""
-        for table in (self._backoffs, self._checked):
+        for table in (self._backoffs, self._checked, self._evicted_skipped_until_ms):
             for topic_id in [one for one in table if self._topics.find(one) is None]:
                 del table[topic_id]
         now_ms = self._settings.monotonic_ms()
@@ -171,13 +191,18 @@ class RunMerger:
             return False
         unavailable = {*self._unavailable_until_ms, *self._copies.unavailable}
         skipped = {one.key for one in history.missing if (topic_id, one.key) in unavailable}
+        skipped |= self._find_skipped_uploads(topic)
         remote = [one for one in history.missing if one.key not in skipped]
         if history.damaged or history.awaited or any(map(self._topics.is_holder, remote)):
             return False
         published, schema = history.published, topic.schema
         if schema is not None and (
             outdated := await anyio.to_thread.run_sync(
-                _find_newest_outdated, history.splits, remote, schema, self._topics.schemas.registered
+                _find_newest_outdated,
+                [one for one in history.splits if one.manifest.key not in skipped],
+                remote,
+                schema,
+                self._topics.schemas.registered,
             )
         ):
             await self._merge(topic, [outdated], schema=schema)
@@ -191,15 +216,29 @@ class RunMerger:
             self._checked[topic_id] = topic, published, kinds
         return False
 
+    def _find_skipped_uploads(self, topic: StreamTopic) -> set[ManifestKey]:
+        """Return the uploaded splits that must not be replaced now, or cannot be downloaded."""
+        catalog, topic_id = self._node.catalog, topic.topic_id
+        splits = {(number, one.version): one for number, one in catalog.remote.get_topic(topic_id).splits.items()}
+        if not is_uploaded(catalog.topics[topic_id].configs):
+            # Their objects would be retired, and the result would not be uploaded.
+            return {*splits}
+        is_paused = self._settings.monotonic_ms() < self._evicted_skipped_until_ms.get(topic_id, -inf)
+        evicted = (key for key, one in splits.items() if one.is_evicted)
+        return {key for key in evicted if is_paused or (topic_id, key) in self._unavailable_until_ms}
+
     async def _choose_inputs(
-        self, topic: StreamTopic, published: Sequence[SplitManifest], skipped: Container[ManifestKey] = ()
+        self, topic: StreamTopic, published: Sequence[SplitManifest], skipped: Collection[ManifestKey] = ()
     ) -> Sequence[SplitManifest]:
         """Return the manifests of the splits to merge next, or none. Raises: ShardingError."""
         if len(published) <= MERGED_COUNT:
             return ()
         splits = list_sealed_splits(self._topics, await self._progress.read(topic))
         bytes_max = RUN_BYTES_MAX
-        if self._node.catalog.holders.get(topic.topic_id) and (disk_bytes := self.get_disk_bytes()):
+        large = (one for one in published if one.size_bytes > EVICTED_INPUT_BYTES_MAX)
+        skipped = {*skipped, *(one.key for one in large if self._topics.is_evicted(one))}
+        is_bounded = topic.is_tiered or self._node.catalog.holders.get(topic.topic_id)
+        if is_bounded and (disk_bytes := self.get_disk_bytes()):
             bytes_max = min(bytes_max, int(DISK_SHARE_MAX * disk_bytes))
         return await anyio.to_thread.run_sync(
             partial(
@@ -329,6 +368,8 @@ class RunMerger:
     async def _fetch_inputs(self, job: RunMergeJob, remote: Sequence[SplitManifest], downloads: Path) -> RunMergeJob:
         """Fetch the `remote` inputs, and return the job that reads them there. Raises: SealingError, OSError."""
         folders = [*job.folders]
+        if any(map(self._topics.is_evicted, remote)):
+            await self._wait_for_space(job)
         if remote:
             await anyio.to_thread.run_sync(make_folder, Path(job.folder))
         for manifest in remote:
@@ -336,9 +377,46 @@ class RunMerger:
                 await self._copies.download(manifest, folder := downloads / str(manifest.number))
             except SealingError as error:
                 self._unavailable_until_ms[manifest.topic_id, manifest.key] = self._settings.monotonic_ms() + SKIP_MS
+                if self._topics.is_evicted(manifest):
+                    self._skip_evicted(manifest.topic_id)
                 raise _InputUnavailableError(str(error)) from error
             folders[job.inputs.index(manifest)] = str(folder)
         return msgspec.structs.replace(job, folders=folders)
+
+    async def _wait_for_space(self, job: RunMergeJob) -> None:
+        """Wait until the disk has room for a job, and earlier outputs are evicted. Raises: SealingError."""
+        topic_id, needed_bytes = job.inputs[0].topic_id, int(SPACE_FACTOR * sum(one.size_bytes for one in job.inputs))
+        deadline_s = anyio.current_time() + SPACE_WAIT_S
+        # Evictions would be in vain for a job that needs most of the disk.
+        may_fit = not 0 < self.get_disk_bytes() < 2 * needed_bytes
+        while may_fit and anyio.current_time() < deadline_s:
+            is_short = self.get_spare_bytes() < needed_bytes
+            if not is_short and not self._has_unevicted_output(job):
+                return
+            self._space_waiter_count += is_short
+            try:
+                await anyio.sleep(SPACE_POLL_S)
+            finally:
+                self._space_waiter_count -= is_short
+        if self.get_spare_bytes() < needed_bytes:
+            cause = f"Its rewrite needs {needed_bytes} bytes of disk space above the reserve. Give the node more space."
+        elif self._has_unevicted_output(job) and not job.erased:
+            cause = "The result of an earlier rewrite is not back in the object store yet. See `timesplit remote`."
+        else:
+            return
+        self._skip_evicted(topic_id)
+        raise _InputUnavailableError(f"Split {job.inputs[-1].number} is not downloaded. {cause}")
+
+    def _has_unevicted_output(self, job: RunMergeJob) -> bool:
+        """Return whether the rewritten splits that wait for their eviction exceed `PENDING_OUTPUT_BYTES_MAX`."""
+        topic = self._topics.get(job.inputs[0].topic_id)
+        evicted_end = self._node.catalog.remote.get_topic(topic.topic_id).evicted_end
+        older = (one for one in self._topics.get_history(topic).published if one.number < evicted_end)
+        pending = (one for one in older if one.version > FIRST_VERSION and not self._topics.is_evicted(one))
+        return sum(one.size_bytes for one in pending) > PENDING_OUTPUT_BYTES_MAX
+
+    def _skip_evicted(self, topic_id: bytes) -> None:
+        self._evicted_skipped_until_ms[topic_id] = self._settings.monotonic_ms() + EVICTED_SKIP_MS
 
     async def _find_lost_schemas(self, job: RunMergeJob, merged: SplitManifest) -> Sequence[SchemaId]:
         """Return the registry schema ids that were available for the input runs, but missing for the rewritten ones."""

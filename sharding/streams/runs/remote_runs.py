@@ -1,18 +1,30 @@
 """Reads the runs of uploaded splits from the bucket. Its errors name the topic and the time range that is affected."""
 
+import asyncio
+from collections.abc import Callable, Container, Iterable
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
+import anyio
+import anyio.to_thread
+
+from raft.tasks import TaskSet, start_task
 from store.closed_files import ClosedFile
 from store.model.events import TimeRange
+from store.query.prefetch import OPENING_RUNS_MAX
 from store.runs.manifest import SplitManifest
 
 from ...cluster.remote_catalog import RemoteObject
 from ...errors import RemoteStorageError
+from ...remote.block_cache import READ_AHEAD_BLOCKS_MAX
 from ...remote.service import RemoteService
 from ..local_topics import LocalTopics
 
+# Further prefetches are dropped while this many are running or waiting.
+PREFETCHES_MAX: Final = 4 * OPENING_RUNS_MAX
 _EPOCH: Final = datetime.fromtimestamp(0, UTC)
 
 
@@ -20,6 +32,7 @@ class _RemoteRun(NamedTuple):
     file: ClosedFile
     topic_name: str
     manifest: SplitManifest
+    prefetch: Callable[[int, int], None]
 
     def read(self, position: int, length: int) -> bytes:
         try:
@@ -37,9 +50,18 @@ class RemoteRuns:
     def __init__(self, topics: LocalTopics) -> None:
         self._topics = topics
         self._service: RemoteService | None = None
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._limiter = anyio.CapacityLimiter(OPENING_RUNS_MAX)
+        self._prefetching: set[str] = set()
+        self._is_dropping_blocks = False
+        self._tasks = TaskSet()
 
     def attach(self, service: RemoteService | None) -> None:
-        self._service = service
+        self._service, self._loop = service, asyncio.get_running_loop()
+
+    async def close(self) -> None:
+        self._loop = None
+        await self._tasks.close()
 
     @property
     def service(self) -> RemoteService:
@@ -48,11 +70,48 @@ class RemoteRuns:
 
     def open(self, manifest: SplitManifest, stored: RemoteObject) -> ClosedFile:
         """Return one run of a split as a closed file, without any I/O."""
-        return _RemoteRun(self.service.storage.open(stored), self._topics.get(manifest.topic_id).name, manifest)
+        name = self._topics.get(manifest.topic_id).name
+        return _RemoteRun(self.service.storage.open(stored), name, manifest, partial(self._request_prefetch, stored))
 
     async def download(self, stored: RemoteObject, path: Path) -> None:
         """Write a verified copy of a run, without syncing it. Raises: RemoteStorageError, OSError."""
         await self.service.storage.download(stored, path)
+
+    def drop_cached_blocks(self, objects: Iterable[RemoteObject]) -> None:
+        """Have these objects fetched again, because a query found damage that may be in the cache."""
+        if (keys := {one.key for one in objects}) and not self._is_dropping_blocks and self._loop is not None:
+            self._is_dropping_blocks = True
+            self._tasks.add(start_task("drop cached blocks", self._drop_blocks(keys), expected=(OSError,)))
+
+    async def _drop_blocks(self, keys: Container[str]) -> None:
+        storage = self.service.storage
+        try:
+            await anyio.to_thread.run_sync(storage.cache.drop, keys.__contains__, limiter=storage.limiter)
+        finally:
+            self._is_dropping_blocks = False
+
+    def _request_prefetch(self, stored: RemoteObject, position: int, length: int) -> None:
+        """Any thread may call this."""
+        if (loop := self._loop) is not None and stored.key not in self._prefetching:
+            with suppress(RuntimeError):  # The loop has been closed.
+                loop.call_soon_threadsafe(self._start_prefetch, stored, position, length)
+
+    def _start_prefetch(self, stored: RemoteObject, position: int, length: int) -> None:
+        storage = self.service.storage
+        if self._loop is None or stored.key in self._prefetching or len(self._prefetching) >= PREFETCHES_MAX:
+            return
+        has_room = storage.cache.bytes_max >= 2 * READ_AHEAD_BLOCKS_MAX * storage.settings.block_bytes
+        if has_room and storage.is_listed(stored.key):
+            self._prefetching.add(stored.key)
+            work = self._prefetch(stored, position, length)
+            self._tasks.add(start_task("prefetch", work, expected=(RemoteStorageError,)))
+
+    async def _prefetch(self, stored: RemoteObject, position: int, length: int) -> None:
+        read = partial(self.service.storage.cache.read, stored, position, length)
+        try:
+            await anyio.to_thread.run_sync(read, limiter=self._limiter)
+        finally:
+            self._prefetching.discard(stored.key)
 
 
 def _format_span(span: TimeRange) -> str:

@@ -66,7 +66,7 @@ class RunUploader:
             if (manifest := next(filter(self._is_uploadable, manifests), None)) is None:
                 continue
             try:
-                await self._upload(manifest)
+                await self.upload(manifest)
             except UploadRejectedError as error:
                 self._logger.debug("Split %d of topic %s was not uploaded: %s", manifest.number, topic.name, error)
             except ShardingError as error:
@@ -122,18 +122,22 @@ class RunUploader:
         is_here = local is not None and local.history.find_split(manifest) is not None
         return is_here and (manifest.topic_id, manifest.key) not in self._skipped_until_s
 
-    async def _upload(self, manifest: SplitManifest) -> None:
-        """Raises: UploadRejectedError, ShardingError, DamagedRunError, OSError."""
+    async def upload(self, manifest: SplitManifest) -> None:
+        """Upload this node's copy of a split, which replaces the objects that it has now, if any.
+
+        Raises: UploadRejectedError, ShardingError, DamagedRunError, OSError.
+        """
+        before = self._topics.find_uploaded(manifest)
         service, topic_id = self._remote.service, manifest.topic_id
         folder = split_folder(self._topics_folder, topic_id, manifest.number)
         names = [f"{manifest.number}-{run.name}" for run in manifest.runs]
-        is_rewrite = manifest.number < service.storage.records.get_topic(topic_id).evicted_end
+        is_rewrite = before is not None or manifest.number < service.storage.records.get_topic(topic_id).evicted_end
         async with service.uploader.begin(
             topic_id, names, manifest.size_bytes, split=manifest.key, is_rewrite=is_rewrite
         ) as upload:
             runs = zip(names, manifest.runs, strict=True)
             objects = tuple([await upload.put(name, folder / run.name, run.sha256) for name, run in runs])
-            if self._topics.find_uploaded(manifest) is not None:
+            if self._topics.find_uploaded(manifest) != before:
                 return
             if await service.storage.submit(ListSplit(topic_id, manifest.key, objects)) is not True:
                 raise UploadRejectedError("The split was replaced or dropped, or remote storage was disabled.")

@@ -62,7 +62,7 @@ CURSORS_MAX = 1024
 class ViewRegistry:
     """The view partitions that this node serves, created on first use."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - one parameter per dependency
         self,
         topics: LocalTopics,
         visible_ticks: VisibleTicks,
@@ -71,12 +71,14 @@ class ViewRegistry:
         progress: ProgressReader,
         remote_splits: RemoteSplits,
         limiter: anyio.CapacityLimiter,
+        tiered_limiter: anyio.CapacityLimiter,
     ) -> None:
         self.progress = progress
         self.remote_splits = remote_splits
         self.visible_ticks = visible_ticks
         self.copies = copies
         self.limiter = limiter
+        self.tiered_limiter = tiered_limiter
         # Threads that wait for the records of other nodes must not be taken from queries.
         self.remote_limiter = anyio.CapacityLimiter(limiter.total_tokens)
         self._topics = topics
@@ -154,7 +156,8 @@ class ViewPartition:
 
     @property
     def local_start(self) -> int:
-        return self.log_start
+        evicted = self.viewed.history.last_evicted
+        return self.log_start if evicted is None else max(self.log_start, self._find_split_end(evicted))
 
     @property
     def uploaded_end(self) -> None:
@@ -226,7 +229,7 @@ class ViewPartition:
         try:
             if loaders or remote is None:
                 fetch = partial(self._reader.fetch, loaders, (offset, end), bytes_max, after, hidden)
-                limiter = self._views.remote_limiter if self._live.remote else self._views.limiter
+                limiter = self._views.remote_limiter if self._live.remote else self._get_limiter(offset)
                 batches, cursor = await anyio.to_thread.run_sync(fetch, limiter=limiter)
             else:
                 deleted_ends = None if hidden.deleted_ends is None else [*hidden.deleted_ends]
@@ -294,7 +297,12 @@ class ViewPartition:
         """Find the first event at or after a time, or with None the first with the highest timestamp."""
         reader = self._reader
         find = partial(reader.find_latest, load) if time_ms is None else partial(reader.find_by_time, load, time_ms)
-        return await anyio.to_thread.run_sync(find, limiter=self._views.limiter)
+        return await anyio.to_thread.run_sync(find, limiter=self._get_limiter(self.log_start))
+
+    def _get_limiter(self, offset: int) -> anyio.CapacityLimiter:
+        """Return the threads for a read from `offset` on. Reads that need no bucket never wait behind those that do."""
+        is_remote = self.viewed.history.last_evicted is not None and offset < self.local_start
+        return self._views.tiered_limiter if is_remote else self._views.limiter
 
     def find_epoch_end(self, leader_epoch: int) -> tuple[int, int]:
         """Return the high watermark as the end of every known epoch, because a view is never truncated."""

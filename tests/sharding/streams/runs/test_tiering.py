@@ -1,15 +1,19 @@
 """Sealed splits are uploaded and evicted, and every reader then gets the same results from the bucket."""
 
+import asyncio
+import re
 import shutil
+import threading
 
 import pytest
 
 from sharding.cluster.remote_catalog import ObjectState
 from sharding.errors import RemoteStorageError
 from sharding.remote import guarded_bucket, janitor
-from sharding.streams.runs import evictor, file_removal, transfer, uploader
+from sharding.streams.runs import evictor, file_removal, merger, transfer, uploader
 from store.model.events import TimeRange
-from store.model.queries import EventsQuery
+from store.model.queries import AggregateQuery, EventsQuery
+from store.model.schema import Schema
 from tests.support.fake_clock import FakeClock
 from tests.support.memory_bucket import KINDS, MemoryBucket
 from tests.support.query_cluster import SCHEMA, collect
@@ -67,7 +71,7 @@ async def wait_for_storage(nodes, *expected):
         ]
         return listed == [*expected] and nodes.list_stored_splits(node_id) <= kept
 
-    await nodes.until(lambda: all(is_reached(one.node_id) for one in nodes.running), limit_s=20, what=str(expected))
+    await nodes.until(lambda: all(is_reached(one.node_id) for one in nodes.running), what=str(expected))
 
 
 async def test_evicted_splits_give_the_same_results_also_after_a_restart_and_fail_clearly_in_an_outage(tmp_path):
@@ -155,8 +159,92 @@ async def test_disabling_drops_the_evicted_splits_and_retires_all_objects_during
         bucket.failing |= KINDS
         await configure(nodes, remote_storage_enable="false", remote_log_delete_on_disable="true")
         await wait_for_storage(nodes, "local", "local")
-        assert not nodes.node(1).catalog.remote.list_keys(topic.topic_id.bytes, ObjectState.LISTED)
+        listed = nodes.node(1).catalog.remote.list_keys(topic.topic_id.bytes, ObjectState.LISTED)
+        assert not [key for key in listed if key.endswith(".parquet")]
         total = (await nodes.stream(1, "s").aggregate(SUM)).table.column(0)[0].as_py()
         rows = await nodes.events(1, "s", EVENTS)
         assert 0 < len(rows) < len(nodes.rows["s"])
         assert total == sum(row["n"] for row in rows)
+
+
+async def test_queries_need_only_the_runs_that_they_cut_and_open_them_concurrently(tmp_path):
+    async with spread_cluster(tmp_path, 1, (bucket := MemoryBucket()).settings()) as nodes:
+        await create_history(nodes, 4, local_retention_ms="0")
+        await wait_for_storage(nodes, "remote", "remote", "remote", "uploaded")
+        bucket.failing |= KINDS
+        bucket.requests.clear()
+        total = (await nodes.stream(1, "s").aggregate(SUM)).table.column(0)[0].as_py()
+        assert total == sum(row["n"] for row in nodes.rows["s"])
+        await nodes[1].partition("s", 0).raise_log_start(3)
+        recent = EventsQuery(columns=COLUMNS, span=TimeRange(first_ms=4_000))
+        assert await nodes.events(1, "s", recent) == nodes.expect("s", recent)
+        await nodes[1].services.run_merges.check()
+        assert not [key for kind, key in bucket.requests if kind == "read" and key.endswith(".parquet")]
+
+        # No read of a main run returns until two are waiting.
+        both = threading.Barrier(2, timeout=60)
+        bucket.failing.clear()
+        bucket.before = lambda kind, key: kind == "read" and re.search(r"-[12]-main", key) and both.wait()
+        span = TimeRange(first_ms=nodes.history(1, "s").published[0].span.end_ms)
+        result = await nodes.stream(1, "s").aggregate(AggregateQuery(measures=SUM.measures, by=["word"], span=span))
+        assert sum(result.table.column(1).to_pylist()) == sum(r["n"] for r in nodes.rows["s"] if span.covers(r["_ts"]))
+
+
+async def test_evicted_splits_are_merged_and_rewritten_within_the_disk_and_evicted_again(tmp_path, monkeypatch):
+    async with spread_cluster(tmp_path, 1, (bucket := MemoryBucket()).settings()) as nodes:
+        topic = await create_history(nodes, 9, local_retention_ms="0")
+        await wait_for_storage(nodes, *["remote"] * 8, "uploaded")
+        await configure(nodes, local_retention_ms="-2")
+        merges, history = nodes[1].services.run_merges, nodes.history(1, "s")
+        with monkeypatch.context() as patch:
+            patch.setattr(merger, "EVICTED_INPUT_BYTES_MAX", 100)
+            assert not await merges._choose_inputs(
+                nodes[1].services.topics.get(topic.topic_id.bytes), history.published
+            )
+        with monkeypatch.context() as patch:
+            patch.setattr(merges, "get_spare_bytes", lambda: 0)
+            merging = asyncio.ensure_future(merges.check())
+            await nodes.until(lambda: merges.is_waiting_for_space)
+            assert len(history.published) == 9
+        await merging
+        await wait_for_storage(nodes, "remote", "uploaded")
+        await nodes.check_views("s")
+
+        await configure(
+            nodes,
+            schema=Schema.of({**SCHEMA.declared(), "extra": "long"}).schema_text(),
+            remote_log_copy_disable="true",
+        )
+        await merges.check()
+        assert [one.version for one in history.published] == [2, 1]
+        monkeypatch.setattr(merger, "EVICTED_SKIP_MS", 0)
+        monkeypatch.setattr(merger, "SKIP_MS", 0)
+        await configure(nodes, remote_log_copy_disable="false")
+        bucket.failing |= KINDS
+        await merges.check()
+        assert [one.version for one in history.published] == [2, 2]
+        bucket.failing.clear()
+        await merges.check()
+        await wait_for_storage(nodes, "remote", "uploaded")
+        assert [one.version for one in history.published] == [3, 2]
+        await nodes.check_queries("s")
+
+
+async def test_a_new_home_node_does_not_copy_evicted_splits_and_other_nodes_report_an_outage(tmp_path):
+    async with spread_cluster(tmp_path, 2, (bucket := MemoryBucket()).settings()) as nodes:
+        await create_history(nodes, 3, [[1]], local_retention_ms="0")
+        await wait_for_storage(nodes, "remote", "remote", "uploaded")
+        bucket.failing |= KINDS
+        with pytest.raises(RemoteStorageError, match="topic 's'"):
+            await nodes.events(2, "s", EVENTS)
+        shard_id = nodes.node(1).catalog.find_topic("s").shards[0]
+        await nodes.node(1).cluster_admin.move_shard(shard_id, [2])
+
+        async def has_moved():
+            await nodes[1].services.moved_runs.check()
+            return (nodes.list_stored_splits(1), nodes.list_stored_splits(2)) == (set(), {2})
+
+        await nodes.wait_for(has_moved, "the topic has moved")
+        assert nodes[2].services.has_held_runs(nodes.topic("s").topic_id.bytes)
+        bucket.failing.clear()
+        await nodes.check_queries("s")
