@@ -1,6 +1,7 @@
 # Timesplit with Prometheus and Grafana (http://localhost:3000). In this folder:
 #   docker compose up --detach                      one node: Kafka on localhost:9092, HTTP on localhost:8080
 #   docker compose --profile three up --detach      three nodes: 9092 and 8080, 9093 and 8081, 9094 and 8082
+#   docker compose --profile bucket up --detach     one node, with an S3 bucket for history: 9092 and 8080
 #
 # .env sets the advertised host and the addresses on which ports are published. A Kafka client connects to the
 # advertised address, so a published port must match the advertised port. HTTP redirects a client to the port on which
@@ -32,6 +33,11 @@ x-member: &member
   # Commands under `docker compose exec` use INSIDE: for Kafka because of this file, and for HTTP redirects because
   # TIMESPLIT_HTTP has the same host as that listener.
   TIMESPLIT_COMMAND_CONFIG: /etc/timesplit/commands.properties
+
+# The bucket is not published, so only these containers can use the keys.
+x-keys: &keys
+  AWS_ACCESS_KEY_ID: example-access-key
+  AWS_SECRET_ACCESS_KEY: example-secret-key
 
 services:
   timesplit:
@@ -81,6 +87,41 @@ services:
     ports: ["${PUBLISH}:9094:9092", "${PUBLISH}:8082:8082"]
     volumes: ["node-3:/var/lib/timesplit", "./commands.properties:/etc/timesplit/commands.properties:ro"]
 
+  timesplit-tiered:
+    <<: *node
+    profiles: [bucket]
+    depends_on: [seaweedfs]
+    # Prometheus looks for a standalone node under this name.
+    networks: {default: {aliases: [timesplit]}}
+    environment:
+      <<: *keys
+      TIMESPLIT_ADVERTISE: ${ADVERTISE}:9092
+      TIMESPLIT_REMOTE_URL: s3://history/timesplit
+      TIMESPLIT_REMOTE_ENDPOINT: http://seaweedfs:8333
+    ports: ["${PUBLISH}:9092:9092", "${PUBLISH}:8080:8080"]
+    volumes: ["tiered:/var/lib/timesplit"]
+
+  # SeaweedFS creates the bucket at the first write. Its other APIs have no authentication, so they stay on loopback.
+  seaweedfs:
+    image: chrislusf/seaweedfs:4.18
+    profiles: [bucket]
+    restart: on-failure
+    command:
+      - server
+      - -dir=/data
+      - -ip=127.0.0.1
+      - -ip.bind=127.0.0.1
+      - -master.peers=none
+      - -master.telemetry=false
+      - -master.volumeSizeLimitMB=1024
+      - -volume.max=100
+      - -s3
+      - -s3.ip.bind=0.0.0.0
+      - -s3.port=8333
+      - -s3.port.iceberg=0
+    environment: *keys
+    volumes: ["bucket:/data"]
+
   prometheus:
     image: prom/prometheus:v3.5.0
     restart: on-failure
@@ -107,5 +148,7 @@ volumes:
   node-1:
   node-2:
   node-3:
+  tiered:
+  bucket:
   prometheus:
   grafana:

@@ -10,8 +10,11 @@ import pytest
 import yaml
 
 from tests.support.deployment import DOCKER, container_settings, substitute_variables, value_in_image
+from tests.support.polling import wait_until
 from tests.support.ports import free_ports
+from tests.support.s3_servers import ServedBucket, find_seaweedfs, run_weed
 from tests.support.server_cluster import ProcessCluster
+from tests.support.server_process import NodeProcess
 from timesplit.config.settings import parse_address, parse_advertise, parse_members
 
 FILE = DOCKER / "compose.yaml"
@@ -22,7 +25,7 @@ SERVICES: dict[str, dict] = yaml.safe_load(substitute_variables(FILE.read_text()
 
 
 def nodes(profile: str) -> dict[str, dict]:
-    return {name: service for name, service in SERVICES.items() if profile in service.get("profiles", ())}
+    return {name: one for name, one in SERVICES.items() if profile in one.get("profiles", ()) and "build" in one}
 
 
 def test_compose_understands_the_files() -> None:
@@ -36,7 +39,7 @@ def test_the_default_profile_starts_one_node() -> None:
     assert [len(nodes(profile)) for profile in (DEFAULTS["COMPOSE_PROFILES"], "three")] == [1, 3]
 
 
-@pytest.mark.parametrize("profile", ["one", "three"])
+@pytest.mark.parametrize("profile", ["one", "three", "bucket"])
 def test_a_client_on_the_host_reaches_each_node_at_its_advertised_address(profile: str) -> None:
     published: dict[str, tuple[str, str]] = {}
     for name, service in nodes(profile).items():
@@ -64,7 +67,7 @@ def test_the_three_nodes_list_each_other_and_have_separate_volumes() -> None:
 
 
 def test_a_node_keeps_its_data_in_a_volume_and_has_the_time_to_stop() -> None:
-    for service in (nodes("one") | nodes("three")).values():
+    for service in (nodes("one") | nodes("three") | nodes("bucket")).values():
         settings = container_settings(service["environment"])
         assert service["volumes"][0].endswith(f":{settings.data}")
         assert settings.data in value_in_image("VOLUME")
@@ -84,6 +87,34 @@ def test_prometheus_scrapes_each_node() -> None:
     targets = {(name, one["port"]) for one in job["dns_sd_configs"] for name in one["names"]}
     http = {name: container_settings(one["environment"]).http for name, one in (nodes("one") | nodes("three")).items()}
     assert targets == {(name, parse_address(text, name)[1]) for name, text in http.items()}
+
+
+def test_the_bucket_is_at_the_nodes_endpoint_and_is_not_published() -> None:
+    (node,) = nodes("bucket").values()
+    host, port = container_settings(node["environment"]).remote_endpoint.removeprefix("http://").split(":")
+    assert SERVICES[host]["profiles"] == ["bucket"]
+    assert f"-s3.port={port}" in SERVICES[host]["command"]
+    assert "ports" not in SERVICES[host]
+
+
+@pytest.mark.evidence
+@pytest.mark.timeout(180)
+@pytest.mark.skipif(find_seaweedfs() is None, reason="run tests/programs/install_seaweedfs.sh")
+def test_the_node_of_the_bucket_profile_can_use_a_new_seaweedfs(tmp_path: Path) -> None:
+    store, (service,) = SERVICES["seaweedfs"], nodes("bucket").values()
+    keys = [f"{name}={text}" for name, text in store["environment"].items()]
+    options = [one.replace("0.0.0.0", "127.0.0.1").replace("=/data", "=.") for one in store["command"]]
+    with run_weed(["env", *keys, str(find_seaweedfs()), *options], tmp_path / "bucket") as server:
+        variables = ServedBucket(server.endpoint, "history").aws_environment | service["environment"]
+        del variables["TIMESPLIT_ADVERTISE"]
+        variables["TIMESPLIT_REMOTE_ENDPOINT"] = server.endpoint
+        node = NodeProcess(tmp_path / "data", environment=variables).start()
+        try:
+            url = f"http://{node.http}/api/v1/cluster/remote/check"
+            wait_until(lambda: httpx.post(url, timeout=90).json()["is_ok"], what="access to the bucket", pause_s=0.5)
+        finally:
+            node.stop()
+        assert httpx.get(f"{server.endpoint}/history").status_code == httpx.codes.FORBIDDEN
 
 
 def test_every_mounted_path_exists() -> None:

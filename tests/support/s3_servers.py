@@ -160,19 +160,26 @@ def run_seaweedfs(folder: Path) -> Iterator[S3Server]:
     ]
     folder.mkdir(parents=True, exist_ok=True)
     (folder / "s3.json").write_text(json.dumps({"identities": identities}))
+    options = ["server", "-dir=.", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.telemetry=false"]
+    options += ["-s3", "-s3.config=s3.json", "-s3.port.iceberg=0", "-master.peers=none"]
+    # Each bucket takes several volumes, which are sparse.
+    options += ["-volume.max=1000", "-master.volumeSizeLimitMB=1024"]
+    with run_weed([program, *options], folder) as server:
+        # Soon after the start, the first write to one of the first buckets takes 15 s.
+        for _ in range(2):
+            server.create_bucket().write("first", bytes(1 << 16))
+        yield server
+
+
+@contextmanager
+def run_weed(command: Sequence[str], folder: Path) -> Iterator[S3Server]:
+    """Run a `weed server` command on free ports."""
     names = [f"{part}.port{kind}" for part in ("s3", "master", "volume", "filer") for kind in ("", ".grpc")]
     ports = dict(zip(names, free_ports(len(names)), strict=True))
-    arguments = [program, "server", "-dir=.", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.telemetry=false"]
-    arguments += ["-s3", "-s3.config=s3.json", "-s3.port.iceberg=0", "-master.peers=none"]
-    arguments += ["-s3.localSocket=s3.sock", "-filer.localSocket=filer.sock"]
-    # Each bucket takes several volumes, which are sparse.
-    arguments += ["-volume.max=1000", "-master.volumeSizeLimitMB=1024", "-volume.minFreeSpace=100MiB"]
+    arguments = [*command, "-s3.localSocket=s3.sock", "-filer.localSocket=filer.sock", "-volume.minFreeSpace=100MiB"]
     arguments += [f"-{name}={port}" for name, port in ports.items()]
     try:
         with _run_server(arguments, ports["s3.port"], folder) as server:
-            # Soon after the start, the first write to one of the first buckets takes 15 s.
-            for _ in range(2):
-                server.create_bucket().write("first", bytes(1 << 16))
             yield server
     finally:
         for name, port in ports.items():  # No option moves these sockets.
