@@ -2,9 +2,11 @@
 
 import re
 
+import msgspec
 import pytest
-from playwright.sync_api import Page, expect
+from playwright.sync_api import Page, Route, expect
 
+from sharding.api.remote import RemoteTopicStatus
 from tests.support.server_process import NodeProcess
 
 from .conftest import CreateTopic, Open
@@ -58,3 +60,27 @@ def test_the_open_split_is_sealed_only_after_a_confirmation(
     expect(page.locator("#tracks rect.historic")).to_have_count(2)
     assert states() == ["historic"] * 2 + ["open"]
     expect(page.get_by_role("button", name=re.compile("Seal split"))).to_have_count(0)
+
+
+def test_evicted_splits_upload_lag_and_upload_errors_are_shown(tab: Page, open_page: Open) -> None:
+    def evict_first_split(route: Route) -> None:
+        found = route.fetch().json()
+        found["splits"][0]["storage"] = "remote"
+        route.fulfill(json=found)
+
+    def fail_uploads(route: Route) -> None:
+        topic = RemoteTopicStatus(
+            topic="trades", object_count=1, stored_bytes=9, lag_bytes=500, lag_ms=120_000, errors=["<b>denied</b>"]
+        )
+        route.fulfill(json=route.fetch().json() | {"url": "s3://history/demo", "topics": [msgspec.to_builtins(topic)]})
+
+    tab.route("**/topics/trades/splits", evict_first_split)
+    tab.route("**/cluster/remote", fail_uploads)
+    page = open_page("#/splits?topic=trades")
+    expect(page.locator("#tracks")).to_contain_text("1 local, 0 uploaded, 1 only remote")
+    expect(page.locator("#tracks rect.historic").first).to_contain_text("split 0, sealed, only remote")
+
+    panel = open_page("#/cluster").get_by_role("region", name="object store")
+    expect(panel).to_contain_text("trades: 500 bytes to upload, waiting for 2 m")
+    expect(panel).to_contain_text("Topic trades: <b>denied</b>")
+    tab.unroute_all(behavior="ignoreErrors")

@@ -9,6 +9,7 @@ import { describeEvent, eventsPanel } from "./cluster_events.js";
 import { formatDrain, loadBar, movesPanel } from "./cluster_moves.js";
 import { leadersPanel } from "./leaders.js";
 import { formatReplicaLag, renderReplicas } from "./replicas.js";
+import { remotePanel } from "./object_store.js";
 import { consoleUrl } from "./sidebar.js";
 import { VirtualTable } from "./virtual_table.js";
 import { HOUR, formatTimestamp, toTimeParam } from "./time.js";
@@ -87,6 +88,7 @@ export function open({ own, tracks, below }) {
     render(own, warnings, !shards.length && make("p.quiet", {}, "Only nodes are shown. Viewing shards, disks and cluster events requires the DESCRIBE permission on the cluster."),
       make("div.panel.nodes", { tabindex: 0, "data-key": "nodes", role: "region", "aria-label": "nodes" }, make("table", {}, make("thead", {}, make("tr", {}, heads.map((name) => make("th", { scope: "col", class: name === "used" || name === "total" ? "right" : null }, name)))), make("tbody", {}, nodes.map(row))),
         found && make("div.line.legend", {}, legend(FILE_KINDS))),
+      found && remotePanel(found.remote),
       balance && nodes.length > 1 && movesPanel(balance, view.node, now));
   }
 
@@ -110,6 +112,11 @@ export function open({ own, tracks, below }) {
       ["node", (one) => String(one.node_id), { width: "4rem" }], ["kind", (one) => one.kind, { width: "7rem" }], ["description", (one) => one.what, { width: "minmax(14rem, 1fr)" }]));
   }
 
+  async function fetchStorage() {
+    const [disks, remote] = await Promise.all([callApi("/cluster/disk"), callApi("/cluster/remote")]);
+    return { ...disks, remote };
+  }
+
   async function loadUsage({ axis, now }) {
     const params = new URLSearchParams({ from: toTimeParam(Math.floor(axis.span[0])), to: toTimeParam(Math.ceil(axis.span[1])), every: autoWindow(axis.span, WINDOWS) });
     const key = `${autoWindow(axis.span, WINDOWS)} ${Math.round(axis.span[0] / axis.length * 50)} ${Math.round(axis.length)} ${Math.floor(now / DISKS_MS)}`;
@@ -124,7 +131,7 @@ export function open({ own, tracks, below }) {
       if (frame.eventHistory) {
         let status;
         [found, status] = await Promise.all([
-          diskRequest.run(String(Math.floor(now / DISKS_MS)), () => callApi("/cluster/disk")),
+          diskRequest.run(String(Math.floor(now / DISKS_MS)), fetchStorage),
           balanceRequest.run(String(Math.floor(now / BALANCE_MS)), () => callApi("/cluster/balance")), loadUsage(context),
         ]);
         if (!found) return;

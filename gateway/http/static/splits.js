@@ -33,7 +33,8 @@ function layOutSplits(splits) {
 
 const splitName = (split) => (split.first_number < split.number ? `splits ${split.first_number}–${split.number}, merged` : `split ${split.number}`);
 const STATES = { historic: "sealed", sealing: "being sealed into Parquet", open: "open" };
-const describeSplit = (split) => `${splitName(split)}, ${STATES[split.state]}: ${pluralize(split.count, "event")}, ${formatBytes(split.bytes)}, ${formatTimestamp(split.first_ms ?? split.last_ms)} – ${formatTimestamp(split.last_ms)}`;
+const STORAGE = { local: "local", uploaded: "uploaded", remote: "only remote" };
+const describeSplit = (split) => `${splitName(split)}, ${STATES[split.state]}${split.state === "historic" ? `, ${STORAGE[split.storage]}` : ""}: ${pluralize(split.count, "event")}, ${formatBytes(split.bytes)}, ${formatTimestamp(split.first_ms ?? split.last_ms)} – ${formatTimestamp(split.last_ms)}`;
 
 function splitBars(axis, splits) {
   return splits.filter((split) => split.to > axis.span[0] && split.from < axis.span[1]).map((split) => {
@@ -119,9 +120,12 @@ export function open({ own, tracks, below }) {
       if (ms !== null && chart === document.activeElement) announce(`${formatTimestamp(ms)}: ${readout.textContent}`);
     });
     const sealing = splits.filter((one) => one.state === "sealing");
+    const sealed = splits.filter((one) => one.state === "historic");
+    const places = Object.entries(STORAGE).map(([storage, text]) => `${formatNumber(sealed.filter((one) => one.storage === storage).length)} ${text}`);
     const names = new Map([...Map.groupBy(found.partitions, (one) => one.shard_id)].map(([shard, of]) => [shard, `shard ${shard}, partition ${of.map((one) => one.partition).join(", ")}`]));
     render(tracks, make("div.panel.joins", {}, make("div.line.legend", {}, make("h3", {}, "Time splits"),
       ["historic", "sealing", "open"].map((state) => make("span.key", { style: { "--color": `var(--${state})` } }, state === "historic" ? "sealed" : state)),
+      sealed.some((one) => one.storage !== "local") && make("span.tag", {}, places.join(", ")),
       isLive && make("span.quiet", {}, "p0, p1, …: unsealed events per partition"),
       sealing.length > 0 && make("span.tag.warns", {}, `${pluralize(sealing.length, "split")} being written to Parquet`),
       isLive && parts.length > shown.length && make("span.quiet", {}, `${pluralize(parts.length - shown.length, "partition")} more, in the table`), readout), chart),
@@ -151,7 +155,7 @@ export function open({ own, tracks, below }) {
       const [found, counts] = await Promise.all([partitionsRequest.run(`${path} ${now}`, (signal) => callApi(`${path}/partitions`, { signal })), fetchCounts(context)]);
       if (!found || !counts) return;
       drawBar(context, found);
-      const renderKey = JSON.stringify([path, axis.width, Math.round(axis.span[0] / axis.length * 1000), axis.length, state, splits.map((one) => [one.number, one.state]), found.leaders]);
+      const renderKey = JSON.stringify([path, axis.width, Math.round(axis.span[0] / axis.length * 1000), axis.length, state, splits.map((one) => [one.number, one.state, one.storage]), found.leaders]);
       if (renderKey !== drawn) {
         drawn = renderKey;
         drawTracks(context, counts, found);
