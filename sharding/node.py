@@ -44,6 +44,7 @@ from .errors import (
 )
 from .groups.group_list import GroupList
 from .groups.service import GroupService
+from .iceberg.service import IcebergService
 from .maintenance.service import Maintenance, MaintenanceSettings
 from .parts.service import PartService
 from .remote.pack_service import RemotePackService
@@ -202,6 +203,7 @@ class Node:
         self.storage = StorageService(settings.folder, self.maintenance.disk, self._get_time)
         self.forwarding = InsertForwarder(self, peers)
         self.partition_reads = PartitionReads(self, peers)
+        self.iceberg = IcebergService(self.shard_access, self.remote, self._get_time)
         self.backups = BackupService(self, follower.changes)
         self.sources = SourceService(self, follower.changes, follower.formats, self._get_time)
         progress = self.maintenance.erasure_progress
@@ -225,6 +227,7 @@ class Node:
             self.time = self._parts.time(self.shard_access)
             await self.time.start(self.remote)
             self.backups.start()
+            self.iceberg.start()
             if (calls := self.time.replica_calls) is not None:
                 logger = self._follower.cluster.logger
                 self.part_service = PartService(self.shard_access, self.topics, self.time.streams, calls, logger)
@@ -247,6 +250,7 @@ class Node:
             return
         self._is_closing = True
         await self.sync.close()
+        await self.iceberg.close()
         await self.hand_over()
         if self._transactions is not None:
             await self._transactions.close()

@@ -17,6 +17,7 @@ SESSION_MS: Final = 12 * 3_600_000
 """The lifetime of a console session."""
 CONSOLE_PURPOSE: Final = b"session of the page"
 FLIGHT_PURPOSE: Final = b"token of Arrow Flight"
+ICEBERG_PURPOSE: Final = b"token of the Iceberg catalog"
 
 
 def create_session(user: str, credential: ScramCredential, ends_ms: int, purpose: bytes = CONSOLE_PURPOSE) -> str:

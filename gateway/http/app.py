@@ -30,6 +30,7 @@ from .authorization import RouteGuard
 from .console_files import ConsoleFiles
 from .console_login import ConsoleLogin
 from .health_reason import Reason
+from .iceberg_catalog import IcebergCatalog
 from .influx.endpoints import InfluxEndpoints
 from .influx.protocol import adapt_route
 from .metrics import HttpMetrics
@@ -283,6 +284,7 @@ def build_app(  # noqa: PLR0913 - all but one are keyword-only
             MultilineMount(API, api),
             Mount("/static", console_files),
             *make_registry_routes(schemas, route),
+            *IcebergCatalog(node, login, admission).make_routes(route),
         ],
         exception_handlers={
             HttpError: on_http_error,

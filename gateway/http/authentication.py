@@ -9,12 +9,13 @@ from sharding.access.interfaces import ANONYMOUS, AccessApi, Principal
 
 from ..authentication.errors import AuthenticationError, TooManyFailuresError, VerificationUnavailableError
 from ..authentication.request_auth import AuthServices, RequestAuthenticator, RequestIdentity
-from ..authentication.sessions import CONSOLE_PURPOSE, SESSION_MS, create_session
+from ..authentication.sessions import CONSOLE_PURPOSE, ICEBERG_PURPOSE, SESSION_MS, create_session
 from .problems import HttpError
 from .request_access import RequestAccess
 
 STATUSES: Final[dict[type[AuthenticationError], int]] = {TooManyFailuresError: 429, VerificationUnavailableError: 503}
 """The HTTP status for each authentication error. All other errors get 401."""
+ICEBERG_PREFIX: Final = "/iceberg/"
 
 
 class HttpAuthenticator:
@@ -36,21 +37,26 @@ class HttpAuthenticator:
         except AuthenticationError as error:
             raise _to_http_error(error) from error
 
-    async def new_session(self, name: str, password: str, host: str) -> tuple[Principal, str]:
-        """Check a password, and return the principal and a session cookie value. Raises: HttpError 401, 429."""
+    async def new_session(
+        self, name: str, password: str, host: str, purpose: bytes = CONSOLE_PURPOSE
+    ) -> tuple[Principal, str]:
+        """Check a password, and return the principal and a session token. Raises: HttpError 401, 429."""
         try:
             proof = await self._logins.verify_password(name, password, host)
         except AuthenticationError as error:
             raise _to_http_error(error) from error
         assert proof.credential is not None, "A password login always has a credential."
         expires_ms = self._wall_ms() + SESSION_MS
-        return proof.principal, create_session(proof.principal.name, proof.credential, expires_ms)
+        return proof.principal, create_session(proof.principal.name, proof.credential, expires_ms, purpose)
 
     async def _identify(self, request: Request, host: str) -> RequestIdentity:
         # The first of several headers with the same name counts.
         headers: dict[bytes, bytes] = dict(reversed(request.scope["headers"]))
         # An Authorization header that this node has no way to verify is ignored, because it may be meant for a proxy.
         header = headers.get(b"authorization", b"").decode("latin-1")
+        is_iceberg = header[:7].lower() == "bearer " and request.scope["path"].startswith(ICEBERG_PREFIX)
+        if is_iceberg and (identity := self._logins.verify_session(header[7:].strip(), ICEBERG_PURPOSE)) is not None:
+            return identity
         if header and (identity := await self._logins.verify_header(header, host)) is not None:
             return identity
         session = request.cookies.get(self.cookie) if b"cookie" in headers else None

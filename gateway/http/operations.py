@@ -21,6 +21,7 @@ from ..files.topic_limits import TopicLimits
 from . import response_models as models
 from . import sync_models
 from .console_login import LoginWanted
+from .iceberg_catalog import IcebergProblem, OAuthProblem
 from .influx.parameters import CREATE_NAMES, WRITE_V1_NAMES, WRITE_V2_NAMES
 from .influx.protocol import InfluxV1Problem, InfluxV2Problem
 from .parameters import (
@@ -159,6 +160,25 @@ OPERATIONS: Final[Mapping[str, ApiOperation]] = {
         other_statuses=(400, 401, 403, 413, 500, 503),
         files=("application/x-www-form-urlencoded",),
         error_type=InfluxV1Problem,
+    ),
+    **{
+        f"GET /iceberg/v1/{path}": ApiOperation(
+            summary, media=("application/json",), other_statuses=(401, 403, 404, 429, 504), error_type=IcebergProblem
+        )
+        for path, summary in {
+            "config": "Get the configuration of the Iceberg REST catalog",
+            "namespaces": "List the Iceberg namespaces",
+            "namespaces/{namespace}": "Describe an Iceberg namespace",
+            "namespaces/{namespace}/tables": "List the Iceberg tables that the user may read",
+            "namespaces/{namespace}/tables/{topic}": "Load a topic's Iceberg table",
+        }.items()
+    },
+    "POST /iceberg/v1/oauth/tokens": ApiOperation(
+        "Exchange a user name and password for a token of the Iceberg REST catalog",
+        media=("application/json",),
+        other_statuses=(400, 401, 408, 413, 429),
+        files=("application/x-www-form-urlencoded",),
+        error_type=OAuthProblem,
     ),
     "GET /login": ApiOperation("Get the current user", models.LoginAnswer, other_statuses=(401, 429)),
     "POST /login": ApiOperation(

@@ -18,6 +18,7 @@ from .erasures import ErasuresApi
 from .groups import (
     GroupsApi,
 )
+from .iceberg import IcebergApi
 from .partitions import (
     ForwardingApi,
     LeadersApi,
@@ -69,6 +70,8 @@ class NodeApi(Protocol):
     def erasures(self) -> ErasuresApi: ...
     @property
     def backups(self) -> BackupsApi: ...
+    @property
+    def iceberg(self) -> IcebergApi: ...
     @property
     def sources(self) -> SourcesApi: ...
     @property

@@ -4,6 +4,8 @@ from typing import NamedTuple, Protocol
 
 import msgspec
 
+from .iceberg import TableStatus
+
 
 class UploadLag(NamedTuple):
     """The data of one topic that is ready for upload by this node, but is not in the bucket yet.
@@ -63,6 +65,7 @@ class RemoteStatus(msgspec.Struct, kw_only=True):
     stored_bytes: int
     deletions: PendingDeletions
     topics: list[RemoteTopicStatus]
+    tables: list[TableStatus] = []
     nodes: list[RemoteNodeStatus]
 
 

@@ -28,6 +28,7 @@ from ..topics.configs import (
     HISTORY_REPLICATION,
     REMOTE_STORAGE,
     get_history_replication,
+    has_iceberg_table,
     is_compacted,
     is_tiered,
     late_policy,
@@ -604,6 +605,8 @@ class Catalog:
         self._expect_holders(topic_id, configs)
         if not is_tiered(configs) and self.remote.get_topic(topic_id).splits:
             self._give_up_remote_splits(topic_id)
+        if not has_iceberg_table(configs):
+            self.remote.remove_table(topic_id)
         return self._put(msgspec.structs.replace(topic, configs=configs))
 
     def _give_up_remote_splits(self, topic_id: bytes) -> None:

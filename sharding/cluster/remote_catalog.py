@@ -11,6 +11,8 @@ from uuid import UUID
 
 import msgspec
 
+from ..api.iceberg import CopySource
+
 REMOTE_MIN_FORMAT: Final = 7
 DELETION_DELAY_MS: Final = 86_400_000
 """How long a retired object stays, so that running queries and outside readers can finish."""
@@ -83,6 +85,13 @@ class RemotePack(msgspec.Struct, array_like=True, frozen=True):
     is_abandoned: bool = False
 
 
+class RunCopy(msgspec.Struct, array_like=True, frozen=True):
+    """A data file that an Iceberg table has in place of a run. It is retired with that run, so erasures reach it."""
+
+    source: CopySource
+    stored: RemoteObject
+
+
 class RemoteTopic(msgspec.Struct, array_like=True, frozen=True):
     """A topic's listed objects, with splits by number. Each change makes a new record, so threads may read it.
 
@@ -92,13 +101,36 @@ class RemoteTopic(msgspec.Struct, array_like=True, frozen=True):
     splits: dict[int, RemoteSplit] = {}
     packs: tuple[RemotePack, ...] = ()
     evicted_end: int = 0
+    copies: tuple[RunCopy, ...] = ()
 
     def iter_objects(self) -> Iterator[RemoteObject]:
         yield from (one for split in self.splits.values() for one in split.objects)
         yield from (pack.stored for pack in self.packs)
+        yield from (copy.stored for copy in self.copies)
 
 
 NO_OBJECTS: Final = RemoteTopic()
+
+
+class TableRecord(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
+    """A topic's Iceberg table. `metadata_name` is its current metadata file, and is empty before the first commit.
+
+    The table has the splits below `end_number`, as the catalog listed them at the log index `position`. `digest`
+    identifies its contents (`iceberg.plan`). From `expires_ms` on, it needs an update to expire snapshots.
+    """
+
+    folder: str
+    metadata_name: str = ""
+    position: int = 0
+    end_number: int = 0
+    digest: bytes = b""
+    updated_ms: int | None = None
+    expires_ms: int | None = None
+    file_count: int = 0
+    row_count: int = 0
+
+    def make_key(self, name: str) -> str:
+        return f"{self.folder}/metadata/{name}"
 
 
 class Marker(msgspec.Struct, array_like=True, frozen=True):
@@ -126,6 +158,8 @@ class RemoteCatalog(msgspec.Struct, array_like=True):
     conflict: str = ""
     objects: dict[str, ObjectRecord] = {}
     topics: dict[bytes, RemoteTopic] = {}
+    tables: dict[bytes, TableRecord] = {}
+    created_table_count: int = 0
 
     @property
     def topics_prefix(self) -> str:
@@ -134,6 +168,13 @@ class RemoteCatalog(msgspec.Struct, array_like=True):
     @property
     def markers_prefix(self) -> str:
         return f"{self.prefix}/markers/"
+
+    @property
+    def tables_prefix(self) -> str:
+        return f"{self.prefix}/iceberg/"
+
+    def make_table_folder(self, topic_id: bytes, token: str) -> str:
+        return f"{self.tables_prefix}{UUID(bytes=topic_id)}-{token}"
 
     def make_key(self, topic_id: bytes, token: str, name: str) -> str:
         return f"{self.topics_prefix}{UUID(bytes=topic_id)}/{token}-{name}"
@@ -157,6 +198,9 @@ class RemoteCatalog(msgspec.Struct, array_like=True):
 
     def put_topic(self, topic_id: bytes, topic: RemoteTopic) -> None:
         """Replace a topic's record: list its new objects, which must be pending, and retire those that it lacks."""
+        if topic.copies:
+            runs = {one.key for split in topic.splits.values() for one in split.objects}
+            topic = msgspec.structs.replace(topic, copies=tuple(one for one in topic.copies if one.source.key in runs))
         kept = {one.key: one for one in topic.iter_objects()}
         self.retire(one.key for one in self.get_topic(topic_id).iter_objects() if one.key not in kept)
         for key, stored in kept.items():
@@ -185,6 +229,11 @@ class RemoteCatalog(msgspec.Struct, array_like=True):
             splits = {number: one for number, one in topic.splits.items() if number not in dropped}
             self.put_topic(topic_id, msgspec.structs.replace(topic, splits=splits))
 
+    def remove_table(self, topic_id: bytes) -> None:
+        if self.tables.pop(topic_id, None) is not None:
+            self.put_topic(topic_id, msgspec.structs.replace(self.get_topic(topic_id), copies=()))
+
     def remove_topic(self, topic_id: bytes) -> None:
+        self.remove_table(topic_id)
         self.put_topic(topic_id, NO_OBJECTS)
         self.retire(self.list_keys(topic_id, ObjectState.PENDING))

@@ -27,6 +27,7 @@ class BindBucket(StructCommand, frozen=True):
         if catalog.remote.url != self.url and not catalog.remote.objects:
             remote = catalog.change_remote()
             remote.url, remote.prefix, remote.conflict = self.url, self.prefix, ""
+            remote.tables.clear()
         return catalog.remote.url == self.url
 
 

@@ -14,6 +14,7 @@ from raft.configuration import Peer
 from raft.errors import CallRefusedError, PeerUnreachableError
 from raft.interfaces import Buffer, NodeId
 
+from ..api.iceberg import TableStatus
 from ..api.remote import (
     PendingDeletions,
     RemoteCacheStatus,
@@ -47,6 +48,7 @@ class TopicLag(msgspec.Struct, array_like=True, frozen=True):
 class NodeReport(msgspec.Struct, array_like=True, frozen=True):
     status: RemoteNodeStatus
     lags: dict[bytes, TopicLag] = {}
+    tables: list[TableStatus] = []
 
 
 class Inventory(NamedTuple):
@@ -70,6 +72,8 @@ class RemoteMonitor:
         self._cluster = storage.cluster
         self._probe = probe
         self._lag_sources = lag_sources
+        # Describes the Iceberg tables that this node updates.
+        self.list_tables: Callable[[], Sequence[TableStatus]] = tuple
         if (peers := storage.cluster.peers) is not None:
             peers.serve(CallKind.DESCRIBE_REMOTE, self._on_describe)
             peers.serve(CallKind.CHECK_REMOTE, self._on_check)
@@ -121,6 +125,7 @@ class RemoteMonitor:
         reports = await self._collect(CallKind.DESCRIBE_REMOTE)
         inventory = self.take_inventory()
         topics = [_describe_topic(name, topic_id, inventory, reports) for topic_id, name in self.list_topics().items()]
+        tables = {one.topic: one for report in reports for one in report.tables}
         return RemoteStatus(
             url=self._storage.records.url or None,
             conflict=self.conflict,
@@ -128,6 +133,7 @@ class RemoteMonitor:
             stored_bytes=inventory.sizes.total(),
             deletions=inventory.deletions,
             topics=sorted(topics, key=lambda one: one.topic),
+            tables=[tables[name] for name in sorted(tables)],
             nodes=[one.status for one in reports],
         )
 
@@ -170,7 +176,7 @@ class RemoteMonitor:
             cache=RemoteCacheStatus(cache.size_bytes, cache.bytes_max, cache.hit_count, cache.miss_count),
             problems=self.list_problems(),
         )
-        return NodeReport(status, self.measure_lag())
+        return NodeReport(status, self.measure_lag(), [*self.list_tables()])
 
     async def _on_describe(self, caller: Peer, body: memoryview) -> Sequence[Buffer]:
         del caller, body

@@ -16,6 +16,7 @@ import anyio.to_thread
 from store.limits.nonblocking import before_long_work
 
 from ..api.bucket import Bucket
+from ..api.iceberg import TableBuilder
 from ..cluster.cluster import Cluster
 from ..cluster.metadata_changes import MetadataChanges
 from ..cluster.node_configs import COPY_RATE, FETCH_RATE
@@ -37,6 +38,7 @@ class RemoteSettings:
     """`bucket` is None on a node without `remote_url`. See `remote.ownership` for the last two settings.
 
     `probe_ms` is the interval of the node's test of its access (`remote.probe`), or None to test only on request.
+    `build_table` is None on a node without the extra `iceberg`.
     """
 
     bucket: Bucket | None = None
@@ -44,6 +46,8 @@ class RemoteSettings:
     cache_bytes: int = 1 << 30
     block_bytes: int = BLOCK_BYTES
     probe_ms: int | None = None
+    build_table: TableBuilder | None = None
+    table_update_ms: int = 60_000
     marker_ms: int = 60_000
     ownership_wait_ms: int = 120_000
 
@@ -76,7 +80,7 @@ class RemoteStorage:
         self._loop: asyncio.AbstractEventLoop | None = None
         self.client = None if settings.bucket is None else GuardedBucket(settings.bucket, self._monotonic)
         self.copy_limit = BandwidthLimit(lambda: get_rate(COPY_RATE), self._monotonic)
-        self._fetch_limit = BandwidthLimit(lambda: get_rate(FETCH_RATE), time.monotonic)
+        self.fetch_limit = BandwidthLimit(lambda: get_rate(FETCH_RATE), time.monotonic)
         self.cache = BlockCache(
             settings.cache_folder or Path(),
             0 if settings.cache_folder is None else settings.cache_bytes,
@@ -154,7 +158,7 @@ class RemoteStorage:
         try:
             with path.open("wb") as file:
                 async for chunk in self.read_verified(stored):
-                    await self._fetch_limit.reserve(len(chunk))
+                    await self.fetch_limit.reserve(len(chunk))
                     await anyio.to_thread.run_sync(file.write, chunk, limiter=self.limiter)
         except BaseException:
             path.unlink(missing_ok=True)  # noqa: ASYNC240 - this must also run after a cancellation
@@ -183,7 +187,7 @@ class RemoteStorage:
 
     def _fetch(self, key: str, position: int, length: int) -> memoryview:
         deadline_s = time.monotonic() + THROTTLED_READ_MAX_S
-        while delay_s := self._fetch_limit.try_reserve(length):
+        while delay_s := self.fetch_limit.try_reserve(length):
             before_long_work()
             if time.monotonic() > deadline_s:
                 raise RemoteStorageError(f"A read waited {THROTTLED_READ_MAX_S:.0f} s for {FETCH_RATE}. Raise it.")

@@ -5,6 +5,7 @@ from contextlib import suppress
 from random import Random
 from uuid import UUID
 
+from store.extras import describe_extra
 from store.model.schema import EXTENDED_SYNTAX_MIN_FORMAT, has_extended_syntax
 from store.model.ticks import LatePolicy
 from store.runs.manifest import SplitManifest
@@ -38,11 +39,13 @@ from ..remote.storage import RemoteStorage
 from ..remote.uploads import OBJECT_BYTES_MAX
 from ..topics.configs import (
     HEADER_IDS_MIN_FORMAT,
+    ICEBERG,
     INDEXES_MIN_FORMAT,
     RECOVERY_MS_MIN_FORMAT,
     REMOTE_STORAGE,
     apply_config_changes,
     config_entries,
+    has_iceberg_table,
     is_compacted,
     is_restoring,
     is_tiered,
@@ -303,6 +306,9 @@ class TopicAdmin:
     async def _check_remote_storage(self, before: Mapping[str, str], after: Mapping[str, str], topic_id: bytes) -> None:
         if topic_id in self._catalog.remote.topics and is_compacted(after):
             raise InvalidConfigError("Cannot enable compaction until the topic has no data in the object store.")
+        settings = self._remote.settings
+        if has_iceberg_table(after) and not has_iceberg_table(before) and settings.bucket and not settings.build_table:
+            raise InvalidConfigError(f"{ICEBERG}=true needs {describe_extra('iceberg')} on every node, and a restart.")
         if not is_tiered(after) or is_tiered(before):
             return
         if not await self._formats.wait_for_format(REMOTE_MIN_FORMAT):

@@ -32,6 +32,7 @@ IDLE_ADVANCE_RECOVERY_MS: Final = 30_000
 AUTO_TIME_FORMAT: Final = "auto"
 HISTORY_REPLICATION: Final = "history.replication"
 REMOTE_STORAGE: Final = "remote.storage.enable"
+ICEBERG: Final = "iceberg.enable"
 TIERED_FILE_BYTES_MAX: Final = 1 << 30
 
 Check = Callable[[str], str | None]
@@ -401,6 +402,11 @@ _TIMESPLIT_SETTINGS = (
         "Whether old events are written to Parquet files. The default is true with a schema or views, and otherwise"
         " false, because the files double CPU and disk usage.",
     ),
+    _flag(
+        ICEBERG, "false",
+        "Whether the topic has an Iceberg table that follows its uploaded Parquet files. It needs remote storage.",
+        has_effect=True,
+    ),
     _long(
         "sync.hold.ms", 900_000,
         "How long the watermark waits for an edge that delivers to this topic, in ms; -1 means unlimited; 0 means that"
@@ -450,6 +456,7 @@ SETTING_FORMATS: Final[Mapping[str, int]] = {
     "schema.inferred": 7,
     "value.format": VALUE_FORMAT_MIN_FORMAT,
     "schema.registry.managed": 7,
+    ICEBERG: 7,
     "sync.hold.ms": 7,
     "sync.source.field": 7,
     "restoring": 7,
@@ -516,6 +523,7 @@ def apply_config_changes(configs: Mapping[str, str], changes: Mapping[str, str |
     _check_runs(after)
     _check_idle_advance(after)
     _check_remote_storage(configs, after)
+    _check_iceberg(after)
     if get_config(after, "event.time.path") and get_config(after, "message.timestamp.type") == "LogAppendTime":
         raise InvalidConfigError(
             "event.time.path cannot be combined with message.timestamp.type=LogAppendTime, because both replace the"
@@ -554,6 +562,16 @@ def _check_remote_storage(before: Mapping[str, str], after: Mapping[str, str]) -
                 f"With remote storage, {name} must not exceed {TIERED_FILE_BYTES_MAX}, because each file is uploaded in"
                 " one request."
             )
+
+
+def _check_iceberg(configs: Mapping[str, str]) -> None:
+    if has_iceberg_table(configs) and not is_tiered(configs):
+        raise InvalidConfigError(
+            f"{ICEBERG}=true needs {REMOTE_STORAGE}=true, because engines read the table from the object store. Without"
+            " one, use `timesplit export iceberg`."
+        )
+    if has_iceberg_table(configs) and not makes_runs(configs):
+        raise InvalidConfigError(f"{ICEBERG}=true needs Parquet files. Set runs.enabled=true, or declare a schema.")
 
 
 def _check_runs(configs: Mapping[str, str]) -> None:
@@ -640,6 +658,10 @@ def is_tiered(configs: Mapping[str, str]) -> bool:
 def is_uploaded(configs: Mapping[str, str]) -> bool:
     """Return whether the topic's files are uploaded and evicted."""
     return is_tiered(configs) and get_config(configs, "remote.log.copy.disable").lower() != "true"
+
+
+def has_iceberg_table(configs: Mapping[str, str]) -> bool:
+    return configs.get(ICEBERG, "").lower() == "true"
 
 
 def is_restoring(configs: Mapping[str, str]) -> bool:

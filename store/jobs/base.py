@@ -10,7 +10,7 @@ from ..errors import JobError
 FORMAT: Final = 1
 # The suffix of a directory with hard links to a job's input files.
 INPUT_SUFFIX: Final = ".input"
-_LENGTH: Final = struct.Struct("!Q")
+FRAME_LENGTH: Final = struct.Struct("!Q")
 
 Result = TypeVar("Result")
 
@@ -62,14 +62,14 @@ class JobResult(msgspec.Struct, array_like=True, frozen=True):
 def write_frames(pipe: IO[bytes], *frames: bytes) -> None:
     """Write each frame after its length, and flush the pipe. Raises OSError."""
     for frame in frames:
-        pipe.write(_LENGTH.pack(len(frame)))
+        pipe.write(FRAME_LENGTH.pack(len(frame)))
         pipe.write(frame)
     pipe.flush()
 
 
 def read_frame(pipe: IO[bytes]) -> bytes:
     """Read one frame of `write_frames`. Raises EOFError if the pipe ends before the frame does, or OSError."""
-    (length,) = _LENGTH.unpack(_read_exactly(pipe, _LENGTH.size))
+    (length,) = FRAME_LENGTH.unpack(_read_exactly(pipe, FRAME_LENGTH.size))
     return _read_exactly(pipe, length)
 
 

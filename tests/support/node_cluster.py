@@ -150,6 +150,7 @@ class NodeInstance(HostInstance):
             self.links.disconnect()
         await self.node.sync.close()
         await self.node.remote_packs.close()
+        await self.node.iceberg.close()
         await self.node.remote.close()
         if self.node.part_service is not None:
             await self.node.part_service.close()

@@ -12,6 +12,7 @@ from sharding.remote.storage import RemoteSettings
 
 from ..config.settings import Settings
 from ..errors import SettingsError
+from .table_builder import find_table_builder
 
 CACHE_NAME: Final = "remote-cache"
 DEFAULT_CACHE_BYTES_MAX: Final = 1 << 30
@@ -44,6 +45,8 @@ def make_remote_settings(settings: Settings, folder: Path) -> RemoteSettings:
         cache_folder=folder / CACHE_NAME,
         cache_bytes=cache_bytes,
         probe_ms=settings.remote_marker_ms,
+        build_table=find_table_builder() if settings.remote_url else None,
+        table_update_ms=settings.iceberg_update_ms,
         marker_ms=settings.remote_marker_ms,
         ownership_wait_ms=2 * settings.remote_marker_ms,
     )

@@ -4,6 +4,7 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from http import HTTPStatus
 from importlib.util import find_spec
+from itertools import zip_longest
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypeVar, cast
 from uuid import UUID
@@ -56,6 +57,12 @@ def command() -> None:
     "--table",
     help="Table name as NAMESPACE.NAME. Default: timesplit.TOPIC, with _ for characters that SQL names cannot contain.",
 )
+@click.option(
+    "--remote-endpoint",
+    envvar="TIMESPLIT_REMOTE_ENDPOINT",
+    default="",
+    help="URL of the S3 server that has the topic's uploaded runs. Default: AWS_ENDPOINT_URL, or else Amazon S3.",
+)
 @node_options
 def iceberg(  # noqa: PLR0913 - one parameter per option
     topic: str,
@@ -64,6 +71,7 @@ def iceberg(  # noqa: PLR0913 - one parameter per option
     catalog: str,
     warehouse: str | None,
     table: str | None,
+    remote_endpoint: str,
     address: NodeTarget,
     is_json: bool,
 ) -> None:
@@ -75,13 +83,14 @@ def iceberg(  # noqa: PLR0913 - one parameter per option
         raise click.UsageError("--table must have the form NAMESPACE.NAME.")
     from ..iceberg.catalogs import open_catalog, translate_catalog_errors
     from ..iceberg.tables import ExportSource, export
+    from ..iceberg.uploaded_runs import UploadedRuns
 
     client = NodeClient(address)
     description = client.request_object("GET", make_path("topics", topic))
     topic_id = str(description["topic_id"])
 
-    def runs() -> Sequence[Path]:
-        return _list_run_paths(
+    def runs() -> Mapping[Path, str | None]:
+        return _list_runs(
             data, topic_id, get_rows(client.request_object("GET", make_path("topics", topic, "splits")), "splits")
         )
 
@@ -89,7 +98,15 @@ def iceberg(  # noqa: PLR0913 - one parameter per option
         # In this order, an erasure that ends in between has already rewritten the runs.
         hidden = read_hidden_rows(client, topic, cast("int", description["partitions"]))
         exports = exports_folder(data.absolute() / "topics", UUID(topic_id).bytes)
-        return ExportSource(topic=topic, topic_id=topic_id, runs=runs(), exports=exports, hidden=hidden)
+        listed = runs()
+        uploaded = UploadedRuns(
+            locations={path: location for path, location in listed.items() if location is not None},
+            endpoint=remote_endpoint,
+            is_listed=lambda location: location in runs().values(),
+        )
+        return ExportSource(
+            topic=topic, topic_id=topic_id, runs=[*listed], exports=exports, hidden=hidden, uploaded=uploaded
+        )
 
     configs = cast("Mapping[str, str]", description["configs"] or {})
     if is_compacted(configs):
@@ -175,15 +192,19 @@ def _read_erased_offsets(client: NodeClient, topic: str, partition: int, deleted
     return found
 
 
-def _list_run_paths(data: Path, topic_id: str, splits: Sequence[Row]) -> list[Path]:
-    """Return the paths of the splits' run files. Raises DataDirectoryError if `data` is not a data directory."""
+def _list_runs(data: Path, topic_id: str, splits: Sequence[Row]) -> dict[Path, str | None]:
+    """Return the path of each run, with its location in the bucket if it is uploaded.
+
+    Raises DataDirectoryError if `data` is not a data directory.
+    """
     if not (data / "node.json").exists():
         raise DataDirectoryError(
             f"{data} is not a data directory. Set --data to the data directory of the node that --http names."
         )
     topics = data.absolute() / "topics"
-    return [
-        split_folder(topics, UUID(topic_id).bytes, cast("int", split["number"])) / name
-        for split in splits
-        for name in cast("Sequence[str]", split["files"])
-    ]
+    found: dict[Path, str | None] = {}
+    for split in splits:
+        folder = split_folder(topics, UUID(topic_id).bytes, cast("int", split["number"]))
+        paths = [folder / name for name in cast("Sequence[str]", split["files"])]
+        found |= zip_longest(paths, cast("Sequence[str]", split.get("objects", ())))
+    return found

@@ -5,6 +5,7 @@ import sys
 import click
 import msgspec
 
+from sharding.api.iceberg import TableStatus
 from sharding.api.remote import AdoptionPreview, RemoteCheck, RemoteNodeStatus, RemoteStatus, RemoteTopicStatus
 from sharding.maintenance.disk_messages import format_size, format_span
 
@@ -51,10 +52,14 @@ def show_status(address: NodeTarget, *, is_json: bool) -> None:
     if status.topics:
         click.echo()
         show_table([_make_topic_row(one) for one in status.topics])
+    if status.tables:
+        click.echo()
+        show_table([_make_table_row(one) for one in status.tables])
     if any(one.url or one.problems for one in status.nodes):
         click.echo()
         show_table([_make_node_row(one) for one in status.nodes])
     errors = [f"Topic {one.topic}: {error}" for one in status.topics for error in one.errors]
+    errors += [f"Iceberg table {one.topic}: {one.error}" for one in status.tables if one.error is not None]
     _show_problems(status.conflict, status.nodes, errors)
 
 
@@ -126,6 +131,16 @@ def _make_topic_row(topic: RemoteTopicStatus) -> dict[str, object]:
         "stored": format_size(topic.stored_bytes),
         "to_upload": format_size(topic.lag_bytes),
         "waiting_for": format_span(topic.lag_ms) if topic.lag_bytes else None,
+    }
+
+
+def _make_table_row(table: TableStatus) -> dict[str, object]:
+    return {
+        "iceberg_table": table.topic,
+        "files": table.files,
+        "rows": table.rows,
+        "pending_splits": table.pending_splits,
+        "updated_ms": table.updated_ms,
     }
 
 

@@ -358,6 +358,9 @@ class Settings:
         "Interval of the checks for bucket access and for a copy of the cluster. A new catalog leader waits twice as"
         " long before it deletes objects.",
     )
+    iceberg_update_ms: int = _count(
+        60_000, "ms", 100, 3_600_000, "Minimum interval between updates of a topic's Iceberg table."
+    )
 
     group_session_min_ms: int = _count(
         6_000, "ms", 1, 3_600_000, "Minimum session timeout of a consumer (group.min.session.timeout.ms)."

@@ -17,7 +17,7 @@ from requests import PreparedRequest, RequestException, Response, Session
 from requests.adapters import HTTPAdapter
 from sqlalchemy.exc import SQLAlchemyError
 
-from ..errors import TimesplitError
+from .errors import IcebergError
 
 if TYPE_CHECKING:
     from pyiceberg.catalog import Catalog
@@ -26,10 +26,6 @@ NAME: Final = "timesplit"
 """The catalog's name in pyiceberg's configuration. A SQL catalog also stores its tables under this name."""
 CONNECT_DEADLINE_S: Final = 10.0
 RESPONSE_DEADLINE_S: Final = 120.0
-
-
-class IcebergError(TimesplitError):
-    """An export failed, for example because the catalog is unreachable or the table belongs to another topic."""
 
 
 def open_catalog(location: str, warehouse: str | None) -> "Catalog":

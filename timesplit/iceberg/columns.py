@@ -43,9 +43,10 @@ from pyiceberg.types import (
 from store.runs.format import KEY_COLUMNS, record_schema
 from store.runs.timestamp_units import US_PER_MS, microsecond_columns, with_time_unit
 
-from .catalogs import IcebergError
+from .errors import IcebergError
 from .hidden_rows import NOTHING_HIDDEN, OFFSET, PARTITION, HiddenRows
 from .progress import TICK, TIME, Positions
+from .run_files import RunFile, open_parquet
 
 RENAMED: Final = {"_partition": "kafka_partition"}
 BOUNDED_COLUMNS: Final = frozenset((*KEY_COLUMNS, TICK))
@@ -55,20 +56,18 @@ BOUNDED_COLUMNS: Final = frozenset((*KEY_COLUMNS, TICK))
 class Run:
     """A run of the node, as its footer describes it. `hidden_count` of its rows are not exported."""
 
-    path: Path
+    path: RunFile
     footer: pq.FileMetaData
     hidden_count: int = 0
 
     @property
     def columns(self) -> Mapping[str, pa.DataType]:
-        """The column types by name, with timestamps in milliseconds regardless of the file's unit."""
-        return {field.name: field.type for field in with_time_unit(self.exported_schema, "ms")}
+        return list_columns(self.exported_schema)
 
     @cached_property
     def exported_schema(self) -> pa.Schema:
-        """The schema of the run's data file. Version 2 of Iceberg has no nanoseconds, so they become integers."""
-        stored = with_time_unit(self.footer.schema.to_arrow_schema(), "us")
-        return pa.schema([one.with_type(pa.int64()) if one.type == pa.timestamp("ns") else one for one in stored])
+        """The schema of the run's data file."""
+        return _convert_times(self.footer.schema.to_arrow_schema())
 
     @cached_property
     def positions(self) -> Positions:
@@ -89,15 +88,26 @@ class StoredFile:
     footer: pq.FileMetaData
 
 
+def list_columns(schema: pa.Schema) -> dict[str, pa.DataType]:
+    """Return the types of a run's exported columns, with timestamps in milliseconds regardless of the file's unit."""
+    return {field.name: field.type for field in with_time_unit(_convert_times(schema), "ms")}
+
+
+def _convert_times(schema: pa.Schema) -> pa.Schema:
+    # Version 2 of Iceberg has no nanoseconds, so they become integers.
+    stored = with_time_unit(schema, "us")
+    return pa.schema([one.with_type(pa.int64()) if one.type == pa.timestamp("ns") else one for one in stored])
+
+
 def to_location(path: Path) -> str:
     """Return a path's `file://` location. It is not percent-encoded, because readers use the path verbatim."""
     return f"file://{path}"
 
 
-def read_run(path: Path, hidden: HiddenRows = NOTHING_HIDDEN) -> Run:
+def read_run(path: RunFile, hidden: HiddenRows = NOTHING_HIDDEN) -> Run:
     """Read a run's footer and count its hidden rows. Blocks. Raises: IcebergError."""
     try:
-        with pq.ParquetFile(path) as file:
+        with open_parquet(path) as file:
             return Run(path, file.metadata, _count_hidden(file, hidden))
     except FileNotFoundError as error:
         raise make_missing_run_error(path) from error
@@ -114,7 +124,9 @@ def _count_hidden(file: pq.ParquetFile, hidden: HiddenRows) -> int:
     return sum(int(hidden.mask(rows).sum()) for rows in groups)
 
 
-def make_missing_run_error(path: Path) -> IcebergError:
+def make_missing_run_error(path: RunFile) -> IcebergError:
+    if not isinstance(path, Path):
+        return IcebergError(f"The node replaced the run {path} during the export. Try again.")
     return IcebergError(
         f"{path} does not exist. --data must be the data directory of the contacted node. That node may not have the"
         " run yet, or the run may be stored on other nodes. The export needs a node that `timesplit splits` lists among"
@@ -221,6 +233,10 @@ def _get_chunk_offset(chunk: pq.ColumnChunkMetaData) -> int:
     if chunk.has_dictionary_page and chunk.dictionary_page_offset is not None:
         return min(chunk.dictionary_page_offset, chunk.data_page_offset)
     return chunk.data_page_offset
+
+
+def to_field_class(kind: pa.DataType) -> type[IcebergType]:
+    return type(_to_iceberg_type(kind, count()))
 
 
 def _to_iceberg_type(kind: pa.DataType, field_ids: Iterator[int]) -> IcebergType:

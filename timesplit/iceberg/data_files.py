@@ -3,6 +3,8 @@
 A table never names the node's own files. An engine that purges the table would delete them, and the node deletes them
 when it replaces a run. A run is copied if it stores milliseconds (`store.runs.timestamp_units`), if only some of its
 rows are wanted, or if the file system rejects the link. `sharding.streams.runs.exported_files` describes the folder.
+
+An uploaded run has no link, so the table names its object, which stays for a day after the node has replaced the run.
 """
 
 # pyarrow's stubs are generic without defaults and leave much unknown; our own signatures are fully typed.
@@ -29,10 +31,12 @@ from store.runs.format import to_int64
 from store.runs.timestamp_units import counts_milliseconds, in_milliseconds
 from store.runs.writer import parquet_writer, sync_folder
 
-from .catalogs import IcebergError
+from .errors import IcebergError
 from .columns import Run, StoredFile, make_missing_run_error, to_location
 from .hidden_rows import HiddenRows
 from .progress import Positions
+from .run_files import RunObject, open_parquet
+from .uploaded_runs import UploadedRuns
 
 READ_ONLY: Final = frozenset((errno.EACCES, errno.EPERM, errno.EROFS))
 
@@ -44,9 +48,11 @@ class TableDataFolder:
     erased records anywhere else.
     """
 
-    def __init__(self, exports: Path, table_location: str, hidden: HiddenRows) -> None:
+    def __init__(self, exports: Path, table_location: str, hidden: HiddenRows, uploaded: UploadedRuns) -> None:
         """Create the table's folder if necessary. Raises IcebergError if it is not writable, and OSError."""
         self._hidden = hidden
+        self._uploaded = uploaded
+        self._paths = {location: path for path, location in uploaded.locations.items()}
         self._created: list[Path] = []
         # Tables of different catalogs may have the same name.
         name = f"{table_location.rpartition('/')[2]}-{sha256(table_location.encode()).hexdigest()[:8]}"
@@ -59,28 +65,42 @@ class TableDataFolder:
             )
         self.location = to_location(self._path)
 
+    def name_file(self, run: Run, *, is_part: bool = False) -> ExportedName:
+        path = run.path if isinstance(run.path, Path) else self._paths[run.path.location]
+        return ExportedName.from_run(path, is_part=is_part, hidden_count=run.hidden_count)
+
+    def identify(self, location: str) -> ExportedName | None:
+        """Return the name of the run whose object is at `location`, or None if there is no such run."""
+        return ExportedName.from_run(self._paths[location]) if location in self._paths else None
+
     def add(self, run: Run, part: Positions | None = None) -> StoredFile | None:
         """Create a data file with the visible rows of a run, or with those in `part`; None if there are no such rows.
 
         Raises: IcebergError, OSError.
         """
-        name = ExportedName.from_run(run.path, is_part=part is not None, hidden_count=run.hidden_count)
-        path = self._path / name.file_name(uuid4())
+        if isinstance(run.path, RunObject) and is_usable_unchanged(run, part):
+            return StoredFile(run.path.location, run.path.size_bytes, run.footer)
+        path = self._path / self.name_file(run, is_part=part is not None).file_name(uuid4())
         self._created.append(path)
         try:
             _link_or_copy(run, part, self._hidden, path)
         except FileNotFoundError as error:
-            if run.path.exists():
+            if self._exists(run):
                 raise
             raise make_missing_run_error(run.path) from error
+        # An erasure that listed the folder during a copy's rename may have missed both names. Then the run is gone.
+        if not self._exists(run):
+            raise make_missing_run_error(run.path)
         if not (footer := pq.read_metadata(path)).num_rows:
             path.unlink()
             return None
         return StoredFile(to_location(path), path.stat().st_size, footer)
 
     def is_outdated(self, name: str, run: Path) -> bool:
-        """Return whether the node has written a run again since this file was made from it, as it does in a repair."""
+        """Return whether a run's object can replace this file, or the node has written the run again in a repair."""
         try:
+            if isinstance(opened := self._uploaded.open(run), RunObject):
+                return (self._path / name).stat().st_size == opened.size_bytes
             return (self._path / name).stat().st_mtime_ns < run.stat().st_mtime_ns
         except FileNotFoundError:
             return False
@@ -90,6 +110,9 @@ class TableDataFolder:
         for path in self._created:
             with suppress(OSError):
                 path.unlink()
+
+    def _exists(self, run: Run) -> bool:
+        return run.path.exists() if isinstance(run.path, Path) else self._uploaded.is_listed(run.path.location)
 
 
 def _make_writable(folder: Path) -> bool:
@@ -116,20 +139,19 @@ def _inherit_owner(path: Path) -> None:
 
 
 def _link_or_copy(run: Run, part: Positions | None, hidden: HiddenRows, path: Path) -> None:
-    if not (_is_usable_unchanged(run, part) and _link(run.path, path)):
+    if not (isinstance(run.path, Path) and is_usable_unchanged(run, part) and _link(run.path, path)):
         unfinished = path.with_name(path.name + UNFINISHED_SUFFIX)
         try:
             with unfinished.open("xb") as sink:
                 _inherit_owner(unfinished)
-                shutil.copymode(run.path, unfinished)
-                _copy(run, part, hidden, sink)
+                if isinstance(run.path, Path):
+                    shutil.copymode(run.path, unfinished)
+                write_copy(run, part, hidden, sink)
                 sink.flush()
                 sync_file(sink.fileno())
             unfinished.rename(path)
         finally:
             unfinished.unlink(missing_ok=True)
-        # An erasure that listed the folder during the rename may have missed both names. Then the run is gone.
-        run.path.stat()
     sync_folder(path.parent)
 
 
@@ -142,16 +164,16 @@ def _link(run: Path, path: Path) -> bool:
     return True
 
 
-def _is_usable_unchanged(run: Run, part: Positions | None) -> bool:
+def is_usable_unchanged(run: Run, part: Positions | None) -> bool:
     return part is None and not run.hidden_count and run.exported_schema == run.footer.schema.to_arrow_schema()
 
 
-def _copy(run: Run, part: Positions | None, hidden: HiddenRows, sink: IO[bytes]) -> None:
+def write_copy(run: Run, part: Positions | None, hidden: HiddenRows, sink: IO[bytes]) -> None:
     """Copy a run's visible rows, or those in `part`, into `sink`, one row group at a time.
 
     Timestamps are converted to microseconds, and clamped if they would overflow.
     """
-    if _is_usable_unchanged(run, part):
+    if is_usable_unchanged(run, part) and isinstance(run.path, Path):
         with run.path.open("rb") as source:
             shutil.copyfileobj(source, sink)
         return
@@ -159,7 +181,7 @@ def _copy(run: Run, part: Positions | None, hidden: HiddenRows, sink: IO[bytes])
     chunks = [first_group.column(at) for at in range(first_group.num_columns)]
     # The stubs do not know this attribute.
     indexes = [chunk.path_in_schema for chunk in chunks if getattr(chunk, "bloom_filter_offset", None) is not None]
-    with pq.ParquetFile(run.path) as file:
+    with open_parquet(run.path) as file:
         schema = run.exported_schema
         with parquet_writer(sink, schema, indexes) as writer:
             for group in range(file.num_row_groups):

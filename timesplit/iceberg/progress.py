@@ -15,6 +15,7 @@ from store.runs.timestamp_units import US_PER_MS
 
 TIME: Final = "_ts"
 TICK: Final = "_tick"
+TOPIC_ID: Final = "timesplit.topic-id"
 PROPERTY_OF: Final = {TIME: "timesplit.exported-time-ms", TICK: "timesplit.exported-late-tick"}
 
 

@@ -4,8 +4,9 @@ pyiceberg's own snapshot producers cannot write the operation `replace`, and the
 every removed file into the new snapshot. So the manifests are written here.
 """
 
+import re
 from collections.abc import Callable, Mapping, Sequence
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 from typing import Final
 from uuid import uuid4
 
@@ -34,11 +35,24 @@ from pyiceberg.table.update import (
 SNAPSHOT_AGE: Final = timedelta(days=1)
 """A snapshot stays this long after the next one has superseded it."""
 MANIFESTS_MAX: Final = 100
+_WRITER_ID: Final = re.compile(r"(?:snap-)?(\d+)-")
 
 
-def expired_snapshots(metadata: TableMetadata) -> set[int]:
+def find_writer_id(name: str) -> int | None:
+    """Return the id of the snapshot for which a manifest or a manifest list was written."""
+    return int(found[1]) if (found := _WRITER_ID.match(name)) else None
+
+
+def find_next_expiry_ms(metadata: TableMetadata) -> int | None:
+    """Return when the next snapshot expires in a table with one branch, or None if it has only the current one."""
+    snapshot_ids = {one.snapshot_id for one in metadata.snapshots}
+    superseded_ms = [one.timestamp_ms for one in metadata.snapshots if one.parent_snapshot_id in snapshot_ids]
+    return min(superseded_ms) + SNAPSHOT_AGE // timedelta(milliseconds=1) + 1 if superseded_ms else None
+
+
+def expired_snapshots(metadata: TableMetadata, now: datetime) -> set[int]:
     """Return the ids of the snapshots that were superseded long enough ago, and that no tag or branch names."""
-    before_ms = (datetime.now(UTC) - SNAPSHOT_AGE).timestamp() * 1000
+    before_ms = (now - SNAPSHOT_AGE).timestamp() * 1000
     superseded_ms = {snapshot.parent_snapshot_id: snapshot.timestamp_ms for snapshot in metadata.snapshots}
     old = {
         one.snapshot_id
@@ -144,7 +158,7 @@ class SnapshotWriter:
         self.added_count += 1
 
     def _write(self, metadata: TableMetadata, snapshot_id: int, entries: Sequence[ManifestEntry]) -> ManifestFile:
-        output = self._io.new_output(self._new_location(f"{uuid4()}-m0.avro"))
+        output = self._io.new_output(self._new_location(f"{snapshot_id}-{uuid4()}-m0.avro"))
         with write_manifest(
             metadata.format_version, metadata.spec(), metadata.schema(), output, snapshot_id, "deflate"
         ) as writer:

@@ -3,17 +3,14 @@
 After an export the table holds exactly the visible rows of the runs that were given. The catalog takes the whole change
 in one commit or not at all. If another export was faster, the difference is computed again, so no row is added twice.
 
-One commit adds up to three snapshots, because incremental readers take only those of the operation `append`:
-1. `delete` removes the files whose rows the node has dropped.
-2. `append` adds the rows that the table has never had (`progress`).
-3. `replace` exchanges the files that the node has merged or rewritten, or in which more rows are hidden now.
-If new rows were merged with exported ones, step 2 adds a copy of the new rows, and step 3 exchanges that copy too.
-If another engine has added delete files, a `replace` snapshot before these removes them.
+One commit adds up to three snapshots (`changes`). If another engine has added delete files, a `replace` snapshot before
+these removes them.
 """
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
@@ -24,23 +21,25 @@ from pyiceberg.exceptions import (
     NoSuchTableError,
     TableAlreadyExistsError,
 )
-from pyiceberg.manifest import DataFile
 from pyiceberg.schema import Schema
 from pyiceberg.table import Table, TableProperties, Transaction
 from pyiceberg.table.snapshots import Operation
 
 from sharding.streams.runs.exported_files import ExportedName
 
-from .catalogs import IcebergError
+from .errors import IcebergError
+from .changes import ChangeWriter
 from .cleanup import Cleanup, base_name
-from .columns import Run, format_name_mapping, get_field_ids, new_fields, read_run, stored_columns, to_data_file
+from .columns import Run, get_field_ids, new_fields, read_run, stored_columns
 from .data_files import TableDataFolder
 from .hidden_rows import NOTHING_HIDDEN, HiddenRows
-from .progress import PROPERTY_OF, TIME, Positions, advance, progress_properties, read_positions, read_progress
+from .progress import PROPERTY_OF, TIME, TOPIC_ID, advance, progress_properties, read_positions, read_progress
+from .schemas import add_columns, update_name_mapping
 from .snapshots import SnapshotWriter, expired_snapshots
+from .uploaded_runs import UploadedRuns
 
 ATTEMPTS_MAX: Final = 5
-TOPIC_ID: Final = "timesplit.topic-id"
+LOCAL: Final = "file:"
 PROPERTIES: Final[Mapping[str, str]] = {
     # The export expires snapshots and deletes files itself.
     "gc.enabled": "false",
@@ -61,6 +60,7 @@ class ExportSource:
     runs: Sequence[Path]
     exports: Path
     hidden: HiddenRows = NOTHING_HIDDEN
+    uploaded: UploadedRuns = field(default_factory=UploadedRuns)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -95,16 +95,16 @@ def export(catalog: Catalog, name: tuple[str, ...], stream: ExportSource) -> Exp
 def _export(catalog: Catalog, name: tuple[str, ...], stream: ExportSource) -> ExportResult:
     if (loaded := _find_table(catalog, name, stream)) is not None:
         update = _TableUpdate(loaded.transaction(), get_field_ids(loaded.name_mapping()), stream)
-    elif runs := _read_runs(stream.runs, stream.hidden):
+    elif runs := _read_runs(stream.runs, stream):
         update = _TableUpdate(*_create_table(catalog, name, stream, runs), stream)
     else:
         raise IcebergError(f"Topic {stream.topic} has no events in sealed splits yet. See `timesplit splits`.")
     return update.run()
 
 
-def _read_runs(paths: Sequence[Path], hidden: HiddenRows) -> list[Run]:
+def _read_runs(paths: Sequence[Path], stream: ExportSource) -> list[Run]:
     """Return the runs that have visible rows."""
-    runs = (read_run(path, hidden) for path in paths)
+    runs = (read_run(stream.uploaded.open(path), stream.hidden) for path in paths)
     return [run for run in runs if run.footer.num_rows > run.hidden_count]
 
 
@@ -119,7 +119,7 @@ class _TableUpdate:
         self._table = table = changes._table  # noqa: SLF001 # pyright: ignore[reportPrivateUsage] - see above
         new_location = table.location_provider().new_metadata_location
         self._snapshots = SnapshotWriter(changes, table.io, new_location)
-        self._folder = TableDataFolder(stream.exports, table.location().rstrip("/"), stream.hidden)
+        self._folder = TableDataFolder(stream.exports, table.location().rstrip("/"), stream.hidden, stream.uploaded)
         self._cleanup = Cleanup(table, new_location("").rstrip("/"), self._folder.location)
         self._progress = read_progress(table.properties)
 
@@ -144,44 +144,56 @@ class _TableUpdate:
             files=len(files),
             rows=sum(file.record_count for file in files),
             metadata=table.metadata_location,
-            warnings=self._cleanup.warnings,
+            warnings=[*self._cleanup.warnings, *self._describe_local_files()],
         )
+
+    def _describe_local_files(self) -> list[str]:
+        if not self._stream.uploaded.locations:
+            return []
+        count = sum(location.startswith(LOCAL) for location in self._snapshots.files)
+        warning = (
+            f"{count} of the table's files are in {self._stream.exports} instead of the object store, because their"
+            " runs are not uploaded yet or had to be copied. Readers need access to that folder too."
+        )
+        return [warning] if count else []
 
     def _stage(self) -> tuple[int, int]:
         """Create the data files and the snapshots; return how many runs are added and how many files removed."""
         current_files, metadata = self._snapshots.files, self._table.metadata
         required = self._required_files()
         sources = {
-            one: ExportedName.parse(base_name(one)) for one in current_files if not self._cleanup.is_missing(one)
+            one: self._folder.identify(one)
+            or (None if self._cleanup.is_missing(one) else ExportedName.parse(base_name(one)))
+            for one in current_files
         }
         unchanged = {
             location: source
             for location, source in sources.items()
             if source is not None
             and source in required
-            and not self._folder.is_outdated(base_name(location), required[source])
+            and not (location.startswith(LOCAL) and self._folder.is_outdated(base_name(location), required[source]))
         }
         obsolete = [file for location, file in current_files.items() if location not in unchanged]
-        runs = _read_runs(
-            [required[source] for source in sorted(required.keys() - unchanged.values())], self._stream.hidden
-        )
+        runs = _read_runs([required[source] for source in sorted(required.keys() - unchanged.values())], self._stream)
         if runs:
-            self._ids = _add_new_columns(self._changes, runs, self._ids)
+            self._ids = add_columns(self._changes, stored_columns(runs), self._ids)
         # Releases up to data format 6 listed the node's own files, with bounds of all attributes and without progress.
-        listed_runs = [file for file in obsolete if f"/topics/{self._stream.topic_id}/" in file.file_path]
+        local = (file for file in obsolete if file.file_path.startswith(LOCAL))
+        listed_runs = [file for file in local if f"/topics/{self._stream.topic_id}/" in file.file_path]
         is_legacy = bool(listed_runs or (metadata.snapshots and PROPERTY_OF[TIME] not in metadata.properties))
         self._progress = advance(self._progress, (read_positions(file, self._ids) for file in listed_runs))
+        writer = ChangeWriter(self._snapshots, self._ids, self._progress, self._folder.add)
         if is_legacy:
-            old_rows = [(run, file) for run in runs if (file := self._add(run, self._old_part(run)))]
+            old_rows = [(run, file) for run in runs if (file := writer.make_file(run, writer.old_part(run)))]
             self._snapshots.restart([file for _, file in old_rows], obsolete)
-            parts = [file for run, file in old_rows if self._new_part(run)]
-            self._stage_changes([run for run in runs if self._new_part(run)], parts)
+            parts = [file for run, file in old_rows if writer.new_part(run)]
+            writer.stage([run for run in runs if writer.new_part(run)], parts)
         else:
-            expired = expired_snapshots(metadata)
+            expired = expired_snapshots(metadata, datetime.now(UTC))
             self._snapshots.expire(expired)
             if self._snapshots.had_delete_files:
                 self._snapshots.add(Operation.REPLACE)
-            self._stage_changes(runs, obsolete)
+            writer.stage(runs, obsolete)
             retained = [one for one in metadata.snapshots if one.snapshot_id not in expired]
             if not self._snapshots.added_count and self._cleanup.is_due(retained):
                 self._snapshots.add(Operation.REPLACE)
@@ -192,43 +204,8 @@ class _TableUpdate:
         """Return the runs by the name that their data files must have. Runs are opened only if rows are hidden."""
         if not self._stream.hidden.end_offset:
             return {ExportedName.from_run(path): path for path in self._stream.runs}
-        runs = _read_runs(self._stream.runs, self._stream.hidden)
-        return {ExportedName.from_run(run.path, hidden_count=run.hidden_count): run.path for run in runs}
-
-    def _stage_changes(self, runs: Sequence[Run], obsolete: Sequence[DataFile]) -> None:
-        rewritten = [run for run in runs if self._old_part(run)]
-        replaced: list[DataFile] = []
-        dropped: list[DataFile] = []
-        for file in obsolete:
-            positions = read_positions(file, self._ids)
-            is_replaced = positions is not None and any(positions.overlaps(run.positions) for run in rewritten)
-            (replaced if is_replaced else dropped).append(file)
-        if dropped:
-            self._snapshots.add(Operation.DELETE, removed=dropped)
-        new_files = [file for run in runs if not self._old_part(run) and (file := self._add(run, run.positions))]
-        parts = [file for run in rewritten if (file := self._add(run, self._new_part(run)))]
-        if new_files or parts:
-            self._snapshots.add(Operation.APPEND, [*new_files, *parts])
-        if rewritten:
-            files = [file for run in rewritten if (file := self._add(run, run.positions))]
-            self._snapshots.add(Operation.REPLACE, files, [*replaced, *parts])
-
-    def _old_part(self, run: Run) -> Positions | None:
-        column, first, last = run.positions
-        end = self._progress[column]
-        return Positions(column, first, min(last, end)) if first <= end else None
-
-    def _new_part(self, run: Run) -> Positions | None:
-        column, first, last = run.positions
-        end = self._progress[column]
-        return Positions(column, max(first, end + 1), last) if last > end else None
-
-    def _add(self, run: Run, part: Positions | None) -> DataFile | None:
-        """Create a data file with the visible rows of a part; None if there is no part, or it has no such rows."""
-        if part is None:
-            return None
-        stored = self._folder.add(run, None if part == run.positions else part)
-        return None if stored is None else to_data_file(stored, self._ids)
+        runs = ((path, run) for path in self._stream.runs for run in _read_runs([path], self._stream))
+        return {self._folder.name_file(run): path for path, run in runs}
 
 
 def _find_table(catalog: Catalog, name: tuple[str, ...], stream: ExportSource) -> Table | None:
@@ -261,23 +238,4 @@ def _create_table(
     catalog.create_namespace_if_not_exists(name[:-1])
     properties = {**PROPERTIES, TOPIC_ID: stream.topic_id}
     changes = catalog.create_table_transaction(name, Schema(*fields.values()), properties=properties)
-    return changes, _update_name_mapping(changes, {column: field.name for column, field in fields.items()}, {})
-
-
-def _add_new_columns(changes: Transaction, runs: Sequence[Run], ids: Mapping[str, int]) -> dict[str, int]:
-    """Add the runs' new columns to the table's schema, and return the field id of each stored column."""
-    fields = new_fields(stored_columns(runs), changes.table_metadata.schema(), ids)
-    if not fields:
-        return dict(ids)
-    with changes.update_schema() as update:
-        for field in fields.values():
-            update.add_column((field.name,), field.field_type)
-    return _update_name_mapping(changes, {column: field.name for column, field in fields.items()}, ids)
-
-
-def _update_name_mapping(changes: Transaction, names: Mapping[str, str], ids: Mapping[str, int]) -> dict[str, int]:
-    """Add stored columns to the table's name mapping, and return the field id of each stored column."""
-    schema = changes.table_metadata.schema()
-    found = {**ids, **{column: schema.find_field(name).field_id for column, name in names.items()}}
-    changes.set_properties({TableProperties.DEFAULT_NAME_MAPPING: format_name_mapping(schema, found)})
-    return found
+    return changes, update_name_mapping(changes, {column: one.name for column, one in fields.items()}, {})

@@ -100,6 +100,9 @@ def _remote_reasons(node: Node) -> Iterator[Reason]:
     if not problems and (count := sum(bool(one.errors) for one in monitor.measure_lag().values())):
         topics = "1 topic" if count == 1 else f"{count} topics"
         yield Reason("remote", f"Uploads of {topics} are failing. Run `timesplit remote` for the cause.")
+    if not problems and (count := sum(one.error is not None for one in monitor.list_tables())):
+        tables = "1 Iceberg table" if count == 1 else f"{count} Iceberg tables"
+        yield Reason("remote", f"Updates of {tables} are failing. Run `timesplit remote` for the cause.")
 
 
 def _buffer_reasons(state: BufferState) -> Iterator[Reason]:

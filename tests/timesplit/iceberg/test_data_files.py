@@ -302,7 +302,7 @@ def test_an_export_that_erasure_could_not_reach_is_rejected(catalog, runs, tmp_p
 
 
 def test_a_copy_does_not_survive_an_erasure_that_ends_while_it_is_written(catalog, runs, monkeypatch):
-    path, copy = runs.add(is_old=True), data_files._copy
+    path, copy = runs.add(is_old=True), data_files.write_copy
 
     def copy_during_erasure(*arguments):
         copy(*arguments)
@@ -312,7 +312,7 @@ def test_a_copy_does_not_survive_an_erasure_that_ends_while_it_is_written(catalo
         assert files_to_search(runs.exports, []) == []
         assert not find_paths(runs.exports, "*/*")
 
-    monkeypatch.setattr(data_files, "_copy", copy_during_erasure)
+    monkeypatch.setattr(data_files, "write_copy", copy_during_erasure)
     with pytest.raises(IcebergError, match=path.name):
         runs.export(catalog)
     assert not find_paths(runs.exports, "*/*")
