@@ -65,7 +65,7 @@ class RemoteStatus(msgspec.Struct, kw_only=True):
     stored_bytes: int
     deletions: PendingDeletions
     topics: list[RemoteTopicStatus]
-    tables: list[TableStatus] = []
+    tables: list[TableStatus]
     nodes: list[RemoteNodeStatus]
 
 

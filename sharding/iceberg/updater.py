@@ -41,9 +41,7 @@ COPY_BYTES_PER_S: Final = 1 << 20
 class TableUpdater:
     """`error` is the cause of the last update's failure."""
 
-    def __init__(
-        self, topic_id: bytes, node: ShardAccess, remote: RemoteService, time: TimeServices
-    ) -> None:
+    def __init__(self, topic_id: bytes, node: ShardAccess, remote: RemoteService, time: TimeServices) -> None:
         self._topic_id = topic_id
         self._node = node
         self._remote = remote

@@ -1,5 +1,6 @@
 """A `RemoteApi` with a fixed state: one topic `t`, and a conflict until it is adopted."""
 
+from sharding.api.iceberg import TableStatus
 from sharding.api.remote import (
     AdoptionPreview,
     PendingDeletions,
@@ -32,6 +33,7 @@ class FakeRemote:
             stored_bytes=3 << 20,
             deletions=PendingDeletions(2, 4_096, 1),
             topics=self.topics,
+            tables=[TableStatus(topic="lake", files=2, rows=9, updated_ms=0, pending_splits=1, error="No space.")],
             nodes=self.nodes,
         )
 

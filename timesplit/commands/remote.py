@@ -54,7 +54,7 @@ def show_status(address: NodeTarget, *, is_json: bool) -> None:
         show_table([_make_topic_row(one) for one in status.topics])
     if status.tables:
         click.echo()
-        show_table([_make_table_row(one) for one in status.tables])
+        show_table([_make_table_row(one) for one in status.tables], times={"updated": 1})
     if any(one.url or one.problems for one in status.nodes):
         click.echo()
         show_table([_make_node_row(one) for one in status.nodes])
@@ -140,7 +140,7 @@ def _make_table_row(table: TableStatus) -> dict[str, object]:
         "files": table.files,
         "rows": table.rows,
         "pending_splits": table.pending_splits,
-        "updated_ms": table.updated_ms,
+        "updated": table.updated_ms,
     }
 
 

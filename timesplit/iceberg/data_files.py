@@ -31,8 +31,8 @@ from store.runs.format import to_int64
 from store.runs.timestamp_units import counts_milliseconds, in_milliseconds
 from store.runs.writer import parquet_writer, sync_folder
 
-from .errors import IcebergError
 from .columns import Run, StoredFile, make_missing_run_error, to_location
+from .errors import IcebergError
 from .hidden_rows import HiddenRows
 from .progress import Positions
 from .run_files import RunObject, open_parquet

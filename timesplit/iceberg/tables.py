@@ -27,11 +27,11 @@ from pyiceberg.table.snapshots import Operation
 
 from sharding.streams.runs.exported_files import ExportedName
 
-from .errors import IcebergError
 from .changes import ChangeWriter
 from .cleanup import Cleanup, base_name
 from .columns import Run, get_field_ids, new_fields, read_run, stored_columns
 from .data_files import TableDataFolder
+from .errors import IcebergError
 from .hidden_rows import NOTHING_HIDDEN, HiddenRows
 from .progress import PROPERTY_OF, TIME, TOPIC_ID, advance, progress_properties, read_positions, read_progress
 from .schemas import add_columns, update_name_mapping

@@ -1,7 +1,8 @@
 """Metrics of remote storage. A node that has no bucket and needs none exports none of them."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
+from sharding.api.iceberg import TableStatus
 from sharding.node import Node
 from sharding.remote.guarded_bucket import GuardedBucket, RequestKind
 from sharding.remote.monitor import Inventory, TopicLag
@@ -30,6 +31,7 @@ def collect_remote_metrics(node: Node) -> Iterator[MetricSample]:
         yield from _collect_requests(storage.client)
     topics = monitor.list_topics()
     yield from _collect_lag(topics, monitor.measure_lag())
+    yield from _collect_tables(monitor.list_tables())
     # Every node knows the catalog's totals. Only one exports them, so that they can be summed.
     if storage.cluster.catalog_shard.is_leader:
         yield from _collect_inventory(topics, monitor.take_inventory())
@@ -58,6 +60,15 @@ def _collect_lag(topics: Mapping[bytes, str], lags: Mapping[bytes, TopicLag]) ->
             ("seconds", "Time for which the oldest of that data has been ready.", lag.age_ms / 1_000),
         ):
             yield MetricSample(name=f"remote_upload_lag_{name}", help=text, value=value, labels={"topic": topic})
+
+
+def _collect_tables(tables: Iterable[TableStatus]) -> Iterator[MetricSample]:
+    for table in tables:
+        for name, text, value in (
+            ("pending_splits", "Sealed splits that a topic's Iceberg table lacks.", table.pending_splits),
+            ("failing", "1 if the last update of a topic's Iceberg table failed.", int(table.error is not None)),
+        ):
+            yield MetricSample(name=f"remote_iceberg_{name}", help=text, value=value, labels={"topic": table.topic})
 
 
 def _collect_inventory(topics: Mapping[bytes, str], inventory: Inventory) -> Iterator[MetricSample]:

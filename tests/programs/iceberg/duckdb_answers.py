@@ -1,4 +1,4 @@
-"""Runs each line of stdin in the DuckDB of `install_iceberg.sh`, and prints one line of JSON with its rows or its error.
+"""Runs each line of stdin in the DuckDB of `install_iceberg.sh`, and prints its rows or error as a line of JSON.
 
 The arguments are that installation's folder and the statements that attach the catalog.
 """

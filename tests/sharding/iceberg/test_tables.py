@@ -14,6 +14,7 @@ from sharding.iceberg import plan
 from sharding.iceberg.sweeper import TableSweeper
 from sharding.streams.runs.uploader import RunUploader
 from sharding.topics.configs import schema_configs
+from store.errors import JobError
 from store.model.schema import Schema
 from tests.support.iceberg_nodes import (
     build_in_thread,
@@ -25,6 +26,8 @@ from tests.support.iceberg_nodes import (
 )
 from tests.support.memory_bucket import MemoryBucket
 from timesplit.iceberg import table_job
+from timesplit.observability.readiness import _remote_reasons
+from timesplit.observability.remote_metrics import collect_remote_metrics
 
 
 def hold_uploads(is_held=lambda _: True):
@@ -57,7 +60,9 @@ async def test_a_table_lists_the_objects_in_place_and_skips_empty_runs(tmp_path)
         assert len(list_data_files(table)) == 4
         later = table.scan(row_filter="_ts >= '1970-01-01T00:00:02+00:00'")
         assert len(later.plan_files()) == 1
-        bounded = {table.schema().find_column_name(at) for one in table.scan().plan_files() for at in one.file.lower_bounds}
+        bounded = {
+            table.schema().find_column_name(at) for one in table.scan().plan_files() for at in one.file.lower_bounds
+        }
         assert bounded == {"_ts", "kafka_partition", "_offset", "_tick"}
         assert (await nodes.update()).metadata_location == table.metadata_location
 
@@ -168,11 +173,12 @@ async def test_expired_snapshots_and_failed_updates_leave_no_metadata(tmp_path, 
         assert updater.error is None
         # Two manifests, two manifest lists and the metadata file.
         await nodes.until(lambda: len(bucket.keys("/iceberg/")) == 5)
-        storage = nodes.node(1).remote.storage
-        now_ms = storage.now_ms
-        storage.now_ms = lambda: now_ms() + DELETION_DELAY_MS + 1_000
+        expires_ms = nodes.records.tables[nodes.topic_id].expires_ms
+        assert expires_ms > (await nodes.load()).current_snapshot().timestamp_ms + DELETION_DELAY_MS
+        nodes.node(1).remote.storage.now_ms = lambda: expires_ms
         table = await nodes.update()
-        await nodes.until(lambda: len(bucket.keys("/iceberg/")) == 4)
+        assert len(table.snapshots()) == 1
+        await nodes.until(lambda: len(bucket.keys("/iceberg/")) == 4, limit_s=9)
         assert (len(table.snapshots()), read_rows(table)) == (1, nodes.expect_rows())
         assert nodes.records.tables[nodes.topic_id].expires_ms is None
 
@@ -203,6 +209,29 @@ async def test_a_removed_table_is_deleted_but_not_during_a_conflict_and_a_lost_o
         assert read_rows(await nodes.update()) == nodes.expect_rows()
         await nodes.node(1).topic_admin.delete_topic("s")
         await nodes.until(lambda: bucket.keys("/iceberg/") == ["c/iceberg/notes.txt"])
+
+
+async def test_a_failing_table_is_reported_and_delays_no_deletion(tmp_path):
+    async def fail(*_):
+        raise JobError("The worker has crashed.")
+
+    async with iceberg_nodes(tmp_path, is_automatic=True) as nodes:
+        await nodes.create_stream()
+        await nodes.add_splits()
+        node = nodes.node(1)
+        await nodes.until(lambda: node.iceberg.list_statuses()[0].rows)
+        (named,), settings = list_data_files(await nodes.load()), node.remote.storage.settings
+        node.remote.storage.settings = replace(settings, build_table=fail)
+        await nodes.merge(0, 1)
+        await node.remote.storage.submit(ExpediteDeletions(nodes.topic_id))
+        await nodes.until(lambda: named.removeprefix(f"{nodes.bucket.url}/") not in nodes.bucket.objects)
+        await nodes.until(lambda: "1 Iceberg table" in str([*_remote_reasons(node)]))
+        assert (await node.remote.describe()).tables[0].error == "The worker has crashed."
+        assert {one.name: one.value for one in collect_remote_metrics(node)}["remote_iceberg_failing"] == 1
+        await nodes.wait_for_uploads()
+        node.remote.storage.settings = settings
+        await nodes.until(lambda: not [*_remote_reasons(node)])
+        assert read_rows(await nodes.update()) == nodes.expect_rows()
 
 
 async def test_a_slower_job_and_an_older_listing_cannot_commit(tmp_path):
@@ -249,7 +278,9 @@ async def test_the_next_leader_continues_the_table_and_every_node_serves_it(tmp_
 
 async def test_a_table_is_updated_at_most_once_per_interval(tmp_path):
     bucket = MemoryBucket()
-    async with iceberg_nodes(tmp_path, settings=bucket.settings(build_table=build_in_thread), is_automatic=True) as nodes:
+    async with iceberg_nodes(
+        tmp_path, settings=bucket.settings(build_table=build_in_thread), is_automatic=True
+    ) as nodes:
         await nodes.node(1).iceberg.close()
         await nodes.create_stream()
         await (updater := await nodes.make_updater()).update()

@@ -27,6 +27,8 @@ def test_the_status_shows_lag_deletions_caches_and_every_problem(run):
     assert shown.code == 0
     assert find_row(lines, "t") == "t 3 3.0 MiB 2.0 KiB 1.5 minutes"
     assert find_row(lines, "7") == "7 ok s3://b/p 1.0 MiB of 1.0 GiB 5 2"
+    assert find_row(lines, "lake").startswith("lake 2 9 1 1970-01-01")
+    assert "Iceberg table lake: No space." in lines
     assert find_row(lines, "8") == "8 unknown"
     for fact in "2 objects, 4.0 KiB (1 due)", "Another copy", "Node 8: The node did not", "Topic t: It is down.":
         assert fact in lines

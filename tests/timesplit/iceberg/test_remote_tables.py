@@ -19,6 +19,10 @@ from timesplit.commands import export
 from timesplit.iceberg.catalogs import IcebergError, open_catalog
 
 LATER = "_ts >= '1970-01-01T00:00:01.5+00:00'"
+ONE_REQUEST = """import os, signal, msgspec
+message = msgspec.msgpack.encode({"type": "BeginCopy"})
+os.write(1, len(message).to_bytes(8) + message)
+signal.pause()"""
 
 
 @pytest.fixture
@@ -105,12 +109,7 @@ async def test_an_export_has_all_history_and_exchanges_links_for_objects(
     [
         ("import sys; sys.exit(7)", JobError, "code 7"),
         ("import signal; signal.pause()", JobError, "no progress"),
-        (
-            "import sys, signal, msgspec; message = msgspec.msgpack.encode({'type': 'BeginCopy'});"
-            "sys.stdout.buffer.write(len(message).to_bytes(8) + message); sys.stdout.flush(); signal.pause()",
-            RemoteStorageError,
-            "down",
-        ),
+        (ONE_REQUEST, RemoteStorageError, "down"),
     ],
 )
 async def test_a_job_fails_with_the_cause_if_its_worker_or_the_bucket_does(monkeypatch, program, error, cause):
