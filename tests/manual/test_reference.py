@@ -118,7 +118,8 @@ def sync_to_itself(node: NodeProcess) -> None:
 def test_every_exported_metric_is_documented(tmp_path: Path, moto_bucket: ServedBucket) -> None:
     node = NodeProcess(tmp_path / "data", environment=moto_bucket.node_environment()).start()
     try:
-        node.post_json("/api/v1/topics", {"name": "tiered", "configs": {"remote.storage.enable": "true"}})
+        tiered = dict.fromkeys(("remote.storage.enable", "runs.enabled", "iceberg.enable"), "true")
+        node.post_json("/api/v1/topics", {"name": "tiered", "configs": tiered})
         node.post_json("/api/v1/topics", {"name": "figures", "schema": {"x": "long"}})
         node.post_json("/api/v1/topics", {"name": "timed", "configs": {"event.time.path": "ts"}})
         node.post_json("/api/v1/topics/figures/records", {"records": [{"value": {"x": 1}}, {"value": "no object"}]})

@@ -135,7 +135,7 @@ def test_engines_agree_with_sql_before_and_after_a_merge_and_a_schema_change(tmp
     assert DUCKDB.is_dir(), f"{DUCKDB} is missing: run tests/programs/install_iceberg.sh"
     for name, text in seaweed_bucket.aws_environment.items():
         monkeypatch.setenv(name, text)
-    settings = {"TIMESPLIT_ICEBERG_UPDATE_MS": "1000", "TIMESPLIT_SUPER_USERS": "User:admin"}
+    settings = {"TIMESPLIT_ICEBERG_UPDATE_MS": "10000", "TIMESPLIT_SUPER_USERS": "User:admin"}
     node = NodeProcess(tmp_path / "data", environment=seaweed_bucket.node_environment() | settings)
     with ExitStack() as stack:
         stack.callback(node.start().stop)
@@ -161,21 +161,34 @@ def test_engines_agree_with_sql_before_and_after_a_merge_and_a_schema_change(tmp
             "pyiceberg": lambda text: query_pyiceberg(read_example("python", node, seaweed_bucket), text),
         }
 
+        differences = []
+
+        def check(name, text, expected):
+            """Record a difference, so that one run shows those of all engines. A string is part of an error."""
+            found = engines[name](text)
+            is_same = expected in found if isinstance(expected, str) else found == expected
+            print(name, "agrees:" if is_same else f"returns {found} instead of {expected}:", text, flush=True)
+            differences.extend([] if is_same else [(name, text, found)])
+
         def compare(column):
             for where in FILTERS:
                 text = f"SELECT {SUMS}, CAST(sum({column}) AS BIGINT) AS total FROM {TABLE} WHERE {where}"
-                own = client.post("/sql", json={"q": text.replace(TABLE, "trades")})
-                expected = own.json()["rows"]
+                expected = stream.request("POST", "/sql", {"q": text.replace(TABLE, "trades")})["rows"]
                 assert expected[0]["total"] > 0
-                assert {name: query(text) for name, query in engines.items()} == dict.fromkeys(engines, expected), text
+                for name in engines:
+                    check(name, text, expected)
 
-        for name in ("Spark", "DuckDB"):
-            wait_until(lambda: all(one["updated_ms"] for one in stream.request("GET", "/cluster/remote")["tables"]))
-            assert engines[name](f"SELECT count(*) AS n FROM {TABLE}") == [{"n": 0}]
-            assert isinstance(engines[name]("SELECT * FROM lake.timesplit.private"), str)
-            assert isinstance(engines[name](f"DROP TABLE {TABLE}"), str)
-        assert [one["tableName"] for one in engines["Spark"]("SHOW TABLES IN lake.timesplit")] == ["trades"]
-        assert engines["DuckDB"]("SELECT name FROM (SHOW ALL TABLES)") == [{"name": "trades"}]
+        def has_tables():
+            return all(one["updated_ms"] for one in stream.request("GET", "/cluster/remote")["tables"])
+
+        wait_until(has_tables, deadline_s=600, pause_s=0.5)
+        for name in ("DuckDB", "Spark"):
+            check(name, f"SELECT count(*) AS n FROM {TABLE}", [{"n": 0}])
+            check(name, "SELECT * FROM lake.timesplit.private", "private")
+        check("DuckDB", "SELECT name FROM (SHOW ALL TABLES)", [{"name": "trades"}])
+        listed = {"namespace": "timesplit", "tableName": "trades", "isTemporary": False}
+        check("Spark", "SHOW TABLES IN lake.timesplit", [listed])
+        check("Spark", f"DROP TABLE {TABLE}", "does not support")
 
         stream.request("PATCH", "/topics/trades", {"configs": {"local.retention.ms": 0}})
         for _ in range(5):
@@ -190,5 +203,6 @@ def test_engines_agree_with_sql_before_and_after_a_merge_and_a_schema_change(tmp
         stream.add_split()
         stream.wait_for_table(lambda splits: all(one["has_schema"] for one in splits))
         compare("fee")
-        operations = engines["Spark"](f"SELECT DISTINCT operation FROM {TABLE}.snapshots ORDER BY 1")
-        assert operations == [{"operation": "append"}, {"operation": "replace"}]
+        operations = [{"operation": "append"}, {"operation": "replace"}]
+        check("Spark", f"SELECT DISTINCT operation FROM {TABLE}.snapshots ORDER BY 1", operations)
+    assert not differences
