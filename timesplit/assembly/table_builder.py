@@ -33,8 +33,9 @@ def find_table_builder() -> TableBuilder | None:
 async def build_table(job: TableJob, serve: FileServer) -> TableResult:
     """Implement `TableBuilder`. The process has ended when this returns or raises, so it writes no more files."""
     argv, folder, environment = make_module_command(WORKER, [str(os.getpid())])
+    environment = {name: text for name, text in environment.items() if not name.startswith("AWS_")}
     pipe = asyncio.subprocess.PIPE
-    process = await asyncio.create_subprocess_exec(*argv, stdin=pipe, stdout=pipe, cwd=folder, env=dict(environment))
+    process = await asyncio.create_subprocess_exec(*argv, stdin=pipe, stdout=pipe, cwd=folder, env=environment)
     try:
         message = await _exchange(process, msgspec.msgpack.encode(job))
         while not isinstance(message, JobEnd):
