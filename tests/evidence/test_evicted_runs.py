@@ -12,7 +12,7 @@ from tests.support.ports import free_ports
 from tests.support.s3_proxy import S3Proxy
 from tests.support.server_process import NodeProcess
 
-pytestmark = pytest.mark.evidence
+pytestmark = [pytest.mark.evidence, pytest.mark.timeout(900)]
 
 SPLIT_COUNT = 6
 SPLIT_EVENTS = 20_000
