@@ -146,6 +146,7 @@ class Node:
             follower,
             host,
             peers=peers,
+            remote=self.remote,
             time=self._get_time,
             barrier=partial(wait_for_barrier, follower.catalog_shard),
             now_ms=now_ms,

@@ -26,9 +26,11 @@ from raft.tasks import TaskSet, start_periodic
 from store.model.events import TimeRange
 
 from ..access.state import AccessState
+from ..api.remote import UploadLag
 from ..api.storage import DiskDescription, TopicDiskUsage, WindowBytes
 from ..cluster.catalog import TopicRecord
 from ..cluster.cluster import ChangeNotifier, Cluster
+from ..remote.service import RemoteService
 from ..runtime.cluster_clock import ClusterClock
 from ..runtime.rpc import CallKind, encode_body
 from ..shards.disk_allowance import DiskAllowance
@@ -42,6 +44,7 @@ from .disk_messages import RetentionLimits
 from .disk_rules import (
     DiskSpace,
     DiskState,
+    compute_cache_limit,
     compute_disk_state,
     compute_pause_s,
     compute_reserve,
@@ -122,12 +125,13 @@ class _PeerState(NamedTuple):
 class DiskBudget:
     """Runs the tasks that monitor and free disk space. `state` and `space` are from the latest check."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - one parameter per dependency
         self,
         cluster: Cluster,
         settings: DiskSettings,
         reclaimers: SpaceReclaimers,
         *,
+        remote: RemoteService,
         get_topic_facts: Callable[[TopicRecord], TopicFacts],
         common_time: ClusterClock,
         logger: logging.Logger,
@@ -138,6 +142,7 @@ class DiskBudget:
         self._cluster = cluster
         self._settings = settings
         self._reclaimers = reclaimers
+        self._remote = remote
         self._get_topic_facts = get_topic_facts
         self._common_time = common_time
         self._logger = logger
@@ -185,9 +190,7 @@ class DiskBudget:
     async def check(self) -> None:
         """Measure the free space, and update the disk state and the shards' write limits. Raises: OSError."""
         self.space = await anyio.to_thread.run_sync(self._measure, limiter=self._check_limiter)
-        reserve = self._settings.reserve_bytes
-        if reserve is None:
-            reserve = compute_reserve(self.space.total_bytes, is_embedded=self._settings.is_embedded)
+        reserve = self._compute_reserve(self.space)
         free, self.reserve_bytes = self.space.free_bytes, reserve
         before, self.state = self.state, compute_disk_state(free, reserve, self.state)
         # Limit the bytes written until the next check, so that the reserve stays free even if that check is late.
@@ -209,7 +212,15 @@ class DiskBudget:
         used = measure_used_bytes(settings.folder) if settings.bytes_max else 0
         space = limit_space(settings.measure(settings.folder), used, settings.bytes_max)
         self._check_s = time.thread_time() - started_s
-        return space
+        cache = self._remote.storage.cache
+        cached_bytes = cache.size_bytes
+        cache.limit(compute_cache_limit(space.free_bytes, self._compute_reserve(space), cached_bytes))
+        return space._replace(free_bytes=space.free_bytes + max(0, cached_bytes - cache.size_bytes))
+
+    def _compute_reserve(self, space: DiskSpace) -> int:
+        if (reserve_bytes := self._settings.reserve_bytes) is not None:
+            return reserve_bytes
+        return compute_reserve(space.total_bytes, is_embedded=self._settings.is_embedded)
 
     def _log_state(self) -> None:
         """Log a change of the disk state, at most every `LOG_INTERVAL_S`, because it flaps near a threshold."""
@@ -252,11 +263,26 @@ class DiskBudget:
         largest = [
             (topic, size, limits[topic]) for topic, size in self._usage.rank_topics() if size and topic in limits
         ]
-        if self._cluster.catalog_shard.state.section(AccessState).acls:
+        if self._has_acls:
             largest = []
-        self._allowance.rejection_reason = disk_messages.format_disk_full(
-            self.space.free_bytes, self.reserve_bytes, largest[:NAMED_TOPICS_MAX], self._measure_unsent_bytes()
+        self._allowance.rejection_reason = (
+            disk_messages.format_disk_full(
+                self.space.free_bytes, self.reserve_bytes, largest[:NAMED_TOPICS_MAX], self._measure_unsent_bytes()
+            )
+            + self._describe_upload_lag()
         )
+
+    @property
+    def _has_acls(self) -> bool:
+        return bool(self._cluster.catalog_shard.state.section(AccessState).acls)
+
+    def _describe_upload_lag(self) -> str:
+        lags: list[UploadLag] = [one for measure in self._remote.lag_sources for one in measure().values()]
+        now_ms, cause = self._common_time(), next((one.error for one in lags if one.error), "")
+        oldest_ms = min((one.oldest_ms for one in lags if one.oldest_ms is not None), default=now_ms)
+        if cause and self._has_acls:  # The cause names the bucket and a topic's id.
+            cause = "Requests to the object store fail."
+        return disk_messages.format_upload_lag(sum(one.size_bytes for one in lags), now_ms - oldest_ms, cause)
 
     def _measure_unsent_bytes(self) -> int:
         catalog, size_bytes = self._cluster.catalog, 0
@@ -272,7 +298,7 @@ class DiskBudget:
         full = self._cluster.full_nodes
         if not full or not shard.is_leader or self._has_quorum_space(shard):
             return ""
-        return disk_messages.format_peers_full(sorted(full.intersection(_voters(shard))))
+        return disk_messages.format_peers_full(sorted(full.intersection(_voters(shard)))) + self._describe_upload_lag()
 
     def _has_quorum_space(self, shard: Shard) -> bool:
         return has_quorum_space(_voters(shard), self._cluster.router.live_nodes(), self._cluster.full_nodes)
@@ -370,7 +396,8 @@ class DiskBudget:
             for shard in tuple(self._cluster.shards.values())
         }
         topics = {topic_id: self._get_topic_facts(record) for topic_id, record in self._cluster.catalog.topics.items()}
-        return lambda: scan_disk_usage(settings.folder, logs, topics)
+        cached_bytes = self._remote.storage.cache.size_bytes
+        return lambda: scan_disk_usage(settings.folder, logs, topics, cached_bytes)
 
     @property
     def packing_lag_bytes(self) -> int:

@@ -111,6 +111,17 @@ def format_disk_full(
     )
 
 
+def format_upload_lag(size_bytes: int, age_ms: int, cause: str) -> str:
+    """Return the sentences that a full disk's error gets if uploads are behind, or an empty string."""
+    if not size_bytes and not cause:
+        return ""
+    lag = f"{format_size(size_bytes)} have waited up to {format_span(max(age_ms, 0))} for their upload"
+    return (
+        f" {lag if size_bytes else 'Uploaded data cannot be evicted'}."
+        f" {cause.removesuffix('.') or 'Uploads are slower than writes'}. Run `timesplit remote` for details."
+    )
+
+
 def format_peers_full(node_ids: Sequence[int]) -> str:
     """Return the error message for records that no majority can store because other nodes' disks are full."""
     nodes = f"node{'' if len(node_ids) == 1 else 's'} {', '.join(map(str, node_ids))}"

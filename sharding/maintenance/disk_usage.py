@@ -51,6 +51,7 @@ class UsageReason(StrEnum):
     - DEAD: they were deleted and will be freed soon.
     - RESERVED: preallocated space, and everything that belongs to no topic.
     - EXPORTED: only an Iceberg table has them, as a copy or as the last hard link to a run.
+    - CACHED: the block cache of the object store. It counts as packs, because clients know only three kinds.
     """
 
     RETAINED = "retained"
@@ -60,6 +61,7 @@ class UsageReason(StrEnum):
     DEAD = "dead"
     RESERVED = "reserved"
     EXPORTED = "exported"
+    CACHED = "cached"
 
 
 UsageKey = tuple[str, UsageKind, UsageReason]
@@ -136,7 +138,9 @@ async def collect_log_facts(shard: Shard, log_bytes_max: int) -> LogFacts:
     return LogFacts(sizes, _is_held_for_follower(shard, log_bytes_max))
 
 
-def scan_disk_usage(folder: Path, logs: Mapping[Shard, LogFacts], topics: Mapping[bytes, TopicFacts]) -> DiskUsage:
+def scan_disk_usage(
+    folder: Path, logs: Mapping[Shard, LogFacts], topics: Mapping[bytes, TopicFacts], cached_bytes: int = 0
+) -> DiskUsage:
     """Scan a data directory and return its usage. `logs` describes the data shards of this node."""
     usage = DiskUsage()
     unassigned = sum(size for _, size in _walk_files(folder / "shards"))
@@ -144,6 +148,8 @@ def scan_disk_usage(folder: Path, logs: Mapping[Shard, LogFacts], topics: Mappin
         unassigned -= _add_log(usage, facts, topics)
         _add_packs(usage, shard, topics)
     usage.by_category[NODE_LABEL, UsageKind.LOG, UsageReason.RESERVED] += max(0, unassigned)
+    if cached_bytes:
+        usage.by_category[NODE_LABEL, UsageKind.PACK, UsageReason.CACHED] = cached_bytes
     # Runs come first, so that a file which an export has linked counts as a run.
     linked: set[Inode] = set()
     for name, reason in (("topics", UsageReason.RETAINED), (EXPORTS_NAME, UsageReason.EXPORTED)):
@@ -191,7 +197,7 @@ def _add_packs(usage: DiskUsage, shard: Shard, topics: Mapping[bytes, TopicFacts
 
 
 def _classify_packed(topic: TopicFacts, partition: int, chain: Chain, end_offset: int) -> UsageReason:
-    if end_offset <= chain.newest.log_start:
+    if end_offset <= max(chain.newest.log_start, chain.local_start):
         return UsageReason.DEAD
     if topic.sealed_until is not None and end_offset > topic.sealed_until[partition]:
         return UsageReason.UNSEALED

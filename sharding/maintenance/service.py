@@ -21,6 +21,7 @@ from ..cluster.local_shards import GroupHost
 from ..packs.packer import Packer, PackingSettings
 from ..packs.referenced_files import make_pack_filter
 from ..packs.retention import UNLIMITED, Retention, RetentionBounds
+from ..remote.service import RemoteService
 from ..runtime.cluster_clock import ClusterClock
 from ..runtime.orphan_files import OrphanFileSweeper
 from ..runtime.rpc import NodePeers
@@ -67,6 +68,7 @@ class Maintenance:
         host: GroupHost,
         *,
         peers: NodePeers | None,
+        remote: RemoteService,
         time: Callable[[], TimeServices | None],
         barrier: Callable[[], Awaitable[None]],
         now_ms: Callable[[], int],
@@ -144,6 +146,7 @@ class Maintenance:
                 follower.cluster,
                 settings.disk,
                 SpaceReclaimers(hurry=self._hurry, expire=self.retention.expire_all),
+                remote=remote,
                 get_topic_facts=self._get_topic_facts,
                 common_time=self.common_time,
                 logger=logger,

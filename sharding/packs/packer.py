@@ -123,6 +123,7 @@ class Packer:
                 self._get_folder,
                 is_compacted=lambda topic_id: is_compacted(get_configs(topic_id) or {}),
                 is_loaded=self.is_loaded,
+                list_evicted=self._list_evicted,
                 swap_lock=self._swap_lock,
                 limiter=limiter,
                 logger=logger,

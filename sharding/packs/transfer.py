@@ -15,7 +15,7 @@ Replicas need no agreement on packs. A pack's footer is fetched first, and its o
 import logging
 import os
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from functools import partial
 from itertools import groupby
 from pathlib import Path
@@ -75,6 +75,7 @@ class PackTransfer:
         *,
         is_compacted: Callable[[bytes], bool],
         is_loaded: Callable[[Shard], bool],
+        list_evicted: Callable[[Shard], Collection[Path]],
         swap_lock: anyio.Lock,
         limiter: anyio.CapacityLimiter,
         logger: logging.Logger,
@@ -82,12 +83,13 @@ class PackTransfer:
         """Register the RPC handlers.
 
         `is_compacted(topic_id)` checks a topic's settings. `is_loaded(shard)` returns whether the shard's packs have
-        been loaded since startup.
+        been loaded since startup, and `list_evicted(shard)` those that no replica needs because they are uploaded.
         """
         # The number of running transfers to this node, by shard id.
         self.incoming: Counter[int] = Counter()
         self._is_compacted = is_compacted
         self._is_loaded = is_loaded
+        self._list_evicted = list_evicted
         self._shards = shards
         self._peers = peers
         self._get_folder = get_folder
@@ -220,7 +222,8 @@ class PackTransfer:
         incomplete = {topic_id for topic_id, *_ in find_missing_ranges(shard.state.chains, shard.history)}
         incomplete = {topic_id for topic_id in incomplete if self._is_compacted(topic_id)}
         files = [one for one in shard.history.files() if PackName.parse(one[0].name).topic_id not in incomplete]
-        names = sorted((path.name, size) for path, size in files if path.name > request.after)
+        evicted = self._list_evicted(shard)
+        names = sorted((path.name, size) for path, size in files if path.name > request.after and path not in evicted)
         return (msgspec.msgpack.encode(names[:NAMES_MAX]),)
 
     async def _on_fetch(self, _caller: Peer, body: memoryview) -> Sequence[Buffer]:

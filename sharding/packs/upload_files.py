@@ -8,7 +8,7 @@ do not depend on how often the shard is packed or how its packs are merged.
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import anyio
 import anyio.to_thread
@@ -27,6 +27,9 @@ from ..errors import OffsetNotAvailableError
 from ..shards.shard import Shard
 from ..shards.shard_state import Chain
 from .compactor import END_OF_LOG, ROWS_SUFFIX, EligibleBatches
+
+# A pack with this fraction of the target size is uploaded alone, because joining it would write it again.
+LARGE_SHARE: Final = 4
 
 
 class UploadRange(NamedTuple):
@@ -69,11 +72,12 @@ def plan_upload(
         if (found := _continue_with(shard, path, ranges, reached)) is None:
             continue
         ends, share = found
-        if is_full := bool(packs) and sizes[path] * share >= target_bytes:
+        is_large = sizes[path] * share * LARGE_SHARE >= target_bytes
+        if is_full := is_large and bool(packs):
             break
         packs.append(path)
         size_bytes, reached = size_bytes + int(sizes[path] * share), ends
-        if is_full := size_bytes >= target_bytes:
+        if is_full := is_large or size_bytes >= target_bytes:
             break
     logged: list[EligibleBatches] = []
     for partition, (chain, _, end_offset) in sorted(ranges.items()):

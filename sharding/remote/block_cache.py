@@ -1,6 +1,6 @@
 """Reads objects in aligned blocks, through a cache on disk with one file per block.
 
-A miss fetches one block, and twice as many each time that it directly follows the previous miss of the same object. The
+A miss fetches one block, and twice as many each time that it directly follows an earlier miss of the same object. The
 cache has no index on disk, so it is emptied at each start.
 """
 
@@ -20,7 +20,7 @@ from ..cluster.remote_catalog import RemoteObject
 
 BLOCK_BYTES: Final = 1 << 20
 READ_AHEAD_BLOCKS_MAX: Final = 8
-READ_AHEAD_OBJECTS_MAX: Final = 256
+READ_AHEAD_READERS_MAX: Final = 256
 # A small object still takes a file and an entry in memory.
 BLOCK_COST_MIN_BYTES: Final = 16 << 10
 CANCELLATION_POLL_S: Final = 0.1
@@ -48,7 +48,7 @@ class BlockCache:
         is_listed: Callable[[str], bool],
         block_bytes: int = BLOCK_BYTES,
     ) -> None:
-        self.bytes_max = bytes_max
+        self.bytes_max = self._configured_bytes = bytes_max
         self.size_bytes = 0
         self.hit_count = 0
         self.miss_count = 0
@@ -61,8 +61,9 @@ class BlockCache:
         self._files_lock = Lock()
         self._blocks: OrderedDict[BlockKey, _CachedBlock] = OrderedDict()
         self._fetching: dict[BlockKey, Event] = {}
-        # By object: the block after its last miss, and the number of blocks that this miss was allowed to fetch.
-        self._read_ahead: OrderedDict[str, tuple[int, int]] = OrderedDict()
+        # By the block after a miss: the number of blocks that this miss was allowed to fetch. The partitions of a pack
+        # are read side by side, so one object may have several entries.
+        self._read_ahead: OrderedDict[BlockKey, int] = OrderedDict()
         self._file_numbers = count()
 
     def read(self, stored: RemoteObject, position: int, length: int) -> bytes:
@@ -72,6 +73,13 @@ class BlockCache:
             parts.append(part := self._read_some(stored, position, end))
             position += len(part)
         return b"".join(parts)
+
+    def limit(self, bytes_max: int) -> None:
+        """Use at most `bytes_max` of the configured size, because the disk is short. Blocks. Raises: OSError."""
+        self.bytes_max = min(bytes_max, self._configured_bytes)
+        if self.size_bytes > self.bytes_max:
+            with self._files_lock:
+                self._shrink(self.bytes_max)
 
     def drop_unlisted(self) -> None:
         self.drop(lambda key: not self._is_listed(key))
@@ -130,16 +138,16 @@ class BlockCache:
     def _plan_fetch(self, stored: RemoteObject, index: int, needed_count: int) -> list[BlockKey]:
         """Return the consecutive blocks to fetch. The caller holds the lock."""
         self.miss_count += 1
-        following, window = self._read_ahead.pop(stored.key, (-1, 0))
-        is_cacheable = self.bytes_max >= 2 * READ_AHEAD_BLOCKS_MAX * self._block_bytes and self._is_listed(stored.key)
-        window = min(max(2 * window if following == index and is_cacheable else 1, needed_count), READ_AHEAD_BLOCKS_MAX)
+        window = self._read_ahead.pop((stored.key, index), 0)
+        cacheable_count = self.bytes_max // (2 * self._block_bytes) if self._is_listed(stored.key) else 0
+        window = min(max(min(2 * window, cacheable_count), needed_count), READ_AHEAD_BLOCKS_MAX)
         blocks = [(stored.key, index)]
         for later in range(index + 1, min(index + window, -(-stored.size_bytes // self._block_bytes))):
             if (block := (stored.key, later)) in self._blocks or block in self._fetching:
                 break
             blocks.append(block)
-        self._read_ahead[stored.key] = index + len(blocks), window
-        if len(self._read_ahead) > READ_AHEAD_OBJECTS_MAX:
+        self._read_ahead[stored.key, index + len(blocks)] = window
+        if len(self._read_ahead) > READ_AHEAD_READERS_MAX:
             self._read_ahead.popitem(last=False)
         return blocks
 
@@ -150,10 +158,7 @@ class BlockCache:
                 return
             if block in self._blocks:
                 self._delete(block)
-            while self.size_bytes + cost_bytes > self.bytes_max:
-                with self._lock:
-                    oldest = next(iter(self._blocks))
-                self._delete(oldest)
+            self._shrink(self.bytes_max - cost_bytes)
             cached = _CachedBlock(next(self._file_numbers), cost_bytes)
             path = self._folder / str(cached.file_number)
             try:
@@ -165,6 +170,13 @@ class BlockCache:
             with self._lock:
                 self._blocks[block] = cached
                 self.size_bytes += cost_bytes
+
+    def _shrink(self, bytes_max: int) -> None:
+        """Delete the least recently used blocks beyond `bytes_max`. Needs `_files_lock`."""
+        while self.size_bytes > max(bytes_max, 0):
+            with self._lock:
+                oldest = next(iter(self._blocks))
+            self._delete(oldest)
 
     def _delete(self, block: BlockKey) -> None:
         """Delete a block's file, and only then its entry, so that a failure is retried. Needs `_files_lock`."""

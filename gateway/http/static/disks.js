@@ -8,7 +8,7 @@ export const FILE_KINDS = [["run", "Parquet files", "historic"], ["pack", "packs
 export const REASONS = {
   retained: "within the topic's retention", unpacked: "retained, not yet packed", unsealed: "not yet sealed into Parquet",
   follower: "a replica still needs it", dead: "deleted, awaiting cleanup", reserved: "preallocated",
-  exported: "held only by Iceberg tables",
+  exported: "held only by Iceberg tables", cached: "cache of the object store",
 };
 const HEIGHT = 96, PADDING = 14;
 
