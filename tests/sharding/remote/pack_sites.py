@@ -1,5 +1,6 @@
 """Clusters with small logs and a bucket in memory, for the tests of uploaded packs."""
 
+import asyncio
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -8,6 +9,7 @@ from random import Random
 import pytest
 
 from sharding.api.partitions import FetchResult
+from sharding.api.remote import UploadLag
 from sharding.api.topics import NewTopic
 from sharding.remote import guarded_bucket, janitor, pack_evictor, pack_service, pack_uploader
 from sharding.shards.pack_reads import find_missing_ranges
@@ -62,6 +64,10 @@ class PackSite(PackingCluster):
     def partition(self):
         return self.leader("t").partition("t")
 
+    @property
+    def lag(self):
+        return self.leader("t").node.remote_packs.measure_lag().get(self.topic_id, UploadLag())
+
     def list_ranges(self):
         return [(one.first_offset, one.end_offset) for pack in self.packs for one in pack.ranges]
 
@@ -76,9 +82,13 @@ class PackSite(PackingCluster):
         await self.first.topic_admin.set_topic_configs("t", changes)
 
     async def write(self, first, end, step_ms=0):
-        for number in range(first, end):
-            self.wall.advance(step_ms)
-            await self.append("t", make_value(number))
+        for start in range(first, end, 5):
+            leader, results = await self.wait_for_leader("t"), []
+            for number in range(start, min(start + 5, end)):
+                self.wall.advance(step_ms)
+                results.append(result := asyncio.get_running_loop().create_future())
+                leader.append_later("t", make_value(number), result.set_result)
+            assert not any(isinstance(one, Exception) for one in await asyncio.gather(*results))
 
     async def until_packed(self):
         def is_packed():
@@ -97,7 +107,7 @@ class PackSite(PackingCluster):
         partition = partition or self.partition
         values, offset = [], partition.log_start if offset is None else offset
         while offset < partition.high_watermark:
-            found = partition.read(offset, 50_000)
+            found = partition.read_replica(offset, 50_000, is_committed_only=True)
             found = found if isinstance(found, FetchResult) else await found
             values += [one.value for view in found.records for one in all_records(view) if one.offset >= offset]
             offset = last_header(found.records[-1]).last_offset + 1

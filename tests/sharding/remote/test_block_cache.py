@@ -88,3 +88,11 @@ def test_the_bandwidth_limit_delays_the_next_transfer_and_follows_a_changed_rate
     assert limit.try_reserve(1) == 1
     now[0] = 2
     assert limit.try_reserve(1) == 0
+
+
+def test_two_readers_of_one_object_each_get_read_ahead(tmp_path):
+    reader = Reader(tmp_path)
+    for block in range(15):
+        for first in (0, 20):
+            reader.cache.read(STORED, (first + block) * BLOCK, BLOCK)
+    assert [count for _, count in reader.requests] == [1, 1, 2, 2, 4, 4, 8, 8]
