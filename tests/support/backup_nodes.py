@@ -27,6 +27,7 @@ from tests.support.time_nodes import TimeNodes
 from timesplit.backups.layout import Backup
 from timesplit.backups.restore import RestoredTopic, restore
 from timesplit.backups.save import save
+from timesplit.backups.storage import BackupStorage, FolderStorage
 from timesplit.clients.kafka import Commit, KafkaCluster
 from timesplit.clients.listener_selection import Servers
 from timesplit.clients.node_address import NodeTarget
@@ -42,6 +43,7 @@ class BackupNodes(TimeNodes):
     def __init__(self, folder: Path, size: int) -> None:
         super().__init__(folder, size, has_listeners=True)
         self.backup_folder = folder / "backup"
+        self.backup_storage: BackupStorage = FolderStorage(self.backup_folder)
         self.skipped_ms = 0
 
     def now_ms(self) -> int:
@@ -73,12 +75,12 @@ class BackupNodes(TimeNodes):
         return await asyncio.to_thread(call)
 
     async def backup(self, *names: str) -> Backup:
-        return await asyncio.to_thread(save, self.client(), self.backup_folder, names, _ignore, _ignore)
+        return await asyncio.to_thread(save, self.client(), self.backup_storage, names, _ignore, _ignore)
 
     async def restore(self, name: str, new_name: str) -> RestoredTopic:
         results: list[RestoredTopic] = []
         client = self.client(max(self.addresses))
-        await asyncio.to_thread(restore, client, self.backup_folder, [name], new_name, results.append)
+        await asyncio.to_thread(restore, client, self.backup_storage, [name], new_name, results.append)
         for member in self.running:
             await member.node.shard_access.catalog_barrier()
         return results[0]

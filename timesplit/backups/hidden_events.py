@@ -4,57 +4,72 @@ A view's offsets count every event that a tick emitted, including those that wer
 therefore keeps their positions, without keys or values. A restore writes a placeholder record at each position, and
 then deletes or erases the placeholders, which leaves the same gaps in the views.
 
-The file has one `ROW` per event, ordered by partition and offset.
+The files have one `ROW` per event. Taken together, they are ordered by partition and offset.
 """
 
-from bisect import bisect_left
-from collections.abc import Iterable, Iterator
-from pathlib import Path
+import struct
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable, Iterator, Sequence
+from functools import lru_cache
+from itertools import accumulate
 from typing import Final
 
 import numpy as np
 
-from oscompat.files import sync_file
 from sharding.api.backups import HiddenEvents
 from store.model.events import Record
 from store.records.batches import decode_records
 
 from ..clients.kafka import RawBatch
-from .layout import NEW_SUFFIX
+from .layout import HIDDEN_SUFFIX, SavedFile, TopicFolder, compute_digest
 from .packs import PackedTopic, build_batch
+from .storage import BackupStorage
 
 ROW: Final = np.dtype([("partition", "<i4"), ("offset", "<i8"), ("timestamp", "<i8")])
+_ROW_FIELDS: Final = struct.Struct("<iqq")
+FILE_ROWS_MAX: Final = 1 << 20
+BLOCK_ROWS: Final = 4_096
+CACHED_BLOCKS_MAX: Final = 256
 BATCH_RECORDS_MAX: Final = 1_000
 # Consumers never see it. An empty object keeps it out of the counts of unreadable values.
 PLACEHOLDER_VALUE: Final = b"{}"
 
 
-def write_hidden_events(path: Path, pages: Iterable[tuple[int, HiddenEvents]]) -> Path | None:
-    """Write (partition, page) pairs durably. Return None, and leave no file, if they have no events."""
-    new = path.with_name(path.name + NEW_SUFFIX)
-    with new.open("wb") as file:
-        for partition, page in pages:
-            rows = np.empty(len(page.offsets), ROW)
-            rows["partition"], rows["offset"], rows["timestamp"] = partition, page.offsets, page.timestamps
-            file.write(rows.tobytes())
-        file.flush()
-        sync_file(file.fileno())
-    if not new.stat().st_size:
-        new.unlink()
-        return None
-    return new.rename(path)
+def write_hidden_events(
+    folder: TopicFolder, pages: Iterable[tuple[int, HiddenEvents]], previous: Sequence[SavedFile]
+) -> list[SavedFile]:
+    """Write (partition, page) pairs into as many files as they need, and reuse `previous` files with the same rows."""
+    known = {one.sha256: one for one in previous if folder.sizes.get(one.name) == one.bytes}
+    parts = map(memoryview, _encode_files(pages))
+    return [known.get(compute_digest([part])) or folder.add(part, None, HIDDEN_SUFFIX) for part in parts]
 
 
-class HiddenEventFile:
-    """Reads the file by memory mapping; without a path there are no events."""
+def _encode_files(pages: Iterable[tuple[int, HiddenEvents]]) -> Iterator[bytearray]:
+    content, file_bytes = bytearray(), FILE_ROWS_MAX * ROW.itemsize
+    for partition, page in pages:
+        rows = np.empty(len(page.offsets), ROW)
+        rows["partition"], rows["offset"], rows["timestamp"] = partition, page.offsets, page.timestamps
+        content += rows.tobytes()
+        while len(content) >= file_bytes:
+            yield content[:file_bytes]
+            del content[:file_bytes]
+    if content:
+        yield content
 
-    def __init__(self, path: Path | None) -> None:
-        self._rows = np.empty(0, ROW) if path is None else np.memmap(path, ROW, "r")
+
+class HiddenEventReader:
+    """Reads the rows of a topic's files through a cache of blocks. Methods raise BackupError and OSError."""
+
+    def __init__(self, storage: BackupStorage, files: Sequence[SavedFile]) -> None:
+        self._files = [one.open(storage) for one in files]
+        # The number of each file's first row, and then the number of all rows.
+        self._starts = [0, *accumulate(one.bytes // ROW.itemsize for one in files)]
+        self._get_block = lru_cache(CACHED_BLOCKS_MAX)(self._read_block)
 
     def first_offset(self, partition: int, default: int) -> int:
         """Return the partition's lowest hidden offset, or `default` if that is lower."""
         found = self._find_rows(partition, 0, default)
-        return int(self._rows[found.start]["offset"]) if found else default
+        return self._read_row(found.start)[1] if found else default
 
     def count(self, partition: int, first_offset: int, end_offset: int) -> int:
         return len(self._find_rows(partition, first_offset, end_offset))
@@ -84,15 +99,19 @@ class HiddenEventFile:
         yield from self.placeholders(partition, next_offset, offsets.stop, key)
 
     def _records(self, found: range, key: bytes | None) -> list[Record]:
-        rows = self._rows[found.start : found.stop]
-        pairs = zip(rows["offset"].tolist(), rows["timestamp"].tolist(), strict=True)
-        return [Record(offset, timestamp_ms, key, PLACEHOLDER_VALUE) for offset, timestamp_ms in pairs]
+        rows = map(self._read_row, found)
+        return [Record(offset, timestamp_ms, key, PLACEHOLDER_VALUE) for _, offset, timestamp_ms in rows]
 
     def _find_rows(self, partition: int, first_offset: int, end_offset: int) -> range:
         """Return the row numbers of the events in [first_offset, end_offset)."""
-        partitions, offsets = self._rows["partition"], self._rows["offset"]
-        first, end = (
-            bisect_left(range(len(offsets)), (partition, offset), key=lambda row: (partitions[row], offsets[row]))
-            for offset in (first_offset, end_offset)
-        )
+        rows = range(self._starts[-1])
+        first, end = (bisect_left(rows, (partition, one), key=self._read_row) for one in (first_offset, end_offset))
         return range(first, end)
+
+    def _read_row(self, number: int) -> tuple[int, int, int]:
+        index = bisect_right(self._starts, number) - 1
+        block, row = divmod(number - self._starts[index], BLOCK_ROWS)
+        return _ROW_FIELDS.unpack_from(self._get_block(index, block), row * ROW.itemsize)
+
+    def _read_block(self, index: int, block: int) -> bytes:
+        return self._files[index].read(block * BLOCK_ROWS * ROW.itemsize, BLOCK_ROWS * ROW.itemsize)

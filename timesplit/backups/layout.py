@@ -4,56 +4,64 @@
     topics/<topic id>/<number>[-<generation>].pack  record batches as they were produced (store/packs/format.py)
     topics/<topic id>/<number>[-<last tick>].ticks  the topic's ticks (`ticks`)
     topics/<topic id>/<number>.hidden               the positions of deleted and erased events (`hidden_events`)
-    lock                                            held by the backup that is in progress
+    lock, or locks/<random> in a bucket             held by the backup that is in progress
 
 Format 1 has no labels in its file names, no hidden events, no `SavedHistory`, and only the ticks that determine the
 order of views. It is still written for clusters below data format 7. A topic keeps that form until it is saved again.
 Format 3 adds sources. Only a backup that has some uses it, so that no older release restores it without them.
 
 A file gets its final name once it is complete and durable, and is never changed. A backup adds files and then replaces
-`backup.json` with one rename. Until then the previous backup remains valid, with all of its files. Files that
+`backup.json` atomically. Until then the previous backup remains valid, with all of its files. Files that
 `backup.json` does not list were left by an interrupted backup, and the next backup reuses the complete ones.
 """
 
-import fcntl
 import hashlib
-import os
-from collections.abc import Generator, Iterator, Sequence
+from collections.abc import Generator, Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from pathlib import Path
-from typing import Final, Self
+from pathlib import PurePosixPath
+from typing import Final
 from uuid import UUID
 
 import msgspec
 
-from oscompat.files import sync_file
 from sharding.api.backups import Origin, SavedSource
-from store.runs.writer import make_folder, sync_folder
 
 from .errors import BackupError, DamagedBackupError
+from .storage import MANIFEST, NEW_SUFFIX, TOPICS, BackupStorage, StoredFile
 
 FIRST_FORMAT: Final = 1
 EXACT_FORMAT: Final = 2
 FORMAT: Final = 3
-MANIFEST: Final = "backup.json"
-LOCK: Final = "lock"
 PACK_SUFFIX: Final = ".pack"
 TICKS_SUFFIX: Final = ".ticks"
 HIDDEN_SUFFIX: Final = ".hidden"
-NEW_SUFFIX: Final = ".new"
+_DELETED_SUFFIXES: Final = frozenset({PACK_SUFFIX, TICKS_SUFFIX, HIDDEN_SUFFIX, NEW_SUFFIX})
 
 
 def parse_label(name: str) -> str | None:
     """Return the part of a file's name between its number and its suffix."""
-    return Path(name).stem.partition("-")[2] or None
+    return PurePosixPath(name).stem.partition("-")[2] or None
 
 
-class SavedFile(msgspec.Struct, frozen=True):
-    """A file of a backup. `name` is its path relative to the backup folder."""
+def parse_number(name: str) -> int:
+    """Return the number with which a file's name begins, or 0."""
+    text = PurePosixPath(name).stem.partition("-")[0]
+    return int(text) if text.isdecimal() else 0
+
+
+class SavedFile(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A file of a backup. `name` is its path relative to the backup's location.
+
+    `last_frame` has the partition and the end offset of a pack's last frame. It spares most backups reading the pack.
+    """
 
     name: str
     bytes: int
     sha256: str
+    last_frame: tuple[int, int] | None = None
+
+    def open(self, storage: BackupStorage) -> StoredFile:
+        return StoredFile(storage, self.name, self.bytes)
 
 
 class SavedPartition(msgspec.Struct, frozen=True):
@@ -122,8 +130,8 @@ class SavedTopic(msgspec.Struct, frozen=True):
         return [one for one in self.files if one.name.endswith(TICKS_SUFFIX)]
 
     @property
-    def hidden_events(self) -> SavedFile | None:
-        return next((one for one in self.files if one.name.endswith(HIDDEN_SUFFIX)), None)
+    def hidden_events(self) -> list[SavedFile]:
+        return [one for one in self.files if one.name.endswith(HIDDEN_SUFFIX)]
 
     @property
     def offset_count(self) -> int:
@@ -148,115 +156,89 @@ class _ChecksummedManifest(msgspec.Struct):
 
 
 @contextmanager
-def translate_disk_errors(path: Path) -> Generator[None]:
+def translate_disk_errors(location: str) -> Generator[None]:
     """Convert an OSError of the enclosed code into a BackupError that names the file."""
     try:
         yield
     except BrokenPipeError:  # raised by our standard output, not by the disk
         raise
     except OSError as error:
-        raise BackupError(f"{error.filename or path}: {error.strerror or error}") from error
+        raise BackupError(f"{error.filename or location}: {error.strerror or error}") from error
 
 
-class BackupFolder:
-    def __init__(self, path: Path) -> None:
-        self.path = path
+def read_backup(storage: BackupStorage) -> Backup:
+    """Read the manifest of the last complete backup. Raises: BackupError, DamagedBackupError, OSError."""
+    if (backup := find_backup(storage)) is None:
+        raise BackupError(f"{storage.location} holds no complete backup: {MANIFEST} is missing.")
+    return backup
 
-    def read(self) -> Backup:
-        """Read the manifest of the last complete backup. Raises: BackupError, DamagedBackupError, OSError."""
+
+def find_backup(storage: BackupStorage) -> Backup | None:
+    """Read the manifest like `read_backup`, but return None if there is no backup yet."""
+    path = storage.locate(MANIFEST)
+    try:
+        envelope = msgspec.json.decode(storage.read_manifest(), type=_ChecksummedManifest)
+        if hashlib.sha256(envelope.backup).hexdigest() != envelope.sha256:
+            raise DamagedBackupError(f"{path} is damaged: its SHA-256 does not match.")
+        version = msgspec.json.decode(envelope.backup, type=dict[str, object])["format"]
+        if version not in (FIRST_FORMAT, EXACT_FORMAT, FORMAT):
+            raise BackupError(
+                f"{path} has format {version}, but this release reads formats {FIRST_FORMAT} to {FORMAT}. Use a newer"
+                " release."
+            )
+        return msgspec.json.decode(envelope.backup, type=Backup)
+    except FileNotFoundError:
+        return None
+    except (msgspec.DecodeError, KeyError, UnicodeDecodeError) as error:
+        raise DamagedBackupError(f"{path} is damaged: {error}") from error
+
+
+def commit_backup(storage: BackupStorage, backup: Backup, previous: Backup | None = None) -> None:
+    """Replace the manifest, then delete the topic files that it no longer lists."""
+    content = msgspec.json.format(msgspec.json.encode(backup), indent=1)
+    envelope = _ChecksummedManifest(hashlib.sha256(content).hexdigest(), msgspec.Raw(content))
+    storage.write_manifest(msgspec.json.encode(envelope))
+    listed = {one.name for topic in backup.topics for one in topic.files}
+    # A listing may lack recent files, and those of the previous backup may hold records that were erased since.
+    earlier = () if previous is None else (one.name for topic in previous.topics for one in topic.files)
+    for name in sorted({*storage.list_files(TOPICS), *earlier} - listed):
+        if name.startswith(f"{TOPICS}/") and name.count("/") == 2 and PurePosixPath(name).suffix in _DELETED_SUFFIXES:
+            storage.delete(name)
+
+
+def verify_files(storage: BackupStorage, topics: Sequence[SavedTopic]) -> Iterator[str]:
+    """Yield a message for each file of these topics that is missing or corrupt. Raises: BackupError."""
+    for one in (file for topic in topics for file in topic.files):
+        path = storage.locate(one.name)
         try:
-            envelope = msgspec.json.decode((self.path / MANIFEST).read_bytes(), type=_ChecksummedManifest)
-            if hashlib.sha256(envelope.backup).hexdigest() != envelope.sha256:
-                raise DamagedBackupError(f"{self.path / MANIFEST} is damaged: its SHA-256 does not match.")
-            version = msgspec.json.decode(envelope.backup, type=dict[str, object])["format"]
-            if version not in (FIRST_FORMAT, EXACT_FORMAT, FORMAT):
-                raise BackupError(
-                    f"{self.path / MANIFEST} has format {version}, but this release reads formats {FIRST_FORMAT} to"
-                    f" {FORMAT}. Use a newer release."
-                )
-            return msgspec.json.decode(envelope.backup, type=Backup)
-        except FileNotFoundError:
-            raise BackupError(f"{self.path} holds no complete backup: {MANIFEST} is missing.") from None
-        except (msgspec.DecodeError, KeyError, UnicodeDecodeError) as error:
-            raise DamagedBackupError(f"{self.path / MANIFEST} is damaged: {error}") from error
-
-    def read_if_present(self) -> Backup | None:
-        """Read the manifest like `read`, but return None if the folder has no backup yet."""
-        return self.read() if (self.path / MANIFEST).exists() else None
-
-    def write(self, backup: Backup) -> None:
-        """Replace the manifest atomically, then delete the topic files that it no longer lists."""
-        content = msgspec.json.format(msgspec.json.encode(backup), indent=1)
-        envelope = _ChecksummedManifest(hashlib.sha256(content).hexdigest(), msgspec.Raw(content))
-        new = self.path / (MANIFEST + NEW_SUFFIX)
-        with new.open("wb") as file:
-            file.write(msgspec.json.encode(envelope))
-            file.flush()
-            sync_file(file.fileno())
-        new.rename(self.path / MANIFEST)
-        sync_folder(self.path)
-        listed = {one.name for topic in backup.topics for one in topic.files}
-        for path in sorted((self.path / "topics").glob("*/*")):
-            if str(path.relative_to(self.path)) not in listed and path.suffix in {
-                PACK_SUFFIX,
-                TICKS_SUFFIX,
-                HIDDEN_SUFFIX,
-                NEW_SUFFIX,
-            }:
-                path.unlink()
-
-    def topic_folder(self, topic_id: str) -> Path:
-        """Return a topic's folder, creating it if necessary. Raises ValueError if `topic_id` is not a UUID."""
-        folder = self.path / "topics" / str(UUID(topic_id))
-        make_folder(folder)
-        return folder
-
-    def new_path(self, topic_id: str, label: str | None, suffix: str) -> Path:
-        """Return a path whose number is above those of the topic's existing files."""
-        folder = self.topic_folder(topic_id)
-        numbers = [text for path in folder.iterdir() if (text := path.stem.partition("-")[0]).isdecimal()]
-        number = max(map(int, numbers), default=0) + 1
-        return folder / (f"{number:08}{suffix}" if label is None else f"{number:08}-{label}{suffix}")
-
-    def describe_file(self, path: Path) -> SavedFile:
-        """Return the manifest entry (name, size and SHA-256) for a complete file."""
-        with path.open("rb") as file:
-            digest = hashlib.file_digest(file, "sha256").hexdigest()
-        return SavedFile(str(path.relative_to(self.path)), path.stat().st_size, digest)
-
-    def verify_files(self, topics: Sequence[SavedTopic]) -> Iterator[str]:
-        """Yield a message for each file of these topics that is missing or corrupt."""
-        for one in (file for topic in topics for file in topic.files):
-            path = self.path / one.name
-            try:
-                found = self.describe_file(path)
-            except OSError as error:
-                yield f"{path}: {error.strerror}"
-                continue
-            if found.bytes != one.bytes:
-                yield f"{path}: the file has {found.bytes} bytes, but {one.bytes} were saved"
-            elif found.sha256 != one.sha256:
+            if (size_bytes := storage.measure(one.name)) != one.bytes:
+                yield f"{path}: the file has {size_bytes} bytes, but {one.bytes} were saved"
+            elif compute_digest(one.open(storage).iter_chunks()) != one.sha256:
                 yield f"{path}: the SHA-256 differs from the saved one"
-
-
-class BackupLock:
-    """An exclusive lock on a backup folder, so that one backup writes at a time. It ends with the process."""
-
-    def __init__(self, folder: Path) -> None:
-        """Create and lock the folder. Raises BackupError if it is locked or holds other files, and OSError."""
-        make_folder(folder)
-        own_names = {LOCK, "topics", MANIFEST + NEW_SUFFIX}
-        if not (folder / MANIFEST).exists() and any(one.name not in own_names for one in folder.iterdir()):
-            raise BackupError(f"{folder} contains files that are not a backup. Use an empty or new folder.")
-        self._descriptor = os.open(folder / LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
-        try:
-            fcntl.flock(self._descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError as error:
-            os.close(self._descriptor)
-            raise BackupError(f"Another backup into {folder} is in progress.") from error
+            yield f"{path}: {error.strerror}"
 
-    def __enter__(self) -> Self:
-        return self
 
-    def __exit__(self, *_: object) -> None:
-        os.close(self._descriptor)
+def compute_digest(chunks: Iterable[bytes | memoryview]) -> str:
+    digest = hashlib.sha256()
+    for chunk in chunks:
+        digest.update(chunk)
+    return digest.hexdigest()
+
+
+class TopicFolder:
+    """Adds files to a topic in a locked backup. `sizes` has the files that existed before, by name."""
+
+    def __init__(self, storage: BackupStorage, topic_id: str, known: Iterable[SavedFile] = ()) -> None:
+        """`known` are the topic's files in the manifest. Raises ValueError if `topic_id` is not a UUID."""
+        self.storage = storage
+        self._folder = f"{TOPICS}/{UUID(topic_id)}"
+        self.sizes = {name: size for name, size in storage.list_files(self._folder).items() if name.count("/") == 2}
+        self._number = max(map(parse_number, [*self.sizes, *(one.name for one in known)]), default=0)
+
+    def add(self, content: memoryview, label: str | None, suffix: str) -> SavedFile:
+        """Write a file whose number is above those of the others."""
+        self._number = self.storage.choose_number(self._number)
+        name = f"{self._folder}/{self._number:08}{'' if label is None else f'-{label}'}{suffix}"
+        self.storage.write(name, content)
+        return SavedFile(name, len(content), compute_digest([content]))

@@ -1,59 +1,96 @@
 """Writing and reading of the pack files that hold a topic's record batches in a backup."""
 
 from bisect import bisect_right
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Generator, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from functools import lru_cache
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
+
+import msgspec
 
 from store.encoding.compression import Compression
 from store.errors import DamagedPackError
 from store.model.events import Record
+from store.packs.format import (
+    FILE_HEAD,
+    FILE_MAGIC,
+    FORMAT,
+    FRAME_HEAD_BYTES,
+    FrameHeader,
+    PackFooter,
+    decompress_frame,
+)
 from store.packs.reader import PackFile
-from store.packs.writer import PackFrame, PackWriter
+from store.packs.writer import PackFrame
 from store.records.batches import decode_records, encode_batch, read_header, split_batches
 
 from ..clients.kafka import RawBatch
 from .errors import DamagedBackupError
+from .layout import PACK_SUFFIX, SavedFile, TopicFolder, compute_digest
+from .storage import CHUNK_BYTES, BackupStorage, StoredFile
 
-# An interrupted backup resumes after its last complete pack.
-PACK_BYTES_MAX: Final = 256 << 20
+# A pack is built in memory, and an interrupted backup resumes after its last complete one.
+PACK_BYTES_MAX: Final = 64 << 20
+PACK_FRAMES_MAX: Final = 8_192
+FOOTERS_MAX: Final = 32
+# A restore reads all partitions of a topic in turns, so they share this much read-ahead.
+READ_AHEAD_BYTES: Final = 64 << 20
 
 
-def write_packs(frames: Iterator[PackFrame], new_path: Callable[[], Path]) -> Iterator[Path]:
-    """Write the frames into packs, and yield the path of each pack once it is complete and durable."""
+def write_packs(folder: TopicFolder, frames: Iterator[PackFrame], generation: str | None) -> Iterator[SavedFile]:
+    """Write frames, ordered by partition and offset, into packs. Yield each pack once it is complete and durable."""
     frame = next(frames, None)
     while frame is not None:
-        path, size = new_path(), 0
-        with PackWriter(path) as writer:
-            while frame is not None and size < PACK_BYTES_MAX:
-                writer.add(frame)
-                size += len(frame.body)
-                frame = next(frames, None)
-            writer.finish()
-        yield path
+        content = bytearray(FILE_HEAD.pack(FILE_MAGIC, FORMAT))
+        positions, heads = list[int](), list[FrameHeader]()
+        while frame is not None and len(content) < PACK_BYTES_MAX and len(heads) < PACK_FRAMES_MAX:
+            positions.append(len(content))
+            heads.append(frame.head)
+            content += frame.head.pack()
+            content += frame.body
+            frame = next(frames, None)
+        content += PackFooter.of(positions, heads).pack()
+        saved = folder.add(memoryview(content), generation, PACK_SUFFIX)
+        yield msgspec.structs.replace(saved, last_frame=(heads[-1].partition, heads[-1].end_offset))
 
 
-def try_append_pack(path: Path, ends: Mapping[int, int]) -> dict[int, int] | None:
-    """Return the partitions' end offsets after appending a pack, or None if it is corrupt or not contiguous.
+def try_append_pack(
+    file: StoredFile, ends: Mapping[int, int], first_offsets: Sequence[int]
+) -> tuple[SavedFile, dict[int, int]] | None:
+    """Return a pack's manifest entry and the end offsets after it, or None if it is corrupt or not contiguous.
 
-    `ends` has the end offsets of the partitions saved so far; any other partition may begin at any offset. Reads the
-    entire file.
+    `ends` has the end offsets of the partitions saved so far; any other partition must begin by its first offset. Reads
+    the entire file.
     """
-    found = dict(ends)
+    found, last_frame = dict(ends), None
     try:
-        pack = PackFile(path)
-        if pack.is_recovered:
-            return None
+        pack = _open_pack(file)
         for partition in pack.partitions:
-            for row in pack.rows(partition):
+            rows = pack.rows(partition)
+            if partition >= len(first_offsets):
+                return None
+            begin = min(pack.footer.head(rows.start).first_offset, first_offsets[partition])
+            reader = _FrameReader(file, pack, rows, CHUNK_BYTES)
+            for row in rows:
                 head = pack.footer.head(row)
-                if found.get(partition, head.first_offset) != head.first_offset:
+                if found.get(partition, begin) != head.first_offset:
                     return None
-                pack.read(row)
+                reader.read(row)
                 found[partition] = head.end_offset
-    except (DamagedPackError, OSError):
+            last_frame = partition, found[partition]
+        return SavedFile(file.name, file.size_bytes, compute_digest(file.iter_chunks()), last_frame), found
+    except (DamagedBackupError, OSError):
         return None
-    return found
+
+
+def is_pack_needed(folder: TopicFolder, file: SavedFile, first_offsets: Sequence[int]) -> bool:
+    """Return whether a pack reaches beyond the first offset of any partition. Raises: DamagedBackupError, OSError."""
+    is_present = folder.sizes.get(file.name) == file.bytes
+    if is_present and file.last_frame is not None and file.last_frame[1] > first_offsets[file.last_frame[0]]:
+        return True
+    pack = _open_pack(file.open(folder.storage))
+    return any(pack.footer.head(pack.rows(one)[-1]).end_offset > first_offsets[one] for one in pack.partitions)
 
 
 def build_batch(rows: Sequence[Record], compression: Compression = Compression.NONE) -> RawBatch:
@@ -72,30 +109,66 @@ def trim_batch(batch: RawBatch, first_offset: int, end_offset: int) -> Iterator[
         yield build_batch(rows, header.codec)
 
 
-class PackedTopic:
-    """The packs of one topic, which hold each partition's batches in offset order."""
+class _Span(NamedTuple):
+    """The offsets that one pack has of a partition."""
 
-    def __init__(self, paths: Sequence[Path]) -> None:
-        """Open the packs. Raises: DamagedBackupError, OSError."""
-        self._packs: list[PackFile] = []
-        for path in paths:
-            try:
-                self._packs.append(PackFile(path))
-            except DamagedPackError as error:
-                raise DamagedBackupError(f"{path}: {error}") from error
+    first_offset: int
+    end_offset: int
+    file: SavedFile
+
+
+class _FrameReader:
+    """Reads the frames of one partition in a pack, about `window_bytes` at a time, because a bucket responds slowly."""
+
+    def __init__(self, file: StoredFile, pack: PackFile, rows: range, window_bytes: int) -> None:
+        self.file = file
+        self.footer = pack.footer
+        self.rows = rows
+        self._window_bytes = window_bytes
+        self._window, self._position = b"", 0
+
+    def read(self, row: int) -> memoryview:
+        """Return the verified batches of a frame. Raises: DamagedBackupError, OSError."""
+        first, end = self._locate(row)
+        if first < self._position or end > self._position + len(self._window):
+            ahead = min(first + self._window_bytes, self._locate(self.rows[-1])[1])
+            self._window, self._position = self.file.read(first, max(end, ahead) - first), first
+        with _report_damage(self.file):
+            return decompress_frame(self.footer.head(row), self._window[first - self._position : end - self._position])
+
+    def _locate(self, row: int) -> tuple[int, int]:
+        first = int(self.footer.positions[row]) + FRAME_HEAD_BYTES
+        return first, first + self.footer.head(row).stored_bytes
+
+
+class PackedTopic:
+    """The packs of one topic, which hold each partition's batches in offset order. Few footers stay in memory."""
+
+    def __init__(self, storage: BackupStorage, files: Sequence[SavedFile]) -> None:
+        """Read the footers. Raises: DamagedBackupError, OSError."""
+        self._storage = storage
+        self._open = lru_cache(FOOTERS_MAX)(_open_pack)
+        self._spans: dict[int, list[_Span]] = {}
+        self._readers: dict[int, _FrameReader] = {}
+        for file in files:
+            pack = self._open(file.open(storage))
+            for partition in pack.partitions:
+                rows = pack.rows(partition)
+                span = _Span(pack.footer.head(rows[0]).first_offset, pack.footer.head(rows[-1]).end_offset, file)
+                self._spans.setdefault(partition, []).append(span)
 
     def batches(self, partition: int, first_offset: int, end_offset: int) -> Iterator[RawBatch]:
         """Yield a partition's batches, cut to [first_offset, end_offset). Raises: DamagedBackupError, OSError."""
-        for pack in self._packs:
-            rows = pack.rows(partition)
-            begin = bisect_right(pack.footer.column("end_offset"), first_offset, rows.start, rows.stop)
-            for row in range(begin, rows.stop):
-                if pack.footer.head(row).first_offset >= end_offset:
+        spans = self._spans.get(partition, [])
+        for at in range(bisect_right(spans, first_offset, key=lambda one: one.end_offset), len(spans)):
+            if spans[at].first_offset >= end_offset:
+                return
+            reader = self._open_reader(partition, spans[at].file.open(self._storage))
+            rows, footer = reader.rows, reader.footer
+            for row in range(bisect_right(footer.column("end_offset"), first_offset, rows.start, rows.stop), rows.stop):
+                if footer.head(row).first_offset >= end_offset:
                     return
-                try:
-                    raw = pack.read(row)
-                except DamagedPackError as error:
-                    raise DamagedBackupError(f"{pack.path}: {error}") from error
+                raw = reader.read(row)
                 for position, header in split_batches(raw):
                     batch = RawBatch(raw[position : position + header.length_bytes], header)
                     yield from trim_batch(batch, first_offset, end_offset)
@@ -105,7 +178,21 @@ class PackedTopic:
         found = next(self.batches(partition, first_offset, end_offset), None)
         return end_offset if found is None else found.header.base_offset
 
-    def is_needed(self, path: Path, first_offsets: Sequence[int]) -> bool:
-        """Return whether a pack reaches beyond the first offset of any partition, given in `first_offsets` by index."""
-        pack = next(one for one in self._packs if one.path == path)
-        return any(pack.footer.head(pack.rows(one)[-1]).end_offset > first_offsets[one] for one in pack.partitions)
+    def _open_reader(self, partition: int, file: StoredFile) -> _FrameReader:
+        if (reader := self._readers.get(partition)) is None or reader.file != file:
+            pack, window_bytes = self._open(file), min(CHUNK_BYTES, READ_AHEAD_BYTES // len(self._spans))
+            reader = self._readers[partition] = _FrameReader(file, pack, pack.rows(partition), window_bytes)
+        return reader
+
+
+def _open_pack(file: StoredFile) -> PackFile:
+    with _report_damage(file):
+        return PackFile(Path(file.name), (file, file.size_bytes))
+
+
+@contextmanager
+def _report_damage(file: StoredFile) -> Generator[None]:
+    try:
+        yield
+    except DamagedPackError as error:
+        raise DamagedBackupError(f"{file.storage.locate(file.name)}: {error}") from error

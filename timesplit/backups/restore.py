@@ -5,7 +5,7 @@ gets exactly the saved settings once its records, ticks, sources and group offse
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from pathlib import Path
+from http import HTTPStatus
 from typing import Final, NamedTuple, cast
 
 import msgspec
@@ -13,15 +13,24 @@ import msgspec
 from gateway.wire.error_codes import ErrorCode
 from sharding.api.backups import RESTORE_FROM
 from sharding.api.topics import OFFSETS_TOPIC
-from sharding.topics.configs import LONG_MAX, is_view_enabled, needs_colocation
+from sharding.topics.configs import (
+    LONG_MAX,
+    REMOTE_STORAGE,
+    TIERED_FILE_BYTES_MAX,
+    is_tiered,
+    is_view_enabled,
+    needs_colocation,
+)
 from sharding.topics.schemas_topic import SCHEMAS_TOPIC, is_managed
 from store.index.tick_emission import ViewKind
 
+from ..clients.http_api import ProblemError
 from ..clients.kafka import Commit, KafkaCluster
 from ..clients.listener_selection import select_servers
 from ..clients.node_client import ClientError, NodeClient, Row, fetch_topics, get_rows, make_path
 from .errors import BackupError, DamagedBackupError
-from .layout import BackupFolder, SavedTopic, translate_disk_errors
+from .layout import SavedTopic, read_backup, translate_disk_errors, verify_files
+from .storage import BackupStorage
 from .sync_notes import list_sync_notes
 from .topic_loader import TopicLoader
 
@@ -35,6 +44,7 @@ LOAD_CONFIGS: Final[Mapping[str, str]] = {
     "split.bytes": str(LONG_MAX),
     "split.ms": str(LONG_MAX),
 }
+ICEBERG: Final = "iceberg.enable"
 
 
 class RestoredTopic(NamedTuple):
@@ -48,7 +58,7 @@ class RestoredTopic(NamedTuple):
 
 def restore(
     client: NodeClient,
-    path: Path,
+    storage: BackupStorage,
     names: Sequence[str],
     new_name: str | None,
     on_topic: Callable[[RestoredTopic], None],
@@ -57,9 +67,8 @@ def restore(
 
     Raises: BackupError and DamagedBackupError before anything is created; later also ClientError and GivenUpError.
     """
-    with translate_disk_errors(path):
-        folder = BackupFolder(path)
-        saved = folder.read().topics
+    with translate_disk_errors(storage.location):
+        saved = read_backup(storage).topics
         chosen = {one.name if new_name is None else new_name: one for one in _select_topics(saved, names)}
         present = {cast("str", one["name"]): one["topic_id"] for one in fetch_topics(client)}
         by_target_name, registry_notes = _include_registry(chosen, saved, present, is_complete=not names)
@@ -70,12 +79,12 @@ def restore(
             )
         cluster = client.request_object("GET", "/cluster")
         _check_data_format(cluster)
-        if faults := list(folder.verify_files(list(by_target_name.values()))):
+        if faults := list(verify_files(storage, list(by_target_name.values()))):
             raise DamagedBackupError("\n".join(["Nothing was restored because the backup is damaged:", *faults]))
         nodes = [one for one in get_rows(cluster, "nodes") if one["is_live"]]
         with KafkaCluster(select_servers(nodes, client.credentials)) as kafka:
             for name, topic in by_target_name.items():
-                restored = _restore_topic(client, kafka, TopicLoader(client, folder, topic, name), len(nodes))
+                restored = _restore_topic(client, kafka, TopicLoader(client, storage, topic, name), len(nodes))
                 on_topic(restored._replace(notes=[*restored.notes, *registry_notes]))
 
 
@@ -132,9 +141,14 @@ def _restore_topic(client: NodeClient, kafka: KafkaCluster, loader: TopicLoader,
     # This becomes the topic's default, so records whose schema ids the source ignored keep their null attributes.
     decoding = {"schema.ids.headers": "false"} if "schema" in topic.configs and not topic.default_header_ids else {}
     initial = placement | decoding
-    _create_topic(
-        client, loader, replicas, {**topic.configs, **LOAD_CONFIGS, **initial, "restore.id": loader.restore_id}
-    )
+    configs = {**topic.configs, **LOAD_CONFIGS, **initial, "restore.id": loader.restore_id}
+    # Outside readers must not see the table while it is incomplete.
+    if has_table := configs.get(ICEBERG, "").lower() == "true":
+        del configs[ICEBERG]
+    if is_tiered(configs):
+        notes += _create_tiered_topic(client, loader, replicas, configs)
+    else:
+        _create_topic(client, loader, replicas, configs)
     if initial:
         _change_settings(client, name, {setting: topic.configs.get(setting) for setting in initial})
     topic_id = cast("str", client.request_object("GET", make_path("topics", name))["topic_id"])
@@ -142,6 +156,8 @@ def _restore_topic(client: NodeClient, kafka: KafkaCluster, loader: TopicLoader,
     group_count = _commit_offsets(kafka, topic, name, topic_id, notes)
     notes += loader.load()
     _finish_restore(client, loader)
+    if has_table:
+        notes += _enable_table(client, name)
     return RestoredTopic(name, loader.record_count, group_count, [*notes, *list_sync_notes(topic, name)])
 
 
@@ -179,6 +195,36 @@ def _create_topic(client: NodeClient, loader: TopicLoader, replicas: int, config
         if found is None:
             raise
         _check_owner(found, loader)
+
+
+def _create_tiered_topic(
+    client: NodeClient, loader: TopicLoader, replicas: int, configs: Mapping[str, str]
+) -> list[str]:
+    """Create a topic with remote storage, or without it and with a note if the cluster rejects that."""
+    try:
+        _create_topic(client, loader, replicas, {**configs, "split.bytes": str(TIERED_FILE_BYTES_MAX)})
+    except ClientError as error:
+        if not _is_rejection(error):
+            raise
+        _create_topic(
+            client, loader, replicas, {name: text for name, text in configs.items() if name != REMOTE_STORAGE}
+        )
+        return [f"restored without remote storage, so all its records are on the nodes' disks: {error}"]
+    return []
+
+
+def _enable_table(client: NodeClient, name: str) -> list[str]:
+    try:
+        _change_settings(client, name, {ICEBERG: "true"})
+    except ClientError as error:
+        if not _is_rejection(error):
+            raise
+        return [f"restored without its Iceberg table: {error}"]
+    return []
+
+
+def _is_rejection(error: ClientError) -> bool:
+    return isinstance(cause := error.__cause__, ProblemError) and cause.status == HTTPStatus.BAD_REQUEST
 
 
 def _check_owner(found: Row, loader: TopicLoader) -> None:

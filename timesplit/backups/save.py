@@ -1,4 +1,4 @@
-"""`timesplit backup`: brings a backup folder up to date with a running cluster.
+"""`timesplit backup`: brings a backup up to date with a running cluster.
 
 The saved instant lies at the beginning. Buffers are flushed first. Then the committed offsets of groups are read, then
 the ticks, and then the ends of all partitions at once. Records are copied up to those ends, whatever is written
@@ -13,7 +13,6 @@ import time
 from collections.abc import Callable, Generator, Mapping, Sequence
 from contextlib import contextmanager
 from http import HTTPStatus
-from pathlib import Path
 from typing import Final, cast
 
 from gateway.wire.error_codes import ErrorCode
@@ -34,13 +33,14 @@ from .layout import (
     FIRST_FORMAT,
     FORMAT,
     Backup,
-    BackupFolder,
-    BackupLock,
     SavedCommit,
     SavedTopic,
+    commit_backup,
+    find_backup,
     translate_disk_errors,
 )
 from .source import SourceTopic
+from .storage import BackupStorage
 from .topic_saver import TopicBackupResult, TopicSaver
 
 __all__ = ["TopicBackupResult", "save"]
@@ -52,7 +52,7 @@ PROBED_TOPICS_MAX: Final = 10
 
 def save(
     client: NodeClient,
-    path: Path,
+    storage: BackupStorage,
     names: Sequence[str],
     on_topic: Callable[[TopicBackupResult], None],
     on_warning: Callable[[str], None],
@@ -60,17 +60,16 @@ def save(
     """Back up the named topics and the built-in schema registry, or all topics that are not being restored.
 
     `on_warning` receives a sentence for anything that the backup may lack. Raises BackupError, ClientError or
-    GivenUpError, in which case the previous backup in the folder remains valid.
+    GivenUpError, in which case the previous backup remains valid.
     """
-    with translate_disk_errors(path), BackupLock(path):
-        folder = BackupFolder(path)
-        previous = folder.read_if_present()
+    with translate_disk_errors(storage.location), storage.lock(on_warning):
+        previous = find_backup(storage)
         cluster = client.request_object("GET", "/cluster")
         cluster_id = cast("str", cluster["cluster_id"])
         if previous is not None and previous.cluster_id != cluster_id:
             raise BackupError(
-                f"{path} holds a backup of cluster {previous.cluster_id}, but this is cluster {cluster_id}. Use a"
-                " separate folder."
+                f"{storage.location} holds a backup of cluster {previous.cluster_id}, but this is cluster {cluster_id}."
+                " Use a separate folder or prefix."
             )
         topic_ids = _choose_topics(client, names)
         for warning in flush(client, list(topic_ids), get_rows(cluster, "nodes")):
@@ -79,7 +78,7 @@ def save(
         # The release that an older cluster runs must be able to restore its backup.
         is_exact = cast("int", cluster.get("format", 0)) >= RESTORE_FROM
         with KafkaCluster(select_servers(get_rows(cluster, "nodes"), client.credentials)) as kafka:
-            job = _BackupJob(client, kafka, folder, known, on_topic, is_exact=is_exact)
+            job = _BackupJob(client, kafka, storage, known, on_topic, is_exact=is_exact)
             saved = job.run([one for name, one in topic_ids.items() if name != SCHEMAS_TOPIC])
             # The schemas are saved last, so that they include those of all saved records.
             if (schemas_id := topic_ids.get(SCHEMAS_TOPIC) or _find_registry(client)) is not None:
@@ -94,7 +93,7 @@ def save(
         if any(partition.sources for topic in topics for partition in topic.partitions):
             version = FORMAT
         backup = Backup(version, cluster_id, _now_ms(), topics)
-        folder.write(backup)
+        commit_backup(storage, backup, previous)
         return backup
 
 
@@ -131,7 +130,7 @@ class _BackupJob:
         self,
         client: NodeClient,
         kafka: KafkaCluster,
-        folder: BackupFolder,
+        storage: BackupStorage,
         known: Mapping[str, SavedTopic],
         on_topic: Callable[[TopicBackupResult], None],
         *,
@@ -139,7 +138,7 @@ class _BackupJob:
     ) -> None:
         self._client = client
         self._kafka = kafka
-        self._folder = folder
+        self._storage = storage
         self._known = known
         self._on_topic = on_topic
         self._is_exact = is_exact
@@ -163,7 +162,7 @@ class _BackupJob:
         savers: list[TopicSaver] = []
         for source in [SourceTopic(self._client, self._kafka, listed[one]) for one in topic_ids if one in listed]:
             with self._tolerate_changes(source):
-                saver = TopicSaver(source, self._folder, self._known.get(source.topic_id), is_exact=self._is_exact)
+                saver = TopicSaver(source, self._storage, self._known.get(source.topic_id), is_exact=self._is_exact)
                 saver.save_ticks()
                 savers.append(saver)
         bounds = self._kafka.fetch_bounds(

@@ -18,9 +18,10 @@ from sharding.topics.configs import is_compacted, late_policy
 from ..clients.kafka import RawBatch
 from ..clients.node_client import NodeClient, get_rows, make_path
 from .errors import BackupError
-from .hidden_events import HiddenEventFile
-from .layout import BackupFolder, SavedTopic
+from .hidden_events import HiddenEventReader
+from .layout import SavedTopic
 from .packs import PackedTopic
+from .storage import BackupStorage
 from .ticks import read_ticks
 
 # A batch has at least 68 bytes, so a request stays below the node's limit of 32,768 batches.
@@ -42,14 +43,14 @@ SEALING_TIMEOUT_S: Final = 3_600.0
 class TopicLoader:
     """Create the topic with `first_offsets`, then call `load`. Methods raise BackupError, ClientError and OSError."""
 
-    def __init__(self, client: NodeClient, folder: BackupFolder, topic: SavedTopic, name: str) -> None:
+    def __init__(self, client: NodeClient, storage: BackupStorage, topic: SavedTopic, name: str) -> None:
         self._client = client
-        self._folder = folder
+        self._storage = storage
         self.topic = topic
         self.name = name
         self.restore_id = secrets.token_hex(16)
-        self._packed = PackedTopic([folder.path / one.name for one in topic.packs])
-        self._hidden = HiddenEventFile(None if (file := topic.hidden_events) is None else folder.path / file.name)
+        self._packed = PackedTopic(storage, topic.packs)
+        self._hidden = HiddenEventReader(storage, topic.hidden_events)
         self._placeholder_key = f"timesplit.restore.{secrets.token_hex(16)}"
         split_ticks = set[int]() if topic.history is None else set(topic.history.split_ticks)
         # Of several split ticks with the same cut only the last ends a split.
@@ -85,7 +86,7 @@ class TopicLoader:
         return self._hidden.first_offset(index, min([partition.first_offset, *cuts]))
 
     def _read_ticks(self) -> Iterator[TickRecord]:
-        ticks, history = read_ticks([self._folder.path / one.name for one in self.topic.ticks]), self.topic.history
+        ticks, history = read_ticks(self._storage, self.topic.ticks), self.topic.history
         if history is None:
             # Format 1 has only some ticks, and not their late policies.
             policy = late_policy(self.topic.configs)

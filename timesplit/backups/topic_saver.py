@@ -1,4 +1,4 @@
-"""Saves one topic into a backup folder, reusing the files of earlier backups that are still valid.
+"""Saves one topic into a backup, reusing the files of earlier backups that are still valid.
 
 Saved records stay valid while the source only appends or raises its log start. Erasure and compaction remove records
 from the middle of a log, and leave no trace of which. A pack's name therefore carries the topic's *generation*, which
@@ -6,11 +6,10 @@ changes with every erasure, and only packs of the current generation are reused.
 so every backup reads it again.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
-from pathlib import Path
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from sharding.api.backups import HistoryState, PartitionSources
+from sharding.api.backups import HistoryState, PartitionSources, TickRecord
 from sharding.streams.runs.retention import SAME_AS_TOPIC
 from sharding.topics.configs import has_events, makes_runs
 from store.model.events import TIMESTAMP_MS_MIN
@@ -21,20 +20,20 @@ from ..clients.kafka import Bounds, RawBatch, TopicPartition
 from .errors import BackupError, SourceChangedError
 from .hidden_events import write_hidden_events
 from .layout import (
-    HIDDEN_SUFFIX,
     PACK_SUFFIX,
-    TICKS_SUFFIX,
-    BackupFolder,
     SavedCommit,
     SavedFile,
     SavedHistory,
     SavedPartition,
     SavedTopic,
+    TopicFolder,
     parse_label,
+    parse_number,
 )
-from .packs import PackedTopic, try_append_pack, write_packs
+from .packs import is_pack_needed, try_append_pack, write_packs
 from .source import SourceTopic
-from .ticks import read_ticks, write_ticks
+from .storage import BackupStorage, StoredFile
+from .ticks import write_ticks
 
 
 class TopicBackupResult(NamedTuple):
@@ -52,10 +51,10 @@ class TopicSaver:
     """
 
     def __init__(
-        self, source: SourceTopic, folder: BackupFolder, previous: SavedTopic | None, *, is_exact: bool
+        self, source: SourceTopic, storage: BackupStorage, previous: SavedTopic | None, *, is_exact: bool
     ) -> None:
         self.source = source
-        self._folder = folder
+        self._folder = TopicFolder(storage, source.topic_id, () if previous is None else previous.files)
         self._previous = previous
         self._states = source.read_states() if is_exact else []
         self._tick = self._states[0].tick if is_exact else 0
@@ -80,16 +79,18 @@ class TopicSaver:
                 and previous.tick <= self._tick
             ):
                 after, self._watermark_ms, self._tick_files = previous.tick, previous.watermark_ms, previous.ticks
-            ticks, label = self.source.read_ticks(after, self._tick), str(self._tick)
+            ticks = self.source.read_ticks(after, self._tick)
         else:
-            ticks, label = self.source.read_ordering_ticks(), None
-        if (path := write_ticks(self._folder.new_path(self.source.topic_id, label, TICKS_SUFFIX), ticks)) is None:
-            return
-        self._tick_files = [*self._tick_files, self._folder.describe_file(path)]
-        for tick in read_ticks([path]):
+            ticks = self.source.read_ordering_ticks()
+        written = write_ticks(self._folder, self._follow_ticks(ticks), has_labels=bool(self._states))
+        self._tick_files = [*self._tick_files, *written]
+
+    def _follow_ticks(self, ticks: Iterable[TickRecord]) -> Iterator[TickRecord]:
+        for tick in ticks:
             if len(tick.cut) > len(self.source.partitions):
                 raise SourceChangedError(f"Topic {self.source.name} gained partitions")
             self._tick, self._watermark_ms = tick.tick, tick.watermark
+            yield tick
 
     def read_sources(self) -> None:
         """Read the positions of the sources. A partition that has none by now has no delivery below its bounds."""
@@ -112,7 +113,7 @@ class TopicSaver:
     def save_records(
         self, bounds: Mapping[TopicPartition, Bounds], commits: list[SavedCommit], saved_ms: int
     ) -> TopicBackupResult:
-        """Copy the records up to `bounds` into the backup folder, and return the topic's manifest entry.
+        """Copy the records up to `bounds` into the backup, and return the topic's manifest entry.
 
         Raises: BackupError, SourceChangedError, ClientError, GivenUpError, OSError.
         """
@@ -152,7 +153,7 @@ class TopicSaver:
         if index < len(previous) and bounds.end < previous[index].end_offset:
             raise BackupError(
                 f"Partition {index} of topic {self.source.name} ends at offset {bounds.end}, but was saved up to"
-                f" {previous[index].end_offset}. The cluster was reset to an older state. Use another backup folder."
+                f" {previous[index].end_offset}. The cluster was reset to an older state. Back up to a new location."
             )
         if not self._has_runs:
             return SavedPartition(min(bounds.log_start, bounds.end), bounds.end)
@@ -191,21 +192,22 @@ class TopicSaver:
             and old
             and all(parse_label(one.name) == generation for one in old)
         ):
-            packed = PackedTopic([self._folder.path / one.name for one in old])
-            reused = [one for one in old if packed.is_needed(self._folder.path / one.name, first_offsets)]
+            reused = [one for one in old if is_pack_needed(self._folder, one, first_offsets)]
             ends = {index: one.end_offset for index, one in enumerate(self._previous.partitions)}
         # Packs that no manifest names were left by an interrupted backup.
-        named = {self._folder.path / one.name for one in old}
-        leftovers = sorted({*self._folder.topic_folder(self.source.topic_id).glob(f"*{PACK_SUFFIX}")} - named)
-        while leftovers and generation and parse_label(leftovers[0].name) == generation:
-            joined = try_append_pack(leftovers[0], ends)
-            if joined is None or any(end > partitions[index].end_offset for index, end in joined.items()):
+        storage, sizes = self._folder.storage, self._folder.sizes
+        unnamed = sizes.keys() - {one.name for one in old}
+        leftovers = sorted((name for name in unnamed if name.endswith(PACK_SUFFIX)), key=parse_number)
+        while leftovers and generation and parse_label(name := leftovers[0]) == generation:
+            joined = try_append_pack(StoredFile(storage, name, sizes[name]), ends, first_offsets)
+            if joined is None or any(end > partitions[index].end_offset for index, end in joined[1].items()):
                 break
-            ends = joined
-            reused.append(self._folder.describe_file(leftovers.pop(0)))
+            file, ends = joined
+            reused.append(file)
+            del leftovers[0]
         # From the end, so that an interruption never leaves a pack without its predecessors.
-        for path in reversed(leftovers):
-            path.unlink()
+        for name in reversed(leftovers):
+            storage.delete(name)
         return reused, [max(first, ends.get(index, 0)) for index, first in enumerate(first_offsets)]
 
     def _write_packs(self, starts: Sequence[int], ends: list[int]) -> list[SavedFile]:
@@ -224,19 +226,13 @@ class TopicSaver:
             for index, start in enumerate(starts):
                 yield from build_frames(index, _cover_gaps(start, read(index)))
 
-        def new_path() -> Path:
-            return self._folder.new_path(self.source.topic_id, self._generation, PACK_SUFFIX)
-
-        return [self._folder.describe_file(path) for path in write_packs(new_frames(), new_path)]
+        return list(write_packs(self._folder, new_frames(), self._generation))
 
     def _save_hidden_events(self) -> list[SavedFile]:
         if not self._has_runs:
             return []
-        path = self._folder.new_path(self.source.topic_id, None, HIDDEN_SUFFIX)
-        if write_hidden_events(path, self.source.read_hidden_events()) is None:
-            return []
-        new, old = self._folder.describe_file(path), None if self._previous is None else self._previous.hidden_events
-        return [old if old is not None and old.sha256 == new.sha256 else new]
+        old = [] if self._previous is None else self._previous.hidden_events
+        return write_hidden_events(self._folder, self.source.read_hidden_events(), old)
 
     def _saved_history(self, history: HistoryState) -> SavedHistory:
         if history.origin is not None and history.origin.last_tick.tick > self._tick:

@@ -1,21 +1,22 @@
-"""`timesplit backup`: back up topics of a running node or cluster to a folder, or verify such a backup."""
-
-from pathlib import Path
+"""`timesplit backup`: back up topics of a running node or cluster to a folder or a bucket, or verify such a backup."""
 
 import click
 
-from ..backups.layout import BackupFolder, SavedTopic, translate_disk_errors
+from ..backups.layout import SavedTopic, read_backup, translate_disk_errors, verify_files
+from ..backups.locations import check_outside_remote_storage
 from ..backups.save import TopicBackupResult, save
+from ..backups.storage import BackupStorage
 from ..clients.node_address import NodeTarget
 from ..clients.node_client import RetryingClient
 from ..errors import EXIT_DATA
+from .backup_options import location_options
 from .connection_options import node_options
 from .tables import show_json, show_table
 from .time_options import format_timestamp
 
 
 @click.command(name="backup")
-@click.argument("folder", type=click.Path(path_type=Path, file_okay=False))
+@location_options(must_exist=False)
 @click.argument("topics", nargs=-1)
 @click.option(
     "--verify",
@@ -24,10 +25,12 @@ from .time_options import format_timestamp
     help="Read and verify every file of the backup and list its topics, without contacting a node.",
 )
 @node_options
-def command(folder: Path, topics: tuple[str, ...], *, is_check: bool, address: NodeTarget, is_json: bool) -> int:
-    """Back up the named topics, or all topics, of a running cluster. Data already in FOLDER is not copied again."""
+def command(
+    storage: BackupStorage, topics: tuple[str, ...], *, is_check: bool, address: NodeTarget, is_json: bool
+) -> int:
+    """Back up the named topics, or all topics, to a folder or s3://BUCKET/PREFIX. Later backups are incremental."""
     if is_check:
-        return _verify(folder, topics, is_json=is_json)
+        return _verify(storage, topics, is_json=is_json)
     done: list[TopicBackupResult] = []
 
     def on_topic(progress: TopicBackupResult) -> None:
@@ -39,11 +42,13 @@ def command(folder: Path, topics: tuple[str, ...], *, is_check: bool, address: N
     def on_warning(warning: str) -> None:
         click.echo(f"timesplit: {warning}", err=True)
 
-    backup = save(RetryingClient(address), folder, topics, on_topic, on_warning)
+    client = RetryingClient(address)
+    check_outside_remote_storage(client, storage.location)
+    backup = save(client, storage, topics, on_topic, on_warning)
     if is_json:
         show_json(
             {
-                "folder": str(folder),
+                "folder": storage.location,
                 "saved_ms": backup.saved_ms,
                 "topics": [
                     {**_describe_topic(one.topic), "new_records": one.new_records, "new_bytes": one.new_bytes}
@@ -52,18 +57,17 @@ def command(folder: Path, topics: tuple[str, ...], *, is_check: bool, address: N
             }
         )
     else:
-        click.echo(f"Saved the backup in {folder}.")
+        click.echo(f"Saved the backup in {storage.location}.")
     return 0
 
 
-def _verify(folder: Path, names: tuple[str, ...], *, is_json: bool) -> int:
-    found = BackupFolder(folder)
-    with translate_disk_errors(folder):
-        backup = found.read()
+def _verify(storage: BackupStorage, names: tuple[str, ...], *, is_json: bool) -> int:
+    with translate_disk_errors(storage.location):
+        backup = read_backup(storage)
     topics = [one for one in backup.topics if not names or one.name in names or one.topic_id in names]
-    faults = list(found.verify_files(topics))
+    faults = list(verify_files(storage, topics))
     if is_json:
-        show_json({"folder": str(folder), "topics": [_describe_topic(one) for one in topics], "damaged": faults})
+        show_json({"folder": storage.location, "topics": [_describe_topic(one) for one in topics], "damaged": faults})
     else:
         show_table([{**_describe_topic(one), "saved": format_timestamp(one.saved_ms)} for one in topics], COLUMNS)
         for fault in faults:

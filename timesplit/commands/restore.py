@@ -1,23 +1,25 @@
 """`timesplit restore`: recreate topics from a backup in a running node or cluster."""
 
-from pathlib import Path
-
 import click
 
 from ..backups.restore import RestoredTopic, restore
+from ..backups.storage import BackupStorage
 from ..clients.node_address import NodeTarget
 from ..clients.node_client import RetryingClient
+from .backup_options import location_options
 from .connection_options import node_options
 from .tables import show_json
 
 
 @click.command(name="restore")
-@click.argument("folder", type=click.Path(path_type=Path, exists=True, file_okay=False))
+@location_options(must_exist=True)
 @click.argument("topics", nargs=-1)
 @click.option("--as", "new_name", help="Restore the topic under this name. Requires exactly one topic.")
 @node_options
-def command(folder: Path, topics: tuple[str, ...], *, new_name: str | None, address: NodeTarget, is_json: bool) -> None:
-    """Restore the named topics, or all topics, from a backup. An existing topic is never changed."""
+def command(
+    storage: BackupStorage, topics: tuple[str, ...], *, new_name: str | None, address: NodeTarget, is_json: bool
+) -> None:
+    """Restore the named topics, or all topics, from a folder or s3://BUCKET/PREFIX. No existing topic is changed."""
     if new_name is not None and len(topics) != 1:
         raise click.UsageError("--as requires exactly one topic.")
     done: list[RestoredTopic] = []
@@ -30,7 +32,7 @@ def command(folder: Path, topics: tuple[str, ...], *, new_name: str | None, addr
             for note in restored.notes:
                 click.echo(f"  {note}")
 
-    restore(RetryingClient(address), folder, topics, new_name, on_topic)
+    restore(RetryingClient(address), storage, topics, new_name, on_topic)
     if is_json:
         show_json(
             {

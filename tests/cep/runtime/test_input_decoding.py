@@ -29,6 +29,7 @@ from tests.support.schema_registry import LocalRegistry, Registered, local_regis
 from tests.support.server_process import NodeProcess
 from timesplit.backups.restore import restore
 from timesplit.backups.save import save
+from timesplit.backups.storage import FolderStorage
 from timesplit.clients.kafka import Commit, KafkaCluster
 from timesplit.clients.listener_selection import Servers
 from timesplit.clients.node_address import NodeTarget
@@ -188,9 +189,9 @@ async def test_an_app_keeps_its_pin_through_a_schema_change_a_restart_and_a_rest
         await until_true(lambda: b"changed for 'x'" in (runner._make_report() or b""))
     await until_true(lambda: not cluster.node.get_json("/api/v1/groups/pinned-cep-pinned")["members"])
 
-    save(cluster.client, tmp_path, ["pinned"], lambda *_: None, lambda *_: None)
+    save(cluster.client, FolderStorage(tmp_path), ["pinned"], lambda *_: None, lambda *_: None)
     cluster.node.delete("/api/v1/topics/pinned")
-    restore(cluster.client, tmp_path, ["pinned"], None, lambda _: None)
+    restore(cluster.client, FolderStorage(tmp_path), ["pinned"], None, lambda _: None)
     cluster.send("pinned", 1, quantities(2))
     async with running(app := cluster.make_app("pinned", "x", strict=True)) as runner:
         assert await cluster.read("pinned-1", "x", 2) == [2, 4]

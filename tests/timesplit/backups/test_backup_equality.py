@@ -20,8 +20,9 @@ from tests.released.write_backup import PARTITION_COUNTS
 from tests.support.archives import extract_archive
 from tests.support.backup_nodes import BackupNodes, backup_nodes
 from timesplit.backups.errors import BackupError
-from timesplit.backups.layout import BackupFolder, SavedTopic
+from timesplit.backups.layout import SavedFile, SavedTopic, commit_backup, read_backup, verify_files
 from timesplit.backups.packs import PackedTopic
+from timesplit.backups.storage import FolderStorage
 from timesplit.backups.topic_loader import TopicLoader
 from timesplit.clients.node_address import NodeTarget
 from timesplit.clients.node_client import ClientError, NodeClient
@@ -37,7 +38,8 @@ def make_records(*keys: str | None, value: bytes | None = b"{}") -> list[Record]
 
 def saved_keys(nodes: BackupNodes) -> list[bytes | None]:
     """Return the keys in every pack of the folder, whether the manifest names it or not."""
-    packed = PackedTopic(find_paths(nodes.backup_folder, "topics/*/*.pack"))
+    sizes = sorted(nodes.backup_storage.list_files("topics").items())
+    packed = PackedTopic(nodes.backup_storage, [SavedFile(*one, "") for one in sizes if one[0].endswith(".pack")])
     return [row.key for batch in packed.batches(0, 0, 1000) for row in decode_records(batch.content)]
 
 
@@ -84,10 +86,9 @@ async def test_only_an_erasure_makes_a_backup_copy_records_again(tmp_path: Path,
 
 def make_manifest(nodes: BackupNodes, topic: SavedTopic, tmp_path: Path) -> bytes:
     """Return the folder's manifest with this topic in place of its own."""
-    other = BackupFolder(tmp_path / "other")
-    other.path.mkdir()
-    other.write(msgspec.structs.replace(BackupFolder(nodes.backup_folder).read(), topics=[topic]))
-    return (other.path / "backup.json").read_bytes()
+    other = FolderStorage(tmp_path / "other")
+    commit_backup(other, msgspec.structs.replace(read_backup(nodes.backup_storage), topics=[topic]))
+    return other.read_manifest()
 
 
 async def test_a_log_that_retention_cut_inside_a_batch_is_saved(tmp_path: Path) -> None:
@@ -236,17 +237,17 @@ async def test_a_backup_of_the_last_release_is_restored_and_continued(tmp_path: 
         assert sorted(map(list, await nodes.kafka(lambda kafka: kafka.fetch_commits("billing")))) == expected["billing"]
 
         # The restored cluster takes the place of the one that the folder belongs to.
-        folder = BackupFolder(nodes.backup_folder)
-        old = folder.read()
+        folder = nodes.backup_storage
+        old = read_backup(folder)
         topics = [
             msgspec.structs.replace(one, topic_id=str(nodes.node(1).topics.get(one.name).topic_id))
             for one in old.topics
         ]
-        folder.write(msgspec.structs.replace(old, cluster_id=nodes.node(1).cluster_id, topics=topics))
+        commit_backup(folder, msgspec.structs.replace(old, cluster_id=nodes.node(1).cluster_id, topics=topics))
         await nodes.node(1).erasures.erase("trades", b"k10")
-        with patch.object(BackupFolder, "write", side_effect=OSError), pytest.raises(BackupError):
+        with patch.object(FolderStorage, "write_manifest", side_effect=OSError), pytest.raises(BackupError):
             await nodes.backup("trades")
-        assert list(folder.verify_files(folder.read().topics)) == [], (
+        assert list(verify_files(folder, read_backup(folder).topics)) == [], (
             "an interrupted backup leaves the older one intact"
         )
         assert (old.format, (await nodes.backup("trades")).format) == (1, 2)

@@ -20,7 +20,7 @@ from tests.support.synced_nodes import Edge, make_destination, numbered
 from tests.support.transactions import TransactionalProducer
 from timesplit.backups import source, topic_loader
 from timesplit.backups.errors import BackupError
-from timesplit.backups.layout import BackupFolder
+from timesplit.backups.layout import read_backup
 from timesplit.clients.node_client import ClientError
 from timesplit.commands import erase
 
@@ -174,7 +174,7 @@ async def test_a_restored_edge_topic_has_no_destination_and_the_restore_says_so(
         record = DestinationRecord(sync_id=b"sync", destination=make_destination(), is_paused=True)
         nodes.node(1).catalog.sync.destinations[topic_id] = record
         await nodes.backup("t")
-        assert BackupFolder(nodes.backup_folder).read().format == 2
+        assert read_backup(nodes.backup_storage).format == 2
         assert "timesplit sync add copy" in (await nodes.restore("t", "copy")).notes[0]
         assert nodes.node(1).sync.list_topics() == ["t"]
 

@@ -1,20 +1,22 @@
 """Backup packs return the records that were written, for any batching, pack size and offset range."""
 
 import random
-from itertools import count
 from pathlib import Path
 
 import pytest
 
 from store.encoding.compression import Compression
-from store.errors import DamagedPackError
 from store.model.events import Record
 from store.packs.reader import PackFile
 from store.packs.writer import ArrivedBatch, build_frames
 from store.records.batches import decode_records, encode_batch
 from timesplit.backups import packs as packing
 from timesplit.backups.errors import DamagedBackupError
+from timesplit.backups.layout import TopicFolder
 from timesplit.backups.packs import PackedTopic, try_append_pack, write_packs
+from timesplit.backups.storage import FolderStorage, StoredFile
+
+TOPIC_ID = "00000000-0000-0000-0000-000000000001"
 
 
 def random_batch(rng: random.Random, offset: int) -> ArrivedBatch:
@@ -39,8 +41,9 @@ def test_packs_of_several_backups_return_every_offset_range(
 ) -> None:
     rng = random.Random(seed)
     monkeypatch.setattr(packing, "PACK_BYTES_MAX", rng.choice([30_000, 1 << 30]))
-    numbers = count()
-    paths: list[Path] = []
+    monkeypatch.setattr(packing, "READ_AHEAD_BYTES", rng.choice([1, 100_000, 1 << 30]))
+    storage = FolderStorage(tmp_path)
+    folder, files = TopicFolder(storage, TOPIC_ID), []
     model: dict[int, list[Record]] = {0: [], 1: [], 5: []}
     ends = dict.fromkeys(model, rng.choice([0, 1000]))
     for _ in range(4):
@@ -52,14 +55,15 @@ def test_packs_of_several_backups_return_every_offset_range(
                 ends[partition] = batches[-1].end_offset
                 model[partition] += decode_records(batches[-1].batch)
         made = (frame for partition, batches in new.items() for frame in build_frames(partition, batches))
-        for path in write_packs(made, lambda: tmp_path / f"{next(numbers):08}.pack"):
-            joined = try_append_pack(path, before)
-            assert joined is not None
-            assert try_append_pack(path, {partition: end + 1 for partition, end in before.items()}) is None
-            before = joined
-            paths.append(path)
+        for file in write_packs(folder, made, None):
+            stored, first = file.open(storage), min(before.values())
+            assert try_append_pack(stored, {partition: end + 1 for partition, end in before.items()}, [0] * 6) is None
+            assert try_append_pack(stored, {}, [first - 1] * 6) is None, "a pack before it is missing"
+            described, before = try_append_pack(stored, before, [0] * 6)
+            assert described == file
+            files.append(file)
         assert before == ends
-    packed = PackedTopic(paths)
+    packed = PackedTopic(storage, files)
     for partition, rows in model.items():
         begin = rows[0].offset if rows else ends[partition]
         assert packed.first_offset(partition, 0, ends[partition]) == begin
@@ -71,15 +75,16 @@ def test_packs_of_several_backups_return_every_offset_range(
 
 def test_a_damaged_or_torn_pack_is_not_reused_and_fails_when_read(tmp_path: Path) -> None:
     rng = random.Random(1)
-    path = tmp_path / "00000001.pack"
-    list(write_packs(build_frames(0, [random_batch(rng, 0)]), lambda: path))
+    storage = FolderStorage(tmp_path)
+    (file,) = write_packs(TopicFolder(storage, TOPIC_ID), build_frames(0, [random_batch(rng, 0)]), None)
+    path = tmp_path / file.name
     content = path.read_bytes()
-    assert try_append_pack(path, {}) is not None
+    assert try_append_pack(StoredFile(storage, file.name, path.stat().st_size), {}, [0]) is not None
     path.write_bytes(content[:-5])
-    assert try_append_pack(path, {}) is None
+    assert try_append_pack(StoredFile(storage, file.name, path.stat().st_size), {}, [0]) is None
     broken = bytearray(content)
     broken[int(PackFile(path).footer.positions[0]) + 160] ^= 1
     path.write_bytes(broken)
-    assert try_append_pack(path, {}) is None
-    with pytest.raises((DamagedBackupError, DamagedPackError), match=r"00000001\.pack"):
-        list(PackedTopic([path]).batches(0, 0, 1))
+    assert try_append_pack(StoredFile(storage, file.name, path.stat().st_size), {}, [0]) is None
+    with pytest.raises(DamagedBackupError, match=r"00000001\.pack"):
+        list(PackedTopic(storage, [file]).batches(0, 0, 1))

@@ -17,6 +17,7 @@ from tests.support.server_process import NodeProcess
 from tests.support.server_workers import SupervisorProcess
 from timesplit.backups.restore import _include_registry, restore
 from timesplit.backups.save import save
+from timesplit.backups.storage import FolderStorage
 from timesplit.clients.node_address import NodeTarget
 from timesplit.clients.node_client import RetryingClient
 from timesplit.clients.schema_registry import SchemaRegistryClient
@@ -66,12 +67,18 @@ async def test_apps_sealed_runs_and_a_restored_cluster_decode_without_any_settin
             assert await cluster.read("out", "n", 3) == [1, None, 2]
         assert await is_verified(app, 3)
         cluster.client.request("POST", "/topics/t/splits/seal")
-        save(cluster.client, tmp_path / "backup", ["t"], lambda _: None, pytest.fail)
+        save(cluster.client, FolderStorage(tmp_path / "backup"), ["t"], lambda _: None, pytest.fail)
         after_backup = register(source, "later", '"int"')
         source.stop()
 
         restored = []
-        restore(RetryingClient(NodeTarget(target.start().http)), tmp_path / "backup", ["t"], None, restored.append)
+        restore(
+            RetryingClient(NodeTarget(target.start().http)),
+            FolderStorage(tmp_path / "backup"),
+            ["t"],
+            None,
+            restored.append,
+        )
         assert [one.name for one in restored] == ["_schemas", "t"]
         query = "/api/v1/topics/t/aggregate?agg=sum(n)&complete=watermark"
         wait_until(lambda: has_final_result(target, query))
@@ -108,7 +115,7 @@ def test_workers_share_the_registry_with_copies_and_a_backup_warns_if_it_may_not
         cluster.client.request("POST", "/acls", body={"acls": acls})
         wait_until(lambda: all(one.request("GET", "/acls")["acls"] for one in workers))
         warnings = []
-        backup = save(cluster.client, tmp_path / "backup", ["t"], lambda _: None, warnings.append)
+        backup = save(cluster.client, FolderStorage(tmp_path / "backup"), ["t"], lambda _: None, warnings.append)
         assert [one.name for one in backup.topics] == ["t"]
         assert ["'_schemas'" in one for one in warnings] == [True]
     finally:

@@ -1,0 +1,51 @@
+"""Opens the location of a backup, and keeps it apart from the objects of remote storage."""
+
+import os
+import re
+from http import HTTPStatus
+from pathlib import Path
+from typing import Final, cast
+
+from sharding.errors import InvalidRequestError
+from sharding.remote.s3_bucket import S3Bucket
+from sharding.remote.s3_location import SCHEME, S3Location
+
+from ..clients.http_api import ProblemError
+from ..clients.node_client import ClientError, NodeClient, get_rows
+from .bucket_storage import BucketStorage
+from .errors import BackupError
+from .storage import BackupStorage, FolderStorage
+
+# A recovered cluster keeps the prefix of its previous id, and several clusters may share one `remote_url`.
+_CLUSTER_ID: Final = re.compile(r"[A-Za-z0-9_-]{21}[AQgw]")
+
+
+def open_storage(location: Path | str, endpoint: str = "", region: str = "") -> BackupStorage:
+    """Return the storage of a folder, or of an `s3://` URL, without any I/O. Raises: BackupError."""
+    if isinstance(location, Path):
+        return FolderStorage(location)
+    try:
+        return BucketStorage(S3Bucket(S3Location.parse(location, endpoint, region, os.environ)))
+    except InvalidRequestError as error:
+        raise BackupError(str(error)) from None
+
+
+def check_outside_remote_storage(client: NodeClient, location: str) -> None:
+    """Raise BackupError if a location is among the objects that a cluster manages, and would delete as unknown."""
+    if not location.startswith(SCHEME):
+        return
+    try:
+        status = client.request_object("GET", "/cluster/remote")
+    except ClientError as error:
+        if isinstance(cause := error.__cause__, ProblemError) and cause.status == HTTPStatus.NOT_FOUND:
+            return  # This release has no remote storage.
+        raise
+    cluster_id = client.request_object("GET", "/cluster")["cluster_id"]
+    for url in {cast("str | None", one["url"]) for one in (status, *get_rows(status, "nodes"))}:
+        if url is not None and location.startswith(f"{url}/"):
+            folder = location.removeprefix(f"{url}/").partition("/")[0]
+            if folder == cluster_id or _CLUSTER_ID.fullmatch(folder):
+                raise BackupError(
+                    f"{location} is in a cluster's folder {url}/{folder} below remote_url, where the cluster deletes"
+                    " the objects that it does not know. Use another prefix, preferably in another bucket."
+                )

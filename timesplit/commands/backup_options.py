@@ -1,0 +1,47 @@
+"""The argument and the options with which `backup` and `restore` name the location of a backup."""
+
+import re
+from collections.abc import Callable
+from functools import wraps
+from pathlib import Path
+from typing import Final, cast
+
+import click
+
+from ..backups.locations import open_storage
+from .connection_options import F, options
+
+_URL: Final = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://")
+
+
+class _Location(click.Path):
+    """Converts a folder to a Path, and leaves a URL as text."""
+
+    def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> Path | str:  # pyright: ignore[reportIncompatibleMethodOverride]
+        if isinstance(value, str) and _URL.match(value):
+            return value
+        return cast("Path", super().convert(cast("str", value), param, ctx))
+
+
+def location_options(*, must_exist: bool) -> Callable[[F], F]:
+    """Add the argument LOCATION and the options for a bucket. The command receives them as `storage`."""
+    add_options = options(
+        click.argument("location", type=_Location(path_type=Path, exists=must_exist, file_okay=False)),
+        click.option(
+            "--s3-endpoint",
+            default="",
+            help="URL of the S3 server for an s3:// location. Default: AWS_ENDPOINT_URL, or else Amazon S3.",
+        ),
+        click.option("--s3-region", default="", help="Region of the bucket. Default: AWS_REGION, or else us-east-1."),
+    )
+
+    def decorate(command: F) -> F:
+        @wraps(command)
+        def with_storage(*, location: Path | str, s3_endpoint: str, s3_region: str, **named: object) -> object:
+            if isinstance(location, Path) and (s3_endpoint or s3_region):
+                raise click.UsageError(f"--s3-endpoint and --s3-region need an s3:// location, not {location}.")
+            return command(storage=open_storage(location, s3_endpoint, s3_region), **named)
+
+        return add_options(cast("F", with_storage))
+
+    return decorate
