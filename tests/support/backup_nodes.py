@@ -40,8 +40,8 @@ NEVER_S = 3_600.0
 class BackupNodes(TimeNodes):
     """A cluster for backup tests. `skipped_ms` is added to the nodes' clocks."""
 
-    def __init__(self, folder: Path, size: int) -> None:
-        super().__init__(folder, size, has_listeners=True)
+    def __init__(self, folder: Path, size: int, **settings: object) -> None:
+        super().__init__(folder, size, has_listeners=True, **settings)
         self.backup_folder = folder / "backup"
         self.backup_storage: BackupStorage = FolderStorage(self.backup_folder)
         self.skipped_ms = 0
@@ -143,8 +143,8 @@ def _ignore(_: object) -> None:
 
 
 @asynccontextmanager
-async def backup_nodes(folder: Path, size: int = 1) -> AsyncIterator[BackupNodes]:
-    nodes = BackupNodes(folder, size)
+async def backup_nodes(folder: Path, size: int = 1, **settings: object) -> AsyncIterator[BackupNodes]:
+    nodes = BackupNodes(folder, size, **settings)
     with (
         patch.object(retention, "CHECK_S", NEVER_S),
         patch.object(expiry, "CHECK_S", NEVER_S),

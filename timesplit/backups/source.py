@@ -7,8 +7,11 @@ from typing import Final, TypeVar, cast
 
 import msgspec
 
+from gateway.wire.error_codes import ErrorCode
 from sharding.api.backups import HiddenEvents, HistoryState, PartitionSources, PartitionState, TickRecord
+from sharding.topics.configs import is_tiered
 
+from ..clients.errors import RetriesExhaustedError, end_sentence
 from ..clients.http_api import ProblemError
 from ..clients.kafka import BelowLogStartError, KafkaCluster, RawBatch, TopicPartition
 from ..clients.node_client import ClientError, NodeClient, Row, get_rows, make_path
@@ -125,6 +128,14 @@ class SourceTopic:
                 if has_runs:
                     yield from read_batches_from_runs(self._client, self.name, index, start, log_start)
                 start = log_start
+            except RetriesExhaustedError as error:
+                # A fetch response has only an error code, and no cause.
+                if is_tiered(self.configs) and ErrorCode.KAFKA_STORAGE_ERROR.name in str(error):
+                    raise RetriesExhaustedError(
+                        f"{end_sentence(error)} The nodes may be unable to read these records from the object store."
+                        " Run `timesplit remote check`, and then repeat the command."
+                    ) from error
+                raise
             else:
                 return
 

@@ -1,0 +1,193 @@
+"""Backups in a bucket: the same files as in a folder, the lease, interruptions, and topics with evicted history."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from sharding.remote import guarded_bucket, janitor, pack_service
+from sharding.streams.runs import evictor, uploader
+from store.model.events import Record
+from tests.support.backup_nodes import backup_nodes
+from tests.support.memory_bucket import KINDS, MemoryBucket
+from timesplit.backups import bucket_lease, hidden_events, ticks
+from timesplit.backups.bucket_storage import BucketStorage
+from timesplit.backups.errors import BackupError
+from timesplit.backups.layout import read_backup, verify_files
+from timesplit.backups.locations import check_outside_remote_storage
+from timesplit.backups.storage import FolderStorage
+from timesplit.clients import retry
+from timesplit.clients.errors import RetriesExhaustedError
+from timesplit.commands import backup, restore
+from timesplit.copies.settings import CopyOptions
+from timesplit.copies.topic_copy import copy_topic
+
+T0 = 1_600_000_000_000
+STREAM = {"schema": '{"n": "long"}'}
+EVICTED = {"remote.storage.enable": "true", "segment.ms": "1", "local.retention.ms": "0"}
+STALE_LOCK = f"locks/{'0' * 32}"
+
+
+@pytest.fixture(autouse=True)
+def _short_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(bucket_lease, "STALE_S", 0)
+    monkeypatch.setattr(bucket_lease, "POLL_S", 0.01)
+    monkeypatch.setattr(guarded_bucket, "TRIAL_S", 0)
+    for module in (janitor, pack_service, uploader, evictor):
+        monkeypatch.setattr(module, "POLL_S", 0.05)
+    for module in (janitor, pack_service):
+        monkeypatch.setattr(module, "IDLE_POLL_S", 0.05)
+
+
+def make_records(*keys: str, first_ms: int = T0) -> list[Record]:
+    return [Record(row, first_ms + row, key.encode(), b"{}") for row, key in enumerate(keys)]
+
+
+def test_a_lock_that_is_being_renewed_rejects_another_backup(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(bucket_lease, "STALE_S", 60)
+    monkeypatch.setattr(bucket_lease, "RENEWAL_S", 0.01)
+    bucket = MemoryBucket()
+    with (
+        BucketStorage(bucket).lock(pytest.fail),
+        pytest.raises(BackupError, match="in progress"),
+        BucketStorage(bucket).lock(lambda _: None),
+    ):
+        pytest.fail("two backups hold the lock")
+    assert bucket.objects == {}
+
+
+def test_a_backup_yields_to_a_lock_that_appears_with_its_own() -> None:
+    bucket = MemoryBucket()
+    bucket.before = lambda kind, _key: bucket.objects.update({STALE_LOCK: bytes(16)} if kind == "put" else {})
+    with pytest.raises(BackupError, match="in progress"), BucketStorage(bucket).lock(pytest.fail):
+        pytest.fail("two backups hold the lock")
+    assert [*bucket.objects] == [STALE_LOCK]
+
+
+def test_a_backup_whose_lease_has_expired_changes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+    bucket = MemoryBucket()
+    bucket.objects["topics/a/1.pack"] = b"kept"
+    with (storage := BucketStorage(bucket)).lock(pytest.fail):
+        monkeypatch.setattr(bucket_lease, "LEASE_S", 0)
+        with pytest.raises(BackupError, match="renew"):
+            storage.write_manifest(b"{}")
+        with pytest.raises(BackupError, match="renew"):
+            storage.delete("topics/a/1.pack")
+    assert [*bucket.objects] == ["topics/a/1.pack"]
+
+
+def test_a_versioned_bucket_is_reported_and_one_with_other_objects_is_rejected() -> None:
+    bucket, warnings = MemoryBucket(), []
+    bucket.is_versioned = True
+    with BucketStorage(bucket).lock(warnings.append):
+        assert ["keeps versions" in one for one in warnings] == [True]
+    bucket.objects["markers/1-a"] = b""
+    with pytest.raises(BackupError, match="markers/1-a"), BucketStorage(bucket).lock(pytest.fail):
+        pytest.fail("the prefix is in use")
+
+
+async def test_a_backup_that_is_killed_at_any_change_leaves_a_valid_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(ticks, "FILE_BYTES_MAX", 1)
+    monkeypatch.setattr(hidden_events, "FILE_ROWS_MAX", 1)
+    bucket = MemoryBucket()
+    async with backup_nodes(tmp_path) as nodes:
+        await nodes.http("POST", "/topics", {"name": "t", "configs": STREAM})
+        await nodes.produce("t", 0, make_records("erased-key", "bob", "erased-key", "eve"))
+        await nodes.http("POST", "/topics/t/splits/seal")
+        storage = nodes.backup_storage = BucketStorage(bucket)
+        (first,) = (await nodes.backup()).topics
+        await nodes.node(1).erasures.erase("t", b"erased-key")
+        before = dict(bucket.objects)
+
+        # The state after each change is the state that a kill at that point leaves.
+        states = []
+        bucket.before = lambda kind, _key: kind in {"put", "delete"} and states.append(dict(bucket.objects))
+        (second,) = (await nodes.backup()).topics
+        bucket.before = lambda _kind, _key: None
+        assert (states[0], len(second.hidden_events)) == (before, 2)
+        for state in states:
+            bucket.objects = state
+            assert await asyncio.to_thread(lambda: [*verify_files(storage, read_backup(storage).topics)]) == []
+        for state in (states[2], states[-2]):
+            bucket.objects = state
+            (resumed,) = (await nodes.backup()).topics
+            assert bucket.objects.keys() == {"backup.json", *(one.name for one in resumed.files)}
+            assert bucket.objects.keys().isdisjoint(one.name for one in first.packs)
+
+        # The objects are also a backup as files in a folder.
+        nodes.backup_storage = FolderStorage(nodes.backup_folder)
+        for name, content in bucket.objects.items():
+            nodes.backup_storage.write(name, memoryview(content))
+        assert (await nodes.restore("t", "copy")).record_count == 2
+        await nodes.settle(nodes.node(1).topics.get("copy"))
+        assert await nodes.read_log("copy.__time", 1) == await nodes.read_log("t.__time", 1)
+
+        monkeypatch.setattr(retry, "RETRY_TIMEOUT_S", -1)
+        bucket.failing = {"read"}
+        with pytest.raises(RetriesExhaustedError, match="is down"):
+            await asyncio.to_thread(list, verify_files(storage, [resumed]))
+
+
+async def test_evicted_history_is_saved_copied_and_restored_with_or_without_a_bucket(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    history, saved = MemoryBucket(), BucketStorage(MemoryBucket("s3://backups/a"))
+    async with backup_nodes(tmp_path / "tiered", remote=history.settings(cache_bytes=0)) as nodes:
+        nodes.backup_storage, node = saved, nodes.node(1)
+        await nodes.http("POST", "/topics", {"name": "t", "configs": STREAM | EVICTED})
+        for number in range(2):
+            await nodes.produce("t", 0, make_records("a", "b", first_ms=T0 + number * 10_000_000))
+            await nodes.http("POST", "/topics/t/splits/seal")
+        topic = node.topics.get("t")
+        await nodes.until(lambda: node.partitions.get(topic, 0).local_start == 4, what="the eviction of the packs")
+        await nodes.until(lambda: node.catalog.remote.get_topic(topic.topic_id.bytes).evicted_end, what="an eviction")
+
+        history.failing = {*KINDS}
+        with monkeypatch.context() as patch:
+            patch.setattr(retry, "RETRY_TIMEOUT_S", -1)
+            with pytest.raises(RetriesExhaustedError, match=r"object store|is down"):
+                await nodes.backup()
+        history.failing = set()
+
+        await nodes.backup()
+        expected = await nodes.read_log("t", 1)
+        assert (await nodes.restore("t", "restored")).notes == []
+        assert node.topics.get("restored").configs == topic.configs
+        await asyncio.to_thread(copy_topic, nodes.client(), "t", "copied", CopyOptions(), lambda _: None)
+        assert await nodes.read_log("restored", 1) == expected
+        assert [row.key for row in (await nodes.read_log("copied", 1))[0][2]] == [b"a", b"b"] * 2
+
+        await asyncio.to_thread(check_outside_remote_storage, nodes.client(), f"{history.url}/backups")
+        with pytest.raises(BackupError, match="remote_url"):
+            inside = f"{history.url}/{node.cluster_id}/topics/backups"
+            await asyncio.to_thread(check_outside_remote_storage, nodes.client(), inside)
+
+    async with backup_nodes(tmp_path / "plain") as nodes:
+        nodes.backup_storage = saved
+        (note,) = (await nodes.restore("t", "t")).notes
+        assert "remote_url" in note
+        assert await nodes.read_log("t", 1) == expected
+
+
+async def test_the_commands_take_an_s3_url(tmp_path: Path, moto_bucket) -> None:
+    async with backup_nodes(tmp_path) as nodes:
+
+        async def run(command, *arguments: str) -> str:
+            words = [*arguments, "--http", nodes.addresses[1][1]]
+            result = await asyncio.to_thread(CliRunner().invoke, command, words, env=moto_bucket.aws_environment)
+            assert result.exit_code == 0, (result.output, result.exception)
+            return result.output
+
+        await nodes.http("POST", "/topics", {"name": "t"})
+        await nodes.produce("t", 0, make_records("a", "b"))
+        await run(backup.command, str(nodes.backup_folder))
+        for name in (*nodes.backup_storage.list_files("topics"), "backup.json"):
+            await asyncio.to_thread(moto_bucket.write, f"copied/{name}", (nodes.backup_folder / name).read_bytes())
+        await nodes.produce("t", 0, make_records("c"))
+        assert "t: 1 new offsets" in await run(backup.command, f"{moto_bucket.url}/copied")
+        assert "t: 3 new offsets" in await run(backup.command, f"{moto_bucket.url}/new/")
+        assert "No damage" in await run(backup.command, f"{moto_bucket.url}/new", "--verify")
+        assert "u: 3 records" in await run(restore.command, f"{moto_bucket.url}/copied", "t", "--as", "u")
