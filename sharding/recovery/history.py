@@ -4,7 +4,11 @@ A topic's history must have no holes, because ticks and view offsets continue fr
 
 - Missing splits at the end are removed. Their records are sealed again, as far as the log and the packs have them.
 - The same is done from a missing split in the middle on, if the log and the packs have all the records.
+- It is also done if more uploaded splits precede the missing split than follow it, because the alternative would delete
+  the long history in the bucket. The runs of the later splits are set aside.
 - Otherwise the history starts after the missing split, as if the earlier ones had expired. Their runs are set aside.
+
+An uploaded split is never missing.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -14,6 +18,7 @@ from pathlib import Path
 from store.runs.manifest import RunDescription, SplitManifest
 from store.runs.writer import compute_sha256
 
+from ..cluster.remote_catalog import RemoteSplit
 from ..streams.runs.historic_splits import split_folder
 
 IsStored = Callable[[int, int, int], bool]
@@ -26,39 +31,59 @@ class SurvivingSplit:
 
     manifest: SplitManifest
     files: Mapping[str, Path]
+    is_uploaded: bool = False
+
+    @property
+    def is_local(self) -> bool:
+        return len(self.files) == len(self.manifest.runs)
 
     @property
     def is_complete(self) -> bool:
-        return len(self.files) == len(self.manifest.runs)
+        return self.is_local or self.is_uploaded
 
 
 @dataclass(frozen=True, slots=True)
 class HistorySelection:
-    """A topic's published splits in order: those that are `abandoned`, those `kept`, and those `unsealed` again."""
+    """A topic's published splits in order: those that are `abandoned`, those `kept`, and those `unsealed` again.
+
+    `is_cut_short` means that complete splits are unsealed although the log lacks some of their records.
+    """
 
     abandoned: Sequence[SurvivingSplit]
     kept: Sequence[SurvivingSplit]
     unsealed: Sequence[SurvivingSplit]
+    is_cut_short: bool = False
+
+    @property
+    def set_aside(self) -> list[SurvivingSplit]:
+        """The splits whose surviving runs may have the only copy of some records."""
+        return [*self.abandoned, *(one for one in self.unsealed if self.is_cut_short or not one.is_complete)]
 
 
-def locate_split(folders: Sequence[Path], manifest: SplitManifest) -> SurvivingSplit:
+def locate_split(folders: Sequence[Path], manifest: SplitManifest, uploaded: RemoteSplit | None) -> SurvivingSplit:
     """Search data directories for a split's runs, and verify them by their SHA-256. Raises: OSError."""
     files: dict[str, Path] = {}
-    for run in manifest.runs:
+    is_evicted = uploaded is not None and uploaded.is_evicted
+    for run in () if is_evicted else manifest.runs:
         paths = (split_folder(one / "topics", manifest.topic_id, manifest.number) / run.name for one in folders)
         if (found := next((path for path in paths if _is_intact(path, run)), None)) is not None:
             files[run.name] = found
-    return SurvivingSplit(manifest, files)
+    return SurvivingSplit(manifest, files, uploaded is not None)
 
 
 def select_history(splits: Sequence[SurvivingSplit], is_stored: IsStored) -> HistorySelection:
     """Apply the rules of the module docstring to a topic's splits, oldest first."""
     end = max((row + 1 for row, split in enumerate(splits) if split.is_complete), default=0)
     missing = [row for row in range(end) if not splits[row].is_complete]
-    if (first_unsealed := next((row for row in missing if _can_seal(splits[row:end], is_stored)), None)) is not None:
-        end = max((row + 1 for row in range(first_unsealed) if splits[row].is_complete), default=0)
+    uploaded_count, is_cut_short = sum(split.is_uploaded for split in splits), False
+    for row in missing:
+        can_seal = _can_seal(splits[row:end], is_stored)
+        if can_seal or 2 * sum(split.is_uploaded for split in splits[:row]) > uploaded_count:
+            end = max((before + 1 for before in range(row) if splits[before].is_complete), default=0)
+            is_cut_short = not can_seal
+            break
     first = max((row + 1 for row in missing if row < end), default=0)
-    return HistorySelection(splits[:first], splits[first:end], splits[end:])
+    return HistorySelection(splits[:first], splits[first:end], splits[end:], is_cut_short)
 
 
 def find_first_offsets(splits: Sequence[SurvivingSplit]) -> dict[int, int]:

@@ -25,6 +25,7 @@ from ..shards.commands.command import Command
 from ..shards.shard_state import ShardState
 from .catalog_reset import reset_catalog
 from .coordinators import end_transactions, rewind_offsets
+from .remote_objects import reconcile_objects
 from .report import RecoveryReport
 from .surviving_shard import SurvivingShard, choose_next_index, find_best_log, replay_log
 from .sync import reconcile_sync
@@ -88,10 +89,7 @@ def plan_recovery(survivors: Mapping[Path, NodeFile], peer: Peer, release: Relea
         notes=[f"The log of shard {one} is damaged: {log.damage}" for one, log in logs.items() if log.damage],
     )
     records, unnamed = _list_topics(catalog, shards, deleted, now_ms)
-    topics = [
-        SurvivingTopic(record, catalog.get_manifests(record.topic_id), shards, folders, term=term, now_ms=now_ms)
-        for record in records
-    ]
+    topics = [SurvivingTopic(record, catalog, shards, folders, term=term, now_ms=now_ms) for record in records]
     for topic in topics:
         if topic.record.topic_id in unnamed:
             topic.report.losses.append(
@@ -109,6 +107,7 @@ def plan_recovery(survivors: Mapping[Path, NodeFile], peer: Peer, release: Relea
             f"{lost_count} of {len(slots)} group coordinator slots have no surviving replica. Their consumer groups"
             " lose their committed offsets."
         )
+    reconcile_objects(catalog.remote, topics, report)
     reset_catalog(catalog, peer, release, topics)
     report.topics = sorted((topic.finish_report() for topic in topics), key=lambda one: one.name)
     # The folder is named after the old cluster, so that it does not replace that of an earlier recovery.
@@ -169,7 +168,7 @@ def _list_salvaged(shards: Collection[SurvivingShard], topics: Sequence[Survivin
     runs = {
         Path("runs", topic.record.name, str(split.manifest.number), name): path
         for topic in topics
-        for split in (*topic.history.abandoned, *(one for one in topic.history.unsealed if not one.is_complete))
+        for split in topic.history.set_aside
         for name, path in split.files.items()
     }
     return packs | runs

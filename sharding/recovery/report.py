@@ -19,7 +19,7 @@ class TopicReport(msgspec.Struct, kw_only=True):
     Each partition keeps the offsets from its start offset up to its end offset. `newest_ms` is the highest timestamp
     among them. Results are unchanged up to `last_tick`, whose watermark is `watermark_ms`; both are None without a
     tick. `replication_factor` is the one before the recovery. `losses` describes what is known to be missing, and
-    `notes` the other changes.
+    `notes` the other changes. `retired_objects` has the URLs of the objects that the new cluster will delete.
     """
 
     name: str
@@ -33,6 +33,7 @@ class TopicReport(msgspec.Struct, kw_only=True):
     watermark_ms: int | None = None
     losses: list[str] = []
     notes: list[str] = []
+    retired_objects: list[str] = []
 
 
 class RecoveryReport(msgspec.Struct, kw_only=True):

@@ -20,7 +20,7 @@ from store.records.batches import locate_records
 from store.runs.manifest import SplitManifest
 
 from ..api.backups import Origin, TickRecord
-from ..cluster.catalog import ManifestRecord, TopicRecord
+from ..cluster.catalog import Catalog, TopicRecord
 from ..shards.write_split import SplitState, TickState, WriteSplit
 from ..streams.local_topics import to_tick
 from ..topics.configs import makes_runs
@@ -28,6 +28,7 @@ from .history import SurvivingSplit, find_first_offsets, locate_split, select_hi
 from .partitions import SurvivingPartition
 from .report import TopicOutcome, TopicReport
 from .surviving_shard import SurvivingShard
+from .uploaded_packs import UploadedPacks, list_covered
 
 
 class SurvivingTopic:
@@ -41,7 +42,7 @@ class SurvivingTopic:
     def __init__(
         self,
         record: TopicRecord,
-        manifests: Mapping[int, ManifestRecord],
+        catalog: Catalog,
         shards: Mapping[int, SurvivingShard],
         folders: Sequence[Path],
         *,
@@ -58,7 +59,11 @@ class SurvivingTopic:
         self.holes: dict[int, list[tuple[int, int]]] = {}
         self.skipped: dict[int, tuple[int, int]] = {}
         self._absent = [one.key[1] for one in self.partitions if one.key not in one.shard.state.chains]
-        published = [locate_split(folders, SplitManifest.unpack(one.manifest)) for _, one in sorted(manifests.items())]
+        topic_id, remote = record.topic_id, catalog.remote
+        self.packs = UploadedPacks(remote.get_topic(topic_id).packs, self.report)
+        self.packs.reconcile([one for one in self.partitions if one.key[1] not in self._absent])
+        manifests = [SplitManifest.unpack(one.manifest) for _, one in sorted(catalog.get_manifests(topic_id).items())]
+        published = [locate_split(folders, one, remote.find_split(topic_id, one.key)) for one in manifests]
         self.history = select_history(published, self._is_stored)
         kept = self.history.kept
         origin = record.origin if kept or not published else _make_origin(published[0].manifest)
@@ -99,7 +104,7 @@ class SurvivingTopic:
             report.last_tick, report.watermark_ms = self.last_tick.number, self.last_tick.watermark_ms
         if count := len({erasure.digest for one in self.partitions for erasure in one.chain.erasures}):
             report.notes.append(f"Open erasures continue, and their keys stay hidden: {count}.")
-        if len(self._absent) == len(self.partitions) and not self.history.kept:
+        if len(self._absent) == len(self.partitions) and not self.history.kept and not self.packs.kept:
             report.outcome = TopicOutcome.LOST
         elif report.losses:
             report.outcome = TopicOutcome.PARTIAL
@@ -109,7 +114,7 @@ class SurvivingTopic:
         partition = self.partitions[index]
         return first >= end or (
             index not in self._absent
-            and partition.shard.find_first_stored(partition.key) <= first
+            and self.packs.find_first_stored(partition) <= first
             and end <= partition.end_offset
         )
 
@@ -131,6 +136,12 @@ class SurvivingTopic:
                 f" watermark {time} ({watermark_ms}). They lose {_describe(abandoned)}. If another node has survived,"
                 " it may have a copy: add its data directory with --merge before you accept the loss."
             )
+        if self.history.is_cut_short:
+            self.report.losses.append(
+                f"Split {self.history.unsealed[0].manifest.number} has no intact copy. The history ends before it, so"
+                " that the uploaded splits are kept. If another node has survived, it may have a copy: add its data"
+                " directory with --merge before you accept the loss."
+            )
         if unsealed := self.history.unsealed:
             self.report.notes.append(
                 f"Runs are missing, so {_describe(unsealed)} are sealed again as far as the log has them."
@@ -138,18 +149,29 @@ class SurvivingTopic:
 
     def _create_absent(self, now_ms: int) -> None:
         """Create the partitions without a replica. They continue after the offsets that the kept history uses."""
+        if makes_runs(self.record.configs):
+            # Nothing is known about the ticks of uploaded records after the kept history.
+            self.packs.retire_beyond({index: self.boundary.cut_offset(index) for index in self._absent})
+        covered = {index: ranges for index in self._absent if (ranges := list_covered(self.packs.kept, index))}
         for index in self._absent:
             partition = self.partitions[index]
             offset = max(self.record.first_offset(index), self.boundary.cut_offset(index))
-            state = SplitState(next_offset=offset, log_start=offset)
-            split = WriteSplit(*partition.key, self.record.split_number, state)
-            split.opened_ms = now_ms
+            first, end = covered[index][-1] if index in covered else (offset, offset)
+            split = WriteSplit(*partition.key, self.record.split_number, SplitState(next_offset=end, log_start=first))
+            split.opened_ms, split.first_offset = now_ms, first
             partition.shard.state.open(split)
-        if self._absent:
+            partition.chain.local_start = end if index in covered else 0
+        if empty := [index for index in self._absent if index not in covered]:
             sealed = " Queries keep their sealed events, including any whose erasure or deletion was unfinished."
             self.report.losses.append(
-                f"These partitions have no surviving replica and restart empty: {', '.join(map(str, self._absent))}."
+                f"These partitions have no surviving replica and restart empty: {', '.join(map(str, empty))}."
                 + (sealed if self.history.kept else "")
+            )
+        if covered:
+            self.report.losses.append(
+                f"These partitions have no surviving replica and keep only their uploaded records:"
+                f" {', '.join(map(str, covered))}. Consumers may now get aborted or deleted records among them, and"
+                " those whose erasure was unfinished."
             )
 
     def _select_ticks(self) -> list[Tick]:
@@ -210,7 +232,7 @@ class SurvivingTopic:
             first = self._find_first_unsealed(partition)
             if index in self._absent or split.retained_from <= first:
                 continue
-            split.retained_from = min(split.retained_from, max(first, partition.shard.find_first_stored(partition.key)))
+            split.retained_from = min(split.retained_from, max(first, self.packs.find_first_stored(partition)))
             if split.retained_from > first:
                 self.has_lost_start = True
                 self.report.losses.append(

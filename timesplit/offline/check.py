@@ -21,6 +21,7 @@ from raft.storage.directory_swap import is_swap_unfinished
 from raft.storage.disk import LocalDisk
 from sharding.cluster.catalog import Catalog
 from sharding.cluster.offline_reader import find_pack_gaps, load_catalog
+from sharding.recovery.uploaded_packs import list_covered
 from sharding.shards.commands.command import CommandPosition, UnknownCommandError
 from sharding.streams.runs.historic_splits import split_folder
 from store.errors import DamagedPackError, DamagedRunError
@@ -112,7 +113,7 @@ def _check_locked(path: Path) -> DirectoryReport:
     catalog = _load_catalog(groups, findings, path)
     findings += _check_runs(path / "topics", catalog)
     for group in groups:
-        findings += _check_packs(path / "packs" / str(group.group_id), group)
+        findings += _check_packs(path / "packs" / str(group.group_id), group, catalog)
     runs = find_run_files(path / "topics") if (path / "topics").exists() else []
     return DirectoryReport(
         node=node,
@@ -168,6 +169,8 @@ def _check_runs(topics: Path, catalog: Catalog | None) -> Iterator[LogFinding]:
                 yield LogFinding(str(folder), f"in the catalog: {error}", is_damage=True)
                 continue
             known |= {folder / run.name for run in manifest.runs}
+            if catalog.remote.is_evicted(topic_id, manifest.key):
+                continue
             for found in check_split(folder, manifest):
                 message = "not on this node" if found.is_missing and not is_standalone else found.what
                 yield LogFinding(str(found.path), message, is_damage=is_standalone or not found.is_missing)
@@ -177,7 +180,7 @@ def _check_runs(topics: Path, catalog: Catalog | None) -> Iterator[LogFinding]:
         )
 
 
-def _check_packs(folder: Path, group: GroupReport) -> Iterator[LogFinding]:
+def _check_packs(folder: Path, group: GroupReport, catalog: Catalog | None) -> Iterator[LogFinding]:
     """Verify each pack of a shard, and that the packs and the log together cover all offsets."""
     history = PackHistory()
     for path in sorted(folder.glob(f"*{PACK_SUFFIX}")):
@@ -191,5 +194,9 @@ def _check_packs(folder: Path, group: GroupReport) -> Iterator[LogFinding]:
     if group.checkpoint is None or group.is_damaged or group.group_id == CATALOG_GROUP:
         return
     for topic_id, partition, first, end in find_pack_gaps(group.checkpoint.state, history):
+        # The command that evicted a range may come after the checkpoint.
+        uploaded = [] if catalog is None else catalog.remote.get_topic(topic_id).packs
+        if any(start <= first and end <= stop for start, stop in list_covered(uploaded, partition)):
+            continue
         missing = f"offsets {first} to {end - 1} of partition {partition} are in neither the packs nor the log"
         yield LogFinding(str(folder), f"topic {UUID(bytes=topic_id)}: {missing}", is_damage=True)

@@ -8,12 +8,12 @@ import pytest
 from sharding.recovery.history import SurvivingSplit, select_history
 
 
-def make_split(number: int, *, is_present: bool) -> SurvivingSplit:
+def make_split(number: int, *, mark: str) -> SurvivingSplit:
     """Return a split with the ten offsets from `10 * number` on."""
     first, end = 10 * number, 10 * number + 10
     part = SimpleNamespace(intervals=[(first, end)], carried_first=end)
     manifest = SimpleNamespace(number=number, runs=["main"], parts=[part], last_tick=SimpleNamespace(cut=[end]))
-    return SurvivingSplit(manifest, {"main": Path()} if is_present else {})
+    return SurvivingSplit(manifest, {"main": Path()} if mark == "x" else {}, mark == "b")
 
 
 @pytest.mark.parametrize(
@@ -27,10 +27,16 @@ def make_split(number: int, *, is_present: bool) -> SurvivingSplit:
         ("x-x", range(10, 29), "aak"),
         ("-x-x", range(20, 40), "akuu"),
         ("x--x", range(20, 40), "kuuu"),
+        ("bbx", range(0), "kkk"),
+        ("bb-x", range(0), "kkuu"),
+        ("b-bb", range(0), "aakk"),
     ],
 )
 def test_the_kept_history_has_no_hole(runs: str, log: range, expected: str) -> None:
-    """`runs` has x for a split whose runs survive. `expected` has a, k or u for abandoned, kept or unsealed."""
-    splits = [make_split(number, is_present=mark == "x") for number, mark in enumerate(runs)]
+    """`runs` has x for a split whose runs survive, and b for one that only the bucket has.
+
+    `expected` has a, k or u for abandoned, kept or unsealed.
+    """
+    splits = [make_split(number, mark=mark) for number, mark in enumerate(runs)]
     found = select_history(splits, lambda _partition, first, end: log.start <= first and end <= log.stop)
     assert "a" * len(found.abandoned) + "k" * len(found.kept) + "u" * len(found.unsealed) == expected

@@ -161,8 +161,8 @@ async def test_evicted_history_is_saved_copied_and_restored_with_or_without_a_bu
         assert [row.key for row in (await nodes.read_log("copied", 1))[0][2]] == [b"a", b"b"] * 2
 
         await asyncio.to_thread(check_outside_remote_storage, nodes.client(), f"{history.url}/backups")
+        inside = f"{history.url}/{node.cluster_id}/topics/backups"
         with pytest.raises(BackupError, match="remote_url"):
-            inside = f"{history.url}/{node.cluster_id}/topics/backups"
             await asyncio.to_thread(check_outside_remote_storage, nodes.client(), inside)
 
     async with backup_nodes(tmp_path / "plain") as nodes:

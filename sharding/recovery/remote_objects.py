@@ -1,0 +1,53 @@
+"""Makes the catalog's records of the bucket agree with the recovered topics. It sends no request.
+
+The URL, the prefix and the marker stay, so the new cluster continues to use the old one's objects. If the bucket has a
+newer marker, the new cluster finds a conflict, and deletes nothing until an operator adopts the objects.
+"""
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from ..cluster.remote_catalog import ObjectState, RemoteCatalog
+from .report import RecoveryReport
+from .topics import SurvivingTopic
+
+
+def reconcile_objects(remote: RemoteCatalog, topics: Sequence[SurvivingTopic], report: RecoveryReport) -> None:
+    """Retire the objects that the recovered state does not use, and add the consequences to the reports."""
+    if not remote.url:
+        return
+    remote.retire([key for key, one in remote.objects.items() if one.state is ObjectState.PENDING])
+    for topic in topics:
+        _reconcile_topic(remote, topic)
+    report.notes.append(
+        f"The new cluster keeps the objects in {remote.url}/{remote.prefix}, which were not checked. Start its nodes"
+        f" with remote_url={remote.url}, and run `timesplit remote check`. If that reports a conflict, the lost nodes"
+        " had a newer catalog: see docs/operations/recovery.md before you run `timesplit remote adopt`."
+    )
+
+
+def _reconcile_topic(remote: RemoteCatalog, topic: SurvivingTopic) -> None:
+    topic_id, notes = topic.record.topic_id, topic.report.notes
+    before = {one.key for one in remote.get_topic(topic_id).iter_objects()}
+    if not before:
+        return
+    kept = {split.manifest.number: split for split in topic.history.kept}
+    remote.drop_splits(topic_id, remote.get_topic(topic_id).splits.keys() - kept.keys())
+    record = remote.get_topic(topic_id)
+    splits = {number: replace(one, is_evicted=not kept[number].is_local) for number, one in record.splits.items()}
+    # The numbers of the splits that are sealed again must not count as evicted.
+    evicted_end = min(record.evicted_end, topic.record.split_number)
+    remote.put_topic(topic_id, replace(record, splits=splits, packs=tuple(topic.packs.kept), evicted_end=evicted_end))
+    after = {one.key for one in remote.get_topic(topic_id).iter_objects()}
+    if after:
+        notes.append(
+            f"The object store keeps uploaded splits: {len(splits)}, of which no node has"
+            f" {sum(one.is_evicted for one in splits.values())}. It keeps uploaded packs: {len(topic.packs.kept)}."
+        )
+    if retired := sorted(before - after):
+        topic.report.retired_objects = [f"{remote.url}/{key}" for key in retired]
+        notes.append(
+            f"Objects that the new cluster cannot use are deleted a day after it starts: {len(retired)}. To keep them,"
+            " copy the `retired_objects` of the JSON report before that."
+        )
