@@ -17,7 +17,7 @@ _URL: Final = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://")
 class _Location(click.Path):
     """Converts a folder to a Path, and leaves a URL as text."""
 
-    def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> Path | str:  # pyright: ignore[reportIncompatibleMethodOverride]
+    def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> Path | str:  # pyright: ignore[reportIncompatibleMethodOverride] - a narrower result
         if isinstance(value, str) and _URL.match(value):
             return value
         return cast("Path", super().convert(cast("str", value), param, ctx))
