@@ -29,6 +29,9 @@ def reconcile_objects(remote: RemoteCatalog, topics: Sequence[SurvivingTopic], r
 
 def _reconcile_topic(remote: RemoteCatalog, topic: SurvivingTopic) -> None:
     topic_id, notes = topic.record.topic_id, topic.report.notes
+    if (table := remote.tables.get(topic_id)) is not None:
+        # The splits that are sealed again are new to the table.
+        remote.tables[topic_id] = replace(table, end_number=min(table.end_number, topic.record.split_number))
     before = {one.key for one in remote.get_topic(topic_id).iter_objects()}
     if not before:
         return

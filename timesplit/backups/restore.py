@@ -14,6 +14,7 @@ from gateway.wire.error_codes import ErrorCode
 from sharding.api.backups import RESTORE_FROM
 from sharding.api.topics import OFFSETS_TOPIC
 from sharding.topics.configs import (
+    ICEBERG,
     LONG_MAX,
     REMOTE_STORAGE,
     TIERED_FILE_BYTES_MAX,
@@ -44,7 +45,6 @@ LOAD_CONFIGS: Final[Mapping[str, str]] = {
     "split.bytes": str(LONG_MAX),
     "split.ms": str(LONG_MAX),
 }
-ICEBERG: Final = "iceberg.enable"
 
 
 class RestoredTopic(NamedTuple):

@@ -28,19 +28,21 @@ def location_options(*, must_exist: bool) -> Callable[[F], F]:
     add_options = options(
         click.argument("location", type=_Location(path_type=Path, exists=must_exist, file_okay=False)),
         click.option(
-            "--s3-endpoint",
+            "--remote-endpoint",
             default="",
             help="URL of the S3 server for an s3:// location. Default: AWS_ENDPOINT_URL, or else Amazon S3.",
         ),
-        click.option("--s3-region", default="", help="Region of the bucket. Default: AWS_REGION, or else us-east-1."),
+        click.option(
+            "--remote-region", default="", help="Region of the bucket. Default: AWS_REGION, or else us-east-1."
+        ),
     )
 
     def decorate(command: F) -> F:
         @wraps(command)
-        def with_storage(*, location: Path | str, s3_endpoint: str, s3_region: str, **named: object) -> object:
-            if isinstance(location, Path) and (s3_endpoint or s3_region):
-                raise click.UsageError(f"--s3-endpoint and --s3-region need an s3:// location, not {location}.")
-            return command(storage=open_storage(location, s3_endpoint, s3_region), **named)
+        def with_storage(*, location: Path | str, remote_endpoint: str, remote_region: str, **named: object) -> object:
+            if isinstance(location, Path) and (remote_endpoint or remote_region):
+                raise click.UsageError(f"--remote-endpoint and --remote-region need an s3:// location, not {location}.")
+            return command(storage=open_storage(location, remote_endpoint, remote_region), **named)
 
         return add_options(cast("F", with_storage))
 
