@@ -41,7 +41,9 @@ async def test_an_evicted_plain_topic_is_scanned_and_sealed(tmp_path, change):
         with pytest.raises(RemoteStorageError):
             await query_events(node, topic, EventsQuery())
         partition = node.node.partitions.get(topic, 0)
-        assert measure_bytes(partition.shard, partition.chain, 0) == pytest.approx(partition.chain.newest.size_bytes, 0.1)
+        assert measure_bytes(partition.shard, partition.chain, 0) == pytest.approx(
+            partition.chain.newest.size_bytes, 0.1
+        )
         bucket.failing = set()
         await check(node, topic, workload)
         await (backlog := BacklogTimes(partition.shard, partition.chain)).update(0)
