@@ -13,6 +13,7 @@
 # make simulate LIFECYCLE=1 SEEDS=1000   Simulate backup, restore, erasure, compaction and outages. Resumable.
 # make simulate SCALE_OUT=1 SEEDS=1000   Simulate queries on any of 5 to 7 nodes that join, drain and fail. Resumable.
 # make simulate SYNC=1 SEEDS=1000        Simulate edges that deliver to a cluster, with faults on both sides. Resumable.
+# make simulate REMOTE=1 SEEDS=1000      Simulate history in an object store that fails, stalls and lags. Resumable.
 # make shake ONLY=tests/browser          Run tests with random pauses and a slow replica, to expose races.
 # make fuzz FUZZ_MINUTES=60  Fuzz the store's C and Python kernels under sanitizers, with new seeds on each run.
 # make hostile FRAMES=1000000            Send hostile requests and measure the effect on a normal client. Resumable.
@@ -131,7 +132,7 @@ study: $(STAMPS)/dev
 
 simulate: $(STAMPS)/dev
 	$(BIN)/python -m tests.simulation $(if $(LIFECYCLE),--lifecycle) $(if $(SCALE_OUT),--scale-out) $(if $(SYNC),--sync) \
-		--engine $(or $(ENGINE),$(if $(LIFECYCLE)$(SCALE_OUT)$(SYNC),seeded,both)) \
+		$(if $(REMOTE),--remote) --engine $(or $(ENGINE),$(if $(LIFECYCLE)$(SCALE_OUT)$(SYNC)$(REMOTE),seeded,both)) \
 		$(if $(NEW),--new --for-s $(or $(FOR_S),600),$(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),100)) \
 		--first $(or $(FIRST),0))
 

@@ -4,7 +4,7 @@
 --new [--for-s 12]                                     run seeds that are specific to this commit, for this long
 --seed 17 [--engine trio]                              replay one seed and print its trace
 --mutants [--only words]                               report how many seeds it takes to find each planted bug
---lifecycle, --scale-out, --sync                       with --seeds, --seed or --mutants: use that subpackage
+--lifecycle, --scale-out, --sync, --remote             with --seeds, --seed or --mutants: use that subpackage
 """
 
 import argparse
@@ -24,6 +24,9 @@ from .lifecycle.mutants import LIFECYCLE_MUTANTS
 from .lifecycle.story import simulate_lifecycle
 from .mutants import MUTANTS, Mutant, search_for_bug
 from .options import draw_options
+from .remote import plan as remote_plan
+from .remote.mutants import REMOTE_MUTANTS
+from .remote.story import RemoteScenario
 from .run import Outcome, simulate
 from .scale_out import plan as scale_out_plan
 from .scale_out.mutants import SCALE_OUT_MUTANTS
@@ -47,6 +50,7 @@ KINDS = {
     "lifecycle": HistoryKind(simulate_lifecycle, lifecycle_plan.draw_plan, LIFECYCLE_MUTANTS),
     "scale-out": HistoryKind(simulate_scale_out, scale_out_plan.draw_plan, SCALE_OUT_MUTANTS),
     "sync": HistoryKind(simulate_sync, sync_plan.draw_plan, SYNC_MUTANTS),
+    "remote": HistoryKind(RemoteScenario.simulate, remote_plan.draw_plan, REMOTE_MUTANTS),
 }
 
 
@@ -61,7 +65,7 @@ def main() -> int:
     parser.add_argument("--new", action="store_true")
     parser.add_argument("--for-s", type=float, default=float("inf"))
     kinds = parser.add_mutually_exclusive_group()
-    for name in ("lifecycle", "scale-out", "sync"):
+    for name in ("lifecycle", "scale-out", "sync", "remote"):
         kinds.add_argument(f"--{name}", dest="kind", action="store_const", const=name, default="nodes")
     args = parser.parse_args()
     kind, engines = KINDS[args.kind], list(ENGINES) if args.engine == "both" else [args.engine]

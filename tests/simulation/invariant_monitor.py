@@ -7,11 +7,11 @@
 - A partition is dropped only after its topic was deleted.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from hashlib import blake2b
 from typing import TYPE_CHECKING, NamedTuple
 
-from raft.interfaces import Buffer, GroupId, Index, Role, RoleChange, Term
+from raft.interfaces import Buffer, GroupId, Index, Role, RoleChange, StateMachine, Term
 from sharding.cluster.catalog_commands import DeleteTopic
 from sharding.shards.commands.append import Append
 from sharding.shards.commands.command import COMMAND_HEAD
@@ -43,6 +43,7 @@ class InvariantMonitor:
         self.leaders: dict[tuple[int, int], int] = {}
         self.apply_count = 0
         self.checked_logs = 0
+        self.after_apply: Callable[[int, GroupId, Index, StateMachine], None] = lambda *_: None
         self._deleted: set[bytes] = set()
         # The batches of each topic id and partition in log order, each with the highest fence that preceded it.
         self.timed_batches: dict[tuple[bytes, int], list[TimedBatch]] = {}

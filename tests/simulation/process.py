@@ -37,6 +37,7 @@ from sharding.groups.service import GroupService
 from sharding.groups.values import GroupLimits
 from sharding.node import Node, NodeParts, NodeSettings
 from sharding.packs.packer import PackingSettings
+from sharding.remote.storage import RemoteSettings
 from sharding.shards.shard import Shard, ShardSettings
 from sharding.streams.runs.sealer import SealingSettings
 from sharding.streams.time_services import TimeServices, TimeSettings
@@ -132,6 +133,7 @@ class WatchedMachine:
     def apply(self, term: Term, index: Index, body: Sequence[Buffer], log_position: LogPosition) -> None:
         self._monitor.on_apply(self._node_id, self._group_id, term, index, body)
         self.machine.apply(term, index, body, log_position)
+        self._monitor.after_apply(self._node_id, self._group_id, index, self.machine)
 
     def on_role(self, change: RoleChange) -> None:
         self._monitor.on_role(self._node_id, self._group_id, change)
@@ -228,6 +230,7 @@ class NodeProcess:
         self.startup_error: Exception | None = None
         self.run_files: RunFiles | None = None
         self.uplink: Uplink | None = None
+        self.remote = RemoteSettings()
         self.on_hard_state: Callable[[NodeProcess], None] = lambda _: None
         self.on_written: Callable[[], None] = lambda: None
         # Runs in the node's loop before the node registers, to open further listeners.
@@ -524,6 +527,7 @@ class NodeProcess:
                 packing=self._make_packing_settings(incarnation),
                 time=self._make_time_factory(incarnation) if options.has_time else None,
                 uplink=self.uplink,
+                remote=self.remote,
             ),
             peers=peers,
         )

@@ -22,6 +22,7 @@ from .world import World
 
 T = TypeVar("T")
 START_S = 0.0002
+WAIT_POLL_S = 0.05
 PRODUCT_PACKAGES = ("store.", "sharding.", "gateway.")
 
 
@@ -128,6 +129,41 @@ def simulated_worker_threads(world: World) -> Iterator[None]:
         patch("asyncio.run_coroutine_threadsafe", run_coroutine_threadsafe),
     ):
         yield
+
+
+def sleep_in_thread(seconds: float) -> None:
+    """Suspend the current worker thread for some virtual time."""
+    _block_on(asyncio.sleep(seconds))
+
+
+class SimLock:
+    """Replaces a `threading.Lock` that is held while a thread is suspended, which would stop the whole simulation."""
+
+    def __init__(self) -> None:
+        self._is_held = False
+
+    def acquire(self, blocking: bool = True) -> bool:
+        while self._is_held:
+            if not blocking:
+                return False
+            sleep_in_thread(WAIT_POLL_S)
+        self._is_held = True
+        return True
+
+    def release(self, *_: object) -> None:
+        self._is_held = False
+
+    __enter__, __exit__ = acquire, release
+
+
+class SimEvent(threading.Event):
+    """Replaces a `threading.Event` that a suspended thread will set."""
+
+    def wait(self, timeout: float | None = None) -> bool:
+        assert timeout is not None, "every wait has a bound"
+        if not self.is_set():
+            sleep_in_thread(timeout)
+        return self.is_set()
 
 
 def get_process_loop() -> asyncio.AbstractEventLoop:

@@ -20,7 +20,7 @@ def find_key(process: NodeProcess, folder: Path, key: bytes) -> list[str]:
 
 
 def find_key_in_folder(folder: Path, key: bytes) -> list[str]:
-    found = read_files(folder, "**/*", lambda path: key in _decompress(path))
+    found = read_files(folder, "**/*", lambda path: key in decompress(path))
     return [str(path.relative_to(folder.parent)) for path, has_key in found.items() if has_key]
 
 
@@ -29,7 +29,7 @@ def find_runs(process: NodeProcess, folder: Path, topic_id: str) -> list[str]:
     return sorted(str(path.relative_to(folder)) for path in paths)
 
 
-def _decompress(path: Path) -> bytes:
+def decompress(path: Path) -> bytes:
     """Return the bytes of a file followed by its decompressed content. The format is detected from the bytes."""
     parts = [raw := path.read_bytes()]
     try:

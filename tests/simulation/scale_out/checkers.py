@@ -160,6 +160,7 @@ def _classify_removal(model: ScaleOutModel, topic: str, row: Row, start_s: float
     tp = topic, row.partition
     times = [(one.start_s, one.end_s) for one in model.deletions if one.tp == tp and row.offset < one.offset]
     times += [(one.start_s, one.hidden_s) for one in model.erasures if one.key == row.key]
+    times += [(one.start_s, math.inf) for one in model.expiries if one.topic == topic and one.covers(row)]
     if any(done_s < start_s for _, done_s in times):
         return True
     return None if any(begun_s <= end_s for begun_s, _ in times) else False

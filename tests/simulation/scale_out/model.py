@@ -1,5 +1,6 @@
 """What the clients of a scale-out history did and saw, in addition to the records and removals of `lifecycle`."""
 
+from collections.abc import Callable
 from dataclasses import dataclass, field, fields
 
 from sharding.api.consistency import LINEARIZABLE, Consistency, ConsistencyLevel
@@ -9,7 +10,7 @@ from store.model.queries import AggregateQuery, EventsQuery
 from store.model.ticks import Tick
 
 from ..history import PartitionKey
-from ..lifecycle.model import Model
+from ..lifecycle.model import Model, Row
 
 ResultRow = dict[str, object]
 
@@ -64,9 +65,19 @@ class ViewRead:
     records: list[Record]
 
 
+@dataclass(frozen=True, slots=True)
+class Expiry:
+    """Records that queries may lack from `start_s` on, because they expired or their remote storage was disabled."""
+
+    topic: str
+    start_s: float
+    covers: Callable[[Row], bool]
+
+
 @dataclass(slots=True)
 class ScaleOutModel(Model):
     responses: list[Response] = field(default_factory=list)
     view_reads: list[ViewRead] = field(default_factory=list)
+    expiries: list[Expiry] = field(default_factory=list)
     # The stream's committed ticks, indexed by number.
     ticks: list[Tick] = field(default_factory=list)

@@ -72,11 +72,13 @@ def simulate_scale_out(
 
 
 class ScaleOutScenario(PhasedScenario):
+    draw_plan = staticmethod(draw_plan)
+
     @classmethod
     def simulate(
         cls, seed: int, engine: str = "seeded", *, echo: Callable[[str], None] | None = None, **fixed: object
     ) -> Outcome:
-        plan = draw_plan(seed, **fixed)
+        plan = cls.draw_plan(seed, **fixed)
         return run_scenario(partial(cls, plan), seed, engine, plan.options(), echo)
 
     def __init__(self, plan: Plan, world: World, options: Options, history: History, folder: Path) -> None:
@@ -105,7 +107,8 @@ class ScaleOutScenario(PhasedScenario):
         self._topic_id = b""
         self._activities: dict[str, Workload] = {}
         self._is_complete = False
-        for process in (*self.cluster.processes, *self.cluster.joiners):
+        self._all_processes = [*self.cluster.processes, *self.cluster.joiners]
+        for process in self._all_processes:
             process.on_started = partial(listen_for_http, self.cluster.sockets)
         for process in self.cluster.processes if "upgrade" in plan.changes else ():
             process.release = OLD_RELEASE
@@ -116,7 +119,7 @@ class ScaleOutScenario(PhasedScenario):
             ExitStack() as stack,
             short_intervals(),
             simulated_blocking_calls(self.cluster.sockets),
-            logs_on_simulated_disks(self.cluster.processes, self._folder),
+            logs_on_simulated_disks(self._all_processes, self._folder),
         ):
             for name, value in INTERVALS.items():
                 stack.enter_context(patch(name, value))
