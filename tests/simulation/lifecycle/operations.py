@@ -87,7 +87,7 @@ class Removals:
         self._folder = folder
 
     async def erase(self, topic: str | None = None) -> None:
-        """Erase a key that has records, and search the disks at the moment when the command reports success."""
+        """Erase a random key that has records."""
         topic = topic or self._random.choice([STREAM, TABLE])
         batches = self._model.batches
         written = {key for batch in batches if batch.status is BatchStatus.STORED for key, _ in batch.records}
@@ -97,8 +97,14 @@ class Removals:
         if not candidates:
             return
         tp, key = self._random.choice(candidates)
-        self._keys.retire(tp, key)
-        with_key = [batch for batch in batches if any(one == key for one, _ in batch.records)]
+        await self.erase_key(tp, key)
+
+    async def erase_key(self, tp: PartitionKey, key: bytes) -> None:
+        """Erase a key, and search the disks at the moment when the command reports success."""
+        topic = tp[0]
+        if key in self._keys.in_use[tp]:
+            self._keys.retire(tp, key)
+        with_key = [batch for batch in self._model.batches if any(one == key for one, _ in batch.records)]
         while any(batch.status is BatchStatus.PENDING for batch in with_key):  # noqa: ASYNC110 - producers have other loops
             await asyncio.sleep(0.05)
         erasure = Erasure(topic, key, self._world.now)

@@ -4,14 +4,16 @@ from collections.abc import Iterator
 
 from sharding.cluster.catalog import TopicRecord
 from sharding.cluster.remote_catalog import ObjectState
+from sharding.topics.configs import has_iceberg_table
 
 from ..scale_out.copies import iter_manifests
 from .bucket import SimBucket
 from .invariants import StorageMonitor
+from .tables import parse_run_keys
 
 
-def iter_missing_uploads(monitor: StorageMonitor) -> Iterator[str]:
-    """Describe what is not yet uploaded and evicted."""
+def iter_missing_uploads(monitor: StorageMonitor, bucket: SimBucket) -> Iterator[str]:
+    """Describe what is not yet uploaded, evicted and in its Iceberg table."""
     catalog = monitor.catalog
     for manifest in iter_manifests(catalog):
         if (split := catalog.remote.find_split(manifest.topic_id, manifest.key)) is None:
@@ -20,6 +22,13 @@ def iter_missing_uploads(monitor: StorageMonitor) -> Iterator[str]:
             yield f"split {manifest.key} is not evicted"
     for topic in catalog.topics.values():
         yield from _iter_local_records(monitor, topic)
+        if has_iceberg_table(topic.configs):
+            table = catalog.remote.tables.get(topic.topic_id)
+            metadata = table and bucket.objects.get(table.make_key(table.metadata_name))
+            if metadata is None or table.end_number <= max(catalog.get_manifests(topic.topic_id), default=-1):
+                yield f"the table lacks the newest split: {table}"
+            elif not all(catalog.remote.has_state(key, ObjectState.LISTED) for key in parse_run_keys(metadata.content)):
+                yield "the table has retired runs"
 
 
 def _iter_local_records(monitor: StorageMonitor, topic: TopicRecord) -> Iterator[str]:
@@ -45,5 +54,8 @@ def iter_garbage(monitor: StorageMonitor, bucket: SimBucket) -> Iterator[str]:
             )
             if pack.is_abandoned or is_expired:
                 yield f"{pack.stored.key} is abandoned or below the log start"
+    folders = tuple(one.folder for one in records.tables.values())
+    metadata = (key for key in bucket.objects if key.startswith(records.tables_prefix))
+    yield from (f"{key} belongs to no table" for key in metadata if not key.startswith(folders))
     if len(markers := [key for key in bucket.objects if key.startswith(records.markers_prefix)]) > 2:
         yield f"the bucket has the markers {markers}"

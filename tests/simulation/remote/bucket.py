@@ -1,15 +1,18 @@
 """The simulated object store. A request takes effect in the store's own time, even if its sender has died."""
 
 import asyncio
+import tempfile
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from enum import Enum
 from functools import cached_property
 from hashlib import sha256
+from pathlib import Path
 
 from sharding.api.bucket import ListedObject
 from sharding.errors import MissingObjectError, RemoteStorageError
 
+from ..lifecycle.disk_scan import decompress
 from ..worker_threads import sleep_in_thread
 from ..world import World
 
@@ -57,6 +60,13 @@ class StoredObject:
     @cached_property
     def sha256(self) -> str:
         return sha256(self.content).hexdigest()
+
+    @cached_property
+    def text(self) -> bytes:
+        """The content, followed by its records if it is a run or a pack."""
+        with tempfile.NamedTemporaryFile() as file:
+            Path(file.name).write_bytes(self.content)
+            return decompress(Path(file.name))
 
 
 class SimBucket:

@@ -2,6 +2,7 @@
 
 import shutil
 from dataclasses import replace
+from pathlib import Path
 
 from ..invariant_monitor import InvariantMonitor
 from ..network import Network
@@ -12,7 +13,7 @@ from ..run_files import RunFiles
 class DirectoryCopy(NodeProcess):
     """The copy is made at once, as a snapshot of the original's disk. Its files are stored in `folder`."""
 
-    def __init__(self, original: NodeProcess, folder) -> None:
+    def __init__(self, original: NodeProcess, folder: Path) -> None:
         world = original.world
         super().__init__(
             world,

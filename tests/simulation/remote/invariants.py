@@ -8,7 +8,7 @@ must be justified by a request or by retention, and is then recorded in the mode
 import os
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from unittest.mock import patch
 from uuid import UUID
@@ -25,7 +25,7 @@ from store.packs.reader import PackFile
 from sharding.remote.pack_reader import describe_ranges
 
 from ..history import PartitionKey
-from ..lifecycle.model import Batch, BatchStatus, Row
+from ..lifecycle.model import NEVER, BatchStatus, Row
 from ..lifecycle.plan import TABLE
 from ..loops import ProcessLoop
 from ..scale_out.model import Expiry, ScaleOutModel
@@ -126,6 +126,7 @@ class StorageMonitor:
 
     def _check_objects(self, catalog: Catalog) -> None:
         records, objects = catalog.remote, self._bucket.objects
+        erased = [one.key for one in self._model.erasures if one.succeeded_s < NEVER]
         for stored in (one for topic in records.topics.values() for one in topic.iter_objects()):
             if (found := objects.get(stored.key)) is None:
                 self._report("listed object is missing", stored.key)
@@ -133,6 +134,11 @@ class StorageMonitor:
                 self._report("listed object has another hash", stored.key)
             elif not records.has_state(stored.key, ObjectState.LISTED):
                 self._report("object in use is not listed", stored.key)
+            elif keys := [key for key in erased if key in found.text]:
+                self._report("erased key is listed", f"{stored.key} has {keys}")
+        for table in records.tables.values():
+            if table.metadata_name and table.make_key(table.metadata_name) not in objects:
+                self._report("table metadata is missing", table.make_key(table.metadata_name))
 
     def _check_splits(self, catalog: Catalog, topic: TopicRecord) -> None:
         topic_id = topic.topic_id
@@ -145,13 +151,13 @@ class StorageMonitor:
             self.has_dropped_splits = True
             self._world.counts["splits dropped"] += 1
             is_given_up = topic_id in self._disabled and dropped.number < self._evicted_ends.get(topic_id, 0)
-            expiry = Expiry(topic.name, self._world.now, lambda row, one=dropped: one.seals(*row[:3]))
+            expiry = Expiry(topic.name, self._world.now, partial(_is_in_split, dropped))
             self._justify(f"split {dropped.number} of {topic.name} was dropped", expiry, is_given_up=is_given_up)
             self._model.expiries.append(expiry)
         self._manifests[topic_id] = manifests
 
     def _has_local_copy(self, manifest: SplitManifest) -> bool:
-        folders = (split_folder(one / "topics", manifest.topic_id, manifest.number) for one in self._list_disks())
+        folders = (split_folder(one, manifest.topic_id, manifest.number) for one in self._folder.glob("node*/topics"))
         return any(all((folder / run.name).is_file() for run in manifest.runs) for folder in folders)
 
     def _check_log_start(self, topic: TopicRecord, partition: int, chain: Chain) -> None:
@@ -192,14 +198,10 @@ class StorageMonitor:
                 self._report("offset is stored nowhere", f"offset {gap} of {topic.name}-{partition}")
 
     def _scan_packs(self, topic_id: bytes, partition: int) -> Iterator[Range]:
-        for path in (path for disk in self._list_disks() for path in disk.glob("packs/**/*.pack")):
-            if str(UUID(bytes=topic_id)) in str(path) or topic_id.hex() in str(path):
-                with suppress(DamagedPackError, OSError, ValueError):  # A power cut has torn the file.
-                    ranges = describe_ranges(PackFile(path))
-                    yield from ((one.first_offset, one.end_offset) for one in ranges if one.partition == partition)
-
-    def _list_disks(self) -> Iterable[Path]:
-        return self._folder.glob("node*")
+        for path in self._folder.glob(f"node*/packs/*/{UUID(bytes=topic_id)}.*"):
+            with suppress(DamagedPackError, OSError, ValueError):  # The file is torn, or is not a pack.
+                ranges = describe_ranges(PackFile(path))
+                yield from ((one.first_offset, one.end_offset) for one in ranges if one.partition == partition)
 
     def _report(self, rule: str, details: str) -> None:
         if rule not in self._reported:
@@ -213,3 +215,7 @@ def find_gap(ranges: Iterable[Range], first: int, end: int) -> int | None:
         if begin <= first:
             first = max(first, stop)
     return first if first < end else None
+
+
+def _is_in_split(manifest: SplitManifest, row: Row) -> bool:
+    return manifest.seals(*row[:3]) and not manifest.boundary.tick().emits(*row[:3])

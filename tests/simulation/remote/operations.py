@@ -59,22 +59,12 @@ class RemoteOperations(Removals):
         self._bucket = bucket
         self._configs = configs
 
-    async def erase(self, topic: str | None = None) -> None:
-        """Erase a key, and also search the bucket. The nodes' caches are among the files that `Removals` searches."""
-        count = len(self._model.erasures)
-        await super().erase(topic)
-        for erasure in self._model.erasures[count:]:
-            # A PUT that arrives after its deadline is left to the next sweep.
-            if keys := [key for key in self.find_objects(erasure.key) if not self._bucket.objects[key].is_overdue]:
-                self._world.report_problem(f"erased key in the bucket: {keys} have it after {erasure}")
-
-    def find_objects(self, record_key: bytes) -> list[str]:
-        found = []
-        with tempfile.TemporaryDirectory(dir=self._folder) as folder:
-            for number, (key, stored) in enumerate(self._bucket.objects.items()):
-                (path := Path(folder, str(number))).write_bytes(stored.content)
-                found += [key] * (record_key in decompress(path))
-        return found
+    async def erase_key(self, tp: PartitionKey, key: bytes) -> None:
+        """Also search the bucket. The nodes' caches are among the files that `Removals` searches."""
+        await super().erase_key(tp, key)
+        # A PUT that arrives after its deadline is left to the next sweep.
+        if keys := [name for name, one in self._bucket.objects.items() if key in one.text and not one.is_overdue]:
+            self._world.report_problem(f"erased key in the bucket: {keys} have {key} at the end of its erasure")
 
     async def toggle_copying(self) -> None:
         await self._toggle({"remote.log.copy.disable": "true"}, "copying disabled")
@@ -85,7 +75,7 @@ class RemoteOperations(Removals):
     async def _toggle(self, changes: dict[str, str], name: str) -> None:
         topic = self._random.choice([STREAM, TABLE])
         if "remote.storage.enable" in changes and "iceberg.enable" in self._configs[topic]:
-            changes |= {"iceberg.enable": "false"}
+            changes = changes | {"iceberg.enable": "false"}
         await self.configure(topic, changes)
         self._world.counts[name] += 1
         await asyncio.sleep(self._random.choice([0.0, 0.3, 1.5]))

@@ -10,6 +10,9 @@ from .bucket import LINGER_S
 MARKER_MS = 1_000
 PATCHES = {
     "sharding.cluster.remote_commands.DELETION_DELAY_MS": 1_500,
+    "sharding.iceberg.sweeper.POLL_S": 0.5,
+    "sharding.iceberg.sweeper.RETRY_S": 0.5,
+    "sharding.iceberg.sweeper.SWEEP_S": 2.0,
     "sharding.remote.guarded_bucket.TRIAL_S": 0.3,
     "sharding.remote.janitor.ABANDONED_AFTER_MS": 2_000,
     "sharding.remote.janitor.IDLE_POLL_S": 0.5,

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from sharding.cluster.remote_catalog import REMOTE_MIN_FORMAT
 from sharding.node import Node
 from sharding.remote.storage import RemoteSettings
 
@@ -23,6 +24,7 @@ from .invariants import StorageMonitor
 from .operations import RemoteOperations
 from .patches import MARKER_MS, remote_patches
 from .plan import Plan, draw_plan
+from .tables import TableBuilder
 
 # The mean pause before each repetition of an operation.
 PAUSES_S = {"toggle_copying": 2.0, "toggle_storage": 3.0, "consume": 0.5}
@@ -48,7 +50,8 @@ class RemoteScenario(ScaleOutScenario):
             "retention.ms": plan.retention_ms,
             "segment.ms": SEGMENT_MS,
         }
-        self._configs = {STREAM: dict(configs), TABLE: configs}
+        self._configs = {STREAM: configs | ({"iceberg.enable": "true"} if plan.has_table else {}), TABLE: configs}
+        self._table_builder = TableBuilder(world)
         self._removals = RemoteOperations(
             self._admin_client,
             self.cluster,
@@ -69,6 +72,8 @@ class RemoteScenario(ScaleOutScenario):
                 cache_bytes=plan.cache_bytes,
                 block_bytes=4 << 10,
                 probe_ms=3 * MARKER_MS,
+                build_table=self._table_builder,
+                table_update_ms=MARKER_MS,
                 marker_ms=MARKER_MS,
                 ownership_wait_ms=2 * MARKER_MS,
             )
@@ -92,7 +97,7 @@ class RemoteScenario(ScaleOutScenario):
         }
 
     async def _create_topic(self, name: str, configs: dict[str, object]) -> None:
-        await self._changes.wait("data format 7", lambda: self._monitor.catalog.format >= 7)
+        await self._changes.wait("data format 7", lambda: self._monitor.catalog.format >= REMOTE_MIN_FORMAT)
         await super()._create_topic(name, configs | self._configs[name])
 
     async def _work(self) -> None:
@@ -148,7 +153,7 @@ class RemoteScenario(ScaleOutScenario):
         for topic in TOPICS if self._plan.retention_ms >= 0 else ():
             await self._run("retention cannot be changed", lambda topic=topic: self._keep_everything(topic))
         await super()._await_settled()
-        await self._await_none("uploads do not catch up", lambda: iter_missing_uploads(self._monitor))
+        await self._await_none("uploads do not catch up", lambda: iter_missing_uploads(self._monitor, self._bucket))
         await self._wait_for("requests do not end", lambda: self._bucket.quiet_s <= self.world.now)
         await self._await_none("garbage stays", lambda: iter_garbage(self._monitor, self._bucket))
 
@@ -161,7 +166,7 @@ class RemoteScenario(ScaleOutScenario):
     async def _await_clean_disks(self) -> None:
         await super()._await_clean_disks()
         for erasure in (one for one in self._model.erasures if one.succeeded_s < NEVER):
-            if keys := self._removals.find_objects(erasure.key):
+            if keys := [key for key, one in self._bucket.objects.items() if erasure.key in one.text]:
                 self.world.report_problem(f"erased key stays in the bucket: {keys} have it after {erasure}")
 
     async def _read_back(self) -> None:

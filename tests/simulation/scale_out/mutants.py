@@ -24,7 +24,7 @@ from .story import simulate_scale_out
 SEEDS_MAX = 5
 
 
-def _combine(*patches: BugPatch) -> BugPatch:
+def combine(*patches: BugPatch) -> BugPatch:
     stack = ExitStack()
     for one in patches:
         stack.enter_context(one)
@@ -40,7 +40,7 @@ def sealed_history_waits_for_the_leader() -> BugPatch:
 
 
 def parts_of_sealed_history_wait_for_the_leader() -> BugPatch:
-    return _combine(
+    return combine(
         patch.object(Placement, "is_local", lambda *_: False), patch.object(_PartsOpener, "_is_best_effort", False)
     )
 
@@ -60,14 +60,14 @@ def seal_ignores_remote_aborts() -> BugPatch:
         return msgspec.structs.replace(await add_remote(self, topic, job, *arguments), aborted=job.aborted)
 
     # The comparison with the live index would otherwise only stop the seal.
-    return _combine(
+    return combine(
         patch.object(SealInputFetcher, "add_remote", add_without_aborts),
         patch.object(Sealer, "_compare_with_live", AsyncMock()),
     )
 
 
 def parallel_seal_omits_carried_over_events() -> BugPatch:
-    return _combine(
+    return combine(
         patch("sharding.streams.runs.parallel_sealer._find_carried_firsts", lambda _snapshots, tick: tick.cut),
         patch.object(SealPlan, "begins_at", lambda *_: True),
         patch.object(Sealer, "_compare_with_live", AsyncMock()),
@@ -86,7 +86,7 @@ async def _skip_to_the_cut(mirror, local, live) -> bool:
 
 
 def moves_need_not_improve_anything() -> BugPatch:
-    return _combine(
+    return combine(
         patch("sharding.cluster.balancing.load_rules.MARGIN", -2.0),
         patch.object(Layout, "is_resting", lambda *_: False),
         # Otherwise each round would spend its time on planning the greatest number of moves.
