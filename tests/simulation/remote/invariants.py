@@ -6,7 +6,7 @@ must be justified by a request or by retention, and is then recorded in the mode
 """
 
 import os
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from functools import cache, partial
 from pathlib import Path
@@ -15,14 +15,14 @@ from uuid import UUID
 
 from sharding.cluster.catalog import Catalog, TopicRecord
 from sharding.cluster.remote_catalog import ObjectState
+from sharding.remote.pack_reader import describe_ranges
 from sharding.shards.shard import Shard
 from sharding.shards.shard_state import Chain
 from sharding.streams.runs.historic_splits import split_folder
 from sharding.topics.configs import is_tiered
 from store.errors import DamagedPackError
-from store.runs.manifest import SplitManifest
 from store.packs.reader import PackFile
-from sharding.remote.pack_reader import describe_ranges
+from store.runs.manifest import SplitManifest
 
 from ..history import PartitionKey
 from ..lifecycle.model import NEVER, BatchStatus, Row
@@ -167,7 +167,9 @@ class StorageMonitor:
             self._world.counts["log starts raised"] += 1
             is_given_up = topic.topic_id in self._disabled and start <= chain.local_start
             offsets = range(before, start)
-            expiry = Expiry(topic.name, self._world.now, lambda row: row.partition == partition and row.offset in offsets)
+            expiry = Expiry(
+                topic.name, self._world.now, lambda row: row.partition == partition and row.offset in offsets
+            )
             self._justify(f"the log start of {tp} rose to {start}", expiry, is_given_up=is_given_up)
             if topic.name == TABLE:  # The runs of the stream keep the records that have left its log.
                 self._model.expiries.append(expiry)
@@ -190,8 +192,12 @@ class StorageMonitor:
             self._report("evicted offset is not in the bucket", f"offset {gap} of {topic.name}-{partition}")
         record = catalog.shards[topic.shards[partition]]
         replicas = self._replicas[record.shard_id].items()
-        states = [shard.state for node_id, (_, shard) in replicas if node_id in {*record.replicas, *(record.target or ())}]
-        logged_from = min(one.index.first_offset for one in (chain, *(state.chains.get(key, chain) for state in states)))
+        states = [
+            shard.state for node_id, (_, shard) in replicas if node_id in {*record.replicas, *(record.target or ())}
+        ]
+        logged_from = min(
+            one.index.first_offset for one in (chain, *(state.chains.get(key, chain) for state in states))
+        )
         if find_gap([*ranges, *self._packed.get(key, ())], chain.first_offset, logged_from) is not None:
             self._packed[key] = [*self._scan_packs(*key)]
             if (gap := find_gap([*ranges, *self._packed[key]], chain.first_offset, logged_from)) is not None:

@@ -49,10 +49,12 @@ def upload_opens_its_pack_before_committing_the_key() -> BugPatch:
     async def upload(self, topic, size_bytes):
         name = f"shard-{topic.shard.shard_id}.pack"
         if (plan := await self.plan_due(topic)) is not None:
-            async with self._files.open(topic.shard, plan, {}) as pack:
-                async with self._uploader.begin(topic.topic_id, [name], size_bytes) as begun:
-                    added = RemotePack(await begun.put(name, pack.path), describe_ranges(pack))
-                    await self._storage.submit(ReplacePacks(topic.topic_id, (added,)))
+            async with (
+                self._files.open(topic.shard, plan, {}) as pack,
+                self._uploader.begin(topic.topic_id, [name], size_bytes) as begun,
+            ):
+                added = RemotePack(await begun.put(name, pack.path), describe_ranges(pack))
+                await self._storage.submit(ReplacePacks(topic.topic_id, (added,)))
 
     return patch.object(PackUploader, "_upload", upload)
 

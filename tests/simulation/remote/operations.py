@@ -1,7 +1,6 @@
 """What the operator and the consumers of a history with an object store do."""
 
 import asyncio
-import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
@@ -11,7 +10,6 @@ from ..client import Client
 from ..cluster import Cluster
 from ..history import PartitionKey
 from ..lifecycle.admin import Admin
-from ..lifecycle.disk_scan import decompress
 from ..lifecycle.model import Read
 from ..lifecycle.operations import Removals
 from ..lifecycle.plan import STREAM, TABLE

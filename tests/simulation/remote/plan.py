@@ -68,7 +68,7 @@ def draw_plan(seed: int, **fixed: object) -> Plan:
         "seconds": random.uniform(4.0, 8.0),
         "faults": {kind: 1.0 for kind in FAULTS if random.random() < fault_share and kind not in excluded},
         "removals": tuple(name for name in ("erase", "delete_records") if random.random() < 0.45),
-        "split_ms": random.choice([500, 1_000]),
+        "split_ms": random.choice([1_000, 1_000, 2_000]),
         "log_keep_bytes": random.choice([2 << 10, 2 << 10, 1 << 20]),
         "has_transactions": random.random() < 0.3,
         "divides_queries": random.random() < 0.2 and nodes > 1,

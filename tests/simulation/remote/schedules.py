@@ -105,7 +105,9 @@ class FailoverAfterDisabling(Schedule):
     async def _arrange(self) -> None:
         monitor = self._monitor
         topic = monitor.catalog.find_topic(TABLE)
-        await self._wait_for("nothing is evicted", lambda: any(one.local_start for _, one in monitor.iter_chains(topic)))
+        await self._wait_for(
+            "nothing is evicted", lambda: any(one.local_start for _, one in monitor.iter_chains(topic))
+        )
         self._stop_writing()
         changes = {"remote.storage.enable": "false"}
         await self._run("storage is not disabled", lambda: self._removals.configure(TABLE, changes))

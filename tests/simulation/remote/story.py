@@ -87,7 +87,9 @@ class RemoteScenario(ScaleOutScenario):
         written = {key for _, key, _ in self._bucket.changes if "/topics/" in key}
         catalog = self._monitor.catalog
         splits = [one for topic in catalog.remote.topics.values() for one in topic.splits.values()]
-        chains = {(one.name, at): chain for one in catalog.topics.values() for at, chain in self._monitor.iter_chains(one)}
+        chains = {
+            (one.name, at): chain for one in catalog.topics.values() for at, chain in self._monitor.iter_chains(one)
+        }
         return super().metrics() | {
             "consumer reads checked": len(self._model.reads),
             "objects deleted": len(written - self._bucket.objects.keys()),
