@@ -191,7 +191,7 @@ def read_results(node: NodeProcess) -> dict[str, object]:
         found[INDEXED] = _read_secured(node)
     for group, offsets in GROUPS.items():
         consumer = Consumer({"bootstrap.servers": node.kafka, "group.id": group})
-        committed = consumer.committed([TopicPartition(*tp) for tp in offsets], timeout=30)
+        committed = _fetch_committed(consumer, [TopicPartition(*tp) for tp in offsets])
         found[group] = [[one.topic, one.partition, one.offset] for one in committed]
         consumer.close()
     return found
@@ -316,7 +316,7 @@ def _read_transactional(node: NodeProcess) -> dict[str, object]:
     # With read_uncommitted, `committed` does not wait for the open transaction's pending offset.
     uncommitted = Consumer(settings | {"isolation.level": "read_uncommitted"})
     _, end = _fetch_bounds(uncommitted, TopicPartition(PAID, 0))
-    (committed,) = uncommitted.committed([TopicPartition(PAID, 0)], timeout=30)
+    (committed,) = _fetch_committed(uncommitted, [TopicPartition(PAID, 0)])
     uncommitted.close()
     consumer = Consumer(settings | {"enable.partition.eof": True})
     _, stable_end = _fetch_bounds(consumer, TopicPartition(PAID, 0))
@@ -378,6 +378,22 @@ def _fetch_bounds(consumer: Consumer, tp: TopicPartition) -> tuple[int, int]:
 
     wait_until(has_bounds, what=f"the end of {tp.topic} {tp.partition}")
     return found[0]
+
+
+def _fetch_committed(consumer: Consumer, partitions: list[TopicPartition]) -> list[TopicPartition]:
+    """Return a group's offsets. Retry while its coordinator moves, which this client call does only briefly."""
+    found: list[TopicPartition] = []
+
+    def has_offsets() -> bool:
+        try:
+            found.extend(consumer.committed(partitions, timeout=30))
+        except KafkaException as error:
+            if error.args[0].code() != KafkaError.NOT_COORDINATOR:
+                raise
+        return bool(found)
+
+    wait_until(has_offsets, what="the committed offsets")
+    return found
 
 
 def _without_unsettled(row: dict[str, object]) -> dict[str, object]:

@@ -192,7 +192,10 @@ async def test_a_node_without_a_replica_queries_a_stream_as_a_whole_and_in_parts
             as_then = await check_tokens(nodes, 4, "s")
             await nodes.until_caught_up()
             remote, local = (
-                [replace(one, opened_ms=0, files=[*one.files], holders=[*one.holders]) for one in splits]
+                [
+                    replace(one, opened_ms=0, files=[*one.files], holders=[*one.holders], objects=[*one.objects])
+                    for one in splits
+                ]
                 for splits in (await other.describe_splits(), replica.splits())
             )
             assert remote == local
