@@ -138,7 +138,8 @@ class Queries:
             world.trace("query failed", process.node_id, request.topic, type(error).__name__)
             world.counts[f"queries that failed with {type(error).__name__}"] += 1
             self.last_error = f"{error!r} on {process.host_name} from {start_s:.3f} s, {request}"
-            if isinstance(error, SnapshotGoneError) and (self._model.erasures or self._model.deletions):
+            has_removals = self._model.erasures or self._model.deletions or self._model.expiries
+            if isinstance(error, SnapshotGoneError) and has_removals:
                 return None
             if not isinstance(error, RETRIABLE_ERRORS):
                 world.report_problem(
