@@ -171,7 +171,9 @@ def _mutant(plant: Callable[[], BugPatch], rule: str, plan: Plan, first_seed: in
 
 TWO_EDGES = (EdgePlan(), EdgePlan())
 SYNC_MUTANTS = (
-    _mutant(positions_have_no_token, "lost record", Plan(edges=(EdgePlan(copy="clone"),) * 2, delivery_bytes_max=1), 6),
+    _mutant(
+        positions_have_no_token, "lost record", Plan(edges=(EdgePlan(copy="clone"),) * 2, delivery_bytes_max=1), 26
+    ),
     _mutant(position_in_a_second_log_entry, "duplicate record", Plan(edges=TWO_EDGES, aimed_power_cuts="cloud")),
     _mutant(response_before_the_commit, "needless divergence", Plan(edges=TWO_EDGES, aimed_power_cuts="cloud"), 4),
     _mutant(
