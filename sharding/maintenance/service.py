@@ -31,6 +31,7 @@ from ..streams.time_services import TimeServices
 from ..topics.configs import get_config, get_int_config, makes_runs
 from ..transactions.expiry import TransactionalIdExpiry
 from .disk_budget import DiskBudget, DiskSettings, SpaceReclaimers
+from .disk_rules import compute_reserve
 from .disk_usage import TopicFacts
 from .eraser import Eraser
 from .erasure_progress import ErasureProgress
@@ -181,6 +182,10 @@ class Maintenance:
         if time is not None and disk is not None:
             time.run_merges.get_disk_bytes = lambda: disk.space.total_bytes
             time.run_merges.get_spare_bytes = lambda: disk.space.free_bytes - disk.reserve_bytes
+            # A reserve that is set very low must not cause tiny splits.
+            time.sealer.space.get_reserve_bytes = lambda: max(
+                disk.reserve_bytes, compute_reserve(disk.space.total_bytes)
+            )
         if self._settings.memory is not None:
             caches = [cache for part in (time, self.packer) if part is not None for cache in part.caches]
             self.memory = MemoryBudget(self._settings.memory, self._shards, time, caches, logger=self._logger)

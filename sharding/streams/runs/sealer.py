@@ -22,6 +22,7 @@ from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Final
 from uuid import UUID
 
 import anyio
@@ -51,7 +52,11 @@ from ..watermark_timekeeper import TickRequest, Timekeeper
 from .parallel_sealer import ParallelSealer
 from .seal_job import FIRST_VERSION, PublishedFiles, SealPlan, SplitStart, delete_input_folders, remove_leftovers
 from .seal_runner import MergeRunner, SealRunner
+from .tiered_space import TieredSpace
 from .transfer import RunReplicator
+
+# How long a seal on a short disk waits for evictions before it reports a failure.
+EVICTION_WAIT_S: Final = 30.0
 
 
 def loop_ms() -> int:
@@ -144,6 +149,7 @@ class Sealer:
         self._changed = anyio.Event()
         self._is_running = False
         self.input_folders = runner.input_folders
+        self.space = TieredSpace(node, topics)
 
     @property
     def failures(self) -> Mapping[bytes, SealingFailure]:
@@ -392,10 +398,11 @@ class Sealer:
                     del self._since_ms[topic_id]
                 return
         now_ms = self._settings.monotonic_ms()
-        silence_ms = self._settings.silence_ms
+        silence_ms, size_bytes = self._settings.silence_ms, sum(split.size_bytes for split in splits)
         is_due = (
             now_ms - since_ms >= topic.split_ms
-            or sum(split.size_bytes for split in splits) >= topic.split_bytes
+            or size_bytes >= topic.split_bytes
+            or self.space.is_cut_due(topic, size_bytes, is_sealing=topic_id in self._sealing)
             or (silence_ms is not None and now_ms - self._grown_ms.get(topic_id, since_ms) >= silence_ms)
         )
         if is_due:
@@ -412,7 +419,7 @@ class Sealer:
     async def _cut_automatically(
         self, topic: StreamTopic, passed_ms: int | None = None, *, allow_empty: bool = False
     ) -> None:
-        if not self._node.may_merge(topic.topic_id):
+        if not self._node.may_merge(topic.topic_id) and not self.space.is_uploaded(topic):
             return
         try:
             await self.end_split(topic.topic_id, passed_ms, allow_empty=allow_empty)
@@ -557,12 +564,25 @@ class Sealer:
         shard, _ = self._topics.shard_and_chain(self._topics.get(topic.topic_id), 0)
         await shard.submit(ForgetTicks(topic.topic_id, manifest.last_tick.number))
 
+    async def _wait_for_space(self, topic: StreamTopic) -> None:
+        """Raises: SealingError."""
+        deadline_s = anyio.current_time() + EVICTION_WAIT_S
+        while not self.space.may_seal(topic):
+            if not self.space.is_uploaded(topic):
+                raise SealingError(
+                    "The disk is nearly full, and sealing would free no space because this topic retains all its"
+                    " records. Free disk space or lower the retention."
+                )
+            if anyio.current_time() >= deadline_s:
+                raise SealingError(
+                    "The disk is nearly full, and earlier splits are not evicted yet. Run `timesplit remote` to see"
+                    " whether uploads fail."
+                )
+            with anyio.move_on_after(self._settings.check_ms / 1000):
+                await self._changed.wait()
+
     async def _merge_split(self, topic: StreamTopic, number: int) -> SplitManifest:
-        if not self._node.may_merge(topic.topic_id):
-            raise SealingError(
-                "The disk is nearly full, and sealing would free no space because this topic retains all its"
-                " records. Free disk space or lower the retention."
-            )
+        await self._wait_for_space(topic)
         history = self._topics.get_history(topic)
         parts = [] if history.last_published is None else history.last_published.parts
         start = SplitStart(history.boundary, history.boundary_totals, [one.carried_first for one in parts])

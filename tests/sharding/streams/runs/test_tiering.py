@@ -10,7 +10,7 @@ import pytest
 from sharding.cluster.remote_catalog import ObjectState
 from sharding.errors import RemoteStorageError
 from sharding.remote import guarded_bucket, janitor
-from sharding.streams.runs import evictor, file_removal, merger, transfer, uploader
+from sharding.streams.runs import evictor, file_removal, merger, tiered_space, transfer, uploader
 from store.model.events import TimeRange
 from store.model.queries import AggregateQuery, EventsQuery
 from store.model.schema import Schema
@@ -248,3 +248,43 @@ async def test_a_new_home_node_does_not_copy_evicted_splits_and_other_nodes_repo
         assert nodes[2].services.has_held_runs(nodes.topic("s").topic_id.bytes)
         bucket.failing.clear()
         await nodes.check_queries("s")
+
+
+async def test_a_short_disk_seals_an_uploaded_stream_early_but_only_while_its_runs_are_evicted(tmp_path, monkeypatch):
+    monkeypatch.setattr(tiered_space, "SHORT_DISK_SPLIT_BYTES", 1)
+    async with spread_cluster(tmp_path, 1, (bucket := MemoryBucket()).settings()) as nodes:
+        topic = await create_history(nodes, 1)
+        await wait_for_storage(nodes, "uploaded")
+        sealer = nodes[1].services.sealer
+        monkeypatch.setattr(nodes.node(1).shard_access, "may_merge", lambda *_, **__: False)
+        nodes.node(1).remote.storage.cluster.short_nodes.add(1)
+
+        async def write(number):
+            await nodes.write("s", 1, 1_000 * number + 2_000, 1_000 * number + 2_500)
+            await nodes.tick("s", 1_000 * number + 2_500)
+
+        await write(1)
+        await wait_for_storage(nodes, "remote", "uploaded")
+
+        bucket.failing |= KINDS
+        await write(2)
+        await wait_for_storage(nodes, "remote", "uploaded", "local")
+        with monkeypatch.context() as patch:
+            patch.setattr("sharding.streams.runs.sealer.EVICTION_WAIT_S", 0)
+            await write(3)
+            await nodes.until(lambda: topic.topic_id.bytes in sealer.failures)
+        assert "timesplit remote" in sealer.failures[topic.topic_id.bytes].message
+        bucket.failing.clear()
+        await wait_for_storage(nodes, "remote", "remote", "remote", "uploaded")
+        await nodes.check_queries("s")
+
+
+async def test_the_splits_of_an_uploaded_stream_fit_into_the_disk_reserve(tmp_path):
+    async with spread_cluster(tmp_path, 1, MemoryBucket().settings()) as nodes:
+        topic_id = (await create_history(nodes, 0)).topic_id.bytes
+        space, topics = nodes[1].services.sealer.space, nodes[1].services.topics
+        space.get_reserve_bytes = lambda: 256 << 20
+        assert not space.is_cut_due(topics.find(topic_id), 63 << 20, is_sealing=False)
+        assert space.is_cut_due(topics.find(topic_id), 64 << 20, is_sealing=True)
+        await configure(nodes, remote_log_copy_disable="true")
+        assert not space.is_cut_due(topics.find(topic_id), 1 << 30, is_sealing=False)
