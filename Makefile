@@ -19,6 +19,7 @@
 # make hostile FRAMES=1000000            Send hostile requests and measure the effect on a normal client. Resumable.
 # make kills FAULTS=200      Kill, stop and freeze cep workers, against Timesplit and Apache Kafka. Resumable.
 # make sync-kills FAULTS=200             Kill an edge and the nodes of its cloud, and cut their connections. Resumable.
+# make remote-kills FAULTS=100           Kill nodes during uploads to SeaweedFS and during evictions. Resumable.
 # make newest                Run `make demo ONCE=1` in a fresh environment with the newest dependencies.
 # make study                 Measure cost curves and inserts for docs/performance/ (20 minutes). Resumable.
 SHELL := /bin/bash
@@ -43,7 +44,7 @@ QUICK_TESTS := $(addprefix tests/,raft/core cep/model cep/dsl cep/operators time
 SOURCES := timesplit gateway cep sharding raft store oscompat
 KERNEL_SOURCES := $(wildcard store/native/*.[ch])
 
-.PHONY: demo quick test test-types test-suite shake simulate fuzz hostile kills sync-kills study evidence newest lint style install tools messages flight-messages docs python-api clean
+.PHONY: demo quick test test-types test-suite shake simulate fuzz hostile kills sync-kills remote-kills study evidence newest lint style install tools messages flight-messages docs python-api clean
 
 $(BIN)/python:
 	$(PYTHON) -m venv $(VENV)
@@ -148,6 +149,10 @@ kills: $(STAMPS)/dev $(STAMPS)/tools
 
 sync-kills: $(STAMPS)/dev
 	$(BIN)/python -m tests.evidence.killed_sync --faults $(or $(FAULTS),200) --results $(STAMPS)/sync-kills.jsonl
+
+remote-kills: $(STAMPS)/dev
+	tests/programs/install_seaweedfs.sh
+	$(BIN)/python -m tests.evidence.killed_remote --faults $(or $(FAULTS),100) --results $(STAMPS)/remote-kills.jsonl
 
 messages: $(STAMPS)/dev
 	$(BIN)/python -m gateway.wire.generate

@@ -13,9 +13,11 @@ from tests.support.server_process import NodeProcess
 
 
 @contextmanager
-def start_nodes(count: int = 1, **settings: object) -> Iterator[list[NodeProcess]]:
+def start_nodes(
+    count: int = 1, *, environment: dict[str, str] | None = None, **settings: object
+) -> Iterator[list[NodeProcess]]:
     """Start a cluster of new nodes, and remove them and their data afterwards."""
-    environment = {f"TIMESPLIT_{name.upper()}": str(value) for name, value in settings.items()}
+    environment = (environment or {}) | {f"TIMESPLIT_{name.upper()}": str(value) for name, value in settings.items()}
     with (
         TemporaryDirectory(prefix="timesplit-costs-") as folder,
         ProcessCluster(Path(folder), count=count, environment=environment) as cluster,
