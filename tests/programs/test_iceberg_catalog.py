@@ -81,7 +81,7 @@ def query_pyiceberg(program, text):
         database.execute("SET TimeZone = 'UTC'")
         database.register("scanned", found["trades"].scan(row_filter=pushed).to_arrow())
         rest = text.partition(" WHERE ")[0] if is_pushed else text
-        return database.execute(rest.replace(TABLE, "scanned")).to_arrow_table().to_pylist()
+        return database.sql(rest.replace(TABLE, "scanned")).to_arrow_table().to_pylist()
 
 
 class Stream:
@@ -182,10 +182,11 @@ def test_engines_agree_with_sql_before_and_after_a_merge_and_a_schema_change(tmp
             return all(one["updated_ms"] for one in stream.request("GET", "/cluster/remote")["tables"])
 
         wait_until(has_tables, deadline_s=600, pause_s=0.5)
+        # This comes first, because DuckDB also lists the names that earlier queries tried.
+        check("DuckDB", "SELECT name FROM (SHOW ALL TABLES)", [{"name": "trades"}])
         for name in ("DuckDB", "Spark"):
             check(name, f"SELECT count(*) AS n FROM {TABLE}", [{"n": 0}])
             check(name, "SELECT * FROM lake.timesplit.private", "private")
-        check("DuckDB", "SELECT name FROM (SHOW ALL TABLES)", [{"name": "trades"}])
         listed = {"namespace": "timesplit", "tableName": "trades", "isTemporary": False}
         check("Spark", "SHOW TABLES IN lake.timesplit", [listed])
         check("Spark", f"DROP TABLE {TABLE}", "does not support")

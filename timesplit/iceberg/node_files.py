@@ -2,6 +2,7 @@
 
 import io
 from collections.abc import Callable
+from typing import cast
 
 from pyiceberg.io import FileIO, InputFile, InputStream, OutputFile, OutputStream
 
@@ -51,13 +52,13 @@ class _MetadataFile(InputFile, OutputFile):
         return len(self) > 0
 
     def open(self, seekable: bool = True) -> InputStream:
-        return io.BytesIO(self._files.read(self.location))
+        return cast("InputStream", io.BytesIO(self._files.read(self.location)))
 
     def to_input_file(self) -> InputFile:
         return self
 
     def create(self, overwrite: bool = False) -> OutputStream:
-        return _Sink(lambda content: self._files.write(self.location, content))
+        return cast("OutputStream", _Sink(lambda content: self._files.write(self.location, content)))
 
 
 class _Sink(io.BytesIO):

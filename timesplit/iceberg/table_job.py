@@ -4,7 +4,7 @@ A data file is the uploaded run itself, or a copy if the run needs conversion or
 """
 
 # pyarrow's stubs are generic without defaults; our own signatures are fully typed.
-# pyright: reportMissingTypeArgument=false
+# pyright: reportMissingTypeArgument=false, reportUnknownMemberType=false
 
 import os
 from collections.abc import Iterator, Mapping, Sequence
