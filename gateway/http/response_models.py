@@ -74,10 +74,13 @@ class ErasureNode(msgspec.Struct):
 
 
 class ErasureAnswer(msgspec.Struct):
+    """`versioned_objects` has the URLs of deleted objects whose old versions must be purged from the bucket by hand."""
+
     id: str
     is_over: bool
     end_offsets: list[int | None]
     nodes: list[ErasureNode]
+    versioned_objects: list[str]
 
 
 class LaggingSource(msgspec.Struct):

@@ -29,6 +29,9 @@ class ErasureDescription:
 
     `is_over` means that no reachable node has any of these records. `lagging_sources`, which only `erase` sets, has
     the active sources whose watermark was older than the erasure, oldest first. They may still deliver the key.
+
+    `versioned_objects` has the URLs of the topic's deleted objects whose content the bucket has kept as old versions.
+    One that ends with a slash stands for all old versions below it.
     """
 
     erasure_id: str
@@ -36,6 +39,7 @@ class ErasureDescription:
     is_over: bool
     nodes: Sequence[ErasureOnNode]
     lagging_sources: Sequence[SourceStatus] = ()
+    versioned_objects: Sequence[str] = ()
 
 
 class ErasuresApi(Protocol):

@@ -16,6 +16,7 @@ from ..api.iceberg import CopySource
 REMOTE_MIN_FORMAT: Final = 7
 DELETION_DELAY_MS: Final = 86_400_000
 """How long a retired object stays, so that running queries and outside readers can finish."""
+VERSIONED_KEYS_MAX: Final = 1_000
 
 
 class ObjectState(IntEnum):
@@ -133,6 +134,19 @@ class TableRecord(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
         return f"{self.folder}/metadata/{name}"
 
 
+class PurgeRecord(msgspec.Struct, array_like=True):
+    """A topic's purges, which erasures request and which are numbered from 1.
+
+    A purge deletes the topic's retired objects without the usual delay, and then sweeps its prefix. `versioned_keys`
+    has the deleted objects whose content a versioned bucket has kept, each with the time of the first purge that ended
+    afterwards. The topic's prefix stands for those that do not fit.
+    """
+
+    requested: int = 0
+    finished: int = 0
+    versioned_keys: dict[str, int | None] = {}
+
+
 class Marker(msgspec.Struct, array_like=True, frozen=True):
     """The empty object by which this catalog recognizes the bucket as its own (`remote.ownership`)."""
 
@@ -160,6 +174,7 @@ class RemoteCatalog(msgspec.Struct, array_like=True):
     topics: dict[bytes, RemoteTopic] = {}
     tables: dict[bytes, TableRecord] = {}
     created_table_count: int = 0
+    purges: dict[bytes, PurgeRecord] = {}
 
     @property
     def topics_prefix(self) -> str:
@@ -176,8 +191,29 @@ class RemoteCatalog(msgspec.Struct, array_like=True):
     def make_table_folder(self, topic_id: bytes, token: str) -> str:
         return f"{self.tables_prefix}{UUID(bytes=topic_id)}-{token}"
 
+    def make_prefix(self, topic_id: bytes) -> str:
+        return f"{self.topics_prefix}{UUID(bytes=topic_id)}/"
+
     def make_key(self, topic_id: bytes, token: str, name: str) -> str:
-        return f"{self.topics_prefix}{UUID(bytes=topic_id)}/{token}-{name}"
+        return f"{self.make_prefix(topic_id)}{token}-{name}"
+
+    def get_purges(self, topic_id: bytes) -> PurgeRecord:
+        return self.purges.get(topic_id) or PurgeRecord()
+
+    def may_have_objects(self, topic_id: bytes) -> bool:
+        """Return whether a topic has any object record, or a purge whose sweep is still to come."""
+        if topic_id in self.topics or (purges := self.get_purges(topic_id)).finished < purges.requested:
+            return True
+        return any(one.topic_id == topic_id for one in self.objects.values())
+
+    def list_expedited(self, topic_id: bytes) -> list[str]:
+        """Return the keys of a topic's retired objects that wait for nothing but the deadline of their PUT."""
+        records = self.objects.items()
+        return [key for key, one in records if one.topic_id == topic_id and one.delete_ms == one.put_deadline_ms]
+
+    def add_versioned_key(self, topic_id: bytes, key: str) -> None:
+        keys = self.purges.setdefault(topic_id, PurgeRecord()).versioned_keys
+        keys[key if len(keys) < VERSIONED_KEYS_MAX else self.make_prefix(topic_id)] = None
 
     def get_topic(self, topic_id: bytes) -> RemoteTopic:
         return self.topics.get(topic_id, NO_OBJECTS)
@@ -237,3 +273,4 @@ class RemoteCatalog(msgspec.Struct, array_like=True):
         self.remove_table(topic_id)
         self.put_topic(topic_id, NO_OBJECTS)
         self.retire(self.list_keys(topic_id, ObjectState.PENDING))
+        self.purges.pop(topic_id, None)

@@ -8,7 +8,16 @@ import msgspec
 from ..shards.commands.command import CommandPosition, StructCommand
 from ..topics.configs import is_tiered, is_uploaded
 from .catalog import Catalog
-from .remote_catalog import DELETION_DELAY_MS, Marker, ObjectRecord, ObjectState, RemoteObject, RemotePack, RemoteSplit
+from .remote_catalog import (
+    DELETION_DELAY_MS,
+    Marker,
+    ObjectRecord,
+    ObjectState,
+    PurgeRecord,
+    RemoteObject,
+    RemotePack,
+    RemoteSplit,
+)
 
 if TYPE_CHECKING:
     from ..shards.shard_state import ShardState
@@ -165,32 +174,67 @@ class AbandonPacks(StructCommand, frozen=True):
 
 
 class ExpediteDeletions(StructCommand, frozen=True):
-    """Abort a topic's uploads, and have its retired objects deleted without the usual delay."""
+    """Request a purge: abort a topic's uploads, and have its retired objects deleted without the usual delay.
+
+    The result is the number of the purge, or None if the topic does not exist.
+    """
 
     TYPE: ClassVar[int] = 206
 
     topic_id: bytes
 
-    def execute(self, state: "ShardState", at: CommandPosition) -> None:
-        remote = state.section(Catalog).change_remote(self.topic_id)
+    def execute(self, state: "ShardState", at: CommandPosition) -> int | None:
+        catalog = state.section(Catalog)
+        remote = catalog.change_remote(self.topic_id)
         remote.retire(remote.list_keys(self.topic_id, ObjectState.PENDING))
         for key in remote.list_keys(self.topic_id, ObjectState.RETIRED):
             record = remote.objects[key]
             remote.objects[key] = msgspec.structs.replace(record, delete_ms=record.put_deadline_ms)
+        if self.topic_id not in catalog.topics:
+            return None
+        purges = remote.purges.setdefault(self.topic_id, PurgeRecord())
+        purges.requested += 1
+        return purges.requested
+
+
+class FinishPurge(StructCommand, frozen=True):
+    """Record that a topic's purges up to `number` have ended. Forget the versioned keys that are a day old."""
+
+    TYPE: ClassVar[int] = 218
+
+    topic_id: bytes
+    number: int
+    now_ms: int
+
+    def execute(self, state: "ShardState", at: CommandPosition) -> None:
+        catalog = state.section(Catalog)
+        if (known := catalog.remote.get_purges(self.topic_id)).finished < self.number <= known.requested:
+            purges = catalog.change_remote(self.topic_id).purges[self.topic_id]
+            named = {key: self.now_ms if ms is None else ms for key, ms in purges.versioned_keys.items()}
+            purges.versioned_keys = {key: ms for key, ms in named.items() if self.now_ms - ms < DELETION_DELAY_MS}
+            purges.finished = self.number
 
 
 class ForgetObjects(StructCommand, frozen=True):
-    """Remove the records of retired objects that have been deleted."""
+    """Remove the records of retired objects that have been deleted.
+
+    `is_versioned` means that the bucket keeps versions now, which also applies to objects that it got before.
+    """
 
     TYPE: ClassVar[int] = 207
 
     keys: tuple[str, ...]
+    is_versioned: bool = False
 
     def execute(self, state: "ShardState", at: CommandPosition) -> None:
         catalog = state.section(Catalog)
         for key in self.keys:
             if catalog.remote.has_state(key, ObjectState.RETIRED):
-                del catalog.change_remote(catalog.remote.objects[key].topic_id).objects[key]
+                remote = catalog.change_remote(catalog.remote.objects[key].topic_id)
+                record = remote.objects.pop(key)
+                is_kept = self.is_versioned or (record.stored is not None and record.stored.is_versioned)
+                if is_kept and record.topic_id in catalog.topics and key.startswith(remote.topics_prefix):
+                    remote.add_versioned_key(record.topic_id, key)
 
 
 class SetMarker(StructCommand, frozen=True):
@@ -253,6 +297,7 @@ REMOTE_COMMANDS: Final = (
     ReplacePacks,
     AbandonPacks,
     ExpediteDeletions,
+    FinishPurge,
     ForgetObjects,
     SetMarker,
     ReportConflict,

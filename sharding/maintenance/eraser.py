@@ -111,7 +111,8 @@ class RunsApi(Protocol):
 class ErasureStatus(msgspec.Struct, array_like=True, frozen=True):
     """A replica's report on one erasure in one partition: how many records it `found`, and where some are `left`.
 
-    `awaits_unreachable` means that it `is_over` except on nodes that the leader could not reach.
+    `awaits_unreachable` means that it `is_over` except on nodes that the leader could not reach. `remote_wait` is what
+    the shard's leader waits for in the object store.
     """
 
     partition: int
@@ -120,6 +121,7 @@ class ErasureStatus(msgspec.Struct, array_like=True, frozen=True):
     left: tuple[int, ...]
     is_over: bool = False
     awaits_unreachable: bool = False
+    remote_wait: str = ""
 
 
 class _SearchState:

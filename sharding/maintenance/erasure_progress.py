@@ -2,7 +2,8 @@
 
 The leader of a shard polls its replicas (`eraser`) and the nodes that may be former replicas (`former_replicas`). An
 erasure is complete when every replica is clean, no reachable node has stale data of the shard, and the runs on other
-nodes are clean (`run_erasure`).
+nodes are clean (`run_erasure`). In a topic with objects, the uploaded packs are rewritten before the runs are checked
+(`uploaded_pack_erasure`), and the old objects are deleted last (`object_purge`).
 
 A complete erasure stays in the shard's state until the unreachable nodes have reported too, or are unregistered. Such a
 node may return with its old packs and become a replica again before it has deleted them; the open erasure then hides
@@ -21,6 +22,7 @@ from raft.interfaces import Buffer, NodeId
 from store.records.erasures import Erasure
 
 from ..cluster.cluster import Cluster
+from ..cluster.remote_catalog import REMOTE_MIN_FORMAT
 from ..errors import NotLeaderError, ShardingError
 from ..runtime.rpc import CallKind
 from ..shards.commands.erase import Erase
@@ -28,7 +30,9 @@ from ..shards.read_barriers import wait_for_barriers
 from ..shards.shard import Shard
 from .eraser import Eraser, ErasureStatus, ResidueLocation
 from .former_replicas import FormerReplicas
+from .object_purge import ObjectPurge
 from .run_erasure import RunErasure, list_run_nodes
+from .uploaded_pack_erasure import UploadedPackErasure
 
 REPORT_TIMEOUT_MS: Final = 3_000
 
@@ -43,9 +47,22 @@ class _CompletedErasures(NamedTuple):
 class ErasureProgress:
     """Collects the reports of other nodes, and ends the erasures of the shards that this node leads."""
 
-    def __init__(self, cluster: Cluster, eraser: Eraser, former_replicas: FormerReplicas, runs: RunErasure) -> None:
-        self.runs = runs
+    def __init__(
+        self,
+        cluster: Cluster,
+        eraser: Eraser,
+        former_replicas: FormerReplicas,
+        *,
+        runs: RunErasure,
+        packs: UploadedPackErasure,
+        purge: ObjectPurge,
+    ) -> None:
         self.former_replicas = former_replicas
+        self._runs = runs
+        self._packs = packs
+        self._purge = purge
+        # What the erasures of a shard and topic wait for in the object store.
+        self._remote_waits: dict[tuple[int, bytes], str] = {}
         self._cluster = cluster
         self._eraser = eraser
         self._complete: dict[tuple[int, bytes], _CompletedErasures] = {}
@@ -54,6 +71,15 @@ class ErasureProgress:
         eraser.finish = self._finish
         if cluster.peers is not None:
             cluster.peers.serve(CallKind.DESCRIBE_ERASURES, self._on_request)
+
+    def start(self) -> None:
+        self.former_replicas.start()
+        self._runs.start()
+
+    async def close(self) -> None:
+        self._purge.close()
+        await self._packs.close()
+        await self._runs.close()
 
     async def fetch_report(self, node_id: int, topic_id: bytes) -> list[ErasureStatus] | None:
         """Return a replica's report on the erasures of a topic, or None if it cannot give one."""
@@ -91,10 +117,8 @@ class ErasureProgress:
             for one in found.erasures
         }
         # Only the leader refreshes this. A former leader's entry would keep the erasure open on its successor.
-        self._awaiting_runs = {
-            one for one in self._awaiting_runs if (shard := cluster.shards.get(one[0])) is not None and shard.is_leader
-        }
-        return [
+        self._awaiting_runs = {one for one in self._awaiting_runs if self._is_leading(*one)}
+        statuses = [
             msgspec.structs.replace(one, is_over=True, awaits_unreachable=True)
             if (one.partition, one.erasure) in complete
             else msgspec.structs.replace(one, left=(ResidueLocation.RUN,))
@@ -102,6 +126,17 @@ class ErasureProgress:
             else one
             for one in self._eraser.list_statuses(topic_id)
         ]
+        self._remote_waits = {key: one for key, one in self._remote_waits.items() if self._is_leading(*key)}
+        return [
+            msgspec.structs.replace(one, remote_wait=wait)
+            if not one.is_over and (wait := self._remote_waits.get((shard_ids[one.partition], topic_id)))
+            else one
+            for one in statuses
+        ]
+
+    def _is_leading(self, shard_id: int, topic_id: bytes) -> bool:
+        shard = self._cluster.shards.get(shard_id)
+        return shard is not None and shard.is_leader and topic_id in self._cluster.catalog.topics
 
     async def _finish(self, shard: Shard, topic_id: bytes, erasures: Mapping[int, Sequence[Erasure]]) -> None:
         """End those of the open `erasures`, by partition, that are complete. Raises: ShardingError, OSError."""
@@ -117,7 +152,26 @@ class ErasureProgress:
                 erased.setdefault(one.partition, []).append(one.erasure)
         if not erased:
             return
-        replicas = _list_replicas(shard)
+        if catalog.format >= REMOTE_MIN_FORMAT:
+            # An outdated catalog may lack the topic's first upload.
+            await self._cluster.barrier()
+        is_remote = catalog.remote.may_have_objects(topic_id) or self._purge.has_begun(key, open_erasures)
+        if is_remote:
+            erased, self._remote_waits[key] = await self._packs.clean(shard, topic_id, erased)
+        if erased:
+            await self._end_clean(shard, topic_id, open_erasures, erased, is_remote=is_remote)
+
+    async def _end_clean(
+        self,
+        shard: Shard,
+        topic_id: bytes,
+        open_erasures: Sequence[tuple[int, Erasure]],
+        erased: dict[int, list[Erasure]],
+        *,
+        is_remote: bool,
+    ) -> None:
+        """End those of the erasures in `erased`, which have no records in this node's packs, that are complete."""
+        catalog, key, replicas = self._cluster.catalog, (shard.shard_id, topic_id), _list_replicas(shard)
         reports = await asyncio.gather(*(self.fetch_report(one, topic_id) for one in replicas))
         # This follows the replicas' reports, so that anything another node copies from now on has no erased records.
         if not list_run_nodes(catalog, topic_id, self._cluster.members()).issubset(replicas):
@@ -126,8 +180,9 @@ class ErasureProgress:
             is_handing_over = any(stale.values())
         else:
             is_handing_over = False
-        if not (runs := await self.runs.clean(topic_id, erased, replicas)).is_clean:
+        if not (runs := await self._runs.clean(topic_id, erased, replicas)).is_clean:
             self._awaiting_runs.add(key)
+        self._add_remote_wait(key, runs.remote_wait)
         others = await self.former_replicas.find(topic_id, {shard.shard_id: replicas}, open_erasures)
         others = dict.fromkeys(runs.unreachable) | others
         if any(ResidueLocation.LOG in one.left for report in reports for one in report or ()):
@@ -139,6 +194,9 @@ class ErasureProgress:
         complete = [
             one for one in open_erasures if one[1] in erased.get(one[0], ()) and all(one in found for found in clean)
         ]
+        if is_remote and complete:
+            complete, wait = await self._purge.advance(key, complete, open_erasures)
+            self._add_remote_wait(key, wait)
         if others:
             # A replica briefly reports its log again whenever it releases a segment; that reopens nothing.
             is_unchanged = before is not None and before.unreachable == others.keys()
@@ -147,6 +205,10 @@ class ErasureProgress:
             return
         for partition, erasure in complete:
             await shard.submit(Erase(topic_id, partition, erasure, is_over=True))
+
+    def _add_remote_wait(self, key: tuple[int, bytes], wait: str) -> None:
+        if wait and not self._remote_waits.get(key):
+            self._remote_waits[key] = wait
 
 
 def _list_replicas(shard: Shard) -> list[int]:

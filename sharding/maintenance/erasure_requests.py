@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from itertools import chain
 from typing import Final
 
@@ -105,7 +106,17 @@ class ErasureRequests:
                 message=f"The erasures of topic {record.name!r} are unknown, because no replica of one of its "
                 f"partitions responds (nodes {', '.join(map(str, silent))}). Check `timesplit cluster`."
             )
-        return [_describe(digest, reports, others, is_reported=is_reported) for digest in digests]
+        found = [_describe(digest, reports, others, is_reported=is_reported) for digest in digests]
+        versioned = await self._list_versioned_objects(record.topic_id) if found else []
+        return [replace(one, versioned_objects=versioned) for one in found]
+
+    async def _list_versioned_objects(self, topic_id: bytes) -> list[str]:
+        if not self._cluster.catalog.remote.url:
+            return []
+        # This follows the reports, so the catalog has the deletions of the erasures that they call complete.
+        await self._cluster.barrier()
+        remote = self._cluster.catalog.remote
+        return [f"{remote.url}/{key}" for key in remote.get_purges(topic_id).versioned_keys]
 
 
 def _describe(
@@ -137,6 +148,7 @@ def _describe(
             RESIDUE_TEXTS.get(kind, "records in other locations")
             for kind in sorted({kind for one in own for kind in one.left})
         ]
+        left += sorted({one.remote_wait for one in own if one.remote_wait})
         if others.get(node_id):
             left.append(STALE_DATA)
         is_live = reports.get(node_id, ()) is not None and others.get(node_id, False) is not None

@@ -5,6 +5,8 @@ topic's leader rewrites the published runs that have hits. The runs are clean on
 round does not suffice, because a file could be copied from a node that reports later to one that has reported already.
 
 Temporary files cannot be searched, so they count as hits unless their input is known to be clean.
+
+An uploaded run that no node reports is searched in the bucket instead (`uploaded_run_search`).
 """
 
 import asyncio
@@ -30,6 +32,7 @@ from ..packs.packer import Packer
 from ..runtime.expiring_cache import ExpiringCache
 from ..runtime.rpc import CallKind, encode_body
 from ..streams.time_services import TimeServices
+from .uploaded_run_search import RunName, UploadedRunSearch
 
 CALL_TIMEOUT_MS: Final = 10_000
 # A response waits this long for the search, which continues in the background.
@@ -42,8 +45,6 @@ SUPERSEDED_AFTER_S: Final = 30.0
 REWRITE_PAUSE_S: Final = 1.0
 REWRITE_PAUSE_MAX_S: Final = 600.0
 
-RunName = tuple[int, str]
-"""A run's split number and file name."""
 Erasures = dict[int, list[Erasure]]
 
 _EXPECTED_ERRORS: Final = (ShardingError, StoreError, RaftError, OSError)
@@ -72,10 +73,14 @@ class RewriteRuns(msgspec.Struct, array_like=True, frozen=True):
 
 
 class RunOutcome(NamedTuple):
-    """`is_clean` does not cover the files on `unreachable` nodes, but does cover every published run."""
+    """`is_clean` does not cover the files on `unreachable` nodes, but does cover every published run.
+
+    `remote_wait` describes the wait for runs that only the bucket has.
+    """
 
     is_clean: bool
     unreachable: Collection[int] = ()
+    remote_wait: str = ""
 
 
 class _Search:
@@ -98,11 +103,16 @@ def list_run_nodes(catalog: Catalog, topic_id: bytes, members: Collection[int]) 
 class RunErasure:
     """Sends and serves SEARCH_RUNS and REWRITE_RUNS, and owns the tasks that they start."""
 
-    def __init__(self, cluster: Cluster, packer: Packer, time: Callable[[], TimeServices | None]) -> None:
+    def __init__(
+        self, cluster: Cluster, packer: Packer, uploaded: UploadedRunSearch, time: Callable[[], TimeServices | None]
+    ) -> None:
+        self._uploaded = uploaded
         self._cluster = cluster
         self._packer = packer
         self._time = time
         self._searches = ExpiringCache[_Search](SEARCHES_MAX, SEARCH_LIFETIME_S)
+        # The published runs that are known to be clean, so that they are not searched again after their eviction.
+        self._clean_runs = ExpiringCache[set[RunName]](SEARCHES_MAX, SEARCH_LIFETIME_S)
         self._searching = asyncio.Lock()
         self._rewriting: set[bytes] = set()
         self._pauses_s = ExpiringCache[float](SEARCHES_MAX, 2 * REWRITE_PAUSE_MAX_S)
@@ -114,11 +124,14 @@ class RunErasure:
 
     def start(self) -> None:
         self._is_running = True
+        self._uploaded.start()
 
     async def close(self) -> None:
         self._is_running = False
         self._searches.clear()
         self._pauses_s.clear()
+        self._clean_runs.clear()
+        await self._uploaded.close()
         await self._tasks.close()
 
     async def clean(self, topic_id: bytes, erased: Erasures, replicas: Collection[int]) -> RunOutcome:
@@ -127,14 +140,18 @@ class RunErasure:
         `replicas` are those of the erasing shard, which search their own runs. Call this after they have reported.
         """
         cluster, catalog = self._cluster, self._cluster.catalog
-        if cluster.peers is None or not catalog.allows_spread_streams or (time := self._time()) is None:
+        is_possible = cluster.peers is not None or catalog.remote.url
+        if not is_possible or not catalog.allows_spread_streams or (time := self._time()) is None:
             return RunOutcome(is_clean=True)
         await cluster.barrier()
         nodes = list_run_nodes(catalog, topic_id, cluster.members())
-        if not nodes or (topic_id not in catalog.holders and nodes.issubset(replicas)):
+        is_remote = catalog.remote.may_have_objects(topic_id)
+        if not nodes or (not is_remote and topic_id not in catalog.holders and nodes.issubset(replicas)):
             return RunOutcome(is_clean=True)
         has_residue, unreachable = False, set[int]()
         for is_history_clean in (False, True):
+            # Listed before and after the reports, because a merge in between makes a run that no report has.
+            uploaded = self._uploaded.list_candidates(topic_id, erased)
             request = SearchRuns(topic_id, erased, is_history_clean)
             responses = await asyncio.gather(*(self._call_search(one, request) for one in sorted(nodes)))
             reports = [one for one in responses if one is not None]
@@ -146,19 +163,40 @@ class RunErasure:
             if dirty := published.intersection(name for one in reports for name in one.dirty):
                 await self._request_rewrite(RewriteRuns(topic_id, erased, sorted(dirty)))
                 return RunOutcome(is_clean=False)
+            uploaded |= self._uploaded.list_candidates(topic_id, erased)
+            clean = {name for one in reports for name in one.clean}
+            if is_remote:
+                # The uploaded splits that are not candidates have no offsets below the erasures' ends.
+                listed = {one for one in published if one[0] in catalog.remote.get_topic(topic_id).splits}
+                if wait := await self._clean_uploaded(topic_id, erased, uploaded, clean):
+                    return RunOutcome(is_clean=False, remote_wait=wait)
+                clean |= listed
             has_residue |= any(one.has_residue for one in reports)
             # A run that no node has is lost, and has no records to erase.
-            is_unsearched = bool(published.difference(name for one in reports for name in one.clean))
+            is_unsearched = bool(published - clean)
             if is_unsearched and (has_residue or unreachable):
                 return RunOutcome(is_clean=False)
         is_unchanged = nodes == list_run_nodes(catalog, topic_id, cluster.members())
         return RunOutcome(is_unchanged and not has_residue, unreachable)
 
+    async def _clean_uploaded(
+        self, topic_id: bytes, erased: Erasures, uploaded: set[RunName], reported: set[RunName]
+    ) -> str:
+        """Search and rewrite the `uploaded` runs that no node has `reported` as clean. Describe what is left."""
+        key = topic_id, msgspec.msgpack.encode(erased)
+        self._clean_runs.put(key, clean := reported | (uploaded & (self._clean_runs.get(key) or set())))
+        if not (names := sorted(uploaded - clean)):
+            return ""
+        report = await self._uploaded.request(topic_id, erased, names)
+        clean.update(report.clean)
+        if report.dirty:
+            await self._request_rewrite(RewriteRuns(topic_id, erased, report.dirty))
+        return report.wait
+
     async def _call_search(self, node_id: int, request: SearchRuns) -> RunReport | None:
         peers = self._cluster.peers
-        assert peers is not None, "A standalone node sends no RPCs."
         try:
-            if node_id == self._cluster.node_id:
+            if peers is None or node_id == self._cluster.node_id:
                 return await self._search(request)
             response = await peers.call(NodeId(node_id), CallKind.SEARCH_RUNS, encode_body(request), CALL_TIMEOUT_MS)
         except PeerUnreachableError:

@@ -37,8 +37,11 @@ from .eraser import Eraser
 from .erasure_progress import ErasureProgress
 from .former_replicas import FormerReplicas
 from .memory_budget import MemoryBudget, MemorySettings
+from .object_purge import ObjectPurge
 from .run_erasure import RunErasure
 from .scrub import Scrubber, ScrubSettings
+from .uploaded_pack_erasure import UploadedPackErasure
+from .uploaded_run_search import UploadedRunSearch
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -136,7 +139,12 @@ class Maintenance:
                 follower.cluster, follower.formats, host=host, packer=self.packer, eraser=self.eraser, time=time
             )
             self.erasure_progress = ErasureProgress(
-                follower.cluster, self.eraser, former_replicas, RunErasure(follower.cluster, self.packer, time)
+                follower.cluster,
+                self.eraser,
+                former_replicas,
+                runs=RunErasure(follower.cluster, self.packer, UploadedRunSearch(remote.storage, time), time),
+                packs=UploadedPackErasure(remote, self.packer, free_end=self.find_sealed_end, time=time),
+                purge=ObjectPurge(remote.storage, self.packer.cache),
             )
         follower.manager.meter.has_history = self._has_history
         follower.manager.meter.release_runs = self._release_runs
@@ -176,8 +184,7 @@ class Maintenance:
     def start(self, *, is_read_only: bool = False) -> None:
         """Start the background tasks. A read-only node only limits its memory, because its state may be uncommitted."""
         if self.erasure_progress is not None and not is_read_only:
-            self.erasure_progress.former_replicas.start()
-            self.erasure_progress.runs.start()
+            self.erasure_progress.start()
         time, disk = self._time(), self.disk
         if time is not None and disk is not None:
             time.run_merges.get_disk_bytes = lambda: disk.space.total_bytes
@@ -196,8 +203,7 @@ class Maintenance:
 
     async def close(self) -> None:
         """Stop the components that use the event-time services, which are closed next."""
-        runs = None if self.erasure_progress is None else self.erasure_progress.runs
-        for part in (self.disk, self.memory, self.retention, self._id_expiry, self.eraser, runs):
+        for part in (self.disk, self.memory, self.retention, self._id_expiry, self.eraser, self.erasure_progress):
             if part is not None:
                 await part.close()
 

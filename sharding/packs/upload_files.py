@@ -22,6 +22,7 @@ from store.packs.names import PackName
 from store.packs.reader import PackFile
 from store.packs.rewrite import PackRewrite
 from store.records.erasures import Erasure
+from store.runs.writer import make_folder
 
 from ..errors import OffsetNotAvailableError
 from ..shards.shard import Shard
@@ -30,6 +31,9 @@ from .compactor import END_OF_LOG, ROWS_SUFFIX, EligibleBatches
 
 # A pack with this fraction of the target size is uploaded alone, because joining it would write it again.
 LARGE_SHARE: Final = 4
+# These are not names of packs, so a start deletes the files.
+DOWNLOAD_NAME: Final = "object.download"
+REWRITE_NAME: Final = "object.rewrite"
 
 
 class UploadRange(NamedTuple):
@@ -162,6 +166,24 @@ class UploadFiles:
         finally:
             with anyio.CancelScope(shield=True):
                 await anyio.to_thread.run_sync(_delete, paths, limiter=self._limiter)
+
+    @asynccontextmanager
+    async def reserve_download(self, shard: Shard) -> AsyncGenerator[Path]:
+        """Provide a path for a downloaded pack, and delete it and the output of `erase` afterwards. Raises: OSError."""
+        folder = self._get_folder(shard.shard_id).absolute()
+        await anyio.to_thread.run_sync(make_folder, folder)
+        try:
+            yield folder / DOWNLOAD_NAME
+        finally:
+            paths = [folder / name for name in (DOWNLOAD_NAME, REWRITE_NAME, f"{REWRITE_NAME}.new")]
+            with anyio.CancelScope(shield=True):
+                await anyio.to_thread.run_sync(_delete, paths)
+
+    async def erase(self, topic_id: bytes, download: Path, erased: dict[int, list[Erasure]]) -> PackFile:
+        """Copy a downloaded pack without erased records. Raises: JobError, DamagedPackError, OSError, TimeoutError."""
+        rewrite = PackRewrite(topic_id, REWRITE_NAME, [download.name], {}, erased=erased)
+        await self._run_job(PackJob(folder=str(download.parent), segments={}, topics=[], rewrites=[rewrite]))
+        return await anyio.to_thread.run_sync(PackFile, download.with_name(REWRITE_NAME))
 
     def _make_job(self, shard: Shard, plan: UploadPlan, erased: dict[int, list[Erasure]]) -> PackJob:
         name = f"{PackName(plan.topic_id, shard.applied, shard.applied)}.upload"

@@ -10,7 +10,7 @@ from typing import Final
 import anyio
 
 from ..cluster.remote_catalog import ObjectState
-from ..cluster.remote_commands import AbortUpload, ForgetObjects
+from ..cluster.remote_commands import AbortUpload, FinishPurge, ForgetObjects
 from ..errors import ShardingError
 from ..topics.configs import is_tiered
 from .ownership import Ownership
@@ -37,6 +37,8 @@ class Janitor:
         self._scanned = (-1, 0.0)
         self._dropped_change_count = -1
         self._problem = ""
+        # By topic id: the number of the purge in progress, and its objects that are not deleted yet.
+        self._purges: dict[bytes, tuple[int, list[str]]] = {}
         self.missing_keys: Collection[str] = ()
 
     async def step(self) -> float:
@@ -49,6 +51,7 @@ class Janitor:
         is_used = storage.records.url or any(is_tiered(one.configs) for one in catalog.topics.values())
         if not is_used or not storage.cluster.catalog_shard.is_leader or storage.records.conflict:
             self._ownership.reset()
+            self._purges.clear()
             self._problem = ""
             return POLL_S if is_used else IDLE_POLL_S
         try:
@@ -56,6 +59,7 @@ class Janitor:
                 await self._ownership.write_marker()
             if self._ownership.has_waited:
                 await self._delete_due()
+                await self._finish_purges()
                 if self._swept_s is None or anyio.current_time() - self._swept_s >= SWEEP_S:
                     await self.sweep()
         except ShardingError as error:
@@ -70,7 +74,29 @@ class Janitor:
         """Delete the objects of topics that have no record. Raises: ShardingError."""
         storage = self._storage
         unseen = {key for key, one in storage.records.objects.items() if one.state is ObjectState.LISTED}
-        async for page in storage.bucket.list_pages(storage.records.topics_prefix):
+        await self._delete_unknown(storage.records.topics_prefix, unseen)
+        self.missing_keys = {key for key in unseen if storage.is_listed(key)}
+        self._swept_s = anyio.current_time()
+
+    async def _finish_purges(self) -> None:
+        """Sweep the prefix of each topic whose purge has no objects left. Later purges do not prolong that wait."""
+        storage, records, known = self._storage, self._storage.records, self._purges
+        self._purges = {
+            topic_id: known.get(topic_id) or (one.requested, records.list_expedited(topic_id))
+            for topic_id, one in records.purges.items()
+            if one.finished < one.requested
+        }
+        for topic_id, (number, keys) in tuple(self._purges.items()):
+            if not any(key in records.objects for key in keys):
+                await self._ownership.confirm()
+                await self._delete_unknown(records.make_prefix(topic_id), set())
+                await storage.submit(FinishPurge(topic_id, number, storage.now_ms()))
+                del self._purges[topic_id]
+
+    async def _delete_unknown(self, prefix: str, unseen: set[str]) -> None:
+        """Delete the objects below a prefix that have no record, and remove the keys that exist from `unseen`."""
+        storage = self._storage
+        async for page in storage.bucket.list_pages(prefix):
             unseen.difference_update(one.key for one in page)
             unknown = iter([one.key for one in page if one.key not in storage.records.objects])
             while keys := [*islice(unknown, ROUND_KEYS_MAX)]:
@@ -80,8 +106,6 @@ class Janitor:
                     storage.logger.info("Deleted the object %s, which the catalog does not know.", key)
                 if self._ownership.is_marker_due:
                     await self._ownership.write_marker()
-        self.missing_keys = {key for key in unseen if storage.is_listed(key)}
-        self._swept_s = anyio.current_time()
 
     async def _delete_due(self) -> None:
         storage, now_s = self._storage, anyio.current_time()
@@ -99,5 +123,5 @@ class Janitor:
             await self._ownership.confirm()
             for key in keys:
                 await storage.bucket.delete(key)
-            await storage.submit(ForgetObjects(keys))
+            await storage.submit(ForgetObjects(keys, self._ownership.is_versioned))
         self._scanned = change_count, now_s

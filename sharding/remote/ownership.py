@@ -33,6 +33,8 @@ class Ownership:
         # When this node first found the markers in order while leading the catalog, and when it last wrote one.
         self._first_confirmed_s: float | None = None
         self._marked_s: float | None = None
+        # Whether the bucket gave the last marker a version.
+        self.is_versioned = False
 
     def reset(self) -> None:
         """Start the wait again, because this node has stopped leading the catalog or has found a conflict."""
@@ -108,7 +110,7 @@ class Ownership:
 
     async def _replace(self, marker: Marker, names: dict[str, int]) -> None:
         bucket, prefix = self._storage.bucket, self._storage.records.markers_prefix
-        await bucket.put(prefix + marker.name, _EMPTY)
+        self.is_versioned = await bucket.put(prefix + marker.name, _EMPTY) is not None
         self._marked_s = anyio.current_time()
         for name in (one for one, number in names.items() if number < marker.number):
             await bucket.delete(prefix + name)

@@ -35,6 +35,11 @@ EARLY_UPLOAD_PAUSE_MS: Final = 60_000
 UPLOAD_ERRORS: Final = (ShardingError, StoreError, RaftError, OSError, TimeoutError)
 
 
+def make_object_name(shard_id: int) -> str:
+    """Return the end of the keys of a shard's packs."""
+    return f"shard-{shard_id}.pack"
+
+
 class UploadRules(NamedTuple):
     """Packs are uploaded once they have `due_bytes`, in objects of about `target_bytes`.
 
@@ -112,7 +117,7 @@ class PackUploader:
         return await anyio.to_thread.run_sync(plan, limiter=self._limiter)
 
     async def _upload(self, topic: LedTopic, size_bytes: int) -> None:
-        shard, name = topic.shard, f"shard-{topic.shard.shard_id}.pack"
+        shard, name = topic.shard, make_object_name(topic.shard.shard_id)
         async with self._uploader.begin(topic.topic_id, [name], size_bytes) as upload:
             await wait_for_barrier(shard)
             # Read before the plan, because an erasure that ends in between replaces the planned packs.

@@ -4,7 +4,8 @@ import asyncio
 import hashlib
 import logging
 import time
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Callable, Generator, Iterable
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from random import Random
@@ -78,6 +79,8 @@ class RemoteStorage:
         self.cluster_id = cluster_id
         self._random = random
         self._loop: asyncio.AbstractEventLoop | None = None
+        # For each temporary copy of an object: its topic id, and the topic's last purge when it was begun.
+        self._copies: list[tuple[bytes, int]] = []
         self.client = None if settings.bucket is None else GuardedBucket(settings.bucket, self._monotonic)
         self.copy_limit = BandwidthLimit(lambda: get_rate(COPY_RATE), self._monotonic)
         self.fetch_limit = BandwidthLimit(lambda: get_rate(FETCH_RATE), time.monotonic)
@@ -163,6 +166,41 @@ class RemoteStorage:
         except BaseException:
             path.unlink(missing_ok=True)  # noqa: ASYNC240 - this must also run after a cancellation
             raise
+
+    @contextmanager
+    def track_copy(self, topic_id: bytes) -> Generator[None]:
+        """Make the topic's later erasures wait for this block, which has records of an object in a temporary file."""
+        self._copies.append(entry := (topic_id, self.records.get_purges(topic_id).requested))
+        try:
+            yield
+        finally:
+            self._copies.remove(entry)
+
+    def has_copy_before(self, topic_id: bytes, purge_number: int) -> bool:
+        return any(one == topic_id and number < purge_number for one, number in self._copies)
+
+    async def confirm_lost(self, key: str) -> bool:
+        """Return whether an object does not exist. Raises RemoteStorageError unless the bucket has the current marker.
+
+        Without the marker, this node may be looking at another server's bucket of the same name.
+        """
+        try:
+            await self.bucket.head(key)
+        except MissingObjectError:
+            await self.confirm_bucket()
+            return True
+        return False
+
+    async def confirm_bucket(self) -> None:
+        """Raise RemoteStorageError unless the bucket has the catalog's current marker."""
+        marker_key = self.records.markers_prefix + self.records.marker.name
+        try:
+            await self.bucket.head(marker_key)
+        except MissingObjectError as error:
+            raise RemoteStorageError(
+                f"Node {self.cluster.node_id} does not find the cluster's marker in {self.records.url}. If this lasts,"
+                " run `timesplit remote check`."
+            ) from error
 
     async def confirm_evictable(self, objects: Iterable[RemoteObject]) -> bool:
         """Return whether the node copies of these objects may be deleted now. Raises: RemoteStorageError.

@@ -50,3 +50,13 @@ def erased_offsets(run: RunFile, erased: ErasuresByPartition) -> dict[int, Int64
         for partition, _, mask in match_erasures(block.partitions, block.offsets, block.columns[KEY_COLUMN], erased):
             parts.setdefault(partition, []).append(block.offsets[mask])
     return {partition: np.unique(np.concatenate(found)) for partition, found in parts.items()}
+
+
+def find_first_offsets(run: RunFile, erased: ErasuresByPartition) -> dict[tuple[int, bytes], int]:
+    """Return the least offset of a run's erased records, by partition and erasure digest. Raises DamagedRunError."""
+    firsts: dict[tuple[int, bytes], int] = {}
+    for block in run.blocks(ALL_TIME, (KEY_COLUMN,)) if run.count else ():
+        for partition, one, mask in match_erasures(block.partitions, block.offsets, block.columns[KEY_COLUMN], erased):
+            first = int(block.offsets[mask].min())
+            firsts[partition, one.digest] = min(first, firsts.get((partition, one.digest), first))
+    return firsts

@@ -54,12 +54,14 @@ def command(
             erasure = found
         elif not any(_list_unreachable(one) for one in listed if not one["is_over"]):
             erasure = _mark_complete(erasure)
+    versioned = cast("Sequence[str]", erasure.get("versioned_objects", ())) if erasure["is_over"] else ()
     if is_json:
         show_json({**erasure, "lagging_sources": sources})
     else:
         _show(topic, erasure)
+        _show_versioned(versioned)
         _show_sources(topic, sources)
-    return 0 if erasure["is_over"] or no_wait else 1
+    return 0 if (erasure["is_over"] or no_wait) and not versioned else 1
 
 
 def _mark_complete(erasure: Row) -> Row:
@@ -88,6 +90,16 @@ def _show(topic: str, erasure: Row) -> None:
             f"These nodes are unreachable and may still have the records on disk: {unreachable}. Each erases them"
             " when it returns. Wipe the disk of a node that does not return."
         )
+
+
+def _show_versioned(urls: Sequence[str]) -> None:
+    if urls:
+        click.echo(
+            "\nThe bucket keeps old versions, so the records may still be readable there. Purge all versions of these"
+            " deleted objects, and turn versioning off. For a URL that ends with a slash, purge all noncurrent versions"
+            " below it."
+        )
+        click.echo("\n".join(urls))
 
 
 def _show_sources(topic: str, sources: Sequence[Row]) -> None:

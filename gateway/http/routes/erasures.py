@@ -70,4 +70,5 @@ def _erasure_json(erasure: ErasureDescription) -> dict[str, object]:
             {"node_id": one.node_id, "is_live": one.is_live, "found": one.found, "left": list(one.left)}
             for one in erasure.nodes
         ],
+        "versioned_objects": list(erasure.versioned_objects),
     }

@@ -1,0 +1,221 @@
+"""On a shard's leader: replaces the uploaded packs that have erased records.
+
+An upload that begins after an erasure leaves its records out (`remote.pack_uploader`), and the earlier ones are aborted
+before the packs are listed. Each pack is then downloaded once for all open erasures, and a node works on one at a time.
+
+A lost object has no records to erase. A damaged one may still have some, so it keeps the erasure open until the scrub
+has replaced it or an operator has deleted it.
+"""
+
+import asyncio
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import Final
+
+import anyio
+
+from raft.tasks import TaskSet, start_task
+from store.jobs.erasure_search_job import ErasureHit, SearchJob
+from store.records.erasures import Erasure
+
+from ..cluster.remote_catalog import ObjectState, RemotePack
+from ..cluster.remote_commands import AbortUpload, ReplacePacks
+from ..errors import MissingObjectError
+from ..packs.packer import Packer
+from ..remote.pack_reader import describe_ranges
+from ..remote.pack_uploader import UPLOAD_ERRORS, make_object_name
+from ..remote.service import RemoteService
+from ..remote.uploads import UploadRejectedError
+from ..runtime.expiring_cache import ExpiringCache
+from ..shards.shard import Shard
+from .eraser import RunsApi
+from .uploaded_run_search import DAMAGED_RETRY_S, Erasures, describe_damaged
+
+RETRY_S: Final = 2.0
+# A poll waits this long for the pass, which continues in the background.
+PASS_WAIT_S: Final = 1.0
+SHARD_TOPICS_MAX: Final = 4_096
+LIFETIME_S: Final = 3_600.0
+
+ErasureSet = frozenset[tuple[int, Erasure]]
+"""Erasures with their partitions."""
+
+
+class _Progress:
+    """The work on a topic's packs in one shard. An object's content never changes, so this outlasts a leadership."""
+
+    def __init__(self, shard: Shard, topic_id: bytes) -> None:
+        self.shard = shard
+        self.topic_id = topic_id
+        # The erasures of which no listed pack has records, and those of which an object has none, by its key.
+        self.finished: ErasureSet = frozenset()
+        self.clean: dict[str, ErasureSet] = {}
+        # By key: when a damaged object is downloaded again, and the hits that a pack keeps until they are sealed.
+        self.damaged_until_s: dict[str, float] = {}
+        self.unsealed: dict[str, Sequence[ErasureHit]] = {}
+        self.left_count = 0
+        self.problem = ""
+        self.task: asyncio.Task[None] | None = None
+
+    def list_open(self) -> Erasures:
+        chains = self.shard.state.chains.items()
+        return {key[1]: [*one.erasures] for key, one in chains if key[0] == self.topic_id and one.erasures}
+
+
+class UploadedPackErasure:
+    """See `Eraser` for `free_end` and `time`."""
+
+    def __init__(
+        self,
+        remote: RemoteService,
+        packer: Packer,
+        *,
+        free_end: Callable[[bytes, int], int | None],
+        time: Callable[[], RunsApi | None],
+    ) -> None:
+        self._storage = remote.storage
+        self._uploader = remote.uploader
+        self._packer = packer
+        self._free_end = free_end
+        self._time = time
+        self._progress = ExpiringCache[_Progress](SHARD_TOPICS_MAX, LIFETIME_S)
+        # Held while a pack is on this node's disk.
+        self._lock = asyncio.Lock()
+        self._tasks = TaskSet()
+
+    async def close(self) -> None:
+        self._progress.clear()
+        await self._tasks.close()
+
+    async def clean(self, shard: Shard, topic_id: bytes, erased: Erasures) -> tuple[Erasures, str]:
+        """Return those erasures of which no listed pack has records, and what the others wait for."""
+        key = shard.shard_id, topic_id
+        if (progress := self._progress.get(key)) is None or progress.shard is not shard:
+            progress = _Progress(shard, topic_id)
+        self._progress.put(key, progress)
+        if not _to_set(erased) <= progress.finished:
+            if progress.task is None or progress.task.done():
+                progress.task = self._tasks.add(start_task("erase from uploaded packs", self._try_pass(progress)))
+            await asyncio.wait([progress.task], timeout=PASS_WAIT_S)
+        if _to_set(erased) <= progress.finished:
+            return erased, ""
+        found = {at: [one for one in listed if (at, one) in progress.finished] for at, listed in erased.items()}
+        wait = f"possibly records in {progress.left_count:,} uploaded packs"
+        return {
+            at: one for at, one in found.items() if one
+        }, f"{wait}: {progress.problem}" if progress.problem else wait
+
+    async def _try_pass(self, progress: _Progress) -> None:
+        try:
+            await self._run_pass(progress)
+        except UPLOAD_ERRORS as error:
+            if not progress.problem:
+                self._storage.logger.warning("Cannot erase records from uploaded packs yet; will retry: %s", error)
+            progress.problem = str(error) or type(error).__name__
+            await anyio.sleep(RETRY_S)
+
+    async def _run_pass(self, progress: _Progress) -> None:
+        """Clean all packs for the erasures that are open now. Later ones are searched for too, but need a new pass."""
+        storage, open_erasures = self._storage, _to_set(progress.list_open())
+        wanted = open_erasures - progress.finished
+        await storage.cluster.barrier()
+        pending = storage.records.list_keys(progress.topic_id, ObjectState.PENDING)
+        if keys := tuple(one for one in pending if one.endswith(make_object_name(progress.shard.shard_id))):
+            await storage.submit(AbortUpload(keys))
+            await storage.cluster.barrier()
+        while packs := self._list_unsearched(progress, wanted):
+            problems: list[str] = []
+            for number, pack in enumerate(packs):
+                progress.left_count = len(packs) - number + len(problems)
+                async with self._lock:
+                    if not progress.shard.is_leader:
+                        return
+                    if storage.is_listed(pack.stored.key) and (problem := await self._clean_pack(progress, pack)):
+                        problems.append(problem)
+                progress.problem = problems[0] if problems else ""
+            if problems:
+                progress.left_count = len(problems)
+                await anyio.sleep(RETRY_S)
+                return
+        progress.finished, progress.problem = open_erasures, ""
+
+    def _list_unsearched(self, progress: _Progress, wanted: ErasureSet) -> list[RemotePack]:
+        """List the packs that may have records of these erasures, also below the log start. Forget unlisted packs."""
+        packs = {one.stored.key: one for one in self._storage.records.get_topic(progress.topic_id).packs}
+        for known in (progress.clean, progress.damaged_until_s, progress.unsealed):
+            for key in known.keys() - packs.keys():
+                del known[key]
+        ends: dict[int, int] = {}
+        for partition, one in wanted:
+            ends[partition] = max(one.end_offset, ends.get(partition, 0))
+        return [
+            pack
+            for key, pack in packs.items()
+            if any(one.first_offset < ends.get(one.partition, 0) for one in pack.ranges)
+            and not wanted <= progress.clean.get(key, frozenset())
+        ]
+
+    async def _clean_pack(self, progress: _Progress, pack: RemotePack) -> str:
+        """Search a pack and replace it if it has hits. Return why it must stay as it is for now, if it must."""
+        storage, key, erased = self._storage, pack.stored.key, progress.list_open()
+        if wait := await self._wait_for_seal(progress, progress.unsealed.get(key, ())):
+            return wait
+        if anyio.current_time() >= progress.damaged_until_s.get(key, 0):
+            try:
+                with storage.track_copy(progress.topic_id):
+                    return await self._search_and_replace(progress, pack, erased)
+            except MissingObjectError:
+                await storage.confirm_bucket()
+                progress.damaged_until_s[key] = anyio.current_time() + DAMAGED_RETRY_S
+        if not await storage.confirm_lost(key):
+            return describe_damaged(storage, key)
+        progress.clean[key] = _to_set(erased)
+        return ""
+
+    async def _search_and_replace(self, progress: _Progress, pack: RemotePack, erased: Erasures) -> str:
+        """Raises MissingObjectError only if `pack` itself is lost or damaged."""
+        key = pack.stored.key
+        async with self._packer.upload_files.reserve_download(progress.shard) as path:
+            await self._storage.download(pack.stored, path)
+            hits = await self._packer.search(SearchJob(erased=erased, packs=[str(path)]), pack.stored.size_bytes)
+            if wait := await self._wait_for_seal(progress, hits):
+                progress.unsealed[key] = hits
+                return wait
+            if hits:
+                try:
+                    key = await self._replace(progress, pack, path, erased)
+                except MissingObjectError as error:
+                    raise UploadRejectedError(f"A rewritten pack did not arrive intact. {error}") from error
+        progress.clean[key] = _to_set(erased)
+        return ""
+
+    async def _replace(self, progress: _Progress, pack: RemotePack, download: Path, erased: Erasures) -> str:
+        """Upload a copy without the erased records, list it in place of `pack`, and return its key."""
+        storage, topic_id, name = self._storage, progress.topic_id, make_object_name(progress.shard.shard_id)
+        await storage.prepare_write()
+        rewritten = await self._packer.upload_files.erase(topic_id, download, erased)
+        async with self._uploader.begin(topic_id, [name], rewritten.size_bytes, is_rewrite=True) as upload:
+            # A former leader's copy may have records of a later erasure, which has replaced the pack and ended. If the
+            # pack is still listed, such an erasure is yet to abort this upload.
+            await storage.cluster.barrier()
+            if storage.is_listed(pack.stored.key):
+                added = RemotePack(await upload.put(name, rewritten.path), describe_ranges(rewritten))
+                if await storage.submit(ReplacePacks(topic_id, (added,), (pack.stored.key,))) is True:
+                    await storage.cluster.barrier()
+                    return added.stored.key
+            raise UploadRejectedError("A pack was replaced or its upload was aborted while it was being rewritten.")
+
+    async def _wait_for_seal(self, progress: _Progress, hits: Sequence[ErasureHit]) -> str:
+        """Have unsealed hits sealed, since ticks count them. A topic that became a stream may have uploaded some."""
+        topic_id, time = progress.topic_id, self._time()
+        for hit in hits:
+            if (end := self._free_end(topic_id, hit.partition)) is not None and end <= hit.last_offset:
+                if time is not None and not time.is_sealing(topic_id):
+                    splits = progress.shard.state.chains[topic_id, hit.partition].splits
+                    await time.end_split(topic_id, max([hit.greatest_ms, *(one.greatest_ms for one in splits[-2:-1])]))
+                return "their records are not sealed yet"
+        return ""
+
+
+def _to_set(erased: Mapping[int, Sequence[Erasure]]) -> ErasureSet:
+    return frozenset((partition, one) for partition, listed in erased.items() for one in listed)

@@ -1,0 +1,177 @@
+"""An erasure in a topic with objects ends only once no object and no cache has the key."""
+
+import pytest
+
+from sharding.cluster.remote_catalog import ObjectState
+from sharding.cluster.remote_commands import BeginUpload, ReportConflict
+from sharding.maintenance import eraser, uploaded_pack_erasure, uploaded_run_search
+from store.model.events import Record
+from tests.sharding.maintenance.test_erasures import KEY, read_keys
+from tests.sharding.maintenance.test_erasures_on_nodes import wait_until_true
+from tests.sharding.remote.pack_sites import EVICTED, make_value, pack_site
+from tests.sharding.remote.pack_sites import short_pauses as short_pack_pauses  # noqa: F401 - a fixture
+from tests.sharding.streams.runs.test_tiering import configure, create_history, seal_splits, wait_for_storage
+from tests.sharding.streams.runs.test_tiering import short_pauses as short_run_pauses  # noqa: F401 - a fixture
+from tests.support import partitions
+from tests.support.disk_bytes import files_with
+from tests.support.memory_bucket import KINDS, MemoryBucket
+from tests.support.object_bytes import objects_with
+from tests.support.spread_cluster import spread_cluster
+
+
+@pytest.fixture(autouse=True)
+def short_erasure_pauses(monkeypatch):
+    for module in (eraser, uploaded_pack_erasure, uploaded_run_search):
+        for name in {"POLL_S", "POLL_MAX_S", "RETRY_S"} & vars(module).keys():
+            monkeypatch.setattr(module, name, 0.03)
+
+
+async def write(site, keys):
+    """Write records, and wait until only the bucket has them."""
+    for number, key in enumerate(keys):
+        rows = [Record(0, site.wall.now_ms(), key, key + make_value(number))]
+        await partitions.append(site.partition, rows, now_ms=site.wall.now_ms())
+    site.wall.advance(5_000)
+    await site.until_evicted(site.partition.high_watermark)
+
+
+async def describe(nodes, name="t"):
+    return (await nodes._retry(lambda: nodes.running[0].node.erasures.list_erasures(name)))[-1]
+
+
+async def wait_for_status(nodes, text, name="t"):
+    async def has_status():
+        found = await describe(nodes, name)
+        assert not found.is_over
+        return any(text in left for one in found.nodes for left in one.left)
+
+    await wait_until_true(has_status)
+
+
+async def wait_until_over(nodes, name="t"):
+    async def is_over():
+        return (await describe(nodes, name)).is_over
+
+    await wait_until_true(is_over)
+
+
+def list_dirty(site, tmp_path):
+    return objects_with(site.bucket.objects, KEY, tmp_path / "scratch")
+
+
+async def test_evicted_packs_are_replaced_on_a_cluster_despite_an_outage_and_a_new_leader(tmp_path):
+    async with pack_site(tmp_path, EVICTED, size=3) as site:
+        for one in site.running:
+            cache = one.node.remote.storage.cache
+            cache._folder, cache.bytes_max = tmp_path / f"cache{one.node_id}", 1 << 20
+        await write(site, [b"a", KEY, b"b"])
+        await write(site, [b"c", b"d"])
+        assert KEY in (await read_keys(site.partition)).values()
+        assert files_with(tmp_path / f"cache{site.leader('t').node_id}", KEY)
+        dirty = list_dirty(site, tmp_path)
+        clean = [one.stored.key for one in site.packs if one.stored.key not in dirty]
+        assert dirty
+        assert clean
+
+        site.bucket.failing |= KINDS
+        await site.first.erasures.erase("t", KEY)
+        await wait_for_status(site, "bucket is down")
+        site.bucket.failing = {"delete"}
+        await wait_for_status(site, "old objects in the bucket")
+        await site.stop(old := site.leader("t").node_id)
+        await site.start(old)
+        site.bucket.failing.clear()
+        await wait_until_over(site)
+
+        assert list_dirty(site, tmp_path) == []
+        assert [one for one in files_with(tmp_path, KEY) if f"cache{old}" not in str(one)] == []
+        assert {*clean} < {one.stored.key for one in site.packs}
+        assert await read_keys(site.partition) == {0: b"a", 2: b"b", 3: b"c", 4: b"d"}
+        assert not (await describe(site)).versioned_objects
+
+
+async def test_an_erasure_outwaits_stale_uploads_and_copies_and_reads_each_pack_once(tmp_path):
+    async with pack_site(tmp_path, EVICTED) as site:
+        await write(site, [KEY, b"a"])
+        await write(site, [b"b"])
+        storage, bucket = site.first.remote.storage, site.bucket
+        # The key is below the log start, but still inside a listed pack.
+        await site.partition.delete_records(1)
+        await site.configure({"remote.log.copy.disable": "true", "local.retention.ms": None})
+        await storage.cluster.barrier()
+        stale, unknown = (storage.records.make_key(site.topic_id, token, "stale") for token in "01")
+        await storage.submit(BeginUpload(bucket.url, site.topic_id, (stale,), storage.now_ms() + 60_000, None, True))
+        last = site.packs[-1].stored.key
+        bucket.requests.clear()
+        with storage.track_copy(site.topic_id):
+            await site.first.erasures.erase("t", KEY)
+            await site.until(lambda: storage.records.has_state(stale, ObjectState.RETIRED))
+            await wait_for_status(site, "aborted uploads")
+            bucket.objects |= {stale: KEY, unknown: KEY}
+            site.wall.advance(61_000)
+            await wait_for_status(site, "cached copies of objects on nodes 1")
+        await wait_until_over(site)
+        assert list_dirty(site, tmp_path) == []
+        assert bucket.requests.count(("read", last)) == 1
+        assert await read_keys(site.partition) == {1: b"a", 2: b"b"}
+
+
+async def test_a_damaged_pack_and_a_conflict_keep_an_erasure_open_but_a_lost_pack_does_not(tmp_path):
+    async with pack_site(tmp_path, EVICTED) as site:
+        await write(site, [KEY])
+        await write(site, [KEY])
+        storage, bucket, (damaged, intact) = site.first.remote.storage, site.bucket, site.packs
+        bucket.objects[damaged.stored.key] = bucket.objects[damaged.stored.key][:-1] + b"?"
+        await storage.submit(ReportConflict(storage.records.marker, "9-other"))
+        await site.first.erasures.erase("t", KEY)
+        await wait_for_status(site, "Another copy of this cluster")
+        bucket.is_versioned = True
+        await site.first.remote.adopt()
+        await wait_for_status(site, damaged.stored.key)
+        del bucket.objects[damaged.stored.key]
+        await wait_until_over(site)
+        assert list_dirty(site, tmp_path) == []
+        assert f"{bucket.url}/{intact.stored.key}" in (await describe(site)).versioned_objects
+
+
+@pytest.mark.parametrize("replicas", [((1,), (1,)), ((1, 2), (2, 3))])
+async def test_evicted_runs_are_rewritten_while_the_stream_keeps_uploading(tmp_path, replicas, monkeypatch):
+    monkeypatch.setattr(uploaded_run_search, "REWRITTEN_BYTES_MAX", 1)
+    bucket = MemoryBucket()
+    async with spread_cluster(tmp_path / "nodes", replicas[1][-1], bucket.settings()) as nodes:
+        await create_history(nodes, 3, replicas, local_retention_ms="0", segment_ms="1")
+        await wait_for_storage(nodes, "remote", "remote", "uploaded")
+        key = nodes.rows["s"][0]["_key"]
+        assert key in read_run_keys(bucket)
+
+        bucket.failing.add("read")
+        await nodes.erase_key("s", key)
+        await wait_for_status(nodes, "bucket is down", "s")
+        bucket.failing.clear()
+        erased_end = len(nodes.rows["s"])
+        await seal_splits(nodes, [3])
+        await wait_until_over(nodes, "s")
+        assert not read_run_keys(bucket).get(key, set()) & nodes.hidden
+        assert erased_end < len(nodes.rows["s"])
+        await wait_for_storage(nodes, "remote", "remote", "remote", "uploaded")
+        await nodes.check_queries("s")
+        await nodes.check_views("s")
+
+        await configure(nodes, remote_log_copy_disable="true", local_retention_ms=None)
+        await nodes.erase_key("s", key := nodes.rows["s"][1]["_key"])
+        await nodes.wait_until_erased("s")
+        assert key not in read_run_keys(bucket)
+        assert key not in nodes.list_stored_keys()
+        await nodes.check_queries("s")
+
+
+def read_run_keys(bucket):
+    """Return the partitions and offsets of each key in all uploaded runs."""
+    import pyarrow as pa
+    import pyarrow.parquet as pq
+
+    found = {}
+    for data in (data for key, data in bucket.objects.items() if key.endswith(".parquet")):
+        for row in pq.read_table(pa.BufferReader(data), columns=["_key", "_partition", "_offset"]).to_pylist():
+            found.setdefault(row["_key"], set()).add((row["_partition"], row["_offset"]))
+    return found
