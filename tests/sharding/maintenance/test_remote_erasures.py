@@ -1,9 +1,12 @@
 """An erasure in a topic with objects ends only once no object and no cache has the key."""
 
+from contextlib import suppress
+
 import pytest
 
 from sharding.cluster.remote_catalog import ObjectState
 from sharding.cluster.remote_commands import BeginUpload, ReportConflict
+from sharding.errors import NotLeaderError
 from sharding.maintenance import eraser, uploaded_pack_erasure, uploaded_run_search
 from store.model.events import Record
 from tests.sharding.maintenance.test_erasures import KEY, read_keys
@@ -36,7 +39,15 @@ async def write(site, keys):
 
 
 async def describe(nodes, name="t"):
-    return (await nodes._retry(lambda: nodes.running[0].node.erasures.list_erasures(name)))[-1]
+    found = []
+
+    async def is_reported():
+        with suppress(NotLeaderError):
+            found.extend(await nodes.running[0].node.erasures.list_erasures(name))
+        return bool(found)
+
+    await wait_until_true(is_reported)
+    return found[-1]
 
 
 async def wait_for_status(nodes, text, name="t"):
