@@ -8,6 +8,7 @@ from sharding.cluster.remote_catalog import ObjectState
 from sharding.cluster.remote_commands import BeginUpload, ReportConflict
 from sharding.errors import NotLeaderError
 from sharding.maintenance import eraser, uploaded_pack_erasure, uploaded_run_search
+from sharding.shards.commands.splits import RaiseLogStart
 from store.model.events import Record
 from tests.sharding.maintenance.test_erasures import KEY, read_keys
 from tests.sharding.maintenance.test_erasures_on_nodes import wait_until_true
@@ -77,8 +78,10 @@ async def test_evicted_packs_are_replaced_on_a_cluster_despite_an_outage_and_a_n
             cache._folder, cache.bytes_max = tmp_path / f"cache{one.node_id}", 1 << 20
         await write(site, [b"a", KEY, b"b"])
         await write(site, [b"c", b"d"])
-        assert KEY in (await read_keys(site.partition)).values()
-        assert files_with(tmp_path / f"cache{site.leader('t').node_id}", KEY)
+        for one in site.running:
+            for pack in site.packs:
+                one.node.remote.storage.open(pack.stored).read(0, pack.stored.size_bytes)
+            assert files_with(tmp_path / f"cache{one.node_id}", KEY)
         dirty = list_dirty(site, tmp_path)
         clean = [one.stored.key for one in site.packs if one.stored.key not in dirty]
         assert dirty
@@ -107,7 +110,7 @@ async def test_an_erasure_outwaits_stale_uploads_and_copies_and_reads_each_pack_
         await write(site, [b"b"])
         storage, bucket = site.first.remote.storage, site.bucket
         # The key is below the log start, but still inside a listed pack.
-        await site.partition.delete_records(1)
+        await site.first.shards[site.first.catalog.topics[site.topic_id].shards[0]].submit(RaiseLogStart(site.topic_id, 0, 1))
         await site.configure({"remote.log.copy.disable": "true", "local.retention.ms": None})
         await storage.cluster.barrier()
         stale, unknown = (storage.records.make_key(site.topic_id, token, "stale") for token in "01")
@@ -145,7 +148,7 @@ async def test_a_damaged_pack_and_a_conflict_keep_an_erasure_open_but_a_lost_pac
         assert f"{bucket.url}/{intact.stored.key}" in (await describe(site)).versioned_objects
 
 
-@pytest.mark.parametrize("replicas", [((1,), (1,)), ((1, 2), (2, 3))])
+@pytest.mark.parametrize("replicas", [((1,), (1,)), pytest.param(((1, 2), (2, 3)), marks=pytest.mark.evidence)])
 async def test_evicted_runs_are_rewritten_while_the_stream_keeps_uploading(tmp_path, replicas, monkeypatch):
     monkeypatch.setattr(uploaded_run_search, "REWRITTEN_BYTES_MAX", 1)
     bucket = MemoryBucket()
