@@ -37,6 +37,7 @@ from .cluster.leader_lookup import LeaderLookup
 from .cluster.local_shards import GroupHost
 from .cluster.node_configs import NodeConfigs
 from .cluster.producer_ids import ProducerIdAllocator
+from .cluster.remote_catalog import RemotePack
 from .cluster.shard_access import ShardAccess
 from .cluster.topics import TopicCache
 from .errors import (
@@ -147,6 +148,7 @@ class Node:
             host,
             peers=peers,
             remote=self.remote,
+            retire_pack=self._retire_damaged_pack,
             time=self._get_time,
             barrier=partial(wait_for_barrier, follower.catalog_shard),
             now_ms=now_ms,
@@ -307,6 +309,9 @@ class Node:
 
     def _get_time(self) -> TimeServices | None:
         return self.time
+
+    async def _retire_damaged_pack(self, topic_id: bytes, pack: RemotePack) -> bool:
+        return await self.remote_packs.evictor.retire_damaged(topic_id, pack)
 
     def _on_shards_changed(self) -> None:
         self.partitions.clear_cache()

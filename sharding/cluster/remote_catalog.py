@@ -162,7 +162,8 @@ class RemoteCatalog(msgspec.Struct, array_like=True):
     """`url` and `prefix` locate the objects, and are empty until the first topic uses the bucket.
 
     `conflict` is the name of another cluster's marker. While it is set, nothing is uploaded, evicted or deleted.
-    `needs_marker` means that objects were listed or retired after the current marker.
+    `needs_marker` means that objects were listed or retired after the current marker. `damaged` has the cause for each
+    listed object that is lost or damaged, by key.
     """
 
     url: str = ""
@@ -175,6 +176,7 @@ class RemoteCatalog(msgspec.Struct, array_like=True):
     tables: dict[bytes, TableRecord] = {}
     created_table_count: int = 0
     purges: dict[bytes, PurgeRecord] = {}
+    damaged: dict[str, str] = {}
 
     @property
     def topics_prefix(self) -> str:
@@ -257,6 +259,7 @@ class RemoteCatalog(msgspec.Struct, array_like=True):
             delete_ms = record.put_deadline_ms if record.stored is None else None
             self.objects[key] = msgspec.structs.replace(record, state=ObjectState.RETIRED, delete_ms=delete_ms)
             self.needs_marker |= delete_ms is None
+            self.damaged.pop(key, None)
 
     def drop_splits(self, topic_id: bytes, numbers: Iterable[int]) -> None:
         """Retire the objects of splits whose manifests were replaced or dropped."""

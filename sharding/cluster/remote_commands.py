@@ -237,6 +237,32 @@ class ForgetObjects(StructCommand, frozen=True):
                     remote.add_versioned_key(record.topic_id, key)
 
 
+class ReportDamage(StructCommand, frozen=True):
+    """Record why a listed object is lost or damaged. An empty `cause` means that it is intact again.
+
+    An Iceberg table's copy of a run is retired instead, so that the table makes a new one.
+    """
+
+    TYPE: ClassVar[int] = 219
+
+    key: str
+    cause: str
+
+    def execute(self, state: "ShardState", at: CommandPosition) -> None:
+        catalog = state.section(Catalog)
+        if catalog.remote.has_state(self.key, ObjectState.LISTED):
+            topic_id = catalog.remote.objects[self.key].topic_id
+            remote = catalog.change_remote(topic_id)
+            topic = remote.get_topic(topic_id)
+            copies = tuple(one for one in topic.copies if one.stored.key != self.key)
+            if self.cause and copies != topic.copies:
+                remote.put_topic(topic_id, msgspec.structs.replace(topic, copies=copies))
+            elif self.cause:
+                remote.damaged[self.key] = self.cause
+            else:
+                remote.damaged.pop(self.key, None)
+
+
 class SetMarker(StructCommand, frozen=True):
     """Record the next marker before it is written, and start the delay of the objects that were retired since the last.
 
@@ -298,6 +324,7 @@ REMOTE_COMMANDS: Final = (
     AbandonPacks,
     ExpediteDeletions,
     FinishPurge,
+    ReportDamage,
     ForgetObjects,
     SetMarker,
     ReportConflict,

@@ -1,6 +1,7 @@
 """Serves the file requests of a table's job, so that only the node needs the bucket's credentials."""
 
 from collections.abc import Callable
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
 
@@ -33,6 +34,7 @@ class JobFiles:
         self._table = table
         self._has_space = has_space
         self._path: anyio.Path | None = None
+        self._tracking = ExitStack()
         self.copies: list[RunCopy] = []
 
     async def serve(self, request: FileRequest) -> bytes:
@@ -57,7 +59,8 @@ class JobFiles:
     async def delete_local_copy(self) -> None:
         if self._path is not None:
             with anyio.CancelScope(shield=True):
-                await self._path.unlink(missing_ok=True)
+                with self._tracking:
+                    await self._path.unlink(missing_ok=True)
 
     async def _begin_copy(self) -> bytes:
         # The cache's folder is emptied at each start, so a crash leaves no records there.
@@ -65,6 +68,7 @@ class JobFiles:
         if folder is None or not self._has_space():
             raise StorageFullError("A run must be converted for the table, but the node's disk has no space for that.")
         await anyio.Path(folder).mkdir(parents=True, exist_ok=True)
+        self._tracking.enter_context(self._storage.track_copy(self._topic_id))
         self._path = anyio.Path(folder.absolute() / COPY_NAME)
         return bytes(self._path)
 

@@ -9,7 +9,6 @@ import asyncio
 from collections.abc import Collection, Sequence
 from typing import Final, NamedTuple
 
-import anyio.to_thread
 import msgspec
 
 from raft.configuration import Peer
@@ -129,7 +128,7 @@ class ObjectPurge:
         if storage.has_copy_before(request.topic_id, request.purge_number):
             return False
         prefix = storage.records.make_prefix(request.topic_id)
-        await anyio.to_thread.run_sync(storage.cache.drop, lambda key: key.startswith(prefix), limiter=storage.limiter)
+        await storage.drop_blocks(prefix)
         self._pack_cache.packs.remove_if(lambda path: path.is_relative_to(prefix))
         self._pack_cache.frames.remove_if(lambda frame: frame[0].is_relative_to(prefix))
         return True

@@ -44,6 +44,7 @@ class FileKind(StrEnum):
     CHECKPOINT = "checkpoint"
     PACK = "pack"
     RUN = "run"
+    OBJECT = "object"
 
 
 class LostRange(NamedTuple):

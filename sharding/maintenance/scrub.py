@@ -36,15 +36,14 @@ from ..runtime.rpc import NodePeers
 from ..shards.pack_reads import find_missing_ranges
 from ..shards.shard import Shard
 from ..streams.time_services import TimeServices
+from .object_scrub import DAY_MS, LISTED_RANGES_MAX, ObjectScrubber
 from .repair import CHECKPOINTS, FileKind, FileRepairer, LostRange, RepairOutcome, ReplacePack
 from .repair_rpc import RepairSource
 
-DAY_MS: Final = 86_400_000
 # How long a reader that found damage waits for the repair.
 READER_WAIT_S: Final = 10.0
 # The most lost ranges recorded for one file. A later check reports the rest.
 LOST_MAX: Final = 100
-LISTED_RANGES_MAX: Final = 5
 SHOWN_MAX: Final = 100
 PIECE_BYTES: Final = 1 << 18
 # The item name that stands for a shard's missing packs.
@@ -131,6 +130,7 @@ class Scrubber:
         time: Callable[[], TimeServices | None],
         fetch_packs: Callable[[GroupId, NodeId], Awaitable[None]],
         replace_pack: ReplacePack,
+        objects: ObjectScrubber,
         now_ms: Callable[[], int],
         logger: logging.Logger,
     ) -> None:
@@ -139,6 +139,7 @@ class Scrubber:
         `fetch_packs` copies the packs of a shard that another node has and this node lacks. `replace_pack` is passed to
         `FileRepairer`.
         """
+        self.objects = objects
         self._shards = shards
         self._catalog = catalog
         self._settings = settings
@@ -159,11 +160,13 @@ class Scrubber:
 
     def start(self) -> None:
         self._tasks = [start_service("repair files", self._watch)]
+        self.objects.start()
         if self._settings.days:
             self._tasks.append(start_service("scrub", self._scrub_periodically))
 
     async def close(self) -> None:
         self._pace.stop()
+        await self.objects.close()
         tasks: list[asyncio.Task[None] | asyncio.Task[bool]] = [*self._tasks, *self._repairs.values()]
         for task in tasks:
             task.cancel()
@@ -175,13 +178,16 @@ class Scrubber:
     @property
     def read_bytes(self) -> int:
         """The bytes that the scrubber has read since the node started."""
-        return self._pace.total_bytes
+        return self._pace.total_bytes + self.objects.read_bytes
 
     def count_repaired(self) -> Mapping[FileKind, int]:
         """Return the number of files repaired since the node started, by file kind."""
         time = self._time()
-        runs = 0 if time is None else time.copies.repaired_count
-        return {kind: self._repaired[kind] + (runs if kind is FileKind.RUN else 0) for kind in FileKind}
+        others = {
+            FileKind.RUN: 0 if time is None else time.copies.repaired_count,
+            FileKind.OBJECT: self.objects.repaired_count,
+        }
+        return {kind: self._repaired[kind] + others.get(kind, 0) for kind in FileKind}
 
     def count_damaged(self) -> Mapping[FileKind, int]:
         """Return the number of currently damaged files by kind, including runs that are being copied again."""
@@ -190,6 +196,7 @@ class Scrubber:
         found[FileKind.RUN] += (
             0 if time is None else sum(len(topics.history.damaged) for topics in time.topics.by_id.values())
         )
+        found[FileKind.OBJECT] = len(self.objects.describe_damage())
         return {kind: found[kind] for kind in FileKind}
 
     def list_damage(self) -> list[Damage]:
@@ -399,9 +406,10 @@ class Scrubber:
             folder = self._settings.packs / str(shard.shard_id)
             await anyio.to_thread.run_sync(_remove_unreadable, folder, {path for path, _ in shard.history.files()})
 
-    def describe_all(self) -> list[tuple[str, str]]:
+    def describe_all(self) -> Sequence[tuple[str, str]]:
         """Return (file kind, description) for the first `SHOWN_MAX` damaged files."""
-        return [(damage.item.kind, self.describe(damage)) for damage in self.list_damage()[:SHOWN_MAX]]
+        files = [(damage.item.kind, self.describe(damage)) for damage in self.list_damage()[:SHOWN_MAX]]
+        return [*files, *((FileKind.OBJECT, one) for one in self.objects.describe_damage())][:SHOWN_MAX]
 
     def describe(self, damage: Damage) -> str:
         """Describe damage for an operator: the file, and the offset ranges that cannot be read."""

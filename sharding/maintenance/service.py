@@ -18,6 +18,7 @@ from ..cluster.balancing.load_meter import DiskReading
 from ..cluster.catalog import TopicRecord
 from ..cluster.catalog_follower import CatalogFollower
 from ..cluster.local_shards import GroupHost
+from ..cluster.remote_catalog import RemotePack
 from ..packs.packer import Packer, PackingSettings
 from ..packs.referenced_files import make_pack_filter
 from ..packs.retention import UNLIMITED, Retention, RetentionBounds
@@ -38,6 +39,7 @@ from .erasure_progress import ErasureProgress
 from .former_replicas import FormerReplicas
 from .memory_budget import MemoryBudget, MemorySettings
 from .object_purge import ObjectPurge
+from .object_scrub import ObjectScrubber
 from .run_erasure import RunErasure
 from .scrub import Scrubber, ScrubSettings
 from .uploaded_pack_erasure import UploadedPackErasure
@@ -73,6 +75,7 @@ class Maintenance:
         *,
         peers: NodePeers | None,
         remote: RemoteService,
+        retire_pack: Callable[[bytes, RemotePack], Awaitable[bool]],
         time: Callable[[], TimeServices | None],
         barrier: Callable[[], Awaitable[None]],
         now_ms: Callable[[], int],
@@ -169,6 +172,13 @@ class Maintenance:
                 time=time,
                 fetch_packs=host.on_installing,
                 replace_pack=self._replace_pack,
+                objects=ObjectScrubber(
+                    remote,
+                    days=settings.scrub.days,
+                    bytes_per_s=settings.scrub.bytes_per_s,
+                    time=time,
+                    retire_pack=retire_pack,
+                ),
                 now_ms=now_ms,
                 logger=logger,
             )

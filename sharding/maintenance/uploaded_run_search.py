@@ -182,7 +182,7 @@ class UploadedRunSearch:
         if len(clean) == len(names):
             return UploadedRunReport("", clean)
         dirty = {name: runs[name] for name, has_hits in found.items() if has_hits and name in runs}
-        released, problem = self._release(topic_id, search, dirty)
+        released, problem = self._release(topic_id, dirty)
         return UploadedRunReport(_describe_wait(len(names) - len(clean), search.problem or problem), clean, released)
 
     def _register(self, request: SearchUploadedRuns) -> _TopicSearch:
@@ -193,9 +193,7 @@ class UploadedRunSearch:
         search.by_digest = {at: one for at, one in search.by_digest.items() if now_s - one.requested_s < LIFETIME_S}
         return search
 
-    def _release(
-        self, topic_id: bytes, search: _TopicSearch, dirty: dict[RunName, _UploadedRun]
-    ) -> tuple[list[RunName], str]:
+    def _release(self, topic_id: bytes, dirty: dict[RunName, _UploadedRun]) -> tuple[list[RunName], str]:
         """Choose the runs to rewrite next. If there are none, also return the reason."""
         records, released = self._storage.records, list[RunName]()
         if records.conflict:
@@ -207,7 +205,7 @@ class UploadedRunSearch:
             if one.number < end and one.version > FIRST_VERSION and not records.is_evicted(topic_id, one.key)
         )
         for name, run in dirty.items():
-            if run.stored.key in search.damaged_until_s:
+            if any(one.key in records.damaged for one in run.split_objects):
                 continue
             if size_bytes and size_bytes + run.manifest.size_bytes > REWRITTEN_BYTES_MAX:
                 return released, "" if released else "earlier rewrites are not evicted yet (see `timesplit remote`)"
@@ -225,7 +223,7 @@ class UploadedRunSearch:
                     return
                 if self._storage.is_listed(runs[name].stored.key):
                     problem = await self._search_run(search, request.erased, name, runs[name]) or problem
-        except ShardingError as error:
+        except (ShardingError, OSError) as error:
             if not search.problem:
                 self._cluster.logger.warning(
                     "Cannot search uploaded runs for erased records yet; will retry: %s", error
@@ -246,8 +244,9 @@ class UploadedRunSearch:
                 work = partial(self._find_firsts, run, [one.erasure for one in unsearched])
                 found = await anyio.to_thread.run_sync(work, limiter=self._limiter)
             except (MissingObjectError, DamagedRunError):
+                storage.suspect(key)
                 await storage.confirm_bucket()
-                await anyio.to_thread.run_sync(storage.cache.drop, lambda one: one == key, limiter=self._limiter)
+                await storage.drop_blocks(key)
                 search.damaged_until_s[key] = anyio.current_time() + DAMAGED_RETRY_S
             else:
                 search.damaged_until_s.pop(key, None)
@@ -261,8 +260,10 @@ class UploadedRunSearch:
             for one in search.by_digest.values():
                 one.firsts[name] = {}
             return ""
-        are_lost = [await storage.confirm_lost(one.key) for one in run.split_objects if one.key != key]
-        return describe_damaged(storage, key) if key in search.damaged_until_s or any(are_lost) else ""
+        is_blocked = key in search.damaged_until_s or any(
+            one.key in storage.records.damaged for one in run.split_objects
+        )
+        return describe_damaged(storage, key) if is_blocked else ""
 
     def _find_firsts(self, run: _UploadedRun, erasures: Sequence[Erasure]) -> dict[tuple[int, bytes], int]:
         remote = self._storage.open(run.stored)

@@ -3,7 +3,6 @@
 Every key is committed before its PUT. An object without a record is therefore a PUT that arrived after its deletion.
 """
 
-from collections.abc import Collection
 from itertools import islice
 from typing import Final
 
@@ -39,7 +38,7 @@ class Janitor:
         self._problem = ""
         # By topic id: the number of the purge in progress, and its objects that are not deleted yet.
         self._purges: dict[bytes, tuple[int, list[str]]] = {}
-        self.missing_keys: Collection[str] = ()
+        self.missing_keys: set[str] = set()
 
     async def step(self) -> float:
         """Do the work that is due, and return the seconds until the next call."""

@@ -95,6 +95,11 @@ class RemoteMonitor:
         problems = self._probe.list_problems()
         if records.url not in {"", client.url}:
             problems.insert(0, _describe_other_url(client.url, records.url))
+        if records.damaged:
+            problems.append(
+                f"Objects in {records.url} are lost or damaged ({len(records.damaged):,} in all). `timesplit cluster`"
+                " names the affected offsets and times."
+            )
         return problems
 
     def measure_lag(self) -> dict[bytes, TopicLag]:

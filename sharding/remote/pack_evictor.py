@@ -21,6 +21,7 @@ from ..cluster.remote_commands import AbandonPacks, ReplacePacks
 from ..errors import MissingObjectError, ShardingError
 from ..shards.commands.splits import RaiseLocalStart, RaiseLogStart
 from ..shards.history_reads import HistoryReader
+from ..shards.read_barriers import wait_for_barrier
 from ..shards.shard import CLOCK_MS
 from ..topics.configs import get_int_config, is_tiered, is_uploaded
 from .led_topics import Failures, LedTopic, LedTopics
@@ -121,7 +122,8 @@ class PackEvictor:
             record = self._storage.cluster.catalog.topics.get(topic.topic_id)
             if record is None or not is_uploaded(record.configs) or self._storage.records.conflict:
                 return
-            is_listed = all(self._storage.is_listed(one.pack.stored.key) for one in evicted)
+            keys = {one.pack.stored.key for one in evicted}
+            is_listed = all(map(self._storage.is_listed, keys)) and keys.isdisjoint(self._storage.records.damaged)
             if not is_listed or not topic.is_still_led or self._topics.list_abandoned(topic):
                 return
             commands = [
@@ -135,10 +137,20 @@ class PackEvictor:
         try:
             return await self._storage.confirm_evictable([pack.stored])
         except MissingObjectError:
-            chains = topic.chains
-            if all(chains[one.partition].local_start <= one.first_offset for one in pack.ranges):
-                await self._storage.submit(ReplacePacks(topic.topic_id, removed=(pack.stored.key,)))
+            await self.retire_damaged(topic.topic_id, pack)
             raise
+
+    async def retire_damaged(self, topic_id: bytes, pack: RemotePack) -> bool:
+        """Retire a pack whose records the nodes still have, so that they are uploaded again. Raises: ShardingError."""
+        led = (one for one in self._topics.list_led() if one.topic_id == topic_id)
+        topic = next((one for one in led if pack.ranges[0].partition in one.chains), None)
+        if topic is None or not _is_on_nodes(topic, pack):
+            return False
+        async with self._lock:
+            await wait_for_barrier(topic.shard)
+            if not topic.is_still_led or not _is_on_nodes(topic, pack):
+                return False
+            return await self._storage.submit(ReplacePacks(topic_id, removed=(pack.stored.key,))) is True
 
     async def retire_due(self) -> None:
         """Retire the packs that retention has passed, and those of topics whose remote storage was disabled."""
@@ -198,6 +210,14 @@ def iter_contiguous(spans: Sequence[PackSpan], first_offset: int, end_offset: in
         if first_offset < span.end_offset <= end_offset:
             yield span
             first_offset = span.end_offset
+
+
+def _is_on_nodes(topic: LedTopic, pack: RemotePack) -> bool:
+    """Return whether none of a pack's retained records has been evicted."""
+    chains = [topic.chains[one.partition] for one in pack.ranges]
+    return all(
+        at.local_start <= max(one.first_offset, at.first_offset) for at, one in zip(chains, pack.ranges, strict=True)
+    )
 
 
 async def _submit_all(topic: LedTopic, commands: Sequence[RaiseLocalStart | RaiseLogStart]) -> None:

@@ -57,6 +57,7 @@ class RemotePackIndex(PackIndex):
             # The damage may be in the block cache, and then the next read succeeds.
             key = self.packs[path].stored.key
             self._storage.cache.drop(lambda one: one == key)
+            self._storage.suspect(key)
             raise MissingObjectError(f"The object {self._storage.records.url}/{key} is damaged: {error}") from error
 
 

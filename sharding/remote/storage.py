@@ -32,6 +32,7 @@ from .guarded_bucket import GuardedBucket
 CHUNK_BYTES: Final = 8 << 20
 THROTTLE_POLL_S: Final = 0.1
 THROTTLED_READ_MAX_S: Final = 30.0
+SUSPECTS_MAX: Final = 1_000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -79,6 +80,8 @@ class RemoteStorage:
         self.cluster_id = cluster_id
         self._random = random
         self._loop: asyncio.AbstractEventLoop | None = None
+        # The keys of listed objects that a request found missing or damaged, until the scrub has checked them.
+        self.suspects: set[str] = set()
         # For each temporary copy of an object: its topic id, and the topic's last purge when it was begun.
         self._copies: list[tuple[bytes, int]] = []
         self.client = None if settings.bucket is None else GuardedBucket(settings.bucket, self._monotonic)
@@ -118,6 +121,19 @@ class RemoteStorage:
     def is_listed(self, key: str) -> bool:
         return self.records.has_state(key, ObjectState.LISTED)
 
+    def suspect(self, key: str) -> None:
+        """Have the scrub check an object. Any thread may call this."""
+        if len(self.suspects) < SUSPECTS_MAX and self.is_listed(key):
+            self.suspects.add(key)
+
+    @contextmanager
+    def _suspect_if_missing(self, key: str) -> Generator[None]:
+        try:
+            yield
+        except MissingObjectError:
+            self.suspect(key)
+            raise
+
     def make_token(self) -> str:
         return f"{self._random.getrandbits(96):024x}"
 
@@ -141,6 +157,12 @@ class RemoteStorage:
         """Delete the cached blocks of the objects that are no longer listed. Raises: OSError."""
         await anyio.to_thread.run_sync(self.cache.drop_unlisted, limiter=self.limiter)
 
+    async def drop_blocks(self, prefix: str) -> None:
+        """Delete the cached blocks of the objects whose keys start with `prefix`. Raises: OSError."""
+        await anyio.to_thread.run_sync(
+            lambda: self.cache.drop(lambda key: key.startswith(prefix)), limiter=self.limiter
+        )
+
     async def read_verified(self, stored: RemoteObject) -> AsyncIterator[memoryview]:
         """Yield an object's content in chunks, bypassing the cache.
 
@@ -159,7 +181,7 @@ class RemoteStorage:
     async def download(self, stored: RemoteObject, path: Path) -> None:
         """Write a verified copy of an object, without syncing it. Raises: RemoteStorageError, OSError."""
         try:
-            with path.open("wb") as file:
+            with self._suspect_if_missing(stored.key), path.open("wb") as file:
                 async for chunk in self.read_verified(stored):
                     await self.fetch_limit.reserve(len(chunk))
                     await anyio.to_thread.run_sync(file.write, chunk, limiter=self.limiter)
@@ -219,8 +241,11 @@ class RemoteStorage:
         except MissingObjectError:
             return False
         for one in objects:
-            if (size_bytes := await self.bucket.head(one.key)) != one.size_bytes:
-                raise MissingObjectError(f"{self._locate(one)} has {size_bytes} bytes instead of {one.size_bytes}.")
+            if cause := self.records.damaged.get(one.key):
+                raise MissingObjectError(cause)
+            with self._suspect_if_missing(one.key):
+                if (size_bytes := await self.bucket.head(one.key)) != one.size_bytes:
+                    raise MissingObjectError(f"{self._locate(one)} has {size_bytes} bytes instead of {one.size_bytes}.")
         return not self.records.conflict and all(self.is_listed(one.key) for one in objects)
 
     def _fetch(self, key: str, position: int, length: int) -> memoryview:
@@ -230,7 +255,8 @@ class RemoteStorage:
             if time.monotonic() > deadline_s:
                 raise RemoteStorageError(f"A read waited {THROTTLED_READ_MAX_S:.0f} s for {FETCH_RATE}. Raise it.")
             time.sleep(min(delay_s, THROTTLE_POLL_S))
-        return self.bucket.read_blocking(key, position, length)
+        with self._suspect_if_missing(key):
+            return self.bucket.read_blocking(key, position, length)
 
     def _locate(self, stored: RemoteObject) -> str:
         return f"The object {self.records.url}/{stored.key}"

@@ -109,9 +109,10 @@ class RunUploader:
         evicted_end = catalog.remote.get_topic(topic.topic_id).evicted_end
         unlisted = (one for one in topics.get_history(topic).published if topics.find_uploaded(one) is None)
         wanted = (one for one in unlisted if is_enabled or (one.number < evicted_end and one.version > FIRST_VERSION))
-        return [one for one in wanted if self._choose_node(one) == self._node.node_id]
+        return [one for one in wanted if self.choose_node(one) == self._node.node_id]
 
-    def _choose_node(self, manifest: SplitManifest) -> int | None:
+    def choose_node(self, manifest: SplitManifest) -> int | None:
+        """Return the node that uploads a split, or None if no holder is live."""
         holders, peers = self._topics.list_holders(manifest), self._node.peers
         live = {self._node.node_id, *(() if peers is None else map(int, peers.live_nodes()))}
         leader = self._topics.find_leader(manifest.topic_id)

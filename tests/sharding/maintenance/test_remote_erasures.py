@@ -110,7 +110,9 @@ async def test_an_erasure_outwaits_stale_uploads_and_copies_and_reads_each_pack_
         await write(site, [b"b"])
         storage, bucket = site.first.remote.storage, site.bucket
         # The key is below the log start, but still inside a listed pack.
-        await site.first.shards[site.first.catalog.topics[site.topic_id].shards[0]].submit(RaiseLogStart(site.topic_id, 0, 1))
+        await site.first.shards[site.first.catalog.topics[site.topic_id].shards[0]].submit(
+            RaiseLogStart(site.topic_id, 0, 1)
+        )
         await site.configure({"remote.log.copy.disable": "true", "local.retention.ms": None})
         await storage.cluster.barrier()
         stale, unknown = (storage.records.make_key(site.topic_id, token, "stale") for token in "01")

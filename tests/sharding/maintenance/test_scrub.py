@@ -212,7 +212,7 @@ async def test_single_node_reports_lost_records_and_moves_the_log_start_past_the
         while not scrubber.count_repaired()[FileKind.CHECKPOINT]:
             flip(checkpoints(member)[0], random.Random(2))
             await scrub(member)
-        assert scrubber.count_damaged() == {FileKind.LOG: 1, FileKind.CHECKPOINT: 0, FileKind.PACK: 1, FileKind.RUN: 0}
+        assert scrubber.count_damaged() == dict.fromkeys(FileKind, 0) | {FileKind.LOG: 1, FileKind.PACK: 1}
         described = await member.node.cluster.describe()
         assert [one.kind for one in described.damages] == ["log", "pack"]
         assert all("t-" in one.what and "offsets" in one.what for one in described.damages)
