@@ -21,7 +21,9 @@ from sharding.access.interfaces import (
     ScramCredential,
 )
 from sharding.api.balancing import MoveCause
+from sharding.api.iceberg import CopySource
 from sharding.api.sync import Destination
+from sharding.cluster import iceberg_commands, remote_commands
 from sharding.cluster.access_commands import (
     AddAcls,
     ChangeQuotas,
@@ -56,6 +58,7 @@ from sharding.cluster.catalog_commands import (
 )
 from sharding.cluster.data_shards import DATA_COMMANDS
 from sharding.cluster.destination_commands import SetDestination
+from sharding.cluster.remote_catalog import Marker, RemoteObject, RemotePack, RunCopy, TableRecord
 from sharding.cluster.source_commands import RegisterSource, RestoreSources, RetireSource
 from sharding.cluster.sync_catalog import DestinationRecord, SourceRecord
 from sharding.shards.commands.append import Append
@@ -95,6 +98,7 @@ DESTINATION = Destination(url="https://cloud", topic="t", source="plant")
 ACL = Acl(
     ResourceType.TOPIC, "t", PatternType.PREFIXED, "User:alice", "*", Operation.DESCRIBE_CONFIGS, Permission.ALLOW
 )
+OBJECT = RemoteObject("key", 9, "0" * 64)
 CATALOG_SAMPLES: list[StructCommand] = [
     RegisterNode(NodeRecord(1, b"d", "host", "127.0.0.1", 9092, 8080, None, 2)),
     CreateShard(ShardRecord(1, 1, (1,))),
@@ -129,6 +133,22 @@ CATALOG_SAMPLES: list[StructCommand] = [
     RetireSource(TOPIC_ID, "plant"),
     RestoreSources(TOPIC_ID, {"plant": SourceRecord(partition=0, owner=None, registered_ms=5)}),
     SetDestination(TOPIC_ID, None, DestinationRecord(sync_id=b"s", destination=DESTINATION, start_offsets=(3,))),
+    remote_commands.BindBucket("s3://b/p", "cluster"),
+    remote_commands.BeginUpload("s3://b/p", TOPIC_ID, ("key",), 5, (1, 2), is_rewrite=True),
+    remote_commands.AbortUpload(("key",), has_ended=True),
+    remote_commands.ListSplit(TOPIC_ID, (1, 2), (OBJECT,)),
+    remote_commands.EvictSplit(TOPIC_ID, (1, 2), ("key",)),
+    remote_commands.ReplacePacks(TOPIC_ID, (RemotePack(OBJECT, ()),), ("old",)),
+    remote_commands.AbandonPacks(TOPIC_ID),
+    remote_commands.ExpediteDeletions(TOPIC_ID),
+    remote_commands.FinishPurge(TOPIC_ID, 1, 5),
+    remote_commands.ReportDamage("key", "It is missing."),
+    remote_commands.ForgetObjects(("key",), is_versioned=True),
+    remote_commands.SetMarker(Marker(1, "a"), 5),
+    remote_commands.ReportConflict(Marker(1, "a"), "2-b"),
+    iceberg_commands.BeginTable(TOPIC_ID, "folder"),
+    iceberg_commands.ListCopy(TOPIC_ID, RunCopy(CopySource("run"), OBJECT)),
+    iceberg_commands.CommitTable(TOPIC_ID, "", TableRecord(folder="folder"), ("copy",), ("metadata",)),
 ]
 
 

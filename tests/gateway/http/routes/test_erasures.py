@@ -14,6 +14,7 @@ def test_a_key_is_erased_and_each_node_reports_its_progress() -> None:
         "is_over": False,
         "end_offsets": [9, None, 8],
         "nodes": [{"node_id": 7, "is_live": True, "found": 2, "left": ["records in packs"]}],
+        "versioned_objects": [],
     }
     response = post(ERASURES, {"key": "Zoë"}, api)
     assert (response.status, response.json()) == (202, {"id": "Zoë".encode().hex(), **expected, "lagging_sources": []})
