@@ -19,7 +19,7 @@ from ..mutants import BugPatch, Mutant
 from ..scale_out.mutants import combine
 from .bucket import Fate
 from .plan import MINIMAL_PLAN
-from .schedules import FailoverAfterDisabling, OverdueDeletion, Schedule
+from .schedules import ErasureWhileExportFails, FailoverAfterDisabling, FrozenUploader, OverdueDeletion, Schedule
 from .story import RemoteScenario
 from .tables import parse_run_keys
 
@@ -122,7 +122,9 @@ def _directed(plant: Callable[[], BugPatch], rule: str, schedule: type[Schedule]
 REMOTE_MUTANTS = (
     _mutant(eviction_precedes_verification, "listed object has another hash", bucket_faults=(Fate.IS_CORRUPTED,)),
     _directed(retry_reuses_the_key_of_a_run, "listed object is missing", OverdueDeletion),
+    _directed(upload_opens_its_pack_before_committing_the_key, "erased key is listed", FrozenUploader),
     _directed(followers_evict_without_their_leader, "evicted offset is not in the bucket", FailoverAfterDisabling),
     _mutant(sweep_covers_the_table_metadata, "table metadata is missing", has_table=True),
     _mutant(foreign_markers_are_ignored, "listed object is missing", copy="stale"),
+    _directed(deletion_waits_for_the_table, "the erasure does not end", ErasureWhileExportFails),
 )

@@ -21,8 +21,8 @@ HISTORIES = {
     ),
     "removals": (
         0,
-        {"removals": ("delete_records",), "operations": ("toggle_storage",), "seconds": 5.0},
-        ["DeleteRecords", "remote storage disabled", "objects deleted"],
+        {"removals": ("erase", "delete_records"), "operations": ("toggle_storage",), "seconds": 5.0},
+        ["erasures", "DeleteRecords", "remote storage disabled", "objects deleted"],
     ),
     "copy": (0, {"copy": "twin", "seconds": 1.0}, ["copies that found a conflict"]),
 }
