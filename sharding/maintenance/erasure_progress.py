@@ -195,8 +195,14 @@ class ErasureProgress:
             one for one in open_erasures if one[1] in erased.get(one[0], ()) and all(one in found for found in clean)
         ]
         if is_remote and complete:
-            complete, wait = await self._purge.advance(key, complete, open_erasures)
+            complete, wait, unreached = await self._purge.advance(key, complete, open_erasures)
+            others = dict.fromkeys(unreached) | others
             self._add_remote_wait(key, wait)
+        elif complete and catalog.format >= REMOTE_MIN_FORMAT:
+            # The topic's first upload may have begun during this pass.
+            await self._cluster.barrier()
+            if catalog.remote.may_have_objects(topic_id):
+                return
         if others:
             # A replica briefly reports its log again whenever it releases a segment; that reopens nothing.
             is_unchanged = before is not None and before.unreachable == others.keys()

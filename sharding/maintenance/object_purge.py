@@ -38,8 +38,15 @@ class DropCachedObjects(msgspec.Struct, array_like=True, frozen=True):
 
 
 class _Purge(NamedTuple):
+    """`are_caches_clean` does not cover the `unreached` nodes, which are called again until they respond."""
+
     number: int
     are_caches_clean: bool = False
+    unreached: frozenset[int] = frozenset()
+
+    @property
+    def is_over(self) -> bool:
+        return self.are_caches_clean and not self.unreached
 
 
 class ObjectPurge:
@@ -62,8 +69,8 @@ class ObjectPurge:
 
     async def advance(
         self, key: tuple[int, bytes], clean: Sequence[PartitionErasure], open_erasures: Collection[PartitionErasure]
-    ) -> tuple[list[PartitionErasure], str]:
-        """Return those of the `clean` erasures whose purge has ended, and what the others wait for.
+    ) -> tuple[list[PartitionErasure], str, set[int]]:
+        """Return the `clean` erasures whose purge has ended, what the others wait for, and the unreachable nodes.
 
         `key` is a shard id and a topic id. Raises: ShardingError, OSError.
         """
@@ -72,17 +79,25 @@ class ObjectPurge:
         self._purges.put(key, purges)
         if new := [one for one in clean if one not in purges]:
             if not isinstance(number := await self._storage.submit(ExpediteDeletions(topic_id)), int):
-                return [], ""
+                return [], "", set()
             purges |= dict.fromkeys(new, _Purge(number))
         finished = self._storage.records.get_purges(topic_id).finished
-        if due := {one: at for one, (at, is_clean) in purges.items() if at <= finished and not is_clean}:
-            if pending := await self._drop_everywhere(DropCachedObjects(topic_id, max(due.values()))):
+        if due := {one: purge for one, purge in purges.items() if purge.number <= finished and not purge.is_over}:
+            nodes = {self._cluster.node_id, *self._cluster.members()}
+            if all(one.are_caches_clean for one in due.values()):
+                nodes &= {node_id for one in due.values() for node_id in one.unreached}
+            request = DropCachedObjects(topic_id, max(one.number for one in due.values()))
+            found = await asyncio.gather(*(self._call(one, request) for one in sorted(nodes)))
+            responses = dict(zip(sorted(nodes), found, strict=True))
+            if pending := [one for one, is_clean in responses.items() if is_clean is False]:
                 wait = f"cached copies of objects on nodes {', '.join(map(str, pending))}"
             else:
-                purges |= {one: _Purge(at, are_caches_clean=True) for one, at in due.items()}
+                unreached = frozenset(one for one, is_clean in responses.items() if is_clean is None)
+                purges |= {one: at._replace(are_caches_clean=True, unreached=unreached) for one, at in due.items()}
         if any(purges[one].number > finished for one in clean):
             wait = self._describe_wait(topic_id)
-        return [one for one in clean if purges[one].are_caches_clean], wait
+        ended = [one for one in clean if purges[one].are_caches_clean]
+        return ended, wait, {node_id for one in ended for node_id in purges[one].unreached}
 
     def _describe_wait(self, topic_id: bytes) -> str:
         records = self._storage.records
@@ -94,21 +109,15 @@ class ObjectPurge:
             return f"possibly aborted uploads, which may reach the bucket for {left_ms // 1000 + 1} more seconds"
         return f"{len(keys):,} old objects in the bucket (if this lasts, see `timesplit remote`)"
 
-    async def _drop_everywhere(self, request: DropCachedObjects) -> list[int]:
-        """Return the live nodes that still have copies."""
-        nodes = sorted({self._cluster.node_id, *self._cluster.members()})
-        responses = await asyncio.gather(*(self._call(one, request) for one in nodes))
-        return [one for one, is_clean in zip(nodes, responses, strict=True) if not is_clean]
-
-    async def _call(self, node_id: int, request: DropCachedObjects) -> bool:
+    async def _call(self, node_id: int, request: DropCachedObjects) -> bool | None:
+        """Return whether a node has dropped its copies, or None if it is unreachable."""
         if (peers := self._cluster.peers) is None or node_id == self._cluster.node_id:
             return await self._drop(request)
         try:
             body = encode_body(request)
             response = await peers.call(NodeId(node_id), CallKind.DROP_CACHED_OBJECTS, body, CALL_TIMEOUT_MS)
         except PeerUnreachableError:
-            # A node empties its cache when it starts, and drops deleted objects when its catalog catches up.
-            return True
+            return None
         except (CallRefusedError, TimeoutError) as error:
             self._cluster.logger.debug("Node %d did not drop its cached objects: %s", node_id, error)
             return False

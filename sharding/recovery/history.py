@@ -4,8 +4,8 @@ A topic's history must have no holes, because ticks and view offsets continue fr
 
 - Missing splits at the end are removed. Their records are sealed again, as far as the log and the packs have them.
 - The same is done from a missing split in the middle on, if the log and the packs have all the records.
-- It is also done if more uploaded splits precede the missing split than follow it, because the alternative would delete
-  the long history in the bucket. The runs of the later splits are set aside.
+- It is also done if the uploaded splits before the missing one have more events than the surviving splits after it,
+  because the alternative would delete the longer history in the bucket. The runs of the later splits are set aside.
 - Otherwise the history starts after the missing split, as if the earlier ones had expired. Their runs are set aside.
 
 An uploaded split is never missing.
@@ -75,10 +75,11 @@ def select_history(splits: Sequence[SurvivingSplit], is_stored: IsStored) -> His
     """Apply the rules of the module docstring to a topic's splits, oldest first."""
     end = max((row + 1 for row, split in enumerate(splits) if split.is_complete), default=0)
     missing = [row for row in range(end) if not splits[row].is_complete]
-    uploaded_count, is_cut_short = sum(split.is_uploaded for split in splits), False
+    is_cut_short = False
     for row in missing:
         can_seal = _can_seal(splits[row:end], is_stored)
-        if can_seal or 2 * sum(split.is_uploaded for split in splits[:row]) > uploaded_count:
+        uploaded_before = sum(split.manifest.row_count for split in splits[:row] if split.is_uploaded)
+        if can_seal or uploaded_before > sum(split.manifest.row_count for split in splits[row:] if split.is_complete):
             end = max((before + 1 for before in range(row) if splits[before].is_complete), default=0)
             is_cut_short = not can_seal
             break

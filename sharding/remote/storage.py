@@ -21,7 +21,7 @@ from ..api.iceberg import TableBuilder
 from ..cluster.cluster import Cluster
 from ..cluster.metadata_changes import MetadataChanges
 from ..cluster.node_configs import COPY_RATE, FETCH_RATE
-from ..cluster.remote_catalog import ObjectState, RemoteCatalog, RemoteObject
+from ..cluster.remote_catalog import REMOTE_MIN_FORMAT, ObjectState, RemoteCatalog, RemoteObject
 from ..cluster.remote_commands import BindBucket
 from ..errors import MissingObjectError, RemoteStorageError
 from ..shards.commands.command import Command
@@ -143,6 +143,9 @@ class RemoteStorage:
 
     async def prepare_write(self) -> GuardedBucket:
         """Return the bucket for a write or a deletion, after recording it in the catalog. Raises: ShardingError."""
+        if self.cluster.catalog.format < REMOTE_MIN_FORMAT:
+            # Early releases stored and ignored `remote.storage.enable`, and their nodes know none of these commands.
+            raise RemoteStorageError(f"Remote storage needs data format {REMOTE_MIN_FORMAT}. Upgrade all nodes first.")
         if self.records.url != (url := self.bucket.url):
             await self.submit(BindBucket(url, self.cluster_id))
         if self.records.conflict:

@@ -51,7 +51,9 @@ class HistoryReader:
             if offset < (stop := min(end_offset, self._chain.local_start)):
                 if found := self._get_remote().read(*self._key, offset, bytes_max, stop):
                     return found
-                self.open_remote(offset, stop)
+                # The catalog may have caught up meanwhile, so only a read of the checked index proves a gap is empty.
+                if found := self.open_remote(offset, stop).read(*self._key, offset, bytes_max, stop):
+                    return found
                 offset = stop
             try:
                 return self._local.read(offset, bytes_max, end_offset)

@@ -547,6 +547,8 @@ def _check_idle_advance(configs: Mapping[str, str]) -> None:
 
 
 def _check_remote_storage(before: Mapping[str, str], after: Mapping[str, str]) -> None:
+    if is_tiered(before) and is_compacted(before):
+        return  # Only an early release, which ignored the setting, can have stored this combination.
     if not is_tiered(after):
         if is_tiered(before) and get_config(after, "remote.log.delete.on.disable").lower() != "true":
             raise InvalidConfigError(

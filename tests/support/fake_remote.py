@@ -24,6 +24,7 @@ class FakeRemote:
                 topic="t", object_count=3, stored_bytes=3 << 20, lag_bytes=2_048, lag_ms=90_000, errors=["It is down."]
             )
         ]
+        self.tables = [TableStatus(topic="lake", files=2, rows=9, updated_ms=0, pending_splits=1, error="No space.")]
 
     async def describe(self):
         return RemoteStatus(
@@ -33,7 +34,7 @@ class FakeRemote:
             stored_bytes=3 << 20,
             deletions=PendingDeletions(2, 4_096, 1),
             topics=self.topics,
-            tables=[TableStatus(topic="lake", files=2, rows=9, updated_ms=0, pending_splits=1, error="No space.")],
+            tables=self.tables,
             nodes=self.nodes,
         )
 

@@ -34,6 +34,7 @@ class RemoteEndpoints:
         status = await self.node.remote.describe()
         may_describe = get_request_access(request).may_describe
         status.topics = [one for one in status.topics if may_describe(one.topic)]
+        status.tables = [one for one in status.tables if may_describe(one.topic)]
         return render_model(status)
 
     async def check(self, request: Request) -> Response:

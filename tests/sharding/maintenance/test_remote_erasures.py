@@ -8,6 +8,7 @@ from sharding.cluster.remote_catalog import ObjectState
 from sharding.cluster.remote_commands import BeginUpload, ReportConflict
 from sharding.errors import NotLeaderError
 from sharding.maintenance import eraser, uploaded_pack_erasure, uploaded_run_search
+from sharding.maintenance.object_purge import ObjectPurge
 from sharding.shards.commands.splits import RaiseLogStart
 from store.model.events import Record
 from tests.sharding.maintenance.test_erasures import KEY, read_keys
@@ -191,3 +192,21 @@ def read_run_keys(bucket):
         for row in pq.read_table(pa.BufferReader(data), columns=["_key", "_partition", "_offset"]).to_pylist():
             found.setdefault(row["_key"], set()).add((row["_partition"], row["_offset"]))
     return found
+
+
+async def test_a_node_that_missed_the_request_to_drop_its_cache_is_called_again(tmp_path, monkeypatch):
+    call, missed, dropped = ObjectPurge._call, [], []
+
+    async def miss_node_once(purge, node_id, request):
+        if not missed and node_id != purge._cluster.node_id:
+            missed.append(node_id)
+            return None
+        dropped.append(node_id)
+        return await call(purge, node_id, request)
+
+    monkeypatch.setattr(ObjectPurge, "_call", miss_node_once)
+    async with pack_site(tmp_path, EVICTED, size=3) as site:
+        await write(site, [KEY, b"a"])
+        await site.first.erasures.erase("t", KEY)
+        await wait_until_over(site)
+        await site.until(lambda: missed[0] in dropped, what="the node is called again")

@@ -12,7 +12,9 @@ def make_split(number: int, *, mark: str) -> SurvivingSplit:
     """Return a split with the ten offsets from `10 * number` on."""
     first, end = 10 * number, 10 * number + 10
     part = SimpleNamespace(intervals=[(first, end)], carried_first=end)
-    manifest = SimpleNamespace(number=number, runs=["main"], parts=[part], last_tick=SimpleNamespace(cut=[end]))
+    manifest = SimpleNamespace(
+        number=number, runs=["main"], row_count=10, parts=[part], last_tick=SimpleNamespace(cut=[end])
+    )
     return SurvivingSplit(manifest, {"main": Path()} if mark == "x" else {}, mark == "b")
 
 
@@ -30,6 +32,7 @@ def make_split(number: int, *, mark: str) -> SurvivingSplit:
         ("bbx", range(0), "kkk"),
         ("bb-x", range(0), "kkuu"),
         ("b-bb", range(0), "aakk"),
+        ("b-xx", range(0), "aakk"),
     ],
 )
 def test_the_kept_history_has_no_hole(runs: str, log: range, expected: str) -> None:

@@ -7,14 +7,15 @@ from contextlib import asynccontextmanager
 import pytest
 
 from sharding.api.topics import NewTopic
-from sharding.cluster.remote_catalog import DELETION_DELAY_MS, ObjectState, RemotePack
+from sharding.cluster.catalog_commands import SetConfig
+from sharding.cluster.remote_catalog import DELETION_DELAY_MS, ObjectState, RemoteCatalog, RemotePack
 from sharding.cluster.remote_commands import ExpediteDeletions, ReplacePacks
 from sharding.errors import InvalidConfigError, InvalidRequestError, MissingObjectError, RemoteStorageError
 from sharding.remote import guarded_bucket, janitor, uploads
 from sharding.remote.uploads import UploadRejectedError
 from store.errors import DamagedRunError
 from tests.support.memory_bucket import MemoryBucket
-from tests.support.node_cluster import NodeCluster
+from tests.support.node_cluster import FORMAT_6, NodeCluster, node_cluster
 
 TIERED = {"remote.storage.enable": "true"}
 
@@ -211,3 +212,14 @@ async def test_remote_storage_needs_a_bucket():
     with pytest.raises(InvalidConfigError, match="remote_url"):
         await cluster.node(1).topic_admin.create_topic(NewTopic(name="t", configs=TIERED))
     await cluster.close()
+
+
+@pytest.mark.virtual_time
+async def test_a_setting_that_an_early_release_ignored_causes_no_command_before_the_upgrade():
+    async with node_cluster(1, release=FORMAT_6, remote=MemoryBucket().settings()) as cluster:
+        node = cluster.node(1)
+        topic = await node.topic_admin.create_topic(NewTopic(name="t", configs={"cleanup.policy": "compact"}))
+        await node.remote.storage.submit(SetConfig(topic.topic_id.bytes, tuple(TIERED.items())))
+        await node.topic_admin.set_topic_configs("t", {"retention.ms": "5"})
+        await node.remote.janitor.step()
+        assert node.catalog.remote == RemoteCatalog()

@@ -1,5 +1,6 @@
 """The routes of remote storage over a fake node."""
 
+import msgspec
 import pytest
 
 from tests.gateway.http.test_app import API
@@ -14,9 +15,10 @@ def send(api, method, path, user):
 async def test_a_hidden_topic_is_omitted_but_counts_in_the_totals():
     api = await make_monitoring_api()
     api.node.remote.topics[0].topic = "secret"
+    api.node.remote.tables = [msgspec.structs.replace(api.node.remote.tables[0], topic="secret")]
     assert [one["topic"] for one in (await send(api, "GET", "", ADMIN)).json()["topics"]] == ["secret"]
     found = (await send(api, "GET", "", BOB)).json()
-    assert (found["topics"], found["object_count"]) == ([], 3)
+    assert (found["topics"], found["tables"], found["object_count"]) == ([], [], 3)
 
 
 @pytest.mark.parametrize(("method", "path"), [("POST", "/check"), ("GET", "/adoption"), ("POST", "/adoption")])
