@@ -195,7 +195,7 @@ def _check_packs(folder: Path, group: GroupReport, catalog: Catalog | None) -> I
         return
     for topic_id, partition, first, end in find_pack_gaps(group.checkpoint.state, history):
         # The command that evicted a range may come after the checkpoint.
-        uploaded = [] if catalog is None else catalog.remote.get_topic(topic_id).packs
+        uploaded = () if catalog is None else catalog.remote.get_topic(topic_id).packs
         if any(start <= first and end <= stop for start, stop in list_covered(uploaded, partition)):
             continue
         missing = f"offsets {first} to {end - 1} of partition {partition} are in neither the packs nor the log"
