@@ -84,7 +84,7 @@ ROUTE_PERMISSIONS: Final[Mapping[str, RequiredPermission | str]] = {
     "GET /iceberg/v1/namespaces": "`Read` on at least one topic",
     "GET /iceberg/v1/namespaces/{namespace}": "`Read` on at least one topic",
     "GET /iceberg/v1/namespaces/{namespace}/tables": "`Read` topic",
-    "GET /iceberg/v1/namespaces/{namespace}/tables/{topic}": topic(Operation.READ),
+    "GET /iceberg/v1/namespaces/{namespace}/tables/{topic}": "`Read` topic",
     "POST /iceberg/v1/oauth/tokens": OPEN,
     "GET /ping": OPEN,
     "GET /query": OPEN,

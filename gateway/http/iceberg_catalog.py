@@ -113,9 +113,13 @@ class IcebergCatalog:
         return JSONResponse({"identifiers": [{"namespace": [NAMESPACE], "name": name} for name in readable]})
 
     async def _load_table(self, request: Request) -> Response:
+        # Spark finds `t.snapshots` only after a 404 for the table `snapshots` in the namespace `timesplit.t`.
         if (namespace := request.path_params["namespace"]) != NAMESPACE:
+            self._check(request)
             raise HttpError(404, f"There is no namespace {namespace!r}. All tables are in {NAMESPACE!r}.")
-        table = await self._node.iceberg.load_table(request.path_params["topic"])
+        topic = request.path_params["topic"]
+        self._node.access.require_allowed(get_requester(request), Operation.READ, ResourceType.TOPIC, topic)
+        table = await self._node.iceberg.load_table(topic)
         if request.method == "HEAD":
             return Response(status_code=204)
         body: object = {"metadata-location": table.location, "metadata": msgspec.Raw(table.metadata), "config": {}}

@@ -57,6 +57,8 @@ async def test_a_user_sees_only_the_tables_of_readable_topics():
     loaded = (await client.get(f"{TABLES}/t", authorization=BOB)).json()
     assert (loaded["metadata-location"], loaded["metadata"]) == ("s3://b/t.json", {"format-version": 2})
     assert (await client.get(f"{TABLES}/hidden", authorization=BOB)).status == 403
+    metadata_table = await client.get(f"{ROOT}/namespaces/timesplit\x1ft/tables/snapshots", authorization=BOB)
+    assert metadata_table.json()["error"]["type"] == "NoSuchTableException"
     nested = await client.get(f"{ROOT}/namespaces", "parent=timesplit", authorization=BOB)
     assert nested.json() == {"namespaces": []}
 
