@@ -139,6 +139,7 @@ def measure_upload(server: S3Server, size_mib: int) -> UploadCost:
 
 
 def _is_idle(node: NodeProcess) -> bool:
+    """Return whether the node used almost no CPU during a sample of three seconds."""
     before_s = cpu_s([node])
     time.sleep(3)
     return cpu_s([node]) - before_s < 0.1
