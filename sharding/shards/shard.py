@@ -328,6 +328,10 @@ class Shard:
                 return
             if isinstance(result, Exception):
                 future.set_exception(result)
+                if isinstance(result, NotLeaderError | ClosingError):
+                    # The task that was to await the future may have been cancelled before its first step. This marks
+                    # the error as retrieved, so that asyncio does not log an ordinary shutdown or election as a fault.
+                    future.exception()
             else:
                 future.set_result(result)
 

@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import random
+import weakref
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
@@ -217,6 +218,18 @@ async def test_a_duplicate_of_a_pending_batch_waits_for_its_commit() -> None:
     assert harness.chain().newest.committed_offset == 1
     with pytest.raises(OutOfOrderSequenceError):
         harness.append(make_batch(producer=(7, 0, 5)))
+
+
+async def test_a_step_down_logs_no_error_for_a_command_whose_caller_is_gone() -> None:
+    harness = ShardHarness(MemoryDisk())
+    await harness.open()
+    harness.group.is_paused = True
+    errors = []
+    asyncio.get_running_loop().set_exception_handler(lambda _, context: errors.append(context))
+    submitted = weakref.ref(harness.shard.submit(Drop(TOPIC, 0)))
+    await run_ready_callbacks()
+    harness.group.step_down(2)
+    assert (submitted(), errors) == (None, [])
 
 
 async def test_a_step_down_fails_each_waiting_request_once_and_leaves_no_state_behind() -> None:
