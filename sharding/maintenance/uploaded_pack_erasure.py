@@ -4,7 +4,7 @@ An upload that begins after an erasure leaves its records out (`remote.pack_uplo
 before the packs are listed. Each pack is then downloaded once for all open erasures, and a node works on one at a time.
 
 A lost object has no records to erase. A damaged one may still have some, so it keeps the erasure open until the scrub
-has replaced it or an operator has deleted it.
+has replaced it or an operator has restored or deleted it. Uploads continue meanwhile.
 """
 
 import asyncio
@@ -29,7 +29,7 @@ from ..remote.uploads import UploadRejectedError
 from ..runtime.expiring_cache import ExpiringCache
 from ..shards.shard import Shard
 from .eraser import RunsApi
-from .uploaded_run_search import DAMAGED_RETRY_S, Erasures, describe_damaged
+from .uploaded_run_search import DAMAGED_RETRY_S, Erasures
 
 RETRY_S: Final = 2.0
 # A poll waits this long for the pass, which continues in the background.
@@ -47,6 +47,8 @@ class _Progress:
     def __init__(self, shard: Shard, topic_id: bytes) -> None:
         self.shard = shard
         self.topic_id = topic_id
+        # The erasures whose earlier uploads have been aborted.
+        self.aborted_for: ErasureSet = frozenset()
         # The erasures of which no listed pack has records, and those of which an object has none, by its key.
         self.finished: ErasureSet = frozenset()
         self.clean: dict[str, ErasureSet] = {}
@@ -119,10 +121,13 @@ class UploadedPackErasure:
         storage, open_erasures = self._storage, _to_set(progress.list_open())
         wanted = open_erasures - progress.finished
         await storage.cluster.barrier()
-        pending = storage.records.list_keys(progress.topic_id, ObjectState.PENDING)
-        if keys := tuple(one for one in pending if one.endswith(make_object_name(progress.shard.shard_id))):
-            await storage.submit(AbortUpload(keys))
-            await storage.cluster.barrier()
+        # A retry aborts nothing: the uploads that have begun since leave the records out, whichever node leads.
+        if not wanted <= progress.aborted_for:
+            pending = storage.records.list_keys(progress.topic_id, ObjectState.PENDING)
+            if keys := tuple(one for one in pending if one.endswith(make_object_name(progress.shard.shard_id))):
+                await storage.submit(AbortUpload(keys))
+                await storage.cluster.barrier()
+            progress.aborted_for = open_erasures
         while packs := self._list_unsearched(progress, wanted):
             problems: list[str] = []
             for number, pack in enumerate(packs):
@@ -168,7 +173,10 @@ class UploadedPackErasure:
                 await storage.confirm_bucket()
                 progress.damaged_until_s[key] = anyio.current_time() + DAMAGED_RETRY_S
         if not await storage.confirm_lost(key):
-            return describe_damaged(storage, key)
+            return (
+                f"the object {storage.records.url}/{key} is damaged, so it cannot be searched or rewritten. Restore it,"
+                " or delete it from the bucket to give up its records"
+            )
         progress.clean[key] = _to_set(erased)
         return ""
 

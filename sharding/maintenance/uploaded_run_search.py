@@ -104,7 +104,7 @@ class _TopicSearch:
         return False if is_searched else None
 
 
-def describe_damaged(storage: RemoteStorage, key: str) -> str:
+def _describe_damaged(storage: RemoteStorage, key: str) -> str:
     return (
         f"the object {storage.records.url}/{key} cannot be rewritten, because it or another run of its split is damaged"
         " or lost. Restore what is damaged, or delete this object from the bucket to give up its records"
@@ -263,7 +263,7 @@ class UploadedRunSearch:
         is_blocked = key in search.damaged_until_s or any(
             one.key in storage.records.damaged for one in run.split_objects
         )
-        return describe_damaged(storage, key) if is_blocked else ""
+        return _describe_damaged(storage, key) if is_blocked else ""
 
     def _find_firsts(self, run: _UploadedRun, erasures: Sequence[Erasure]) -> dict[tuple[int, bytes], int]:
         remote = self._storage.open(run.stored)

@@ -14,7 +14,8 @@ KINDS = frozenset({"put", "read", "head", "delete", "list"})
 class MemoryBucket:
     """Implements `Bucket`. Requests whose kind is in `failing` raise, and those in `stalled` wait and time out.
 
-    `before` is called with the kind and key of each request, and `requests` lists them.
+    `before` is called with the kind and key of each request, and `requests` lists them. While `is_holding` is set, the
+    PUTs of topics' objects stay in flight, and `held` has their content.
     """
 
     def __init__(self, url: str = "s3://history/test") -> None:
@@ -23,6 +24,8 @@ class MemoryBucket:
         self.failing: set[str] = set()
         self.stalled: set[str] = set()
         self.is_versioned = False
+        self.is_holding = False
+        self.held: dict[str, bytes] = {}
         self.requests: list[tuple[str, str]] = []
         self.before: Callable[[str, str], None] = lambda _kind, _key: None
 
@@ -36,6 +39,9 @@ class MemoryBucket:
     async def put(self, key, data):
         content = bytes(data)
         await self._begin("put", key)
+        while self.is_holding and "/topics/" in key:
+            self.held[key] = content
+            await asyncio.sleep(0.02)
         self.objects[key] = content
         return "v1" if self.is_versioned else None
 

@@ -35,6 +35,7 @@ class QueryCluster(TimeNodes):
     def __init__(self, folder: Path, size: int) -> None:
         super().__init__(folder, size)
         self.rows: dict[str, list[dict]] = {}
+        self.keys = [b"k%d" % number for number in range(9)]
         self._random = Random(1)
 
     async def create_on(
@@ -61,7 +62,7 @@ class QueryCluster(TimeNodes):
                 for _ in range(count)
             ]
             records = [
-                Record(i, random.randrange(first_ms, end_ms), b"k%d" % random.randrange(9), _encode(one))
+                Record(i, random.randrange(first_ms, end_ms), self.keys[random.randrange(9)], _encode(one))
                 for i, one in enumerate(values)
             ]
 

@@ -31,12 +31,16 @@ def short_erasure_pauses(monkeypatch):
             monkeypatch.setattr(module, name, 0.03)
 
 
-async def write(site, keys):
-    """Write records, and wait until only the bucket has them."""
+async def append(site, keys):
     for number, key in enumerate(keys):
         rows = [Record(0, site.wall.now_ms(), key, key + make_value(number))]
         await partitions.append(site.partition, rows, now_ms=site.wall.now_ms())
     site.wall.advance(5_000)
+
+
+async def write(site, keys):
+    """Write records, and wait until only the bucket has them."""
+    await append(site, keys)
     await site.until_evicted(site.partition.high_watermark)
 
 
@@ -149,6 +153,32 @@ async def test_a_damaged_pack_and_a_conflict_keep_an_erasure_open_but_a_lost_pac
         await wait_until_over(site)
         assert list_dirty(site, tmp_path) == []
         assert f"{bucket.url}/{intact.stored.key}" in (await describe(site)).versioned_objects
+
+
+async def test_uploads_continue_while_a_damaged_pack_keeps_an_erasure_open(tmp_path, monkeypatch):
+    monkeypatch.setattr(uploaded_pack_erasure, "DAMAGED_RETRY_S", 0)
+    async with pack_site(tmp_path, EVICTED) as site:
+        await write(site, [KEY, b"a"])
+        bucket, damaged = site.bucket, site.packs[0].stored.key
+        content = bucket.objects[damaged]
+        bucket.objects[damaged] = content[:-1] + b"?"
+        await site.first.erasures.erase("t", KEY)
+        await wait_for_status(site, f"{damaged} is damaged")
+
+        bucket.is_holding = True
+        await append(site, [b"b"])
+        await site.until(lambda: bucket.held)
+        bucket.requests.clear()
+        await site.until(lambda: bucket.requests.count(("head", damaged)) > 6, what="the erasure retries")
+        bucket.is_holding = False
+        await site.until_evicted(3)
+        assert [*bucket.held] == [site.packs[-1].stored.key]
+        await wait_for_status(site, f"{damaged} is damaged")
+
+        bucket.objects[damaged] = content
+        await wait_until_over(site)
+        assert list_dirty(site, tmp_path) == []
+        assert await read_keys(site.partition) == {1: b"a", 2: b"b"}
 
 
 @pytest.mark.parametrize("replicas", [((1,), (1,)), pytest.param(((1, 2), (2, 3)), marks=pytest.mark.evidence)])
