@@ -48,7 +48,7 @@ class S3Bucket:
 
     Creating it sends no request, and raises InvalidRequestError if the extra is missing. Unusable `AWS_*` variables
     make each request fail instead, so that a node still starts. Static keys and `AWS_CA_BUNDLE` are taken from
-    `environment`; obstore reads all other variables from the process.
+    `environment`; obstore reads all other variables from the process, whose blank `AWS_*` variables are removed.
     """
 
     def __init__(self, location: S3Location, environment: Mapping[str, str] = os.environ) -> None:
@@ -137,6 +137,9 @@ def _open_stores(location: S3Location, environment: Mapping[str, str]) -> tuple[
     """Return the client for short requests, and the one for uploads, during which the server is rightly silent."""
     from obstore.store import S3Store
 
+    # obstore would send a blank session token, and prefer blank keys to a role. No setting can unset them.
+    for name in [name for name, value in os.environ.items() if name.startswith("AWS_") and not value.strip()]:
+        os.environ.pop(name, None)
     # Not every server has the request that deletes several objects.
     config: S3Config = {"region": location.region, "disable_bulk_delete": True, **_find_credentials(environment)}
     # obstore would take an empty variable, as Compose files often define them, for the endpoint.

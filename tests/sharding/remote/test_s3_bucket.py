@@ -1,6 +1,7 @@
 """The S3 client's requests, and the causes that its errors name."""
 
 import asyncio
+import os
 import ssl
 import sys
 import traceback
@@ -163,6 +164,32 @@ def test_an_empty_endpoint_variable_means_amazon_s3(monkeypatch):
     environment = ServedBucket("", "history").aws_environment
     S3Bucket(S3Location.parse("s3://history", "", "eu-west-1", environment), environment)
     assert {one["aws_endpoint_url_s3"] for one in configs} == {"https://s3.eu-west-1.amazonaws.com"}
+
+
+@pytest.mark.parametrize("token", ["", "\n"])
+async def test_a_blank_session_token_is_not_sent(monkeypatch, token):
+    heads = []
+
+    async def respond(reader, writer):
+        heads.append(await reader.readuntil(b"\r\n\r\n"))
+        writer.write(b"HTTP/1.1 204 No Content\r\nConnection: close\r\n\r\n")
+        writer.close()
+
+    monkeypatch.setenv("AWS_SESSION_TOKEN", token)
+    async with await asyncio.start_server(respond, "127.0.0.1", 0) as server:
+        await ServedBucket(f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}", "history").open().delete("key")
+    assert [b"x-amz-security-token" in one for one in heads] == [False]
+
+
+def test_empty_keys_do_not_take_the_place_of_a_role(monkeypatch):
+    seen = []
+    monkeypatch.setattr("obstore.store.S3Store", lambda *_, **__: seen.append({*os.environ}))
+    keys = dict.fromkeys(("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"), "")
+    role = {"AWS_WEB_IDENTITY_TOKEN_FILE": "token", "AWS_ROLE_ARN": "role"}
+    for name, value in (keys | role).items():
+        monkeypatch.setenv(name, value)
+    S3Bucket(S3Location.parse("s3://history", "http://127.0.0.1:1", "", {}))
+    assert [names & {*keys, *role} for names in seen] == [{*role}] * 2
 
 
 def test_a_missing_extra_is_named(monkeypatch):
