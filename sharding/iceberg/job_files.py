@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Final
 
 import anyio
+import msgspec
 
 from ..api.iceberg import BeginCopy, CopySource, FileRequest, ReadMetadata, ReadRange, UploadCopy, WriteMetadata
 from ..cluster.iceberg_commands import ListCopy
@@ -20,6 +21,14 @@ COPY_NAME: Final = "iceberg-copy.parquet"
 
 class LostMetadataError(MissingObjectError):
     """A metadata file of a table is not in the bucket, as after a rollback of the catalog."""
+
+
+class _Snapshot(msgspec.Struct, rename="kebab"):
+    manifest_list: str
+
+
+class _Metadata(msgspec.Struct):
+    snapshots: list[_Snapshot] = []
 
 
 class JobFiles:
@@ -88,6 +97,20 @@ class JobFiles:
                     self.copies.append(copy)
                     return copy.stored.key.encode()
         raise UploadRejectedError("A run was replaced while it was converted for the table.")
+
+
+async def check_metadata(storage: RemoteStorage, table: TableRecord) -> None:
+    """Check that a table's metadata file and its newest snapshot exist. Raises: LostMetadataError, RemoteStorageError.
+
+    A metadata file can outlive its snapshots, so after a rollback of the catalog it proves nothing by itself.
+    """
+    key = table.make_key(table.metadata_name)
+    try:
+        metadata = msgspec.json.decode(await read_metadata(storage, key), type=_Metadata)
+    except msgspec.DecodeError as error:
+        raise LostMetadataError(f"The object {storage.records.url}/{key} is damaged: {error}") from error
+    for snapshot in metadata.snapshots[-1:]:
+        await read_metadata(storage, table.make_key(snapshot.manifest_list.rpartition("/")[2]))
 
 
 async def read_metadata(storage: RemoteStorage, key: str) -> bytes:

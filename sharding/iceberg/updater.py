@@ -27,7 +27,7 @@ from ..remote.service import RemoteService
 from ..remote.uploads import UploadRejectedError
 from ..streams.time_services import TimeServices
 from ..topics.configs import parse_topic_schema
-from .job_files import JobFiles, LostMetadataError, read_metadata
+from .job_files import JobFiles, LostMetadataError, check_metadata
 from .plan import TablePlan, plan_table
 
 FIRST_RETRY_S: Final = 5.0
@@ -98,6 +98,8 @@ class TableUpdater:
         try:
             return await self._update_table(table)
         except LostMetadataError as error:
+            # A node with the wrong endpoint must not discard an intact table and its snapshots.
+            await self._storage.confirm_bucket()
             await self._begin(table)
             self._storage.logger.warning("The Iceberg table of %s is created again. %s", self._name, error)
             raise
@@ -121,7 +123,7 @@ class TableUpdater:
         if inputs == self._checked_inputs and not is_expiry_due:
             return False
         if self._checked_inputs is None and table.metadata_name:
-            await read_metadata(storage, table.make_key(table.metadata_name))
+            await check_metadata(storage, table)
         schema = parse_topic_schema(topic.configs)
         make_plan = partial(
             plan_table,

@@ -95,12 +95,16 @@ class IcebergNodes(SpreadCluster):
         return await self.load()
 
     async def load(self, node_id=None):
-        location, content = await self.node(node_id or self.running[0].node_id).iceberg.load_table("s")
-        metadata = TableMetadataUtil.parse_raw(content.decode())
-        return Table(("timesplit", "s"), metadata, location, BucketIO(self.bucket), NoopCatalog("test"))
+        return await load_table(self.node(node_id or self.running[0].node_id), self.bucket, "s")
 
     def expect_rows(self, matches=lambda _: True):
         return to_tuples(row for row in self.rows["s"] if matches(row))
+
+
+async def load_table(node, bucket, name):
+    location, content = await node.iceberg.load_table(name)
+    metadata = TableMetadataUtil.parse_raw(content.decode())
+    return Table(("timesplit", name), metadata, location, BucketIO(bucket), NoopCatalog("test"))
 
 
 def read_rows(table, **scan):

@@ -5,6 +5,7 @@ every removed file into the new snapshot. So the manifests are written here.
 """
 
 import re
+import time
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime, timedelta
 from typing import Final
@@ -65,8 +66,14 @@ def expired_snapshots(metadata: TableMetadata, now: datetime) -> set[int]:
 class SnapshotWriter:
     """Extends the main branch. The commit fails if another writer has moved that branch in the meantime."""
 
-    def __init__(self, changes: Transaction, io: FileIO, new_location: Callable[[str], str]) -> None:
-        """Start from the current snapshot. `new_location` maps the name of a metadata file to its location."""
+    def __init__(
+        self, changes: Transaction, io: FileIO, new_location: Callable[[str], str], *, after_ms: int = 0
+    ) -> None:
+        """Start from the current snapshot. `new_location` maps the name of a metadata file to its location.
+
+        The timestamps of new snapshots are above `after_ms`.
+        """
+        self._after_ms = after_ms
         self._changes = changes
         self._io = io
         self._new_location = new_location
@@ -147,6 +154,7 @@ class SnapshotWriter:
                 "snapshot-id": snapshot_id,
                 "parent-snapshot-id": self._head_id,
                 "sequence-number": sequence_number,
+                "timestamp-ms": max(time.time_ns() // 1_000_000, self._after_ms + 1),
                 "manifest-list": location,
                 "summary": self._summarize(metadata, operation, added, removed),
                 "schema-id": metadata.current_schema_id,

@@ -52,7 +52,9 @@ def run_job(job: TableJob, send: SendRequest) -> TableResult:
 
     changes, ids = _open_table(job, io, locate(job.metadata_name))
     progress = read_progress(changes.table_metadata.properties)
-    snapshots, files = SnapshotWriter(changes, io, locate), _DataFiles(job, send)
+    # An earlier leader's clock may have been ahead, and Iceberg's Java library rejects a table whose times go back.
+    after_ms = _find_newest_ms(changes.table_metadata)
+    snapshots, files = SnapshotWriter(changes, io, locate, after_ms=after_ms), _DataFiles(job, send)
     snapshots.expire(expired_snapshots(changes.table_metadata, datetime.fromtimestamp(job.now_ms / 1000, UTC)))
     runs, unchanged = files.find_changes(snapshots.files)
     obsolete = [file for at, file in snapshots.files.items() if at not in unchanged and not _is_held(job, file, ids)]
@@ -60,6 +62,7 @@ def run_job(job: TableJob, send: SendRequest) -> TableResult:
     ChangeWriter(snapshots, ids, progress, files.store).stage(runs, obsolete)
     changes.set_properties(progress_properties(advance(progress, (run.positions for run in runs))))
     metadata, version = changes.table_metadata, _parse_version(job.metadata_name) + 1
+    metadata = metadata.model_copy(update={"last_updated_ms": max(metadata.last_updated_ms, _find_newest_ms(metadata))})
     name = f"{version:05d}-{uuid4()}{METADATA_SUFFIX}"
     io.write(locate(name), metadata.model_dump_json(exclude_none=True).encode())
     return TableResult(
@@ -87,6 +90,10 @@ def _open_table(job: TableJob, io: NodeFileIO, location: str) -> tuple[Transacti
     table = Table((job.topic_id,), metadata, location, io, NoopCatalog("timesplit"))
     changes, names = table.transaction(), {column: field.name for column, field in fields.items()}
     return changes, update_name_mapping(changes, names, get_field_ids(table.name_mapping()))
+
+
+def _find_newest_ms(metadata: TableMetadata) -> int:
+    return max((one.timestamp_ms for one in metadata.snapshots), default=0)
 
 
 def _list_columns(attributes: Mapping[str, str]) -> Mapping[str, pa.DataType]:

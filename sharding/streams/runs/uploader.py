@@ -105,11 +105,18 @@ class RunUploader:
     def _list_own(self, topic: StreamTopic) -> list[SplitManifest]:
         catalog, topics = self._node.catalog, self._topics
         is_enabled = is_uploaded(catalog.topics[topic.topic_id].configs)
-        # While copying is disabled, an evicted split that an erasure has rewritten still returns to the bucket.
-        evicted_end = catalog.remote.get_topic(topic.topic_id).evicted_end
         unlisted = (one for one in topics.get_history(topic).published if topics.find_uploaded(one) is None)
-        wanted = (one for one in unlisted if is_enabled or (one.number < evicted_end and one.version > FIRST_VERSION))
+        wanted = (one for one in unlisted if is_enabled or (one.version > FIRST_VERSION and self._must_return(one)))
         return [one for one in wanted if self.choose_node(one) == self._node.node_id]
+
+    def _must_return(self, manifest: SplitManifest) -> bool:
+        """Return whether a rewritten split is uploaded even while copying is disabled.
+
+        An evicted one may not fit on the nodes, and an Iceberg table would keep listing the deleted inputs.
+        """
+        remote, topic_id = self._node.catalog.remote, manifest.topic_id
+        is_in_table = (table := remote.tables.get(topic_id)) is not None and manifest.numbers.start < table.end_number
+        return is_in_table or manifest.number < remote.get_topic(topic_id).evicted_end
 
     def choose_node(self, manifest: SplitManifest) -> int | None:
         """Return the node that uploads a split, or None if no holder is live."""
@@ -132,7 +139,7 @@ class RunUploader:
         service, topic_id = self._remote.service, manifest.topic_id
         folder = split_folder(self._topics_folder, topic_id, manifest.number)
         names = [f"{manifest.number}-{run.name}" for run in manifest.runs]
-        is_rewrite = before is not None or manifest.number < service.storage.records.get_topic(topic_id).evicted_end
+        is_rewrite = before is not None or self._must_return(manifest)
         async with service.uploader.begin(
             topic_id, names, manifest.size_bytes, split=manifest.key, is_rewrite=is_rewrite
         ) as upload:

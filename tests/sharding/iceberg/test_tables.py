@@ -11,6 +11,7 @@ from sharding.cluster.remote_catalog import DELETION_DELAY_MS, ObjectState
 from sharding.cluster.remote_commands import ExpediteDeletions, ReportConflict
 from sharding.errors import InvalidConfigError, UnknownTopicError
 from sharding.iceberg import plan
+from sharding.iceberg.job_files import COPY_NAME
 from sharding.iceberg.sweeper import TableSweeper
 from sharding.streams.runs.uploader import RunUploader
 from sharding.topics.configs import schema_configs
@@ -43,6 +44,17 @@ def list_runs(nodes):
 async def configure(nodes, **configs):
     changes = {name.replace("_", "."): text for name, text in configs.items()}
     await nodes.running[0].node.topic_admin.set_topic_configs("s", changes)
+
+
+async def replace_lost_table(nodes):
+    """Update until the table has a new folder. An update fails while the bucket lacks the newest marker."""
+    updater, folder = await nodes.make_updater(), nodes.records.tables[nodes.topic_id].folder
+
+    async def is_replaced():
+        await updater.update()
+        return nodes.records.tables[nodes.topic_id].folder != folder
+
+    await nodes.wait_for(is_replaced, "the table is created again")
 
 
 async def test_a_table_lists_the_objects_in_place_and_skips_empty_runs(tmp_path):
@@ -190,7 +202,7 @@ async def test_a_removed_table_is_deleted_but_not_during_a_conflict_and_a_lost_o
         first, bucket, remote = await nodes.update(), nodes.bucket, nodes.node(1).remote
         bucket.objects["c/iceberg/notes.txt"] = b"x"
         del bucket.objects[first.metadata_location.removeprefix(f"{bucket.url}/")]
-        await (await nodes.make_updater()).update()
+        await replace_lost_table(nodes)
         second = await nodes.update()
         assert (second.location() != first.location(), read_rows(second)) == (True, nodes.expect_rows())
         await nodes.until(lambda: len(bucket.keys("/iceberg/")) == 4)
@@ -209,6 +221,73 @@ async def test_a_removed_table_is_deleted_but_not_during_a_conflict_and_a_lost_o
         assert read_rows(await nodes.update()) == nodes.expect_rows()
         await nodes.node(1).topic_admin.delete_topic("s")
         await nodes.until(lambda: bucket.keys("/iceberg/") == ["c/iceberg/notes.txt"])
+
+
+async def test_a_table_is_created_again_without_its_snapshot_but_not_by_a_node_with_the_wrong_server(tmp_path):
+    async with iceberg_nodes(tmp_path) as nodes:
+        await nodes.create_stream()
+        await nodes.add_splits()
+        first, bucket = await nodes.update(), nodes.bucket
+        record = nodes.records.tables[nodes.topic_id]
+        with patch.object(bucket, "head", MemoryBucket().head):
+            await (updater := await nodes.make_updater()).update()
+        assert nodes.records.tables[nodes.topic_id] == record
+        assert "remote check" in updater.error
+
+        # After a rollback, the metadata file may be among the kept versions although its snapshot has expired.
+        del bucket.objects[first.current_snapshot().manifest_list.removeprefix(f"{bucket.url}/")]
+        await replace_lost_table(nodes)
+        assert read_rows(await nodes.update()) == nodes.expect_rows()
+
+
+@pytest.mark.evidence
+async def test_an_erased_key_leaves_the_table_and_its_copies_even_while_copying_is_disabled(tmp_path):
+    async with iceberg_nodes(tmp_path) as nodes:
+        await nodes.create_stream()
+        with patch.object(nodes.node(1).shard_access, "may_use", lambda number: number < 7):
+            await nodes.add_splits()
+        await nodes.add_splits()
+        before, key = list_data_files(await nodes.update()), nodes.rows["s"][0]["_key"]
+        await configure(nodes, remote_log_copy_disable="true")
+        await nodes.erase_key("s", key)
+        await nodes.wait_until_erased("s")
+        await nodes.wait_for_uploads()
+        assert read_rows(await nodes.update()) == nodes.expect_rows(lambda row: row["_key"] != key)
+        copy = next(one for one in before if COPY_NAME in one)
+        assert copy.removeprefix(f"{nodes.bucket.url}/") not in nodes.bucket.objects
+
+
+@pytest.mark.evidence
+async def test_a_merge_of_the_table_s_runs_is_still_uploaded_after_copying_is_disabled(tmp_path):
+    async with iceberg_nodes(tmp_path) as nodes:
+        await nodes.create_stream()
+        await nodes.add_splits()
+        await nodes.update()
+        with hold_uploads():
+            await nodes.add_splits(2, is_uploaded=False)
+            await nodes.merge(0, 2)
+            await configure(nodes, remote_log_copy_disable="true")
+        await nodes.until(lambda: nodes.records.get_topic(nodes.topic_id).splits)
+        assert {*list_data_files(await nodes.update())} == list_runs(nodes)
+        assert nodes.node(1).iceberg.list_statuses()[0].pending_splits == 1
+
+
+async def test_the_times_in_a_table_never_decrease_after_a_leader_whose_clock_was_ahead(tmp_path):
+    async with iceberg_nodes(tmp_path) as nodes:
+        await nodes.create_stream()
+        await nodes.add_splits()
+        first = await nodes.update()
+        key, written_ms = (
+            first.metadata_location.removeprefix(f"{nodes.bucket.url}/"),
+            first.snapshots()[0].timestamp_ms,
+        )
+        nodes.bucket.objects[key] = nodes.bucket.objects[key].replace(
+            b"%d" % written_ms, b"%d" % (written_ms + 600_000)
+        )
+        await nodes.add_splits()
+        metadata = (await nodes.update()).metadata
+        older, newer = (one.timestamp_ms for one in metadata.snapshot_log)
+        assert written_ms + 600_000 == older < newer <= metadata.last_updated_ms
 
 
 async def test_a_failing_table_is_reported_and_delays_no_deletion(tmp_path):

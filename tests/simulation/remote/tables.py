@@ -44,7 +44,7 @@ class TableBuilder:
                 self._world.counts["runs copied for the table"] += 1
             copy_keys.append(copies[source])
         name = f"{self._random.getrandbits(64):016x}.json"
-        await serve(WriteMetadata(name, orjson.dumps([one.key for one in job.runs])))
+        await serve(WriteMetadata(name, orjson.dumps({"runs": [one.key for one in job.runs]})))
         self._world.counts["table updates"] += 1
         return TableResult(
             metadata_name=name,
@@ -57,4 +57,4 @@ class TableBuilder:
 
 
 def parse_run_keys(metadata: bytes) -> set[str]:
-    return {*orjson.loads(metadata)}
+    return {*orjson.loads(metadata)["runs"]}
