@@ -413,6 +413,9 @@ class Group:
         checkpoint = Checkpoint(self._applier.checkpoint_metadata(), state)
         self._services.checkpoints.submit(CheckpointJob(self._write_queue.files.directory, checkpoint))
 
+    def list_term_starts(self) -> tuple[tuple[Index, Term], ...]:
+        return self._log.list_term_starts(self.applied)
+
     def segments(self) -> Sequence[tuple[Index, int]]:
         return self._log.sizes()
 

@@ -171,6 +171,10 @@ class RaftGroup(Protocol):
 
     def segment_path(self, segment: int) -> str: ...
 
+    def list_term_starts(self) -> tuple[tuple[Index, Term], ...]:
+        """Return the first index and the term of each term that has an applied entry, in ascending order."""
+        ...
+
     def segments(self) -> "Sequence[tuple[Index, int]]":
         """Return the first index and the total entry bytes of each retained segment, in ascending order."""
         ...

@@ -46,6 +46,10 @@ class ReadOnlyGroup:
     def segments(self) -> Sequence[tuple[Index, int]]:
         return () if self._stored is None else self._stored.log.sizes()
 
+    def list_term_starts(self) -> tuple[tuple[Index, Term], ...]:
+        """Return nothing, because no entry is known to be committed."""
+        return ()
+
     def _get_log(self) -> StoredLog:
         if self._stored is None:
             raise SegmentReleasedError(f"This node has no log of Raft group {self.group_id}.")

@@ -332,6 +332,9 @@ class SegmentLog:
         self._segments.append(segment)
         self._by_first[first_index] = segment
 
+    def list_term_starts(self, last_index: Index) -> tuple[tuple[Index, Term], ...]:
+        return self._terms.until(last_index)
+
     def segment_path(self, segment: int) -> str:
         return f"{self._directory}/{segment_name(Index(segment))}"
 

@@ -17,6 +17,10 @@ REMOTE_MIN_FORMAT: Final = 7
 DELETION_DELAY_MS: Final = 86_400_000
 """How long a retired object stays, so that running queries and outside readers can finish."""
 VERSIONED_KEYS_MAX: Final = 1_000
+TERM_STARTS_MAX: Final = 64
+
+TermStarts = tuple[tuple[int, int], ...]
+"""The first index and the term of consecutive terms of a Raft log, in ascending order."""
 
 
 class ObjectState(IntEnum):
@@ -163,7 +167,8 @@ class RemoteCatalog(msgspec.Struct, array_like=True):
 
     `conflict` is the name of another cluster's marker. While it is set, nothing is uploaded, evicted or deleted.
     `needs_marker` means that objects were listed or retired after the current marker. `damaged` has the cause for each
-    listed object that is lost or damaged, by key.
+    listed object that is lost or damaged, by key. `term_starts` has the last terms of each shard's committed log as of
+    its last upload, by which a recovery finds the entries of a deposed leader that contradict an uploaded pack.
     """
 
     url: str = ""
@@ -177,6 +182,7 @@ class RemoteCatalog(msgspec.Struct, array_like=True):
     created_table_count: int = 0
     purges: dict[bytes, PurgeRecord] = {}
     damaged: dict[str, str] = {}
+    term_starts: dict[int, TermStarts] = {}
 
     @property
     def topics_prefix(self) -> str:
@@ -216,6 +222,10 @@ class RemoteCatalog(msgspec.Struct, array_like=True):
     def add_versioned_key(self, topic_id: bytes, key: str) -> None:
         keys = self.purges.setdefault(topic_id, PurgeRecord()).versioned_keys
         keys[key if len(keys) < VERSIONED_KEYS_MAX else self.make_prefix(topic_id)] = None
+
+    def add_term_starts(self, shard_id: int, starts: TermStarts) -> None:
+        known = {*self.term_starts.get(shard_id, ()), *starts}
+        self.term_starts[shard_id] = tuple(sorted(known)[-TERM_STARTS_MAX:])
 
     def get_topic(self, topic_id: bytes) -> RemoteTopic:
         return self.topics.get(topic_id, NO_OBJECTS)

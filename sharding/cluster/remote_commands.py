@@ -17,6 +17,7 @@ from .remote_catalog import (
     RemoteObject,
     RemotePack,
     RemoteSplit,
+    TermStarts,
 )
 
 if TYPE_CHECKING:
@@ -136,13 +137,17 @@ class EvictSplit(StructCommand, frozen=True):
 
 
 class ReplacePacks(StructCommand, frozen=True):
-    """List the `added` packs and retire the `removed` ones, all or nothing. The result is whether that is done."""
+    """List the `added` packs and retire the `removed` ones, all or nothing. The result is whether that is done.
+
+    An upload of new records also has the `term_starts` of its shard's committed log.
+    """
 
     TYPE: ClassVar[int] = 205
 
     topic_id: bytes
     added: tuple[RemotePack, ...] = ()
     removed: tuple[str, ...] = ()
+    term_starts: TermStarts = ()
 
     def execute(self, state: "ShardState", at: CommandPosition) -> bool:
         catalog = state.section(Catalog)
@@ -155,6 +160,9 @@ class ReplacePacks(StructCommand, frozen=True):
         new = (msgspec.structs.replace(one, is_abandoned=is_abandoned) for one in self.added)
         packs = (*(one for one in topic.packs if one.stored.key not in removed), *new)
         catalog.change_remote(self.topic_id).put_topic(self.topic_id, msgspec.structs.replace(topic, packs=packs))
+        if self.added and self.term_starts:
+            shard_id = catalog.topics[self.topic_id].shards[self.added[0].ranges[0].partition]
+            catalog.remote.add_term_starts(shard_id, self.term_starts)
         return True
 
 

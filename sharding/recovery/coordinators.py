@@ -38,7 +38,9 @@ def end_transactions(shards: Collection[SurvivingShard], topics: Sequence[Surviv
     }
     ended: dict[tuple[SurvivingTopic, bool], set[str]] = {}
     for topic, partition, transaction in still_open:
-        is_commit = (transaction.producer_id, transaction.number) in commits
+        # After uploaded records, an abort would also hide the producer's later transactions among them.
+        is_extended = partition.key[1] in topic.packs.extended
+        is_commit = is_extended or (transaction.producer_id, transaction.number) in commits
         partition.end_transaction(transaction, now_ms, is_commit=is_commit)
         ended.setdefault((topic, is_commit), set()).add(transaction.transactional_id)
     for (topic, is_commit), names in ended.items():

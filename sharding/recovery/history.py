@@ -8,17 +8,18 @@ A topic's history must have no holes, because ticks and view offsets continue fr
   because the alternative would delete the longer history in the bucket. The runs of the later splits are set aside.
 - Otherwise the history starts after the missing split, as if the earlier ones had expired. Their runs are set aside.
 
-An uploaded split is never missing.
+A split with a lost object counts as missing only if the survivor's own records suffice to seal it again. Otherwise it
+is kept, because removing it would also remove intact splits, and an operator may put the object back.
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from store.runs.manifest import RunDescription, SplitManifest
 from store.runs.writer import compute_sha256
 
-from ..cluster.remote_catalog import RemoteSplit
+from ..cluster.remote_catalog import RemoteCatalog
 from ..streams.runs.historic_splits import split_folder
 
 IsStored = Callable[[int, int, int], bool]
@@ -27,11 +28,15 @@ IsStored = Callable[[int, int, int], bool]
 
 @dataclass(frozen=True, slots=True)
 class SurvivingSplit:
-    """A published split, and an intact copy of each of its runs that has one, by name."""
+    """A published split, and an intact copy of each of its runs that has one, by name.
+
+    `lost_keys` are those of its objects that the catalog records as lost or damaged, if its runs are missing too.
+    """
 
     manifest: SplitManifest
     files: Mapping[str, Path]
     is_uploaded: bool = False
+    lost_keys: Sequence[str] = ()
 
     @property
     def is_local(self) -> bool:
@@ -60,15 +65,25 @@ class HistorySelection:
         return [*self.abandoned, *(one for one in self.unsealed if self.is_cut_short or not one.is_complete)]
 
 
-def locate_split(folders: Sequence[Path], manifest: SplitManifest, uploaded: RemoteSplit | None) -> SurvivingSplit:
+def locate_split(folders: Sequence[Path], manifest: SplitManifest, remote: RemoteCatalog) -> SurvivingSplit:
     """Search data directories for a split's runs, and verify them by their SHA-256. Raises: OSError."""
     files: dict[str, Path] = {}
+    uploaded = remote.find_split(manifest.topic_id, manifest.key)
+    lost_keys = [] if uploaded is None else [one.key for one in uploaded.objects if one.key in remote.damaged]
     is_evicted = uploaded is not None and uploaded.is_evicted
-    for run in () if is_evicted else manifest.runs:
+    for run in () if is_evicted and not lost_keys else manifest.runs:
         paths = (split_folder(one / "topics", manifest.topic_id, manifest.number) / run.name for one in folders)
         if (found := next((path for path in paths if _is_intact(path, run)), None)) is not None:
             files[run.name] = found
-    return SurvivingSplit(manifest, files, uploaded is not None)
+    return SurvivingSplit(manifest, files, uploaded is not None, () if len(files) == len(manifest.runs) else lost_keys)
+
+
+def give_up_lost(splits: Sequence[SurvivingSplit], is_local: IsStored) -> list[SurvivingSplit]:
+    """Mark the splits with lost objects as missing if they can be sealed again without the bucket."""
+    return [
+        replace(split, is_uploaded=False) if split.lost_keys and _can_seal(splits[row:], is_local) else split
+        for row, split in enumerate(splits)
+    ]
 
 
 def select_history(splits: Sequence[SurvivingSplit], is_stored: IsStored) -> HistorySelection:

@@ -1,6 +1,7 @@
 """Plans a recovery: replays the surviving logs, and computes the state of the new cluster. Changes no file.
 
-Every entry of a surviving log is kept, because a replica cannot tell whether the lost leader had acknowledged it.
+Every entry of a surviving log is kept, because a replica cannot tell whether the lost leader had acknowledged it. The
+exception is a tail that the catalog's record of an upload proves to be uncommitted.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -76,7 +77,7 @@ def plan_recovery(survivors: Mapping[Path, NodeFile], peer: Peer, release: Relea
     on_disk = {int(one.name) for folder in folders for one in folder.glob("shards/*") if one.name.isdecimal()}
     # The replicas of a retired shard may have stopped before its topics were dropped.
     shard_ids = sorted(one for one in {*on_disk, *catalog.shards} - {CATALOG_SHARD} if not catalog.is_retired(one))
-    shards = {one: SurvivingShard(one, folders) for one in shard_ids}
+    shards = {one: SurvivingShard(one, folders, catalog.remote.term_starts.get(one, ())) for one in shard_ids}
     logs = {CATALOG_SHARD: catalog_log} | {one: shard.stored for one, shard in shards.items() if shard.stored}
     term = Term(max(log.term for log in logs.values()) + SKIPPED_TERMS)
     members = {one.node_id for log in logs.values() if log.configuration for one in log.configuration.peers}
@@ -88,6 +89,12 @@ def plan_recovery(survivors: Mapping[Path, NodeFile], peer: Peer, release: Relea
         lost_nodes=sorted(node_ids - surviving),
         notes=[f"The log of shard {one} is damaged: {log.damage}" for one, log in logs.items() if log.damage],
     )
+    report.notes += [
+        f"The log of shard {one} is cut before entry {shard.diverged_index}. An upload shows that the entries from"
+        " there on were never committed, because another leader had taken over."
+        for one, shard in shards.items()
+        if shard.diverged_index is not None
+    ]
     records, unnamed = _list_topics(catalog, shards, deleted, now_ms)
     topics = [SurvivingTopic(record, catalog, shards, folders, term=term, now_ms=now_ms) for record in records]
     for topic in topics:

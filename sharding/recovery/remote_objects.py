@@ -17,6 +17,8 @@ def reconcile_objects(remote: RemoteCatalog, topics: Sequence[SurvivingTopic], r
     """Retire the objects that the recovered state does not use, and add the consequences to the reports."""
     if not remote.url:
         return
+    # The recovered logs do not continue the old ones.
+    remote.term_starts.clear()
     remote.retire([key for key, one in remote.objects.items() if one.state is ObjectState.PENDING])
     for topic in topics:
         _reconcile_topic(remote, topic)
@@ -48,9 +50,26 @@ def _reconcile_topic(remote: RemoteCatalog, topic: SurvivingTopic) -> None:
             f"The object store keeps uploaded splits: {len(splits)}, of which no node has"
             f" {sum(one.is_evicted for one in splits.values())}. It keeps uploaded packs: {len(topic.packs.kept)}."
         )
+    _report_lost(remote, topic)
     if retired := sorted(before - after):
         topic.report.retired_objects = [f"{remote.url}/{key}" for key in retired]
         notes.append(
             f"Objects that the new cluster cannot use are deleted a day after it starts: {len(retired)}. To keep them,"
             " copy the `retired_objects` of the JSON report before that."
         )
+
+
+def _report_lost(remote: RemoteCatalog, topic: SurvivingTopic) -> None:
+    """Report the kept objects that the catalog records as lost or damaged, and of which no survivor has a copy."""
+    lost = [(key, f"Queries of split {one.manifest.number}") for one in topic.history.kept for key in one.lost_keys]
+    for pack in (one for one in topic.packs.kept if one.stored.key in remote.damaged):
+        for one in pack.ranges:
+            chain = topic.partitions[one.partition].chain
+            first, end = max(one.first_offset, chain.first_offset), min(one.end_offset, chain.local_start)
+            if first < end:
+                lost.append((pack.stored.key, f"Reads of offsets {first} to {end - 1} of partition {one.partition}"))
+    topic.report.losses += [
+        f"{reads} fail, because the object {remote.url}/{key} is lost or damaged. Put a copy back under that key, or"
+        " restore a backup of the topic."
+        for key, reads in lost
+    ]

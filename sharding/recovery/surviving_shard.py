@@ -1,5 +1,6 @@
 """The best surviving replica of a shard, replayed in memory, with read-only access to its batches."""
 
+from bisect import bisect_right
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
@@ -12,6 +13,7 @@ from store.packs.names import PackName
 from store.records.batches import BatchHeader, split_batches
 
 from ..cluster.data_shards import DATA_COMMANDS, new_sections
+from ..cluster.remote_catalog import TermStarts
 from ..groups.commands import EndTxnOffsets
 from ..shards.commands.command import Command, CommandPosition
 from ..shards.commands.table import CommandTable, decode_body
@@ -35,18 +37,39 @@ def find_best_log(folders: Sequence[Path], shard_id: int) -> tuple[Path, StoredL
     return max(((folder, log) for folder, log in logs if log is not None), key=lambda one: one[1].end, default=None)
 
 
+def find_divergence(stored: StoredLog, committed: TermStarts) -> int | None:
+    """Return the first index after the checkpoint at which a log is known to differ from the committed one.
+
+    By Raft's log matching, entries with the same index and term are equal, and so are all their predecessors. The last
+    committed term has no known end, so only an older term contradicts it.
+    """
+    first = 1 if stored.checkpoint is None else stored.checkpoint.metadata.applied + 1
+    last = stored.log.last_index
+    changes = {first, *(index for index, _ in (*committed, *stored.log.list_term_starts(last)))}
+    for index in sorted(one for one in changes if first <= one <= last):
+        if count := bisect_right(committed, index, key=lambda start: start[0]):
+            term, expected = stored.log.term(Index(index)), committed[count - 1][1]
+            if term < expected or (term > expected and count < len(committed)):
+                return index
+    return None
+
+
 def replay_log(
     stored: StoredLog,
     state: ShardState,
     table: CommandTable,
     observe: Callable[[Command], None],
     on_restored: Callable[[], None] = lambda: None,
+    *,
+    end_index: int | None = None,
 ) -> None:
-    """Apply a log's checkpoint and all later entries. Raises: raft.errors.DataDirectoryError."""
+    """Apply a log's checkpoint and its later entries before `end_index`. Raises: raft.errors.DataDirectoryError."""
     if stored.checkpoint is not None:
         state.restore(stored.checkpoint.state)
         on_restored()
     for term, index, body, (segment, start) in stored.iter_commands():
+        if end_index is not None and index >= end_index:
+            break
         for command, position in decode_body(table, body):
             command.execute(state, CommandPosition(term, index, segment, start + position))
             observe(command)
@@ -58,10 +81,10 @@ class SurvivingShard:
     `packs` maps the file name of each usable pack to its source. `unusable_packs` are unreadable, or have offsets that
     the log has not reached, because they were copied ahead of a snapshot. `commits` has the producer id and number of
     the transactions that the replayed entries commit. The batches that the recovery adds are in `added`, which counts
-    as the log segment `next_index`.
+    as the log segment `next_index`. The entries from `diverged_index` on were never committed, and are not replayed.
     """
 
-    def __init__(self, shard_id: int, folders: Sequence[Path]) -> None:
+    def __init__(self, shard_id: int, folders: Sequence[Path], committed: TermStarts) -> None:
         """Raises: raft.errors.DataDirectoryError, store.errors.PackError, OSError."""
         self.shard_id = shard_id
         self.state = ShardState(new_sections())
@@ -72,9 +95,12 @@ class SurvivingShard:
         self.commits: set[tuple[int, int]] = set()
         self.confirmed_ends = ConfirmedEnds(self.state)
         self.added = bytearray()
+        self.diverged_index: int | None = None
         if (best := find_best_log(folders, shard_id)) is not None:
             folder, self.stored = best
-            replay_log(self.stored, self.state, DATA_COMMANDS, self._observe, self.confirmed_ends.on_restored)
+            end_index = self.diverged_index = find_divergence(self.stored, committed)
+            on_restored = self.confirmed_ends.on_restored
+            replay_log(self.stored, self.state, DATA_COMMANDS, self._observe, on_restored, end_index=end_index)
             self._load_packs(folder / "packs" / str(shard_id))
 
     @property

@@ -48,12 +48,12 @@ def _mark_positions(catalog: Catalog, topic: SurvivingTopic) -> None:
     sources, report = catalog.sync.get_sources(topic.record.topic_id), topic.report
     for index, partition in enumerate(topic.partitions):
         for channel in (inbound := partition.chain.inbound).snapshot():
-            inbound.put(replace(channel, is_restored=index not in topic.skipped))
+            inbound.put(replace(channel, is_restored=not topic.is_log_behind(index)))
     active = {name: one.partition for name, one in sources.items() if not one.is_retired}
     stopped = {
         name
         for name, index in active.items()
-        if index in topic.skipped or name not in topic.partitions[index].chain.inbound.by_source
+        if topic.is_log_behind(index) or name not in topic.partitions[index].chain.inbound.by_source
     }
     if rewound := active.keys() - stopped:
         report.notes.append(
@@ -62,7 +62,7 @@ def _mark_positions(catalog: Catalog, topic: SurvivingTopic) -> None:
         )
     if stopped:
         report.notes.append(
-            f"The positions of these sources are missing or older than the sealed events: {_join(stopped)}. An edge"
+            f"The positions of these sources are missing or older than the kept records: {_join(stopped)}. An edge"
             " that has delivered more stops as diverged. Run `timesplit sync resume` there, after which queries may"
             " show some events twice."
         )

@@ -7,6 +7,7 @@ unsealed records form one open split.
 
 from collections.abc import Mapping, Sequence
 from functools import cached_property
+from itertools import takewhile
 from pathlib import Path
 
 import msgspec
@@ -23,8 +24,8 @@ from ..api.backups import Origin, TickRecord
 from ..cluster.catalog import Catalog, TopicRecord
 from ..shards.write_split import SplitState, TickState, WriteSplit
 from ..streams.local_topics import to_tick
-from ..topics.configs import makes_runs
-from .history import SurvivingSplit, find_first_offsets, locate_split, select_history
+from ..topics.configs import is_tiered, makes_runs
+from .history import SurvivingSplit, find_first_offsets, give_up_lost, locate_split, select_history
 from .partitions import SurvivingPartition
 from .report import TopicOutcome, TopicReport
 from .surviving_shard import SurvivingShard
@@ -60,10 +61,11 @@ class SurvivingTopic:
         self.skipped: dict[int, tuple[int, int]] = {}
         self._absent = [one.key[1] for one in self.partitions if one.key not in one.shard.state.chains]
         topic_id, remote = record.topic_id, catalog.remote
-        self.packs = UploadedPacks(remote.get_topic(topic_id).packs, self.report)
-        self.packs.reconcile([one for one in self.partitions if one.key[1] not in self._absent])
         manifests = [SplitManifest.unpack(one.manifest) for _, one in sorted(catalog.get_manifests(topic_id).items())]
-        published = [locate_split(folders, one, remote.find_split(topic_id, one.key)) for one in manifests]
+        published = give_up_lost([locate_split(folders, one, remote) for one in manifests], self._is_local)
+        self.packs = UploadedPacks(remote.get_topic(topic_id).packs, remote.damaged, self.report)
+        present = [one for one in self.partitions if one.key[1] not in self._absent]
+        self.packs.reconcile(present, _find_extension_limits(record, published))
         self.history = select_history(published, self._is_stored)
         kept = self.history.kept
         origin = record.origin if kept or not published else _make_origin(published[0].manifest)
@@ -76,11 +78,16 @@ class SurvivingTopic:
         for partition in self.partitions:
             partition.reopen_as(number, now_ms)
             partition.reset_ticks([one for one in (self.boundary, *self.ticks) if one.number], len(self.partitions))
+            self.packs.extend(partition)
             self._close_gaps(partition)
 
     @property
     def last_tick(self) -> Tick:
         return self.ticks[-1] if self.ticks else self.boundary
+
+    def is_log_behind(self, partition: int) -> bool:
+        """Return whether the kept runs or packs have records that the partition's surviving log had not reached."""
+        return partition in self.skipped or partition in self.packs.extended
 
     def has_sealed(self, partition: int, offset: int) -> bool:
         """Return whether a kept run has the record at this offset."""
@@ -109,6 +116,14 @@ class SurvivingTopic:
         elif report.losses:
             report.outcome = TopicOutcome.PARTIAL
         return report
+
+    def _is_local(self, index: int, first: int, end: int) -> bool:
+        partition = self.partitions[index]
+        return first >= end or (
+            index not in self._absent
+            and max(partition.shard.find_first_stored(partition.key), partition.chain.local_start) <= first
+            and end <= partition.end_offset
+        )
 
     def _is_stored(self, index: int, first: int, end: int) -> bool:
         partition = self.partitions[index]
@@ -278,6 +293,20 @@ class SurvivingTopic:
                 late_rows = rows[is_emitted & is_late]
                 counts[:, index] += (int((is_emitted & ~is_late).sum()), len(late_rows), int(is_shown[late_rows].sum()))
         return Totals(*(tuple(row) for row in counts.tolist()))
+
+
+def _find_extension_limits(record: TopicRecord, published: Sequence[SurvivingSplit]) -> dict[int, int]:
+    """Return the offsets up to which uploaded packs may extend the partitions. A plain topic has no limit.
+
+    Nothing is known about the ticks of a stream's records after its kept history, which never ends before a missing
+    split's predecessors do.
+    """
+    indexes = range(record.partition_count)
+    if is_tiered(record.configs) and not makes_runs(record.configs):
+        return {}
+    if not is_tiered(record.configs) or not (complete := [*takewhile(lambda one: one.is_complete, published)]):
+        return dict.fromkeys(indexes, 0)
+    return {index: complete[-1].manifest.last_tick.tick().cut_offset(index) for index in indexes}
 
 
 def _make_origin(manifest: SplitManifest) -> Origin | None:

@@ -1,10 +1,11 @@
 """Reconciles a topic's uploaded packs with its partitions, using only the catalog's records.
 
 Afterwards, each retained offset below a partition's local start is in a listed pack, and no listed pack has an offset
-that the recovery fills with empty batches or that new records will reuse.
+that the recovery fills with empty batches or that new records will reuse. Packs have only committed records, so a
+partition that ends before its packs do is extended to their end where possible.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from ..cluster.remote_catalog import RemotePack
 from .partitions import SurvivingPartition
@@ -23,29 +24,38 @@ def list_covered(packs: Sequence[RemotePack], partition: int) -> list[tuple[int,
     return covered
 
 
-class UploadedPacks:
-    """`kept` are the packs that stay listed."""
+def _is_within(pack: RemotePack, ends: Mapping[int, int]) -> bool:
+    return all(one.end_offset <= ends.get(one.partition, one.end_offset) for one in pack.ranges)
 
-    def __init__(self, packs: Sequence[RemotePack], report: TopicReport) -> None:
+
+class UploadedPacks:
+    """`kept` are the packs that stay listed, and `extended` has the offsets that only they know, by partition.
+
+    `damaged` has the causes of the objects that are lost or damaged, by key.
+    """
+
+    def __init__(self, packs: Sequence[RemotePack], damaged: Mapping[str, str], report: TopicReport) -> None:
         self.kept = [*packs]
+        self.extended: dict[int, range] = {}
+        self._damaged = damaged
         self._report = report
 
     def retire_beyond(self, ends: dict[int, int]) -> None:
         """Give up the packs that reach beyond the end offset of any of these partitions."""
-        kept = [
-            pack
-            for pack in self.kept
-            if all(one.end_offset <= ends.get(one.partition, one.end_offset) for one in pack.ranges)
-        ]
+        self._keep([pack for pack in self.kept if _is_within(pack, ends)])
+
+    def _keep(self, kept: list[RemotePack]) -> None:
         if count := len(self.kept) - len(kept):
             self._report.losses.append(
                 f"Uploaded packs do not agree with the surviving log, and are given up: {count}."
             )
         self.kept = kept
 
-    def reconcile(self, partitions: Sequence[SurvivingPartition]) -> None:
-        """Set the local starts of partitions that have a replica."""
-        self.retire_beyond({one.key[1]: one.end_offset for one in partitions})
+    def reconcile(self, partitions: Sequence[SurvivingPartition], limits: Mapping[int, int]) -> None:
+        """Set the local starts of partitions that have a replica. None will be extended beyond its limit, if any."""
+        log_ends = {one.key[1]: one.end_offset for one in partitions}
+        self._keep([one for one in self.kept if _is_within(one, log_ends) or _is_within(one, limits)])
+        self.retire_beyond({one.key[1]: one.end_offset for one in partitions if not self._may_evict(one)})
         for partition in partitions:
             self._skip_expired(partition)
         evicted_ends = {one.key[1]: one.chain.local_start for one in partitions}
@@ -54,7 +64,8 @@ class UploadedPacks:
             count, ends = len(self.kept), {one.key[1]: self._find_uploaded_end(one) for one in partitions}
             for partition in partitions:
                 self._set_local_start(partition, ends[partition.key[1]])
-            self.retire_beyond({one.key[1]: ends[one.key[1]] for one in partitions if one.shard.find_holes(one.key)})
+            intact = [one.key[1] for one in partitions if not one.shard.find_holes(one.key)]
+            self.retire_beyond(ends | {index: max(ends[index], log_ends[index]) for index in intact})
             if len(self.kept) == count:
                 break
         for partition in partitions:
@@ -65,6 +76,21 @@ class UploadedPacks:
                     " --merge."
                 )
 
+    def extend(self, partition: SurvivingPartition) -> None:
+        """Advance a partition to the end of its packs, and evict it up to there."""
+        index, first, end = partition.key[1], partition.end_offset, self._find_uploaded_end(partition)
+        if end <= first:
+            return
+        partition.skip_to(end)
+        chain, ranges = partition.chain, [one for pack in self.kept for one in pack.ranges if one.partition == index]
+        chain.local_start, self.extended[index] = end, range(first, end)
+        chain.evicted_compacted_end = max(chain.evicted_compacted_end, *(one.compacted_end for one in ranges))
+        chain.newest.greatest_ms = max(chain.newest.greatest_ms, *(one.greatest_ms for one in ranges))
+        self._report.losses.append(
+            f"Partition {index}: the log lacks offsets {first} to {end - 1}, which are kept from the object store."
+            " Consumers may now get aborted or deleted records among them, and those whose erasure was unfinished."
+        )
+
     def find_first_stored(self, partition: SurvivingPartition) -> int:
         """Return the lowest offset from which the bucket, the packs and the log have a partition without a gap."""
         local = partition.shard.find_first_stored(partition.key)
@@ -74,6 +100,13 @@ class UploadedPacks:
         covered = list_covered(self.kept, partition.key[1])
         return next((first for first, end in covered if first < start <= end), local)
 
+    def _may_evict(self, partition: SurvivingPartition) -> bool:
+        """Return whether the bucket will still serve the uploaded records of which the survivor has a copy."""
+        local = range(partition.chain.first_local_offset, partition.end_offset)
+        unreliable = (pack for pack in self.kept if pack.is_abandoned or pack.stored.key in self._damaged)
+        ranges = (one for pack in unreliable for one in pack.ranges if one.partition == partition.key[1])
+        return all(one.end_offset <= local.start or one.first_offset >= local.stop for one in ranges)
+
     def _find_uploaded_end(self, partition: SurvivingPartition) -> int:
         start = partition.chain.first_offset
         return next((end for first, end in list_covered(self.kept, partition.key[1]) if first <= start < end), start)
@@ -82,7 +115,7 @@ class UploadedPacks:
         """Apply the retention for which the catalog has retired packs, if the shard had not received it."""
         chain, covered = partition.chain, list_covered(self.kept, partition.key[1])
         first = next((first for first, end in covered if end > chain.first_offset), 0)
-        if chain.first_offset < min(first, chain.local_start):
+        if chain.first_offset < min(first, chain.local_start) and first <= partition.end_offset:
             chain.newest.raise_log_start(first, is_deletion=False)
 
     @staticmethod

@@ -13,7 +13,7 @@ import anyio.to_thread
 from raft.errors import RaftError
 from store.errors import StoreError
 
-from ..cluster.remote_catalog import RemotePack
+from ..cluster.remote_catalog import TERM_STARTS_MAX, RemotePack
 from ..cluster.remote_commands import ReplacePacks
 from ..errors import ShardingError
 from ..packs.compactor import TIERED_PACK_BYTES
@@ -126,7 +126,8 @@ class PackUploader:
                 return
             async with self._files.open(shard, plan, erased) as pack:
                 added = RemotePack(await upload.put(name, pack.path), describe_ranges(pack))
-            if await self._storage.submit(ReplacePacks(topic.topic_id, (added,))) is not True:
+            starts = shard.group.list_term_starts()[-TERM_STARTS_MAX:]
+            if await self._storage.submit(ReplacePacks(topic.topic_id, (added,), term_starts=starts)) is not True:
                 raise UploadRejectedError("The catalog did not accept an uploaded pack, because the topic has changed.")
         if not plan.is_full:
             self._caught_up_s[topic.key] = anyio.current_time()

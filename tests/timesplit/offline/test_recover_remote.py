@@ -9,8 +9,10 @@ from unittest.mock import patch
 
 import pytest
 
+from sharding.api.topics import NewTopic
 from sharding.node import Node
 from sharding.recovery.report import TopicOutcome
+from sharding.recovery.topics import SurvivingTopic
 from sharding.remote import janitor, pack_service
 from sharding.streams.runs import evictor, seal_runner, uploader
 from tests.support.async_tests import run_test
@@ -20,6 +22,7 @@ from tests.support.time_node import merge_in_thread
 from tests.support.wired_nodes import WiredNodes
 from timesplit.assembly import remote
 from timesplit.offline.check import check_directory
+from timesplit.offline.recover import Recovery
 
 from .test_recover import STREAM, batch, copy_running, get_topic, insert, query, read_topic, recover, settle
 
@@ -121,11 +124,71 @@ async def test_uploaded_history_is_kept_although_no_survivor_has_it(
         await check_continues(node, batch(1, 2, 3), batch(1, 2, 3))
 
 
-async def test_packs_beyond_the_surviving_log_are_retired(stages: Stages, tmp_path: Path) -> None:
+async def test_packs_beyond_the_surviving_log_are_kept(stages: Stages, tmp_path: Path) -> None:
     report = get_topic(recover(assemble(stages, tmp_path, {stages.shard_id: "early"})))
-    assert {Path(one).suffix for one in report.retired_objects} == {".pack"}
+    assert report.retired_objects == []
+    assert any("offsets 4 to 11, which are kept" in one for one in report.losses)
     async with start(stages, tmp_path) as node:
-        await check_continues(node, batch(1, 2, 3), batch(1))
+        await check_continues(node, batch(1, 2, 3), batch(1, 2, 3))
+
+
+@pytest.mark.evidence
+@pytest.mark.parametrize("stale", [[12, 13], [12, 13, 14, 15]])
+async def test_an_uploaded_pack_replaces_the_tail_of_a_deposed_leader(
+    stages: Stages, tmp_path: Path, stale: list[int]
+) -> None:
+    # One node runs twice from the same state. The second run has the later term, and stands for the new leader.
+    with patch.object(remote, "open_bucket", lambda _: bucket):
+        bucket = MemoryBucket()
+        async with WiredNodes(tmp_path / "deposed") as nodes:
+            node = await nodes.start(3, members=f"3@{nodes.peers[3]}")
+            for name, configs in (("t", {"remote.storage.enable": "true"}), ("local", {})):
+                await node.topic_admin.create_topic(NewTopic(name=name, partitions=1, configs=configs))
+                await insert(node, name, [10, 11])
+            shard = Path("shards", str(node.catalog.find_topic("t").shards[0]))
+            await until_true(lambda: not node.catalog.remote.needs_marker, what="the marker")
+            copy_running(nodes.data(3), data := tmp_path / "node3")
+            objects = dict(bucket.objects)
+            await insert(node, "t", stale)
+            copy_running(nodes.data(3) / shard, tmp_path / "tail")
+        bucket.objects = objects
+        async with WiredNodes(tmp_path) as nodes:
+            node = await nodes.start(3)
+            await insert(node, "t", [22, 23, 24])
+            await node.topic_admin.set_topic_configs("t", {"segment.ms": "1"})
+            await until_true(lambda: node.partitions.get(node.topics.get("t"), 0).uploaded_end == 5, what="the upload")
+    shutil.rmtree(data / shard)
+    (tmp_path / "tail").rename(data / shard)
+    with Recovery(data, ()) as recovery:
+        recovery.plan()
+        report = recovery.apply()
+    assert any("never committed" in one for one in report.notes)
+    async with start(replace(stages, bucket=bucket), tmp_path) as node:
+        await insert(node, "t", [30])
+        found = [(one.offset, one.timestamp_ms) for one in await read_topic(node, "t")]
+        assert found == [*enumerate([10, 11, 22, 23, 24, 30])]
+        assert [one.timestamp_ms for one in await read_topic(node, "local")] == [10, 11]
+
+
+@pytest.mark.parametrize("can_seal", [True, False])
+def test_a_split_whose_object_is_lost_is_sealed_again_or_reported(
+    stages: Stages, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, can_seal: bool
+) -> None:
+    lost, create = [], SurvivingTopic.__init__
+
+    def record_damage(topic: SurvivingTopic, record, catalog, shards, *arguments, **options) -> None:
+        objects = catalog.remote.get_topic(record.topic_id)
+        lost.extend([objects.splits[1].objects[0].key, objects.packs[0].stored.key])
+        catalog.remote.damaged.update(dict.fromkeys(lost, "The object is missing."))
+        if can_seal:  # The log still has the evicted records.
+            shards[stages.shard_id].state.chains[record.topic_id, 0].local_start = 0
+        create(topic, record, catalog, shards, *arguments, **options)
+
+    monkeypatch.setattr(SurvivingTopic, "__init__", record_damage)
+    report = get_topic(recover(assemble(stages, tmp_path, {})))
+    assert (report.sealed_events, report.end_offsets) == (4 if can_seal else 12, [12])
+    assert [any(key in one for one in report.losses) for key in lost] == [not can_seal] * 2
+    assert any(one.endswith(lost[0]) for one in report.retired_objects) is can_seal
 
 
 async def test_a_catalog_that_is_older_than_the_bucket_finds_a_conflict(stages: Stages, tmp_path: Path) -> None:
