@@ -108,7 +108,8 @@ def measure(
                 fetch_s = check_fetches(node.kafka, feed.dataset, count)
                 query_s = check_queries(node, feed.dataset, count) if is_stream else None
             stored_bytes = call(node, "GET", "/cluster/remote")["stored_bytes"]
-    assert stored_bytes >= (data_mib - disk_mib) * MIB, "The records have been compressed."
+    least_bytes = feed.dataset.compute_least_size_bytes(count) - disk_mib * MIB
+    assert stored_bytes >= least_bytes, "The records have been compressed."
     peak_bytes, _, peak_memory_mib = map(max, zip(*producing, *reading, strict=True))
     full_s = produce_s * sum(one.is_full for one in producing) / len(producing)
     return SmallDiskResult(

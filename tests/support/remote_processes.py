@@ -62,6 +62,10 @@ class Dataset(NamedTuple):
     def compute_timestamp_ms(self, number: int) -> int:
         return self.start_ms + number // PARTITIONS
 
+    def compute_least_size_bytes(self, count: int) -> int:
+        """Return a lower bound for the size of `count` compressed records."""
+        return count * VALUE_BYTES * 2 // 3 if self.is_stream else count * VALUE_BYTES
+
     def make_record(self, number: int) -> tuple[int, bytes, bytes]:
         """Return a record's timestamp, key and value."""
         key, noise = b"sensor-%d" % (number % SENSORS), _make_noise(is_text=self.is_stream)
@@ -173,12 +177,13 @@ def wait_until_evicted(node: NodeProcess, dataset: Dataset, count: int) -> None:
     """Wait until a topic with `EVICT_ALL` has uploaded its records, and a stream has evicted all splits but one."""
     if dataset.is_stream:
         call(node, "POST", f"{dataset.path}/splits/seal")
+    least_bytes = dataset.compute_least_size_bytes(count)
 
     def is_evicted() -> bool:
         splits = call(node, "GET", f"{dataset.path}/splits")["splits"] if dataset.is_stream else []
         sealed = [one for one in splits if one["state"] == "historic"]
         topics = [one for one in call(node, "GET", "/cluster/remote")["topics"] if one["topic"] == dataset.topic]
-        is_uploaded = any(not one["lag_bytes"] and one["stored_bytes"] >= count * VALUE_BYTES for one in topics)
+        is_uploaded = any(not one["lag_bytes"] and one["stored_bytes"] >= least_bytes for one in topics)
         return is_uploaded and all(one["storage"] == "remote" for one in sealed[:-1])
 
     deadline_s = DEADLINE_S + count * VALUE_BYTES / (5 * MIB)
