@@ -19,6 +19,7 @@ from urllib.parse import urlencode
 
 from tests.support.remote_processes import (
     EVICT_ALL,
+    MIB,
     PARTITIONS,
     SENSORS,
     VALUE_BYTES,
@@ -37,6 +38,9 @@ from tests.support.server_process import NodeProcess
 
 from .costs.meters import cpu_s
 
+# Fetches read the log's records from the disk even after their eviction.
+SHORT_LOG = {"TIMESPLIT_SEGMENT_BYTES": str(4 * MIB), "TIMESPLIT_LOG_KEEP_BYTES": str(8 * MIB)}
+LOGGED_BYTES_MAX = PARTITIONS * 16 * MIB
 QUERY_EVENTS = 10_000
 QUERIES = ("100 events", "aggregate", "filtered aggregate", "SQL")
 
@@ -89,7 +93,7 @@ def measure(folder: Path, bucket: ServedBucket, workload: Workload) -> ReadResul
     assert split_events > QUERY_EVENTS, "A split must be larger than the range of a query."
     with (
         S3Proxy(bucket.endpoint, latency_s=workload.latency_ms / 1_000) as proxy,
-        ProcessCluster(folder, count=1, environment=bucket.node_environment(marker_ms=60_000)) as cluster,
+        ProcessCluster(folder, count=1, environment=bucket.node_environment() | SHORT_LOG) as cluster,
         # The consumer needs its own process, or it would delay the proxy's thread.
         ProcessPoolExecutor(1, get_context("spawn")) as consumer,
     ):
@@ -110,7 +114,7 @@ def measure(folder: Path, bucket: ServedBucket, workload: Workload) -> ReadResul
         fetch = _compute_cost(
             node, consumer.submit(check_fetches, node.kafka, plain.dataset, plain.count).result(), before
         )
-    assert fetch.read_bytes >= plain.count * VALUE_BYTES, "Some records were fetched from the node's disk."
+    assert fetch.read_bytes >= plain.count * VALUE_BYTES - LOGGED_BYTES_MAX, "Evicted records were on the node's disk."
     assert all(one.request_count for costs in queries.values() for one in costs), "A query has not read the bucket."
     return ReadResult(plain.count * VALUE_BYTES, fetch, queries)
 

@@ -60,7 +60,7 @@ def main() -> None:
 def measure(folder: Path, bucket: ServedBucket, data_mib: int, local_mib: int, log_mib: int) -> ReplacementResult:
     sizes = {"TIMESPLIT_LOG_KEEP_BYTES": str(log_mib * MIB), "TIMESPLIT_SEGMENT_BYTES": str(log_mib * MIB // 4)}
     configs = TIERED | {"local.retention.bytes": local_mib * MIB, "split.bytes": log_mib * MIB}
-    with ProcessCluster(folder, environment=bucket.node_environment(marker_ms=60_000) | sizes) as cluster:
+    with ProcessCluster(folder, environment=bucket.node_environment(marker_ms=2_000) | sizes) as cluster:
         first, replaced = cluster.nodes[1], cluster.nodes[REPLACED]
         replaced.environment["TIMESPLIT_RACK"] = RACK
         cluster.start()

@@ -25,7 +25,7 @@ def test_a_node_serves_more_than_its_disk_holds(tmp_path, seaweed_bucket, is_str
 
 
 def test_a_short_query_reads_only_a_part_of_an_evicted_split(tmp_path, seaweed_bucket):
-    workload = remote_reads.Workload(latency_ms=5, fetch_mib=20, split_mib=20, rounds=1)
+    workload = remote_reads.Workload(latency_ms=5, fetch_mib=50, split_mib=20, rounds=1)
     (cost,) = remote_reads.measure(tmp_path, seaweed_bucket, workload).queries["aggregate"]
     assert 0 < cost.read_bytes < 10 * MIB
 
