@@ -42,12 +42,15 @@ from . import disk_messages
 from .disk_by_event_time import SizedRange, compute_bytes_by_time
 from .disk_messages import RetentionLimits
 from .disk_rules import (
+    SEAL_BYTES_MAX,
     DiskSpace,
     DiskState,
     compute_cache_limit,
     compute_disk_state,
+    compute_job_bytes,
     compute_pause_s,
     compute_reserve,
+    compute_seal_bytes,
     has_quorum_space,
     limit_space,
     needs_eviction,
@@ -123,7 +126,10 @@ class _PeerState(NamedTuple):
 
 
 class DiskBudget:
-    """Runs the tasks that monitor and free disk space. `state` and `space` are from the latest check."""
+    """Runs the tasks that monitor and free disk space. `state` and `space` are from the latest check.
+
+    `seal_bytes` of the free space are set aside for the records of uploaded streams, which `measure_unsealed` counts.
+    """
 
     def __init__(  # noqa: PLR0913 - one parameter per dependency
         self,
@@ -133,17 +139,20 @@ class DiskBudget:
         *,
         remote: RemoteService,
         get_topic_facts: Callable[[TopicRecord], TopicFacts],
+        measure_unsealed: Callable[[], int],
         common_time: ClusterClock,
         logger: logging.Logger,
     ) -> None:
         self.state = DiskState.ROOMY
         self.space = DiskSpace(0, 0)
         self.reserve_bytes = 0
+        self.seal_bytes = 0
         self._cluster = cluster
         self._settings = settings
         self._reclaimers = reclaimers
         self._remote = remote
         self._get_topic_facts = get_topic_facts
+        self._measure_unsealed = measure_unsealed
         self._common_time = common_time
         self._logger = logger
         # Separate limiters, so that a slow scan of all files does not delay the free-space checks.
@@ -185,19 +194,34 @@ class DiskBudget:
 
     async def _watch(self) -> float:
         await self.check()
-        return compute_pause_s(self.space.free_bytes, self.reserve_bytes, self._check_s)
+        return compute_pause_s(self.usable_bytes, self.reserve_bytes, self._check_s)
+
+    @property
+    def usable_bytes(self) -> int:
+        return max(0, self.space.free_bytes - self.seal_bytes)
+
+    @property
+    def working_bytes(self) -> int:
+        """The reserve by which jobs are sized. One that is set very low must not cause tiny files."""
+        return max(self.reserve_bytes, compute_reserve(self.space.total_bytes))
 
     async def check(self) -> None:
         """Measure the free space, and update the disk state and the shards' write limits. Raises: OSError."""
         self.space = await anyio.to_thread.run_sync(self._measure, limiter=self._check_limiter)
-        reserve = self._compute_reserve(self.space)
-        free, self.reserve_bytes = self.space.free_bytes, reserve
+        self.reserve_bytes = reserve = self._compute_reserve(self.space)
+        started_s = time.thread_time()
+        is_near = needs_eviction(self.space.free_bytes - SEAL_BYTES_MAX, reserve)
+        self.seal_bytes = compute_seal_bytes(self._measure_unsealed(), reserve) if is_near else 0
+        self._check_s += time.thread_time() - started_s
+        free, allowance = self.usable_bytes, self._allowance
         before, self.state = self.state, compute_disk_state(free, reserve, self.state)
         # Limit the bytes written until the next check, so that the reserve stays free even if that check is late.
-        self._allowance.remaining_bytes = -1 if self.state is DiskState.FULL else free - reserve
+        allowance.remaining_bytes = -1 if self.state is DiskState.FULL else free - reserve - allowance.claimed_bytes
+        allowance.job_bytes_max = compute_job_bytes(free, self.working_bytes)
         # Packing needs space itself: a pack is written before its part of the log is deleted.
         self._reclaimers.hurry(None if self.state is DiskState.ROOMY else max(1, min(free, reserve) // 2))
-        needed_eviction, self._needs_eviction = self._needs_eviction, needs_eviction(free, reserve)
+        needed_eviction = self._needs_eviction
+        self._needs_eviction = self.state is not DiskState.ROOMY or needs_eviction(self.space.free_bytes, reserve)
         if self.state is not before or (self._needs_eviction != needed_eviction and self._cluster.catalog.remote.url):
             self._report_due.notify()
         if self.state is not before:
@@ -214,7 +238,7 @@ class DiskBudget:
         self._check_s = time.thread_time() - started_s
         cache = self._remote.storage.cache
         cached_bytes = cache.size_bytes
-        cache.limit(compute_cache_limit(space.free_bytes, self._compute_reserve(space), cached_bytes))
+        cache.limit(compute_cache_limit(space.free_bytes - self.seal_bytes, self._compute_reserve(space), cached_bytes))
         return space._replace(free_bytes=space.free_bytes + max(0, cached_bytes - cache.size_bytes))
 
     def _compute_reserve(self, space: DiskSpace) -> int:
@@ -226,7 +250,7 @@ class DiskBudget:
         """Log a change of the disk state, at most every `LOG_INTERVAL_S`, because it flaps near a threshold."""
         if self.state is self._logged_state or self._now_s() - self._logged_s < LOG_INTERVAL_S:
             return
-        free, reserve = map(disk_messages.format_size, (self.space.free_bytes, self.reserve_bytes))
+        free, reserve = map(disk_messages.format_size, (self.usable_bytes, self.reserve_bytes))
         match self.state:
             case DiskState.ROOMY:
                 self._logger.info("The disk has enough space again: %s free.", free)
@@ -267,8 +291,9 @@ class DiskBudget:
             largest = []
         self._allowance.rejection_reason = (
             disk_messages.format_disk_full(
-                self.space.free_bytes, self.reserve_bytes, largest[:NAMED_TOPICS_MAX], self._measure_unsent_bytes()
+                self.usable_bytes, self.reserve_bytes, largest[:NAMED_TOPICS_MAX], self._measure_unsent_bytes()
             )
+            + disk_messages.format_seal_space(self.seal_bytes)
             + self._describe_upload_lag()
         )
 
@@ -438,7 +463,7 @@ class DiskBudget:
             self._logger.debug("Node %d did not report its disk state: %s", node_id, error)
             return None
         found = msgspec.msgpack.decode(response, type=DiskDescription)
-        is_short = needs_eviction(found.free_bytes, found.reserve_bytes)
+        is_short = found.state != DiskState.ROOMY or needs_eviction(found.free_bytes, found.reserve_bytes)
         self._record_peer_state(node_id, found.state, found.now_ms, is_short=is_short)
         return found
 

@@ -111,6 +111,13 @@ def format_disk_full(
     )
 
 
+def format_seal_space(size_bytes: int) -> str:
+    """Return the sentence that a full disk's error gets if space is set aside for seals, or an empty string."""
+    if not size_bytes:
+        return ""
+    return f" Another {format_size(size_bytes)} are set aside to seal streams, which comes before their upload."
+
+
 def format_upload_lag(size_bytes: int, age_ms: int, cause: str) -> str:
     """Return the sentences that a full disk's error gets if uploads are behind, or an empty string."""
     if not size_bytes and not cause:

@@ -4,6 +4,9 @@ The *reserve* is the part of the disk that records never fill. It keeps reads, c
 the deletions that free space. When less than twice the reserve is free, everything that can be freed is freed
 immediately. Uploaded files are evicted earlier, below three times the reserve, so that a node whose history is in the
 object store does not stay nearly full.
+
+Only work that frees space writes into the reserve: packing, and sealing or joining files for their upload. Records of
+uploaded streams cannot be evicted before they are sealed, so the space for their runs does not count as free.
 """
 
 from collections.abc import Collection, Sequence
@@ -23,6 +26,12 @@ EMBEDDED_RESERVE: Final = 64 * MIB
 EVICTION_RESERVES: Final = 3
 # The block cache keeps this share of the reserve, because remote reads are slow without read-ahead.
 CACHE_RESERVE_SHARE: Final = 4
+
+# One job writes at most this share of the free space, which leaves room for the jobs that run beside it.
+JOB_SHARE: Final = 4
+# A longer backlog is sealed in several splits, each of which frees space for the next.
+SEAL_BYTES_MAX: Final = 512 * MIB
+SEAL_RESERVE_SHARE: Final = 4
 
 # The assumed maximum fill rate. The check intervals aim to let at most a quarter of the reserve fill between two
 # checks.
@@ -82,6 +91,16 @@ def compute_disk_state(free_bytes: int, reserve_bytes: int, before: DiskState) -
 
 def needs_eviction(free_bytes: int, reserve_bytes: int) -> bool:
     return free_bytes < EVICTION_RESERVES * reserve_bytes
+
+
+def compute_job_bytes(free_bytes: int, reserve_bytes: int) -> int:
+    """Return how much a job that frees space may write. It must fit even if records fill the disk meanwhile."""
+    return max(1, min(free_bytes, 2 * reserve_bytes) // JOB_SHARE)
+
+
+def compute_seal_bytes(unsealed_bytes: int, reserve_bytes: int) -> int:
+    """Return the space beyond the reserve that is set aside for sealing the records of uploaded streams."""
+    return max(0, min(unsealed_bytes, SEAL_BYTES_MAX) - reserve_bytes // SEAL_RESERVE_SHARE)
 
 
 def compute_cache_limit(free_bytes: int, reserve_bytes: int, cached_bytes: int) -> int:

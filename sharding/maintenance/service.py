@@ -26,13 +26,13 @@ from ..remote.service import RemoteService
 from ..runtime.cluster_clock import ClusterClock
 from ..runtime.orphan_files import OrphanFileSweeper
 from ..runtime.rpc import NodePeers
+from ..shards.history_reads import HistoryReader
 from ..shards.shard import Shard
 from ..shards.shard_state import Chain
 from ..streams.time_services import TimeServices
-from ..topics.configs import get_config, get_int_config, makes_runs
+from ..topics.configs import get_config, get_int_config, is_uploaded, makes_runs
 from ..transactions.expiry import TransactionalIdExpiry
 from .disk_budget import DiskBudget, DiskSettings, SpaceReclaimers
-from .disk_rules import compute_reserve
 from .disk_usage import TopicFacts
 from .eraser import Eraser
 from .erasure_progress import ErasureProgress
@@ -116,6 +116,7 @@ class Maintenance:
                 get_configs=self._get_configs,
                 find_unsent_offset=self._find_unsent_offset,
                 on_compacted=self._on_compacted,
+                must_wait=self._must_wait_for_seal,
                 now_ms=self.common_time,
                 limiter=limiter,
                 logger=logger,
@@ -160,6 +161,7 @@ class Maintenance:
                 SpaceReclaimers(hurry=self._hurry, expire=self.retention.expire_all),
                 remote=remote,
                 get_topic_facts=self._get_topic_facts,
+                measure_unsealed=self._measure_unsealed,
                 common_time=self.common_time,
                 logger=logger,
             )
@@ -198,11 +200,8 @@ class Maintenance:
         time, disk = self._time(), self.disk
         if time is not None and disk is not None:
             time.run_merges.get_disk_bytes = lambda: disk.space.total_bytes
-            time.run_merges.get_spare_bytes = lambda: disk.space.free_bytes - disk.reserve_bytes
-            # A reserve that is set very low must not cause tiny splits.
-            time.sealer.space.get_reserve_bytes = lambda: max(
-                disk.reserve_bytes, compute_reserve(disk.space.total_bytes)
-            )
+            time.run_merges.get_spare_bytes = lambda: disk.usable_bytes - disk.reserve_bytes
+            time.sealer.space.get_reserve_bytes = lambda: disk.working_bytes
         if self._settings.memory is not None:
             caches = [cache for part in (time, self.packer) if part is not None for cache in part.caches]
             self.memory = MemoryBudget(self._settings.memory, self._shards, time, caches, logger=self._logger)
@@ -260,6 +259,33 @@ class Maintenance:
             return None
         time = self._time()
         return 0 if time is None else time.sealed_until(topic_id, partition)
+
+    def _measure_unsealed(self) -> int:
+        """Return the size, as produced, of this node's records that must be sealed before they can be evicted."""
+        if (time := self._time()) is None or not self._catalog.remote.url:
+            return 0
+        size_bytes = 0
+        for topic in (one for one in time.topics.all() if one.is_tiered and one.makes_runs):
+            record = self._catalog.topics.get(topic.topic_id)
+            for partition, shard_id in enumerate(record.shards) if record and is_uploaded(record.configs) else ():
+                shard, offset = self._shards.get(shard_id), time.sealed_until(topic.topic_id, partition)
+                if (
+                    shard is None
+                    or offset is None
+                    or not (chain := shard.state.chains.get((topic.topic_id, partition)))
+                ):
+                    continue
+                # The seal of records that were evicted as a plain topic may never fit, so it checks the space itself.
+                if (offset := max(offset, chain.first_offset)) >= chain.local_start:
+                    size_bytes += HistoryReader(shard, chain).measure_bytes(offset)
+        return size_bytes
+
+    def _must_wait_for_seal(self, shard: Shard) -> bool:
+        """Return whether packing would take a running seal's space, because its links keep the log's files on disk."""
+        time, disk = self._time(), self.disk
+        if time is None or disk is None or not disk.seal_bytes or 2 * disk.usable_bytes >= disk.reserve_bytes:
+            return False
+        return any(shard.shard_id in shard_ids for shard_ids in time.sealer.input_folders.values())
 
     def _find_unsent_offset(self, chain: Chain) -> int | None:
         """Return the offset from which a partition's records must be kept for sync, or None if it is not synced."""

@@ -34,10 +34,11 @@ from store.packs.rewrite import PackRewrite
 from store.packs.writer import FRAME_SPAN_MS
 from store.records.erasures import Erasure
 
+from ..shards.disk_allowance import UNBOUNDED
 from ..shards.pack_reads import find_unpacked
 from ..shards.shard import CLOCK_MS, Shard
 from ..shards.shard_state import Chain
-from ..topics.configs import get_config, get_int_config, is_compacted, is_tiered
+from ..topics.configs import get_config, get_int_config, is_compacted, is_tiered, is_uploaded
 
 MIB: Final = 1 << 20
 CHECK_INTERVAL_S: Final = 10.0
@@ -63,6 +64,7 @@ class RewriteRules(NamedTuple):
 
     pack_bytes_max: int
     is_compacted: bool
+    is_uploaded: bool
     lag_ms: int
     lag_ms_max: int
     dirty_ratio: float
@@ -75,6 +77,7 @@ class RewriteRules(NamedTuple):
         return RewriteRules(
             pack_bytes_max=min(segment_bytes, TIERED_PACK_BYTES) if is_tiered(configs) else segment_bytes,
             is_compacted=is_compacted(configs),
+            is_uploaded=is_uploaded(configs),
             lag_ms=max(LAG_MS_MIN, get_int_config(configs, "min.compaction.lag.ms")),
             lag_ms_max=get_int_config(configs, "max.compaction.lag.ms"),
             dirty_ratio=float(get_config(configs, "min.cleanable.dirty.ratio")),
@@ -229,28 +232,36 @@ class PackRewriter:
         unsent = {at: end for at, chain in chains.items() if (end := self._find_unsent_offset(chain)) is not None}
         now_ms, applied = self._now_ms(), shard.applied
         seen = self._seen.get((shard.shard_id, topic_id), ())
+        spare_bytes, merged_bytes = shard.disk_allowance.claimable_bytes, 0
 
         def plan_job() -> PackJob | None:
-            nonlocal seen
+            nonlocal seen, merged_bytes
             plan = _plan_compaction(shard, chains, rules, packs, now_ms, unsent=unsent) if rules.is_compacted else None
             if plan is not None:
                 # Transactions that end after a still open one keep their frames dirty, so repeating the same compaction
                 # would gain nothing.
                 seen, plan = plan.seen, None if plan.seen == seen else plan
-            plan = plan or _plan_merge(shard.history, topic_id, rules, packs, starts)
+            if plan is None and (plan := _plan_merge(shard.history, topic_id, rules, packs, starts, spare_bytes)):
+                merged_bytes = min(spare_bytes, sum(one.size_bytes for one in plan.packs))
             return None if plan is None else self._make_job(shard, topic_id, plan, starts, rules.span_ms, applied)
 
         if (job := await anyio.to_thread.run_sync(plan_job, limiter=self._limiter)) is None:
             return
         is_compaction = job.rewrites[0].compaction is not None
-        await self._rewrite(shard, job, "compacted" if is_compaction else "merged")
+        with shard.disk_allowance.claim(merged_bytes):
+            await self._rewrite(shard, job, "compacted" if is_compaction else "merged")
         if is_compaction:
             self._seen[shard.shard_id, topic_id] = seen
             self._on_compacted(topic_id)
 
     async def _rewrite(self, shard: Shard, job: PackJob, kind: str) -> None:
         (rewrite,) = job.rewrites
-        written = await self._run_job(job)
+        try:
+            written = await self._run_job(job)
+        except JobError:
+            if job.topics or {*rewrite.inputs} <= {path.name for path, _ in shard.history.files()}:
+                raise
+            return  # An input was evicted, expired or replaced before the job had read it.
         swapping = start_awaited("swap packs", self._swap_locked(shard, rewrite))
         try:
             await asyncio.shield(swapping)
@@ -393,11 +404,17 @@ def is_compaction_due(counts: Sequence[CompactionBytes], rules: RewriteRules, no
 
 
 def _plan_merge(
-    history: PackHistory, topic_id: bytes, rules: RewriteRules, packs: Sequence[PackInfo], starts: Mapping[int, int]
+    history: PackHistory,
+    topic_id: bytes,
+    rules: RewriteRules,
+    packs: Sequence[PackInfo],
+    starts: Mapping[int, int],
+    spare_bytes: int = UNBOUNDED,
 ) -> RewritePlan | None:
+    """Plan a merge of at most `spare_bytes`. Only a rewrite that is the sole way to free space may exceed that."""
     # Skip packs that are entirely below the log starts, because the packer deletes them.
     packs = [pack for pack in packs if any(end > starts.get(key[1], 0) for key, _, end in history.ranges(pack.path))]
-    chosen = choose_merge_range([pack.size_bytes for pack in packs], rules.pack_bytes_max)
+    chosen = choose_merge_range([pack.size_bytes for pack in packs], min(rules.pack_bytes_max, spare_bytes))
     if chosen is not None:
         return RewritePlan(packs[chosen.start : chosen.stop])
     # Otherwise rewrite a single pack that is mostly deleted, since it might not be merged for a long time.
@@ -407,6 +424,7 @@ def _plan_merge(
         if (
             pack.path in cut
             and pack.size_bytes >= MIB
+            and (pack.size_bytes <= spare_bytes or not rules.is_uploaded)
             and _compute_dead_share(history.footer(pack.path), starts) > 1 / 2
         ):
             return RewritePlan([pack])

@@ -99,6 +99,7 @@ class Packer:
         get_configs: Callable[[bytes], Mapping[str, str] | None],
         find_unsent_offset: Callable[[Chain], int | None],
         on_compacted: Callable[[bytes], None],
+        must_wait: Callable[[Shard], bool],
         now_ms: Callable[[], int],
         limiter: anyio.CapacityLimiter,
         logger: logging.Logger,
@@ -108,7 +109,8 @@ class Packer:
         The log of `catalog` has no records, so it is only truncated. `expire` applies retention to a shard, so that
         expired records need not be packed. `free_end(topic_id, partition)` returns the offset from which this node must
         keep records even below the log start, or None if there is no such offset. `get_configs`,
-        `find_unsent_offset` and `on_compacted` are passed to `PackRewriter`.
+        `find_unsent_offset` and `on_compacted` are passed to `PackRewriter`. A shard is not packed while it
+        `must_wait`.
         """
         self._shards = shards
         self._catalog = catalog
@@ -132,6 +134,7 @@ class Packer:
         self._settings = settings
         self._expire = expire
         self._free_end = free_end
+        self._must_wait = must_wait
         self._now_ms = now_ms
         self._limiter = limiter
         self._logger = logger
@@ -189,25 +192,27 @@ class Packer:
             self._settings = replace(self._normal_settings, log_bytes_max=0, log_keep_bytes=0, job_bytes_max=at_once)
 
     async def _run(self) -> None:
+        """Run one job per shard in turn, so that a busy shard delays neither the others nor the sweep."""
+        retry_s: dict[Shard, float] = {}
         while True:
             await self._load_new()
-            pause_ms = self._settings.check_ms
-            for shard in (self._catalog, *self._shards.values()):
+            retry_s = {shard: at_s for shard, at_s in retry_s.items() if anyio.current_time() < at_s}
+            has_packed = False
+            for shard in [one for one in (self._catalog, *self._shards.values()) if one not in retry_s]:
                 try:
-                    while await self.pack_if_due(shard):
-                        pass
+                    has_packed |= await self.pack_if_due(shard)
                 except (JobError, DamagedPackError, RaftError, ShardingError, OSError, TimeoutError) as error:
                     # The log is not truncated. The cause may be a full disk, for example.
                     self._logger.warning("Cannot pack the log of shard %d yet; will retry: %s", shard.shard_id, error)
-                    pause_ms = self._settings.retry_ms
+                    retry_s[shard] = anyio.current_time() + self._settings.retry_ms / 1000
                 except Exception:
                     self._logger.exception("Unexpected error while packing the log of shard %d.", shard.shard_id)
-                    pause_ms = self._settings.retry_ms
-            is_hurried = self._settings is not self._normal_settings
-            if (now_s := asyncio.get_running_loop().time()) - self._swept_s >= SWEEP_S or is_hurried:
+                    retry_s[shard] = anyio.current_time() + self._settings.retry_ms / 1000
+            check_s, is_hurried = self._settings.check_ms / 1000, self._settings is not self._normal_settings
+            if anyio.current_time() >= self._swept_s + (check_s if is_hurried else SWEEP_S):
                 await self._sweep()
-                self._swept_s = now_s
-            await anyio.sleep(pause_ms / 1000)
+                self._swept_s = anyio.current_time()
+            await anyio.sleep(0 if has_packed else check_s)
 
     async def on_installing(self, group_id: GroupId, leader: NodeId) -> None:
         """Fetch the leader's packs before its snapshot, whose log starts later, replaces a shard's local log.
@@ -305,7 +310,7 @@ class Packer:
 
         Raises: JobError, DamagedPackError, RaftError, OSError, TimeoutError.
         """
-        if shard.group.is_stopped:
+        if shard.group.is_stopped or self._must_wait(shard):
             return False
         settings = self._settings
         if shard in self.urgent:
@@ -333,6 +338,8 @@ class Packer:
         return True
 
     def _find_new_start(self, shard: Shard, settings: PackingSettings) -> int | None:
+        if (job_bytes_max := shard.disk_allowance.job_bytes_max) < settings.job_bytes_max:
+            settings = replace(settings, job_bytes_max=job_bytes_max)
         return find_new_log_start(shard.group.segments(), self._find_releasable_index(shard), settings)
 
     def _find_releasable_index(self, shard: Shard) -> int:

@@ -96,7 +96,8 @@ def plan_upload(
             size_bytes += int(rows[:, 2].sum())
             is_full = size_bytes >= target_bytes
     if packs or logged:
-        is_unchanged = not logged and len(packs) == 1 and 2 * size_bytes >= sizes[packs[0]]
+        # A copy above the target size might not fit on the disk.
+        is_unchanged = not logged and len(packs) == 1 and size_bytes >= min(sizes[packs[0]] / 2, target_bytes)
         return UploadPlan(topic_id, starts, packs, logged, size_bytes, is_full, is_unchanged)
     for partition, start in starts.items():
         if start < logged_from[partition] and history.find_covered_end(topic_id, partition, start) == start:

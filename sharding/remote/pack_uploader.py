@@ -30,6 +30,8 @@ RETRY_S: Final = 2.0
 # The smallest object that `local.retention.bytes` or a short disk causes.
 SMALL_OBJECT_BYTES: Final = 1 << 20
 SHORT_DISK_OBJECT_BYTES: Final = 8 << 20
+# Files are joined up to this size however little space is free.
+JOINED_BYTES_MIN: Final = 64 << 10
 # A short `local.retention.ms` causes small objects at most this often. `segment.ms` may ask for more.
 EARLY_UPLOAD_PAUSE_MS: Final = 60_000
 UPLOAD_ERRORS: Final = (ShardingError, StoreError, RaftError, OSError, TimeoutError)
@@ -98,6 +100,8 @@ class PackUploader:
         if not topic.is_still_led or topics.list_abandoned(topic):
             return None
         rules = UploadRules.of(topic.record.configs, is_short=topics.is_short(topic), is_full=topics.is_full(topic))
+        # Records from the log are written twice. A pack near this size is uploaded in place, which needs no space.
+        target_bytes = min(rules.target_bytes, max(shard.disk_allowance.job_bytes_max // 2, JOINED_BYTES_MIN))
         last_s = self._caught_up_s.get(topic.key)
         has_paused = last_s is None or 1000 * (anyio.current_time() - last_s) >= rules.pause_ms
         ends = {at: topics.limit_to_sealed(topic, at, chain.stable_end) for at, chain in topic.chains.items()}
@@ -111,7 +115,7 @@ class PackUploader:
                 return None
             times_ms = (find_arrival_ms(shard, one.chain, one.first_offset, now_ms) for one in waiting)
             is_old = has_paused and any(now_ms - one >= rules.delay_ms for one in times_ms)
-            found = plan_upload(shard, topic.topic_id, ranges, rules.target_bytes, now_ms=now_ms if is_old else None)
+            found = plan_upload(shard, topic.topic_id, ranges, target_bytes, now_ms=now_ms if is_old else None)
             return found if found and (is_old or found.is_full or found.size_bytes >= rules.due_bytes) else None
 
         return await anyio.to_thread.run_sync(plan, limiter=self._limiter)

@@ -108,6 +108,7 @@ class SplitToSeal:
         """
         schema, plan = self.topic.schema, self.plan
         main, late = plan.list_run_paths(topics_folder, self.topic.topic_id)
+        self._check_download_space()
         slices = self._list_slices(_InputLinks(self.input_folder(topics_folder)))
         return MergeJob(
             topic_id=self.topic.topic_id,
@@ -135,6 +136,22 @@ class SplitToSeal:
     def input_folder(self, topics_folder: Path) -> Path:
         main, _ = self.plan.list_run_paths(topics_folder, self.topic.topic_id)
         return main.with_name(f".{main.name}{INPUT_SUFFIX}")
+
+    def _check_download_space(self) -> None:
+        """Raise SealingError unless the disk has space for all evicted input, and for the runs made of it."""
+        size_bytes, spare_bytes = 0, 0
+        for partition, (shard, chain) in self.chains.items():
+            first, end = self.plan.firsts[partition], min(self.plan.ticks[-1].cut[partition], chain.local_start)
+            if first < end:
+                measure = partial(_measure_evicted, shard, (self.topic.topic_id, partition))
+                size_bytes += sum(HistoryReader(shard, chain).visit(measure, first, end))
+                spare_bytes = max(shard.disk_allowance.remaining_bytes, shard.disk_allowance.job_bytes_max)
+        if 2 * size_bytes > spare_bytes:
+            raise SealingError(
+                f"Sealing needs {2 * size_bytes} bytes of disk space for records that only the object store has, but"
+                f" {spare_bytes} are available. A stream uploads no records until then. Add disk space, or remove the"
+                " topic's schema, views and runs.enabled to make it a plain topic again."
+            )
 
     def _list_aborted(self) -> list[AbortedTransaction]:
         """List the aborted transactions in the offset ranges that the job reads."""
@@ -210,6 +227,11 @@ def release_input(folder: Path) -> None:
     shutil.rmtree(folder, ignore_errors=True)
 
 
+def _measure_evicted(shard: Shard, key: tuple[bytes, int], packs: PackIndex, first_offset: int, end_offset: int) -> int:
+    frames = () if packs is shard.history else packs.locate_frames(*key, first_offset, end_offset)
+    return sum(one.head.stored_bytes for one in frames)
+
+
 def _locate_packed(
     links: _InputLinks, shard: Shard, key: tuple[bytes, int], packs: PackIndex, first_offset: int, end_offset: int
 ) -> list[FrameLocation]:
@@ -217,11 +239,6 @@ def _locate_packed(
     frames = [*packs.locate_frames(*key, first_offset, end_offset)]
     if packs is shard.history:
         return [one._replace(path=Path(links.pin(one.path))) for one in frames]
-    if (size_bytes := sum(one.head.stored_bytes for one in frames)) > shard.disk_allowance.remaining_bytes:
-        raise SealingError(
-            f"Sealing needs {size_bytes} bytes of disk space for records of partition {key[1]} that only the object"
-            " store has. Add space, or delete older records."
-        )
     return [links.add_frame(one, packs.read_stored(one)) for one in frames]
 
 

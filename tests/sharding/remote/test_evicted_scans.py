@@ -2,7 +2,7 @@
 
 import pytest
 
-from sharding.errors import RemoteStorageError
+from sharding.errors import RemoteStorageError, SealingError
 from sharding.sync.backlog import BacklogTimes, measure_bytes
 from store.model.queries import EventsQuery
 from tests.sharding.packs.test_packer import is_log_truncated, packing_node
@@ -55,6 +55,30 @@ async def test_an_evicted_plain_topic_is_scanned_and_sealed(tmp_path, change):
             await check(node, topic, workload)
         await node.seal(topic)
         assert node.services.sealed_until(topic.topic_id.bytes, 0) == 480
+        await check(node, topic, workload)
+
+
+@pytest.mark.evidence
+async def test_a_seal_of_more_evicted_records_than_fit_is_reported_and_the_topic_can_be_plain_again(tmp_path):
+    async with packing_node(tmp_path, FakeClock(), remote=MemoryBucket().settings()) as node:
+        topic, workload = await plain_topic(node, **EVICTED), Workload(1)
+        await fill(node, topic, workload)
+        await until_evicted(node, topic)
+        packs = node.node.catalog.remote.get_topic(topic.topic_id.bytes).packs
+        for shard in node.node.shards.values():
+            # The download would fit, but not the runs too.
+            shard.disk_allowance.remaining_bytes = sum(one.stored.size_bytes for one in packs)
+            shard.disk_allowance.job_bytes_max = 1
+        await node.node.topic_admin.set_topic_configs("t", {"schema": '{"n": "long"}'})
+        with pytest.raises(SealingError, match=r"bytes of disk space.*plain topic again"):
+            await node.seal(topic)
+        assert not [*tmp_path.glob("topics/**/evicted")]
+        assert node.node.maintenance._measure_unsealed() == 0
+        for shard in node.node.shards.values():
+            shard.disk_allowance.remaining_bytes = 1 << 30
+        await fill(node, topic, workload)
+        await node.node.topic_admin.set_topic_configs("t", {"schema": None})
+        await until_evicted(node, topic)
         await check(node, topic, workload)
 
 

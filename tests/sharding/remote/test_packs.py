@@ -5,6 +5,7 @@ from itertools import pairwise
 import pytest
 from msgspec.structs import replace
 
+from raft.interfaces import NodeId
 from sharding.api.topics import NewTopic
 from sharding.cluster.remote_catalog import ObjectState
 from sharding.errors import RemoteStorageError, StorageFullError
@@ -197,6 +198,34 @@ async def test_disabling_gives_up_evicted_records_even_if_it_is_undone_halfway(t
         assert site.partition.log_start == 100
 
 
+@pytest.mark.evidence
+async def test_a_topic_that_was_compacted_keeps_its_gaps_when_it_is_evicted(tmp_path):
+    async with pack_site(tmp_path, {"cleanup.policy": "compact", "max.compaction.lag.ms": "1"}) as site:
+
+        async def write(first, end):
+            for number in range(first, end):
+                row = Record(0, site.wall.now_ms(), b"%d" % (number % 3 if number else -1), make_value(number))
+                await append(site.partition, [row], now_ms=site.wall.now_ms())
+
+        await write(0, 30)
+        site.wall.advance(HOUR_MS)
+        await site.first.maintenance.packer.rewriter.rewrite_due()
+        # The log still has the superseded records, which must not be uploaded.
+        await site.configure({"cleanup.policy": "delete", **EVICTED})
+        await site.until(lambda: site.partition.local_start == 30)
+        assert await site.read() == [make_value(0), *make_values(27, 30)]
+        await write(30, 110)
+        await site.until_evicted(110)
+        await site.stop(1)
+        await site.start(1)
+        await site.wait_for_leader("t")
+        assert await site.read() == [make_value(0), *make_values(27, 110)]
+        assert await site.read(offset=10) == make_values(27, 110)
+        assert make_value(10)[:100] not in b"".join(site.bucket.objects.values())
+        assert not site.list_gaps()
+        assert site.partition.chain.evicted_compacted_end == 30
+
+
 def measured_disks(free_bytes):
     def make_options(folder):
         folder.mkdir(exist_ok=True)
@@ -264,3 +293,8 @@ async def test_a_followers_short_disk_evicts_and_a_returning_replica_copies_no_e
         assert not site.list_local_packs()
         assert not site.list_gaps()
         assert await site.read(site[absent].partition("t")) == make_values(0, 200)
+        await site.partition.shard.transfer(NodeId(absent))
+        await site.until(lambda: site.node(absent).shards[shard_id].is_leader)
+        await site.write(200, 400)
+        await site.until_evicted(300)
+        assert await site.read() == make_values(0, 400)
