@@ -331,7 +331,7 @@ class Packer:
             self._make_job, shard, chains, new_start, self._now_ms(), level, limiter=self._limiter
         )
         if job.topics:
-            written = await self._run_job(job)
+            written = await self._run_job(job, is_urgent=shard.disk_allowance.remaining_bytes < 0)
             async with self._swap_lock:
                 await anyio.to_thread.run_sync(self._publish, shard, written, limiter=self._limiter)
         await self._truncate_log(shard, chains, indexes, new_start)
@@ -382,13 +382,13 @@ class Packer:
             level=level,
         )
 
-    async def _run_job(self, job: PackJob) -> list[WrittenPack]:
+    async def _run_job(self, job: PackJob, *, is_urgent: bool = False) -> list[WrittenPack]:
         self._jobs.append(job)
         try:
             if self._settings.run_pack is not None:
                 return await self._settings.run_pack(job)
             # An urgent job runs at normal CPU priority.
-            nice = 0 if job.level == FAST_LEVEL else NICE
+            nice = 0 if is_urgent or job.level == FAST_LEVEL else NICE
             return await run_in_subprocess(job, list[WrittenPack], self._settings.timeout_ms, nice=nice)
         finally:
             self._jobs.remove(job)

@@ -9,7 +9,8 @@ from sharding.api.topics import NewTopic
 from sharding.maintenance.disk_budget import DiskSettings
 from sharding.maintenance.disk_rules import GIB, MIB, DiskSpace, DiskState
 from sharding.remote import pack_uploader
-from tests.sharding.packs.test_packer import pack_in_thread, packing_node, recording_runner, write
+from store.worker import NICE
+from tests.sharding.packs.test_packer import fill_log, pack_in_thread, packing_node, recording_runner, write
 from tests.sharding.remote.pack_sites import (  # noqa: F401 - one is a fixture
     EVICTED,
     TIERED,
@@ -86,6 +87,7 @@ async def test_a_merge_claims_its_space_and_ends_quietly_if_its_input_is_evicted
         assert await site.read() == make_values(0, 100)
 
 
+@pytest.mark.evidence
 async def test_a_seal_keeps_its_space_from_new_records_and_from_packing(tmp_path):
     clock, free_bytes, may_merge = FakeClock(), [100 * MIB], asyncio.Event()
 
@@ -112,6 +114,24 @@ async def test_a_seal_keeps_its_space_from_new_records_and_from_packing(tmp_path
         await sealing
         await node.until(lambda: disk.state is DiskState.ROOMY and not disk.seal_bytes)
         assert await packer.pack_if_due(partition.shard)
+
+
+async def test_a_full_disk_is_packed_at_normal_priority(tmp_path, monkeypatch):
+    clock, priorities = FakeClock(), []
+
+    async def run(job, *_, nice):
+        priorities.append(nice)
+        return await pack_in_thread(job)
+
+    monkeypatch.setattr("sharding.packs.packer.run_in_subprocess", run)
+    async with packing_node(tmp_path, clock, None) as node:
+        packer, shard = await fill_log(node, clock, 50)
+        packer.hurry(1)
+        monkeypatch.setattr(packer, "_has_backlog", lambda _: False)
+        for remaining_bytes in (0, -1):
+            shard.disk_allowance.remaining_bytes = remaining_bytes
+            assert await packer.pack_if_due(shard)
+    assert priorities == [NICE, 0]
 
 
 async def test_shards_are_packed_in_turn_and_in_jobs_that_fit_the_disk(tmp_path):
