@@ -61,6 +61,7 @@ class SyncCause(StrEnum):
     TOO_LARGE = "too_large"
     CLOUD_DISK_FULL = "cloud_disk_full"
     LOCAL_DISK = "local_disk"
+    OBJECT_STORE = "object_store"
     FILTER = "filter"
     DIVERGED = "diverged"
 

@@ -24,7 +24,7 @@ from ..cluster.catalog import TopicRecord
 from ..cluster.cluster import ChangeNotifier
 from ..cluster.shard_access import ShardAccess
 from ..cluster.sync_catalog import DestinationRecord
-from ..errors import InvalidRequestError, OffsetNotAvailableError, ShardingError, StorageFullError
+from ..errors import InvalidRequestError, OffsetNotAvailableError, RemoteStorageError, ShardingError, StorageFullError
 from ..shards.commands.ticks import Fence
 from ..shards.partition import Partition
 from ..shards.read_barriers import try_skip_barriers, wait_for_barrier
@@ -186,6 +186,8 @@ class ChannelSender:
             failure = error.cause, str(error), None
         except _BlockedError as error:
             failure = error.cause, str(error), error.end_offset
+        except RemoteStorageError as error:
+            failure = SyncCause.OBJECT_STORE, f"This device cannot read the topic's evicted records: {error}", None
         except (StorageFullError, OffsetNotAvailableError, StoreError, OSError) as error:
             failure = SyncCause.LOCAL_DISK, f"This device cannot read or write the topic: {error}", None
         except (ShardingError, RaftError) as error:

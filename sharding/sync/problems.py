@@ -62,6 +62,7 @@ _NEXT_STEPS: Final = {
     SyncCause.TOO_LARGE: "If the cloud or its proxy has rejected the request, raise its limit on the size of requests.",
     SyncCause.CLOUD_DISK_FULL: f"Run `timesplit cluster disk` in the cloud, and free space there. {_RETRY}",
     SyncCause.LOCAL_DISK: "{repair_disk}",
+    SyncCause.OBJECT_STORE: f"Run `timesplit remote check` on this device, and correct what it reports. {_RETRY}",
     SyncCause.FILTER: "Correct the topic's schema, or {change_filter}.",
 }
 

@@ -16,8 +16,10 @@ from sharding.errors import (
     InvalidRequestError,
     NotSyncedError,
     PolicyViolationError,
+    RemoteStorageError,
     StorageFullError,
 )
+from sharding.sync import channel_sender
 from sharding.sync.record_codec import decode_records
 from store.model.events import Record
 from store.model.schema import Schema
@@ -51,6 +53,22 @@ async def test_a_wait_ignores_the_failure_of_an_attempt_that_began_before_it():
         await edge.until(lambda: edge.link.sent)
         await edge.drain()
         assert cloud.values() == numbered(0, 1)
+
+
+async def test_an_outage_of_the_object_store_is_not_reported_as_a_fault_of_the_disk(monkeypatch):
+    async def fail(*_):
+        raise RemoteStorageError("The bucket is down.")
+
+    async with synced_nodes() as (edge, cloud):
+        await edge.append("t", *numbered(0, 3))
+        with monkeypatch.context() as patch:
+            patch.setattr(channel_sender, "read_excerpt", fail)
+            await edge.add()
+            problem = (await edge.until_stopped()).problem
+        assert (problem.cause, "bucket is down" in problem.message) == (SyncCause.OBJECT_STORE, True)
+        assert "timesplit remote check" in problem.next_step
+        await edge.drain()
+        assert cloud.values() == numbered(0, 3)
 
 
 async def test_a_backlog_and_later_records_arrive_in_order():
