@@ -123,13 +123,16 @@ class Edge(NamedTuple):
 
 
 @contextmanager
-def start_edge(folder: Path, cloud: Cloud, topic: dict, **settings: object) -> Iterator[Edge]:
+def start_edge(
+    folder: Path, cloud: Cloud, topic: dict, environment: dict[str, str] | None = None, **settings: object
+) -> Iterator[Edge]:
     """Start a node with one topic and the cloud's credentials."""
     password_file = folder / "password"
     password_file.touch(0o600)
     password_file.write_text(PASSWORD)
     settings |= {"sync_user": USER, "sync_password_file": password_file, "sync_ca_file": cloud.authority.ca}
-    node = NodeProcess(folder / "edge", environment={**_make_environment(settings), "no_proxy": "127.0.0.1"}).start()
+    environment = {**(environment or {}), **_make_environment(settings), "no_proxy": "127.0.0.1"}
+    node = NodeProcess(folder / "edge", environment=environment).start()
     try:
         with ApiClient(f"http://{node.http}") as api:
             api.call("POST", "/topics", {"name": TOPIC, **topic})
