@@ -548,6 +548,7 @@ class Held(msgspec.Struct):
     why: str
     bytes: int
     kept: str
+    is_tiered: bool = False
 
 
 class DiskAnswer(msgspec.Struct):

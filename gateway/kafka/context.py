@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Protocol, TypeVar
 
 import anyio
 import msgspec
 
+from raft.repeat_limiter import RepeatLimiter
 from sharding.access.interfaces import Principal, Requester
 from sharding.api.cluster import NodeAddress
 from sharding.api.node import NodeApi
@@ -56,6 +57,8 @@ class ServerContext:
     large_requests: anyio.CapacityLimiter
     """Limits how many large requests are decoded and handled concurrently."""
     registry: RegistryService | None = None
+    remote_warnings: RepeatLimiter = field(default_factory=RepeatLimiter)
+    """Limits the warnings about failed reads from the object store, by topic."""
 
 
 class SaslLogin(Protocol):

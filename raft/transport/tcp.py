@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Final
 from ..clock import Clock, Timer, pause, run_with_timeout
 from ..errors import FormatRefusedError, GreetingRefusedError, MalformedFrameError
 from ..formats import CURRENT_RELEASE, Release
+from ..repeat_limiter import RepeatLimiter
 from ..settings import RaftSettings
 from ..tasks import start_service
 from .bootstrap_rpc import BootstrapContext, BootstrapHandler, ServerCall, check_welcome, send_bootstrap_request
@@ -54,8 +55,6 @@ PENDING_MAX: Final = 64  # connections that are not links, including bootstrap R
 REDIAL_MS_MIN: Final = 25
 REDIAL_MS_MAX: Final = 500
 CLOSE_MS: Final = 500  # time to flush queued data when closing
-LOG_REPEAT_MS: Final = 60_000
-LOGGED_REASONS_MAX: Final = 256  # distinct reasons logged in that time
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -108,7 +107,7 @@ class TcpLinks:
         self._pending: dict[PeerConnection, None] = {}  # in order of arrival
         self._ticker: Timer | None = None
         self._ticked_ms = 0
-        self._logged_ms: dict[str, int] = {}
+        self._rejections = RepeatLimiter()
         self._is_closed = False
 
     # Listening and bootstrap RPCs
@@ -405,16 +404,8 @@ class TcpLinks:
 
     def log_rejection(self, reason: str) -> None:
         """Log a connection problem, at most once a minute for each distinct reason."""
-        now_ms = self._clock.now_ms()
-        logged_ms = self._logged_ms.get(reason)
-        if logged_ms is not None and now_ms - logged_ms < LOG_REPEAT_MS:
-            return
-        if len(self._logged_ms) >= LOGGED_REASONS_MAX:
-            self._logged_ms = {one: at_ms for one, at_ms in self._logged_ms.items() if now_ms - at_ms < LOG_REPEAT_MS}
-            if len(self._logged_ms) >= LOGGED_REASONS_MAX:
-                return  # a peer that keeps causing new reasons must not flood the log
-        self._logged_ms[reason] = now_ms
-        self._logger.log(logging.INFO if NO_CLUSTER_YET in reason else logging.WARNING, "%s", reason)
+        if self._rejections.admit(reason, self._clock.now_ms()):
+            self._logger.log(logging.INFO if NO_CLUSTER_YET in reason else logging.WARNING, "%s", reason)
 
     def abort_later(self, ms: int, connection: PeerConnection, reason: str) -> Timer:
         return self._clock.call_later(ms, lambda: connection.abort(reason))

@@ -32,6 +32,7 @@ class TopicDiskUsage:
     why: str
     bytes: int
     kept: str
+    is_tiered: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

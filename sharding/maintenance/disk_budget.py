@@ -37,7 +37,7 @@ from ..shards.disk_allowance import DiskAllowance
 from ..shards.shard import Shard
 from ..streams.runs.retention import HistoryBounds
 from ..sync.backlog import measure_bytes
-from ..topics.configs import get_config, get_int_config, makes_runs
+from ..topics.configs import get_config, get_int_config, is_tiered, makes_runs
 from . import disk_messages
 from .disk_by_event_time import SizedRange, compute_bytes_by_time
 from .disk_messages import RetentionLimits
@@ -490,7 +490,8 @@ class DiskBudget:
                     if kind == UsageKind.RUN
                     else get_retention_limits(record)
                 )
-            usage.append(TopicDiskUsage(topic=topic, kind=kind, why=why, bytes=size, kept=bounds))
+            has_tiers = record is not None and is_tiered(record.configs)
+            usage.append(TopicDiskUsage(topic=topic, kind=kind, why=why, bytes=size, kept=bounds, is_tiered=has_tiers))
         return self._make_description(usage)
 
     def _make_description(self, usage: Sequence[TopicDiskUsage]) -> DiskDescription:

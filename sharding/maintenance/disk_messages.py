@@ -25,6 +25,18 @@ ADVICE: Final = {
         "{topic}: {size} of Parquet files are retained by its settings. To free them, lower"
         " history.retention.ms or history.retention.bytes, or delete the topic."
     ),
+    "tiered log": (
+        "{topic}: {size} are in the newest part of the logs, where records stay even after their upload. Lower the"
+        " node setting log_keep_bytes to shorten the logs. local.retention.* applies only to packs and runs."
+    ),
+    "tiered pack": (
+        "{topic}: {size} are in local packs. Lower local.retention.ms or local.retention.bytes to evict them once they"
+        " are uploaded. Run `timesplit remote` to see the upload lag."
+    ),
+    "tiered run": (
+        "{topic}: {size} are in local Parquet files. Lower local.retention.ms or local.retention.bytes to evict them"
+        " once they are uploaded. The newest sealed split always stays on the node."
+    ),
     "exported": "{topic}: {size} are held only by Iceberg tables. `timesplit export iceberg {topic}` deletes the files"
     " that left a table more than a day ago, and purging a table deletes all of its files.",
     "unsealed": (
@@ -57,6 +69,7 @@ class UsageEntry(NamedTuple):
     why: str
     size_bytes: int
     kept: str = ""
+    is_tiered: bool = False
 
 
 class RetentionLimits(NamedTuple):
@@ -160,6 +173,9 @@ def _classify(entry: UsageEntry) -> str:
     # Records that are not packed yet are retained for the same reason as older ones.
     if entry.why not in {"retained", "unpacked"}:
         return entry.why
+    # Lowering the retention of a tiered topic would also delete its history in the bucket.
+    if entry.is_tiered:
+        return f"tiered {entry.kind}"
     if entry.kind == "run":
         return "runs"
     return "compacted" if entry.kept == COMPACTED else "retained"

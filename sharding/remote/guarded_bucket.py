@@ -66,7 +66,10 @@ class GuardedBucket:
                 version = await self._bucket.put(key, data)
                 self.is_versioned = version is not None
                 return version
-            raise RemoteStorageError(f"{self.url} did not accept {len(data)} bytes within {timeout_s:.0f} s.")
+            raise RemoteStorageError(
+                f"{self.url} did not accept {len(data)} bytes within {timeout_s:.0f} s. Check that the S3 server is"
+                " running, and that the node can reach it at remote_endpoint."
+            )
 
     async def read(self, key: str, position: int, length: int) -> memoryview:
         with self._guard(RequestKind.READ, length):

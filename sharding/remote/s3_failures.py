@@ -16,7 +16,7 @@ PERMISSIONS: Final = {
     RequestKind.LIST: "s3:ListBucket",
     RequestKind.DELETE: "s3:DeleteObject",
 }
-_CHECK_ENDPOINT: Final = "Check the endpoint (remote_endpoint or AWS_ENDPOINT_URL)"
+_CHECK_ENDPOINT: Final = "Check the endpoint ({setting_prefix}endpoint or AWS_ENDPOINT_URL)"
 _REGION_CODES: Final = frozenset(
     {"AuthorizationHeaderMalformed", "IllegalLocationConstraintException", "InvalidRegion", "PermanentRedirect"}
 )
@@ -82,7 +82,7 @@ class S3Failure(NamedTuple):
 
     def describe(self, kind: RequestKind, location: S3Location) -> str:
         """Return the cause and the next step, to follow a colon. It does not depend on the key."""
-        server = location.server
+        server, prefix = location.server, location.setting_prefix
         if re.search(
             r"AssumeRoleWithWebIdentity|/latest/(api/token|meta-data)|/v[12]/credentials|token file", self.text
         ):
@@ -92,13 +92,14 @@ class S3Failure(NamedTuple):
         if self.code in _REGION_CODES or "BareRedirect" in self.text:
             found = re.search(r"<Region>([a-z0-9-]{1,64})</Region>", self.text)
             right = found[1] if found else "the bucket's region"
-            return f"the bucket is not in the region {location.region}. Set remote_region or AWS_REGION to {right}."
+            return f"the bucket is not in the region {location.region}. Set {prefix}region or AWS_REGION to {right}."
         if self.status:
-            return self._describe_status(kind, server)
+            return self._describe_status(kind, server, prefix)
         template = next((cause for pattern, cause in _TRANSPORT_CAUSES if re.search(pattern, self.text)), None)
-        return (template or f"the request to {{server}} failed. {_CHECK_ENDPOINT} and its log.").format(server=server)
+        template = template or f"the request to {{server}} failed. {_CHECK_ENDPOINT} and its log."
+        return template.format(server=server, setting_prefix=prefix)
 
-    def _describe_status(self, kind: RequestKind, server: str) -> str:
+    def _describe_status(self, kind: RequestKind, server: str, setting_prefix: str) -> str:
         response = f"status {self.status} {self.code}".rstrip()
         if self.status in {401, 403} and self.code:
             return f"{server} denied access ({response}). Give these credentials the permission {PERMISSIONS[kind]}."
@@ -106,4 +107,5 @@ class S3Failure(NamedTuple):
             return f"{server} failed with {response}. Check the server."
         if self.code:
             return f"{server} rejected the request with {response}. Look that code up in the server's manual."
-        return f"{server} does not respond like an S3 server ({response}). {_CHECK_ENDPOINT}, including its port."
+        next_step = _CHECK_ENDPOINT.format(setting_prefix=setting_prefix)
+        return f"{server} does not respond like an S3 server ({response}). {next_step}, including its port."

@@ -28,9 +28,13 @@ class S3Location(msgspec.Struct, frozen=True):
     prefix: str
     endpoint: str
     region: str
+    setting_prefix: str = "remote_"
+    """Precedes `endpoint` and `region` in the names of the settings or flags that messages mention."""
 
     @classmethod
-    def parse(cls, url: str, endpoint: str, region: str, environment: Mapping[str, str]) -> Self:
+    def parse(
+        cls, url: str, endpoint: str, region: str, environment: Mapping[str, str], setting_prefix: str = "remote_"
+    ) -> Self:
         """Validate the values. `AWS_*` variables replace an empty endpoint or region. Raises: InvalidRequestError."""
         bucket, _, prefix = url.removeprefix(SCHEME).rstrip("/").partition("/")
         if "@" in url:
@@ -46,13 +50,16 @@ class S3Location(msgspec.Struct, frozen=True):
                 f"The prefix of {url!r} must consist of letters, digits and the characters . _ = - between single"
                 f" slashes, in a URL of at most {URL_LENGTH_MAX} characters."
             )
+        source = f"{setting_prefix}endpoint" if endpoint else next(filter(environment.get, ENDPOINT_VARIABLES), "")
         endpoint = (endpoint or _get_first(environment, ENDPOINT_VARIABLES)).rstrip("/")
         if endpoint:
-            _check_endpoint(endpoint)
+            _check_endpoint(endpoint, source)
         region = region or _get_first(environment, REGION_VARIABLES) or DEFAULT_REGION
         if not _REGION.fullmatch(region):
-            raise InvalidRequestError(f"The region must be a name like eu-central-1, not {region!r}.")
-        return cls(bucket, prefix, endpoint, region)
+            raise InvalidRequestError(
+                f"The region ({setting_prefix}region or AWS_REGION) must be a name like eu-central-1, not {region!r}."
+            )
+        return cls(bucket, prefix, endpoint, region, setting_prefix)
 
     @property
     def url(self) -> str:
@@ -68,10 +75,10 @@ def _get_first(environment: Mapping[str, str], names: tuple[str, ...]) -> str:
     return next(filter(None, map(environment.get, names)), "")
 
 
-def _check_endpoint(endpoint: str) -> None:
+def _check_endpoint(endpoint: str, source: str) -> None:
     if "@" in endpoint or "?" in endpoint:
         raise InvalidRequestError(
-            "The S3 endpoint cannot contain '@' or '?'. Put the keys in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY."
+            f"{source} cannot contain '@' or '?'. Put the keys in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY."
         )
     try:
         parts = urlsplit(endpoint)
@@ -79,6 +86,4 @@ def _check_endpoint(endpoint: str) -> None:
     except ValueError:
         is_valid = False
     if not is_valid or not re.fullmatch(r"https?://[A-Za-z0-9._:/\[\]-]+", endpoint):
-        raise InvalidRequestError(
-            f"The S3 endpoint must be https://HOST[:PORT] or http://HOST[:PORT], not {endpoint!r}."
-        )
+        raise InvalidRequestError(f"{source} must be https://HOST[:PORT] or http://HOST[:PORT], not {endpoint!r}.")

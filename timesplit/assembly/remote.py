@@ -29,7 +29,7 @@ def open_bucket(settings: Settings) -> S3Bucket | None:
             S3Location.parse(settings.remote_url, settings.remote_endpoint, settings.remote_region, os.environ)
         )
     except InvalidRequestError as error:
-        raise SettingsError(f"Cannot use remote_url: {error}") from None
+        raise SettingsError(f"Cannot use the object store: {error}") from None
 
 
 def make_remote_settings(settings: Settings, folder: Path) -> RemoteSettings:

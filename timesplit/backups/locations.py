@@ -25,7 +25,7 @@ def open_storage(location: Path | str, endpoint: str = "", region: str = "") -> 
     if isinstance(location, Path):
         return FolderStorage(location)
     try:
-        return BucketStorage(S3Bucket(S3Location.parse(location, endpoint, region, os.environ)))
+        return BucketStorage(S3Bucket(S3Location.parse(location, endpoint, region, os.environ, "--remote-")))
     except InvalidRequestError as error:
         raise BackupError(str(error)) from None
 

@@ -100,7 +100,7 @@ def _has_balance_status(cluster: Row) -> bool:
 
 def _to_usage(row: Row) -> UsageEntry:
     topic, kind, why, retention = (str(row[name]) for name in ("topic", "kind", "why", "kept"))
-    return UsageEntry(topic, kind, why, cast("int", row["bytes"]), retention)
+    return UsageEntry(topic, kind, why, cast("int", row["bytes"]), retention, bool(row.get("is_tiered")))
 
 
 def _make_usage_rows(usage: Sequence[Row]) -> list[Row]:
@@ -111,8 +111,9 @@ def _make_usage_rows(usage: Sequence[Row]) -> list[Row]:
         text = str(one["kept"])
         retention.setdefault(str(one["topic"]), {})[f"runs {text}" if one["kind"] == "run" else text] = None
     for one in usage:
-        topic_sums = sums.setdefault(str(one["topic"]), {"log": 0, "pack": 0, "run": 0})
-        topic_sums[str(one["kind"])] += cast("int", one["bytes"])
+        topic_sums = sums.setdefault(str(one["topic"]), {"log": 0, "pack": 0, "run": 0, "cache": 0})
+        topic_sums["cache" if one["why"] == "cached" else str(one["kind"])] += cast("int", one["bytes"])
+    has_cache = any(one["cache"] for one in sums.values())
     ranked = sorted(sums, key=lambda topic: (topic == NODE_LABEL, -sum(sums[topic].values())))
     return [
         {
@@ -121,6 +122,7 @@ def _make_usage_rows(usage: Sequence[Row]) -> list[Row]:
             "log": format_size(sums[topic]["log"]),
             "packs": format_size(sums[topic]["pack"]),
             "runs": format_size(sums[topic]["run"]),
+            **({"remote_cache": format_size(sums[topic]["cache"])} if has_cache else {}),
             "retention": _format_retention(list(retention[topic])),
         }
         for topic in ranked

@@ -73,6 +73,7 @@ def _mark_complete(erasure: Row) -> Row:
 def _show(topic: str, erasure: Row) -> None:
     nodes = get_rows(erasure, "nodes")
     show_table([{"node": one["node_id"], "found": one["found"], "left": _format_remaining(one)} for one in nodes])
+    click.echo("`found` counts only the records in a node's logs and packs, not those in runs or in the object store.")
     unreachable = ", ".join(map(str, _list_unreachable(erasure)))
     if not erasure["is_over"]:
         click.echo(f"The records are now hidden in {topic}. The nodes are still removing them from their disks.")
@@ -82,8 +83,8 @@ def _show(topic: str, erasure: Row) -> None:
         click.echo(f"The records have been erased from every log, pack and run of {topic}.")
     else:
         click.echo(
-            f"Topic {topic} has no records with this key on any node. Either an earlier erasure has removed them, or"
-            " the key was never written."
+            f"Topic {topic} has no records with this key on any node. Either they were only in runs or in the object"
+            " store and are erased now, or an earlier erasure has removed them, or the key was never written."
         )
     if unreachable:
         click.echo(

@@ -40,8 +40,8 @@ def show_status(address: NodeTarget, *, is_json: bool) -> None:
         deletions = status.deletions
         click.echo(f"{status.url}: {_count_objects(status.object_count)}, {format_size(status.stored_bytes)}")
         click.echo(
-            f"Pending deletions: {_count_objects(deletions.object_count)}, {format_size(deletions.size_bytes)}"
-            f" ({deletions.due_count:,} due)"
+            f"To delete (obsolete objects and failed uploads): {_count_objects(deletions.object_count)},"
+            f" {format_size(deletions.size_bytes)} ({deletions.due_count:,} due)"
         )
     elif status.topics:
         click.echo("Nothing has been uploaded yet.")
@@ -130,7 +130,7 @@ def _make_topic_row(topic: RemoteTopicStatus) -> dict[str, object]:
         "objects": topic.object_count,
         "stored": format_size(topic.stored_bytes),
         "to_upload": format_size(topic.lag_bytes),
-        "waiting_for": format_span(topic.lag_ms) if topic.lag_bytes else None,
+        "upload_lag": format_span(topic.lag_ms) if topic.lag_bytes else None,
     }
 
 

@@ -204,9 +204,13 @@ def _check_remote(settings: Settings, environment: Mapping[str, str]) -> None:
     from sharding.remote.s3_location import S3Location
 
     try:
-        S3Location.parse(settings.remote_url, settings.remote_endpoint, settings.remote_region, environment)
+        S3Location.parse(settings.remote_url, "", "", {})
     except InvalidRequestError as error:
         raise SettingsError(f"Cannot use remote_url: {error}") from None
+    try:
+        S3Location.parse(settings.remote_url, settings.remote_endpoint, settings.remote_region, environment)
+    except InvalidRequestError as error:
+        raise SettingsError(str(error)) from None
 
 
 def _check_listeners(settings: Settings) -> None:

@@ -169,6 +169,7 @@ def _disk_json(disk: DiskDescription) -> dict[str, object]:
         "reserve_bytes": disk.reserve_bytes,
         "held": [
             {"topic": one.topic, "kind": one.kind, "why": one.why, "bytes": one.bytes, "kept": one.kept}
+            | ({"is_tiered": True} if one.is_tiered else {})
             for one in disk.held
         ],
     }

@@ -11,6 +11,7 @@ hints).
 """
 
 import asyncio
+import logging
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterator, Sequence
 from itertools import islice
 from time import perf_counter_ns
@@ -41,6 +42,8 @@ from ..authorization import find_denial
 from ..context import PENDING, RequestContext
 from ..error_map import EXPECTED_ERRORS
 from ..leader_hints import find_leader_hint, lookup_topic, make_endpoints
+
+log = logging.getLogger(__name__)
 
 READ_COMMITTED = 1
 LEADER_HINT_FROM = 16
@@ -292,6 +295,11 @@ class _FetchOperation:
     def _store_error(self, entry: _PartitionFetch, error: Exception) -> None:
         entry.error, entry.fetched = error, None
         self._reserve(entry, 0)
+        if isinstance(error, RemoteStorageError) and entry.topic is not None:
+            # Consumers retry silently, and the protocol has no field for the cause.
+            server, name = self._context.server, entry.topic.name
+            if server.remote_warnings.admit(name, server.now_ms()):
+                log.warning("Consumers cannot fetch the evicted records of topic %r, and will retry. %s", name, error)
 
     def _reserve(self, entry: _PartitionFetch, count: int) -> None:
         self._bytes_left += entry.reserved_bytes - count

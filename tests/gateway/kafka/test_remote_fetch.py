@@ -74,3 +74,14 @@ async def test_list_offsets_reports_the_local_start_and_the_uploaded_end(monkeyp
         await fill(listener, 6)
         SlowReads(listener, monkeypatch).partition.uploaded_end = 5
         assert [(await find(listener, timestamp)).offset for timestamp in (-2, -4, -5, -6)] == [0, 3, 4, 5]
+
+
+async def test_failing_fetches_are_logged_once_with_the_topic_and_the_cause(monkeypatch, caplog):
+    async with served() as listener:
+        client, remote = await fill(listener, 3), SlowReads(listener, monkeypatch)
+        remote.error = RemoteStorageError("The bucket is down.")
+        remote.is_reachable.set()
+        for _ in range(3):
+            await client.call("fetch", 12, fetch_request(("t", 0, 0)))
+    (warning,) = [one for one in caplog.messages if "The bucket is down." in one]
+    assert "'t'" in warning

@@ -15,6 +15,7 @@ from raft.configuration import Peer
 from raft.errors import CallRefusedError, FormatRefusedError, GreetingRefusedError, MalformedFrameError, NotLeaderError
 from raft.formats import CURRENT_RELEASE, Release
 from raft.interfaces import NodeId
+from raft.repeat_limiter import LOGGED_REASONS_MAX
 from raft.transport import tcp as tcp_links
 from raft.transport.frames import LENGTH
 from raft.transport.handshake import MAGIC, Handshake, Purpose, decode_handshake, encode_handshake
@@ -225,9 +226,9 @@ async def test_an_invalid_handshake_is_rejected_with_a_reason(
 
 async def test_the_number_of_logged_rejection_reasons_is_bounded(caplog: pytest.LogCaptureFixture) -> None:
     one = LinkedNode(1)
-    for number in range(2 * tcp_links.LOGGED_REASONS_MAX):
+    for number in range(2 * LOGGED_REASONS_MAX):
         one.links.log_rejection(f"reason {number}")
-    assert len(caplog.records) == tcp_links.LOGGED_REASONS_MAX
+    assert len(caplog.records) == LOGGED_REASONS_MAX
 
 
 async def test_the_connecting_node_verifies_which_node_it_reached() -> None:

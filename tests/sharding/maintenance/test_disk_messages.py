@@ -75,3 +75,14 @@ def test_advice_names_the_settings_that_free_space() -> None:
     assert "tombstones" in compacted
     assert runs.startswith("a: 1.0 MiB of Parquet files")
     assert "lower history.retention.ms" in runs
+
+
+@pytest.mark.parametrize(
+    ("kind", "why", "fact"),
+    [("log", "unpacked", "log_keep_bytes"), ("pack", "retained", "upload"), ("run", "retained", "newest sealed split")],
+)
+def test_advice_for_a_tiered_topic_deletes_no_history(kind: str, why: str, fact: str) -> None:
+    (advice,) = make_advice([UsageEntry("a", kind, why, 1, "kept 7 days", is_tiered=True)])
+    assert fact in advice
+    assert "local.retention." in advice
+    assert not any(one in advice for one in ("delete", " retention.", "history.retention"))

@@ -244,6 +244,8 @@ async def test_a_full_disk_names_the_upload_lag_and_the_cache_gives_way(tmp_path
         disk, cache = site.first.maintenance.disk, site.first.remote.storage.cache
         usage = {why: size for (_, _, why), size in (await disk.scan_usage()).by_category.items()}
         assert usage[UsageReason.CACHED] == cache.size_bytes > 1 << 18
+        held = (await disk._describe_with_usage()).held
+        assert {(one.topic == "(node)", one.is_tiered) for one in held} == {(True, False), (False, True)}
         site.bucket.failing = {"put"}
         await site.write(120, 130)
         await site.until(lambda: site.lag.error and site.lag.size_bytes > 10 * VALUE_BYTES)

@@ -6,13 +6,14 @@ import ssl
 import sys
 import traceback
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 import trustme
 
 from sharding.errors import InvalidRequestError, MissingObjectError, RemoteStorageError
 from sharding.remote import s3_bucket
-from sharding.remote.guarded_bucket import RequestKind
+from sharding.remote.guarded_bucket import GuardedBucket, RequestKind
 from sharding.remote.s3_bucket import S3Bucket
 from sharding.remote.s3_failures import S3Failure
 from sharding.remote.s3_location import S3Location
@@ -198,6 +199,13 @@ def test_a_missing_extra_is_named(monkeypatch):
         ServedBucket("http://127.0.0.1:1", "history").open()
 
 
+@pytest.mark.parametrize("text", ["ConnectionRefused", "status code: 404", "BareRedirect", "unknown"])
+@pytest.mark.parametrize("prefix", ["remote_", "--remote-"])
+def test_a_failure_names_the_setting_or_the_flag(text, prefix):
+    location = S3Location.parse("s3://b", "http://127.0.0.1:1", "", {}, prefix)
+    assert prefix in S3Failure.parse(text).describe(RequestKind.READ, location)
+
+
 def test_a_location_takes_what_is_not_given_from_the_environment():
     environment = {"AWS_ENDPOINT_URL": "https://a.example/", "AWS_DEFAULT_REGION": "eu-west-1"}
     found = S3Location.parse("s3://b/x/y/", "", "", environment)
@@ -234,3 +242,9 @@ async def test_a_real_server_s_rejections_are_explained(seaweed_bucket):
         assert f"s3:{permission}" in errors[kind]
     errors = await collect_errors(open_as(READER_KEYS, name="absent"))
     assert all("bucket absent does not exist" in errors[kind] for kind in ("read", "head", "list"))
+
+
+async def test_a_write_that_times_out_names_the_next_step():
+    stalled = SimpleNamespace(url="s3://b", put=lambda *_: asyncio.Event().wait())
+    with pytest.raises(RemoteStorageError, match=r"s3://b .* 2 bytes .* remote_endpoint"):
+        await GuardedBucket(stalled, lambda: 0.0).put("key", memoryview(b"ab"), timeout_s=0)

@@ -38,6 +38,14 @@ def test_invalid_settings_are_rejected_when_they_are_loaded(options):
         load_settings(options, environment={})
 
 
+@pytest.mark.parametrize(
+    ("variable", "name"), [("TIMESPLIT_REMOTE_ENDPOINT", "remote_endpoint"), ("AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL")]
+)
+def test_an_invalid_endpoint_is_reported_with_its_source(variable, name):
+    with pytest.raises(SettingsError, match=f"^{name} must be"):
+        load_settings({"remote_url": "s3://history"}, environment={variable: "127.0.0.1:1"})
+
+
 def test_a_missing_extra_stops_the_start_and_leaves_the_directory_unlocked(tmp_path, monkeypatch):
     monkeypatch.setitem(sys.modules, "obstore.exceptions", None)
     with pytest.raises(SettingsError, match="s3 extra"):

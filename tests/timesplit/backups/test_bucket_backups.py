@@ -15,7 +15,7 @@ from timesplit.backups import bucket_lease, hidden_events, ticks
 from timesplit.backups.bucket_storage import BucketStorage
 from timesplit.backups.errors import BackupError
 from timesplit.backups.layout import read_backup, verify_files
-from timesplit.backups.locations import check_outside_remote_storage
+from timesplit.backups.locations import check_outside_remote_storage, open_storage
 from timesplit.backups.storage import FolderStorage
 from timesplit.clients import retry
 from timesplit.clients.errors import RetriesExhaustedError
@@ -55,6 +55,11 @@ def test_a_lock_that_is_being_renewed_rejects_another_backup(monkeypatch: pytest
     ):
         pytest.fail("two backups hold the lock")
     assert bucket.objects == {}
+
+
+def test_an_endpoint_error_names_the_flag() -> None:
+    with pytest.raises(BackupError, match="--remote-endpoint"):
+        open_storage("s3://backups", "127.0.0.1:1")
 
 
 def test_a_backup_yields_to_a_lock_that_appears_with_its_own() -> None:

@@ -732,6 +732,19 @@ def test_run_retention_is_shown_if_it_differs_from_log_retention(run: Run, monke
     assert " kept 1 day\n" in output
 
 
+def test_disk_usage_knows_tiered_topics_and_the_remote_cache(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    held = [
+        {"topic": "a", "kind": "log", "why": "unpacked", "bytes": 1, "kept": "kept 1 day", "is_tiered": True},
+        {"topic": "(node)", "kind": "pack", "why": "cached", "bytes": 7, "kept": ""},
+    ]
+    node = {"node_id": 1, "folder": "d", "state": "roomy", "total_bytes": 9, "free_bytes": 9, "reserve_bytes": 1}
+    monkeypatch.setattr(NodeClient, "request_object", lambda *_: {"nodes": [{**node, "held": held}]})
+    output = " ".join(run("cluster", "disk").out.split())
+    assert "packs runs remote_cache" in output
+    assert "(node) 7 bytes 0 bytes 0 bytes 0 bytes 7 bytes" in output
+    assert "log_keep_bytes" in output
+
+
 def test_erase_names_the_nodes_that_it_could_not_reach(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     nodes = [{"node_id": one, "is_live": one != 47, "found": 0, "left": []} for one in (1, 47)]
     monkeypatch.setattr(NodeClient, "request_object", lambda *_, **__: {"id": "00", "is_over": True, "nodes": nodes})
@@ -749,6 +762,7 @@ def test_a_key_is_erased_and_found_nowhere(run: Run, served: NodeProcess, tmp_pa
     assert max(begun["end_offsets"]) > 0
     done = run("erase", "people", "--key", "ada")
     assert (done.code, "every log, pack and run of people" in done.out) == (0, True), done
+    assert "`found` counts only" in done.out
     key_file = tmp_path / "key"
     key_file.write_bytes(b"\xff\x00")
     absent = run("erase", "people", "--key-file", str(key_file)).out

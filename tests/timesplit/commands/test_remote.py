@@ -25,6 +25,7 @@ def test_the_status_shows_lag_deletions_caches_and_every_problem(run):
     shown = run()
     lines = "\n".join(filter(None, shown.out.splitlines()))
     assert shown.code == 0
+    assert ("failed uploads" in lines, "upload_lag" in lines) == (True, True)
     assert find_row(lines, "t") == "t 3 3.0 MiB 2.0 KiB 1.5 minutes"
     assert find_row(lines, "7") == "7 ok s3://b/p 1.0 MiB of 1.0 GiB 5 2"
     assert find_row(lines, "lake").startswith("lake 2 9 1 1970-01-01")
