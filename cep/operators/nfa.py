@@ -305,7 +305,10 @@ class _SequenceBuilder:
                 state = build_iteration(state, step.between, exits, ())
         for _ in range(step.least - 1):
             state = build_iteration(state, step.between, (), ())
-        skipped = [*(exits if step.is_optional else ()), *(() if index else self._exits)]
+        skipped = [] if index else [*self._exits]
+        if step.is_optional:
+            # A match that omits the group must still satisfy the negations before it.
+            skipped.insert(0, (~end, self.build_entry(index + 1, negations) if negations else following))
         return build_iteration(state, step.how if index else self._contiguity, skipped, negations)
 
     def _build_waiting_state(

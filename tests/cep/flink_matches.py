@@ -7,11 +7,11 @@ step and index of each event: `7:A-0,B-1,B-2`.
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
-from itertools import pairwise
+from itertools import pairwise, takewhile
 from pathlib import Path
 
 from cep.model.events import Batch, Event
-from cep.model.patterns import Contiguity, Pattern, SkipStrategy
+from cep.model.patterns import Contiguity, Pattern, SkipStrategy, Step
 from cep.operators.pattern_match import MatchPlan, PatternMatcher
 
 from .pattern_cases import BEYOND_MS, Case, make_case, make_mixed_case
@@ -58,10 +58,8 @@ def matched_events(match: Event, pattern: Pattern, events: Sequence[Event]) -> l
 
 def find_exclusion_reason(case: Case) -> str | None:
     """Return why a case is excluded, if Flink deviates from its documentation or leaves the result undefined."""
-    if any(step.steps and step.most != step.least for step in case.pattern.steps[:-1]):
-        return "after a repeating group, any step may skip events, even next()"
-    if any(step.steps and step.steps[0].steps for step in case.pattern.steps):
-        return "a group at the start of another group must match immediately"
+    if (reason := _find_group_reason(case.pattern.steps)) is not None:
+        return reason
     for step, following in pairwise(case.pattern.steps):
         if step.how is Contiguity.NOT_FOLLOWED_BY and following.most not in {following.least, None}:
             return "a negation before a step with n to m events also applies between those events"
@@ -81,6 +79,20 @@ def find_exclusion_reason(case: Case) -> str | None:
             return "heap order decides which of several matches with the same first and last event skips the others"
         if _has_waited_beside_another(find_matches(case), all_matches):
             return "heap order decides which of several pending matches with the same first event skips the others"
+    return None
+
+
+def _find_group_reason(steps: Sequence[Step]) -> str | None:
+    if any(step.steps and step.most != step.least for step in steps[:-1]):
+        return "after a repeating group, any step may skip events, even next()"
+    if any(step.steps and step.steps[0].steps for step in steps):
+        return "a group at the start of another group must match immediately"
+    for index, step in enumerate(steps):
+        if step.how is Contiguity.NOT_FOLLOWED_BY:
+            if steps[index - 1].steps and steps[index - 1].least > 1:
+                return "a negation after a repeating group also applies between the repetitions"
+            if any(one.steps for one in takewhile(lambda one: one.is_optional, steps[index + 1 :])):
+                return "a negation before an optional group stops applying once an event was ignored"
     return None
 
 

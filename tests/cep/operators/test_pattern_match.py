@@ -177,6 +177,27 @@ def test_a_match_that_depends_on_absence_is_final_when_its_time_limit_passes() -
     assert find_matches(pattern, ticks(101, 95, 95, 95, 95, 80))
 
 
+def test_a_negation_applies_between_the_events_of_a_repeating_step_but_not_between_those_of_a_group() -> None:
+    step, group = cep.pattern("high", HIGH), cep.pattern(cep.pattern("high", HIGH).next("any"))
+    of_step, of_group = (one.times(2).not_followed_by("low", LOW).followed_by("end", ~LOW) for one in (step, group))
+    assert find_matches(of_step, ticks(101, 95, 101, 95))
+    assert not find_matches(of_step, ticks(101, 80, 101, 95))
+    assert find_matches(of_group, ticks(101, 95, 80, 101, 95, 95))
+    assert not find_matches(of_group, ticks(101, 95, 101, 95, 80, 95))
+
+
+def test_a_negation_before_an_optional_group_applies_until_the_next_step_that_takes_an_event() -> None:
+    price = cep.col("price")
+    pattern = cep.pattern("high", HIGH).not_followed_by("low", LOW)
+    pattern = pattern.followed_by(cep.pattern("bid", price == 91).next("ask")).optional()
+    pattern = pattern.followed_by("end", price == 99)
+    assert len(find_matches(pattern, ticks(101, 95, 95, 99))) == 1
+    assert not find_matches(pattern, ticks(101, 95, 80, 99))
+    assert not find_matches(pattern, ticks(101, 95, 80, 91, 95, 99))
+    (match,) = find_matches(pattern, ticks(101, 91, 95, 80, 99))
+    assert match[4]["bid"]
+
+
 def test_a_time_limit_since_the_previous_event_applies_only_to_its_step() -> None:
     pattern = cep.pattern("high", HIGH).followed_by("dip", LOW).within(2, since="previous")
     assert [match[0] for match in find_matches(pattern, ticks(101, 80, 101, 95, 80))] == [-2]
