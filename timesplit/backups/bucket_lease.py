@@ -6,7 +6,8 @@ case a listing was late. It starts no request that changes the backup once it ha
 its last renewal began.
 
 A killed backup leaves its object. The next one deletes it after watching it stay the same for `STALE_S`. That covers
-the lease and the last short request that began within it. Uploads take longer, but never share a name.
+the lease and the last short request that began within it. Uploads take longer, but never share a name. A request that
+takes effect even later may replace the manifest or delete a file, which `layout` detects.
 """
 
 import asyncio

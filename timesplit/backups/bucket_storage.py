@@ -12,12 +12,13 @@ from sharding.errors import MissingObjectError, RemoteStorageError
 from ..clients.retry import call_with_retry
 from .bucket_lease import REQUEST_TIMEOUT_S, BucketLease, run_request
 from .errors import BackupError
-from .storage import MANIFEST, OWN_NAMES
+from .storage import LOCKS, MANIFEST, OWN_NAMES, Receipt
 
 UPLOAD_BYTES_PER_S_MIN: Final = 32 << 10
 LISTING_TIMEOUT_S: Final = 600.0
 MANIFEST_READS_MAX: Final = 3
 NUMBER_STEP_MAX: Final = 1 << 40
+RECEIPT_PREFIX: Final = f"{LOCKS}/saved-"
 
 T = TypeVar("T")
 
@@ -69,6 +70,15 @@ class BucketStorage:
         with _translate_bucket_errors():
             self._get_lease().change(lambda: self._bucket.put(MANIFEST, memoryview(content)))
 
+    def write_receipt(self, saved_ms: int) -> None:
+        self.write(f"{RECEIPT_PREFIX}{saved_ms}", memoryview(b""))
+        for one in self._list_receipts():
+            if one.saved_ms < saved_ms:
+                self.delete(one.name)
+
+    def find_receipt(self) -> Receipt | None:
+        return max(self._list_receipts(), default=None)
+
     def measure(self, name: str) -> int:
         return self._retry(name, lambda: run_request(self._bucket, self._bucket.head(name), REQUEST_TIMEOUT_S))
 
@@ -96,6 +106,10 @@ class BucketStorage:
     def choose_number(self, highest: int) -> int:
         """Take a random step, so that a late PUT of a killed backup never replaces a file of a later one."""
         return highest + 1 + secrets.randbelow(NUMBER_STEP_MAX)
+
+    def _list_receipts(self) -> list[Receipt]:
+        times = {name: name.removeprefix(RECEIPT_PREFIX) for name in self.list_files(LOCKS)}
+        return [Receipt(int(text), name) for name, text in times.items() if text.isdecimal()]
 
     def _check_contents(self) -> None:
         async def find_other_key() -> str | None:

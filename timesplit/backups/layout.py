@@ -5,6 +5,7 @@
     topics/<topic id>/<number>[-<last tick>].ticks  the topic's ticks (`ticks`)
     topics/<topic id>/<number>.hidden               the positions of deleted and erased events (`hidden_events`)
     lock, or locks/<random> in a bucket             held by the backup that is in progress
+    locks/saved-<time>, in a bucket                 the time of the newest backup that has completed
 
 Format 1 has no labels in its file names, no hidden events, no `SavedHistory`, and only the ticks that determine the
 order of views. It is still written for clusters below data format 7. A topic keeps that form until it is saved again.
@@ -23,8 +24,10 @@ from typing import Final
 from uuid import UUID
 
 import msgspec
+from msgspec.structs import replace
 
 from sharding.api.backups import Origin, SavedSource
+from sharding.topics.configs import HISTORY_REPLICATION, REMOTE_STORAGE
 
 from .errors import BackupError, DamagedBackupError
 from .storage import MANIFEST, NEW_SUFFIX, TOPICS, BackupStorage, StoredFile
@@ -35,6 +38,8 @@ FORMAT: Final = 3
 PACK_SUFFIX: Final = ".pack"
 TICKS_SUFFIX: Final = ".ticks"
 HIDDEN_SUFFIX: Final = ".hidden"
+# These had no effect in the source of a backup of format 1, so a restore must not activate them.
+_IGNORED_CONFIGS: Final = frozenset({HISTORY_REPLICATION, REMOTE_STORAGE})
 _DELETED_SUFFIXES: Final = frozenset({PACK_SUFFIX, TICKS_SUFFIX, HIDDEN_SUFFIX, NEW_SUFFIX})
 
 
@@ -168,9 +173,23 @@ def translate_disk_errors(location: str) -> Generator[None]:
 
 def read_backup(storage: BackupStorage) -> Backup:
     """Read the manifest of the last complete backup. Raises: BackupError, DamagedBackupError, OSError."""
+    # A receipt follows its manifest, so it is read first.
+    receipt = storage.find_receipt()
     if (backup := find_backup(storage)) is None:
         raise BackupError(f"{storage.location} holds no complete backup: {MANIFEST} is missing.")
+    if receipt is not None and receipt.saved_ms > backup.saved_ms:
+        raise DamagedBackupError(
+            f"{describe_rollback(storage)} Run the backup again, or delete {storage.locate(receipt.name)} to use the"
+            " older one."
+        )
     return backup
+
+
+def describe_rollback(storage: BackupStorage) -> str:
+    return (
+        f"{storage.locate(MANIFEST)} has been replaced by an older version, probably by a delayed request of an"
+        " interrupted backup."
+    )
 
 
 def find_backup(storage: BackupStorage) -> Backup | None:
@@ -186,24 +205,46 @@ def find_backup(storage: BackupStorage) -> Backup | None:
                 f"{path} has format {version}, but this release reads formats {FIRST_FORMAT} to {FORMAT}. Use a newer"
                 " release."
             )
-        return msgspec.json.decode(envelope.backup, type=Backup)
+        return _drop_ignored_configs(msgspec.json.decode(envelope.backup, type=Backup))
     except FileNotFoundError:
         return None
     except (msgspec.DecodeError, KeyError, UnicodeDecodeError) as error:
         raise DamagedBackupError(f"{path} is damaged: {error}") from error
 
 
+def _drop_ignored_configs(backup: Backup) -> Backup:
+    if backup.format != FIRST_FORMAT:
+        return backup
+    topics = [
+        replace(one, configs={name: text for name, text in one.configs.items() if name not in _IGNORED_CONFIGS})
+        for one in backup.topics
+    ]
+    return replace(backup, topics=topics)
+
+
 def commit_backup(storage: BackupStorage, backup: Backup, previous: Backup | None = None) -> None:
-    """Replace the manifest, then delete the topic files that it no longer lists."""
+    """Replace the manifest, then delete the topic files that it no longer lists.
+
+    Raises DamagedBackupError if a file that it has taken over from an earlier backup no longer exists.
+    """
     content = msgspec.json.format(msgspec.json.encode(backup), indent=1)
     envelope = _ChecksummedManifest(hashlib.sha256(content).hexdigest(), msgspec.Raw(content))
     storage.write_manifest(msgspec.json.encode(envelope))
+    storage.write_receipt(backup.saved_ms)
+    present = storage.list_files(TOPICS)
     listed = {one.name for topic in backup.topics for one in topic.files}
     # A listing may lack recent files, and those of the previous backup may hold records that were erased since.
     earlier = () if previous is None else (one.name for topic in previous.topics for one in topic.files)
-    for name in sorted({*storage.list_files(TOPICS), *earlier} - listed):
+    for name in sorted({*present, *earlier} - listed):
         if name.startswith(f"{TOPICS}/") and name.count("/") == 2 and PurePosixPath(name).suffix in _DELETED_SUFFIXES:
             storage.delete(name)
+    for name in sorted(listed - present.keys()):
+        try:
+            storage.measure(name)
+        except FileNotFoundError:
+            raise DamagedBackupError(
+                f"The backup is damaged, because {storage.locate(name)} is missing. Back up to a new location."
+            ) from None
 
 
 def verify_files(storage: BackupStorage, topics: Sequence[SavedTopic]) -> Iterator[str]:

@@ -36,6 +36,7 @@ from .layout import (
     SavedCommit,
     SavedTopic,
     commit_backup,
+    describe_rollback,
     find_backup,
     translate_disk_errors,
 )
@@ -63,7 +64,10 @@ def save(
     GivenUpError, in which case the previous backup remains valid.
     """
     with translate_disk_errors(storage.location), storage.lock(on_warning):
-        previous = find_backup(storage)
+        previous, receipt = find_backup(storage), storage.find_receipt()
+        receipt_ms = 0 if receipt is None else receipt.saved_ms
+        if previous is not None and previous.saved_ms < receipt_ms:
+            on_warning(f"{describe_rollback(storage)} Topics that this backup does not save keep their older state.")
         cluster = client.request_object("GET", "/cluster")
         cluster_id = cast("str", cluster["cluster_id"])
         if previous is not None and previous.cluster_id != cluster_id:
@@ -92,7 +96,8 @@ def save(
         version = max(EXACT_FORMAT if is_exact else FIRST_FORMAT, 0 if previous is None else previous.format)
         if any(partition.sources for topic in topics for partition in topic.partitions):
             version = FORMAT
-        backup = Backup(version, cluster_id, _now_ms(), topics)
+        # A clock that is behind must not make this manifest look older than the last receipt.
+        backup = Backup(version, cluster_id, max(_now_ms(), receipt_ms), topics)
         commit_backup(storage, backup, previous)
         return backup
 

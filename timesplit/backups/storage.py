@@ -21,6 +21,13 @@ OWN_NAMES: Final = frozenset({MANIFEST, MANIFEST + NEW_SUFFIX, TOPICS, LOCK, LOC
 CHUNK_BYTES: Final = 8 << 20
 
 
+class Receipt(NamedTuple):
+    """An empty file whose name shows that the backup of the time `saved_ms` has completed."""
+
+    saved_ms: int
+    name: str
+
+
 class BackupStorage(Protocol):
     """The files at `location`, named by relative paths with slashes. Only the holder of the lock changes them.
 
@@ -44,6 +51,14 @@ class BackupStorage(Protocol):
 
     def write_manifest(self, content: bytes) -> None:
         """Replace the manifest atomically and durably."""
+        ...
+
+    def write_receipt(self, saved_ms: int) -> None:
+        """Record that a manifest was written, if a delayed write of an older one could still replace it."""
+        ...
+
+    def find_receipt(self) -> Receipt | None:
+        """Return the newest receipt."""
         ...
 
     def measure(self, name: str) -> int:
@@ -85,7 +100,7 @@ class StoredFile(NamedTuple):
 
 
 class FolderStorage:
-    """Implements `BackupStorage`. Its lock ends with the process."""
+    """Implements `BackupStorage`. Its lock and its writes end with the process, so it needs no receipts."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -116,6 +131,12 @@ class FolderStorage:
 
     def write_manifest(self, content: bytes) -> None:
         self.write(MANIFEST, memoryview(content))
+
+    def write_receipt(self, saved_ms: int) -> None:
+        del saved_ms
+
+    def find_receipt(self) -> Receipt | None:
+        return None
 
     def measure(self, name: str) -> int:
         return (self._path / name).stat().st_size

@@ -6,17 +6,22 @@ alternately, and splits are sealed along the way, because unsealed events occupy
 
 import secrets
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from http import HTTPStatus
 from itertools import chain
 from typing import Final, cast
 
 import msgspec
 
 from sharding.api.backups import SavedSource, TickRecord
-from sharding.topics.configs import is_compacted, late_policy
+from sharding.topics.configs import is_compacted, is_uploaded, late_policy
 
+from ..clients.errors import RetriesExhaustedError
+from ..clients.http_api import ProblemError
 from ..clients.kafka import RawBatch
-from ..clients.node_client import NodeClient, get_rows, make_path
+from ..clients.node_client import ClientError, NodeClient, get_rows, make_path
+from ..clients.retry import call_with_retry
 from .errors import BackupError
 from .hidden_events import HiddenEventReader
 from .layout import SavedTopic
@@ -37,7 +42,13 @@ SPLIT_BYTES: Final = 256 << 20
 SPLIT_TICKS: Final = 50_000
 SEALING_PAUSE_S: Final = 0.01
 SEALING_PAUSE_S_MAX: Final = 0.5
+# A short disk stops sealing, but packing the log may still free space.
+SHORT_DISK_WAIT_S: Final = 120.0
 SEALING_TIMEOUT_S: Final = 3_600.0
+
+
+class _DiskFullError(Exception):
+    """A node has rejected records because a disk is full."""
 
 
 class TopicLoader:
@@ -129,14 +140,29 @@ class TopicLoader:
 
     def _wait_until_sealed(self) -> None:
         deadline, pause_s = time.monotonic() + SEALING_TIMEOUT_S, SEALING_PAUSE_S
+        disk_check_s = time.monotonic() + SHORT_DISK_WAIT_S
         while self._sealing is not None and self._is_sealing(self._sealing):
             if time.monotonic() > deadline:
                 raise BackupError(
                     f"No split of topic {self.name} was sealed within {SEALING_TIMEOUT_S:g} s. See the node's log."
                 )
+            if time.monotonic() > disk_check_s:
+                self._check_sealing_space()
+                disk_check_s = time.monotonic() + SHORT_DISK_WAIT_S
             time.sleep(pause_s)
             pause_s = min(2 * pause_s, SEALING_PAUSE_S_MAX)
         self._sealing = None
+
+    def _check_sealing_space(self) -> None:
+        """Raise BackupError if the node that seals has a short disk, which no eviction will free."""
+        topic = self._client.request_object("GET", self._path())
+        if is_uploaded(cast("dict[str, str]", topic["configs"])):
+            return
+        leader = get_rows(self._client.request_object("GET", self._path("partitions")), "partitions")[0]["leader_id"]
+        with suppress(ClientError):  # The user may not be allowed to describe the cluster.
+            disks = get_rows(self._client.request_object("GET", "/cluster/disk"), "nodes")
+            if any(one["node_id"] == leader and one["state"] != "roomy" for one in disks):
+                raise self._make_disk_error(f"The disk of node {leader} is too full to seal a split.")
 
     def _is_sealing(self, tick: TickRecord) -> bool:
         """Return whether a split that ends at or before this tick's cut has yet to be sealed."""
@@ -187,10 +213,36 @@ class TopicLoader:
             "restore_id": self.restore_id,
         }
         body = b"".join(batch.content for batch in batches)
-        self._client.request("POST", self._path("restore", "batches"), query=query, body=body)
+        self._post_batches(query, body)
         self._ends[index] = end
         self._split_bytes += len(body)
         self.record_count += sum(batch.header.record_count for batch in batches)
+
+    def _post_batches(self, query: Mapping[str, str], body: bytes) -> None:
+        """Send batches. On a full disk, a topic with remote storage waits until evictions have freed space."""
+
+        def post() -> None:
+            try:
+                self._client.request("POST", self._path("restore", "batches"), query=query, body=body)
+            except ClientError as error:
+                cause = error.__cause__
+                if not isinstance(cause, ProblemError) or cause.status != HTTPStatus.INSUFFICIENT_STORAGE:
+                    raise
+                if is_uploaded(cast("dict[str, str]", self._client.request_object("GET", self._path())["configs"])):
+                    raise _DiskFullError(error) from error
+                raise self._make_disk_error(error) from error
+
+        try:
+            call_with_retry(self.name, post, (_DiskFullError,))
+        except RetriesExhaustedError as error:
+            if isinstance(error.__cause__, _DiskFullError):
+                raise self._make_disk_error(error.__cause__) from error
+            raise
+
+    def _make_disk_error(self, cause: Exception | str) -> BackupError:
+        return BackupError(
+            f"Topic {self.name!r} does not fit on the nodes' disks. Delete it, add space, and restore it again. {cause}"
+        )
 
     def _hide_placeholders(self) -> list[str]:
         """Repeat the source's DeleteRecords, retention and erasures, and return notes on any differences."""

@@ -2,20 +2,26 @@
 
 import asyncio
 from pathlib import Path
+from random import Random
 
 import pytest
 from click.testing import CliRunner
+from msgspec.structs import replace
 
+from sharding.cluster.remote_catalog import ObjectState
+from sharding.maintenance.disk_budget import DiskSettings
+from sharding.maintenance.eraser import Eraser
 from sharding.remote import guarded_bucket, janitor, pack_service
 from sharding.streams.runs import evictor, uploader
 from store.model.events import Record
-from tests.support.backup_nodes import backup_nodes
+from tests.support.backup_nodes import BackupNodes, backup_nodes
 from tests.support.memory_bucket import KINDS, MemoryBucket
-from timesplit.backups import bucket_lease, hidden_events, ticks
+from timesplit.backups import bucket_lease, hidden_events, ticks, topic_loader
 from timesplit.backups.bucket_storage import BucketStorage
-from timesplit.backups.errors import BackupError
-from timesplit.backups.layout import read_backup, verify_files
+from timesplit.backups.errors import BackupError, DamagedBackupError
+from timesplit.backups.layout import FIRST_FORMAT, commit_backup, read_backup, verify_files
 from timesplit.backups.locations import check_outside_remote_storage, open_storage
+from timesplit.backups.save import save
 from timesplit.backups.storage import FolderStorage
 from timesplit.clients import retry
 from timesplit.clients.errors import RetriesExhaustedError
@@ -26,6 +32,7 @@ from timesplit.copies.topic_copy import copy_topic
 T0 = 1_600_000_000_000
 STREAM = {"schema": '{"n": "long"}'}
 EVICTED = {"remote.storage.enable": "true", "segment.ms": "1", "local.retention.ms": "0"}
+HIDDEN_ROW_BYTES = 20
 STALE_LOCK = f"locks/{'0' * 32}"
 
 
@@ -119,7 +126,11 @@ async def test_a_backup_that_is_killed_at_any_change_leaves_a_valid_one(
         for state in (states[2], states[-2]):
             bucket.objects = state
             (resumed,) = (await nodes.backup()).topics
-            assert bucket.objects.keys() == {"backup.json", *(one.name for one in resumed.files)}
+            assert bucket.objects.keys() == {
+                "backup.json",
+                (await asyncio.to_thread(storage.find_receipt)).name,
+                *(one.name for one in resumed.files),
+            }
             assert bucket.objects.keys().isdisjoint(one.name for one in first.packs)
 
         # The objects are also a backup as files in a folder.
@@ -134,6 +145,116 @@ async def test_a_backup_that_is_killed_at_any_change_leaves_a_valid_one(
         bucket.failing = {"read"}
         with pytest.raises(RetriesExhaustedError, match="is down"):
             await asyncio.to_thread(list, verify_files(storage, [resumed]))
+
+
+async def test_a_delayed_request_of_a_killed_backup_is_reported(tmp_path: Path) -> None:
+    bucket, warnings = MemoryBucket(), []
+    async with backup_nodes(tmp_path) as nodes:
+        storage = nodes.backup_storage = BucketStorage(bucket)
+        await nodes.http("POST", "/topics", {"name": "t"})
+        await nodes.produce("t", 0, make_records("a"))
+        await nodes.backup()
+        delayed = bucket.objects["backup.json"]
+        await nodes.produce("t", 0, make_records("b"))
+        await nodes.backup()
+
+        bucket.objects["backup.json"] = delayed
+        with pytest.raises(DamagedBackupError, match=r"older version.*locks/saved-"):
+            await nodes.restore("t", "copy")
+        saved = await asyncio.to_thread(save, nodes.client(), storage, [], lambda _: None, warnings.append)
+        assert ["older version" in one for one in warnings] == [True]
+        assert (await nodes.restore("t", "copy")).record_count == 2
+
+        del bucket.objects[name := saved.topics[0].packs[-1].name]
+        with pytest.raises(DamagedBackupError, match=name):
+            await nodes.backup("copy")
+
+
+async def test_settings_that_an_early_release_ignored_are_not_restored(tmp_path: Path) -> None:
+    async with backup_nodes(tmp_path, remote=MemoryBucket().settings()) as nodes:
+        await nodes.http("POST", "/topics", {"name": "t"})
+        saved = await nodes.backup()
+        configs = {"remote.storage.enable": "true", "history.replication": "1", "segment.ms": "7"}
+        topics = [replace(saved.topics[0], configs=configs)]
+        commit_backup(nodes.backup_storage, replace(saved, format=FIRST_FORMAT, topics=topics))
+        await nodes.restore("t", "first")
+        # The first backup after the upgrade keeps the deleted topic in a manifest of a later format.
+        await nodes.http("DELETE", "/topics/t")
+        assert (await nodes.backup()).format > FIRST_FORMAT
+        await nodes.restore("t", "later")
+        assert [nodes.node(1).topics.get(name).configs for name in ("first", "later")] == [{"segment.ms": "7"}] * 2
+
+
+@pytest.mark.evidence
+@pytest.mark.parametrize("is_erasure_open", [True, False])
+async def test_deleted_and_erased_events_of_evicted_splits_keep_their_view_offsets(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, is_erasure_open: bool
+) -> None:
+    if is_erasure_open:
+        monkeypatch.setattr(Eraser, "start", lambda _self: None)
+    async with backup_nodes(tmp_path, remote=MemoryBucket().settings(cache_bytes=0)) as nodes:
+        node = nodes.node(1)
+        await nodes.http("POST", "/topics", {"name": "t", "configs": STREAM | EVICTED})
+        for number in range(3):
+            await nodes.produce("t", 0, make_records("a", "erased-key", "b", first_ms=T0 + number * 10_000_000))
+            await nodes.http("POST", "/topics/t/splits/seal")
+        topic_id = node.topics.get("t").topic_id.bytes
+
+        def is_evicted() -> bool:
+            manifests = node.catalog.get_manifests(topic_id)
+            splits = node.catalog.remote.get_topic(topic_id).splits
+            return [splits[one].is_evicted for one in sorted(splits)] == [*[True] * (len(manifests) - 1), False]
+
+        await nodes.until(is_evicted, what="the eviction")
+        before = node.catalog.remote.get_topic(topic_id).splits[0].objects
+        await node.erasures.erase("t", b"erased-key")
+        if not is_erasure_open:
+            await nodes.until(lambda: not node.catalog.remote.has_state(before[0].key, ObjectState.LISTED), what="it")
+            await nodes.until(is_evicted, what="the eviction of the rewritten splits")
+        await nodes.at_leader("t", 0, lambda partition: partition.raise_log_start(1))
+        (saved,) = (await nodes.backup()).topics
+        assert sum(one.bytes for one in saved.hidden_events) == 4 * HIDDEN_ROW_BYTES
+        assert (await nodes.restore("t", "copy")).record_count == 5
+        await nodes.settle(node.topics.get("copy"))
+        assert await nodes.read_log("copy.__time", 1) == await nodes.read_log("t.__time", 1)
+
+
+@pytest.mark.evidence
+@pytest.mark.parametrize("configs", [{}, STREAM], ids=["plain", "stream"])
+async def test_a_topic_that_exceeds_the_disk_is_restored_only_with_remote_storage(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, configs: dict[str, str]
+) -> None:
+    saved, random = FolderStorage(tmp_path / "saved"), Random(1)
+    async with backup_nodes(tmp_path / "source") as nodes:
+        nodes.backup_storage = saved
+        await nodes.http("POST", "/topics", {"name": "t", "configs": configs})
+        for number in range(50):
+            rows = [Record(row, T0 + number * 10_000 + row, random.randbytes(100_000), b"{}") for row in range(8)]
+            await nodes.produce("t", 0, rows)
+            if configs and number % 5 == 4:
+                await nodes.http("POST", "/topics/t/splits/seal")
+        backup = await nodes.backup()
+        expected = await nodes.read_log("t", 1)
+    tiered = replace(backup.topics[0], configs={**configs, "remote.storage.enable": "true"})
+    commit_backup(saved, replace(backup, topics=[tiered]))
+
+    make_options = BackupNodes._node_options
+
+    def limit_disk(nodes: BackupNodes, node_id: int) -> dict[str, object]:
+        (folder := nodes.folder / f"node{node_id}").mkdir(parents=True, exist_ok=True)
+        budget = DiskSettings(folder=folder, bytes_max=36 << 20, reserve_bytes=6 << 20)
+        return {**make_options(nodes, node_id), "budget": budget}
+
+    monkeypatch.setattr(BackupNodes, "_node_options", limit_disk)
+    monkeypatch.setattr(topic_loader, "SHORT_DISK_WAIT_S", 0)
+    async with backup_nodes(tmp_path / "tiered", remote=MemoryBucket().settings()) as nodes:
+        nodes.backup_storage = saved
+        assert (await nodes.restore("t", "t")).record_count == 400
+        assert await nodes.read_log("t", 1) == expected
+    async with backup_nodes(tmp_path / "local") as nodes:
+        nodes.backup_storage = saved
+        with pytest.raises(BackupError, match=r"'t' does not fit.*disk"):
+            await nodes.restore("t", "t")
 
 
 async def test_evicted_history_is_saved_copied_and_restored_with_or_without_a_bucket(
