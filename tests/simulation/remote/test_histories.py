@@ -15,7 +15,7 @@ pytestmark = pytest.mark.timeout(600)
 # The seed, what its plan adds to the smallest one, and what must have happened in it.
 HISTORIES = {
     "faults": (
-        0,
+        1,
         {"bucket_faults": tuple(FAULTS), "faults": {"kill": 1.0}, "has_transactions": True, "has_table": True},
         ["kill", "splits evicted", "offsets evicted", "reads of evicted data", "table updates", "objects deleted"],
     ),
