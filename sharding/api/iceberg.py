@@ -77,7 +77,7 @@ class TableJob(msgspec.Struct, frozen=True, kw_only=True):
     """Makes a table list `runs` and the files of the `held` splits. Keys are relative to `url`.
 
     `metadata_name` is the table's current metadata file, or empty for a new table, and `listed_names` are all its
-    metadata files. `schemas` are the distinct attribute declarations of the runs, newest last.
+    metadata files. `schemas` are the distinct attribute declarations of the runs, and `attributes` is the topic's.
     """
 
     topic_id: str
@@ -89,6 +89,7 @@ class TableJob(msgspec.Struct, frozen=True, kw_only=True):
     held: Sequence[HeldSplit]
     copies: Sequence[JobCopy]
     schemas: Sequence[dict[str, str]]
+    attributes: dict[str, str]
     deleted_ends: Sequence[int]
     now_ms: int
 

@@ -29,6 +29,7 @@ class TablePlan(msgspec.Struct, frozen=True, kw_only=True):
     runs: Sequence[JobRun]
     held: Sequence[HeldSplit]
     schemas: Sequence[dict[str, str]]
+    attributes: dict[str, str]
     end_number: int
 
     def compute_digest(self, copy_keys: Iterable[str]) -> bytes:
@@ -46,7 +47,7 @@ def plan_table(
 ) -> TablePlan | None:
     """Plan the next version of a table that has the splits below `end_number`; None if it must wait for an upload.
 
-    `manifests` are in order. A table without runs has the topic's `attributes`.
+    `manifests` are in order, and `attributes` are the topic's.
     """
     runs: list[JobRun] = []
     held: list[HeldSplit] = []
@@ -68,9 +69,8 @@ def plan_table(
         if (deleted_count := _count_deleted(manifest, deleted_ends)) < manifest.row_count:
             pairs = zip(manifest.runs, split.objects, strict=True)
             runs += [JobRun(stored.key, stored.size_bytes, deleted_count) for run, stored in pairs if run.row_count]
-            schemas.pop(declared := tuple(manifest.attributes), None)
-            schemas[declared] = None
-    return TablePlan(runs=runs, held=held, schemas=[*map(dict, schemas)] or [attributes], end_number=new_end)
+            schemas[tuple(manifest.attributes)] = None
+    return TablePlan(runs=runs, held=held, schemas=[*map(dict, schemas)], attributes=attributes, end_number=new_end)
 
 
 def _describe_held(manifest: SplitManifest) -> HeldSplit:

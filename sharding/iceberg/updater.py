@@ -158,6 +158,7 @@ class TableUpdater:
             held=plan.held,
             copies=[JobCopy(one.source, one.stored.key, one.stored.size_bytes) for one in copies],
             schemas=plan.schemas,
+            attributes=plan.attributes,
             deleted_ends=self._deleted_ends,
             now_ms=storage.now_ms(),
         )

@@ -235,10 +235,6 @@ def _get_chunk_offset(chunk: pq.ColumnChunkMetaData) -> int:
     return chunk.data_page_offset
 
 
-def to_field_class(kind: pa.DataType) -> type[IcebergType]:
-    return type(_to_iceberg_type(kind, count()))
-
-
 def _to_iceberg_type(kind: pa.DataType, field_ids: Iterator[int]) -> IcebergType:
     if isinstance(kind, pa.ListType):
         element = _to_iceberg_type(kind.value_type, field_ids)

@@ -13,7 +13,6 @@ from pathlib import Path
 from typing import Final
 from uuid import uuid4
 
-import pyarrow as pa
 import pyarrow.parquet as pq
 from pyiceberg.catalog.noop import NoopCatalog
 from pyiceberg.manifest import DataFile
@@ -24,18 +23,17 @@ from pyiceberg.table.metadata import TableMetadata, TableMetadataUtil, new_table
 from pyiceberg.table.sorting import UNSORTED_SORT_ORDER
 
 from sharding.api.iceberg import BeginCopy, CopySource, JobCopy, JobRun, ReadRange, TableJob, TableResult, UploadCopy
-from store.model.schema import Schema
-from store.runs.format import run_schema
 
 from .changes import ChangeWriter
 from .cleanup import base_name
-from .columns import Run, StoredFile, get_field_ids, list_columns, new_fields, read_run, stored_columns
+from .columns import Run, StoredFile, new_fields, read_run, stored_columns
 from .data_files import is_usable_unchanged, write_copy
 from .hidden_rows import NOTHING_HIDDEN, HiddenRows
 from .node_files import NodeFileIO, SendRequest
 from .progress import TICK, TIME, TOPIC_ID, Positions, advance, progress_properties, read_positions, read_progress
 from .run_files import RunObject
-from .schemas import follow_columns, update_name_mapping
+from .schema_evolution import evolve_schema, read_field_ids
+from .schemas import update_name_mapping
 from .snapshots import SnapshotWriter, expired_snapshots, find_next_expiry_ms, find_writer_id
 
 METADATA_SUFFIX: Final = ".metadata.json"
@@ -50,7 +48,10 @@ def run_job(job: TableJob, send: SendRequest) -> TableResult:
     def locate(name: str) -> str:
         return f"{job.location}/metadata/{name}"
 
-    changes, ids = _open_table(job, io, locate(job.metadata_name))
+    # The snapshots before the last one of this job still have the files that it replaces.
+    location = locate(job.metadata_name)
+    metadata = evolve_schema(_load_metadata(job, io, location), job.attributes, job.schemas, keeps_files=True)
+    changes, ids = _begin_transaction(metadata, io, location), read_field_ids(metadata)
     progress = read_progress(changes.table_metadata.properties)
     # An earlier leader's clock may have been ahead, and Iceberg's Java library rejects a table whose times go back.
     after_ms = _find_newest_ms(changes.table_metadata)
@@ -58,10 +59,13 @@ def run_job(job: TableJob, send: SendRequest) -> TableResult:
     snapshots.expire(expired_snapshots(changes.table_metadata, datetime.fromtimestamp(job.now_ms / 1000, UTC)))
     runs, unchanged = files.find_changes(snapshots.files)
     obsolete = [file for at, file in snapshots.files.items() if at not in unchanged and not _is_held(job, file, ids)]
-    ids = follow_columns(changes, [*map(_list_columns, job.schemas)], ids, keeps_files=bool(job.held))
     ChangeWriter(snapshots, ids, progress, files.store).stage(runs, obsolete)
     changes.set_properties(progress_properties(advance(progress, (run.positions for run in runs))))
-    metadata, version = changes.table_metadata, _parse_version(job.metadata_name) + 1
+    metadata = evolve_schema(changes.table_metadata, job.attributes, job.schemas, keeps_files=bool(job.held))
+    if snapshots.added_count:
+        newest = metadata.snapshots[-1].model_copy(update={"schema_id": metadata.current_schema_id})
+        metadata = metadata.model_copy(update={"snapshots": [*metadata.snapshots[:-1], newest]})
+    version = _parse_version(job.metadata_name) + 1
     metadata = metadata.model_copy(update={"last_updated_ms": max(metadata.last_updated_ms, _find_newest_ms(metadata))})
     name = f"{version:05d}-{uuid4()}{METADATA_SUFFIX}"
     io.write(locate(name), metadata.model_dump_json(exclude_none=True).encode())
@@ -75,29 +79,27 @@ def run_job(job: TableJob, send: SendRequest) -> TableResult:
     )
 
 
-def _open_table(job: TableJob, io: NodeFileIO, location: str) -> tuple[Transaction, Mapping[str, int]]:
-    """Return a transaction that is never committed, and the field id of each stored column."""
+def _load_metadata(job: TableJob, io: NodeFileIO, location: str) -> TableMetadata:
+    """Read the table's metadata, or create it without attributes."""
     if job.metadata_name:
-        metadata, fields = TableMetadataUtil.parse_raw(io.read(location).decode()), {}
-    else:
-        fields = new_fields(stored_columns([]), IcebergSchema(), {})
-        # Without garbage collection, engines do not delete data files, which are the topic's history.
-        properties = {"gc.enabled": "false", TOPIC_ID: job.topic_id}
-        schema = IcebergSchema(*fields.values())
-        metadata = new_table_metadata(
-            schema, UNPARTITIONED_PARTITION_SPEC, UNSORTED_SORT_ORDER, job.location, properties
-        )
-    table = Table((job.topic_id,), metadata, location, io, NoopCatalog("timesplit"))
-    changes, names = table.transaction(), {column: field.name for column, field in fields.items()}
-    return changes, update_name_mapping(changes, names, get_field_ids(table.name_mapping()))
+        return TableMetadataUtil.parse_raw(io.read(location).decode())
+    fields = new_fields(stored_columns([]), IcebergSchema(), {})
+    # Without garbage collection, engines do not delete data files, which are the topic's history.
+    properties = {"gc.enabled": "false", TOPIC_ID: job.topic_id}
+    schema = IcebergSchema(*fields.values())
+    metadata = new_table_metadata(schema, UNPARTITIONED_PARTITION_SPEC, UNSORTED_SORT_ORDER, job.location, properties)
+    changes = _begin_transaction(metadata, io, location)
+    update_name_mapping(changes, {column: field.name for column, field in fields.items()}, {})
+    return changes.table_metadata
+
+
+def _begin_transaction(metadata: TableMetadata, io: NodeFileIO, location: str) -> Transaction:
+    """Return a transaction that is never committed."""
+    return Table((metadata.properties[TOPIC_ID],), metadata, location, io, NoopCatalog("timesplit")).transaction()
 
 
 def _find_newest_ms(metadata: TableMetadata) -> int:
     return max((one.timestamp_ms for one in metadata.snapshots), default=0)
-
-
-def _list_columns(attributes: Mapping[str, str]) -> Mapping[str, pa.DataType]:
-    return list_columns(run_schema(Schema.of(attributes) if attributes else None, is_late=True))
 
 
 def _is_held(job: TableJob, file: DataFile, ids: Mapping[str, int]) -> bool:

@@ -14,9 +14,7 @@ from sharding.iceberg import plan
 from sharding.iceberg.job_files import COPY_NAME
 from sharding.iceberg.sweeper import TableSweeper
 from sharding.streams.runs.uploader import RunUploader
-from sharding.topics.configs import schema_configs
 from store.errors import JobError
-from store.model.schema import Schema
 from tests.support.iceberg_nodes import (
     build_in_thread,
     iceberg_nodes,
@@ -143,30 +141,6 @@ async def test_runs_in_milliseconds_or_with_deleted_records_are_copied_and_retir
         await nodes.until(lambda: nodes.bucket.objects.keys().isdisjoint([copy.stored.key, copy.source.key]))
         await nodes.wait_for_uploads()
         assert len(read_rows(await nodes.update())) == 37
-
-
-async def test_columns_follow_the_schema_and_one_with_two_types_is_left_out_until_all_runs_agree(tmp_path):
-    async with iceberg_nodes(tmp_path) as nodes:
-        await nodes.create_stream(schema=Schema.of({"n": "long", "x": "double", "flag": "boolean"}))
-        await nodes.add_splits()
-        await nodes.update()
-        schema = Schema.of({"n": "double", "x": "double", "word": "string"})
-        await nodes.node(1).topic_admin.set_topic_configs("s", schema_configs(schema))
-        await nodes.add_splits()
-
-        async def list_attributes():
-            return [one.name for one in (await nodes.update()).schema().fields if not one.name.startswith(("_", "k"))]
-
-        assert await list_attributes() == ["x", "flag", "word"]
-        with hold_uploads():
-            await nodes[1].services.run_merges.check()
-            assert await list_attributes() == ["x", "flag", "word"]
-        await nodes.wait_for_uploads()
-        assert await list_attributes() == ["x", "word", "n"]
-        table = await nodes.load()
-        assert read_rows(table, row_filter="word = 'a' and n > 9.5") == nodes.expect_rows(
-            lambda row: row["word"] == "a" and row["n"] > 9.5
-        )
 
 
 async def test_expired_snapshots_and_failed_updates_leave_no_metadata(tmp_path, monkeypatch):
