@@ -204,6 +204,10 @@ def test_engines_agree_with_sql_before_and_after_a_merge_and_a_schema_change(tmp
         stream.add_split()
         stream.wait_for_table(lambda splits: all(one["has_schema"] for one in splits))
         compare("fee")
+        stream.request("PATCH", "/topics/trades", {"schema": {"fee": "as cost", "qty": "double"}})
+        stream.add_split()
+        stream.wait_for_table(lambda splits: all(one["has_schema"] for one in splits))
+        compare("cost + qty")
         operations = [{"operation": "append"}, {"operation": "replace"}]
         check("Spark", f"SELECT DISTINCT operation FROM {TABLE}.snapshots ORDER BY 1", operations)
     assert not differences
