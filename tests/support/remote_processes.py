@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 import httpx
 import pyarrow as pa
-from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
 from .polling import wait_until
 from .server_process import NodeProcess
@@ -137,9 +137,20 @@ def check_fetches(kafka: str, dataset: Dataset, count: int, *, rack: str = "") -
                 found = one.offset(), one.timestamp()[1], one.key(), one.value()
                 assert found == (number // PARTITIONS, *dataset.make_record(number)), f"{number} is {found!r:.200}."
         took_s = time.monotonic() - started_s
-        ends = [consumer.get_watermark_offsets(TopicPartition(dataset.topic, at), 30) for at in range(PARTITIONS)]
+        ends = wait_until(lambda: _fetch_offset_ranges(consumer, dataset.topic), deadline_s=DEADLINE_S, pause_s=POLL_S)
     assert ends == [(0, count // PARTITIONS)] * PARTITIONS, f"The offsets are {ends} after {count} records."
     return took_s
+
+
+def _fetch_offset_ranges(consumer: Consumer, topic: str) -> list[tuple[int, int]] | None:
+    """Return None if a leader has moved. A consumer that fetches from a follower does not notice that by itself."""
+    try:
+        return [consumer.get_watermark_offsets(TopicPartition(topic, at), 30) for at in range(PARTITIONS)]
+    except KafkaException as error:
+        if error.args[0].code() != KafkaError.NOT_LEADER_FOR_PARTITION:
+            raise
+        consumer.list_topics(topic, 30)
+        return None
 
 
 def check_queries(node: NodeProcess, dataset: Dataset, count: int) -> float:
