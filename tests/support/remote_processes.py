@@ -137,20 +137,21 @@ def check_fetches(kafka: str, dataset: Dataset, count: int, *, rack: str = "") -
                 found = one.offset(), one.timestamp()[1], one.key(), one.value()
                 assert found == (number // PARTITIONS, *dataset.make_record(number)), f"{number} is {found!r:.200}."
         took_s = time.monotonic() - started_s
-        ends = wait_until(lambda: _fetch_offset_ranges(consumer, dataset.topic), deadline_s=DEADLINE_S, pause_s=POLL_S)
-    assert ends == [(0, count // PARTITIONS)] * PARTITIONS, f"The offsets are {ends} after {count} records."
+        wait_until(lambda: _check_offsets(consumer, dataset.topic, count), deadline_s=DEADLINE_S, pause_s=POLL_S)
     return took_s
 
 
-def _fetch_offset_ranges(consumer: Consumer, topic: str) -> list[tuple[int, int]] | None:
-    """Return None if a leader has moved. A consumer that fetches from a follower does not notice that by itself."""
+def _check_offsets(consumer: Consumer, topic: str, count: int) -> bool:
+    """Assert the first and end offsets. Return False if a leader has moved, which a follower's consumer may miss."""
     try:
-        return [consumer.get_watermark_offsets(TopicPartition(topic, at), 30) for at in range(PARTITIONS)]
+        ends = [consumer.get_watermark_offsets(TopicPartition(topic, at), 30) for at in range(PARTITIONS)]
     except KafkaException as error:
         if error.args[0].code() != KafkaError.NOT_LEADER_FOR_PARTITION:
             raise
         consumer.list_topics(topic, 30)
-        return None
+        return False
+    assert ends == [(0, count // PARTITIONS)] * PARTITIONS, f"The offsets are {ends} after {count} records."
+    return True
 
 
 def check_queries(node: NodeProcess, dataset: Dataset, count: int) -> float:
