@@ -18,9 +18,10 @@ from pathlib import Path
 from unittest.mock import patch
 
 import pyarrow as pa  # noqa: F401 - until it is loaded, queries use a thread, so the first history would differ
-from anyio._backends._asyncio import CancelScope
+from anyio._backends._asyncio import CancelScope, _task_states
 
 from raft.formats import CURRENT_RELEASE
+from raft.syncobj.library import CURRENT
 from sharding.shards.shard import Shard
 from sharding.shards.shard_state import Chain
 from sharding.streams.runs.historic_splits import HistoricSplit
@@ -33,6 +34,7 @@ from .cluster import Cluster
 from .engines import ENGINES, SimulationStuckError
 from .faults import Nemesis
 from .history import History, PartitionKey
+from .loops import NumberedTask
 from .options import Options, draw_options
 from .streams import SCHEMA, CountQuerier, check_replicas_agree, check_transaction_watermarks, list_view_partitions
 from .transactions import CommittedConsumer, TransactionalProducer, read_committed, read_offsets
@@ -116,10 +118,18 @@ def run_scenario(
         try:
             return _run_scenario(new_scenario, seed, engine, options, echo)
         finally:
+            _release_nodes()
             gc.enable()
             while gc.collect():  # One collection may leave tracebacks for the next.
                 pass
             sys.unraisablehook = unraisable
+
+
+def _release_nodes() -> None:
+    """Remove the global references to a history's nodes, which the next `gc.freeze` would otherwise keep forever."""
+    CURRENT.member = None
+    for task in [one for one in _task_states if isinstance(one, NumberedTask)]:
+        del _task_states[task]
 
 
 def _run_scenario(
