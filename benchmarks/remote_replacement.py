@@ -67,7 +67,10 @@ def measure(folder: Path, bucket: ServedBucket, data_mib: int, local_mib: int, l
         datasets = [Dataset.create(first, is_stream=one, configs=configs, replicas=3) for one in (False, True)]
         feeds = [Feed(cluster.kafka, one) for one in datasets]
         _send(feeds, count_records(data_mib))
-        stored_bytes = _wait_for_uploads(first)
+        # The newest records are still in the logs and in the open split.
+        waiting_count = count_records((PARTITIONS * 2 + 1) * log_mib)
+        sizes_bytes = (one.dataset.compute_least_size_bytes(one.count - waiting_count) for one in feeds)
+        stored_bytes = _wait_for_uploads(first, sum(sizes_bytes))
         replaced.kill()
         shutil.rmtree(replaced.data)
         # These commits put the lost replicas behind, so that their last known positions do not count as caught up.
@@ -96,14 +99,15 @@ def _commit_everywhere(node: NodeProcess, feeds: list[Feed], topic: str) -> None
     call(node, "POST", "/topics", {"name": topic, "partitions": 1, "replication_factor": 3})
 
 
-def _wait_for_uploads(node: NodeProcess) -> int:
-    """Wait until nothing has been uploaded for `QUIET_S`, and return the size of the objects."""
+def _wait_for_uploads(node: NodeProcess, least_bytes: int) -> int:
+    """Wait until the bucket has `least_bytes` and nothing has been uploaded for `QUIET_S`. Return the stored size."""
     sizes = [0]
 
     def is_quiet() -> bool:
         status = call(node, "GET", "/cluster/remote")
         sizes.append(status["stored_bytes"])
-        return 0 < sizes[-1] == sizes[-2] and not any(one["lag_bytes"] for one in status["topics"])
+        has_lag = any(one["lag_bytes"] for one in status["topics"])
+        return max(0, least_bytes) < sizes[-1] == sizes[-2] and not has_lag
 
     wait_until(is_quiet, deadline_s=20 * DEADLINE_S, what="the end of the uploads", pause_s=QUIET_S)
     return sizes[-1]
