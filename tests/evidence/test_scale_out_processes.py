@@ -19,6 +19,7 @@ from confluent_kafka import Producer
 from benchmarks.cpu_profile import read_cpu
 from tests.support.cpu_quota import can_limit_cpu, limit_cpu
 from tests.support.polling import wait_until
+from tests.support.remote_processes import try_seal
 from tests.support.server_cluster import ProcessCluster
 from tests.support.server_process import NodeProcess
 from tests.support.steady_clients import Reader, Writer
@@ -210,7 +211,7 @@ def test_five_nodes_hold_a_history_of_one_and_a_half_disks(tmp_path: Path) -> No
                 producer.produce("t", value, key, on_delivery=lambda error, _: error and errors.append(error))
                 count += 1
             assert (producer.flush(300), errors) == (0, [])
-            first.post_json(f"{API}/topics/t/splits/seal", {})
+            wait_until(lambda: try_seal(first, "t"), what="the seal", pause_s=0.2)
         assert all(len(one["holders"]) == 2 for one in list_historic())
         used = [one["disk_used_bytes"] / DISK_BYTES for one in first.get_json(f"{API}/cluster/balance")["nodes"]]
         print(f"{count} records, disks used: {[round(one, 2) for one in used]}")

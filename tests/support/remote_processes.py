@@ -188,7 +188,7 @@ def call(node: NodeProcess, method: str, path: str, body: object = None) -> dict
 def wait_until_evicted(node: NodeProcess, dataset: Dataset, count: int) -> None:
     """Wait until a topic with `EVICT_ALL` has uploaded its records, and a stream has evicted all splits but one."""
     if dataset.is_stream:
-        wait_until(lambda: _try_seal(node, dataset), deadline_s=DEADLINE_S, what="the seal", pause_s=POLL_S)
+        wait_until(lambda: try_seal(node, dataset.topic), deadline_s=DEADLINE_S, what="the seal", pause_s=POLL_S)
     least_bytes = dataset.compute_least_size_bytes(count)
 
     def is_evicted() -> bool:
@@ -202,9 +202,9 @@ def wait_until_evicted(node: NodeProcess, dataset: Dataset, count: int) -> None:
     wait_until(is_evicted, deadline_s=deadline_s, what=f"the eviction of {dataset.topic}", pause_s=POLL_S)
 
 
-def _try_seal(node: NodeProcess, dataset: Dataset) -> bool:
+def try_seal(node: NodeProcess, topic: str) -> bool:
     """Have the leader seal a stream's open split. Return False if it cannot do so yet, as while leadership moves."""
-    url = f"http://{node.http}/api/v1{dataset.path}/splits/seal"
+    url = f"http://{node.http}/api/v1/topics/{topic}/splits/seal"
     response = httpx.post(url, follow_redirects=True, timeout=DEADLINE_S, trust_env=False)
     assert response.is_success or response.is_server_error, response.text
     return response.is_success
