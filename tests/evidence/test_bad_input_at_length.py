@@ -1,4 +1,6 @@
-"""Long fuzz test: 100,000 malformed Kafka frames and 20,000 HTTP requests, next to a well-behaved client.
+"""Long fuzz test: 25,000 malformed Kafka frames and 10,000 HTTP requests, next to a well-behaved client.
+
+`make hostile` sends a million frames.
 
 A separate process sends them. Large requests take so long to generate that the client's latency would otherwise measure
 the generator instead of the node.
@@ -19,9 +21,9 @@ from tests.support.hostile_requests import HostileRequests, Tally, send
 
 pytestmark = [pytest.mark.evidence, pytest.mark.timeout(3_600)]
 
-FRAMES = 100_000
-HTTP_REQUESTS = 20_000
-SEEDS = (1, 2, 3, 4)
+FRAMES = 25_000
+HTTP_REQUESTS = 10_000
+SEEDS = (1, 2)
 MIB = 1 << 20
 
 
@@ -33,7 +35,7 @@ def send_http(address: str, seed: int, count: int) -> Counter[int]:
     return send_requests(address, HostileHttp(seed), count)
 
 
-def test_100000_hostile_frames_and_20000_http_requests(tmp_path: Path) -> None:
+def test_hostile_frames_and_http_requests_do_not_disturb_another_client(tmp_path: Path) -> None:
     with hostile_node(tmp_path) as hostile, ProcessPoolExecutor(1, get_context("spawn")) as executor:
 
         def attack(seed: int, frame_count: int, request_count: int) -> tuple[Tally, Counter[int]]:

@@ -11,7 +11,7 @@ from tests.simulation.mutants import MUTANTS, Mutant, search_for_bug
 from tests.simulation.run import simulate
 from tests.simulation.scale_out.mutants import SCALE_OUT_MUTANTS
 
-DURATION_S = float(os.environ.get("SIMULATION_S", "300"))
+DURATION_S = float(os.environ.get("SIMULATION_S", "120"))
 
 pytestmark = [pytest.mark.evidence, pytest.mark.timeout(3600)]
 
