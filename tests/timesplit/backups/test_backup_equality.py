@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import shutil
 import tarfile
 from pathlib import Path
 from unittest.mock import patch
@@ -86,7 +87,7 @@ async def test_only_an_erasure_makes_a_backup_copy_records_again(tmp_path: Path,
 
 def make_manifest(nodes: BackupNodes, topic: SavedTopic, tmp_path: Path) -> bytes:
     """Return the folder's manifest with this topic in place of its own."""
-    other = FolderStorage(tmp_path / "other")
+    other = FolderStorage(shutil.copytree(nodes.backup_folder, tmp_path / "other"))
     commit_backup(other, msgspec.structs.replace(read_backup(nodes.backup_storage), topics=[topic]))
     return other.read_manifest()
 
