@@ -293,6 +293,7 @@ class DiskBudget:
             disk_messages.format_disk_full(
                 self.usable_bytes, self.reserve_bytes, largest[:NAMED_TOPICS_MAX], self._measure_unsent_bytes()
             )
+            + (disk_messages.TIERED_RETENTION_WARNING if self._cluster.catalog.remote.url else "")
             + disk_messages.format_seal_space(self.seal_bytes)
             + self._describe_upload_lag()
         )

@@ -12,6 +12,10 @@ SPANS: Final = (("day", 86_400_000), ("hour", 3_600_000), ("minute", 60_000), ("
 
 
 ADVICE_MAX: Final = 10
+TIERED_RETENTION_WARNING: Final = (
+    " For a topic with remote storage, lower only local.retention.*, because the other steps also delete its history in"
+    " the bucket."
+)
 ADVICE: Final = {
     "retained": (
         "{topic}: {size} are retained by its settings. To free them, lower retention.ms or retention.bytes,"

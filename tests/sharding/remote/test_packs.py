@@ -253,7 +253,9 @@ async def test_a_full_disk_names_the_upload_lag_and_the_cache_gives_way(tmp_path
         await disk.check()
         await disk.check()
         assert cache.size_bytes <= 1 << 18
-        with pytest.raises(StorageFullError, match=r"30\.0 KiB .* upload.* test bucket is down"):
+        with pytest.raises(
+            StorageFullError, match=r"only local\.retention.* 30\.0 KiB .* upload.* test bucket is down"
+        ):
             await site[1].append("t", b"")
         assert await site.read() == make_values(0, 130)
 
