@@ -169,6 +169,8 @@ class KafkaConnection(asyncio.BufferedProtocol):
     def buffer_updated(self, nbytes: int) -> None:
         self._metrics.bytes_in += nbytes
         self._last_read_ms = self._server.now_ms
+        if not self._reader.is_inside_frame:
+            self._frame_started_ms = self._last_read_ms
         self._reader.on_received(nbytes)
         self._serve()
 
@@ -214,7 +216,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         except Exception as error:  # noqa: BLE001 - an unexpected error closes this connection only
             self.on_error(error)
         reader.save_unread()
-        if self._frames_started != frames_before or not reader.is_inside_frame:
+        if self._frames_started != frames_before:
             self._frame_started_ms = self._server.now_ms
         if self._out:
             self._flush_output()

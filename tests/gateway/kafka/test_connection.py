@@ -230,6 +230,19 @@ async def test_a_frame_that_is_not_complete_in_time_closes_the_connection() -> N
         assert listener.metrics.closed["frame deadline"] == 1
 
 
+async def test_the_frame_deadline_does_not_count_the_idle_time_before_a_frame() -> None:
+    async with served() as listener:
+        client = await listener.connect()
+        frame = request_frame("api_versions", 3, 0, HELLO)
+        client.sent.append(("api_versions", 3))
+        listener.pass_time(60_000)
+        client.send_bytes(frame[:9])
+        await listener.until(lambda: listener.metrics.bytes_in == 9)
+        listener.pass_time(29_000)
+        client.send_bytes(frame[9:])
+        assert (await client.receive())[0] == 0
+
+
 async def test_an_idle_client_gets_the_same_long_timeout_whether_or_not_it_sent_a_request() -> None:
     async with served() as listener:
         early, client = await listener.connect(), await listener.connect()
