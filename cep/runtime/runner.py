@@ -389,11 +389,12 @@ class Runner(Service):
     def _stop_worker(self, worker: Worker, error: Exception) -> None:
         """Log an error whose message says what to do, and make the worker exit with status 1.
 
-        `Service.crash` would log tracebacks. The worker raises the reason of a crash again after it has shut down.
+        `Service.crash` would log tracebacks, and mark the worker's services as crashed, so that the consumer's thread
+        could close its loop before it is stopped. The worker raises `crash_reason` after it has shut down.
         """
         log.error("%s has stopped. %s: %s", self._group, type(error).__name__, error)
-        reason = SystemExit(str(error))
-        worker._crash(reason)  # noqa: SLF001 # pyright: ignore[reportPrivateUsage] - mode has no public way
+        worker.crash_reason = SystemExit(str(error))
+        worker._crashed.set()  # noqa: SLF001 # pyright: ignore[reportPrivateUsage] - mode has no public way
 
     @Service.task
     async def _report(self) -> None:
