@@ -11,6 +11,8 @@ from uuid import UUID
 
 import msgspec
 
+from store.records.erasures import Erasure
+
 from ..api.iceberg import CopySource
 
 REMOTE_MIN_FORMAT: Final = 7
@@ -64,8 +66,9 @@ class RemoteSplit(msgspec.Struct, array_like=True, frozen=True):
 class RemoteRange(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
     """A gapless, half-open offset range of one partition in an uploaded pack.
 
-    `newest_ms` is the later of its newest timestamp and arrival time, and `raw_bytes` its size as produced. The other
-    fields are those of `store.packs.directory.PackSpan`.
+    `newest_ms` is the later of its newest timestamp and arrival time, and `raw_bytes` its size as produced. `aborted`
+    has the aborted transactions that overlap the range (`pack_aborted`), for a recovery. The other fields are those of
+    `store.packs.directory.PackSpan`.
     """
 
     partition: int
@@ -77,6 +80,7 @@ class RemoteRange(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
     raw_bytes: int
     arrived_ms: int = 0
     compacted_end: int = 0
+    aborted: bytes = b""
 
 
 class RemotePack(msgspec.Struct, array_like=True, frozen=True):
@@ -97,16 +101,28 @@ class RunCopy(msgspec.Struct, array_like=True, frozen=True):
     stored: RemoteObject
 
 
+class PartitionDeletions(msgspec.Struct, array_like=True, frozen=True):
+    """A copy of a partition's DeleteRecords offset and open erasures, for a recovery that lacks its shard."""
+
+    deleted_end: int = 0
+    erasures: tuple[Erasure, ...] = ()
+
+
+NO_DELETIONS: Final = PartitionDeletions()
+
+
 class RemoteTopic(msgspec.Struct, array_like=True, frozen=True):
     """A topic's listed objects, with splits by number. Each change makes a new record, so threads may read it.
 
     A split below `evicted_end` has been evicted, or is older than one that has. It is evicted again after a rewrite.
+    `deletions` is indexed by partition.
     """
 
     splits: dict[int, RemoteSplit] = {}
     packs: tuple[RemotePack, ...] = ()
     evicted_end: int = 0
     copies: tuple[RunCopy, ...] = ()
+    deletions: dict[int, PartitionDeletions] = {}
 
     def iter_objects(self) -> Iterator[RemoteObject]:
         yield from (one for split in self.splits.values() for one in split.objects)

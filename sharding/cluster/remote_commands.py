@@ -13,6 +13,7 @@ from .remote_catalog import (
     Marker,
     ObjectRecord,
     ObjectState,
+    PartitionDeletions,
     PurgeRecord,
     RemoteObject,
     RemotePack,
@@ -181,6 +182,21 @@ class AbandonPacks(StructCommand, frozen=True):
             catalog.change_remote(self.topic_id).put_topic(self.topic_id, msgspec.structs.replace(topic, packs=packs))
 
 
+class RecordDeletions(StructCommand, frozen=True):
+    """Replace the recorded deletions of some partitions, if their topic has listed objects."""
+
+    TYPE: ClassVar[int] = 210
+
+    topic_id: bytes
+    deletions: dict[int, PartitionDeletions]
+
+    def execute(self, state: "ShardState", at: CommandPosition) -> None:
+        catalog = state.section(Catalog)
+        if (topic := catalog.remote.topics.get(self.topic_id)) is not None:
+            changed = msgspec.structs.replace(topic, deletions=topic.deletions | self.deletions)
+            catalog.change_remote(self.topic_id).put_topic(self.topic_id, changed)
+
+
 class ExpediteDeletions(StructCommand, frozen=True):
     """Request a purge: abort a topic's uploads, and have its retired objects deleted without the usual delay.
 
@@ -330,6 +346,7 @@ REMOTE_COMMANDS: Final = (
     EvictSplit,
     ReplacePacks,
     AbandonPacks,
+    RecordDeletions,
     ExpediteDeletions,
     FinishPurge,
     ReportDamage,

@@ -206,8 +206,11 @@ class UploadedPackErasure:
             # A former leader's copy may have records of a later erasure, which has replaced the pack and ended. If the
             # pack is still listed, such an erasure is yet to abort this upload.
             await storage.cluster.barrier()
-            if storage.is_listed(pack.stored.key):
-                added = RemotePack(await upload.put(name, rewritten.path), describe_ranges(rewritten))
+            chains = progress.shard.state.chains.items()
+            aborted = {at: one.transactions.aborted for (owner, at), one in chains if owner == topic_id}
+            if storage.is_listed(pack.stored.key) and aborted.keys() >= {*rewritten.partitions}:
+                ranges = describe_ranges(rewritten, aborted)
+                added = RemotePack(await upload.put(name, rewritten.path), ranges)
                 if await storage.submit(ReplacePacks(topic_id, (added,), (pack.stored.key,))) is True:
                     await storage.cluster.barrier()
                     return added.stored.key

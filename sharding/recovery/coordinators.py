@@ -21,6 +21,7 @@ def end_transactions(shards: Collection[SurvivingShard], topics: Sequence[Surviv
     """End the open transactions of all partitions and groups, and add them to the topics' reports."""
     # A transaction is identified by its producer id and its number.
     commits = {one for shard in shards for one in shard.commits}
+    commits |= {(one.producer_id, one.number) for topic in topics for one in topic.packs.committed}
     for shard in shards:
         slots = shard.state.section(TransactionSlots)
         commits |= {(txn.producer_id, txn.number) for txn in slots if txn.is_commit}
@@ -38,11 +39,12 @@ def end_transactions(shards: Collection[SurvivingShard], topics: Sequence[Surviv
     }
     ended: dict[tuple[SurvivingTopic, bool], set[str]] = {}
     for topic, partition, transaction in still_open:
-        # After uploaded records, an abort would also hide the producer's later transactions among them.
-        is_extended = partition.key[1] in topic.packs.extended
-        is_commit = is_extended or (transaction.producer_id, transaction.number) in commits
+        # After uploaded records, only those transactions are still open that the packs list as aborted.
+        is_known_abort = partition.key[1] in topic.packs.extended or not transaction.transactional_id
+        is_commit = not is_known_abort and (transaction.producer_id, transaction.number) in commits
         partition.end_transaction(transaction, now_ms, is_commit=is_commit)
-        ended.setdefault((topic, is_commit), set()).add(transaction.transactional_id)
+        if transaction.transactional_id:
+            ended.setdefault((topic, is_commit), set()).add(transaction.transactional_id)
     for (topic, is_commit), names in ended.items():
         verb = "committed, although their last records may be lost" if is_commit else "aborted"
         topic.report.notes.append(

@@ -43,7 +43,9 @@ def _reconcile_topic(remote: RemoteCatalog, topic: SurvivingTopic) -> None:
     splits = {number: replace(one, is_evicted=not kept[number].is_local) for number, one in record.splits.items()}
     # The numbers of the splits that are sealed again must not count as evicted.
     evicted_end = min(record.evicted_end, topic.record.split_number)
-    remote.put_topic(topic_id, replace(record, splits=splits, packs=tuple(topic.packs.kept), evicted_end=evicted_end))
+    # The recorded deletions have been applied, and may cover offsets that new records will reuse.
+    record = replace(record, splits=splits, packs=tuple(topic.packs.kept), evicted_end=evicted_end, deletions={})
+    remote.put_topic(topic_id, record)
     after = {one.key for one in remote.get_topic(topic_id).iter_objects()}
     if after:
         notes.append(

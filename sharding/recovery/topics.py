@@ -25,6 +25,7 @@ from ..cluster.catalog import Catalog, TopicRecord
 from ..shards.write_split import SplitState, TickState, WriteSplit
 from ..streams.local_topics import to_tick
 from ..topics.configs import is_tiered, makes_runs
+from .hidden_records import apply_deletions, replay_transactions
 from .history import SurvivingSplit, find_first_offsets, give_up_lost, locate_split, select_history
 from .partitions import SurvivingPartition
 from .report import TopicOutcome, TopicReport
@@ -80,6 +81,8 @@ class SurvivingTopic:
             partition.reset_ticks([one for one in (self.boundary, *self.ticks) if one.number], len(self.partitions))
             self.packs.extend(partition)
             self._close_gaps(partition)
+        for index, deletions in remote.get_topic(topic_id).deletions.items():
+            apply_deletions(self.partitions[index], deletions)
 
     @property
     def last_tick(self) -> Tick:
@@ -176,6 +179,7 @@ class SurvivingTopic:
             split.opened_ms, split.first_offset = now_ms, first
             partition.shard.state.open(split)
             partition.chain.local_start = end if index in covered else 0
+            replay_transactions(partition, self.packs.kept, range(first, end))
         if empty := [index for index in self._absent if index not in covered]:
             sealed = " Queries keep their sealed events, including any whose erasure or deletion was unfinished."
             self.report.losses.append(
@@ -185,8 +189,7 @@ class SurvivingTopic:
         if covered:
             self.report.losses.append(
                 f"These partitions have no surviving replica and keep only their uploaded records:"
-                f" {', '.join(map(str, covered))}. Consumers may now get aborted or deleted records among them, and"
-                " those whose erasure was unfinished."
+                f" {', '.join(map(str, covered))}. Repeat any deletion or erasure that began just before the failure."
             )
 
     def _select_ticks(self) -> list[Tick]:

@@ -8,6 +8,8 @@ partition that ends before its packs do is extended to their end where possible.
 from collections.abc import Mapping, Sequence
 
 from ..cluster.remote_catalog import RemotePack
+from ..shards.open_transactions import OpenTransaction
+from .hidden_records import replay_transactions
 from .partitions import SurvivingPartition
 from .report import TopicReport
 
@@ -31,12 +33,14 @@ def _is_within(pack: RemotePack, ends: Mapping[int, int]) -> bool:
 class UploadedPacks:
     """`kept` are the packs that stay listed, and `extended` has the offsets that only they know, by partition.
 
-    `damaged` has the causes of the objects that are lost or damaged, by key.
+    `committed` has the transactions that were open in the log, and that the packs show to be committed. `damaged` has
+    the causes of the objects that are lost or damaged, by key.
     """
 
     def __init__(self, packs: Sequence[RemotePack], damaged: Mapping[str, str], report: TopicReport) -> None:
         self.kept = [*packs]
         self.extended: dict[int, range] = {}
+        self.committed: list[OpenTransaction] = []
         self._damaged = damaged
         self._report = report
 
@@ -86,9 +90,10 @@ class UploadedPacks:
         chain.local_start, self.extended[index] = end, range(first, end)
         chain.evicted_compacted_end = max(chain.evicted_compacted_end, *(one.compacted_end for one in ranges))
         chain.newest.greatest_ms = max(chain.newest.greatest_ms, *(one.greatest_ms for one in ranges))
+        self.committed += replay_transactions(partition, self.kept, range(first, end))
         self._report.losses.append(
             f"Partition {index}: the log lacks offsets {first} to {end - 1}, which are kept from the object store."
-            " Consumers may now get aborted or deleted records among them, and those whose erasure was unfinished."
+            " Repeat any deletion or erasure that began just before the failure."
         )
 
     def find_first_stored(self, partition: SurvivingPartition) -> int:

@@ -6,6 +6,7 @@ from typing import NamedTuple
 import anyio
 
 from ..cluster.catalog import TopicRecord
+from ..shards.aborted_transactions import AbortedTransactions
 from ..shards.shard import Shard
 from ..shards.shard_state import Chain
 from ..topics.configs import is_tiered
@@ -27,6 +28,10 @@ class LedTopic(NamedTuple):
     @property
     def key(self) -> tuple[int, bytes]:
         return self.shard.shard_id, self.record.topic_id
+
+    @property
+    def aborted(self) -> dict[int, AbortedTransactions]:
+        return {at: chain.transactions.aborted for at, chain in self.chains.items()}
 
     @property
     def is_still_led(self) -> bool:

@@ -16,8 +16,8 @@ import anyio.to_thread
 
 from store.packs.directory import PackSpan
 
-from ..cluster.remote_catalog import RemotePack
-from ..cluster.remote_commands import AbandonPacks, ReplacePacks
+from ..cluster.remote_catalog import NO_DELETIONS, PartitionDeletions, RemotePack
+from ..cluster.remote_commands import AbandonPacks, RecordDeletions, ReplacePacks
 from ..errors import MissingObjectError, ShardingError
 from ..shards.commands.splits import RaiseLocalStart, RaiseLogStart
 from ..shards.history_reads import HistoryReader
@@ -156,11 +156,20 @@ class PackEvictor:
         """Retire the packs that retention has passed, and those of topics whose remote storage was disabled."""
         for topic in self._retirement_failures.select_due(self._topics.list_led()):
             try:
+                await self._record_deletions(topic)
                 await self._retire(topic)
             except ShardingError as error:
                 self._retirement_failures.add(topic, error, RETRY_S)
             else:
                 self._retirement_failures.clear(topic)
+
+    async def _record_deletions(self, topic: LedTopic) -> None:
+        """Copy to the catalog what hides records in listed objects, so that a recovery does not expose them."""
+        if (record := self._storage.records.topics.get(topic.topic_id)) is None:
+            return
+        current = {at: PartitionDeletions(one.newest.deleted_end, one.erasures) for at, one in topic.chains.items()}
+        if changed := {at: one for at, one in current.items() if one != record.deletions.get(at, NO_DELETIONS)}:
+            await self._storage.submit(RecordDeletions(topic.topic_id, changed))
 
     async def _retire(self, topic: LedTopic) -> None:
         storage = self._storage

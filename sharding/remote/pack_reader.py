@@ -1,6 +1,6 @@
 """Presents the catalog's uploaded packs to shards as pack indexes, which read through the block cache."""
 
-from collections.abc import Awaitable, Callable, Generator, Sequence
+from collections.abc import Awaitable, Callable, Generator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Final, TypeVar
@@ -14,6 +14,7 @@ from store.packs.reader import PackFile
 
 from ..cluster.remote_catalog import RemoteObject, RemotePack, RemoteRange
 from ..errors import MissingObjectError
+from ..shards.aborted_transactions import AbortedTransactions, pack_aborted
 from .storage import RemoteStorage
 
 READERS_MAX: Final = 16
@@ -98,8 +99,8 @@ def open_pack(storage: RemoteStorage, stored: RemoteObject) -> PackFile:
     return PackFile(Path(stored.key), (storage.open(stored), stored.size_bytes))
 
 
-def describe_ranges(pack: PackFile) -> tuple[RemoteRange, ...]:
-    """Return the catalog's description of a pack's contents."""
+def describe_ranges(pack: PackFile, aborted: Mapping[int, AbortedTransactions]) -> tuple[RemoteRange, ...]:
+    """Return the catalog's description of a pack's contents, given the aborted transactions by partition."""
     return tuple(
         RemoteRange(
             partition=partition,
@@ -111,6 +112,7 @@ def describe_ranges(pack: PackFile) -> tuple[RemoteRange, ...]:
             raw_bytes=span.raw_bytes,
             arrived_ms=span.arrived_ms,
             compacted_end=span.compacted_end,
+            aborted=pack_aborted(aborted[partition].find_overlapping(span.first_offset, span.end_offset)),
         )
         for partition in pack.partitions
         for span in make_spans(pack, partition)

@@ -129,7 +129,7 @@ class PackUploader:
             if (plan := await self.plan_due(topic)) is None:
                 return
             async with self._files.open(shard, plan, erased) as pack:
-                added = RemotePack(await upload.put(name, pack.path), describe_ranges(pack))
+                added = RemotePack(await upload.put(name, pack.path), describe_ranges(pack, topic.aborted))
             starts = shard.group.list_term_starts()[-TERM_STARTS_MAX:]
             if await self._storage.submit(ReplacePacks(topic.topic_id, (added,), term_starts=starts)) is not True:
                 raise UploadRejectedError("The catalog did not accept an uploaded pack, because the topic has changed.")

@@ -87,6 +87,16 @@ class AbortedTransactions:
         return pack_columns(np.column_stack([np.array(column[first:end], np.int64) for column in self._columns]))
 
 
+def pack_aborted(rows: Sequence[AbortedRange]) -> bytes:
+    """Encode aborted transactions compactly, after their count. No rows take no bytes."""
+    return len(rows).to_bytes(4, "big") + pack_columns(np.array(rows, np.int64)) if rows else b""
+
+
+def unpack_aborted(packed: bytes) -> list[AbortedRange]:
+    shape = int.from_bytes(packed[:4], "big"), len(AbortedRange._fields)
+    return [AbortedRange(*row) for row in unpack_columns(packed[4:], shape).tolist()]
+
+
 class TransactionSnapshot(NamedTuple):
     """A partition's last stable offset and aborted transactions at one point in time."""
 

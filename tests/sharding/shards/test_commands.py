@@ -58,7 +58,7 @@ from sharding.cluster.catalog_commands import (
 )
 from sharding.cluster.data_shards import DATA_COMMANDS
 from sharding.cluster.destination_commands import SetDestination
-from sharding.cluster.remote_catalog import Marker, RemoteObject, RemotePack, RunCopy, TableRecord
+from sharding.cluster.remote_catalog import Marker, PartitionDeletions, RemoteObject, RemotePack, RunCopy, TableRecord
 from sharding.cluster.source_commands import RegisterSource, RestoreSources, RetireSource
 from sharding.cluster.sync_catalog import DestinationRecord, SourceRecord
 from sharding.shards.commands.append import Append
@@ -140,6 +140,7 @@ CATALOG_SAMPLES: list[StructCommand] = [
     remote_commands.EvictSplit(TOPIC_ID, (1, 2), ("key",)),
     remote_commands.ReplacePacks(TOPIC_ID, (RemotePack(OBJECT, ()),), ("old",)),
     remote_commands.AbandonPacks(TOPIC_ID),
+    remote_commands.RecordDeletions(TOPIC_ID, {1: PartitionDeletions(5)}),
     remote_commands.ExpediteDeletions(TOPIC_ID),
     remote_commands.FinishPurge(TOPIC_ID, 1, 5),
     remote_commands.ReportDamage("key", "It is missing."),

@@ -15,12 +15,12 @@ from uuid import UUID
 
 from sharding.cluster.catalog import Catalog, TopicRecord
 from sharding.cluster.remote_catalog import ObjectState
-from sharding.remote.pack_reader import describe_ranges
 from sharding.shards.shard import Shard
 from sharding.shards.shard_state import Chain
 from sharding.streams.runs.historic_splits import split_folder
 from sharding.topics.configs import is_tiered
 from store.errors import DamagedPackError
+from store.packs.directory import make_spans
 from store.packs.reader import PackFile
 from store.runs.manifest import SplitManifest
 
@@ -206,8 +206,8 @@ class StorageMonitor:
     def _scan_packs(self, topic_id: bytes, partition: int) -> Iterator[Range]:
         for path in self._folder.glob(f"node*/packs/*/{UUID(bytes=topic_id)}.*"):
             with suppress(DamagedPackError, OSError, ValueError):  # The file is torn, or is not a pack.
-                ranges = describe_ranges(PackFile(path))
-                yield from ((one.first_offset, one.end_offset) for one in ranges if one.partition == partition)
+                if partition in (pack := PackFile(path)).partitions:
+                    yield from ((one.first_offset, one.end_offset) for one in make_spans(pack, partition))
 
     def _report(self, rule: str, details: str) -> None:
         if rule not in self._reported:

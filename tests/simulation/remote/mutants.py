@@ -53,7 +53,7 @@ def upload_opens_its_pack_before_committing_the_key() -> BugPatch:
                 self._files.open(topic.shard, plan, {}) as pack,
                 self._uploader.begin(topic.topic_id, [name], size_bytes) as begun,
             ):
-                added = RemotePack(await begun.put(name, pack.path), describe_ranges(pack))
+                added = RemotePack(await begun.put(name, pack.path), describe_ranges(pack, topic.aborted))
                 await self._storage.submit(ReplacePacks(topic.topic_id, (added,)))
 
     return patch.object(PackUploader, "_upload", upload)
