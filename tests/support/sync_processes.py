@@ -65,9 +65,11 @@ class Cloud(NamedTuple):
 
     def read_records(self) -> Iterator[tuple[str, Event]]:
         """Yield each record of the topic with its origin header, in the order of its partition."""
-        offsets = self.apis[1].call("GET", TOPIC_PATH)["offsets"]
-        left_count = sum(end for _, end in offsets)
-        with closing(self.open_consumer(TOPIC, range(len(offsets)))) as consumer:
+        partitions = range(len(self.apis[1].call("GET", TOPIC_PATH)["offsets"]))
+        with closing(self.open_consumer(TOPIC, partitions)) as consumer:
+            # The end offsets must come from the leaders. Those of a follower's HTTP API may lag.
+            ranges = [consumer.get_watermark_offsets(TopicPartition(TOPIC, one), DEADLINE_S) for one in partitions]
+            left_count = sum(end for _, end in ranges)
             deadline_s = time.monotonic() + DEADLINE_S
             while left_count > 0:
                 if messages := consumer.consume(min(left_count, 10_000), 1):
