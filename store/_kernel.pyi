@@ -1,7 +1,8 @@
 # Type stubs for the C extension in `native/`. Arrays must be C-contiguous, and one of the wrong size raises ValueError.
 
 from array import array
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from typing import TypeVar
 
 import numpy as np
 from numpy.typing import NDArray
@@ -10,12 +11,35 @@ from typing_extensions import Buffer
 from .model.blocks import Int64Array
 from .runs.predicate_masks import NodeKind, Operand
 
+_Request = TypeVar("_Request")
+
 # Validate records and return their minimum and maximum timestamp delta, or None if they are invalid. If given, `rows`
 # (int64[8, record_count]) receives the offset delta, timestamp delta, key start and end, value start and end, headers
 # start and record end.
 def scan(
     payload: Buffer, record_count: int, last_offset_delta: int, rows: Int64Array | array[int] | None, /
 ) -> tuple[int, int] | None: ...
+
+# These two take exactly one small, uncompressed data batch with create times, and return None for any other batch or an
+# invalid one. The first validates the CRC and the header, and returns the fields of `BatchHeader`. The second validates
+# the records, and returns their minimum and maximum timestamp.
+def check_header(batch: Buffer, /) -> tuple[int, ...] | None: ...
+def bound_times(batch: Buffer, /) -> tuple[int, int] | None: ...
+
+# Decode a Produce request into the given message types, and return it with its end position. Return None if it is
+# invalid, or has tagged fields, null records or very many partitions.
+def decode_produce(
+    frame: memoryview,
+    position: int,
+    version: int,
+    request_type: Callable[..., _Request],
+    topic_type: Callable[..., object],
+    partition_type: Callable[..., object],
+    /,
+) -> tuple[_Request, int] | None: ...
+
+# Encode a Produce response. Return None if it is invalid or large, or has error details or leader hints.
+def encode_produce(response: object, version: int, /) -> bytes | None: ...
 
 # Encode records without headers for a batch with this base offset and timestamp. All lists must have the same length.
 def encode(

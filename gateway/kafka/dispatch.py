@@ -18,7 +18,8 @@ from typing import Final, cast
 import anyio
 import anyio.to_thread
 
-from ..wire.primitives import make_element_counter, skip_tags
+from ..wire import compiled_produce
+from ..wire.primitives import Buffer, make_element_counter, skip_tags
 from .apis import (
     add_offsets_to_txn,
     add_partitions_to_txn,
@@ -142,6 +143,7 @@ API_TABLE: Final = {
     76: Api("share_group_heartbeat", 1, 1, share_group_heartbeat.handle),
 }
 
+PRODUCE: Final = 0
 API_VERSIONS: Final = 18
 RECORD_APIS: Final = frozenset({0, 1})
 """Produce and Fetch are exempt from the large-request limit: their size comes from records, or they are frequent."""
@@ -161,6 +163,7 @@ def _build_routes() -> dict[int, Route]:
     for key, api in API_TABLE.items():
         messages = import_module(f"..wire.messages.{api.messages}", __package__)
         flexible_from = cast("int | None", messages.FLEXIBLE_FROM)
+        codec = compiled_produce if key == PRODUCE else messages
         for version in range(api.min_version, api.max_version + 1):
             has_tags = flexible_from is not None and version >= flexible_from
             route = Route(
@@ -168,8 +171,8 @@ def _build_routes() -> dict[int, Route]:
                 version=version,
                 api=api,
                 handle=api.handle,
-                decode=messages.REQUEST_DECODERS[version],
-                encode=messages.RESPONSE_ENCODERS[version],
+                decode=codec.REQUEST_DECODERS[version],
+                encode=cast("Callable[[object], list[Buffer]]", codec.RESPONSE_ENCODERS[version]),
                 has_tags=has_tags,
                 # A client must parse the ApiVersions response before it knows the supported versions.
                 response_has_tags=has_tags and key != API_VERSIONS,

@@ -1,4 +1,5 @@
-/* Computes the CRC-32 of each row's key and value. The Python twin is in `store/runs/format.py`. */
+/* Computes the CRC-32 of each row's key and value, whose Python twin is in `store/runs/format.py`, and the CRC-32C of
+ * small batches. */
 #include "kernel.h"
 
 #if defined(__x86_64__) && defined(__GNUC__)
@@ -6,31 +7,32 @@
 #define HAS_CARRYLESS 1 /* if the processor has it, too */
 #endif
 
-/* CRC_TABLE[n][b] is the CRC of byte b followed by n zeros, so one step handles eight bytes ("slicing by 8"). */
-static uint32_t CRC_TABLE[8][256];
+/* table[n][b] is the CRC of byte b followed by n zeros, so one step handles eight bytes ("slicing by 8"). */
+typedef uint32_t CrcTable[8][256];
+static CrcTable CRC32_TABLE, CRC32C_TABLE;
 
-static void fill_crc_table(void) {
+static void fill_crc_table(CrcTable table, uint32_t polynomial) {
     for (uint32_t byte = 0; byte < 256; byte++) {
         uint32_t crc = byte;
-        for (int bit = 0; bit < 8; bit++) crc = crc >> 1 ^ (crc & 1 ? 0xEDB88320u : 0);
-        CRC_TABLE[0][byte] = crc;
+        for (int bit = 0; bit < 8; bit++) crc = crc >> 1 ^ (crc & 1 ? polynomial : 0);
+        table[0][byte] = crc;
     }
     for (int zeros = 1; zeros < 8; zeros++)
         for (int byte = 0; byte < 256; byte++) {
-            uint32_t before = CRC_TABLE[zeros - 1][byte];
-            CRC_TABLE[zeros][byte] = before >> 8 ^ CRC_TABLE[0][before & 0xFF];
+            uint32_t before = table[zeros - 1][byte];
+            table[zeros][byte] = before >> 8 ^ table[0][before & 0xFF];
         }
 }
 
 /* The CRC state is inverted here, as it is inside zlib's `crc32`. */
-static uint32_t extend_by_table(uint32_t crc, Cursor from) {
+static uint32_t extend_by_table(CrcTable table, uint32_t crc, Cursor from) {
     for (; from.end - from.at >= 8; from.at += 8) {
         uint32_t next = 0;
-        for (int i = 0; i < 4; i++) next ^= CRC_TABLE[7 - i][(crc >> 8 * i & 0xFF) ^ from.at[i]];
-        for (int i = 4; i < 8; i++) next ^= CRC_TABLE[7 - i][from.at[i]];
+        for (int i = 0; i < 4; i++) next ^= table[7 - i][(crc >> 8 * i & 0xFF) ^ from.at[i]];
+        for (int i = 4; i < 8; i++) next ^= table[7 - i][from.at[i]];
         crc = next;
     }
-    while (from.at < from.end) crc = crc >> 8 ^ CRC_TABLE[0][(crc ^ *from.at++) & 0xFF];
+    while (from.at < from.end) crc = crc >> 8 ^ table[0][(crc ^ *from.at++) & 0xFF];
     return crc;
 }
 
@@ -94,11 +96,16 @@ static bool is_folding;
 /* Extend a CRC as zlib does: `crc` covers the preceding bytes, and is 0 at the start. */
 static uint32_t extend_crc(uint32_t crc, Cursor from) {
     bool is_long = from.end - from.at >= FOLDED_BYTES_MIN;
-    return ~(is_folding && is_long ? extend_by_folding(~crc, from) : extend_by_table(~crc, from));
+    return ~(is_folding && is_long ? extend_by_folding(~crc, from) : extend_by_table(CRC32_TABLE, ~crc, from));
+}
+
+uint32_t compute_crc32c(const uint8_t *start, const uint8_t *end) {
+    return ~extend_by_table(CRC32C_TABLE, UINT32_MAX, (Cursor){start, end});
 }
 
 void prepare_crc(void) {
-    fill_crc_table();
+    fill_crc_table(CRC32_TABLE, 0xEDB88320u);
+    fill_crc_table(CRC32C_TABLE, 0x82F63B78u);
     is_folding = CAN_FOLD;
 }
 

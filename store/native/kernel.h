@@ -11,6 +11,10 @@
 
 #pragma GCC visibility push(hidden)
 PyObject *kernel_scan(PyObject *module, PyObject *args);
+PyObject *kernel_check_header(PyObject *module, PyObject *batch);
+PyObject *kernel_bound_times(PyObject *module, PyObject *batch);
+PyObject *kernel_decode_produce(PyObject *module, PyObject *args);
+PyObject *kernel_encode_produce(PyObject *module, PyObject *args);
 PyObject *kernel_encode(PyObject *module, PyObject *args);
 PyObject *kernel_retime(PyObject *module, PyObject *args);
 PyObject *kernel_plan_fields(PyObject *module, PyObject *args);
@@ -42,6 +46,8 @@ PyObject *kernel_sum_leaves(PyObject *module, PyObject *args);
 PyObject *kernel_fold_groups(PyObject *module, PyObject *args);
 PyObject *kernel_number_groups(PyObject *module, PyObject *args);
 void prepare_crc(void);
+bool prepare_produce_messages(void);
+uint32_t compute_crc32c(const uint8_t *start, const uint8_t *end);
 double sum_pairwise(const double *at, Py_ssize_t count);
 #pragma GCC visibility pop
 
@@ -71,6 +77,14 @@ static inline bool skip_character(Cursor *from, int first) {
         int byte = take(from);
         if (byte < low || byte > high) return false;
     }
+    return true;
+}
+
+/* Read a signed big-endian number of up to 8 bytes. */
+static inline bool read_fixed(Cursor *from, int bytes, int64_t *value) {
+    if (from->end - from->at < bytes) return false;
+    *value = (int8_t)*from->at++;
+    while (--bytes) *value = *value * 256 + *from->at++;
     return true;
 }
 

@@ -17,6 +17,8 @@
  *     sum_column the same for an entire column                                  store/model/segment_sums.py
  *     sum_leaves merge the aggregates of leaves of the time index               store/index/leaves.py
  *
+ * `check_header` and `bound_times` validate a small produced batch (store/records/batches.py). `decode_produce` and
+ * `encode_produce` convert the messages of Kafka's Produce API (gateway/wire/compiled_produce.py).
  * `fill_masks` evaluates query conditions on blocks (store/runs/predicate_masks.py), and `find_members` searches the
  * dictionary of a string column (store/model/dictionaries.py).
  * `find_points`, `convert_points` and `append_times` read InfluxDB line protocol (store/decoding/line_protocol.py).
@@ -42,6 +44,10 @@
 
 static PyMethodDef FUNCTIONS[] = {
     {"scan", kernel_scan, METH_VARARGS, NULL},
+    {"check_header", kernel_check_header, METH_O, NULL},
+    {"bound_times", kernel_bound_times, METH_O, NULL},
+    {"decode_produce", kernel_decode_produce, METH_VARARGS, NULL},
+    {"encode_produce", kernel_encode_produce, METH_VARARGS, NULL},
     {"encode", kernel_encode, METH_VARARGS, NULL},
     {"retime", kernel_retime, METH_VARARGS, NULL},
     {"plan_fields", kernel_plan_fields, METH_VARARGS, NULL},
@@ -79,5 +85,5 @@ static struct PyModuleDef MODULE = {PyModuleDef_HEAD_INIT, .m_name = "_kernel", 
 
 PyMODINIT_FUNC PyInit__kernel(void) {
     prepare_crc();
-    return PyModuleDef_Init(&MODULE);
+    return prepare_produce_messages() ? PyModuleDef_Init(&MODULE) : NULL;
 }

@@ -140,6 +140,66 @@ PyObject *kernel_scan(PyObject *module, PyObject *args) {
     return found;
 }
 
+/* The fields of a batch header, as in `BatchHeader`. */
+enum {
+    BASE_OFFSET, LENGTH, LEADER_EPOCH, MAGIC, CRC, ATTRIBUTES, LAST_OFFSET_DELTA, BASE_TIMESTAMP, MAX_TIMESTAMP,
+    PRODUCER_ID, PRODUCER_EPOCH, BASE_SEQUENCE, RECORD_COUNT, HEADER_FIELDS
+};
+enum { PREFIX_BYTES = 12, CRC_FROM = 21, RECORD_BYTES_MIN = 7, TRANSACTIONAL = 0x10 };
+/* For a larger batch, the hardware CRC of the Python twin saves more than the interpreter costs. */
+enum { SMALL_BATCH_BYTES_MAX = 2048 };
+
+/* Read the header of exactly one small batch. It must have uncompressed data records with their own timestamps. */
+static bool read_small_header(Cursor *from, int64_t header[HEADER_FIELDS]) {
+    static const int SIZES[HEADER_FIELDS] = {8, 4, 4, 1, 4, 2, 4, 8, 8, 8, 2, 4, 4};
+    int64_t bytes = from->end - from->at;
+    for (int field = 0; field < HEADER_FIELDS; field++)
+        if (!read_fixed(from, SIZES[field], &header[field])) return false;
+    header[LENGTH] += PREFIX_BYTES;
+    header[CRC] &= UINT32_MAX;
+    return bytes <= SMALL_BATCH_BYTES_MAX && header[LENGTH] == bytes && header[MAGIC] == 2 &&
+           !(header[ATTRIBUTES] & ~TRANSACTIONAL) && header[RECORD_COUNT] >= 1 &&
+           header[RECORD_COUNT] * RECORD_BYTES_MIN <= from->end - from->at;
+}
+
+static PyObject *make_numbers(const int64_t *numbers, int count) {
+    PyObject *tuple = PyTuple_New(count);
+    for (int i = 0; tuple && i < count; i++) {
+        PyObject *number = PyLong_FromLongLong(numbers[i]);
+        if (!number || PyTuple_SetItem(tuple, i, number)) Py_CLEAR(tuple);
+    }
+    return tuple;
+}
+
+PyObject *kernel_check_header(PyObject *module, PyObject *batch) {
+    Py_buffer view;
+    int64_t header[HEADER_FIELDS];
+    (void)module;
+    if (PyObject_GetBuffer(batch, &view, PyBUF_SIMPLE)) return NULL;
+    const uint8_t *start = view.buf;
+    Cursor from = {start, start + view.len};
+    bool is_valid = read_small_header(&from, header) && header[LAST_OFFSET_DELTA] == header[RECORD_COUNT] - 1 &&
+                    (header[PRODUCER_ID] < 0 ? !(header[ATTRIBUTES] & TRANSACTIONAL)
+                                             : header[PRODUCER_EPOCH] >= 0 && header[BASE_SEQUENCE] >= 0) &&
+                    header[CRC] == compute_crc32c(start + CRC_FROM, from.end);
+    PyBuffer_Release(&view);
+    return is_valid ? make_numbers(header, HEADER_FIELDS) : Py_NewRef(Py_None);
+}
+
+PyObject *kernel_bound_times(PyObject *module, PyObject *batch) {
+    Py_buffer view;
+    int64_t header[HEADER_FIELDS], bounds[2];
+    (void)module;
+    if (PyObject_GetBuffer(batch, &view, PyBUF_SIMPLE)) return NULL;
+    Cursor from = {view.buf, (const uint8_t *)view.buf + view.len};
+    bool is_valid = read_small_header(&from, header) &&
+                    read_records(from, header[RECORD_COUNT], header[LAST_OFFSET_DELTA], NULL, &bounds[0], &bounds[1]) &&
+                    !__builtin_add_overflow(bounds[0], header[BASE_TIMESTAMP], &bounds[0]) &&
+                    !__builtin_add_overflow(bounds[1], header[BASE_TIMESTAMP], &bounds[1]);
+    PyBuffer_Release(&view);
+    return is_valid ? make_numbers(bounds, 2) : Py_NewRef(Py_None);
+}
+
 /* Get an item of a list. These functions return false with an exception set on failure. */
 static bool get_number(PyObject *list, Py_ssize_t row, int64_t *number) {
     PyObject *item = PyList_GetItem(list, row);

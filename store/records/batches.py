@@ -231,6 +231,8 @@ def validate_batch(batch: Buffer) -> BatchHeader:
 
     Raises CorruptBatchError, UnsupportedMagicError, UnsupportedCompressionError or InvalidRecordError.
     """
+    if kernel.compiled is not None and (fields := kernel.compiled.check_header(batch)) is not None:
+        return _make_header(fields)
     try:
         header = read_header(batch)
     except CorruptBatchError as error:
@@ -329,6 +331,8 @@ def time_bounds(
     With `is_brief`, raise LongCheckError instead of doing slow work in Python, such as diagnosing an error or parsing
     very many headers. Also raises CorruptBatchError or InvalidRecordError.
     """
+    if kernel.compiled is not None and (bounds := kernel.compiled.bound_times(batch)) is not None:
+        return _make_bounds(bounds)
     if not header.record_count:
         raise InvalidRecordError("The batch has no records, so it has no timestamps.")
     payload = _payload(batch, header, inflated_bytes_max)

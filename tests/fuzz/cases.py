@@ -27,6 +27,7 @@ from tests.fuzz.group_folds import fold_differences, pass_invalid_arguments
 from tests.fuzz.json_paths import random_document, random_fields
 from tests.fuzz.line_protocol import line_differences
 from tests.fuzz.masks import mask_differences
+from tests.fuzz.produce_messages import produce_differences
 from tests.fuzz.result_rows import row_differences
 from tests.fuzz.sealing import sealing_differences
 from tests.support.damage import INTERESTING, damaged
@@ -107,6 +108,7 @@ def differences(seed: int, compiled: ModuleType) -> Iterator[str]:
     yield from row_differences(rng, compiled)
     yield from gather_differences(rng, compiled)
     yield from mask_differences(rng, compiled)
+    yield from produce_differences(rng, compiled, _copy_exact)
 
 
 def _batch(rng: random.Random) -> bytes:

@@ -7,6 +7,8 @@ import numpy as np
 import pytest
 
 from store.model.byte_spans import Spans, make_spans
+from store.model.events import Record
+from store.records.batches import NO_PRODUCER, Producer, encode_batch, read_header
 from tests.support.kernel import built_kernel, plan_member
 
 
@@ -88,3 +90,13 @@ def test_a_row_crc_equals_zlib_at_every_length(compiled: ModuleType) -> None:
     crcs = np.empty(len(values), np.uint32)
     compiled.row_crcs(*make_spans([b"key"] * len(values)), *make_spans(values), crcs)
     assert crcs.tolist() == [crc32(value, crc32(b"key")) for value in values]
+
+
+@pytest.mark.parametrize("value_bytes", [0, 1, 7, 8, 100, 1_900])
+@pytest.mark.parametrize("producer", [NO_PRODUCER, Producer(7, 1, 20), Producer(7, 1, 20, is_transactional=True)])
+def test_the_kernel_validates_a_small_batch_itself(compiled: ModuleType, value_bytes: int, producer: Producer) -> None:
+    records = [Record(0, 50, b"k", b"v" * value_bytes), Record(1, -3, None, None)]
+    batch = encode_batch(records, base_offset=0, producer=producer)
+    assert compiled.check_header(batch) == read_header(batch)
+    assert compiled.bound_times(batch) == (-3, 50)
+    assert compiled.check_header(batch[:-1] + b"\x01") is None
