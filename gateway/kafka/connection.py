@@ -97,6 +97,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self._is_write_due = False
         self._is_reading_paused = False
         self._is_resume_due = False
+        self._is_at_eof = False
         self._mute_timer: asyncio.TimerHandle | None = None
         """The timer that ends quota throttling, or None if the connection is not throttled."""
         self._close_reason = CloseReason.BY_PEER
@@ -176,6 +177,10 @@ class KafkaConnection(asyncio.BufferedProtocol):
 
     def eof_received(self) -> bool:
         """Close the connection when the client stops sending, even if responses are pending, as Kafka does."""
+        # TLS reports the end even while reading is paused, so requests with acks=0 may still be waiting to start.
+        self._is_at_eof = True
+        if self._blocked == BLOCKED_ON_SLICE:
+            self._start_next_slice()
         return False
 
     def pause_writing(self) -> None:
@@ -206,7 +211,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
                 self._start_request(*frame)
                 if not reader.has_unread:  # the common case of a single request needs no clock read
                     break
-                if pipeline_budget.is_exhausted:
+                if pipeline_budget.is_exhausted and not self._is_at_eof:
                     self._blocked |= BLOCKED_ON_SLICE
                     pipeline_budget.wait(self._start_next_slice)
         except (MalformedFrameError, MalformedError) as error:
