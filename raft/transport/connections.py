@@ -2,6 +2,9 @@
 
 Received frames are delivered for at most `TIME_SLICE_MS` at a time, so that a burst of small frames cannot block the
 event loop.
+
+The small frames of an event loop iteration are held, and share one write at its end. Many busy Raft groups therefore
+cost a peer one system call and one wake-up, instead of one for each group.
 """
 
 from __future__ import annotations
@@ -21,7 +24,9 @@ if TYPE_CHECKING:
     from ..interfaces import Buffer, NodeId
 
 JOINED_BYTES_MAX: Final = 32 * 1024
-"""A frame up to this size is joined into one buffer, which is cheaper than writing its parts separately."""
+"""A frame up to this size is copied into a shared buffer, which is cheaper than writing its parts separately."""
+HELD_BYTES_MAX: Final = 256 * 1024
+"""Held frames are written before the end of the iteration once they reach this size."""
 TIME_SLICE_MS: Final = 5
 CERTIFIED_NODE_KEY: Final = "certified"
 """The `get_extra_info` key under which a TLS transport gives the node id in the peer's certificate."""
@@ -63,6 +68,8 @@ class PeerConnection(asyncio.BufferedProtocol):
         self._transport: asyncio.Transport | None = None
         self._is_lost = False
         self._is_delivery_scheduled = False
+        self._held: list[Buffer] = []
+        self._held_bytes = 0
         self._reason = ""
 
     # Called by the transport
@@ -110,7 +117,7 @@ class PeerConnection(asyncio.BufferedProtocol):
 
     @property
     def queued_bytes(self) -> int:
-        return 0 if self._transport is None else self._transport.get_write_buffer_size()
+        return 0 if self._transport is None else self._transport.get_write_buffer_size() + self._held_bytes
 
     def send(self, buffers: Sequence[Buffer]) -> None:
         """Queue one frame. An empty frame is a ping. The buffers must not be modified afterwards."""
@@ -120,30 +127,45 @@ class PeerConnection(asyncio.BufferedProtocol):
         for part in buffers:
             size += part.nbytes if isinstance(part, memoryview) else len(part)
         self.bytes_out += LENGTH.size + size
-        if size <= JOINED_BYTES_MAX:
-            self._transport.write(b"".join((LENGTH.pack(size), *buffers)))
-        else:
+        if size > JOINED_BYTES_MAX:
+            self._write_held()
             self._transport.writelines((LENGTH.pack(size), *buffers))
+            return
+        if not self._held:
+            asyncio.get_running_loop().call_soon(self._write_held)
+        self._held += (LENGTH.pack(size), *buffers)
+        self._held_bytes += LENGTH.size + size
+        if self._held_bytes >= HELD_BYTES_MAX:
+            self._write_held()
 
     def send_all(self, frames: Sequence[Sequence[Buffer]]) -> None:
-        """Queue several small frames with one write."""
+        """Write several small frames now, with one write."""
         if self._transport is None or not self.is_open:
             return
         parts = [part for frame in frames for part in (LENGTH.pack(sum(map(len, frame))), *frame)]
         joined = b"".join(parts)
         self.bytes_out += len(joined)
-        self._transport.write(joined)
+        self._held.append(joined)
+        self._write_held()
+
+    def _write_held(self) -> None:
+        if self._held:
+            held, self._held, self._held_bytes = self._held, [], 0
+            if self._transport is not None and not self._transport.is_closing():
+                self._transport.write(b"".join(held))
 
     def close(self, reason: str) -> None:
         """Stop delivering frames, and close the socket after the queued data has been sent."""
         if self.is_open:
             self.is_open = False
             self._reason = reason
+            self._write_held()
             if self._transport is not None:
                 self._transport.close()
 
     def abort(self, reason: str) -> None:
         """Close immediately and discard queued data. `on_lost` is called before this returns."""
+        self._write_held()
         transport, self._transport = self._transport, None
         if transport is not None:
             transport.abort()
