@@ -84,7 +84,8 @@ static PyObject *read_topic(Decoder *decoder) {
     PyObject *name = id == NO_ID ? read_string(decoder, false) : PyUnicode_FromString(""), *topic = NULL;
     PyObject *partitions = name ? read_array(decoder, read_partition) : NULL;
     if (partitions && read_no_tags(decoder))
-        topic = PyObject_CallFunction(decoder->topic_type, "Oy#O", name, id, (Py_ssize_t)UUID_BYTES, partitions);
+        topic = PyObject_CallFunction(decoder->topic_type, "ONO", name,
+                                      PyBytes_FromStringAndSize((const char *)id, UUID_BYTES), partitions);
     Py_XDECREF(partitions);
     Py_XDECREF(name);
     return topic;
