@@ -22,6 +22,7 @@
 # make remote-kills FAULTS=100           Kill nodes during uploads to SeaweedFS and during evictions. Resumable.
 # make newest                Run `make demo ONCE=1` in a fresh environment with the newest dependencies.
 # make study                 Measure cost curves and inserts for docs/performance/ (20 minutes). Resumable.
+# make headlines             Measure the summary of docs/performance.md on this commit (two hours). Resumable.
 SHELL := /bin/bash
 # A Python without profile-guided optimization, such as pyenv's default build, needs about a third more CPU. Use the
 # system's build if it has the same minor version as `python3`, can create an environment and can compile the kernel.
@@ -44,7 +45,7 @@ QUICK_TESTS := $(addprefix tests/,raft/core cep/model cep/dsl cep/operators time
 SOURCES := timesplit gateway cep sharding raft store oscompat
 KERNEL_SOURCES := $(wildcard store/native/*.[ch])
 
-.PHONY: demo quick test test-types test-suite shake simulate fuzz hostile kills sync-kills remote-kills study evidence newest lint style install tools messages flight-messages docs python-api clean
+.PHONY: demo quick test test-types test-suite shake simulate fuzz hostile kills sync-kills remote-kills study headlines evidence newest lint style install tools messages flight-messages docs python-api clean
 
 $(BIN)/python:
 	$(PYTHON) -m venv $(VENV)
@@ -130,6 +131,9 @@ newest:
 study: $(STAMPS)/dev
 	$(BIN)/python -m benchmarks.study $(if $(ANEW),--anew); code=$$?; \
 		$(BIN)/python -m benchmarks.curves $(if $(ANEW),--anew) && exit $$code
+
+headlines: $(STAMPS)/dev $(STAMPS)/tools $(STAMPS)/programs
+	$(BIN)/python -m benchmarks.headlines $(STAMPS)/headlines/$$(git rev-parse --short HEAD)
 
 simulate: $(STAMPS)/dev
 	$(BIN)/python -m tests.simulation $(if $(LIFECYCLE),--lifecycle) $(if $(SCALE_OUT),--scale-out) $(if $(SYNC),--sync) \

@@ -31,6 +31,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from benchmarks.apache_kafka import ApacheKafka, client_settings, memory_mib
 from benchmarks.costs.meters import cpu_s_by_pid
+from benchmarks.interpreter import describe_interpreter
 from benchmarks.produce_rate import Rate, push
 from store.model.events import Record
 from store.records import batches
@@ -147,6 +148,7 @@ def main() -> None:
     parser.add_argument("--floor", type=float, default=0.7)
     parser.add_argument("--tls", action="store_true")
     args = parser.parse_args()
+    print(describe_interpreter())
     is_below = False
     lock_path = Path(os.environ.get("BENCH_LOCK", Path(tempfile.gettempdir()) / "bench.lock"))
     count = 1 if args.rf == 1 else 3

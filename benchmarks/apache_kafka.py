@@ -9,6 +9,7 @@ import shutil
 import subprocess
 import tempfile
 import time
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Self
 
@@ -17,6 +18,7 @@ from tests.support.certificates import Authority
 from tests.support.ports import free_ports
 
 READY_DEADLINE_S = 60.0
+CLIENT_DEADLINE_S = 3_600.0
 CLUSTER_ID = "5L6g3nShT-eMCtK--X86sw"
 
 
@@ -26,8 +28,11 @@ class ApacheKafka:
     With more than one process, internal topics have up to 3 replicas and min.insync.replicas is 2.
     """
 
-    def __init__(self, count: int = 1, authority: Authority | None = None) -> None:
-        """If a certificate authority is given, clients connect with TLS and the brokers use its certificates."""
+    def __init__(
+        self, count: int = 1, authority: Authority | None = None, properties: Mapping[str, str] | None = None
+    ) -> None:
+        """With a certificate authority, clients connect with TLS. `properties` are additional broker settings."""
+        self._properties = properties or {}
         self.address = ""
         self._authority = authority
         self.processes: list[subprocess.Popen[bytes]] = []
@@ -78,6 +83,7 @@ class ApacheKafka:
             "transaction.state.log.min.isr": "1" if self._count == 1 else "2",
             "min.insync.replicas": "1" if self._count == 1 else "2",
             "group.initial.rebalance.delay.ms": "0",
+            **self._properties,
         }
         if self._authority is not None:
             properties |= {
@@ -145,6 +151,14 @@ class ApacheKafka:
         """The process id of a single-broker cluster."""
         (pid,) = self.pids
         return pid
+
+
+def run_client(program: str, *arguments: str) -> str:
+    """Run a Java class or source file with Kafka's jars and the optimizing compiler, and return its stdout."""
+    command = ["java", "-Xmx1G", "-XX:+UseParallelGC", "-cp", f"{jars()}/*", program, *arguments]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=CLIENT_DEADLINE_S, check=False)
+    assert done.returncode == 0, f"{program} ended with {done.returncode}:\n{(done.stdout + done.stderr)[-3000:]}"
+    return done.stdout
 
 
 def client_settings(servers: str, authority: Authority | None) -> dict[str, object]:

@@ -23,6 +23,7 @@ from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from benchmarks.apache_kafka import ApacheKafka
+from benchmarks.interpreter import describe_interpreter
 from benchmarks.produce_rate import Load, push
 from tests.support.server_process import NodeProcess
 
@@ -107,6 +108,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rounds", type=int, default=30)
     rounds = parser.parse_args().rounds
+    print(describe_interpreter())
     with tempfile.TemporaryDirectory() as folder, ApacheKafka() as kafka:
         node = NodeProcess(Path(folder) / "data").start()
         try:

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from benchmarks.apache_kafka import cpu_seconds
+from benchmarks.interpreter import describe_interpreter
 from gateway.wire.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tests.support.raw_kafka import batch_of, request_frame
 from tests.support.server_process import NodeProcess, node_of_checkout
@@ -53,6 +54,7 @@ def main() -> None:
     parser.add_argument("--loads", type=int, default=len(LOADS), help="number of workloads to run, smallest first")
     parser.add_argument("--seconds", type=float, default=0.5, help="duration of each measurement")
     args = parser.parse_args()
+    print(describe_interpreter())
     base, this = args.base.absolute(), Path(__file__).parents[1]
     with tempfile.TemporaryDirectory() as folder:
         checkouts = {"base": base, "this": this, "base again": base}

@@ -26,6 +26,7 @@ from statistics import median
 
 import uvloop
 
+from benchmarks.interpreter import describe_interpreter
 from benchmarks.raft_log import ClosedLoop
 from benchmarks.replication_floor import FloorGroup, FloorNode
 from raft.clock import LoopClock
@@ -97,6 +98,7 @@ def main() -> None:
     if options.member is not None:
         uvloop.run(member(**options.member))
         return
+    print(describe_interpreter())
     if not options.idle_only:
         print("case            |   entries/s   MB/s  p50 ms  p99 ms | CPU us: leader  others     all | ratio")
         for case in CASES:

@@ -1,0 +1,147 @@
+"""End-to-end latency at fixed rates, against Apache Kafka: `python -m benchmarks.end_to_end_latency [--plot FILE.svg]`.
+
+The method is that of the OpenMessaging benchmark. Java clients write records of 1 KB to 16 partitions with `acks=all`,
+and read them back. A first run finds each system's peak rate, and the others use 50% and 80% of the lower peak.
+
+Both topics have `retention.bytes`, which both systems enforce once a minute. Timesplit's topic is an event stream, so
+the node also indexes each record and seals splits. The benchmark fails unless sealing and retention have happened.
+Each run has a new cluster, so that the background work of one run cannot delay the next.
+"""
+
+import argparse
+import statistics
+import tempfile
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import NamedTuple
+
+import matplotlib as mpl
+from confluent_kafka import Consumer, TopicPartition
+from confluent_kafka.admin import AdminClient, NewTopic
+from matplotlib.figure import Figure
+
+from benchmarks.apache_kafka import ApacheKafka, run_client
+from benchmarks.interpreter import describe_interpreter
+from sharding.packs.retention import CHECK_S
+from tests.support.server_cluster import ProcessCluster
+
+PROGRAM = Path(__file__).parent / "java" / "FixedRateLoad.java"
+TOPIC = "latency"
+PARTITIONS = 16
+SHARES = (0.5, 0.8)
+PERCENTILES = ("p50", "p99", "p99.9")
+COLORS = {"Timesplit": "#4477aa", "Apache Kafka": "#ccbb44"}
+SEGMENT_BYTES_MIN = 1 << 20
+PEAK_S = 15
+
+
+class Result(NamedTuple):
+    records_per_s: float
+    latencies_ms: list[float]
+
+
+def run_load(address: str, rate: int, args: argparse.Namespace) -> Result:
+    """Run the clients at this many records per second, or at full speed for 0."""
+    numbers = PARTITIONS, rate, args.warm_up, args.seconds if rate else PEAK_S
+    output = run_client(str(PROGRAM), address, TOPIC, *map(str, numbers))
+    records_per_s, *latencies_ms = map(float, output.split())
+    return Result(records_per_s, latencies_ms)
+
+
+def check_retention(address: str) -> None:
+    consumer = Consumer({"bootstrap.servers": address, "group.id": TOPIC})
+    log_start, _ = consumer.get_watermark_offsets(TopicPartition(TOPIC, 0), 30)
+    consumer.close()
+    assert log_start > 0, "Retention deleted nothing. Raise --seconds or lower --retention-mib."
+
+
+def make_configs(args: argparse.Namespace) -> dict[str, str]:
+    return {"retention.bytes": str((args.retention_mib << 20) // PARTITIONS)}
+
+
+def measure_timesplit(rate: int, args: argparse.Namespace) -> Result:
+    with tempfile.TemporaryDirectory() as folder, ProcessCluster(Path(folder), count=args.rf) as cluster:
+        cluster.start()
+        topic = {
+            "name": TOPIC,
+            "partitions": PARTITIONS,
+            "schema": {"device": "string", "value": "double"},
+            "configs": make_configs(args) | {"split.bytes": str((args.retention_mib << 20) // 4)},
+        }
+        cluster.running[0].post_json("/api/v1/topics", topic)
+        result = run_load(cluster.kafka, rate, args)
+        # Retention deletes only the records of a stream that are sealed. At the peak rate, sealing may lag.
+        if rate:
+            check_retention(cluster.kafka)
+        return result
+
+
+def measure_kafka(rate: int, args: argparse.Namespace) -> Result:
+    intervals = dict.fromkeys(("log.retention.check.interval.ms", "log.initial.task.delay.ms"), f"{CHECK_S * 1e3:.0f}")
+    with ApacheKafka(args.rf, properties=intervals) as kafka:
+        segment_bytes = max((args.retention_mib << 20) // PARTITIONS // 4, SEGMENT_BYTES_MIN)
+        configs = make_configs(args) | {"segment.bytes": str(segment_bytes), "file.delete.delay.ms": "1000"}
+        admin = AdminClient(kafka.client)
+        admin.create_topics([NewTopic(TOPIC, PARTITIONS, args.rf, config=configs)])[TOPIC].result(30)
+        result = run_load(kafka.address, rate, args)
+        if rate:
+            check_retention(kafka.address)
+        return result
+
+
+SYSTEMS: Mapping[str, Callable[[int, argparse.Namespace], Result]] = {
+    "Timesplit": measure_timesplit,
+    "Apache Kafka": measure_kafka,
+}
+
+
+def measure_latencies(rate: int, args: argparse.Namespace) -> dict[str, list[float]]:
+    """Return each system's percentiles, as medians over the rounds."""
+    rounds = [
+        {name: SYSTEMS[name](rate, args).latencies_ms for name in sorted(SYSTEMS, reverse=bool(number % 2))}
+        for number in range(args.rounds)
+    ]
+    return {name: [*map(statistics.median, zip(*(one[name] for one in rounds), strict=True))] for name in SYSTEMS}
+
+
+def plot(latencies: Mapping[str, Mapping[str, list[float]]], path: Path) -> None:
+    """Draw one panel for each rate."""
+    figure = Figure(figsize=(8, 3.2), layout="constrained")
+    panels = figure.subplots(1, len(latencies), sharey=True)
+    for axes, (title, by_system) in zip(panels, latencies.items(), strict=True):
+        for name, values_ms in by_system.items():
+            axes.plot(PERCENTILES, values_ms, marker="o", label=name, color=COLORS[name])
+        axes.set(title=title, yscale="log")
+        axes.spines[["top", "right"]].set_visible(False)
+    panels[0].set_ylabel("end-to-end latency, ms")
+    panels[0].legend(frameon=False)
+    with mpl.rc_context({"svg.fonttype": "none", "svg.hashsalt": "latency"}):
+        figure.savefig(path, metadata={"Date": None} if path.suffix == ".svg" else None)
+
+
+def main(arguments: list[str] | None = None) -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--rf", type=int, default=1, choices=(1, 3), help="the number of nodes and of replicas")
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--warm-up", type=float, default=20, help="seconds of each run that are not measured")
+    parser.add_argument("--seconds", type=float, default=60, help="measured seconds of each run at a fixed rate")
+    parser.add_argument("--retention-mib", type=int, default=256, help="the size that the topic retains")
+    parser.add_argument("--plot", type=Path, help="the image file to write")
+    args = parser.parse_args(arguments)
+    print(describe_interpreter())
+    peaks = {name: measure(0, args).records_per_s for name, measure in SYSTEMS.items()}
+    print("Peak records per second:", ", ".join(f"{name} {peak:,.0f}" for name, peak in peaks.items()))
+    print(f"| Rate | System | {' | '.join(f'{one}, ms' for one in PERCENTILES)} |\n|---|---|---|---|---|", flush=True)
+    latencies = dict[str, dict[str, list[float]]]()
+    for share in SHARES:
+        rate = int(share * min(peaks.values()))
+        title = f"{share:.0%}: {rate:,} records/s"
+        latencies[title] = measure_latencies(rate, args)
+        for name, values_ms in latencies[title].items():
+            print(f"| {title} | {name} | {' | '.join(f'{one:.1f}' for one in values_ms)} |", flush=True)
+    if args.plot is not None:
+        plot(latencies, args.plot)
+
+
+if __name__ == "__main__":
+    main()
