@@ -27,8 +27,10 @@ PAID, PAID_GROUP, ASSIGNED, OPEN = "paid", "payers", "assigned", "open"
 OPEN_MS = 900_000
 # Since data format 6: users, ACLs, quotas, a computed attribute, and value indexes.
 INDEXED, USER, PASSWORD = "indexed", "alice", "wonderland"
+# Since data format 7: a registry schema, nested attributes, event time from the payload, and an edge's position.
+SYNCED, SOURCE, SYNCED_COUNT = "synced", "plant", 30
 ALL_RESOURCES = (("cluster", "kafka-cluster"), ("topic", "*"), ("group", "*"), ("transactional_id", "*"))
-SINGLE_PARTITION_TOPICS = {DELETED, OLD, LATEST, MERGED, PAID}
+SINGLE_PARTITION_TOPICS = {DELETED, OLD, LATEST, MERGED, PAID, SYNCED}
 OLD_COUNT, OLD_BYTES, OLD_START, ERASED = 120, 100_000, 7, "ada@example.org"
 # One more than the number of runs that are merged into one.
 MERGED_COUNT = 9
@@ -112,6 +114,26 @@ def fill_transactions(node: NodeProcess) -> None:
     consumer.close()
 
 
+def fill_synced(node: NodeProcess, edge_folder: Path) -> None:
+    """Register a schema, and deliver nested records from an edge to a stream that takes its time from them."""
+    HTTP.post(f"http://{node.http}/subjects/prices-value/versions", json={"schema": '"double"'}).raise_for_status()
+    schema = {"level": "double from reading.level", "at": "timestamp from reading.at"}
+    configs = {"event.time.path": "reading.at"}
+    _request(node, "POST", "topics", {"name": SYNCED, "partitions": 1, "schema": schema, "configs": configs})
+    readings = [{"reading": {"at": BEGIN_MS + number, "level": number / 2}} for number in range(SYNCED_COUNT)]
+    rows = [(None, json.dumps(one).encode(), [], BEGIN_MS - 1) for one in readings]
+    edge = NodeProcess(edge_folder, environment={"no_proxy": "127.0.0.1"}).start()
+    try:
+        _request(edge, "POST", "topics", {"name": SYNCED, "partitions": 1})
+        _request(edge, "PUT", f"topics/{SYNCED}/sync", {"url": f"http://{node.http}", "source": SOURCE})
+        for part in (rows[:20], rows[20:]):
+            seal(node, SYNCED)
+            _produce(edge, SYNCED, "none", iter(part))
+            wait_until(lambda: not _request(edge, "GET", f"topics/{SYNCED}/sync").json()["unsent_count"], what="sync")
+    finally:
+        edge.kill()
+
+
 def fill_secured(node: NodeProcess) -> None:
     """Write an indexed topic, a user, a quota and ACLs. Anonymous clients may do anything, and alice read one topic."""
     schema = {"symbol": "string", "price": "double", "qty": "long", "notional": "double = price * qty"}
@@ -189,6 +211,8 @@ def read_results(node: NodeProcess) -> dict[str, object]:
         found[PAID] = _read_transactional(node)
     if INDEXED in topics:
         found[INDEXED] = _read_secured(node)
+    if SYNCED in topics:
+        found[SYNCED] = _read_synced(node)
     for group, offsets in GROUPS.items():
         consumer = Consumer({"bootstrap.servers": node.kafka, "group.id": group})
         committed = _fetch_committed(consumer, [TopicPartition(*tp) for tp in offsets])
@@ -361,6 +385,17 @@ def _read_secured(node: NodeProcess) -> dict[str, object]:
         "users": _request(node, "GET", "users").json()["users"],
         "quotas": _request(node, "GET", "quotas").json()["quotas"],
         "acls": sorted(acls, key=json.dumps),
+    }
+
+
+def _read_synced(node: NodeProcess) -> dict[str, object]:
+    """Return the registered schema, the position of the edge, and aggregates of its records."""
+    (source,) = _request(node, "GET", f"topics/{SYNCED}/sources").json()["sources"]
+    (row,) = _request(node, "GET", f"topics/{SYNCED}/aggregate?agg=count,sum(level),max(at),max(_ts)").json()["rows"]
+    return {
+        "schema": HTTP.get(f"http://{node.http}/subjects/prices-value/versions/1").raise_for_status().json(),
+        "source": [source["name"], source["delivered_count"], [one["offset"] for one in source["channels"]]],
+        "aggregates": _without_unsettled(row),
     }
 
 

@@ -15,7 +15,16 @@ from pathlib import Path
 from tests.support.polling import wait_until
 from tests.support.server_cluster import ProcessCluster
 
-from .contents import fill, fill_packed, fill_secured, fill_transactions, is_maintenance_done, read_results, tear_tail
+from .contents import (
+    fill,
+    fill_packed,
+    fill_secured,
+    fill_synced,
+    fill_transactions,
+    is_maintenance_done,
+    read_results,
+    tear_tail,
+)
 
 HERE = Path(__file__).parent
 # The smallest allowed sizes, because most of a segment is zeros.
@@ -32,6 +41,7 @@ def write(name: str, node_count: int) -> None:
         fill(cluster.nodes[1])
         fill_transactions(cluster.nodes[1])
         fill_packed(cluster.nodes[1])
+        fill_synced(cluster.nodes[1], Path(folder) / "edge")
         fill_secured(cluster.nodes[1])
         wait_until(
             lambda: all(map(is_maintenance_done, cluster.nodes.values())),
