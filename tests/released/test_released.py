@@ -25,8 +25,9 @@ from .contents import (
 HERE = Path(__file__).parent
 RELEASES = sorted(path.name for path in HERE.iterdir() if (path / "1-nodes.json").exists())
 OLDEST, NEWEST = "ef58cbe", "eaaa6c92"
-# `make test` reads a cluster of the newest format and a single node of the others. It also writes to the single nodes
-# of the oldest and the newest format and restarts them. `make evidence` does that with all other directories.
+# NEWEST has the format of the last release, and cd8ba480 has format 7. `make test` reads a cluster of NEWEST and a
+# single node of the others. It also writes to the single nodes of OLDEST and NEWEST and restarts them. `make evidence`
+# does that with all other directories.
 WRITTEN = [(OLDEST, 1), (NEWEST, 1)]
 READ_ONLY = [(release, 3 if release == NEWEST else 1) for release in RELEASES if release != OLDEST]
 DIRECTORIES = [
