@@ -14,6 +14,7 @@ import asyncio
 import contextlib
 import logging
 import socket
+import ssl
 from collections import deque
 from collections.abc import Coroutine, Mapping, Sequence
 from types import CoroutineType
@@ -35,6 +36,7 @@ from .listener import Listener
 from .metrics import CloseReason
 from .quotas import RequestUsage
 from .redirect_limiter import RedirectLimiter
+from .tls_drain import TlsDrainTransport
 from .wrong_port import send_wrong_port_response
 
 log = logging.getLogger(__name__)
@@ -91,13 +93,13 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self._metrics = server.context.metrics
         self._reader = RequestFrameReader(server.read_buffer, server.context.settings.frame_bytes_max, server.budget)
         self._transport: asyncio.Transport | None = None
+        self._tls: ssl.SSLObject | None = None
         self._in_flight: deque[RequestContext] = deque()
         self._out: list[Buffer] = []
         self._blocked = 0
         self._is_write_due = False
         self._is_reading_paused = False
         self._is_resume_due = False
-        self._is_at_eof = False
         self._mute_timer: asyncio.TimerHandle | None = None
         """The timer that ends quota throttling, or None if the connection is not throttled."""
         self._close_reason = CloseReason.BY_PEER
@@ -111,6 +113,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = stream = cast("asyncio.Transport", transport)
+        self._tls = stream.get_extra_info("ssl_object")
         peer = stream.get_extra_info("peername")
         self.host = str(peer[0]) if peer else ""
         self._metrics.connections_opened += 1
@@ -149,6 +152,10 @@ class KafkaConnection(asyncio.BufferedProtocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         del exc
+        tls, self._tls = self._tls, None
+        if tls is not None and not self._blocked & (CLOSING | BLOCKED_ON_WRITE):
+            self._transport = TlsDrainTransport(self, tls, is_paused=self._is_reading_paused)
+            return
         self._blocked |= CLOSING
         self._transport = None
         self._update_backlog()
@@ -177,10 +184,6 @@ class KafkaConnection(asyncio.BufferedProtocol):
 
     def eof_received(self) -> bool:
         """Close the connection when the client stops sending, even if responses are pending, as Kafka does."""
-        # TLS reports the end even while reading is paused, so requests with acks=0 may still be waiting to start.
-        self._is_at_eof = True
-        if self._blocked == BLOCKED_ON_SLICE:
-            self._start_next_slice()
         return False
 
     def pause_writing(self) -> None:
@@ -211,7 +214,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
                 self._start_request(*frame)
                 if not reader.has_unread:  # the common case of a single request needs no clock read
                     break
-                if pipeline_budget.is_exhausted and not self._is_at_eof:
+                if pipeline_budget.is_exhausted:
                     self._blocked |= BLOCKED_ON_SLICE
                     pipeline_budget.wait(self._start_next_slice)
         except (MalformedFrameError, MalformedError) as error:

@@ -6,10 +6,7 @@ import struct
 import psutil
 import pytest
 
-from gateway.authentication.tls import ReloadingTls, TlsFiles
 from gateway.kafka.connection import coalesce_parts
-from gateway.kafka.listener import Listener
-from gateway.kafka.security_protocols import SecurityProtocol
 from gateway.kafka.settings import KafkaSettings
 from gateway.wire.messages.api_versions import ApiVersionsRequest
 from gateway.wire.messages.heartbeat import HeartbeatRequest
@@ -18,7 +15,6 @@ from gateway.wire.messages.metadata import MetadataRequest
 from gateway.wire.messages.produce import ProduceRequest
 from sharding.errors import NotLeaderError
 from store.records.batches import validate_batch
-from tests.support.certificates import Authority
 from tests.support.kafka_listener import served
 from tests.support.produce import fetch_request, fetched, produce_request, produced
 from tests.support.raw_kafka import batch_of, request_frame
@@ -515,16 +511,3 @@ async def test_an_empty_produce_is_answered() -> None:
     async with served() as listener:
         client = await listener.connect()
         await client.call("produce", 9, ProduceRequest(None, -1, 1_000, []))
-
-
-async def test_pipelined_requests_without_acks_survive_the_close_of_a_tls_connection(tmp_path) -> None:
-    authority = Authority(tmp_path)
-    tls = ReloadingTls(TlsFiles(certificate=authority.issue("server")))
-    secured = Listener(name="SSL", protocol=SecurityProtocol.SSL, tls=tls)
-    async with served(KafkaSettings(spare_us=0), listeners=[secured]) as listener:
-        client = await listener.connect(ssl=authority.client_context(), server_hostname="localhost")
-        await listener.until(lambda: listener.metrics.connections_open)
-        client.writer.write(request_frame("produce", 9, 0, produce_request(acks=0)) * 20)
-        client.writer.close()
-        await listener.until(lambda: not listener.metrics.connections_open)
-        assert len(listener.node.logs["t", 0].batches) == 20

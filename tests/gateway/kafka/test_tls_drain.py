@@ -1,0 +1,97 @@
+"""Requests with acks=0 are appended even if their TLS client closes the connection right after them."""
+
+import asyncio
+import random
+import socket
+import ssl
+from contextlib import asynccontextmanager, suppress
+
+import pytest
+import uvloop
+
+from gateway.authentication.tls import ReloadingTls, TlsFiles
+from gateway.kafka.listener import Listener
+from gateway.kafka.security_protocols import SecurityProtocol
+from gateway.kafka.settings import KafkaSettings
+from store.encoding.compression import Compression
+from store.model.events import Record
+from store.records.batches import encode_batch, read_header
+from tests.support.certificates import Authority
+from tests.support.kafka_listener import served
+from tests.support.produce import produce_request
+from tests.support.raw_kafka import request_frame
+
+FIRST_MS = 1_700_000_000_000
+
+
+def make_frames(count, value_bytes, codec=Compression.NONE, acks=0):
+    value = random.Random(1).randbytes(value_bytes)
+    batches = (
+        encode_batch([Record(0, FIRST_MS + one, None, value)], base_offset=0, compression=codec) for one in range(count)
+    )
+    return b"".join(request_frame("produce", 9, 0, produce_request(batch, acks=acks)) for batch in batches)
+
+
+@asynccontextmanager
+async def send_and_close(port, context, data, *, has_close_notify):
+    loop, incoming, outgoing = asyncio.get_running_loop(), ssl.MemoryBIO(), ssl.MemoryBIO()
+    tls = context.wrap_bio(incoming, outgoing, server_hostname="localhost")
+    with socket.socket() as sock:
+        sock.setblocking(False)
+        await loop.sock_connect(sock, ("127.0.0.1", port))
+        while tls.version() is None:
+            try:
+                tls.do_handshake()
+            except ssl.SSLWantReadError:
+                await loop.sock_sendall(sock, outgoing.read())
+                incoming.write(await loop.sock_recv(sock, 65_536))
+        tls.write(data)
+        if has_close_notify:
+            with suppress(ssl.SSLWantReadError):
+                tls.unwrap()
+        await loop.sock_sendall(sock, outgoing.read())
+        sock.shutdown(socket.SHUT_WR)
+        yield
+
+
+def list_appended(folder, data, *, has_close_notify):
+    """Return the numbers of the appended batches. This runs on uvloop, as a node does, for its TLS transport."""
+    authority = Authority(folder)
+    tls = ReloadingTls(TlsFiles(certificate=authority.issue("server")))
+    secured = Listener(name="SSL", protocol=SecurityProtocol.SSL, tls=tls)
+
+    async def run():
+        async with (
+            served(KafkaSettings(spare_us=0), listeners=[secured]) as listener,
+            send_and_close(listener.address[1], authority.client_context(), data, has_close_notify=has_close_notify),
+        ):
+            metrics = listener.metrics
+            await listener.until(lambda: metrics.connections_opened and not metrics.connections_open)
+            await listener.until(lambda: not metrics.frame_bytes_held)
+            return [read_header(one).max_timestamp_ms - FIRST_MS for _, one in listener.node.logs["t", 0].batches]
+
+    return uvloop.run(run())
+
+
+@pytest.mark.parametrize("has_close_notify", [True, False])
+@pytest.mark.parametrize(
+    ("count", "value_bytes", "codec"),
+    [
+        pytest.param(100, 10, Compression.NONE, id="in the frame reader"),
+        pytest.param(600, 1_000, Compression.NONE, id="in the TLS buffer"),
+        pytest.param(5, 40_000, Compression.GZIP, id="behind a large compressed batch"),
+    ],
+)
+def test_waiting_requests_are_appended_once_and_in_order(tmp_path, count, value_bytes, codec, has_close_notify):
+    data = make_frames(count, value_bytes, codec)
+    assert list_appended(tmp_path, data, has_close_notify=has_close_notify) == list(range(count))
+
+
+@pytest.mark.parametrize("tail", [make_frames(1, 40_000)[:-1], b"\xff" * 8], ids=["incomplete", "malformed"])
+def test_a_bad_last_frame_is_dropped_and_its_memory_is_released(tmp_path, tail):
+    assert list_appended(tmp_path, make_frames(100, 10) + tail, has_close_notify=False) == list(range(100))
+
+
+def test_the_first_response_to_a_closed_connection_ends_its_requests(tmp_path):
+    appended = list_appended(tmp_path, make_frames(300, 10, acks=1), has_close_notify=True)
+    assert 0 < len(appended) < 300
