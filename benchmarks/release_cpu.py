@@ -38,10 +38,12 @@ def start_cluster(stack: ExitStack, source: Path, node_count: int) -> ProcessClu
     cluster = stack.enter_context(ProcessCluster(folder, count=node_count, environment={"PYTHONPATH": str(source)}))
     for node in cluster.nodes.values():
         node.folder = source
-    first = cluster.start().nodes[1]
+    return cluster.start()
+
+
+def create_stream(cluster: ProcessCluster) -> None:
     topic = {"name": TOPIC, "partitions": PARTITIONS, "schema": SCHEMA, "configs": {"split.ms": str(SPLIT_MS)}}
-    first.post_json("/api/v1/topics", topic)
-    return cluster
+    cluster.nodes[1].post_json("/api/v1/topics", topic)
 
 
 def produce(clusters: Sequence[ProcessCluster], seconds: float, rate: int) -> None:
@@ -75,6 +77,8 @@ def report(title: str, clusters: Sequence[ProcessCluster], work: Callable[[], No
 def compare(sources: Sequence[Path], node_count: int, args: argparse.Namespace) -> None:
     with ExitStack() as stack:
         clusters = [start_cluster(stack, source, node_count) for source in sources]
+        for cluster in clusters:
+            create_stream(cluster)
         time.sleep(SETTLE_S)
         report(f"{node_count} nodes, idle", clusters, lambda: time.sleep(args.seconds))
         report(f"{node_count} nodes, under load", clusters, lambda: produce(clusters, args.seconds, args.rate))
