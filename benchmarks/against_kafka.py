@@ -17,7 +17,6 @@ import argparse
 import fcntl
 import os
 import statistics
-import struct
 import sys
 import tempfile
 import time
@@ -32,9 +31,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from benchmarks.apache_kafka import ApacheKafka, client_settings, memory_mib
 from benchmarks.costs.meters import cpu_s_by_pid
 from benchmarks.interpreter import describe_interpreter
-from benchmarks.produce_rate import Rate, push
-from store.model.events import Record
-from store.records import batches
+from benchmarks.produce_rate import Load, Rate, push
 from tests.support.certificates import Authority
 from tests.support.server_cluster import ProcessCluster
 
@@ -119,17 +116,21 @@ def measure(side: Side, size: int, acks: str, *, replication_factor: int, megaby
     )
 
 
+def wait_until_writable(address: str, topic: str) -> None:
+    """Write one record to a new topic. The producer retries until the partition has a leader."""
+    producer = Producer({"bootstrap.servers": address})
+    producer.produce(topic, b"")
+    unsent_count = producer.flush(DEADLINE_S)
+    assert not unsent_count, f"Topic {topic!r} accepted no record within {DEADLINE_S:.0f} s."
+
+
 def measure_small_requests(address: str, pid: int, seconds: float) -> Rate:
     """Measure requests/s and server CPU per request, with one single-record request in flight per connection."""
     topic = f"small-{uuid.uuid4().hex[:8]}"
     admin = AdminClient({"bootstrap.servers": address})
     admin.create_topics([NewTopic(topic, 1, 1)])[topic].result(30)
-    batch = batches.encode_batch([Record(0, int(time.time() * 1000), None, os.urandom(100))], base_offset=0)
-    body = struct.pack(">hhii", -1, 1, 10_000, 1) + struct.pack(">h", len(topic)) + topic.encode()
-    body += struct.pack(">iii", 1, 0, len(batch)) + batch
-    head = struct.pack(">hhih", 0, 3, 1, 5) + b"bench"
-    request = struct.pack(">i", len(head) + len(body)) + head + body
-    return push(address, pid, request, CONNECTIONS, seconds)
+    wait_until_writable(address, topic)
+    return push(address, pid, Load(1, 100, CONNECTIONS, 1).frame(topic), CONNECTIONS, seconds)
 
 
 def get_file_system(folder: str) -> str:

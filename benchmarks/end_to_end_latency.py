@@ -3,8 +3,10 @@
 The method is that of the OpenMessaging benchmark. Java clients write records of 1 KB to 16 partitions with `acks=all`,
 and read them back. A first run finds each system's peak rate, and the others use 50% and 80% of the lower peak.
 
-Both topics have `retention.bytes`, which both systems enforce once a minute. Timesplit's topic is an event stream, so
-the node also indexes each record and seals splits. The benchmark fails unless sealing and retention have happened.
+Both topics have `retention.bytes`, which both systems enforce at least once a minute. Kafka deletes only whole
+segments, so its segments have that size too. Timesplit's topic is an event stream, so the node also indexes each record
+and seals splits. Each of its runs prints the share of the records that were sealed at the end, which shows whether the
+rate is sustainable. The benchmark fails unless sealing and retention have happened at the fixed rates.
 Each run has a new cluster, so that the background work of one run cannot delay the next.
 """
 
@@ -32,7 +34,6 @@ SHARES = (0.5, 0.8)
 PERCENTILES = ("p50", "p99", "p99.9")
 COLORS = {"Timesplit": "#4477aa", "Apache Kafka": "#ccbb44"}
 SEGMENT_BYTES_MIN = 1 << 20
-PEAK_S = 15
 
 
 class Result(NamedTuple):
@@ -42,17 +43,24 @@ class Result(NamedTuple):
 
 def run_load(address: str, rate: int, args: argparse.Namespace) -> Result:
     """Run the clients at this many records per second, or at full speed for 0."""
-    numbers = PARTITIONS, rate, args.warm_up, args.seconds if rate else PEAK_S
+    numbers = PARTITIONS, rate, args.warm_up, args.seconds
     output = run_client(str(PROGRAM), address, TOPIC, *map(str, numbers))
     records_per_s, *latencies_ms = map(float, output.split())
     return Result(records_per_s, latencies_ms)
 
 
-def check_retention(address: str) -> None:
+def list_offsets(address: str) -> list[tuple[int, int]]:
+    """Return the start offset and the end offset of each partition."""
     consumer = Consumer({"bootstrap.servers": address, "group.id": TOPIC})
-    log_start, _ = consumer.get_watermark_offsets(TopicPartition(TOPIC, 0), 30)
+    offsets = [consumer.get_watermark_offsets(TopicPartition(TOPIC, one), 30) for one in range(PARTITIONS)]
     consumer.close()
-    assert log_start > 0, "Retention deleted nothing. Raise --seconds or lower --retention-mib."
+    return offsets
+
+
+def check_retention(address: str) -> None:
+    assert all(start for start, _ in list_offsets(address)), (
+        "Retention deleted nothing in a partition. Raise --seconds or lower --retention-mib."
+    )
 
 
 def make_configs(args: argparse.Namespace) -> dict[str, str]:
@@ -70,6 +78,10 @@ def measure_timesplit(rate: int, args: argparse.Namespace) -> Result:
         }
         cluster.running[0].post_json("/api/v1/topics", topic)
         result = run_load(cluster.kafka, rate, args)
+        splits = cluster.running[0].get_json(f"/api/v1/topics/{TOPIC}/splits?sealed=true")["splits"]
+        sealed_count = max((sum(split["end_offsets"]) for split in splits), default=0)
+        share = sealed_count / sum(end for _, end in list_offsets(cluster.kafka))
+        print(f"At {result.records_per_s:,.0f} records/s, Timesplit sealed {share:.0%} of the records.", flush=True)
         # Retention deletes only the records of a stream that are sealed. At the peak rate, sealing may lag.
         if rate:
             check_retention(cluster.kafka)
@@ -79,7 +91,7 @@ def measure_timesplit(rate: int, args: argparse.Namespace) -> Result:
 def measure_kafka(rate: int, args: argparse.Namespace) -> Result:
     intervals = dict.fromkeys(("log.retention.check.interval.ms", "log.initial.task.delay.ms"), f"{CHECK_S * 1e3:.0f}")
     with ApacheKafka(args.rf, properties=intervals) as kafka:
-        segment_bytes = max((args.retention_mib << 20) // PARTITIONS // 4, SEGMENT_BYTES_MIN)
+        segment_bytes = max((args.retention_mib << 20) // PARTITIONS, SEGMENT_BYTES_MIN)
         configs = make_configs(args) | {"segment.bytes": str(segment_bytes), "file.delete.delay.ms": "1000"}
         admin = AdminClient(kafka.client)
         admin.create_topics([NewTopic(TOPIC, PARTITIONS, args.rf, config=configs)])[TOPIC].result(30)
@@ -124,20 +136,21 @@ def main(arguments: list[str] | None = None) -> None:
     parser.add_argument("--rf", type=int, default=1, choices=(1, 3), help="the number of nodes and of replicas")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--warm-up", type=float, default=20, help="seconds of each run that are not measured")
-    parser.add_argument("--seconds", type=float, default=60, help="measured seconds of each run at a fixed rate")
+    parser.add_argument("--seconds", type=float, default=60, help="measured seconds of each run")
     parser.add_argument("--retention-mib", type=int, default=256, help="the size that the topic retains")
     parser.add_argument("--plot", type=Path, help="the image file to write")
     args = parser.parse_args(arguments)
     print(describe_interpreter())
     peaks = {name: measure(0, args).records_per_s for name, measure in SYSTEMS.items()}
     print("Peak records per second:", ", ".join(f"{name} {peak:,.0f}" for name, peak in peaks.items()))
-    print(f"| Rate | System | {' | '.join(f'{one}, ms' for one in PERCENTILES)} |\n|---|---|---|---|---|", flush=True)
     latencies = dict[str, dict[str, list[float]]]()
     for share in SHARES:
         rate = int(share * min(peaks.values()))
         title = f"{share:.0%}: {rate:,} records/s"
         latencies[title] = measure_latencies(rate, args)
-        for name, values_ms in latencies[title].items():
+    print(f"| Rate | System | {' | '.join(f'{one}, ms' for one in PERCENTILES)} |\n|---|---|---|---|---|")
+    for title, by_system in latencies.items():
+        for name, values_ms in by_system.items():
             print(f"| {title} | {name} | {' | '.join(f'{one:.1f}' for one in values_ms)} |", flush=True)
     if args.plot is not None:
         plot(latencies, args.plot)

@@ -17,9 +17,9 @@ COMMANDS: Mapping[str, str] = {
     **{f"small-requests-{run}": "benchmarks.pipelined_requests" for run in (1, 2, 3)},
     "raft-groups": "benchmarks.raft_cluster --times 5",
     "kafka-tools": "benchmarks.kafka_perf_tools --rf 3",
-    "latency": "benchmarks.end_to_end_latency --plot docs/images/latency.svg",
+    "latency": "benchmarks.end_to_end_latency --rounds 1 --plot docs/images/latency.svg",
     "failover": "tests.evidence.faults --faults kill_leader --count 100 --seconds 540 --rate 300",
-    "restart": "benchmarks.restart",
+    "restart": "benchmarks.restart --limit inf",
     "sql": "benchmarks.against_questdb --runs 21",
     "sql-large": "benchmarks.against_questdb --events 100000000 --split-bytes 268435456 --memory-bytes-max 1073741824"
     " --states sealed --runs 5",

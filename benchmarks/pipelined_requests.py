@@ -22,6 +22,7 @@ from typing import NamedTuple, TypeVar
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
+from benchmarks.against_kafka import wait_until_writable
 from benchmarks.apache_kafka import ApacheKafka
 from benchmarks.interpreter import describe_interpreter
 from benchmarks.produce_rate import Load, push
@@ -122,6 +123,8 @@ def main() -> None:
                 "Kafka with fsync": Side(kafka.address, kafka.pid, "durable"),
                 "Kafka without fsync": Side(kafka.address, kafka.pid, "cached"),
             }
+            for side in sides.values():
+                wait_until_writable(side.address, side.topic)
             # Measure the rates first, because that warms up the JVM.
             compare_rates(sides, rounds)
             compare_times(sides, Path(folder), rounds)

@@ -13,6 +13,7 @@ import struct
 import tempfile
 import time
 from collections.abc import Mapping
+from contextlib import ExitStack
 from pathlib import Path
 from typing import NamedTuple
 
@@ -23,6 +24,10 @@ from tests.support.raw_kafka import batch_of, request_frame
 from tests.support.server_process import NodeProcess, node_of_checkout
 
 TOPIC, VERSION = "bench", 9
+# Offsets in a response of that version for one partition: the length of the topic's name plus one, and the error code
+# without that number. Decoding whole responses would make the client the bottleneck.
+NAME_LENGTH_OFFSET, ERROR_CODE_OFFSET = 10, 15
+RESPONSE_DEADLINE_S = 60
 
 
 class Load(NamedTuple):
@@ -56,6 +61,8 @@ def main() -> None:
     args = parser.parse_args()
     print(describe_interpreter())
     base, this = args.base.absolute(), Path(__file__).parents[1]
+    for checkout in (base, this):
+        check_kernel(checkout)
     with tempfile.TemporaryDirectory() as folder:
         checkouts = {"base": base, "this": this, "base again": base}
         nodes = {name: node_of_checkout(Path(folder) / name, checkout) for name, checkout in checkouts.items()}
@@ -69,10 +76,17 @@ def main() -> None:
                 node.kill()
 
 
+def check_kernel(checkout: Path) -> None:
+    """Exit if a checkout has not compiled its kernel, because its node would silently use the Python fallback."""
+    if (checkout / "store" / "native").exists() and not any((checkout / "store").rglob("_kernel*.so")):
+        raise SystemExit(f"{checkout} has no compiled kernel. Run `python setup.py build_ext --inplace` there.")
+
+
 def compare(load: Load, nodes: Mapping[str, NodeProcess], rounds: int, seconds: float) -> None:
     frame, found = load.frame(), list[dict[str, Rate]]()
-    for number in range(rounds + 1):
-        order = sorted(nodes, reverse=bool(number % 2))
+    order = list(nodes)
+    for _ in range(rounds + 1):
+        order.append(order.pop(0))
         found.append(
             {
                 name: push(nodes[name].kafka, nodes[name].pid, frame, load.connections, seconds, load.in_flight)
@@ -88,35 +102,39 @@ def compare(load: Load, nodes: Mapping[str, NodeProcess], rounds: int, seconds: 
 
 
 def push(address: str, pid: int, frame: bytes, connections: int, seconds: float, in_flight: int = 1) -> Rate:
-    """Resend the same request after each response, and measure the CPU of the server process `pid`."""
+    """Resend a frame of `Load` after each response, and measure the CPU of the server process `pid`."""
     host, port = address.rsplit(":", 1)
     buffers: dict[socket.socket, bytes] = {}
-    with selectors.DefaultSelector() as selector:
+    with selectors.DefaultSelector() as selector, ExitStack() as stack:
         for _ in range(connections):
-            connection = socket.create_connection((host, int(port)))
+            connection = stack.enter_context(socket.create_connection((host, int(port))))
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             selector.register(connection, selectors.EVENT_READ)
             buffers[connection] = b""
         cpu_before_s, start, done = cpu_seconds(pid), time.perf_counter(), 0
         for connection in buffers:
             connection.sendall(frame * in_flight)
-        while time.perf_counter() - start < seconds:
-            for key, _ in selector.select(1):
+        while not done or time.perf_counter() - start < seconds:
+            ready = selector.select(RESPONSE_DEADLINE_S)
+            assert ready, f"{address} sent no response for {RESPONSE_DEADLINE_S} s."
+            for key, _ in ready:
                 connection = key.fileobj
                 assert isinstance(connection, socket.socket)
-                count, buffers[connection] = _count_responses(buffers[connection] + connection.recv(65_536))
+                received = connection.recv(65_536)
+                assert received, f"{address} closed a connection."
+                count, buffers[connection] = _count_responses(buffers[connection] + received)
                 done += count
                 connection.sendall(frame * count)
         took_s, cpu_s = time.perf_counter() - start, cpu_seconds(pid) - cpu_before_s
-        for connection in buffers:
-            connection.close()
     return Rate(done / took_s, cpu_s / done * 1e6)
 
 
 def _count_responses(data: bytes) -> tuple[int, bytes]:
-    """Return the number of complete responses in `data`, and the remaining bytes."""
+    """Return the number of complete responses in `data`, and the remaining bytes. None may have an error."""
     count = 0
     while len(data) >= 4 and len(data) >= (end := 4 + struct.unpack_from(">i", data)[0]):
+        (code,) = struct.unpack_from(">h", data, ERROR_CODE_OFFSET + data[NAME_LENGTH_OFFSET])
+        assert not code, f"A produce request failed with error code {code}."
         count, data = count + 1, data[end:]
     return count, data
 
