@@ -234,7 +234,8 @@ class KafkaConnection(asyncio.BufferedProtocol):
     def _close_malformed(self, error: Exception) -> None:
         self._metrics.malformed_frames += 1
         log.info("Closing the connection from %s after a malformed frame: %s", self.host, error)
-        if not isinstance(error, HttpRequestError) or self._frames_started or self._transport is None:
+        is_http = isinstance(error, HttpRequestError) and not self._frames_started
+        if not is_http or self._transport is None or isinstance(self._transport, TlsDrainTransport):
             self.close_with_reason(CloseReason.MALFORMED)
             return
         # Discard the unread bytes. They would pause reading, which must continue while the HTTP response is sent.

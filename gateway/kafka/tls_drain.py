@@ -8,14 +8,18 @@ right after its last request, so the requests that wait in the frame reader or i
 import asyncio
 import ssl
 from collections.abc import Iterable
-from typing import cast
+from typing import Final, cast
+
+from .context import Buffer
+
+DISCARDED_BYTES_MAX: Final = 1 << 20
 
 
 class TlsDrainTransport(asyncio.Transport):
     """Replaces a lost TLS transport until the protocol has read all buffered input, and then reports the loss again.
 
-    The input is bounded by the read buffer of the lost transport. A write closes this transport, just as a write to a
-    closed TCP connection resets it.
+    The input is bounded by the read buffer of the lost transport. Responses are discarded. Nothing slows them down,
+    so the transport closes after `DISCARDED_BYTES_MAX`, instead of serving many large fetches that nobody reads.
     """
 
     def __init__(self, protocol: asyncio.BufferedProtocol, tls: ssl.SSLObject, *, is_paused: bool) -> None:
@@ -25,6 +29,7 @@ class TlsDrainTransport(asyncio.Transport):
         self._loop = asyncio.get_running_loop()
         self._is_paused = is_paused
         self._is_closing = False
+        self._discarded_bytes = 0
         self._next_read = self._loop.call_soon(self._read)
 
     def pause_reading(self) -> None:
@@ -34,12 +39,13 @@ class TlsDrainTransport(asyncio.Transport):
         self._is_paused = False
         self._schedule_read()
 
-    def write(self, data: object) -> None:
-        del data
-        self.close()
+    def write(self, data: Buffer) -> None:
+        self.writelines((data,))
 
-    def writelines(self, list_of_data: Iterable[object]) -> None:
-        self.write(list_of_data)
+    def writelines(self, list_of_data: Iterable[Buffer]) -> None:
+        self._discarded_bytes += sum(map(len, list_of_data))
+        if self._discarded_bytes > DISCARDED_BYTES_MAX:
+            self.close()
 
     def is_closing(self) -> bool:
         return self._is_closing
@@ -47,6 +53,7 @@ class TlsDrainTransport(asyncio.Transport):
     def close(self) -> None:
         if not self._is_closing:
             self._is_closing = True
+            self._next_read.cancel()  # The handle refers back to this transport.
             self._loop.call_soon(self._protocol.connection_lost, None)
 
     def abort(self) -> None:

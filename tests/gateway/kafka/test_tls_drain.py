@@ -5,14 +5,17 @@ import random
 import socket
 import ssl
 from contextlib import asynccontextmanager, suppress
+from unittest.mock import Mock
 
 import pytest
 import uvloop
 
 from gateway.authentication.tls import ReloadingTls, TlsFiles
-from gateway.kafka.listener import Listener
+from gateway.kafka.connection import KafkaConnection
+from gateway.kafka.listener import PLAIN_LISTENER, Listener
 from gateway.kafka.security_protocols import SecurityProtocol
 from gateway.kafka.settings import KafkaSettings
+from gateway.wire.messages.metadata import MetadataRequest
 from store.encoding.compression import Compression
 from store.model.events import Record
 from store.records.batches import encode_batch, read_header
@@ -92,6 +95,27 @@ def test_a_bad_last_frame_is_dropped_and_its_memory_is_released(tmp_path, tail):
     assert list_appended(tmp_path, make_frames(100, 10) + tail, has_close_notify=False) == list(range(100))
 
 
-def test_the_first_response_to_a_closed_connection_ends_its_requests(tmp_path):
+def test_a_request_with_a_response_does_not_drop_the_requests_behind_it(tmp_path):
+    data = make_frames(50, 10) + request_frame("metadata", 9, 0, MetadataRequest([])) + make_frames(50, 10)
+    assert list_appended(tmp_path, data, has_close_notify=True) == [*range(50)] * 2
+
+
+async def test_an_https_request_that_is_read_after_its_connection_was_lost_closes_the_connection():
+    def read(_, buffer):
+        buffer[:8] = b"POST /a "
+        return 8
+
+    async with served() as listener:
+        extra = {"ssl_object": Mock(read=read)}
+        connection = KafkaConnection(listener.server, PLAIN_LISTENER)
+        with socket.socket() as extra["socket"]:
+            connection.connection_made(Mock(get_extra_info=extra.get))
+        connection.connection_lost(ConnectionResetError())
+        await listener.until(lambda: not listener.metrics.connections_open)
+        assert listener.metrics.malformed_frames == 1
+
+
+def test_the_responses_to_a_closed_connection_are_limited(tmp_path, monkeypatch):
+    monkeypatch.setattr("gateway.kafka.tls_drain.DISCARDED_BYTES_MAX", 1_000)
     appended = list_appended(tmp_path, make_frames(300, 10, acks=1), has_close_notify=True)
     assert 0 < len(appended) < 300
