@@ -141,13 +141,13 @@ def get_file_system(folder: str) -> str:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--rf", type=int, default=1, choices=(1, 3))
-    parser.add_argument("--runs", type=int, default=3)
-    parser.add_argument("--mb", type=int, default=150)
-    parser.add_argument("--seconds", type=float, default=5.0)
-    parser.add_argument("--floor", type=float, default=0.7)
-    parser.add_argument("--tls", action="store_true")
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
+    parser.add_argument("--rf", type=int, default=1, choices=(1, 3), help="the number of nodes and of replicas")
+    parser.add_argument("--runs", type=int, default=3, help="measured rounds of each row")
+    parser.add_argument("--mb", type=int, default=150, help="size of each run; a quarter of it for small records")
+    parser.add_argument("--seconds", type=float, default=5.0, help="duration of the test of small requests")
+    parser.add_argument("--floor", type=float, default=0.7, help="the lowest ratio that passes")
+    parser.add_argument("--tls", action="store_true", help="connect the clients with TLS")
     args = parser.parse_args()
     print(describe_interpreter())
     is_below = False
@@ -212,8 +212,9 @@ def _measure_row(sides: Mapping[str, Side], size: int, acks: str, args: argparse
 
 
 def _format_speed(speed: Speed) -> str:
-    rates = f"{speed.produce_mb_s:.0f} {speed.consume_mb_s:.0f} MB/s"
-    return f"{rates} {speed.flush_p50_ms:.2f} {speed.flush_p99_ms:.2f} ms, client {100 * speed.client_share:.0f} %"
+    rates = f"produce {speed.produce_mb_s:.0f} consume {speed.consume_mb_s:.0f} MB/s"
+    latencies = f"p50 {speed.flush_p50_ms:.2f} p99 {speed.flush_p99_ms:.2f} ms"
+    return f"{rates}, {latencies}, client {100 * speed.client_share:.0f} %"
 
 
 if __name__ == "__main__":

@@ -71,9 +71,10 @@ def compare(ours: str, theirs: str, size: int, acks: str, args: argparse.Namespa
     ][1:]
     cells = [f"{size} B `acks={acks}`"]
     for field in range(len(Rates._fields)):
-        ratio = statistics.median(one[ours][field] / one[theirs][field] for one in rounds)
+        ratios = [one[ours][field] / one[theirs][field] for one in rounds]
         mine, other = (statistics.median(one[side][field] for one in rounds) for side in (ours, theirs))
-        cells.append(f"{ratio:.2f} ({mine:.0f} and {other:.0f} MB/s)")
+        spread = f"{min(ratios):.2f} to {max(ratios):.2f}"
+        cells.append(f"{statistics.median(ratios):.2f} ({spread}; medians {mine:.0f} and {other:.0f} MB/s)")
     return f"| {' | '.join(cells)} |"
 
 
