@@ -18,8 +18,8 @@ DISCARDED_BYTES_MAX: Final = 1 << 20
 class TlsDrainTransport(asyncio.Transport):
     """Replaces a lost TLS transport until the protocol has read all buffered input, and then reports the loss again.
 
-    The input is bounded by the read buffer of the lost transport. Responses are discarded. Nothing slows them down,
-    so the transport closes after `DISCARDED_BYTES_MAX`, instead of serving many large fetches that nobody reads.
+    The input is bounded by the read buffer of the lost transport. Responses are discarded, so there is no backpressure.
+    To bound the cost of pipelined fetches, the transport closes once it has discarded `DISCARDED_BYTES_MAX`.
     """
 
     def __init__(self, protocol: asyncio.BufferedProtocol, tls: ssl.SSLObject, *, is_paused: bool) -> None:
