@@ -12,8 +12,8 @@ When a schema arrives, the live index is rebuilt. Runs are decoded from their va
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator, Mapping
-from dataclasses import replace
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 from functools import partial
 from itertools import chain
 from typing import Final
@@ -32,6 +32,7 @@ from ..topics.configs import SKIP_DENIED
 from .consistency_levels import ReadableSnapshot
 from .local_topics import LocalTopic, LocalTopics
 from .query_snapshots import QuerySnapshot, QuerySnapshots, overlaps, select_overlapping
+from .runs.historic_splits import HistoricSplit
 
 WAIT_S: Final = 5.0
 POLL_S: Final = 0.1
@@ -43,6 +44,20 @@ COOLDOWN_PER_EVENT_S: Final = 0.000_2
 COOLDOWN_MAX_S: Final = 60.0
 
 IdTest = Callable[[SchemaId], bool]
+
+
+@dataclass(frozen=True, slots=True)
+class _FinalRange:
+    """The final time range of a snapshot, with its splits and the gaps of its live index.
+
+    Capture it with no `await` after the snapshot. A rebuilt index and rewritten runs no longer list a schema that has
+    arrived, but the snapshot still reads the nulls of the old ones.
+    """
+
+    view: QuerySnapshot
+    span: TimeRange
+    splits: Sequence[HistoricSplit]
+    live_gaps: Mapping[SchemaId, TimeRange]
 
 
 class MissingSchemas:
@@ -99,15 +114,16 @@ class MissingSchemas:
             known = self._lookup.registered.kinds
             found = await take()
             list_ids = self._make_lister(local, found.view, span)
-            final = found.view.reading.effective_span(span, Complete.WATERMARK)
-            if finality is Finality.NEVER or (finality is Finality.IF_PASSED and final.end_ms < span.end_ms):
+            passed = found.view.reading.effective_span(span, Complete.WATERMARK)
+            if finality is Finality.NEVER or (finality is Finality.IF_PASSED and passed.end_ms < span.end_ms):
                 return replace(found, list_missing_schemas=list_ids)
+            final = _capture_final_range(local, found.view, passed)
             is_skipped: IdTest = partial(self._is_skipped, local)
-            missing_id = await self._find_missing_id(local, found.view, final, known, is_skipped)
+            missing_id = await self._find_missing_id(local, final, known, is_skipped)
             if missing_id is not None and (is_settled := await self._make_settled_test(local, known)) is not None:
                 is_skipped = is_settled
                 if is_skipped(missing_id):
-                    missing_id = await self._find_missing_id(local, found.view, final, known, is_skipped)
+                    missing_id = await self._find_missing_id(local, final, known, is_skipped)
             if missing_id is None:
                 return replace(found, list_missing_schemas=[one for one in list_ids() if is_skipped(one)].copy)
             await self._wait_for(local, missing_id, deadline_s)
@@ -142,14 +158,10 @@ class MissingSchemas:
         )
 
     async def _find_missing_id(
-        self,
-        local: LocalTopic,
-        view: QuerySnapshot,
-        span: TimeRange,
-        known: Mapping[SchemaId, SchemaKind],
-        is_skipped: IdTest,
+        self, local: LocalTopic, final: _FinalRange, known: Mapping[SchemaId, SchemaKind], is_skipped: IdTest
     ) -> SchemaId | None:
         """Return the id of a missing schema that leaves an event of the snapshot with null attributes, if any."""
+        view, span = final.view, final.span
         if (schema := view.reading.schema) is None:
             return None
         scans: list[Iterator[SchemaId]] = []
@@ -160,14 +172,13 @@ class MissingSchemas:
                 return schema_id not in known and not is_skipped(schema_id)
 
             scans += [missing_in_index(source, schema, span, is_missing) for source in view.live]
-        for split in () if local.topic.is_compacted else select_overlapping(local.history.splits, span):
-            if split.manifest.number not in local.history.damaged:
-                scans += split.missing_schema_scans(view.deleted_ends, schema, span, known, is_skipped)
+        for split in final.splits:
+            scans += split.missing_schema_scans(view.deleted_ends, schema, span, known, is_skipped)
         registered = self._lookup.registered
         # A schema that is known but cannot be used will never give a value, so those nulls are final.
         indexed = {
             schema_id: times
-            for schema_id, times in _find_live_gaps(local, span).items()
+            for schema_id, times in final.live_gaps.items()
             if not is_skipped(schema_id) and (schema_id not in known or registered.can_read(schema_id))
         }
         if indexed:
@@ -227,6 +238,13 @@ class MissingSchemas:
         """Return whether the live index has null attributes that could be decoded now."""
         partitions = () if local.live_index is None else local.live.partitions
         return any(self._lookup.registered.can_read(one) for partition in partitions for one in partition.schema_gaps)
+
+
+def _capture_final_range(local: LocalTopic, view: QuerySnapshot, span: TimeRange) -> _FinalRange:
+    # `view.historic` omits the splits of which the query reads only a part.
+    splits = () if local.topic.is_compacted else select_overlapping(local.history.splits, span)
+    readable = [split for split in splits if split.manifest.number not in local.history.damaged]
+    return _FinalRange(view, span, readable, _find_live_gaps(local, span))
 
 
 def _find_live_gaps(local: LocalTopic, span: TimeRange) -> dict[SchemaId, TimeRange]:

@@ -16,6 +16,7 @@ from cep.kafka.clients import Brokers, Topics
 from cep.kafka.writer_schemas import WriterSchemas
 from gateway.kafka.server import KafkaServer
 from gateway.kafka.settings import KafkaSettings
+from gateway.registry.writer_schemas import BuiltInSchemas
 from sharding.access.interfaces import CLUSTER_NAME, Operation, ResourceType
 from sharding.api.cluster import NodeAddress
 from sharding.errors import InvalidRequestError, SchemaUnavailableError
@@ -26,6 +27,7 @@ from store.model.queries import AggregateQuery, Complete, Function, Measure
 from tests.sharding.access.samples import acl
 from tests.support.built_in_registry import InlineChecker, RegistryClient, record_schema
 from tests.support.partitions import append_with_retry
+from tests.support.polling import until_true
 from tests.support.registry_fixtures import avro, prefix
 from timesplit.assembly import wiring
 from timesplit.clients.kafka import KafkaCluster
@@ -104,6 +106,47 @@ async def test_final_results_use_registered_schemas_and_leave_other_ids_undecode
         await client.call("PUT", "/mode/old", {"mode": "IMPORT"})
         await client.register("old", SCHEMA, id=1)
         assert await first_final(client) == (1_021, [99_999_999])
+
+
+@pytest.mark.parametrize("is_sealed", [False, True], ids=["live index", "runs"])
+async def test_a_final_result_has_the_values_of_a_schema_that_arrives_during_the_query(
+    tmp_path, monkeypatch, is_sealed
+):
+    """A foreign id makes the query consult the registry. Meanwhile, the data of its snapshot is decoded again."""
+    fetch, make_foreign_test = BuiltInSchemas.fetch, BuiltInSchemas.make_foreign_test
+    is_consulted, may_respond = asyncio.Event(), asyncio.Event()
+
+    async def fetch_late(self, schema_id):
+        await is_consulted.wait()
+        return await fetch(self, schema_id)
+
+    async def respond_late(self):
+        is_consulted.set()
+        await may_respond.wait()
+        return await make_foreign_test(self)
+
+    monkeypatch.setattr(schema_lookup, "WAIT_S", 0.01)
+    monkeypatch.setattr(BuiltInSchemas, "fetch", fetch_late)
+    monkeypatch.setattr(BuiltInSchemas, "make_foreign_test", respond_late)
+    async with open_node(tmp_path, monkeypatch) as client:
+        schema_id = await client.register("t-value", SCHEMA)
+        await append_final(client, encode(1_000, 1))
+        await append_final(client, encode(7, schema_id))
+        services = client.node.time
+        if is_sealed:
+            await client.node.streams.get("t").seal()
+        local = services.topics.by_id[client.node.topics.get("t").topic_id.bytes]
+        old_index = local.live_index
+
+        query = asyncio.create_task(first_final(client))
+        await until_true(lambda: services.schemas.registered.can_read(schema_id))
+        if is_sealed:
+            await services.run_merges.check()
+            await until_true(lambda: local.history.splits[0].manifest.missing_schemas == [1])
+        else:
+            await until_true(lambda: local.live_index is not old_index)
+        may_respond.set()
+        assert await query == (7, [1])
 
 
 def check_commands_client(address, readable_id, secret_id):
