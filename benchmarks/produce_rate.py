@@ -17,7 +17,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import NamedTuple
 
-from benchmarks.apache_kafka import cpu_seconds
+from benchmarks.costs.meters import cpu_s_by_pid
 from benchmarks.interpreter import describe_interpreter
 from gateway.wire.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tests.support.raw_kafka import batch_of, request_frame
@@ -102,7 +102,7 @@ def compare(load: Load, nodes: Mapping[str, NodeProcess], rounds: int, seconds: 
 
 
 def push(address: str, pid: int, frame: bytes, connections: int, seconds: float, in_flight: int = 1) -> Rate:
-    """Resend a frame of `Load` after each response, and measure the CPU of the server process `pid`."""
+    """Resend a frame of `Load` after each response, and measure the CPU of process `pid` and its workers."""
     host, port = address.rsplit(":", 1)
     buffers: dict[socket.socket, bytes] = {}
     with selectors.DefaultSelector() as selector, ExitStack() as stack:
@@ -111,7 +111,7 @@ def push(address: str, pid: int, frame: bytes, connections: int, seconds: float,
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             selector.register(connection, selectors.EVENT_READ)
             buffers[connection] = b""
-        cpu_before_s, start, done = cpu_seconds(pid), time.perf_counter(), 0
+        cpu_before_s, start, done = cpu_s_by_pid([pid]), time.perf_counter(), 0
         for connection in buffers:
             connection.sendall(frame * in_flight)
         while not done or time.perf_counter() - start < seconds:
@@ -125,7 +125,7 @@ def push(address: str, pid: int, frame: bytes, connections: int, seconds: float,
                 count, buffers[connection] = _count_responses(buffers[connection] + received)
                 done += count
                 connection.sendall(frame * count)
-        took_s, cpu_s = time.perf_counter() - start, cpu_seconds(pid) - cpu_before_s
+        took_s, cpu_s = time.perf_counter() - start, cpu_s_by_pid([pid]) - cpu_before_s
     return Rate(done / took_s, cpu_s / done * 1e6)
 
 
