@@ -127,8 +127,10 @@ class LivePartition:
         self.unreadable_count = 0
         # The latest records that could not be decoded, each with its Kafka client id if this node is the leader.
         self.unread: deque[tuple[DecodeFailure, str | None]] = deque(maxlen=FAILURES_MAX)
-        # The events that were indexed with null attributes, by the id of the missing schema.
-        self.schema_gaps: dict[SchemaId, SchemaGap] = {}
+        # The events that were indexed with null attributes, by the id of the missing schema. None stands for the
+        # ids beyond `MISSING_SCHEMAS_MAX`, which can be any except `initial_schemas`.
+        self.schema_gaps: dict[SchemaId | None, SchemaGap] = {}
+        self.initial_schemas = registered.kinds
         # Called when a query begins to wait for records that are not indexed yet.
         self.on_wait: Callable[[], None] = _do_nothing
         # Whether its new records were deferred for as long as they may be.
@@ -291,11 +293,12 @@ class LivePartition:
                 future.set_result(None)
 
     def _record_gaps(self, schema_ids: frozenset[SchemaId], first_ms: int, last_ms: int, last_offset: int) -> None:
-        for schema_id in schema_ids:
+        is_full = len(self.schema_gaps) + len(schema_ids) >= MISSING_SCHEMAS_MAX
+        for schema_id in (*schema_ids, None) if is_full else schema_ids:
             if (gap := self.schema_gaps.get(schema_id)) is not None:
                 bounds_ms = min(gap.first_ms, first_ms), max(gap.last_ms, last_ms)
                 self.schema_gaps[schema_id] = SchemaGap(*bounds_ms, last_offset)
-            elif len(self.schema_gaps) < MISSING_SCHEMAS_MAX:
+            elif schema_id is None or len(self.schema_gaps) < MISSING_SCHEMAS_MAX:
                 self.schema_gaps[schema_id] = SchemaGap(first_ms, last_ms, last_offset)
 
     def snapshot(self) -> IndexSnapshot:

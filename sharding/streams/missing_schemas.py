@@ -12,7 +12,7 @@ When a schema arrives, the live index is rebuilt. Runs are decoded from their va
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import chain
@@ -57,7 +57,13 @@ class _FinalRange:
     view: QuerySnapshot
     span: TimeRange
     splits: Sequence[HistoricSplit]
-    live_gaps: Mapping[SchemaId, TimeRange]
+    live_gaps: Mapping[SchemaId | None, TimeRange]
+    # For each partition with a gap of unlisted ids, the schemas that its index has had from the start.
+    initial_schemas: Sequence[Container[SchemaId]]
+
+    def may_lack(self, schema_id: SchemaId) -> bool:
+        """Return whether the live index may have decoded events without this schema."""
+        return schema_id in self.live_gaps or any(schema_id not in one for one in self.initial_schemas)
 
 
 class MissingSchemas:
@@ -106,7 +112,7 @@ class MissingSchemas:
             return await take()
         if not self._lookup.has_registry:
             found = await take()
-            if finality is Finality.NEVER or not await self._has_registry_started(local, span):
+            if finality is Finality.NEVER or not await self._has_registry_started(local, found.view, span):
                 return found
         deadline_s = asyncio.get_running_loop().time() + WAIT_S
         while True:
@@ -128,14 +134,19 @@ class MissingSchemas:
                 return replace(found, list_missing_schemas=[one for one in list_ids() if is_skipped(one)].copy)
             await self._wait_for(local, missing_id, deadline_s)
 
-    async def _has_registry_started(self, local: LocalTopic, span: TimeRange) -> bool:
+    async def _has_registry_started(self, local: LocalTopic, view: QuerySnapshot, span: TimeRange) -> bool:
         """Return whether the built-in registry is in use, which a new record may show before this node's catalog does.
 
         Raises: SchemaUnavailableError.
         """
         if (built_in := self._lookup.built_in) is None:
             return False
-        if any(map(is_built_in_form, _find_live_gaps(local, span))):
+        has_candidate = any(one is None or is_built_in_form(one) for one in _find_live_gaps(local, span))
+        if not has_candidate and _has_log_scan(view):
+            final = _capture_final_range(local, view, view.reading.effective_span(span, Complete.WATERMARK))
+            found_id = await self._find_missing_id(local, final, {}, lambda one: not is_built_in_form(one))
+            has_candidate = found_id is not None
+        if has_candidate:
             try:
                 await built_in.make_foreign_test()
             except RegistryAwayError as error:
@@ -165,27 +176,26 @@ class MissingSchemas:
         if (schema := view.reading.schema) is None:
             return None
         scans: list[Iterator[SchemaId]] = []
-        is_scanned = local.topic.is_compacted or any(type(one) is PackSource for one in view.live)
-        if is_scanned and not span.is_empty:
+        registered = self._lookup.registered
+        if (local.topic.is_compacted or _has_log_scan(view)) and not span.is_empty:
             # Without an index, every query decodes the values. A compacted topic that was a stream keeps its last tick.
             def is_missing(schema_id: SchemaId) -> bool:
-                return schema_id not in known and not is_skipped(schema_id)
+                return not (schema_id in known and registered.try_load(schema_id)) and not is_skipped(schema_id)
 
             scans += [missing_in_index(source, schema, span, is_missing) for source in view.live]
         for split in final.splits:
             scans += split.missing_schema_scans(view.deleted_ends, schema, span, known, is_skipped)
-        registered = self._lookup.registered
-        # A schema that is known but cannot be used will never give a value, so those nulls are final.
-        indexed = {
-            schema_id: times
-            for schema_id, times in final.live_gaps.items()
-            if not is_skipped(schema_id) and (schema_id not in known or registered.can_read(schema_id))
-        }
-        if indexed:
-            times = indexed.values()
+
+        def is_awaited(schema_id: SchemaId) -> bool:
+            if not final.may_lack(schema_id) or is_skipped(schema_id):
+                return False
+            # A schema that is known but cannot be used will never give a value, so those nulls are final.
+            return schema_id not in known or not registered.try_load(schema_id) or registered.can_read(schema_id)
+
+        if times := [times for one, times in final.live_gaps.items() if one is None or is_awaited(one)]:
             hull = TimeRange(first_ms=min(one.first_ms for one in times), end_ms=max(one.end_ms for one in times))
             part = intersect(hull, span)
-            scans += [missing_in_index(source, schema, part, indexed.__contains__) for source in view.live]
+            scans += [missing_in_index(source, schema, part, is_awaited) for source in view.live]
         if not scans:
             return None
         return await self._snapshots.run_in_thread(local, lambda: next(chain.from_iterable(scans), None))
@@ -218,7 +228,7 @@ class MissingSchemas:
 
     def _make_lister(self, local: LocalTopic, view: QuerySnapshot, span: TimeRange) -> Callable[[], list[SchemaId]]:
         """Return a function that lists the ids that events of the span may lack, including those met while reading."""
-        indexed = [*_find_live_gaps(local, span)]
+        indexed = [one for one in _find_live_gaps(local, span) if one is not None]
         splits = select_overlapping(view.historic, span)
         can_read = self._lookup.registered.can_read
 
@@ -236,20 +246,32 @@ class MissingSchemas:
 
     def _is_stale(self, local: LocalTopic) -> bool:
         """Return whether the live index has null attributes that could be decoded now."""
+        registered = self._lookup.registered
         partitions = () if local.live_index is None else local.live.partitions
-        return any(self._lookup.registered.can_read(one) for partition in partitions for one in partition.schema_gaps)
+        listed = (one for partition in partitions for one in partition.schema_gaps if one is not None)
+        unlisted = (one for initial in _list_initial_schemas(local) for one in registered.kinds if one not in initial)
+        return any(map(registered.can_read, chain(listed, unlisted)))
+
+
+def _has_log_scan(view: QuerySnapshot) -> bool:
+    return any(type(one) is PackSource for one in view.live)
+
+
+def _list_initial_schemas(local: LocalTopic) -> list[Container[SchemaId]]:
+    partitions = () if local.live_index is None else local.live.partitions
+    return [one.initial_schemas for one in partitions if None in one.schema_gaps]
 
 
 def _capture_final_range(local: LocalTopic, view: QuerySnapshot, span: TimeRange) -> _FinalRange:
     # `view.historic` omits the splits of which the query reads only a part.
     splits = () if local.topic.is_compacted else select_overlapping(local.history.splits, span)
     readable = [split for split in splits if split.manifest.number not in local.history.damaged]
-    return _FinalRange(view, span, readable, _find_live_gaps(local, span))
+    return _FinalRange(view, span, readable, _find_live_gaps(local, span), _list_initial_schemas(local))
 
 
-def _find_live_gaps(local: LocalTopic, span: TimeRange) -> dict[SchemaId, TimeRange]:
+def _find_live_gaps(local: LocalTopic, span: TimeRange) -> dict[SchemaId | None, TimeRange]:
     """Return the schema ids that the live index lacked within a span, with bounds on the times of their events."""
-    found: dict[SchemaId, TimeRange] = {}
+    found: dict[SchemaId | None, TimeRange] = {}
     for partition in () if local.live_index is None else local.live.partitions:
         for schema_id, gap in partition.schema_gaps.items():
             times = TimeRange(first_ms=gap.first_ms, end_ms=gap.last_ms + 1)

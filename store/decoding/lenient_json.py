@@ -66,6 +66,14 @@ def try_parse_object(value: bytes) -> dict[str, object] | None:
     return cast("dict[str, object]", found) if isinstance(found, dict) else None
 
 
+def is_json_payload(payload: bytes) -> bool:
+    """Return whether the payload of a registry frame is a JSON object, which is decoded without its schema.
+
+    Leading whitespace does not count, because it can be the length of an Avro string that contains JSON.
+    """
+    return payload.startswith(b"{") and try_parse_object(payload) is not None
+
+
 def drop_if_unencodable(member: object) -> object:
     """Return a JSON member unchanged if it can be encoded as UTF-8 again, otherwise None."""
     try:

@@ -15,7 +15,7 @@ from ..model.fields import AttributeType, Field
 from .content_columns import ContentReader, to_json_text
 from .json_document import try_parse_document
 from .json_fields import FieldColumns, JsonFieldReader
-from .lenient_json import REGISTRY_PREFIX_BYTES, is_too_deep, strip_prefix, try_parse_object
+from .lenient_json import REGISTRY_PREFIX_BYTES, is_json_payload, is_too_deep, strip_prefix
 from .record_parts import RecordParts
 from .registry_framing import (
     SCHEMA_ID_HEADERS,
@@ -170,7 +170,7 @@ class WholeKeyReader(_TextReader):
             for row in rows:
                 key = keys[row] or b""
                 text = keys[row] = key if frame.header_rest is not None else strip_prefix(key)
-                if is_json or (text.lstrip().startswith(b"{") and try_parse_object(text) is not None):
+                if is_json or is_json_payload(text):
                     continue
                 if reader is None:
                     # The text must stay null, because it would change when the schema arrives.

@@ -22,7 +22,8 @@ from .lenient_json import REGISTRY_PREFIX_BYTES
 from .schema_cache import SchemaCache, SchemaId, SchemaKind, ValueReader
 from .selection import Target
 
-# The number of missing schema ids that are tracked at a time, because a producer can send any id.
+# The number of missing schema ids that are tracked at a time, because a producer can send any id. A collection
+# of this size may be incomplete, so any schema may have been missing.
 MISSING_SCHEMAS_MAX: Final = 1_000
 SCHEMA_ID_HEADERS: Final[Mapping[RecordPart, str]] = {
     RecordPart.VALUE: "__value_schema_id",

@@ -34,6 +34,8 @@ BUILT_IN_IDS: Final = range(100_000_000, 2_000_000_000)
 """The ids from which a built-in registry draws at random. Other registries assign much lower ones."""
 # The number of compiled readers that are kept in memory. Others are rebuilt on demand.
 READERS_MAX: Final = 256
+# Schemas that were read stay in memory up to this total length, so that a disk error cannot affect a running query.
+TEXTS_LENGTH_MAX: Final = 64 << 20
 
 
 class SchemaKind(StrEnum):
@@ -69,6 +71,7 @@ class SchemaCache:
         self.on_missing: Callable[[Collection[SchemaId]], None] = _ignore_missing
         self._lock = Lock()
         self._texts: dict[SchemaId, SchemaText] = {}
+        self._texts_length = 0
         # A string is the error message for a reader that could not be built.
         self._readers: dict[tuple[SchemaId, tuple[Target, ...]], ValueReader | str] = {}
         self._kinds: Mapping[SchemaId, SchemaKind] = {}
@@ -109,6 +112,7 @@ class SchemaCache:
             return
         with self._lock:
             self._kinds, self._readers, self._editions = {}, {}, {}
+            self._texts, self._texts_length = {}, 0
         self.folder.mkdir(parents=True, exist_ok=True)
         for path in self.folder.iterdir():
             path.unlink()
@@ -140,6 +144,14 @@ class SchemaCache:
             return False
         return True
 
+    def try_load(self, schema_id: SchemaId) -> bool:
+        """Load a schema, and return False if it is not cached or its file is unreadable. This blocks."""
+        with self._lock, suppress(UnreadableSchemaError):
+            if self._kinds.get(schema_id) is not SchemaKind.JSON:
+                self._load_text(schema_id)
+            return True
+        return False
+
     def has_protobuf_editions(self) -> bool:
         """Return whether a known Protobuf schema uses editions rather than proto2 or proto3. Blocks."""
         for schema_id, kind in self._kinds.items():
@@ -150,27 +162,40 @@ class SchemaCache:
         return True in self._editions.values()
 
     def reload(self, ids: Collection[SchemaId]) -> None:
-        """Reload schemas that another process could not read, and forget those with damaged files. This blocks."""
+        """Reload schemas that another process could not read. This blocks. Raises OSError.
+
+        A damaged file is written again if its schema is in memory. Otherwise the schema is forgotten.
+        """
         with self._lock:
+            for schema_id in [one for one in ids if one in self._texts and one in self._kinds]:
+                if self.folder is not None:
+                    _write_schema(self.folder / f"{schema_id}.{self._kinds[schema_id]}", self._texts[schema_id])
             self._readers = {key: one for key, one in self._readers.items() if key[0] not in ids}
         for schema_id in ids:
             self.can_read(schema_id)
 
     def _make_reader(self, schema_id: SchemaId, targets: tuple[Target, ...]) -> ValueReader:
-        """Load a schema's file and compile a reader for it. Raises UnreadableSchemaError."""
+        """Compile a reader for a schema. Raises UnreadableSchemaError."""
+        schema = self._load_text(schema_id)
+        reader_class = AvroReader if self._kinds[schema_id] is SchemaKind.AVRO else ProtobufReader
+        return reader_class(schema.text, schema.references, Selection.of(targets))
+
+    def _load_text(self, schema_id: SchemaId) -> SchemaText:
+        """Return a schema from memory or from its file. The caller holds the lock. Raises UnreadableSchemaError."""
         if (kind := self._kinds.get(schema_id)) is None:
             raise UnreadableSchemaError("it is no longer cached")
+        if self.folder is None or schema_id in self._texts:
+            return self._texts[schema_id]
         try:
-            if self.folder is None:
-                schema = self._texts[schema_id]
-            else:
-                schema = msgspec.json.decode((self.folder / f"{schema_id}.{kind}").read_bytes(), type=SchemaText)
+            schema = msgspec.json.decode((self.folder / f"{schema_id}.{kind}").read_bytes(), type=SchemaText)
         except (OSError, msgspec.DecodeError) as error:
             # It counts as unknown from now on, until it is fetched again.
             self._kinds = {one: kind for one, kind in self._kinds.items() if one != schema_id}
             raise UnreadableSchemaError(f"its cache file cannot be read: {error}") from error
-        reader_class = AvroReader if kind is SchemaKind.AVRO else ProtobufReader
-        return reader_class(schema.text, schema.references, Selection.of(targets))
+        length = self._texts_length + len(schema.text) + sum(map(len, schema.references))
+        if length <= TEXTS_LENGTH_MAX:
+            self._texts[schema_id], self._texts_length = schema, length
+        return schema
 
 
 def _write_schema(path: Path, schema: SchemaText) -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import numpy as np
 
-from ..decoding.lenient_json import strip_prefix, try_parse_object
+from ..decoding.lenient_json import is_json_payload, strip_prefix
 from ..decoding.record_parts import ParsedRecords, RecordParts
 from ..decoding.registry_framing import SCHEMA_ID_HEADERS, all_null_mask, group_by_frame, take_spans
 from ..decoding.schema_cache import SchemaId
@@ -82,8 +82,7 @@ def _missing_ids(records: RecordParts, schema: Schema, part: RecordPart, is_miss
     headers = records.find_header(SCHEMA_ID_HEADERS[part]) if schema.reads_header_ids else None
     frames = group_by_frame(data, headers, np.arange(records.count))
     for frame, rows in frames.items():
-        # JSON is decoded without its schema.
-        if is_missing(frame.schema_id) and any(
-            try_parse_object(strip_prefix(piece or b"")) is None for piece in take_spans(data, rows).to_list()
+        if is_missing(frame.schema_id) and not all(
+            is_json_payload(strip_prefix(piece or b"")) for piece in take_spans(data, rows).to_list()
         ):
             yield frame.schema_id

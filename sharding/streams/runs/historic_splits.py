@@ -20,6 +20,7 @@ import numpy as np
 
 from store.closed_files import ClosedFile
 from store.decoding.attributes import DECODER_VERSION
+from store.decoding.registry_framing import MISSING_SCHEMAS_MAX
 from store.decoding.schema_cache import NO_SCHEMAS, SchemaCache, SchemaId, SchemaKind
 from store.index.filtered_source import FilteredSource
 from store.index.tick_emission import Totals, no_totals
@@ -94,6 +95,7 @@ class HistoricSplit:
         self._lock = Lock()
         # A writer schema has arrived since the runs were written, so attributes are decoded from the values instead.
         self._has_stale_nulls = False
+        self._has_unlisted_schemas = len(manifest.missing_schemas) >= MISSING_SCHEMAS_MAX
         self._checked_kinds: Mapping[SchemaId, SchemaKind] | None = None
         self._evolved: Sequence[EvolvedRun] = ()
         # The schemas that a scan found sufficient for all values from these offsets on.
@@ -190,7 +192,8 @@ class HistoricSplit:
 
     def _check_schemas(self) -> None:
         self._checked_kinds = self._registered.kinds
-        if not self._has_stale_nulls and any(map(self._registered.can_read, self.manifest.missing_schemas)):
+        candidates = self._checked_kinds if self._has_unlisted_schemas else self.manifest.missing_schemas
+        if not self._has_stale_nulls and any(map(self._registered.can_read, candidates)):
             self._has_stale_nulls, self._visible = True, None
 
     @property
@@ -209,16 +212,18 @@ class HistoricSplit:
         """Return lazy scans for the schema ids that events of the span need and that are neither known nor skipped."""
         visible = self.visible_runs(deleted_ends, schema)
         stored = {one for one in self.manifest.missing_schemas if one not in known and not is_skipped(one)}
-        if not visible or not (stored or self._evolved) or self._is_sufficient(known, deleted_ends, schema):
-            return []
         # Where attributes are decoded at query time, this node needs every schema, not only those of the manifest.
-        is_decoded = bool(self._evolved)
+        needs_all = bool(self._evolved) or self._has_unlisted_schemas
+        if not visible or not (stored or needs_all) or self._is_sufficient(known, deleted_ends, schema):
+            return []
 
         def is_missing(schema_id: SchemaId) -> bool:
-            return schema_id not in known if is_decoded else schema_id in stored
+            if needs_all:
+                return schema_id not in known or not self._registered.try_load(schema_id)
+            return schema_id in stored
 
         def scan() -> Iterator[SchemaId]:
-            is_complete = is_decoded and span.first_ms <= self.span.first_ms and self.span.end_ms <= span.end_ms
+            is_complete = needs_all and span.first_ms <= self.span.first_ms and self.span.end_ms <= span.end_ms
             for run, source in zip(self.opened.runs, visible, strict=True):
                 for schema_id in missing_in_run(run, source, schema, span, is_missing):
                     is_complete = False

@@ -2,7 +2,8 @@
 
 import asyncio
 import json
-from contextlib import asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from unittest.mock import AsyncMock
 
 import pytest
 from aiokafka import AIOKafkaProducer
@@ -19,10 +20,12 @@ from gateway.kafka.settings import KafkaSettings
 from gateway.registry.writer_schemas import BuiltInSchemas
 from sharding.access.interfaces import CLUSTER_NAME, Operation, ResourceType
 from sharding.api.cluster import NodeAddress
+from sharding.api.consistency import FULLY_FRESH, Finality
 from sharding.errors import InvalidRequestError, SchemaUnavailableError
 from sharding.streams import schema_lookup
+from sharding.streams.consistency_levels import ReadableSnapshot
 from store.errors import RegistryAwayError, UnreadableSchemaError
-from store.model.events import Record
+from store.model.events import ALL_TIME, Record
 from store.model.queries import AggregateQuery, Complete, Function, Measure
 from tests.sharding.access.samples import acl
 from tests.support.built_in_registry import InlineChecker, RegistryClient, record_schema
@@ -40,7 +43,7 @@ SCHEMA = record_schema(n="long")
 
 
 @asynccontextmanager
-async def open_node(folder, monkeypatch):
+async def open_node(folder, monkeypatch, *, is_new=True):
     monkeypatch.setattr(wiring, "SchemaChecker", InlineChecker)
     monkeypatch.setattr(schema_lookup, "NOTIFY_DELAY_S", 0.01)
     settings = Settings(data=str(folder))
@@ -50,7 +53,8 @@ async def open_node(folder, monkeypatch):
         client = RegistryClient(assembly.node, assembly.registry)
         configs = {"lateness.ms": "600000", "idle.ms": "600000"}
         body = {"name": "t", "partitions": 1, "schema": {"n": "long"}, "configs": configs}
-        assert (await client.send("POST", "/api/v1/topics", body)).status == 201
+        if is_new:
+            assert (await client.send("POST", "/api/v1/topics", body)).status == 201
         yield client
     finally:
         await assembly.close()
@@ -63,17 +67,17 @@ async def append_final(client, value):
     assert (await client.send("POST", "/api/v1/topics/t/ticks", {"watermark": timestamp_ms})).status < 300
 
 
-async def query_final(client):
-    query = AggregateQuery(measures=[Measure(Function.SUM, "n")], complete=Complete.WATERMARK)
+async def query_final(client, attribute="n"):
+    query = AggregateQuery(measures=[Measure(Function.SUM, attribute)], complete=Complete.WATERMARK)
     result = await client.node.streams.get("t").aggregate(query)
-    return result.table["sum(n)"][0].as_py(), list(result.meta.freshness.missing_schemas)
+    return result.table[f"sum({attribute})"][0].as_py(), list(result.meta.freshness.missing_schemas)
 
 
-async def first_final(client):
+async def first_final(client, attribute="n"):
     """Retry as a client does, and return the first final result."""
     while True:
         with suppress(SchemaUnavailableError):
-            return await query_final(client)
+            return await query_final(client, attribute)
         await client.node.shard_access.catalog_barrier()
 
 
@@ -147,6 +151,43 @@ async def test_a_final_result_has_the_values_of_a_schema_that_arrives_during_the
             await until_true(lambda: local.live_index is not old_index)
         may_respond.set()
         assert await query == (7, [1])
+
+
+@pytest.mark.parametrize("is_restarted", [False, True])
+async def test_a_damaged_cache_file_causes_no_null_in_a_final_result(tmp_path, monkeypatch, is_restarted):
+    async with AsyncExitStack() as stack:
+        client = await stack.enter_async_context(open_node(tmp_path, monkeypatch))
+        schema = record_schema(n="long", added="long")
+        schema_id = await client.register("t-value", schema)
+        await append_final(client, avro(json.loads(schema), {"n": 1, "added": 7}, schema_id))
+        assert await first_final(client) == (1, [])
+        await client.node.streams.get("t").seal()
+        (client.node.time.schemas.registered.folder / f"{schema_id}.avro").write_bytes(b"")
+        # Only the final query may cause a fetch, or the schema could return before the query begins.
+        monkeypatch.setattr(schema_lookup, "_request_threadsafe", lambda *_: None)
+        if is_restarted:
+            await stack.aclose()
+            client = await stack.enter_async_context(open_node(tmp_path, monkeypatch, is_new=False))
+        await client.send("PATCH", "/api/v1/topics/t", {"schema": {"n": "long", "added": "long"}})
+        assert await first_final(client, "added") == (7, [])
+
+
+async def test_a_final_log_scan_notices_a_registry_that_the_catalog_does_not_show_yet(tmp_path, monkeypatch):
+    async with open_node(tmp_path, monkeypatch) as client:
+        await append_final(client, encode(7, 200_000_000))
+        services = client.node.time
+        local = services.topics.by_id[client.node.topics.get("t").topic_id.bytes]
+        assert await first_final(client) == (None, [])
+        # A node that scans the log has no index that could list the id.
+        local.live.partitions[0].schema_gaps.clear()
+
+        async def scan_log():
+            view = services.streams.snapshots._capture_scanned(local, ALL_TIME, local.history.sealed, None)
+            return ReadableSnapshot(view, FULLY_FRESH, "")
+
+        monkeypatch.setattr(BuiltInSchemas, "make_foreign_test", AsyncMock(side_effect=RegistryAwayError("no leader")))
+        with pytest.raises(SchemaUnavailableError, match="no leader"):
+            await services.streams.missing_schemas.take_snapshot(local, ALL_TIME, Finality.ALWAYS, scan_log)
 
 
 def check_commands_client(address, readable_id, secret_id):

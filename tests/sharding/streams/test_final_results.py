@@ -10,16 +10,18 @@ from sharding.api.consistency import LINEARIZABLE
 from sharding.errors import InvalidConfigError, SchemaUnavailableError
 from sharding.services.alter_topic import TopicChanges, alter_topic
 from sharding.streams import schema_lookup
+from sharding.streams.missing_schemas import MissingSchemas
+from store.decoding.registry_framing import MISSING_SCHEMAS_MAX
 from store.decoding.schema_cache import SchemaKind, SchemaText
 from store.jobs import seal_job as merge_job
 from store.model.events import Record, TimeRange
 from store.model.queries import AggregateQuery, Complete, Condition, EventsQuery, Function, Measure, Order
-from tests.sharding.streams.test_schema_lookup import T0, FakeRegistry, Trades, create_trades, lookup
+from tests.sharding.streams.test_schema_lookup import T0, TRADE, FakeRegistry, Trades, create_trades, lookup
 from tests.sharding.streams.test_streams import CONFIGS
 from tests.support.fake_clock import FakeClock
 from tests.support.partitions import append_with_retry
 from tests.support.polling import until_true
-from tests.support.registry_fixtures import prefix, serialized
+from tests.support.registry_fixtures import avro, prefix, serialized
 from tests.support.time_node import time_node
 
 SETTINGS = {name.replace("_", "."): text for name, text in CONFIGS.items()}
@@ -88,6 +90,39 @@ async def test_a_final_query_fails_until_the_schema_arrives(tmp_path, fault, is_
         if is_sealed:
             await node.merge_runs()
             assert await total(trades) == (4, [])
+
+
+async def append_final(trades, values):
+    rows = [Record(index, T0 + index, None, value) for index, value in enumerate(values)]
+    await append_with_retry(lambda: trades.node.node.partitions.get(trades.topic, 0), rows, trades.node.clock.now_ms)
+    await trades.node.node.streams.get("trades").tick(T0 + len(rows))
+
+
+@pytest.mark.parametrize("is_sealed", [False, True])
+async def test_a_final_query_waits_for_a_schema_beyond_the_tracked_ids(tmp_path, monkeypatch, is_sealed):
+    # The decoder keeps the first ids of a set of integers, which are the lowest here.
+    schema_id, registry = MISSING_SCHEMAS_MAX + 5, FakeRegistry()
+    registry.known = range(0)
+    monkeypatch.setattr(MissingSchemas, "_is_skipped", lambda _self, _local, one: one < schema_id)
+    async with open_trades(tmp_path, registry) as trades:
+        await append_final(trades, [avro(TRADE, {"quantity": 3}, one + 1) for one in range(schema_id)])
+        if is_sealed:
+            await trades.node.node.streams.get("trades").seal()
+        with pytest.raises(SchemaUnavailableError, match=f"needs schema {schema_id}"):
+            await total(trades)
+        registry.known = range(schema_id, schema_id + 1)
+        assert (await first_total(trades))[0] == 3
+
+
+async def test_a_final_query_waits_for_the_schema_of_an_avro_value_that_is_also_json(tmp_path):
+    registry = FakeRegistry()
+    registry.is_down = True
+    value = avro("string", '{"user":"alice"}', 7)
+    assert value == prefix(7) + b' {"user":"alice"}'
+    async with open_trades(tmp_path, registry) as trades:
+        await append_final(trades, [value])
+        with pytest.raises(SchemaUnavailableError, match="needs schema 7"):
+            await total(trades)
 
 
 async def test_a_final_query_waits_for_each_schema_of_a_slow_registry(tmp_path):

@@ -174,12 +174,11 @@ async def test_runs_keep_their_attributes_when_the_schema_is_lost(tmp_path: Path
         await node.merge_runs()
         assert await trades.total() == (1, 3)
         assert not node.node.streams.get("trades").splits()[0].has_schema
-        await until_true(lambda: 7 in registered.kinds, what="the schema is known again")
         clock.advance(run_merges.RETRY_MS)
         await node.merge_runs()
         assert node.node.streams.get("trades").splits()[0].has_schema
         assert await trades.total() == (1, 3)
-        assert registry.requested_ids == [7, 7]
+        assert registry.requested_ids == [7], "The file is repaired from memory."
 
 
 async def test_query_over_raw_records_has_the_attributes_on_the_next_attempt(tmp_path: Path) -> None:

@@ -80,6 +80,7 @@ def schemas(tmp_path):
         (avro(KEY, {"tenant": "a"}, 5)[:-1], MISTYPED, MISTYPED, None, MISTYPED),
         (avro("long", 42, 6), "42", 42, None, "42"),
         (avro("string", "unknown schema", 99), None, None, None, None),
+        (avro("string", '{"user":"alice"}', 99), None, None, None, None),
     ],
 )
 def test_a_tombstone_has_the_attributes_of_its_key(schemas, key, text, number, tenant, as_json):
