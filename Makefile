@@ -105,6 +105,8 @@ test:
 test-types: $(STAMPS)/dev
 	$(BIN)/basedpyright > $(STAMPS)/types.log 2>&1 || { cat $(STAMPS)/types.log; exit 1; }
 
+# No test uses linear algebra, and OpenBLAS would start spinning threads in every process that imports numpy.
+test-suite: export OPENBLAS_NUM_THREADS := 1
 test-suite: style $(STAMPS)/tools
 	env -u MAKEFLAGS -u MAKELEVEL $(BIN)/pytest -m "not evidence" -p no:cacheprovider --numprocesses $(TESTERS) --dist worksteal
 

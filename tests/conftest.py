@@ -27,12 +27,18 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 POSITION = pytest.StashKey[int]()
 
 
+def pytest_collection() -> None:
+    # Nearly all objects that the collection creates stay alive.
+    gc.disable()
+
+
 def pytest_collection_finish(session: pytest.Session) -> None:
     for position, item in enumerate(session.items):
         item.stash[POSITION] = position
     # A full garbage collection of all modules and tests would take as long as an in-process node's election timeout.
     gc.collect()
     gc.freeze()
+    gc.enable()
 
 
 @pytest.hookimpl(trylast=True)

@@ -4,6 +4,8 @@ import pytest
 from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import Page, expect
 
+from tests.support.tiers import sampled
+
 from .conftest import Open
 
 pytestmark = [pytest.mark.browser, pytest.mark.timeout(240)]
@@ -60,7 +62,9 @@ REFRESHED = """async (place) => {
 }"""
 
 
-@pytest.mark.parametrize("address", ["#/stream?topic=trades", "#/splits?topic=trades", "#/cluster"])
+@pytest.mark.parametrize(
+    "address", sampled(["#/stream?topic=trades", "#/splits?topic=trades", "#/cluster"], quick_count=1)
+)
 def test_the_focus_survives_a_refresh(open_page: Open, address: str) -> None:
     page = open_page(address)
     page.wait_for_selector("#strip svg")

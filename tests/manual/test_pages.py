@@ -15,6 +15,7 @@ RUNNABLE_PAGES = [page for page in PAGES if "```console\n" in page.read_text() a
 SLOW_PAGES = [
     *(DOCS / "cep" / f"{name}.md" for name in ("deployment", "operators", "patterns", "windows")),
     DOCS / "guides" / "edge-sync.md",
+    DOCS / "operations" / "clustering.md",
     DOCS / "operations" / "object-storage.md",
 ]
 LINK = re.compile(r"\]\(([^)#\s]*)(?:#([^)\s]+))?\)")

@@ -15,7 +15,7 @@ ROOT = Path(__file__).parent.parent.parent
 SEEDS = range(20)
 STREAM_SEED = 5  # Only this seed has streams, because they are the most expensive part.
 # On the seeded engine, these seeds cover joins, moves, upgrades, recreated topics, packs, transactions and streams.
-QUICK_SEEDS = {"seeded": (0, 1, 2, 4, STREAM_SEED), "trio": (1, 2)}
+QUICK_SEEDS = {"seeded": (0, 1, 2, 4, STREAM_SEED), "trio": (1,)}
 HISTORIES = [
     pytest.param(seed, engine, marks=() if seed in QUICK_SEEDS[engine] else pytest.mark.evidence)
     for seed in SEEDS

@@ -52,6 +52,7 @@ def test_a_history_is_clean_and_its_operations_take_effect(name):
     assert [operation for operation in expected if not happened[operation]] == []
 
 
+@pytest.mark.evidence
 def test_a_seed_gives_the_same_trace_in_another_process():
     plan = BUSY | {"seconds": 1.0}
     program = (

@@ -219,6 +219,8 @@ Run = Callable[..., CommandResult]
 def run(monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]) -> Iterator[Run]:
     """Yield a function that runs `timesplit` in this process."""
     monkeypatch.setenv("COLUMNS", "200")
+    # Otherwise all later tests would log to this test's closed standard error.
+    monkeypatch.setattr("timesplit.observability.logs.configure_logging", lambda settings, **_: None)
 
     def run_command(*arguments: str) -> CommandResult:
         monkeypatch.setattr(sys, "argv", ["timesplit", *arguments])
