@@ -468,7 +468,22 @@ MUTANTS: Sequence[Mutant] = (
         nodes=3,
         **FREQUENT_FAULTS,
     ),
-    _mutant("stale read", stale_read, 60, {"isolate": 1.0}, nodes=3, committers=8, producers=1, seconds=12.0),
+    # A new coordinator must accept a commit while the old one is isolated, so faults are rare and groups are many.
+    _mutant(
+        "stale read",
+        stale_read,
+        60,
+        {"isolate": 1.0},
+        nodes=3,
+        committers=24,
+        producers=1,
+        produce_s=1.0,
+        consumers=0,
+        partitions=1,
+        topics_created=0,
+        fault_s=1.2,
+        seconds=12.0,
+    ),
     _mutant("votes for anybody", votes_for_anybody, 10, FAILOVERS | {"slow disk": 1.0}, nodes=3, **FREQUENT_FAULTS),
     _mutant("elected by a minority", elected_by_a_minority, 120, FAILOVERS, nodes=3, fault_s=0.2),
     _mutant(
