@@ -10,7 +10,7 @@ from typing import Final
 
 WAIT_MS: Final = 30_000
 """After this time, a gap is reported as such, because the producer has given up on the batch."""
-ENTRIES_MAX: Final = 1_000
+ENTRIES_MAX: Final = 10_000
 
 SequenceKey = tuple[str | bytes, int, int, int]
 """A topic's name or id, a partition, a producer id and its epoch."""

@@ -3,7 +3,8 @@
 A commit costs a sync, thread switches and messages to the followers, which together far exceed the cost of a small
 batch. On a fast disk, group commit alone would combine such batches only once the node is out of CPU.
 
-Clients that wait for each response would only be slowed down. They show in rounds whose last part has no arrival.
+Clients that wait for each response would only be slowed down. They show in rounds whose last part has no arrival,
+unless other clients fill that part. Each of their requests then takes one round.
 """
 
 import asyncio

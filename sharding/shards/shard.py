@@ -462,9 +462,10 @@ class Shard:
     def _retry_deferred(self) -> None:
         for chain in [one for one in self._deferred if one.newest.is_admitting or one.is_dropped]:
             waiting = self._deferred[chain]
+            # Released one by one, a batch could exceed the limit and be overtaken by its successor.
+            self._inflight_bytes -= sum(one.size for one in waiting)
             while waiting:
                 deferred = waiting.popleft()
-                self._inflight_bytes -= deferred.size
                 try:
                     deferred.retry()
                 except ShardingError as error:

@@ -287,9 +287,13 @@ class _ProduceOperation(msgspec.Struct, eq=False):
             self.context.respond(self._build_response())
 
     def _check_not_overtaking(self, batch: _Batch, partition: PartitionApi, header: BatchHeader) -> None:
-        """Raise EarlierBatchRejectedError if the producer's first batch was rejected and is still missing."""
+        """Raise EarlierBatchRejectedError if an earlier batch of an unknown producer is still to be retried."""
         rejected = self.context.connection.retries.find(batch.make_key(header), self.context.server.now_ms())
-        if rejected == 0 and not partition.knows_producer(header.producer_id):
+        if (
+            rejected is not None
+            and rejected < header.base_sequence
+            and not partition.knows_producer(header.producer_id)
+        ):
             raise EarlierBatchRejectedError
 
     def reject_batch(self, batch: _Batch, error: Exception) -> None:

@@ -14,14 +14,16 @@ from tests.support.raw_kafka import RawClient
 
 
 @pytest.mark.parametrize("rejected", [0, 1])
-async def test_the_successor_of_a_rejected_batch_is_retried_and_does_not_overtake_it(rejected):
+@pytest.mark.parametrize("first", [0, 50])
+async def test_the_successor_of_a_rejected_batch_is_retried_and_does_not_overtake_it(rejected, first):
     async with node_cluster(1) as cluster:
         topic = await cluster.node(1).topic_admin.create_topic(NewTopic(name="t", partitions=1))
         server, shard = KafkaServer(cluster.node(1), KafkaSettings()), cluster[1].partition("t").shard
         client = await RawClient.connect(await server.start("127.0.0.1", 0))
 
         async def send(sequence):
-            batch = encode_batch(cluster[1].rows(b"%d" % sequence), base_offset=0, producer=Producer(7, 0, sequence))
+            producer = Producer(7, 0, first + sequence)
+            batch = encode_batch(cluster[1].rows(b"%d" % sequence), base_offset=0, producer=producer)
             return ErrorCode(produced(await client.call("produce", 9, produce_request(batch))).error_code)
 
         if rejected:

@@ -413,6 +413,18 @@ async def test_appends_held_during_a_cut_are_appended_in_order_when_the_next_spl
     assert harness.shard.inflight_bytes == 0
 
 
+async def test_a_held_append_is_not_rejected_for_the_size_of_its_successor() -> None:
+    harness = ShardHarness(MemoryDisk(), ShardSettings(inflight_bytes=300))
+    await harness.open()
+    cutting = asyncio.ensure_future(cut(harness))
+    await asyncio.sleep(0)
+    hold(harness)
+    hold(harness, make_batch(b"v" * 400))
+    await cutting
+    await run_ready_callbacks()
+    assert harness.offsets() == [0, 1]
+
+
 async def test_appends_held_for_a_rejected_close_continue_in_the_open_split() -> None:
     harness = ShardHarness(MemoryDisk())
     await harness.open()
