@@ -28,5 +28,5 @@ class Problems:
         """Report an exception instead of ending the run."""
         try:
             yield
-        except Exception:  # noqa: BLE001
+        except Exception:  # noqa: BLE001 - the report fails the run at its end
             self.report(kind, traceback.format_exc())

@@ -358,8 +358,15 @@ def _read_transactional(node: NodeProcess) -> dict[str, object]:
     wait_until(has_all, what=f"committed records of {PAID}")
     consumer.close()
     admin = AdminClient({"bootstrap.servers": node.kafka})
-    listed = admin.list_consumer_groups(request_timeout=30).result().valid
-    kinds = sorted(f"{one.group_id} {one.type.name} {one.state.name}" for one in listed if one.group_id == ASSIGNED)
+    kinds: list[str] = []
+
+    def is_listed() -> bool:
+        # A listing lacks the groups of a coordinator that is moving.
+        listed = admin.list_consumer_groups(request_timeout=30).result().valid
+        kinds[:] = {f"{one.group_id} {one.type.name} {one.state.name}" for one in listed if one.group_id == ASSIGNED}
+        return bool(kinds)
+
+    wait_until(is_listed, what=f"the group {ASSIGNED}")
     return {"end": end, "stable_end": stable_end, "rows": rows, "committed": committed.offset, "groups": kinds}
 
 
