@@ -54,10 +54,10 @@ class Flushed(msgspec.Struct, frozen=True, omit_defaults=True):
 class BuffersApi(Protocol):
     """The write buffers of a node. `sharding.buffers.service.BufferService` implements this protocol."""
 
-    async def buffer_batch(self, topic_id: UUID, index: int, batch: memoryview) -> bool:
-        """Put a batch into the write buffer of the partition's leader.
+    async def buffer_batch(self, topic_id: UUID, index: int, batch: memoryview) -> int | None:
+        """Put a batch into the write buffer of the partition's leader, and return its writer's delay in milliseconds.
 
-        Return False if the leader is not buffering; the caller must then append the batch normally.
+        Return None if the leader is not buffering; the caller must then append the batch normally.
 
         Raises the errors of `PartitionApi.append`, or OverloadedError if the buffer stayed full. After TimedOutError,
         or NotLeaderError without `is_rejected`, the leader may have buffered the batch.

@@ -19,12 +19,16 @@ OffsetRange = tuple[int, int]
 
 
 class AppendResult(msgspec.Struct, frozen=True, array_like=True):
-    """The result of an append. With `is_duplicate`, it repeats the original result of a retried idempotent batch."""
+    """The result of an append. With `is_duplicate`, it repeats the original result of a retried idempotent batch.
+
+    `delay_ms` is how long the writer of a forwarded batch is throttled. Older releases ignore the field.
+    """
 
     base_offset: int
     log_append_time_ms: int
     log_start: int
     is_duplicate: bool = False
+    delay_ms: int = 0
 
 
 class AbortedRange(NamedTuple):

@@ -27,7 +27,7 @@ from .interfaces import BufferingNode
 CALL_TIMEOUT_MS: Final = 10_000
 _HEAD: Final = struct.Struct(">16sI")
 
-LeaderHandler = Callable[[Topic, int, memoryview], Awaitable[bool | bytes]]
+LeaderHandler = Callable[[Topic, int, memoryview], Awaitable[int | bytes]]
 
 
 class LeaderRpc:

@@ -47,7 +47,7 @@ from ..shards.shard import Shard
 from ..shards.shard_state import Chain
 from ..topics.batch_validation import validate_produced_batch
 from ..topics.configs import get_config, has_idle_advance, is_compacted
-from ..topics.throttling import compute_delay_ms, delay_response
+from ..topics.throttling import compute_delay_ms
 from .buffer import ShardBuffer, as_ordering_command
 from .dirty_marker import DirtyMarker
 from .flush import ClusterFlusher, NodeFlushResult
@@ -65,6 +65,8 @@ FLUSH_DEADLINE_S: Final = 10.0
 RECORD_MEMORY_BYTES: Final = 150
 # Part of the 10 s that a node has between SIGTERM and its exit.
 STOP_DEADLINE_S: Final = 3.0
+# An older node takes any response but True to mean that its batch was not buffered.
+DELAY_MIN_FORMAT: Final = 8
 
 
 @dataclass(slots=True)
@@ -125,12 +127,18 @@ class BufferService:
         """Have the next start report the previous run's possible loss too, because this one never became ready."""
         self._marker.is_kept = True
 
-    async def buffer_batch(self, topic_id: UUID, index: int, batch: memoryview) -> bool:
-        """Buffer a batch on its partition's leader. Return False if the caller must use a durable insert instead."""
+    async def buffer_batch(self, topic_id: UUID, index: int, batch: memoryview) -> int | None:
+        """Buffer a batch on its partition's leader. Return the writer's delay, or None if it needs a durable insert."""
         topic = self._node.topics.get_by_id(topic_id)
         if topic.is_view:
             raise InvalidTopicError(f"Cannot write to {topic.name!r}, because it is a view.")
-        return await self._buffer_rpc.call(topic, index, batch) is True
+        match await self._buffer_rpc.call(topic, index, batch):
+            case True:
+                return 0
+            case int(delay_ms) if delay_ms:
+                return delay_ms
+            case _:
+                return None
 
     async def flush(self, topic_id: UUID) -> Flushed:
         """Flush a topic's buffers on all nodes, wait for the commits, and report any losses."""
@@ -180,10 +188,11 @@ class BufferService:
 
     # Accepting batches.
 
-    async def _accept_locally(self, topic: Topic, index: int, batch: memoryview) -> bool:
+    async def _accept_locally(self, topic: Topic, index: int, batch: memoryview) -> bool | int:
         """Buffer a batch on this node, which must lead the partition.
 
-        Return False if the batch needs a durable insert, for example because the node is stopping.
+        Return True, or the delay of a throttled writer in milliseconds. Return False if the batch needs a durable
+        insert, for example because the node is stopping.
         """
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + CAPACITY_DEADLINE_S
@@ -208,9 +217,9 @@ class BufferService:
             elif not (reason := self._find_backpressure(state, shard, chain)):
                 checked = retimed if retimed is not None and state.rule.policy.is_retimed else _check(state.rule, batch)
                 self._add(state, shard, chain, checked, self._producer_id)
-                if shard.record_delays_ms:
+                if shard.record_delays_ms and self._node.shard_access.may_use(DELAY_MIN_FORMAT):
                     partition = self._node.partitions.get(topic, index)
-                    await delay_response(compute_delay_ms(partition, checked.header.record_count))
+                    return compute_delay_ms(partition, checked.header.record_count) or True
                 return True
             elif loop.time() < deadline_s:
                 await self._wait(POLL_S)

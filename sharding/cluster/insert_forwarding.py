@@ -36,7 +36,7 @@ from ..errors import (
 )
 from ..runtime.rpc import CallKind, NodePeers
 from ..topics.batch_validation import validate_produced_batch
-from ..topics.throttling import compute_delay_ms, delay_response
+from ..topics.throttling import compute_delay_ms
 from .result_codec import decode_outcome, encode_outcome
 
 APPEND_DEADLINE_S = 30.0
@@ -144,8 +144,7 @@ class InsertForwarder:
             raise InvalidRecordError(str(error)) from error
         result = await done
         if isinstance(result, AppendResult):
-            await delay_response(compute_delay_ms(partition, validated.header.record_count))
-            return result
+            return msgspec.structs.replace(result, delay_ms=compute_delay_ms(partition, validated.header.record_count))
         raise result
 
     async def _on_append(self, caller: Peer, body: memoryview) -> Sequence[Buffer]:

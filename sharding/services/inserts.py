@@ -45,7 +45,7 @@ from ..topics.batch_validation import validate_produced_batch
 from ..topics.configs import get_int_config
 from ..topics.partitioner import partition_for_key, partition_keys
 from ..topics.schemas_topic import check_client_write
-from ..topics.throttling import BATCH_DELAY_MS_MAX, compute_delay_ms, delay_response
+from ..topics.throttling import compute_delay_ms, delay_response
 
 BATCH_BYTES_MAX = 512 * 1024
 # A write buffer parses each batch on the event loop, which takes about a millisecond at this size.
@@ -193,15 +193,19 @@ class Inserts:
         by_partition: dict[int, list[BuiltBatch]] = {}
         for batch in built:
             by_partition.setdefault(batch.partition, []).append(batch)
-        with anyio.move_on_after(_compute_timeout_s(by_partition)):
+        delays_ms: list[int] = []
+        with anyio.move_on_after(APPEND_DEADLINE_S):
             if len(by_partition) == 1:
-                await self._buffer_in_order(topic, built, outcomes)
-                return
-            async with anyio.create_task_group() as tasks:
-                for batches in by_partition.values():
-                    tasks.start_soon(self._buffer_in_order, topic, batches, outcomes)
+                await self._buffer_in_order(topic, built, outcomes, delays_ms)
+            else:
+                async with anyio.create_task_group() as tasks:
+                    for batches in by_partition.values():
+                        tasks.start_soon(self._buffer_in_order, topic, batches, outcomes, delays_ms)
+        await delay_response(sum(delays_ms))
 
-    async def _buffer_in_order(self, topic: Topic, built: Sequence[BuiltBatch], outcomes: _BatchOutcomes) -> None:
+    async def _buffer_in_order(
+        self, topic: Topic, built: Sequence[BuiltBatch], outcomes: _BatchOutcomes, delays_ms: list[int]
+    ) -> None:
         """Buffer one partition's batches in order. After a rejection the rest fail too, which preserves the order."""
         index, buffer_batch = built[0].partition, self._node.buffers.buffer_batch
         outcome: Outcome = Buffered(index, NO_OFFSET, get_int_config(topic.configs, "buffer.ms"))
@@ -209,10 +213,13 @@ class Inserts:
             if number:
                 await anyio.lowlevel.checkpoint()
             try:
-                if isinstance(outcome, Buffered) and not await buffer_batch(topic.topic_id, index, batch.content):
-                    appended = await self._node.forwarding.append(topic, index, batch.content)
-                    outcomes[batch.rows[0]] = Stored(index, appended.base_offset)
-                    continue
+                if isinstance(outcome, Buffered):
+                    if (delay_ms := await buffer_batch(topic.topic_id, index, batch.content)) is None:
+                        appended = await self._node.forwarding.append(topic, index, batch.content)
+                        outcomes[batch.rows[0]] = Stored(index, appended.base_offset)
+                        delays_ms.append(appended.delay_ms)
+                        continue
+                    delays_ms.append(delay_ms)
             except ShardingError as error:
                 outcome = error
             outcomes[batch.rows[0]] = outcome
@@ -253,11 +260,6 @@ class Inserts:
         rows = np.argsort(chosen, kind="stable")
         indexes, starts = np.unique(chosen[rows], return_index=True)
         return {int(index): part.tolist() for index, part in zip(indexes, np.split(rows, starts[1:]), strict=False)}
-
-
-def _compute_timeout_s(by_partition: dict[int, list[BuiltBatch]]) -> float:
-    """Allow for throttling between the batches of a partition, which are sent one after another."""
-    return APPEND_DEADLINE_S + (max(map(len, by_partition.values()), default=1) - 1) * BATCH_DELAY_MS_MAX / 1000
 
 
 def _is_quick_to_build(records: Sequence[NewRecord], partition_count: int) -> bool:
@@ -309,7 +311,7 @@ class _Appends:
             # Validating a batch scans all of its timestamps, so yield to other tasks between batches.
             await anyio.lowlevel.checkpoint()
         self._pending -= 1
-        with anyio.move_on_after(_compute_timeout_s(self._remote)):
+        with anyio.move_on_after(APPEND_DEADLINE_S):
             async with anyio.create_task_group() as tasks:
                 for batches in self._remote.values():
                     tasks.start_soon(self._forward_batches, batches)
@@ -328,6 +330,7 @@ class _Appends:
                     rejected = error
                 else:
                     self._outcomes[batch.rows[0]] = Stored(batch.partition, appended.base_offset)
+                    self._delay_ms += appended.delay_ms
                     continue
             self._outcomes[batch.rows[0]] = rejected
 

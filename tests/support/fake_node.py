@@ -451,8 +451,8 @@ class FakeLeaders:
 class NoBuffers:
     """Buffers nothing, like a node that is shutting down."""
 
-    async def buffer_batch(self, topic_id: uuid.UUID, index: int, batch: memoryview) -> bool:
-        return False
+    async def buffer_batch(self, topic_id: uuid.UUID, index: int, batch: memoryview) -> None:
+        return None
 
     async def flush(self, topic_id: uuid.UUID) -> Flushed:
         return Flushed(0, [])

@@ -371,9 +371,8 @@ async def test_flush_does_not_overtake_one_that_the_log_has_just_rejected(commit
         shard.flush_buffers(shard, None)
         with patch.object(shard.group, "propose", side_effect=RaftError("not now")):
             shard._propose()
-        assert await buffers.buffer_batch(
-            topic.topic_id, 0, memoryview(encode_batch([Record(0, 2, None, b"v", ())], base_offset=0))
-        )
+        batch = memoryview(encode_batch([Record(0, 2, None, b"v", ())], base_offset=0))
+        assert await buffers.buffer_batch(topic.topic_id, 0, batch) == 0
         shard.flush_buffers(shard, None)
         lost_count = (await buffers.flush(topic.topic_id)).lost_records
         assert (times(cluster), lost_count) == ([*committed, 1, 2], 0)
