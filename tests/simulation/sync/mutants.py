@@ -172,10 +172,10 @@ def _mutant(plant: Callable[[], BugPatch], rule: str, plan: Plan, first_seed: in
 TWO_EDGES = (EdgePlan(), EdgePlan())
 SYNC_MUTANTS = (
     _mutant(
-        positions_have_no_token, "lost record", Plan(edges=(EdgePlan(copy="clone"),) * 2, delivery_bytes_max=1), 26
+        positions_have_no_token, "lost record", Plan(edges=(EdgePlan(copy="clone"),) * 2, delivery_bytes_max=1), 49
     ),
     _mutant(position_in_a_second_log_entry, "duplicate record", Plan(edges=TWO_EDGES, aimed_power_cuts="cloud")),
-    _mutant(response_before_the_commit, "needless divergence", Plan(edges=TWO_EDGES, aimed_power_cuts="cloud"), 4),
+    _mutant(response_before_the_commit, "needless divergence", Plan(edges=TWO_EDGES, aimed_power_cuts="cloud"), 48),
     _mutant(
         retention_ignores_unsent_records,
         "gap without a cause",
