@@ -13,8 +13,9 @@ from benchmarks.interpreter import describe_interpreter
 
 # Each value is a module with its arguments.
 COMMANDS: Mapping[str, str] = {
-    "mix": "benchmarks.mix --parts fixed peak idle",
-    "mix-three-nodes": "benchmarks.mix --nodes 3 --parts peak",
+    "mix": "benchmarks.mix --parts fixed peak idle --peak-modes dashboards",
+    "mix-three-nodes": "benchmarks.mix --nodes 3 --parts peak --clients librdkafka --modes dashboards --rate 200"
+    " --peak-from 250 --kafka-warmup 75",
     **{f"three-nodes-{run}": "benchmarks.against_kafka --rf 3 --floor 0" for run in (1, 2, 3)},
     **{f"small-requests-{run}": "benchmarks.pipelined_requests" for run in (1, 2, 3)},
     "raft-groups": "benchmarks.raft_cluster --times 5",
