@@ -2,7 +2,8 @@
 # make demo ONCE=1           Stop when the demo is done; exit with 0 only if its results are verified.
 # make demo CLUSTER=3        Run the demo against three nodes.
 # make quick                 Run lint and the fast tests (about a minute).
-# make test                  Install the test tools and run everything that CI runs.
+# make test                  Run lint and all tests that need only Python and a C compiler.
+# make test-system           Install the test tools, with sudo, and run the remaining tests and the full type check.
 # make evidence              Run the long tests: more seeds, real clients at full size, benchmarks against Apache Kafka.
 # make docs                  Build the manual as a searchable site in build/docs. Fails on a broken link.
 # make flight-messages       Regenerate gateway/flight/protocol/ from Apache Arrow's .proto files.
@@ -39,6 +40,10 @@ TESTERS ?= $(shell expr $$(nproc) + 1)
 # Without cached bytecode, every process that a test starts would spend a second or more compiling modules.
 unexport PYTHONDONTWRITEBYTECODE
 
+# No test uses linear algebra, and OpenBLAS would start spinning threads in every process that imports numpy.
+PYTEST = env -u MAKEFLAGS -u MAKELEVEL OPENBLAS_NUM_THREADS=1 $(BIN)/pytest -q -p no:cacheprovider \
+	--numprocesses $(TESTERS) --dist worksteal
+
 # Test folders that run in one process and need no external tools.
 QUICK_TESTS := $(addprefix tests/,raft/core cep/model cep/dsl cep/operators timesplit/config \
 	store/model store/encoding store/decoding store/limits store/records store/packs \
@@ -46,7 +51,7 @@ QUICK_TESTS := $(addprefix tests/,raft/core cep/model cep/dsl cep/operators time
 SOURCES := timesplit gateway cep sharding raft store oscompat
 KERNEL_SOURCES := $(wildcard store/native/*.[ch])
 
-.PHONY: demo quick test test-types test-suite shake simulate fuzz hostile kills sync-kills remote-kills soak study headlines evidence newest lint style install tools messages flight-messages docs python-api clean
+.PHONY: demo quick test test-system test-types changed-types system-suite shake simulate fuzz hostile kills sync-kills remote-kills soak study headlines evidence newest lint style install tools messages flight-messages docs python-api clean
 
 $(BIN)/python:
 	$(PYTHON) -m venv $(VENV)
@@ -92,24 +97,27 @@ style: $(STAMPS)/dev
 lint: style
 	$(BIN)/basedpyright
 
-# Type-checking everything takes longer than the tests, so only source files with uncommitted changes are checked.
-quick: style
+# Type-checking everything takes minutes, so only source files with uncommitted changes are checked.
+changed-types: $(STAMPS)/dev
 	{ git diff --name-only --diff-filter=d HEAD -- $(SOURCES); git ls-files --others --exclude-standard -- $(SOURCES); } \
-		| grep '\.py$$' | xargs -r $(BIN)/basedpyright
-	$(BIN)/pytest -q -m "not evidence" -p no:cacheprovider --numprocesses auto $(QUICK_TESTS)
+		2>/dev/null | grep '\.py$$' | xargs -r $(BIN)/basedpyright
+
+quick: style changed-types
+	$(PYTEST) --tier core $(QUICK_TESTS)
+
+test: style changed-types
+	$(PYTEST) --tier core
 
 # The type checker uses one core for minutes, and installing the tools mostly waits, so both run beside the rest.
-test:
-	@$(MAKE) --no-print-directory --jobs=3 test-types test-suite
+test-system:
+	@$(MAKE) --no-print-directory --jobs=3 test-types system-suite
 
 # The output is shown only if the check fails.
 test-types: $(STAMPS)/dev
 	$(BIN)/basedpyright > $(STAMPS)/types.log 2>&1 || { cat $(STAMPS)/types.log; exit 1; }
 
-# No test uses linear algebra, and OpenBLAS would start spinning threads in every process that imports numpy.
-test-suite: export OPENBLAS_NUM_THREADS := 1
-test-suite: style $(STAMPS)/tools
-	env -u MAKEFLAGS -u MAKELEVEL $(BIN)/pytest -m "not evidence" -p no:cacheprovider --numprocesses $(TESTERS) --dist worksteal
+system-suite: $(STAMPS)/dev $(STAMPS)/tools
+	$(PYTEST) --tier system
 
 shake: $(STAMPS)/dev $(STAMPS)/tools
 	$(BIN)/python -m pytest -p tests.random_pauses -p tests.slow_node -m "not evidence" -p no:cacheprovider --numprocesses $$(($(TESTERS) + 2)) --dist worksteal $(ONLY)

@@ -9,6 +9,7 @@ from hypothesis import HealthCheck, settings
 
 from tests.support import FIXED_PLACEMENT_DELAY_MS
 from tests.support.async_tests import DEADLINE_S, run_test
+from tests.support.fork_server import ForkServer
 from tests.support.s3_servers import moto_bucket, moto_server, seaweed_bucket, seaweed_server
 from tests.support.server_process import DEFAULT_ENVIRONMENT
 
@@ -26,6 +27,9 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 
 POSITION = pytest.StashKey[int]()
 
+fork_server = ForkServer()
+fork_server.install()
+
 
 def pytest_collection() -> None:
     # Nearly all objects that the collection creates stay alive.
@@ -39,6 +43,11 @@ def pytest_collection_finish(session: pytest.Session) -> None:
     gc.collect()
     gc.freeze()
     gc.enable()
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    fork_server.is_enabled = not any(map(item.get_closest_marker, ("real_exec", "evidence")))
 
 
 @pytest.hookimpl(trylast=True)

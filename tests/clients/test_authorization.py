@@ -41,6 +41,7 @@ def acl_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
     node.stop()
 
 
+@pytest.mark.system
 def test_kafka_acls_adds_lists_and_removes(acl_node: NodeProcess) -> None:
     at = ("--bootstrap-server", acl_node.kafka)
     run_tool(ACLS, *at, "--add", "--allow-principal", "User:alice", "--producer", "--topic", "tool-orders")
@@ -61,6 +62,7 @@ def test_kafka_acls_adds_lists_and_removes(acl_node: NodeProcess) -> None:
     assert "principal=" not in run_tool(ACLS, *at, "--list")
 
 
+@pytest.mark.system
 def test_kafka_configs_creates_users_and_sets_quotas(acl_node: NodeProcess) -> None:
     at = ("--bootstrap-server", acl_node.kafka, "--entity-type", "users", "--entity-name", "tool-user")
     run_tool(CONFIGS, *at, "--alter", "--add-config", "SCRAM-SHA-256=[iterations=8192,password=tool-secret]")

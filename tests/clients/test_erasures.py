@@ -51,6 +51,7 @@ async def keys_by_aiokafka(node: NodeProcess, topic: str) -> list[bytes]:
 
 
 @pytest.mark.parametrize("codec", ["none", "lz4"])
+@pytest.mark.system
 def test_every_client_reads_to_the_end_while_and_after_a_key_is_erased(node: NodeProcess, codec: str) -> None:
     topic = f"people-{codec}"
     producer = Producer({"bootstrap.servers": node.kafka, "linger.ms": 5, "compression.type": codec})

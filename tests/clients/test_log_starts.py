@@ -75,6 +75,7 @@ def test_a_consumer_overtaken_by_the_log_start_continues_at_the_first_remaining_
     assert len(found) < count
 
 
+@pytest.mark.system
 def test_a_view_with_holes_is_read_to_its_end_by_every_client(node: NodeProcess) -> None:
     first_ms = time.time_ns() // 1_000_000 - 3_600_000
     response = node.post_json(

@@ -18,6 +18,9 @@ pytestmark = [
 T0 = 1_700_000_000_000
 MANY = (20_000, pytest.param(100_000, marks=pytest.mark.evidence))
 PER_CODEC = 2_000
+EACH_CLIENT = [
+    pytest.param(one, id=one.name, marks=pytest.mark.system if one.name == "kcat" else ()) for one in CLIENTS
+]
 
 
 def messages(count: int) -> list[Message]:
@@ -52,13 +55,13 @@ def _round_trip(node: NodeProcess, writer: Client, reader: Client, codec: str, c
 
 
 @pytest.mark.parametrize("codec", ["none", "gzip", "snappy", "lz4", "zstd"])
-@pytest.mark.parametrize("client", CLIENTS, ids=lambda client: client.name)
+@pytest.mark.parametrize("client", EACH_CLIENT)
 def test_each_client_reads_back_what_it_wrote(node: NodeProcess, client: Client, codec: str) -> None:
     _round_trip(node, client, client, codec, PER_CODEC)
 
 
-@pytest.mark.parametrize("reader", CLIENTS, ids=lambda client: client.name)
-@pytest.mark.parametrize("writer", CLIENTS, ids=lambda client: client.name)
+@pytest.mark.parametrize("reader", EACH_CLIENT)
+@pytest.mark.parametrize("writer", EACH_CLIENT)
 def test_clients_read_each_other(node: NodeProcess, writer: Client, reader: Client) -> None:
     if writer is not reader:
         _round_trip(node, writer, reader, "none", 200)
@@ -66,7 +69,7 @@ def test_clients_read_each_other(node: NodeProcess, writer: Client, reader: Clie
 
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("count", MANY)
-@pytest.mark.parametrize("client", CLIENTS, ids=lambda client: client.name)
+@pytest.mark.parametrize("client", EACH_CLIENT)
 def test_each_client_reads_back_many(node: NodeProcess, client: Client, count: int) -> None:
     """Use more messages than any client buffers or fetches at once."""
     _round_trip(node, client, client, "none", count)

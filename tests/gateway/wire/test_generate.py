@@ -24,10 +24,12 @@ def jar() -> Path:
 
 
 @pytest.mark.timeout(generate.FETCH_SECONDS_MAX)
+@pytest.mark.system
 def test_generated_messages_are_up_to_date(jar: Path) -> None:
     assert generate.find_stale_files(generate.generate_modules(jar)) == []
 
 
+@pytest.mark.system
 def test_check_reports_a_changed_a_missing_and_a_left_over_file(
     jar: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -64,6 +66,7 @@ def test_a_file_that_is_not_a_jar_is_reported(tmp_path: Path, capsys: pytest.Cap
     assert capsys.readouterr().err.count("Cannot read the message schemas") == 2
 
 
+@pytest.mark.system
 def test_versions_outside_the_schema_are_rejected(jar: Path) -> None:
     with zipfile.ZipFile(jar) as archive, pytest.raises(GenerateError, match=r"versions 3 to 13 .* 0 to 13"):
         generate._generate_module(archive, SUPPORTED_APIS[0]._replace(first=0), "4.3.1")
