@@ -22,7 +22,7 @@ from ..access.interfaces import Principal
 from ..access.state import AccessState
 from ..errors import ClosingError, NotLeaderError, ShardStoppedError
 from ..groups.service import GroupService
-from ..runtime.rpc import NodePeers
+from ..runtime.rpc import NodePeers, Rpc
 from ..shards.commands.command import Command, CommandPosition
 from ..shards.commands.splits import Drop, Open
 from ..shards.commit_pacer import CommitPacer
@@ -175,6 +175,13 @@ class CatalogFollower:
             logger=logger,
         )
         self.shards = self._local_shards.all
+        rpc = Rpc(
+            settings.node_id,
+            peers,
+            get_format=lambda: self.catalog.format,
+            is_read_only=self.is_read_only,
+            logger=logger,
+        )
         self.router = Router(
             settings.node_id,
             peers=peers,
@@ -190,6 +197,7 @@ class CatalogFollower:
             shards=self.shards,
             router=self.router,
             peers=peers,
+            rpc=rpc,
             notifier=self._notifier,
             logger=logger,
         )

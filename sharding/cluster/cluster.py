@@ -9,7 +9,7 @@ from uuid import UUID
 from raft.errors import NotLeaderError as RaftNotLeaderError
 
 from ..errors import NotLeaderError, UnknownTopicIdError
-from ..runtime.rpc import NodePeers
+from ..runtime.rpc import NodePeers, Rpc
 from ..shards.shard import Shard
 from ..shards.shard_state import Chain
 from .catalog import Catalog, TopicRecord
@@ -76,6 +76,7 @@ class Cluster:
     shards: Mapping[int, Shard]
     router: Router
     peers: NodePeers | None
+    rpc: Rpc
     notifier: ChangeNotifier
     logger: logging.Logger
     full_nodes: set[int] = field(default_factory=set[int])

@@ -48,6 +48,7 @@ class ShardAccess:
         self._changes = follower.changes
         self.node_id = follower.cluster.node_id
         self.peers = follower.cluster.peers
+        self.rpc = follower.cluster.rpc
         self.catalog = follower.catalog
         self.shards: Mapping[int, Shard] = follower.shards
         self.is_read_only = follower.is_read_only

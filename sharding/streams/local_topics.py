@@ -31,7 +31,7 @@ from ..errors import (
     SpreadTopicError,
     UnknownTopicIdError,
 )
-from ..runtime.rpc import NodePeers
+from ..runtime.rpc import NodePeers, Rpc
 from ..shards.commands.command import Command
 from ..shards.event_time_rules import EventTimeRule
 from ..shards.shard import Shard
@@ -72,6 +72,8 @@ class TimeNode(Protocol):
         """The clock that retention uses, in milliseconds."""
         ...
 
+    @property
+    def rpc(self) -> Rpc: ...
     @property
     def peers(self) -> NodePeers | None:
         """The RPC connections to other nodes, or None on a standalone node."""

@@ -34,6 +34,7 @@ from sharding.shards.commands.splits import Close, Drop, Open
 from sharding.shards.shard import Shard, ShardSettings
 from sharding.shards.write_split import SAME_SHARD_EPOCHS, SplitState, SplitTarget
 from tests.support.memory_group import MemoryDisk, MemoryGroup
+from tests.support.rpcs import make_rpc
 
 LOG = logging.getLogger("test")
 POLL_S = 0.1
@@ -173,6 +174,7 @@ class MemoryNode:
         self.topics = TopicCache(self.catalog)
         self.shards: dict[int, Shard] = {}
         self.peers = MemoryPeers(cluster, node_id)
+        self.rpc = make_rpc(node_id, self.peers)
         self.now_ms = cluster.clock
         self.common_time = cluster.clock
         self.data_format = CURRENT_RELEASE.highest

@@ -19,6 +19,7 @@ from contextlib import suppress
 from functools import partial
 from itertools import filterfalse
 from pathlib import Path
+from typing import Final
 from uuid import UUID
 
 import anyio
@@ -26,9 +27,7 @@ import anyio.to_thread
 import msgspec
 
 from oscompat.files import sync_data
-from raft.configuration import Peer
-from raft.errors import CallRefusedError, PeerUnreachableError
-from raft.interfaces import Buffer, NodeId
+from raft.errors import CallRefusedError
 from store.errors import DamagedRunError
 from store.limits.read_throttle import Throttle, no_throttle
 from store.runs.manifest import ManifestKey, RunDescription, SplitManifest
@@ -36,17 +35,16 @@ from store.runs.writer import compute_sha256, make_folder, sync_folder
 
 from ...cluster.catalog import HolderRecord
 from ...errors import RemoteStorageError, SealingError
-from ...runtime.rpc import CallKind, encode_body
+from ...runtime.download import RemoteFile, read_chunk
+from ...runtime.rpc import Call, CallFailedError
+from ...runtime.rpc_codecs import EMPTY, RAW
 from ..local_topics import LocalTopics, StreamTopic, TimeNode
 from .exported_files import exports_folder
 from .historic_splits import split_folder
 from .remote_runs import RemoteRuns
 from .seal_job import FIRST_VERSION, remove_unlisted
 
-CHUNK_BYTES_MAX = 1 << 20
-CHUNK_DEADLINE_MS = 10_000
-# The deadline of a copy is this base time, plus the time that it takes at 10 MB/s.
-COPY_DEADLINE_MS = 30_000
+# The deadline of a copy is the timeout of its call, plus the time that it takes at 10 MB/s.
 COPY_BYTES_PER_MS = 10_000
 RETRY_S = 1.0
 RETRY_MAX_S = 30.0
@@ -77,6 +75,11 @@ class CopySplit(msgspec.Struct, array_like=True, frozen=True):
     is_placed: bool = False
 
 
+# The caller checks a run's SHA-256, so any node's copy will do.
+FETCH_RUN: Final = Call(48, FetchRun, RAW, timeout_ms=10_000, is_idempotent=True, allows_read_only=True)
+COPY_SPLIT: Final = Call(49, CopySplit, EMPTY, timeout_ms=30_000, is_idempotent=True)
+
+
 class RunReplicator:
     """Copies runs between replicas, tracks which runs are on this node, and fetches missing or damaged ones."""
 
@@ -95,7 +98,7 @@ class RunReplicator:
         self._topics = topics
         self._node = node
         self._remote = remote
-        self._peers = peers = node.peers
+        self._rpc = node.rpc
         self._topics_folder = topics_folder
         self._on_copied = on_copied
         self._limiter = limiter
@@ -116,13 +119,12 @@ class RunReplicator:
         self.part_files: set[Path] = set()
         # The topic ids and keys of the manifests whose last fetch failed.
         self.unavailable: set[tuple[bytes, ManifestKey]] = set()
-        if peers is not None:
-            peers.serve(CallKind.FETCH_RUN, self._on_fetch)
-            peers.serve(CallKind.COPY_SPLIT, self._on_copy)
+        node.rpc.serve(FETCH_RUN, self._on_fetch)
+        node.rpc.serve_with_caller(COPY_SPLIT, self._on_copy)
 
     def is_local(self, manifest: SplitManifest) -> bool:
         """Return whether all runs of a split are on this node. A standalone node always assumes that they are."""
-        if self._peers is None:
+        if self._rpc.is_standalone:
             return True
         names = self._local_runs.get((manifest.topic_id, manifest.number), frozenset())
         return names.issuperset(run.name for run in manifest.runs)
@@ -131,7 +133,7 @@ class RunReplicator:
         """Register the runs that exist with the right name and size, and queue them for a SHA-256 check."""
         unknown: list[SplitManifest] = []
         for manifest in filterfalse(self._topics.is_evicted, manifests):
-            if self._peers is None:
+            if self._rpc.is_standalone:
                 self.request_check(manifest)
             elif not self.is_local(manifest):
                 unknown.append(manifest)
@@ -171,7 +173,7 @@ class RunReplicator:
         """Queue a split's runs for verification and repair. Return False if there is no other copy of them."""
         if self._topics.is_evicted(manifest):
             return False
-        has_peers = self._peers is not None and self._topics.other_holders(manifest)
+        has_peers = not self._rpc.is_standalone and self._topics.other_holders(manifest)
         if not has_peers and self._topics.find_uploaded(manifest) is None:
             return False
         self._to_verify[manifest.topic_id, manifest.key] = manifest
@@ -206,7 +208,7 @@ class RunReplicator:
 
     def request_cleanup(self, manifest: SplitManifest) -> None:
         """Queue the deletion of the files that other attempts left in a published split's folder."""
-        if self._peers is not None:
+        if not self._rpc.is_standalone:
             self._to_clean.append(manifest)
             self._wake.set()
 
@@ -319,21 +321,20 @@ class RunReplicator:
         Raises SealingError unless a majority of the replicas has the runs afterwards, or with `to_all`, every replica.
         """
         others = [replica for replica in replicas if replica != self._topics.node_id]
-        if self._peers is None or not others:
+        if self._rpc.is_standalone or not others:
             return
-        live = set(self._peers.live_nodes())
+        live = set(self._rpc.list_peers())
         targets = [replica for replica in others if replica in live]
         if to_all and targets != others:
             raise SealingError(f"Node {min({*others} - live)} is unreachable, and cannot copy split {manifest.number}.")
         problems: list[Exception] = []
-        deadline_ms = COPY_DEADLINE_MS + manifest.size_bytes // COPY_BYTES_PER_MS
-        body = encode_body(CopySplit(manifest.pack(), is_placed))
-        peers = self._peers
+        deadline_ms = COPY_SPLIT.timeout_ms + manifest.size_bytes // COPY_BYTES_PER_MS
+        request = CopySplit(manifest.pack(), is_placed)
 
         async def request_copy(replica: int) -> None:
             try:
-                await peers.call(NodeId(replica), CallKind.COPY_SPLIT, body, deadline_ms)
-            except (PeerUnreachableError, CallRefusedError, TimeoutError) as error:
+                await self._rpc.call_node(replica, COPY_SPLIT, request, timeout_ms=deadline_ms)
+            except CallFailedError as error:
                 problems.append(error)
 
         async with anyio.create_task_group() as tasks:
@@ -442,7 +443,7 @@ class RunReplicator:
     ) -> None:
         part = path.with_name(make_part_name(run))
         problem: Exception | str = "no other node has the topic"
-        pulls = [] if self._peers is None else [partial(self._pull, one, manifest, run) for one in sources]
+        pulls = [partial(self._pull, one, manifest, run) for one in sources if one != self._rpc.node_id]
         if (uploaded := self._topics.find_uploaded(manifest)) is not None:
             download = partial(self._remote.download, uploaded.objects[manifest.runs.index(run)])
             pulls = [download] if uploaded.is_evicted else [*pulls, download]
@@ -451,7 +452,7 @@ class RunReplicator:
             try:
                 await pull(part)
                 await anyio.to_thread.run_sync(_commit_part, part, path, run, limiter=self._limiter)
-            except (PeerUnreachableError, CallRefusedError, TimeoutError, DamagedRunError, RemoteStorageError) as error:
+            except (CallFailedError, TimeoutError, DamagedRunError, RemoteStorageError) as error:
                 problem = error
             else:
                 return
@@ -460,35 +461,18 @@ class RunReplicator:
         raise SealingError(f"Cannot copy run {run.name} of split {manifest.number}: {problem}")
 
     async def _pull(self, source: int, manifest: SplitManifest, run: RunDescription, part: Path) -> None:
-        assert self._peers is not None, "A standalone node cannot fetch runs."
         position = await anyio.to_thread.run_sync(_part_size, part, run, limiter=self._limiter)
-        while position < run.size_bytes:
-            length = min(CHUNK_BYTES_MAX, run.size_bytes - position)
-            request = FetchRun(manifest.topic_id, manifest.number, run.name, position, length)
-            chunk = await self._peers.call(NodeId(source), CallKind.FETCH_RUN, encode_body(request), CHUNK_DEADLINE_MS)
-            if not 0 < len(chunk) <= length:
-                raise DamagedRunError(
-                    f"Run {run.name} on node {source} ends after {position} of {run.size_bytes} bytes."
-                )
-            await anyio.to_thread.run_sync(_write, part, position, chunk, limiter=self._limiter)
-            position += len(chunk)
+        file = RemoteFile(self._rpc, source, FETCH_RUN, partial(FetchRun, manifest.topic_id, manifest.number, run.name))
+        await file.download(part, position, run.size_bytes, self._limiter)
 
-    async def _on_fetch(self, caller: Peer, body: memoryview) -> Sequence[Buffer]:
-        del caller
-        request = msgspec.msgpack.decode(body, type=FetchRun)
+    async def _on_fetch(self, request: FetchRun) -> memoryview:
         # Accept only run names, so that a peer cannot read other files on this node.
         if not RUN_NAME.fullmatch(request.name) or len(request.topic_id) != 16 or request.number < 0:
             raise CallRefusedError("InvalidRequestError", f"{request.name!r} is not the name of a run.")
         path = split_folder(self._topics_folder, request.topic_id, request.number) / request.name
-        length = min(max(request.length, 0), CHUNK_BYTES_MAX)
-        try:
-            chunk = await anyio.to_thread.run_sync(_read, path, request.position, length, limiter=self._limiter)
-        except OSError as error:
-            raise CallRefusedError("NotReplicatedHereError", f"Cannot read run {request.name}: {error}") from error
-        return (chunk,)
+        return await read_chunk("run", path, request.position, request.length, self._limiter)
 
-    async def _on_copy(self, caller: Peer, body: memoryview) -> Sequence[Buffer]:
-        request = msgspec.msgpack.decode(body, type=CopySplit)
+    async def _on_copy(self, caller: int, request: CopySplit) -> None:
         manifest = SplitManifest.unpack(bytes(request.manifest))
         published = self._find_published(manifest)
         # The caller may delete its copy after this response, so a node that is about to delete its own must not agree.
@@ -509,12 +493,11 @@ class RunReplicator:
         if manifest.version > FIRST_VERSION:
             self.expect(manifest.topic_id, manifest.number, [run.name for run in manifest.runs])
         try:
-            await self._fetch(manifest, [caller.node_id])
+            await self._fetch(manifest, [caller])
         except (SealingError, OSError) as error:
             raise CallRefusedError("SealingError", str(error)) from error
         if self._find_published(manifest) == manifest:
             self._on_copied()
-        return ()
 
     def _mark_local(self, manifest: SplitManifest) -> None:
         key = manifest.topic_id, manifest.number
@@ -572,12 +555,6 @@ def _part_size(part: Path, run: RunDescription) -> int:
     return size
 
 
-def _write(part: Path, position: int, chunk: memoryview) -> None:
-    with part.open("r+b" if position else "wb") as file:
-        file.seek(position)
-        file.write(chunk)
-
-
 def _commit_part(part: Path, path: Path, run: RunDescription) -> None:
     """Sync and verify a part file, then durably rename it. On a mismatch, delete it and raise DamagedRunError."""
     if not run.size_bytes:
@@ -589,11 +566,3 @@ def _commit_part(part: Path, path: Path, run: RunDescription) -> None:
         raise DamagedRunError(f"The fetched copy of run {run.name} does not have the SHA-256 in its manifest.")
     part.replace(path)
     sync_folder(path.parent)
-
-
-def _read(path: Path, position: int, length: int) -> bytes:
-    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        return os.pread(descriptor, length, position)
-    finally:
-        os.close(descriptor)

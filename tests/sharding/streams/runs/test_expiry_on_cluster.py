@@ -3,7 +3,7 @@
 import asyncio
 from pathlib import Path
 
-from sharding.runtime.rpc import CallKind
+from sharding.streams.runs.transfer import FETCH_RUN
 from tests.sharding.streams.runs.test_transfer import folder_of
 from tests.sharding.streams.test_time_on_cluster import CONFIGS, Workload, check_queries
 from tests.support.time_cluster import time_cluster
@@ -27,7 +27,7 @@ async def test_returning_replica_starts_at_the_same_split_as_the_others(tmp_path
         is_open = asyncio.Event()
 
         async def wait(_node: int, kind: int) -> None:
-            if kind == CallKind.FETCH_RUN:
+            if kind == FETCH_RUN.kind:
                 await is_open.wait()
 
         cluster.memory.nodes[3].peers.before_call = wait

@@ -6,7 +6,7 @@ from uuid import UUID
 
 from sharding.api.topics import Topic
 from sharding.cluster.catalog_commands import SetConfig
-from sharding.runtime.rpc import CallKind
+from sharding.streams.runs.transfer import FETCH_RUN
 from store.jobs.run_merge_job import RunMergeJob
 from store.runs.manifest import SplitManifest
 from tests.sharding.streams.runs.test_transfer import find_manifest
@@ -99,7 +99,7 @@ async def test_replica_serves_the_old_runs_until_it_has_the_new_ones(tmp_path: P
         is_open = asyncio.Event()
 
         async def wait(_node: int, kind: int) -> None:
-            if kind == CallKind.FETCH_RUN:
+            if kind == FETCH_RUN.kind:
                 await is_open.wait()
 
         # Simulate a node that became a replica only after the others had copied the runs.

@@ -8,13 +8,12 @@ import anyio
 import msgspec
 import pytest
 
-from raft.errors import CallRefusedError, PeerUnreachableError
-from raft.interfaces import NodeId
+from raft.errors import PeerUnreachableError
 from sharding.api.topics import Topic
 from sharding.cluster.catalog import ShardRecord
 from sharding.errors import NotLeaderError, NotReplicatedHereError, SealingError
-from sharding.runtime.rpc import CallKind, encode_body
-from sharding.streams.runs.transfer import FetchRun, RunReplicator
+from sharding.runtime.rpc import CallFailedError, encode_body
+from sharding.streams.runs.transfer import COPY_SPLIT, FETCH_RUN, FetchRun, RunReplicator
 from store.encoding.compression import ZSTD_MAGIC
 from store.jobs.seal_job import MergeJob
 from store.model.events import TimeRange
@@ -80,7 +79,7 @@ async def test_returning_replica_copies_the_runs_and_serves_from_its_log_meanwhi
         peers = cluster.memory.nodes[3].peers
 
         async def wait(_node: int, kind: int) -> None:
-            if kind == CallKind.FETCH_RUN:
+            if kind == FETCH_RUN.kind:
                 await is_open.wait()
 
         peers.before_call = wait
@@ -106,7 +105,7 @@ async def test_without_a_majority_nothing_is_published_and_nothing_is_merged_twi
         await workload.append(cluster, topic)
 
         async def reject(_node: int, kind: int) -> None:
-            if kind == CallKind.COPY_SPLIT:
+            if kind == COPY_SPLIT.kind:
                 raise PeerUnreachableError("as the test wants", was_sent=False)
 
         peers = cluster.memory.nodes[1].peers
@@ -212,7 +211,7 @@ async def test_missing_run_is_fetched_at_startup_and_the_log_serves_until_then(t
 
 
 async def test_interrupted_copy_resumes_where_it_stopped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("sharding.streams.runs.transfer.CHUNK_BYTES_MAX", 1000)
+    monkeypatch.setattr("sharding.runtime.download.CHUNK_BYTES_MAX", 1000)
     workload = Workload(7)
     async with time_cluster(tmp_path) as cluster:
         topic = await cluster.create(**CONFIGS)
@@ -371,9 +370,9 @@ async def test_runs_of_a_deleted_topic_are_deleted_on_every_replica(tmp_path: Pa
 async def test_nothing_but_runs_can_be_fetched(tmp_path: Path, name: str) -> None:
     async with time_cluster(tmp_path) as cluster:
         topic = await cluster.create(**CONFIGS)
-        body = encode_body(FetchRun(topic.topic_id.bytes, 0, name, 0, 10))
-        with pytest.raises(CallRefusedError):
-            await cluster.memory.nodes[1].peers.call(NodeId(2), CallKind.FETCH_RUN, body, 1000)
+        request = FetchRun(topic.topic_id.bytes, 0, name, 0, 10)
+        with pytest.raises(CallFailedError, match="InvalidRequestError"):
+            await cluster.memory.nodes[1].rpc.call_node(2, FETCH_RUN, request)
 
 
 async def test_two_concurrent_seals_return_the_same_split(tmp_path: Path) -> None:
