@@ -99,6 +99,7 @@ def folder(tmp_path: Path) -> Path:
 
 def test_wheel_and_sdist_contain_every_file(built: BuildArtifacts) -> None:
     packaged = {path for path in built.paths if path.startswith(("timesplit/", *(f"{layer}/" for layer in LAYERS)))}
+    packaged -= {path for path in packaged if path.endswith("/README.md")}  # They are for contributors.
     assert len(packaged) > 200
     with tarfile.open(built.sdist) as archive:
         archived = {name.partition("/")[2] for name in archive.getnames()}

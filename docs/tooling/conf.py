@@ -18,7 +18,7 @@ release = runpy.run_path(str(Path(__file__).parents[2] / "timesplit" / "version.
 extensions = ["myst_parser"]
 source_suffix = {".md": "markdown"}
 root_doc = "docs/index"
-include_patterns = ["*.md", "docs/**"]
+include_patterns = ["*.md", "docs/**", "cep/README.md", "gateway/http/static/README.md"]
 exclude_patterns = [".*", "build", "docs/notes", "docs/tooling"]
 
 myst_heading_anchors = 6

@@ -22,7 +22,7 @@ var Scorer = {
     // Among the titles that match, the shortest is the most specific.
     const total = isInTitle ? score + 20 + query.length / words.length : score;
     // Of equal matches, a guide ranks above a reference page, and that above a benchmark. Contributor pages are last.
-    if (/^(ARCHITECTURE|CHANGELOG|CONTRIBUTING|docs\/decisions\/\d)/.test(page)) return total * 0.4;
+    if (/^(ARCHITECTURE|CHANGELOG|CONTRIBUTING|cep\/|gateway\/|docs\/decisions\/\d)/.test(page)) return total * 0.4;
     if (page.startsWith("docs/performance")) return total * 0.9;
     return page.startsWith("docs/reference/") ? total * 0.95 : total;
   },

@@ -13,13 +13,16 @@ PACKAGES = sorted(path.parent.name for path in ROOT.glob("*/__init__.py"))
 
 
 def find_paths(page: str) -> list[str]:
-    """Return the repository paths that a top-level page names in backticks or links to."""
+    """Return the repository paths that a page names in backticks or links to."""
     text = (ROOT / page).read_text()
     quoted = re.findall(r"`((?:[\w.]+/)+(?:[\w.]+)?|\w+\.(?:py|toml|md|txt))`", text)
-    return quoted + re.findall(r"\]\(([\w./-]+)[#)]", text)
+    return quoted + [str(Path(page).parent / link) for link in re.findall(r"\]\(([\w./-]+)[#)]", text)]
 
 
-@pytest.mark.parametrize(("page", "count_min"), [("ARCHITECTURE.md", 60), ("CONTRIBUTING.md", 40)])
+@pytest.mark.parametrize(
+    ("page", "count_min"),
+    [("ARCHITECTURE.md", 60), ("CONTRIBUTING.md", 40), ("cep/README.md", 3), ("gateway/http/static/README.md", 3)],
+)
 def test_every_path_in_a_contributor_guide_exists(page: str, count_min: int) -> None:
     paths = find_paths(page)
     assert len(paths) > count_min

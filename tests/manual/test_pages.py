@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from tests.support.manual_pages import follow
-from tests.support.markdown import DOCS, ROOT
+from tests.support.markdown import DESIGN_PAGES, DOCS, ROOT
 
-PAGES = [*sorted(ROOT.glob("*.md")), *sorted(DOCS.rglob("*.md"))]
+PAGES = [*sorted(ROOT.glob("*.md")), *DESIGN_PAGES, *sorted(DOCS.rglob("*.md"))]
 # The migration guide needs Apache Kafka, so `tests/programs/test_mirror_maker.py` runs it.
 RUNNABLE_PAGES = [page for page in PAGES if "```console\n" in page.read_text() and page.stem != "migrate"]
 # These pages start several Faust workers or nodes. Other tests cover their behaviour in `make test`.

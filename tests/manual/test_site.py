@@ -12,9 +12,9 @@ import pytest
 from playwright.sync_api import Page, sync_playwright
 
 from tests.browser.conftest import FLAGS
-from tests.support.markdown import DOCS, ROOT
+from tests.support.markdown import DESIGN_PAGES, DOCS, ROOT
 
-PAGES = {*ROOT.glob("*.md"), *DOCS.rglob("*.md")} - {*(DOCS / "notes").rglob("*.md")}
+PAGES = {*ROOT.glob("*.md"), *DESIGN_PAGES, *DOCS.rglob("*.md")} - {*(DOCS / "notes").rglob("*.md")}
 FIRST_RESULTS = {
     "authentication": "security/authentication",
     "authorization": "security/authorization",

@@ -5,6 +5,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
 DOCS = ROOT / "docs"
+DESIGN_PAGES = [ROOT / "cep" / "README.md", ROOT / "gateway" / "http" / "static" / "README.md"]
 
 
 def parse_table(text: str, head: str) -> list[dict[str, str]]:
