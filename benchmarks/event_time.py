@@ -83,7 +83,7 @@ def measure_sealing(count, with_header):
 
 
 def make_check(configs, lookup=None):
-    retimer = Retimer(EventTimeRule.from_configs(configs), RegistrySchemas(lambda: lookup), lambda: NOW_MS)
+    retimer = Retimer(EventTimeRule.from_configs(configs), RegistrySchemas(lookup), lambda: NOW_MS)
     split = WriteSplit(bytes(16), 0, 0, SplitState())
     return partial(retimer.check_records, TopicPolicy.from_configs(configs), split=split, leader_epoch=0)
 

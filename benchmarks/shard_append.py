@@ -18,7 +18,8 @@ from raft.configuration import Peer
 from raft.host import RaftHost
 from raft.interfaces import NodeId
 from raft.storage.disk import LocalDisk
-from sharding.node import Node, NodeSettings
+from sharding.cluster.core import NodeSettings
+from sharding.node import Node
 from sharding.shards.partition import Partition
 from sharding.shards.shard import ShardSettings
 from store.model.events import Record

@@ -6,7 +6,7 @@ The groups share one directory, one clock, the log writer thread and the checkpo
 import asyncio
 import logging
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from contextvars import copy_context
 from dataclasses import dataclass, field
@@ -40,6 +40,7 @@ from .errors import (
 from .group import Group, GroupServices
 from .interfaces import Buffer, GroupId, Index, LogEnd, NodeId, StateMachine, Term
 from .lifecycle import GroupLifecycle
+from .observers import AsyncObservers, Observers
 from .settings import RaftSettings
 from .storage.checkpoint import CheckpointJob, CheckpointMetadata, CheckpointWriter, FlushMarker
 from .storage.disk import NEW_SUFFIX, Disk
@@ -101,7 +102,7 @@ class HostDependencies:
 class RaftHost:
     """Owns the Raft groups of a node and their two I/O threads. Create it inside the event loop that it serves.
 
-    Without `peers`, the node supports only single-member groups. The callbacks are:
+    Without `peers`, the node supports only single-member groups. All callbacks but the first are subscriptions:
 
     - `on_failure(group, error)`: a group stopped because of its own error. If `group` is None, the disk failed and all
       groups have stopped. The node must then stop too, because the disk's contents are unknown after a failed sync.
@@ -126,9 +127,9 @@ class RaftHost:
     ) -> None:
         dependencies = dependencies or HostDependencies()
         settings = settings or RaftSettings()
-        self.on_unknown_group: Callable[[GroupId, Peer], None] = lambda _group_id, _sender: None
-        self.on_removed: Callable[[GroupId], None] = lambda _group_id: None
-        self.on_installing: Callable[[GroupId, NodeId], Awaitable[None]] = _skip_preparation
+        self.on_unknown_group: Observers[[GroupId, Peer]] = Observers()
+        self.on_removed: Observers[[GroupId]] = Observers()
+        self.on_installing: AsyncObservers[[GroupId, NodeId], None] = AsyncObservers()
         self.bad_message_count = 0
         self._disk = disk
         self._directory = directory
@@ -636,10 +637,6 @@ def _drop_message(_node: NodeId, _group: GroupId, _kind: int, _buffers: Sequence
 
 def _drop_heartbeats(_node: NodeId, _messages: Sequence[tuple[int, bytes]]) -> bool:
     return False
-
-
-async def _skip_preparation(_group_id: GroupId, _leader: NodeId) -> None:
-    """Do nothing. This is the default `on_installing` callback."""
 
 
 async def _reject_fetch(group_id: GroupId, leader: NodeId, _check: CheckSnapshot) -> CheckpointMetadata:

@@ -5,8 +5,7 @@ entries are committed, so all of them are applied. The resulting state may there
 reaches later. It must not be saved or acted upon, and is discarded before the node takes part in the group again.
 """
 
-import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import NoReturn
 
@@ -15,6 +14,7 @@ import anyio.to_thread
 from .configuration import Configuration, Peer
 from .errors import CorruptLogError, NotLeaderError, SegmentReleasedError
 from .interfaces import Buffer, GroupId, Index, LogEnd, MemberProgress, NodeId, Role, StateMachine, Term
+from .observers import AsyncObservers, Observers
 from .storage.stored_log import StoredLog, read_stored_log
 
 
@@ -100,9 +100,9 @@ class ReadOnlyHost:
     """Opens the groups in a node's `shards` folder as `ReadOnlyGroup`s. It never calls its callbacks."""
 
     def __init__(self, directory: str) -> None:
-        self.on_removed: Callable[[GroupId], None] = lambda _group_id: None
-        self.on_installing: Callable[[GroupId, NodeId], Awaitable[None]] = lambda _group_id, _leader: asyncio.sleep(0)
-        self.on_unknown_group: Callable[[GroupId, Peer], None] = lambda _group_id, _sender: None
+        self.on_removed: Observers[[GroupId]] = Observers()
+        self.on_installing: AsyncObservers[[GroupId, NodeId], None] = AsyncObservers()
+        self.on_unknown_group: Observers[[GroupId, Peer]] = Observers()
         self._directory = directory
 
     async def open_group(

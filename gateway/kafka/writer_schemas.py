@@ -30,7 +30,7 @@ async def describe_schemas(context: RequestContext, topic: str, keys: Sequence[s
     registry = context.server.registry
     if registry is None or not registry.is_enabled:
         return dict.fromkeys(keys, SchemaStatus.NO_REGISTRY)
-    schemas, values = BuiltInSchemas(registry), dict[str, str]()
+    schemas, values = BuiltInSchemas(registry.log, registry.checks), dict[str, str]()
     try:
         is_foreign = await schemas.make_foreign_test()
         for key, schema_id in ids.items():

@@ -10,7 +10,7 @@ an outdated state, even if an earlier append has an unknown outcome or another l
 import asyncio
 import logging
 from collections.abc import Callable, Iterator, Sequence
-from typing import Final, Protocol
+from typing import Final
 from uuid import UUID
 
 import anyio
@@ -20,12 +20,17 @@ import msgspec
 from raft.configuration import Peer
 from raft.errors import CallRefusedError, PeerUnreachableError
 from raft.interfaces import Buffer, NodeId
+from raft.observers import Observers
 from sharding.api.partitions import AppendResult, FetchResult, PartitionsApi
-from sharding.api.topics import Topic, TopicAdminApi, TopicsApi
+from sharding.api.topics import Topic
+from sharding.backups.checks import check_not_restoring
+from sharding.cluster.core import ClusterCore
 from sharding.cluster.insert_forwarding import NOT_STARTED_CODES
-from sharding.cluster.shard_access import ShardAccess
 from sharding.errors import NotLeaderError, ShardingError, TimedOutError
-from sharding.runtime.rpc import CallKind, NodePeers
+from sharding.runtime.rpc import CallKind
+from sharding.shards.admission import TopicPolicy
+from sharding.shards.partition import Partition
+from sharding.shards.read_barriers import ConfirmedRejections
 from sharding.topics.batch_validation import validate_produced_batch
 from sharding.topics.schemas_topic import REGISTRY_MIN_FORMAT, SCHEMAS_TOPIC, is_managed
 from store.records.batches import Record, decode_records, encode_batch, split_batches
@@ -44,25 +49,6 @@ COPY_AGE_MAX_S: Final = 3_600.0
 LOADED_BYTES_MAX: Final = 2 * STATE_BYTES_MAX
 
 
-class RegistryNode(Protocol):
-    """The part of `sharding.node.Node` that the registry needs."""
-
-    @property
-    def node_id(self) -> int: ...
-    @property
-    def now_ms(self) -> Callable[[], int]: ...
-    @property
-    def peers(self) -> NodePeers | None: ...
-    @property
-    def topics(self) -> TopicsApi: ...
-    @property
-    def topic_admin(self) -> TopicAdminApi: ...
-    @property
-    def partitions(self) -> PartitionsApi: ...
-    @property
-    def shard_access(self) -> ShardAccess: ...
-
-
 class _Page(msgspec.Struct, array_like=True):
     """Committed records. The next page starts at `next_offset`, and the committed records end at `end_offset`."""
 
@@ -77,12 +63,13 @@ class SchemasLog:
     `on_applied` is called after the state has changed.
     """
 
-    def __init__(self, node: RegistryNode, logger: logging.Logger) -> None:
+    def __init__(self, core: ClusterCore, logger: logging.Logger) -> None:
         self.state = RegistryState()
         self.topic_id: UUID | None = None
         self.offset = 0
-        self.on_applied: Callable[[], None] = lambda: None
-        self._node = node
+        self.on_applied: Observers[[]] = Observers()
+        self._core = core
+        self._rejections = ConfirmedRejections()
         self._logger = logger
         self._lock = asyncio.Lock()
         self._limiter = anyio.CapacityLimiter(1)
@@ -90,13 +77,13 @@ class SchemasLog:
         self._started_count = 0
         self._finished_count = 0
         self._append: asyncio.Future[AppendResult | Exception] | None = None
-        if node.peers is not None:
-            node.peers.serve(CallKind.READ_SCHEMAS, self._on_read)
+        if core.cluster.peers is not None:
+            core.cluster.peers.serve(CallKind.READ_SCHEMAS, self._on_read)
 
     @property
     def topic(self) -> Topic | None:
         """`_schemas` in this node's catalog, or None if it does not exist."""
-        return self._node.topics.find(SCHEMAS_TOPIC)
+        return self._core.topics.find(SCHEMAS_TOPIC)
 
     @property
     def managed_topic(self) -> Topic | None:
@@ -113,7 +100,7 @@ class SchemasLog:
         """Catch up, but do not read a topic that another registry writes. Raises: RegistryError."""
         if self.managed_topic is None:
             try:
-                await self._node.shard_access.catalog_barrier()
+                await self._core.catalog_barrier()
             except ShardingError as error:
                 raise RegistryError(RegistryCode.UNKNOWN_LEADER, f"The catalog has no leader. {error}") from error
         if self.managed_topic is not None:
@@ -151,7 +138,7 @@ class SchemasLog:
     async def _read_to_end(self, on_progress: Callable[[], None]) -> None:
         started_s = asyncio.get_running_loop().time()
         if self.managed_topic is None:
-            await self._node.shard_access.catalog_barrier()
+            await self._core.catalog_barrier()
         topic = self.topic
         topic_id = None if topic is None else topic.topic_id
         if topic_id != self.topic_id:
@@ -191,17 +178,20 @@ class SchemasLog:
 
     def find_leader(self, topic: Topic) -> int:
         """Return the node that leads the partition. Raises: NotLeaderError."""
-        if (leader_id := self._node.partitions.get_leader(topic, 0)[0]) < 0:
+        cluster = self._core.cluster
+        shard_id = cluster.get_topic(topic.topic_id.bytes).shards[0]
+        leader_id, shard = cluster.router.find_leader(shard_id), cluster.shards.get(shard_id)
+        if leader_id is None or (leader_id == cluster.node_id and (shard is None or not shard.is_leader)):
             raise NotLeaderError(is_rejected=True, message="its partition has no leader")
         return leader_id
 
     async def call(self, node_id: int, kind: CallKind, body: object, timeout_s: float) -> memoryview:
         """Send an RPC. Raises NotLeaderError, with `is_rejected` if it had no effect, or TimedOutError."""
-        if self._node.peers is None or not self._node.shard_access.may_use(REGISTRY_MIN_FORMAT):
+        if self._core.cluster.peers is None or not self._core.formats.may_use(REGISTRY_MIN_FORMAT):
             raise NotLeaderError(is_rejected=True, message=f"node {node_id} leads it, and not all nodes are upgraded")
         try:
             encoded = (msgspec.msgpack.encode(body),)
-            return await self._node.peers.call(NodeId(node_id), kind, encoded, int(timeout_s * 1000))
+            return await self._core.cluster.peers.call(NodeId(node_id), kind, encoded, int(timeout_s * 1000))
         except PeerUnreachableError as error:
             raise NotLeaderError(is_rejected=not error.was_sent, message=f"node {node_id} is unreachable") from error
         except CallRefusedError as error:
@@ -210,7 +200,7 @@ class SchemasLog:
             raise TimedOutError(f"node {node_id} did not respond in time") from error
 
     async def _fetch_page(self, topic: Topic, offset: int) -> _Page:
-        if (leader_id := self.find_leader(topic)) == self._node.node_id:
+        if (leader_id := self.find_leader(topic)) == self._core.cluster.node_id:
             return await self._read_page(topic, offset)
         response = await self.call(leader_id, CallKind.READ_SCHEMAS, (topic.topic_id, offset), READ_TIMEOUT_S / 2)
         if isinstance(page := msgspec.msgpack.decode(response, type=_Page | str), str):
@@ -221,12 +211,16 @@ class SchemasLog:
         del caller
         topic_id, offset = msgspec.msgpack.decode(body, type=tuple[UUID, int])
         try:
-            return (msgspec.msgpack.encode(await self._read_page(self._node.topics.get_by_id(topic_id), offset)),)
+            return (msgspec.msgpack.encode(await self._read_page(self._core.topics.get_by_id(topic_id), offset)),)
         except ShardingError as error:
             return (msgspec.msgpack.encode(str(error)),)
 
     async def _read_page(self, topic: Topic, offset: int) -> _Page:
-        partition = self._node.partitions.get(topic, 0)
+        # The node's partition service is constructed later, because its writes need schemas. A read needs no policy.
+        cluster = self._core.cluster
+        check_not_restoring(topic)
+        shard, chain = cluster.locate_partition(cluster.get_topic(topic.topic_id.bytes), 0)
+        partition = Partition(topic, 0, shard, chain, TopicPolicy.from_configs({}), self._rejections)
         await partition.confirm_leadership()
         offset = min(max(offset, partition.log_start), partition.high_watermark)
         reading = partition.read(offset, PAGE_BYTES)
@@ -246,15 +240,17 @@ class SchemasLog:
             self._append = None
         await self.catch_up()
 
-    async def append(self, topic: Topic, offset: int, records: Sequence[RegistryRecord]) -> None:
+    async def append(
+        self, partitions: PartitionsApi, topic: Topic, offset: int, records: Sequence[RegistryRecord]
+    ) -> None:
         """Commit records that were planned when the partition ended at `offset`. Call `prepare_write` first.
 
         Raises ShardingError. After a NotLeaderError with `is_rejected`, the change can be planned again.
         """
         for chunk in _split_records(records):
-            now_ms = self._node.now_ms()
+            now_ms = self._core.now_ms()
             rows = [Record(index, now_ms, key, value, ()) for index, (key, value) in enumerate(chunk)]
-            partition = self._node.partitions.get(topic, 0)
+            partition = partitions.get(topic, 0)
             content = memoryview(bytearray(encode_batch(rows, base_offset=0)))
             batch = await validate_produced_batch(partition, content, self._limiter)
             if partition.last_stable_offset != partition.high_watermark:

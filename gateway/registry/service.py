@@ -9,7 +9,6 @@ earlier state of this one (docs/decisions/0041).
 """
 
 import asyncio
-import logging
 from collections.abc import Awaitable, Callable, Sequence
 from enum import StrEnum
 from random import Random, SystemRandom
@@ -30,6 +29,7 @@ from sharding.errors import (
     TimedOutError,
     TopicExistsError,
 )
+from sharding.node import Node
 from sharding.runtime.rpc import CallKind
 from sharding.topics.schemas_topic import MANAGED_CONFIGS, SCHEMAS_TOPIC
 from store.decoding.schema_cache import BUILT_IN_IDS
@@ -39,8 +39,7 @@ from .changes import Change
 from .checks import SchemaChecks, prepare_schema
 from .commands import Command, Delete, Register, SetConfig, SetMode
 from .errors import RegistryCode, RegistryError
-from .formats.checker import SchemaChecker
-from .log import RETRY_PAUSE_S, RegistryNode, SchemasLog
+from .log import RETRY_PAUSE_S, SchemasLog
 from .state import RegistryState
 
 COMMAND_TIMEOUT_S: Final = 25.0
@@ -73,15 +72,15 @@ class RegistryService:
 
     def __init__(
         self,
-        node: RegistryNode,
-        checker: SchemaChecker,
-        logger: logging.Logger,
+        node: Node,
+        log: SchemasLog,
+        checks: SchemaChecks,
         *,
         is_enabled: bool = True,
         random: Random | None = None,
     ) -> None:
-        self.log: Final = SchemasLog(node, logger)
-        self.checks: Final = SchemaChecks(checker)
+        self.log: Final = log
+        self.checks: Final = checks
         self._node = node
         self._random = random or SystemRandom()
         self.is_enabled: Final = is_enabled
@@ -208,7 +207,7 @@ class RegistryService:
             await self._create_topic()
             raise NotLeaderError(is_rejected=True, message="it is being created")
         self._check_managed()
-        await self.log.append(topic, offset, change.records)
+        await self.log.append(self._node.partitions, topic, offset, change.records)
 
     def _check_managed(self) -> None:
         if self.ownership is Ownership.FOREIGN:

@@ -5,24 +5,24 @@ from collections.abc import Callable
 from store.decoding.schema_cache import SchemaId, SchemaKind, SchemaText
 from store.errors import RegistryAwayError, SchemaFetchError, UnreadableSchemaError
 
-from .checks import ReferenceResolver
+from .checks import ReferenceResolver, SchemaChecks
 from .errors import RegistryCode, RegistryError
-from .service import RegistryService
+from .log import SchemasLog
 
 
 class BuiltInSchemas:
     """Implements `sharding.streams.schema_lookup.BuiltInRegistry`. Only a managed `_schemas` provides schemas."""
 
-    def __init__(self, service: RegistryService) -> None:
-        self._log = service.log
-        self._checks = service.checks
+    def __init__(self, log: SchemasLog, checks: SchemaChecks) -> None:
+        self._log = log
+        self._checks = checks
 
     @property
     def identity(self) -> str:
         return "" if (topic := self._log.managed_topic) is None else str(topic.topic_id)
 
     def observe(self, on_change: Callable[[], None]) -> None:
-        self._log.on_applied = on_change
+        self._log.on_applied.subscribe(on_change)
 
     async def _catch_up(self) -> None:
         try:

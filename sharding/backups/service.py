@@ -52,7 +52,7 @@ class BackupNode(Protocol):
     """`sharding.node.Node` implements it."""
 
     @property
-    def time(self) -> TimeServices | None: ...
+    def time(self) -> TimeServices: ...
     @property
     def topics(self) -> TopicsApi: ...
     @property
@@ -69,11 +69,7 @@ class BackupService:
         self._node = node
         self._changes = changes
         self._limiter = anyio.CapacityLimiter(1)
-        self._spread: SpreadHiddenEvents | None = None
-        self._sealed_ticks: SealedTicks | None = None
-
-    def start(self) -> None:
-        """Begin to serve other nodes. Call this once the event-time services exist."""
+        self._time = node.time
         self._spread = SpreadHiddenEvents(self._time)
         self._sealed_ticks = SealedTicks(self._time)
 
@@ -81,8 +77,8 @@ class BackupService:
         """Return a partition's current log start, erasure count and last tick. Only the partition's leader responds."""
         record = await self._find_topic(name)
         shard, chain = self._find_led_partition(record, index)
-        if index == 0 and (time := self._node.time) is not None:
-            await time.demand.refresh(self._get_local(record))
+        if index == 0:
+            await self._time.demand.refresh(self._get_local(record))
         await wait_for_barrier(shard)
         split, sync = chain.newest, self._node.shard_access.catalog.sync
         was_compacted = shard.find_compacted_end(record.topic_id, index) > split.log_start
@@ -136,7 +132,6 @@ class BackupService:
         manifest = await find_manifest_after(self._time.topics, self._time.progress, local, after)
         count = min(PAGE_TICKS_MAX, PAGE_CUT_OFFSETS_MAX // local.topic.partition_count + 1)
         if manifest is not None:
-            assert self._sealed_ticks is not None, "The backup service has not been started."
             return await self._sealed_ticks.read_page(local, manifest, after, count)
         first = max(after, local.history.sealed.number) + 1
         ticks = (self._time.topics.find_tick(local.topic.topic_id, one) for one in range(first, first + count))
@@ -147,7 +142,6 @@ class BackupService:
         _check_partition(record, index)
         local = self._get_local(record)
         if not local.history.is_whole:
-            assert self._spread is not None, "The backup service has not been started."
             return await self._spread.read_page(local, index, offset)
         await self._time.progress.catch_up(record.topic_id)
         self._get_local(record)
@@ -255,12 +249,6 @@ class BackupService:
         """Raise OffsetNotAvailableError unless the restore has ended, which this node may not have learned yet."""
         await self._node.shard_access.catalog_barrier()
         check_not_restoring(self._node.topics.get(name))
-
-    @property
-    def _time(self) -> TimeServices:
-        if (time := self._node.time) is None:
-            raise InvalidRequestError("This node does not run the event-time services.")
-        return time
 
     async def _find_topic(self, name: str) -> TopicRecord:
         await self._node.shard_access.catalog_barrier()

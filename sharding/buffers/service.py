@@ -119,6 +119,7 @@ class BufferService:
         self._flusher = ClusterFlusher(node, self._flush_here)
         self._queue_context = FlushQueueContext(node, FlushResender(node), self._on_settled, self._on_resent, logger)
         node.shard_access.observe_topics(self._on_topics)
+        node.shard_access.resources.on_flush_due.subscribe(self._flush_before)
 
     async def start(self) -> None:
         await self._marker.read()
@@ -285,7 +286,6 @@ class BufferService:
             state.queues[split.partition] = queue
         if (buffer := state.buffers.get(shard)) is None:
             buffer = state.buffers[shard] = ShardBuffer(shard, rule, partial(self._on_flush, state))
-            shard.flush_buffers = self._flush_before
         # A partition with buffered records must not count as idle.
         split.last_append_ms = now_ms
         if checked.retiming is not None:

@@ -7,32 +7,25 @@ before the callbacks were registered is reconciled in one full pass.
 """
 
 import asyncio
-import logging
-from collections.abc import Callable, Collection, Coroutine, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Coroutine, Sequence
 
-from raft.configuration import Peer
 from raft.errors import DataDirectoryError
-from raft.formats import CURRENT_RELEASE, Release
-from raft.interfaces import GroupId, NodeId, Role, RoleChange
+from raft.interfaces import GroupId, Role, RoleChange
+from raft.observers import Observers
 from raft.tasks import start_awaited, start_task
 from store.index.tick_emission import ViewKind
 
-from ..access.interfaces import Principal
-from ..access.state import AccessState
 from ..errors import ClosingError, NotLeaderError, ShardStoppedError
 from ..groups.service import GroupService
-from ..runtime.rpc import NodePeers, Rpc
 from ..shards.commands.command import Command, CommandPosition
 from ..shards.commands.splits import Drop, Open
 from ..shards.commit_pacer import CommitPacer
-from ..shards.shard import Shard, ShardSettings
+from ..shards.shard import Shard, ShardResources
 from .balancing.commands import BALANCING_COMMANDS, StartMove
 from .balancing.layout import Policy
 from .balancing.partition_manager import PartitionManager
-from .catalog import Catalog, TopicRecord
+from .catalog import TopicRecord
 from .catalog_commands import (
-    CATALOG_COMMANDS,
     AddPartitions,
     AssignSlots,
     CreateShard,
@@ -49,167 +42,64 @@ from .catalog_commands import (
     SetReplicas,
     UpgradeFormat,
 )
-from .cluster import ChangeNotifier, Cluster
 from .cluster_admin import ClusterAdmin
 from .cluster_view import ClusterView
 from .controller import Controller
+from .core import CATALOG_GROUP, ClusterCore, call_soon
 from .data_shards import DATA_COMMANDS, new_sections
 from .destination_commands import SetDestination
-from .event_history import ClusterEventHistory
-from .format_version import FormatVersion, PersistFormat
 from .local_shards import GroupHost, LocalShards
-from .metadata_changes import MetadataChanges
 from .reconciler import Reconciler
 from .remote_commands import EvictSplit, ListSplit
 from .replicas.cleanup import ReplicaCleanup
 from .replicas.membership import Membership
-from .replicas.placement import Member
 from .replicas.shard_recovery import ShardRecovery
 from .replicas.uptimes import Uptimes
-from .router import Router
 from .unconfirmed_ticks import UnconfirmedTicks
 from .view_names import view_name
 
-CATALOG_GROUP = GroupId(0)
 REOPEN_PAUSE_S = 1.0
 DELETED_NAMES_MAX = 1_000
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class NodeSettings:
-    """The settings of a node. `timesplit.config.settings` documents each with its unit and rationale.
-
-    `founders` are the nodes that bootstrapped the cluster, including this one; it is empty if this node joined later or
-    is standalone. Other nodes connect to `peer_host` and `peer_port`. `folder` is the data directory. `persist_format`
-    records a data format there (see `format_version`). `is_worker` means that the node was started together with other
-    nodes on its machine. The Kafka listener enforces `connections_max` and `connections_per_ip_max`. `cores` is the CPU
-    that the node may use, at most 1.
-    """
-
-    node_id: int
-    cluster_id: str
-    disk_id: bytes = b""
-    folder: str = ""
-    founders: Sequence[Peer] = ()
-    peer_host: str = ""
-    peer_port: int = 0
-    host: str = ""
-    rack: str = ""
-    auto_create_topics: bool = True
-    partitions: int = 1
-    partitions_max: int = 10_000
-    retention_ms: int = 604_800_000
-    history_retention_ms: int = -2
-    recovery_ms: int = 0
-    shards_per_node: int = 2
-    drain_timeout_ms: int = 5_000
-    replace_after_ms: int = 300_000
-    balance_ms: int = 10_000
-    balance_delay_ms: int = 30_000
-    move_bytes_per_s: int = 50_000_000
-    cores: float = 1.0
-    connections_max: int = 4_096
-    connections_per_ip_max: int = 2_048
-    shard: ShardSettings = field(default_factory=ShardSettings)
-    super_users: Collection[Principal] = ()
-    release: Release = CURRENT_RELEASE
-    persist_format: PersistFormat | None = None
-    is_worker: bool = False
-    is_read_only: bool = False
-    """Whether the Raft host is `raft.read_only.ReadOnlyHost`. The node then starts nothing that changes its data."""
 
 
 class CatalogFollower:
     """Owns the shards of a node and every task that changes them."""
 
-    def __init__(  # noqa: PLR0913 - one parameter per dependency
-        self,
-        settings: NodeSettings,
-        host: GroupHost,
-        *,
-        peers: NodePeers | None,
-        groups: GroupService | None,
-        on_shards_changed: Callable[[], None],
-        now_ms: Callable[[], int],
-        logger: logging.Logger,
-    ) -> None:
-        """Create the node's cluster services. `peers` is None for a standalone node.
-
-        `on_shards_changed` is called after a shard was opened or removed on this node.
-        """
-        self._settings = settings
-        self._on_shards_changed = on_shards_changed
-        self._peers = peers
+    def __init__(self, core: ClusterCore, host: GroupHost, resources: ShardResources, groups: GroupService) -> None:
+        self._settings = settings = core.settings
+        self._peers = peers = core.cluster.peers
         self._groups = groups
-        self._logger = logger
+        self._logger = logger = core.cluster.logger
+        self.resources = resources
+        # Called after a shard was opened or removed on this node.
+        self.on_shards_changed: Observers[[]] = Observers()
         self._coordinated_shards: set[int] = set()
-        self._topic_observers: list[Callable[[], None]] = []
-        self._node_observers: list[Callable[[], None]] = []
+        # Called whenever topics, their settings, splits, manifests or shards may have changed.
+        self.on_topics_changed: Observers[[]] = Observers()
+        # Called whenever the registered nodes or their addresses may have changed.
+        self.on_nodes_changed: Observers[[]] = Observers()
         self._tasks: set[asyncio.Task[None]] = set()
-        # Deleted topics whose offsets have not yet been deleted from the consumer groups coordinated here.
-        self._pending_offset_deletions: set[bytes] = set()
+        self._pending_offset_deletions = core.pending_offset_deletions
         # Names of topics that were deleted while this node was running, newest last.
         self._deleted_names: dict[str, None] = {}
         self._disk_ids: dict[int, bytes] = {}
         self._unconfirmed_ticks = UnconfirmedTicks()
         self._is_closing = False
-        self.catalog = Catalog(settings.release)
-        self.access = AccessState()
+        self.catalog, self.catalog_shard, self.shards = core.catalog, core.catalog_shard, core.cluster.shards
+        self.cluster, self.router, self.changes = core.cluster, core.router, core.changes
+        self.formats, self.event_history = core.formats, core.event_history
         self._pacer = CommitPacer()
-        self.catalog_shard = Shard(
-            CATALOG_GROUP,
-            call_soon=self._call_soon,
-            logger=logger,
-            sections=[self.catalog, self.access],
-            settings=settings.shard,
-            table=CATALOG_COMMANDS,
-        )
-        self._notifier = ChangeNotifier()
-        me = Peer(NodeId(settings.node_id), settings.disk_id.decode())
+        self._notifier = core.cluster.notifier
         self._local_shards = LocalShards(
             host,
             self.catalog,
-            peer=None if peers is None else me,
+            core.shards,
+            peer=None if peers is None else core.cluster.me.peer,
             new_shard=self._new_shard,
             on_opened=self._on_opened,
             logger=logger,
         )
-        self.shards = self._local_shards.all
-        rpc = Rpc(
-            settings.node_id,
-            peers,
-            get_format=lambda: self.catalog.format,
-            is_read_only=self.is_read_only,
-            logger=logger,
-        )
-        self.router = Router(
-            settings.node_id,
-            peers=peers,
-            find_shard=self._find_shard,
-            get_members=self._get_members,
-            logger=logger,
-            is_worker=settings.is_worker,
-        )
-        self.cluster = Cluster(
-            me=Member(me, settings.host, settings.rack),
-            catalog=self.catalog,
-            catalog_shard=self.catalog_shard,
-            shards=self.shards,
-            router=self.router,
-            peers=peers,
-            rpc=rpc,
-            notifier=self._notifier,
-            logger=logger,
-        )
-        self.changes = MetadataChanges(
-            self.cluster,
-            shards_per_node=settings.shards_per_node,
-            are_offsets_deleted=lambda topic_id: topic_id not in self._pending_offset_deletions,
-        )
         self.view = ClusterView(self.cluster, self._local_shards)
-        self.event_history = ClusterEventHistory(self.catalog, peers, now_ms=now_ms, logger=logger)
-        self.router.on_announcement = self.event_history.on_leader
-        self.formats = FormatVersion(self.cluster, settings.release, settings.persist_format)
         uptimes = Uptimes(self.cluster, steady_ms=settings.balance_delay_ms, replace_after_ms=settings.replace_after_ms)
         self.membership = Membership(
             self.cluster, self.changes, uptimes, self.formats.may_use, balance_ms=settings.balance_ms
@@ -228,7 +118,7 @@ class CatalogFollower:
             uptimes=uptimes,
             policy=policy,
             cores=settings.cores,
-            now_ms=now_ms,
+            now_ms=core.now_ms,
         )
         self.admin = ClusterAdmin(
             self.cluster, self.changes, self.view, self.membership, self.manager, self.formats.wait_for_format
@@ -239,12 +129,12 @@ class CatalogFollower:
             self.catalog,
             barrier=self.cluster.barrier,
             submit=lambda shard_id, command: self.router.submit(shard_id, command, may_repeat=True),
-            now_ms=now_ms,
+            now_ms=core.now_ms,
             logger=logger,
         )
         self.replica_cleanup = ReplicaCleanup(self.cluster, self.view, self._local_shards, host)
-        host.on_removed = self._on_removed
-        host.on_unknown_group = lambda group_id, _sender: self._local_shards.open_on_request(group_id)
+        host.on_removed.subscribe(self._on_removed)
+        host.on_unknown_group.subscribe(lambda group_id, _sender: self._local_shards.open_on_request(group_id))
 
     @property
     def is_read_only(self) -> bool:
@@ -323,16 +213,6 @@ class CatalogFollower:
                 shard.save_checkpoint()
             shard.fail_pending()
 
-    def observe_topics(self, observer: Callable[[], None]) -> Callable[[], None]:
-        """Call `observer` whenever topics, their settings, splits, manifests or shards may have changed."""
-        self._topic_observers.append(observer)
-        return lambda: self._topic_observers.remove(observer)
-
-    def observe_nodes(self, observer: Callable[[], None]) -> Callable[[], None]:
-        """Call `observer` whenever the registered nodes or their addresses may have changed."""
-        self._node_observers.append(observer)
-        return lambda: self._node_observers.remove(observer)
-
     async def _start_read_only(self) -> None:
         """Open the shards as the local catalog lists them. Raises: raft.errors.DataDirectoryError, OSError."""
         own = self.catalog.nodes.get(self._settings.node_id)
@@ -389,7 +269,8 @@ class CatalogFollower:
     def _new_shard(self, shard_id: int) -> Shard:
         shard = Shard(
             shard_id,
-            call_soon=self._call_soon,
+            resources=self.resources,
+            call_soon=call_soon,
             pacer=self._pacer,
             logger=self._logger,
             sections=new_sections(),
@@ -409,17 +290,17 @@ class CatalogFollower:
         self._reconciler.follow(shard)
         self._start_group_coordinators()
         self._notifier.notify()
-        self._on_shards_changed()
-        self._notify_topic_observers()
+        self.on_shards_changed()
+        self.on_topics_changed()
 
     def _on_role(self, shard: Shard, change: RoleChange) -> None:
         if change.leader is not None:
             self.event_history.on_leader(shard.shard_id, change.term, int(change.leader))
         if change.role is Role.LEADER:
             self.router.on_leading(shard.shard_id, change.term)
-            if shard is not self.catalog_shard and self._groups is not None and self._deleted_names:
+            if shard is not self.catalog_shard and self._deleted_names:
                 # The previous leader may not have deleted the offsets of these topics.
-                self._spawn(self._delete_offsets(self._groups, tuple(self._deleted_names)))
+                self._spawn(self._delete_offsets(tuple(self._deleted_names)))
         else:
             self.router.on_following(shard.shard_id)
         self._notifier.notify()
@@ -431,7 +312,7 @@ class CatalogFollower:
         for kind in (CreateTopic, AddPartitions, DeleteTopic, Cut):
             shard.observe_commands(kind, self._on_topic_command)
         for kind in (CreateTopic, AddPartitions, DeleteTopic, SetConfig, Cut, PublishRun, ReplaceRuns, DropRuns):
-            shard.observe_commands(kind, lambda _command, _result, _at: self._notify_topic_observers())
+            shard.observe_commands(kind, lambda _command, _result, _at: self.on_topics_changed())
         for kind in (
             RegisterNode,
             RemoveNode,
@@ -441,11 +322,11 @@ class CatalogFollower:
             UpgradeFormat,
             *BALANCING_COMMANDS,
         ):
-            shard.observe_commands(kind, lambda _command, _result, _at: self._on_nodes_changed())
-        shard.observe_commands(SetDestination, lambda _command, _result, _at: self._notify_topic_observers())
+            shard.observe_commands(kind, lambda _command, _result, _at: self._follow_nodes())
+        shard.observe_commands(SetDestination, lambda _command, _result, _at: self.on_topics_changed())
         # These commands change which partitions and runs of a topic belong on this node.
         for kind in (SetReplicas, StartMove, SetHolders, UpgradeFormat, ListSplit, EvictSplit):
-            shard.observe_commands(kind, lambda _command, _result, _at: self._notify_topic_observers())
+            shard.observe_commands(kind, lambda _command, _result, _at: self.on_topics_changed())
         self.event_history.follow(shard)
         shard.observe_restores(self._on_catalog_replaced)
         shard.observe_roles(lambda change: self._on_role(shard, change))
@@ -453,22 +334,22 @@ class CatalogFollower:
     def _on_topic_command(self, command: Command, result: object, _at: CommandPosition) -> None:
         if isinstance(result, TopicRecord):
             self._reconciler.on_topic(result.topic_id, result.shards)
-            if isinstance(command, DeleteTopic) and self._groups is not None:
+            if isinstance(command, DeleteTopic):
                 self._pending_offset_deletions.add(result.topic_id)
                 self._deleted_names[result.name] = None
                 while len(self._deleted_names) > DELETED_NAMES_MAX:
                     del self._deleted_names[next(iter(self._deleted_names))]
-                self._spawn(self._delete_topic_offsets(self._groups, result))
+                self._spawn(self._delete_topic_offsets(result))
         self._notifier.notify()
 
-    async def _delete_topic_offsets(self, groups: GroupService, topic: TopicRecord) -> None:
+    async def _delete_topic_offsets(self, topic: TopicRecord) -> None:
         try:
-            await self._delete_offsets(groups, (topic.name,))
+            await self._delete_offsets((topic.name,))
         finally:
             self._pending_offset_deletions.discard(topic.topic_id)
             self._notifier.notify()
 
-    async def _delete_offsets(self, groups: GroupService, deleted: Sequence[str]) -> None:
+    async def _delete_offsets(self, deleted: Sequence[str]) -> None:
         """Delete the offsets that locally coordinated groups have for these deleted topics and their views.
 
         A topic that has been recreated under the same name is skipped.
@@ -476,7 +357,7 @@ class CatalogFollower:
         for name in deleted:
             for each in (name, *(view_name(name, kind) for kind in ViewKind)):
                 if self.catalog.find_topic(name) is None:
-                    await groups.forget_topic(each)
+                    await self._groups.forget_topic(each)
 
     def _log_node_changes(self) -> None:
         """Log the nodes that were removed or replaced since the previous call."""
@@ -487,15 +368,14 @@ class CatalogFollower:
             elif self._disk_ids[node_id] != disk_id:
                 self._logger.info("Node %d was replaced: it has rejoined the cluster with a new disk.", node_id)
 
-    def _on_nodes_changed(self) -> None:
+    def _follow_nodes(self) -> None:
         self._log_node_changes()
         self._local_shards.follow()
         self.formats.follow()
         self._start_group_coordinators()
         self._controller.on_nodes_changed()
         self._notifier.notify()
-        for observer in tuple(self._node_observers):
-            observer()
+        self.on_nodes_changed()
 
     def _on_removed(self, group_id: GroupId) -> None:
         """Close a shard whose Raft group has removed this node. `replicas.cleanup` deletes its files later."""
@@ -506,38 +386,28 @@ class CatalogFollower:
         shard = self._local_shards.forget(group_id)
         if shard is not None:
             self._reconciler.forget(shard)
-            if self._groups is not None and group_id in self._coordinated_shards:
+            if group_id in self._coordinated_shards:
                 self._coordinated_shards.discard(group_id)
                 self._groups.drop(shard)
-            self._on_shards_changed()
-            self._notify_topic_observers()
+            self.on_shards_changed()
+            self.on_topics_changed()
             # The shard may already be assigned to this node again.
             asyncio.get_running_loop().call_later(REOPEN_PAUSE_S, self._local_shards.follow)
 
     def _on_catalog_replaced(self) -> None:
         self._reconciler.schedule_all()
-        self._on_nodes_changed()
-        self._notify_topic_observers()
+        self._follow_nodes()
+        self.on_topics_changed()
 
     def _start_group_coordinators(self) -> None:
         """Start the group coordinator for each open shard, once the coordinator slots have been assigned."""
         slots = self.catalog.slots.get("group")
-        if self._groups is None or slots is None:
+        if slots is None:
             return
         for shard_id, shard in self.shards.items():
             if shard_id not in self._coordinated_shards:
                 self._coordinated_shards.add(shard_id)
                 self._groups.serve(shard, [slot for slot, slot_shard in enumerate(slots) if slot_shard == shard_id])
-
-    def _find_shard(self, shard_id: int) -> Shard | None:
-        return self.catalog_shard if shard_id == CATALOG_GROUP else self.shards.get(shard_id)
-
-    def _get_members(self, shard_id: int) -> Sequence[int]:
-        record = self.catalog.shards.get(shard_id)
-        return () if record is None or record.is_lost else record.replicas
-
-    def _call_soon(self, callback: Callable[[], object], /) -> object:
-        return asyncio.get_running_loop().call_soon(callback)
 
     def _spawn(self, work: Coroutine[object, object, None]) -> None:
         task = start_awaited("delete offsets", work)
@@ -548,7 +418,3 @@ class CatalogFollower:
         self._tasks.discard(task)
         if not task.cancelled() and (error := task.exception()) is not None:
             self._logger.warning("Cannot delete the consumer group offsets of a deleted topic: %s", error)
-
-    def _notify_topic_observers(self) -> None:
-        for observer in tuple(self._topic_observers):
-            observer()

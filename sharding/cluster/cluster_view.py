@@ -71,7 +71,7 @@ class ClusterView:
         self._catalog = cluster.catalog
         self._router = cluster.router
         self._peers = cluster.peers
-        self.damages: Callable[[], Sequence[tuple[str, str]]] = tuple
+        self.damage_sources: list[Callable[[], Sequence[tuple[str, str]]]] = []
         self.are_shards_open = False
         if cluster.peers is not None:
             cluster.peers.serve(CallKind.DESCRIBE_SHARDS, self._on_describe)
@@ -175,11 +175,12 @@ class ClusterView:
 
     def _describe_local(self) -> ShardStatuses:
         led = tuple(_make_leader_status(one) for one in self._shards().values() if one.is_leader)
+        damages = tuple(one for describe in self.damage_sources for one in describe())
         if self._catalog.format < RECOVERY_MIN_FORMAT or not self.are_shards_open:
-            return ShardStatuses(led, tuple(self.damages()))
+            return ShardStatuses(led, damages)
         shards = self._cluster.shards
         with_leader = tuple(shard_id for shard_id, shard in shards.items() if shard.group.leader_id is not None)
-        return ShardStatuses(led, tuple(self.damages()), self.list_local_leaderless(), with_leader)
+        return ShardStatuses(led, damages, self.list_local_leaderless(), with_leader)
 
     async def _report(self, reopen: Sequence[int]) -> ShardStatuses:
         """Describe this node's replicas, after reopening those of `reopen` that are closed and still have a log."""

@@ -8,12 +8,13 @@ member is known that could report this, so the shard stays closed until it is as
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Protocol
 
 from raft.configuration import Peer
 from raft.errors import GroupStoppedError
 from raft.interfaces import GroupId, LogEnd, NodeId, RaftGroup, StateMachine
+from raft.observers import AsyncObservers, Observers
 from raft.tasks import start_awaited
 
 from ..shards.shard import Shard
@@ -32,9 +33,9 @@ class GroupHost(Protocol):
     if it raises a RaftError, the installation is postponed.
     """
 
-    on_removed: Callable[[GroupId], None]
-    on_installing: Callable[[GroupId, NodeId], Awaitable[None]]
-    on_unknown_group: Callable[[GroupId, Peer], None]
+    on_removed: Observers[[GroupId]]
+    on_installing: AsyncObservers[[GroupId, NodeId], None]
+    on_unknown_group: Observers[[GroupId, Peer]]
 
     async def has_log(self, group_id: GroupId) -> bool: ...
     async def has_log_files(self, group_id: GroupId) -> bool: ...
@@ -54,10 +55,11 @@ class GroupHost(Protocol):
 class LocalShards:
     """Owns the tasks that open shards. `on_opened` is called once a shard has its Raft group, before it can lead."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - one parameter per dependency
         self,
         host: GroupHost,
         catalog: Catalog,
+        shards: dict[int, Shard],
         *,
         peer: Peer | None,
         new_shard: Callable[[int], Shard],
@@ -71,14 +73,9 @@ class LocalShards:
         self._new_shard = new_shard
         self._on_opened = on_opened
         self._logger = logger
-        self._shards: dict[int, Shard] = {}
+        self._shards = shards
         self._opening: dict[int, asyncio.Task[None]] = {}
         self._is_closed = False
-
-    @property
-    def all(self) -> Mapping[int, Shard]:
-        """The open shards, by id."""
-        return self._shards
 
     def follow(self) -> None:
         """Start opening every shard that the catalog assigns to this node and that is not open yet."""

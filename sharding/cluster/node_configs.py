@@ -11,7 +11,7 @@ from ..api.configs import ConfigEntry
 from ..errors import InvalidConfigError, InvalidRequestError
 from ..topics.configs import LONG_MAX, broker_entries
 from ..transactions.transaction_coordinator import TIMEOUT_MAX_MS
-from .catalog_follower import NodeSettings
+from .core import NodeSettings
 
 REPLICATION_FACTOR_DEFAULT: Final = 3
 AUTO_CREATE: Final = "auto.create.topics.enable"

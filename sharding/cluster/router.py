@@ -55,13 +55,14 @@ class Router:
     have announced, since this node started, that they are one of several under a supervisor.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - one parameter per dependency
         self,
         node_id: int,
         *,
         peers: NodePeers | None,
         find_shard: Callable[[int], Shard | None],
         get_members: Callable[[int], Sequence[int]],
+        on_announcement: Callable[[int, int, int], None],
         logger: logging.Logger,
         is_worker: bool = False,
     ) -> None:
@@ -80,7 +81,7 @@ class Router:
         self._tasks: set[asyncio.Task[object]] = set()
         self._unsubscribe: Callable[[], None] | None = None
         # Called with the shard, term and leader of each announcement.
-        self.on_announcement: Callable[[int, int, int], None] = lambda _shard, _term, _node: None
+        self._on_announced = on_announcement
         self._is_closed = False
         self._live = frozenset({node_id})
         if peers is not None:
@@ -279,7 +280,7 @@ class Router:
             if term >= self._known_leaders.get(shard_id, (0, 0))[0]:
                 self._known_leaders[shard_id] = term, int(sender.node_id)
                 self._hinted.discard(shard_id)
-                self.on_announcement(shard_id, term, int(sender.node_id))
+                self._on_announced(shard_id, term, int(sender.node_id))
         return ()
 
     async def _announce(self, node: NodeId, led: tuple[tuple[int, int], ...]) -> None:

@@ -4,8 +4,7 @@ Time services, the transaction coordinator, buffers and backups use this class. 
 that it needs as a protocol (`TimeNode`, `CoordinatingNode`). Listeners use the services of `NodeApi` instead.
 """
 
-from collections.abc import Callable, Mapping
-from typing import Protocol
+from collections.abc import Mapping
 from uuid import UUID
 
 from ..errors import (
@@ -13,19 +12,14 @@ from ..errors import (
     InvalidRequestError,
 )
 from ..groups.coordinator_state import compute_slot
-from ..shards.read_barriers import wait_for_barrier
 from ..shards.shard import Shard
 from ..shards.shard_state import Chain
+from ..topics.configs import get_int_config, makes_runs
 from .catalog import SLOT_KINDS, HolderRecord
 from .catalog_commands import DropRuns, PublishRun, ReplaceRuns
 from .catalog_follower import CatalogFollower
+from .core import ClusterCore
 from .producer_ids import ProducerIdAllocator
-
-
-class MergeCheck(Protocol):
-    """Checks whether the disk has enough free space to write runs of a topic."""
-
-    def __call__(self, topic_id: bytes, *, can_wait: bool = False) -> bool: ...
 
 
 class ShardAccess:
@@ -35,15 +29,7 @@ class ShardAccess:
     them. `peers` is None on a standalone node. `common_time` is the clock for retention, in milliseconds.
     """
 
-    def __init__(
-        self,
-        follower: CatalogFollower,
-        producer_ids: ProducerIdAllocator,
-        *,
-        now_ms: Callable[[], int],
-        common_time: Callable[[], int],
-        may_merge: MergeCheck,
-    ) -> None:
+    def __init__(self, core: ClusterCore, follower: CatalogFollower, producer_ids: ProducerIdAllocator) -> None:
         self._cluster = follower.cluster
         self._changes = follower.changes
         self.node_id = follower.cluster.node_id
@@ -52,22 +38,32 @@ class ShardAccess:
         self.catalog = follower.catalog
         self.shards: Mapping[int, Shard] = follower.shards
         self.is_read_only = follower.is_read_only
-        self.now_ms = now_ms
-        self.common_time = common_time
-        self.may_merge = may_merge
+        self.now_ms = core.now_ms
+        self.common_time = core.common_time
+        self.disk = core.disk
+        self.resources = follower.resources
+        self.catalog_barrier = core.catalog_barrier
         self.may_use = follower.formats.may_use
         self.submit = follower.router.submit
         self.find_shard_leader = follower.router.find_leader
         self.has_announced_leader = follower.router.has_announced_leader
         self.choose_holders = follower.manager.choose_holders
-        self.observe_topics = follower.observe_topics
-        self.observe_nodes = follower.observe_nodes
+        self.observe_topics = follower.on_topics_changed.subscribe
+        self.observe_nodes = follower.on_nodes_changed.subscribe
         self.allocate_producer_id = producer_ids.allocate_producer_id
         self._catalog_shard = follower.catalog_shard
 
-    async def catalog_barrier(self) -> None:
-        """Wait until this node has applied all earlier catalog commits. Raises: ShardingError."""
-        await wait_for_barrier(self._catalog_shard)
+    def may_merge(self, topic_id: bytes, *, can_wait: bool = False) -> bool:
+        """Return whether the disk state allows writing runs for the topic.
+
+        When space is short, runs are written only if that lets retention delete the topic's packs. `can_wait` means
+        that the records are already in other runs, so the merge would not have that effect.
+        """
+        if not self.disk.is_short or (record := self.catalog.topics.get(topic_id)) is None:
+            return True
+        retention_ms = int(record.configs.get("retention.ms", record.retention_ms))
+        is_expiring = max(retention_ms, get_int_config(record.configs, "retention.bytes")) >= 0
+        return makes_runs(record.configs) and is_expiring and not can_wait
 
     @property
     def catalog_position(self) -> int:

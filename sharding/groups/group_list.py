@@ -17,11 +17,11 @@ LIST_DEADLINE_MS = 1_000
 
 
 class GroupList:
-    """Sends and serves LIST_GROUPS RPCs. `groups` returns None if this node has no group coordinator."""
+    """Sends and serves LIST_GROUPS RPCs."""
 
     def __init__(
         self,
-        groups: Callable[[], GroupsApi | None],
+        groups: GroupsApi,
         peers: NodePeers | None,
         remote_coordinators: Callable[[], Mapping[int, int | None]],
         *,
@@ -37,7 +37,7 @@ class GroupList:
 
     async def all(self) -> tuple[list[GroupDescription], bool]:
         """Return the groups by id, and whether some may be missing. Raises: CoordinatorLoadingError."""
-        found, coordinators = self._list_local(), self._remote_coordinators()
+        found, coordinators = self._groups.list(), self._remote_coordinators()
         nodes = [] if self._peers is None else [*self._peers.live_nodes()]
         responses = await asyncio.gather(*map(self._list_remote, nodes))
         responding = {node for node, groups in zip(nodes, responses, strict=True) if groups is not None}
@@ -45,10 +45,6 @@ class GroupList:
         is_partial = not responding.issuperset(coordinators.values()) or coordinators != self._remote_coordinators()
         found = [*found, *(group for groups in responses for group in groups or ())]
         return sorted(found, key=lambda group: group.group_id), is_partial
-
-    def _list_local(self) -> list[GroupDescription]:
-        groups = self._groups()
-        return [] if groups is None else groups.list()
 
     async def _list_remote(self, node: NodeId) -> list[GroupDescription] | None:
         assert self._peers is not None, "A standalone node sends no RPCs."
@@ -61,4 +57,4 @@ class GroupList:
 
     async def _on_list(self, caller: Peer, body: memoryview) -> Sequence[Buffer]:
         del caller, body
-        return (msgspec.msgpack.encode(self._list_local()),)
+        return (msgspec.msgpack.encode(self._groups.list()),)

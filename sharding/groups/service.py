@@ -56,6 +56,7 @@ class GroupService:
 
     def __init__(
         self,
+        topics: SubscribedTopics,
         *,
         limits: GroupLimits,
         clock: Clock,
@@ -67,7 +68,7 @@ class GroupService:
         self._clock = clock
         self._deadlines = Deadlines[LiveGroup](clock, lambda live: live.slot.on_deadline(live), logger)
         self._sessions = Deadlines[Session](clock, lambda one: one.consumers.on_session_end(one), logger)
-        self.topics = SubscribedTopics()
+        self.topics = topics
         self._deps = CoordinatorDependencies(
             limits=limits,
             clock=clock,

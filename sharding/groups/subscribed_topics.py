@@ -34,21 +34,19 @@ class KnownTopics(NamedTuple):
 NO_TOPICS: Final = KnownTopics({}, ())
 
 
-async def _no_barrier() -> None: ...
-
-
 class SubscribedTopics:
     """Looks up subscribed topics and caches pattern matches.
 
-    The node sets three callbacks once it has a catalog. `known` returns the topics in this node's catalog. `barrier`
-    waits until that catalog has all earlier commits. `is_cut_off` returns whether the catalog may be stale for a long
-    time.
+    `known` returns the topics in this node's catalog. `barrier` waits until that catalog has all earlier commits.
+    `is_cut_off` returns whether the catalog may be stale for a long time.
     """
 
-    def __init__(self) -> None:
-        self.known: Callable[[], KnownTopics] = lambda: NO_TOPICS
-        self.barrier: Callable[[], Awaitable[None]] = _no_barrier
-        self.is_cut_off: Callable[[], bool] = lambda: False
+    def __init__(
+        self, known: Callable[[], KnownTopics], barrier: Callable[[], Awaitable[None]], is_cut_off: Callable[[], bool]
+    ) -> None:
+        self.known = known
+        self.barrier = barrier
+        self.is_cut_off = is_cut_off
         # Pattern -> (the names that it was matched against, the names that match).
         self._matches: dict[str, tuple[Sequence[str], Sequence[str]]] = {}
         self._seen = NO_TOPICS

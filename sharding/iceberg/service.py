@@ -1,7 +1,7 @@
 """Keeps the tables current, and reads them for the REST catalog. Implements `api.iceberg.IcebergApi`."""
 
 from collections import OrderedDict
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from raft.tasks import TaskSet, start_periodic
@@ -22,16 +22,16 @@ CACHE_BYTES_MAX: Final = 16 << 20
 
 
 class IcebergService:
-    def __init__(self, node: ShardAccess, remote: RemoteService, time: Callable[[], TimeServices | None]) -> None:
+    def __init__(self, node: ShardAccess, remote: RemoteService, time: TimeServices) -> None:
         self._node = node
         self._remote = remote
-        self._get_time = time
+        self._time = time
         self._tasks = TaskSet()
         self._updaters: dict[bytes, TableUpdater] = {}
         self._enabled: tuple[int, list[bytes]] = -1, []
         # The content of metadata files by key, least recently used first. A file never changes.
         self._cache: OrderedDict[str, bytes] = OrderedDict()
-        remote.monitor.list_tables = self.list_statuses
+        remote.monitor.table_sources.append(self.list_statuses)
 
     def start(self) -> None:
         if self._remote.storage.client is not None and not self._node.is_read_only:
@@ -81,19 +81,18 @@ class IcebergService:
 
     def _list_led(self) -> list[bytes]:
         """Return the ids of the topics with the setting whose partition 0 this node leads."""
-        catalog, time = self._node.catalog, self._get_time()
+        catalog = self._node.catalog
         if self._enabled[0] != catalog.topic_change_count:
             enabled = [key for key, one in catalog.topics.items() if has_iceberg_table(one.configs)]
             self._enabled = catalog.topic_change_count, enabled
-        return [] if time is None else [one for one in self._enabled[1] if time.topics.find_led(one) is not None]
+        return [one for one in self._enabled[1] if self._time.topics.find_led(one) is not None]
 
     async def _update_tables(self) -> float:
-        if (time := self._get_time()) is not None:
-            self._updaters = {
-                one: self._updaters.get(one) or TableUpdater(one, self._node, self._remote, time)
-                for one in self._list_led()
-            }
-            for topic_id, updater in self._updaters.items():
-                if updater.is_due and topic_id in self._list_led():
-                    await updater.update()
+        self._updaters = {
+            one: self._updaters.get(one) or TableUpdater(one, self._node, self._remote, self._time)
+            for one in self._list_led()
+        }
+        for topic_id, updater in self._updaters.items():
+            if updater.is_due and topic_id in self._list_led():
+                await updater.update()
         return POLL_S

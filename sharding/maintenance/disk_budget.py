@@ -33,11 +33,11 @@ from ..cluster.cluster import ChangeNotifier, Cluster
 from ..remote.service import RemoteService
 from ..runtime.cluster_clock import ClusterClock
 from ..runtime.rpc import CallKind, encode_body
-from ..shards.disk_allowance import DiskAllowance
+from ..shards.disk_status import DiskStatus
 from ..shards.shard import Shard
 from ..streams.runs.retention import HistoryBounds
 from ..sync.backlog import measure_bytes
-from ..topics.configs import get_config, get_int_config, is_tiered, makes_runs
+from ..topics.configs import get_config, get_int_config, is_tiered
 from . import disk_messages
 from .disk_by_event_time import SizedRange, compute_bytes_by_time
 from .disk_messages import RetentionLimits
@@ -137,6 +137,7 @@ class DiskBudget:
         settings: DiskSettings,
         reclaimers: SpaceReclaimers,
         *,
+        status: DiskStatus,
         remote: RemoteService,
         get_topic_facts: Callable[[TopicRecord], TopicFacts],
         measure_unsealed: Callable[[], int],
@@ -161,7 +162,7 @@ class DiskBudget:
         self._scan_lock = anyio.Lock()
         self._usage = DiskUsage()
         self._scanned_s = -1.0
-        self._allowance = DiskAllowance()
+        self._status = status
         # The thread CPU time that the latest check took.
         self._check_s = 0.0
         self._peer_states: dict[int, _PeerState] = {}
@@ -200,11 +201,6 @@ class DiskBudget:
     def usable_bytes(self) -> int:
         return max(0, self.space.free_bytes - self.seal_bytes)
 
-    @property
-    def working_bytes(self) -> int:
-        """The reserve by which jobs are sized. One that is set very low must not cause tiny files."""
-        return max(self.reserve_bytes, compute_reserve(self.space.total_bytes))
-
     async def check(self) -> None:
         """Measure the free space, and update the disk state and the shards' write limits. Raises: OSError."""
         self.space = await anyio.to_thread.run_sync(self._measure, limiter=self._check_limiter)
@@ -213,11 +209,16 @@ class DiskBudget:
         is_near = needs_eviction(self.space.free_bytes - SEAL_BYTES_MAX, reserve)
         self.seal_bytes = compute_seal_bytes(self._measure_unsealed(), reserve) if is_near else 0
         self._check_s += time.thread_time() - started_s
-        free, allowance = self.usable_bytes, self._allowance
+        free, status, allowance = self.usable_bytes, self._status, self._status.allowance
         before, self.state = self.state, compute_disk_state(free, reserve, self.state)
+        status.total_bytes, status.spare_bytes = self.space.total_bytes, free - reserve
+        # A reserve that is set very low must not cause tiny files.
+        status.working_bytes = max(reserve, compute_reserve(self.space.total_bytes))
+        status.is_short = self.state is not DiskState.ROOMY
+        status.is_reserved_for_seals = self.seal_bytes > 0 and 2 * free < reserve
         # Limit the bytes written until the next check, so that the reserve stays free even if that check is late.
         allowance.remaining_bytes = -1 if self.state is DiskState.FULL else free - reserve - allowance.claimed_bytes
-        allowance.job_bytes_max = compute_job_bytes(free, self.working_bytes)
+        allowance.job_bytes_max = compute_job_bytes(free, status.working_bytes)
         # Packing needs space itself: a pack is written before its part of the log is deleted.
         self._reclaimers.hurry(None if self.state is DiskState.ROOMY else max(1, min(free, reserve) // 2))
         needed_eviction = self._needs_eviction
@@ -278,7 +279,6 @@ class DiskBudget:
         cluster.short_nodes.clear()
         cluster.short_nodes.update(node_id for node_id, one in states.items() if one.needs_eviction)
         for shard in cluster.shards.values():
-            shard.disk_allowance = self._allowance
             shard.replica_disk_error = self._find_quorum_rejection(shard)
 
     def _update_rejection(self) -> None:
@@ -289,7 +289,7 @@ class DiskBudget:
         ]
         if self._has_acls:
             largest = []
-        self._allowance.rejection_reason = (
+        self._status.allowance.rejection_reason = (
             disk_messages.format_disk_full(
                 self.usable_bytes, self.reserve_bytes, largest[:NAMED_TOPICS_MAX], self._measure_unsent_bytes()
             )
@@ -369,16 +369,6 @@ class DiskBudget:
             return any(index < first for index in segment_indexes([path.name for path in folder.iterdir()]))
 
         return await anyio.to_thread.run_sync(has_old_segments, limiter=self._scan_limiter)
-
-    def may_merge(self, record: TopicRecord, *, can_wait: bool = False) -> bool:
-        """Return whether the disk state allows writing runs for the topic.
-
-        When space is short, runs are written only if that lets retention delete the topic's packs. `can_wait` means
-        that the records are already in other runs, so the merge would not have that effect.
-        """
-        limits = get_retention_limits(record)
-        is_freeing = makes_runs(record.configs) and max(limits.retention_ms, limits.retention_bytes) >= 0
-        return self.state is DiskState.ROOMY or (is_freeing and not can_wait)
 
     # Disk usage by topic.
 

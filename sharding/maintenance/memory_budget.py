@@ -43,7 +43,7 @@ def node_bytes() -> int:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemorySettings:
-    """Settings of the memory budget. `measure` returns the bytes that the node uses.
+    """Settings of the memory budget. A `bytes_max` of 0 is no limit. `measure` returns the bytes that the node uses.
 
     If `measure` is None, the sizes that the node's components report are summed instead. An embedded node needs that,
     because the user's program has memory of its own.
@@ -70,7 +70,7 @@ class MemoryBudget:
         self,
         settings: MemorySettings,
         shards: Mapping[int, Shard],
-        time: TimeServices | None,
+        time: TimeServices,
         caches: Sequence[ShrinkableCache],
         *,
         logger: logging.Logger,
@@ -95,7 +95,7 @@ class MemoryBudget:
         self._tasks = TaskSet()
 
     def start(self) -> None:
-        for name, work in (("memory", self._watch), ("seal early", self._seal_early)):
+        for name, work in (("memory", self._watch), ("seal early", self._seal_early)) if self.bytes_max else ():
             self._tasks.add(start_periodic(name, work))
 
     async def close(self) -> None:
@@ -123,7 +123,7 @@ class MemoryBudget:
 
     def _list_live_topics(self) -> list[LocalTopic]:
         """Return the topics that have events in their live indexes."""
-        by_id = {} if self._time is None else self._time.topics.by_id
+        by_id = self._time.topics.by_id
         topics = (by_id.get(topic_id) for topic_id, size in self._meter.streams.items() if size.live_bytes)
         return [one for one in topics if one is not None and one.live_index is not None and one.live.exists]
 
@@ -155,22 +155,21 @@ class MemoryBudget:
         usual_bytes = sum(cache.configured_bytes_max for cache in self._caches)
         for cache in self._caches:
             cache.resize(memory_rules.compute_cache_share(usual_bytes, self.bytes_max, self.state))
-        if self._time is not None and sum(cache.size_bytes for cache in self._caches) < parts["caches"] / 2:
+        if sum(cache.size_bytes for cache in self._caches) < parts["caches"] / 2:
             self._time.heap_trimmer.request()
         expected_bytes = self.used_bytes + sum(one.unindexed_bytes for one in self._meter.streams.values())
         self.relief = memory_rules.plan_relief(self._meter.list_topics(), expected_bytes, self.bytes_max, self.state)
-        if self._time is not None:
-            self._pause(self._time)
-            self._time.sealer.set_urgency(is_urgent=self.relief.is_sealing_urgent)
+        self._pause()
+        self._time.sealer.set_urgency(is_urgent=self.relief.is_sealing_urgent)
         self._throttle(memory_rules.compute_byte_delay_ms(expected_bytes, self.bytes_max))
         self._reject()
 
-    def _pause(self, time: TimeServices) -> None:
-        time.indexes.pause(self.relief.paused)
+    def _pause(self) -> None:
+        self._time.indexes.pause(self.relief.paused)
         now_ms = int(asyncio.get_running_loop().time() * 1000)
         for topic_id in self.relief.paused:
             if topic_id in self._meter.streams and self._pause_warnings.admit(topic_id.hex(), now_ms):
-                self._logger.warning("%s", time.indexes.explain_pause(topic_id))
+                self._logger.warning("%s", self._time.indexes.explain_pause(topic_id))
 
     def _throttle(self, byte_delay_ms: float) -> None:
         throttled = self.relief.throttled if byte_delay_ms else ()
@@ -203,7 +202,7 @@ class MemoryBudget:
         self._log_state()
 
     def _get_name(self, topic_id: bytes) -> str:
-        topic = None if self._time is None else self._time.topics.find(topic_id)
+        topic = self._time.topics.find(topic_id)
         return topic_id.hex() if topic is None else topic.name
 
     def _format_rejection(self) -> str:
@@ -228,44 +227,44 @@ class MemoryBudget:
         self._has_logged_rejection, self._logged_s = is_full, now_s
 
     async def _seal_early(self) -> float:
-        if self._time is None:
-            return LOG_INTERVAL_S
         if self.state >= MemoryState.TIGHT:
             self._time.heap_trimmer.request()
         self.check()
-        await self._limit_source_holds(self._time)
-        lifted = self._lift_recovery_holds(self._time)
+        await self._limit_source_holds()
+        lifted = self._lift_recovery_holds()
         for topic_id in dict.fromkeys([*lifted, *self.relief.to_seal]):
             topic = self._time.topics.find(topic_id)
             if topic is not None and self._time.topics.makes_runs(topic):
                 try:
-                    await self._end_split(self._time, topic, lifts_hold=topic_id in lifted)
+                    await self._end_split(topic, lifts_hold=topic_id in lifted)
                 except ShardingError as error:
                     self._logger.info("Cannot seal topic %s early: %s", topic.name, error)
         return URGENT_SEAL_PAUSE_S if self.relief.is_sealing_urgent else SEAL_PAUSE_S
 
-    async def _end_split(self, time: TimeServices, topic: StreamTopic, *, lifts_hold: bool) -> None:
+    async def _end_split(self, topic: StreamTopic, *, lifts_hold: bool) -> None:
         """Raises: ShardingError."""
         # Without a leader, the cut would wait for its timeout, and delay the seals of the other topics.
-        if not lifts_hold and (await time.progress.read(topic)).leaderless is not None:
+        if not lifts_hold and (await self._time.progress.read(topic)).leaderless is not None:
             return
-        number, size = time.topics.target_split_number(topic), self._meter.streams.get(topic.topic_id)
+        number, size = self._time.topics.target_split_number(topic), self._meter.streams.get(topic.topic_id)
         # Given a time that the watermark has passed, the sealer cuts an empty split for the events left by the last.
         until_ms = TIMESTAMP_MS_MIN if size is not None and size.is_split_empty and not lifts_hold else None
-        await time.notifier.end_split(topic, until_ms, lifts_hold=lifts_hold, is_urgent=self.relief.is_sealing_urgent)
-        local = time.topics.by_id.get(topic.topic_id)
-        if local is not None and local.live_index is not None and time.topics.target_split_number(topic) > number:
+        await self._time.notifier.end_split(
+            topic, until_ms, lifts_hold=lifts_hold, is_urgent=self.relief.is_sealing_urgent
+        )
+        local = self._time.topics.by_id.get(topic.topic_id)
+        if local is not None and local.live_index is not None and self._time.topics.target_split_number(topic) > number:
             for partition in local.live.partitions:
                 partition.reset_dictionaries()
 
-    async def _limit_source_holds(self, time: TimeServices) -> None:
+    async def _limit_source_holds(self) -> None:
         """Keep the events that wait for sources within a share of the memory, starting with the largest topic.
 
         A topic whose hold has no limit makes the sources that are ahead wait instead.
         """
-        marks = time.progress.sources
+        marks = self._time.progress.sources
         held = [
-            (count_pending_events(one, time.topics) * _event_bytes(one), one.topic)
+            (count_pending_events(one, self._time.topics) * _event_bytes(one), one.topic)
             for one in self._list_live_topics()
             if marks.has_holds(one.topic)
         ]
@@ -278,24 +277,24 @@ class MemoryBudget:
         marks.crowded_topics = {one.topic_id for one in crowded if one.source_hold_ms == UNLIMITED}
         for topic in crowded:
             try:
-                await time.notifier.release_sources(topic)
+                await self._time.notifier.release_sources(topic)
             except ShardingError as error:
                 self._logger.info("Cannot release the sources of topic %s: %s", topic.name, error)
 
-    def _lift_recovery_holds(self, time: TimeServices) -> list[bytes]:
+    def _lift_recovery_holds(self) -> list[bytes]:
         """Lift the recovery holds if they keep too many events in memory, and return the ids of their topics.
 
         Only final events can be sealed and leave memory.
         """
-        if time.holds is None or self.state < MemoryState.TIGHT:
+        if self._time.holds is None or self.state < MemoryState.TIGHT:
             return []
-        counts = time.holds.record_counts()
+        counts = self._time.holds.record_counts()
         held = [one for one in self._list_live_topics() if counts.get(one.topic.topic_id)]
         held_bytes = sum(counts[one.topic.topic_id] * _event_bytes(one) for one in held)
         if held_bytes < memory_rules.NOTABLE_SHARE * self.bytes_max:
             return []
         for one in held:
-            time.holds.lift(one.topic.topic_id)
+            self._time.holds.lift(one.topic.topic_id)
         self._logger.warning(
             "Memory is short, so the recovery hold of %d topics is lifted and buffered records may become late."
             " Raise memory_bytes_max to hold a larger backlog.",

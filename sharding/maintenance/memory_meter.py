@@ -37,7 +37,7 @@ class StreamSize(NamedTuple):
 class MemoryMeter:
     """`streams` and `offset_bytes` have the sizes by topic id, as of the last `update`."""
 
-    def __init__(self, shards: Mapping[int, Shard], time: TimeServices | None, bytes_max: int) -> None:
+    def __init__(self, shards: Mapping[int, Shard], time: TimeServices, bytes_max: int) -> None:
         self.streams: dict[bytes, StreamSize] = {}
         self.offset_bytes: Counter[bytes] = Counter()
         self._shards = shards
@@ -46,9 +46,9 @@ class MemoryMeter:
         self._command_count = 0
         self._recount_s = 0.0
         self._changed: set[bytes] = set()
-        if time is not None:
+        if bytes_max:  # Otherwise no update would empty the set.
             self._changed.update(time.topics.by_id)
-            time.indexes.on_resized = self._changed.add
+            time.indexes.on_resized.subscribe(self._changed.add)
 
     def update(self, now_s: float, *, is_packing: bool) -> None:
         command_count = sum(shard.applied_command_count for shard in self._shards.values())
@@ -56,8 +56,6 @@ class MemoryMeter:
         if is_packing or added_bytes > self._precision_bytes or now_s >= self._recount_s:
             self._command_count, self._recount_s = command_count, now_s + RECOUNT_S
             self._count_batches()
-        if self._time is None:
-            return
         for topic_id in [*self._changed]:
             local = self._time.topics.by_id.get(topic_id)
             if local is None or local.live_index is None or not local.live.exists:

@@ -65,7 +65,7 @@ class ObjectScrubber:
         *,
         days: int,
         bytes_per_s: int,
-        time: Callable[[], TimeServices | None],
+        time: TimeServices,
         retire_pack: Callable[[bytes, RemotePack], Awaitable[bool]],
     ) -> None:
         self._storage = remote.storage
@@ -177,12 +177,12 @@ class ObjectScrubber:
             self.repaired_count += await self._upload_again(owner)
 
     async def _upload_again(self, manifest: SplitManifest) -> bool:
-        if (time := self._time()) is None or time.uploads.choose_node(manifest) != self._cluster.node_id:
+        if self._time.uploads.choose_node(manifest) != self._cluster.node_id:
             return False
         try:
-            await time.uploads.upload(manifest)
+            await self._time.uploads.upload(manifest)
         except (DamagedRunError, FileNotFoundError):
-            time.copies.request_check(manifest)
+            self._time.copies.request_check(manifest)
             return False
         return True
 
@@ -193,7 +193,7 @@ class ObjectScrubber:
 
     def _iter_reread(self, topic_id: bytes) -> Iterator[RemoteObject]:
         yield from (one.stored for one in self._iter_kept(topic_id))
-        if (time := self._time()) is not None and time.topics.find_led(topic_id) is not None:
+        if self._time.topics.find_led(topic_id) is not None:
             yield from (one.stored for one in self._storage.records.get_topic(topic_id).copies)
 
     def _iter_kept(self, topic_id: bytes) -> Iterator[_KeptObject]:
@@ -203,12 +203,12 @@ class ObjectScrubber:
         for pack in records.get_topic(topic_id).packs:
             if (shard := cluster.shards.get(shard_ids[pack.ranges[0].partition])) is not None and shard.is_leader:
                 yield _KeptObject(topic_id, pack.stored, pack)
-        if (time := self._time()) is None or (local := time.topics.find_local(topic_id)) is None:
+        if (local := self._time.topics.find_local(topic_id)) is None:
             return
-        leader = time.topics.find_leader(topic_id)
+        leader = self._time.topics.find_leader(topic_id)
         for manifest in local.history.published:
             if (split := records.find_split(topic_id, manifest.key)) is not None:
-                keeper = None if split.is_evicted else time.uploads.choose_node(manifest)
+                keeper = None if split.is_evicted else self._time.uploads.choose_node(manifest)
                 if (leader if keeper is None else keeper) == cluster.node_id:
                     yield from (_KeptObject(topic_id, one, manifest) for one in split.objects)
 

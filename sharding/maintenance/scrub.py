@@ -12,7 +12,6 @@ from collections.abc import Awaitable, Callable, Container, Iterator, Mapping, S
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from functools import partial
 from pathlib import Path
 from threading import Event
 from typing import Final, NamedTuple
@@ -23,6 +22,7 @@ import msgspec
 
 from raft.errors import RaftError
 from raft.interfaces import GroupId, NodeId
+from raft.observers import AsyncObservers
 from raft.tasks import start_service, start_task
 from store.errors import DamagedPackError
 from store.limits.read_throttle import no_throttle
@@ -127,10 +127,11 @@ class Scrubber:
         settings: ScrubSettings,
         peers: NodePeers | None,
         *,
-        time: Callable[[], TimeServices | None],
+        time: TimeServices,
         fetch_packs: Callable[[GroupId, NodeId], Awaitable[None]],
         replace_pack: ReplacePack,
         objects: ObjectScrubber,
+        on_damaged_pack: AsyncObservers[[Shard], bool],
         now_ms: Callable[[], int],
         logger: logging.Logger,
     ) -> None:
@@ -140,6 +141,7 @@ class Scrubber:
         `FileRepairer`.
         """
         self.objects = objects
+        self._on_damaged_pack = on_damaged_pack
         self._shards = shards
         self._catalog = catalog
         self._settings = settings
@@ -160,6 +162,7 @@ class Scrubber:
 
     def start(self) -> None:
         self._tasks = [start_service("repair files", self._watch)]
+        self._on_damaged_pack.subscribe(self._repair_for_reader)
         self.objects.start()
         if self._settings.days:
             self._tasks.append(start_service("scrub", self._scrub_periodically))
@@ -182,20 +185,16 @@ class Scrubber:
 
     def count_repaired(self) -> Mapping[FileKind, int]:
         """Return the number of files repaired since the node started, by file kind."""
-        time = self._time()
         others = {
-            FileKind.RUN: 0 if time is None else time.copies.repaired_count,
+            FileKind.RUN: self._time.copies.repaired_count,
             FileKind.OBJECT: self.objects.repaired_count,
         }
         return {kind: self._repaired[kind] + others.get(kind, 0) for kind in FileKind}
 
     def count_damaged(self) -> Mapping[FileKind, int]:
         """Return the number of currently damaged files by kind, including runs that are being copied again."""
-        time = self._time()
         found = Counter(damage.item.kind for damage in self.list_damage())
-        found[FileKind.RUN] += (
-            0 if time is None else sum(len(topics.history.damaged) for topics in time.topics.by_id.values())
-        )
+        found[FileKind.RUN] += sum(len(topics.history.damaged) for topics in self._time.topics.by_id.values())
         found[FileKind.OBJECT] = len(self.objects.describe_damage())
         return {kind: found[kind] for kind in FileKind}
 
@@ -267,23 +266,22 @@ class Scrubber:
     # Runs.
 
     def _runs(self) -> Mapping[tuple[bytes, int], SplitManifest]:
-        time = self._time()
-        topics = {} if time is None else time.topics.by_id
+        topics = self._time.topics.by_id
         stored = (split.manifest for local in topics.values() for split in local.history.stored)
         return {(one.topic_id, one.number): one for one in stored}
 
     async def _find_corrupt_run(self, item: ScrubItem) -> Path | None:
-        time, manifest = self._time(), self._runs().get((bytes.fromhex(item.owner), int(item.name)))
-        return None if time is None or manifest is None else await time.copies.find_damaged_run(manifest, self._pace)
+        manifest = self._runs().get((bytes.fromhex(item.owner), int(item.name)))
+        return None if manifest is None else await self._time.copies.find_damaged_run(manifest, self._pace)
 
     async def _repair_run(self, item: ScrubItem) -> RepairOutcome:
         """Have a damaged run copied again from another replica, or report the damage if there is no other replica."""
-        time, manifest = self._time(), self._runs().get((bytes.fromhex(item.owner), int(item.name)))
-        if time is None or manifest is None or time.copies.request_check(manifest):
+        manifest = self._runs().get((bytes.fromhex(item.owner), int(item.name)))
+        if manifest is None or self._time.copies.request_check(manifest):
             return RepairOutcome(was_damaged=False)
-        if (path := await time.copies.find_damaged_run(manifest, no_throttle)) is None:
+        if (path := await self._time.copies.find_damaged_run(manifest, no_throttle)) is None:
             return RepairOutcome(was_damaged=False)
-        span, name = manifest.span, time.topics.get(manifest.topic_id).name
+        span, name = manifest.span, self._time.topics.get(manifest.topic_id).name
         first, end = (datetime.fromtimestamp(ms / 1000, UTC).isoformat() for ms in (span.first_ms, span.end_ms))
         return RepairOutcome(True, f"{path}: {name}, events from {first} to {end}")
 
@@ -295,7 +293,6 @@ class Scrubber:
         due_s = loop.time()
         while True:
             for shard in tuple(self._shards.values()):
-                shard.repair_packs = partial(self._repair_for_reader, shard)
                 for item in _list_suspects(shard):
                     self._start_repair(item)
             if loop.time() >= due_s:

@@ -1,31 +1,27 @@
 """A node's background maintenance: packing, retention, id expiry, erasure, disk and memory budgets, scrubbing.
 
-Each component has its own module and owns its tasks. This module wires them together, and starts and stops them in
-order.
+Each component has its own module and owns its tasks. This module connects them, and `Node` starts and stops them.
 """
 
-import logging
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
-from pathlib import Path
 
 import anyio
 import anyio.to_thread
 
-from raft.interfaces import NodeId
-
-from ..cluster.balancing.load_meter import DiskReading
+from ..cluster.balancing.load_meter import FETCH_LOAD, DiskReading
+from ..cluster.balancing.reports import NodeReport
 from ..cluster.catalog import TopicRecord
 from ..cluster.catalog_follower import CatalogFollower
+from ..cluster.core import ClusterCore
 from ..cluster.local_shards import GroupHost
-from ..cluster.remote_catalog import RemotePack
 from ..packs.packer import Packer, PackingSettings
 from ..packs.referenced_files import make_pack_filter
 from ..packs.retention import UNLIMITED, Retention, RetentionBounds
+from ..remote.pack_reader import RemotePackReader
+from ..remote.pack_service import RemotePackService
 from ..remote.service import RemoteService
-from ..runtime.cluster_clock import ClusterClock
 from ..runtime.orphan_files import OrphanFileSweeper
-from ..runtime.rpc import NodePeers
 from ..shards.history_reads import HistoryReader
 from ..shards.shard import Shard
 from ..shards.shard_state import Chain
@@ -48,52 +44,34 @@ from .uploaded_run_search import UploadedRunSearch
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MaintenanceSettings:
-    """The settings of each maintenance component. None disables the component.
-
-    Without `packing`, logs keep everything. Without `disk`, records are accepted until the disk is full. Without
-    `scrub`, only readers detect corruption. Without `memory`, memory is unlimited.
-    """
-
-    disk: DiskSettings | None = None
-    memory: MemorySettings | None = None
-    packing: PackingSettings | None = None
-    scrub: ScrubSettings | None = None
+    disk: DiskSettings
+    memory: MemorySettings
+    packing: PackingSettings
+    scrub: ScrubSettings
 
 
 class Maintenance:
-    """Creates, starts and stops the maintenance components of a node.
-
-    `time` returns the event-time services, which start between `start_files` and `start`, or None if there are none.
-    `barrier` waits until the local catalog has everything that was committed before the call.
-    """
+    """Creates the maintenance components of a node, each after those that it calls."""
 
     def __init__(  # noqa: PLR0913 - one parameter per dependency
         self,
         settings: MaintenanceSettings,
+        core: ClusterCore,
         follower: CatalogFollower,
         host: GroupHost,
         *,
-        peers: NodePeers | None,
         remote: RemoteService,
-        retire_pack: Callable[[bytes, RemotePack], Awaitable[bool]],
-        time: Callable[[], TimeServices | None],
-        barrier: Callable[[], Awaitable[None]],
-        now_ms: Callable[[], int],
-        logger: logging.Logger,
+        remote_reader: RemotePackReader,
+        time: TimeServices,
     ) -> None:
-        self._settings = settings
-        self._catalog = follower.catalog
-        self._shards = follower.shards
+        peers, logger, barrier, now_ms = core.cluster.peers, core.cluster.logger, core.catalog_barrier, core.now_ms
+        self._node_id = core.cluster.node_id
+        self._catalog = core.catalog
+        self._shards = core.shards
+        self._disk_status = core.disk
+        self._meter = follower.manager.meter
         self._time = time
-        self._logger = logger
-        self.common_time = ClusterClock(now_ms)
-        self.packer: Packer | None = None
-        self.eraser: Eraser | None = None
-        self.erasure_progress: ErasureProgress | None = None
-        self.disk: DiskBudget | None = None
-        self.memory: MemoryBudget | None = None
-        self.scrubber: Scrubber | None = None
-        self._sweep: OrphanFileSweeper | None = None
+        self.common_time = core.common_time
         self.retention = Retention(
             self._shards,
             self._get_bounds,
@@ -103,142 +81,98 @@ class Maintenance:
             limiter=anyio.CapacityLimiter(1),
             logger=logger,
         )
-        self._id_expiry = TransactionalIdExpiry(self._shards, now_ms=self.common_time, logger=logger)
-        if settings.packing is not None:
-            limiter = anyio.CapacityLimiter(2)
-            self.packer = Packer(
-                self._shards,
-                follower.catalog_shard,
-                settings.packing,
-                expire=self.retention.expire_shard,
-                free_end=self.find_sealed_end,
-                peers=peers,
-                get_configs=self._get_configs,
-                find_unsent_offset=self._find_unsent_offset,
-                on_compacted=self._on_compacted,
-                must_wait=self._must_wait_for_seal,
-                now_ms=self.common_time,
-                limiter=limiter,
-                logger=logger,
-            )
-            self._sweep = OrphanFileSweeper(
-                settings.packing.folder,
-                lambda: make_pack_filter(self._shards, self._catalog.topics),
-                barrier=barrier,
-                limiter=limiter,
-                logger=logger,
-            )
-            host.on_installing = self.packer.on_installing
-            follower.replica_cleanup.remove_packs = self.packer.remove
-            self.eraser = Eraser(
-                self._shards,
-                self.packer,
-                free_end=self.find_sealed_end,
+        self.id_expiry = TransactionalIdExpiry(self._shards, now_ms=self.common_time, logger=logger)
+        limiter = anyio.CapacityLimiter(2)
+        self.packer = Packer(
+            self._shards,
+            follower.catalog_shard,
+            settings.packing,
+            cache=follower.resources.pack_cache,
+            expire=self.retention.expire_shard,
+            free_end=self.find_sealed_end,
+            peers=peers,
+            get_configs=self._get_configs,
+            find_unsent_offset=self._find_unsent_offset,
+            on_compacted=time.rebuild_index,
+            must_wait=self._must_wait_for_seal,
+            now_ms=self.common_time,
+            limiter=limiter,
+            logger=logger,
+        )
+        self.sweep = OrphanFileSweeper(
+            settings.packing.folder,
+            lambda: make_pack_filter(self._shards, self._catalog.topics),
+            barrier=barrier,
+            limiter=limiter,
+            logger=logger,
+        )
+        host.on_installing.subscribe(self.packer.on_installing)
+        follower.replica_cleanup.on_log_removed.subscribe(self.packer.remove)
+
+        def find_time() -> TimeServices | None:
+            return time if time.is_started else None
+
+        self.eraser = Eraser(
+            self._shards,
+            self.packer,
+            free_end=self.find_sealed_end,
+            time=find_time,
+            discard_fetched=host.discard_fetched,
+            now_ms=now_ms,
+            logger=logger,
+        )
+        former_replicas = FormerReplicas(
+            follower.cluster, follower.formats, host=host, packer=self.packer, eraser=self.eraser, time=find_time
+        )
+        self.erasure_progress = ErasureProgress(
+            follower.cluster,
+            self.eraser,
+            former_replicas,
+            runs=RunErasure(follower.cluster, self.packer, UploadedRunSearch(remote.storage, find_time), find_time),
+            packs=UploadedPackErasure(remote, self.packer, free_end=self.find_sealed_end, time=find_time),
+            purge=ObjectPurge(remote.storage, self.packer.cache),
+        )
+        self.remote_packs = RemotePackService(remote, remote_reader, self.packer, self.find_sealed_end)
+        caches = [*time.caches, *self.packer.caches]
+        self.memory = MemoryBudget(settings.memory, self._shards, time, caches, logger=logger)
+        self.disk = DiskBudget(
+            follower.cluster,
+            settings.disk,
+            SpaceReclaimers(hurry=self._hurry, expire=self.retention.expire_all),
+            status=core.disk,
+            remote=remote,
+            get_topic_facts=self._get_topic_facts,
+            measure_unsealed=self._measure_unsealed,
+            common_time=self.common_time,
+            logger=logger,
+        )
+        self.scrubber = Scrubber(
+            self._shards,
+            follower.catalog_shard,
+            settings.scrub,
+            peers,
+            time=time,
+            fetch_packs=self.packer.on_installing,
+            replace_pack=self.packer.replace_pack,
+            on_damaged_pack=follower.resources.on_damaged_pack,
+            objects=ObjectScrubber(
+                remote,
+                days=settings.scrub.days,
+                bytes_per_s=settings.scrub.bytes_per_s,
                 time=time,
-                discard_fetched=host.discard_fetched,
-                now_ms=now_ms,
-                logger=logger,
-            )
-            former_replicas = FormerReplicas(
-                follower.cluster, follower.formats, host=host, packer=self.packer, eraser=self.eraser, time=time
-            )
-            self.erasure_progress = ErasureProgress(
-                follower.cluster,
-                self.eraser,
-                former_replicas,
-                runs=RunErasure(follower.cluster, self.packer, UploadedRunSearch(remote.storage, time), time),
-                packs=UploadedPackErasure(remote, self.packer, free_end=self.find_sealed_end, time=time),
-                purge=ObjectPurge(remote.storage, self.packer.cache),
-            )
-        follower.manager.meter.has_history = self._has_history
-        follower.manager.meter.release_runs = self._release_runs
-        follower.manager.meter.measure_run_moves = self._measure_run_moves
-        if settings.disk is not None:
-            follower.manager.meter.read_disk = self._read_disk
-            self.disk = DiskBudget(
-                follower.cluster,
-                settings.disk,
-                SpaceReclaimers(hurry=self._hurry, expire=self.retention.expire_all),
-                remote=remote,
-                get_topic_facts=self._get_topic_facts,
-                measure_unsealed=self._measure_unsealed,
-                common_time=self.common_time,
-                logger=logger,
-            )
-        if settings.scrub is not None:
-            self.scrubber = Scrubber(
-                self._shards,
-                follower.catalog_shard,
-                settings.scrub,
-                peers,
-                time=time,
-                fetch_packs=host.on_installing,
-                replace_pack=self._replace_pack,
-                objects=ObjectScrubber(
-                    remote,
-                    days=settings.scrub.days,
-                    bytes_per_s=settings.scrub.bytes_per_s,
-                    time=time,
-                    retire_pack=retire_pack,
-                ),
-                now_ms=now_ms,
-                logger=logger,
-            )
-            follower.view.damages = self.scrubber.describe_all
-
-    async def start_files(self, *, is_read_only: bool = False) -> None:
-        """Load the packs so that they can be read, and start monitoring the disk."""
-        if self.packer is not None:
-            await (self.packer.load() if is_read_only else self.packer.start())
-        if self.disk is not None and not is_read_only:
-            await self.disk.start()
-
-    def start(self, *, is_read_only: bool = False) -> None:
-        """Start the background tasks. A read-only node only limits its memory, because its state may be uncommitted."""
-        if self.erasure_progress is not None and not is_read_only:
-            self.erasure_progress.start()
-        time, disk = self._time(), self.disk
-        if time is not None and disk is not None:
-            time.run_merges.get_disk_bytes = lambda: disk.space.total_bytes
-            time.run_merges.get_spare_bytes = lambda: disk.usable_bytes - disk.reserve_bytes
-            time.sealer.space.get_reserve_bytes = lambda: disk.working_bytes
-        if self._settings.memory is not None:
-            caches = [cache for part in (time, self.packer) if part is not None for cache in part.caches]
-            self.memory = MemoryBudget(self._settings.memory, self._shards, time, caches, logger=self._logger)
-        writers = () if is_read_only else (self.retention, self._id_expiry, self.eraser, self._sweep, self.scrubber)
-        for part in (self.memory, *writers):
-            if part is not None:
-                part.start()
-
-    async def close(self) -> None:
-        """Stop the components that use the event-time services, which are closed next."""
-        for part in (self.disk, self.memory, self.retention, self._id_expiry, self.eraser, self.erasure_progress):
-            if part is not None:
-                await part.close()
-
-    async def close_files(self) -> None:
-        for part in (self._sweep, self.scrubber, self.packer):
-            if part is not None:
-                await part.close()
-
-    def may_merge(self, topic_id: bytes, *, can_wait: bool = False) -> bool:
-        """Return whether the disk has space for new runs of a topic.
-
-        `can_wait` means its records are in runs already.
-        """
-        record = self._catalog.topics.get(topic_id)
-        return self.disk is None or record is None or self.disk.may_merge(record, can_wait=can_wait)
+                retire_pack=self.remote_packs.evictor.retire_damaged,
+            ),
+            now_ms=now_ms,
+            logger=logger,
+        )
+        follower.view.damage_sources.append(self.scrubber.describe_all)
+        core.cluster.rpc.serve(FETCH_LOAD, self._report_load)
 
     # Callbacks between the components.
 
     def _get_configs(self, topic_id: bytes) -> Mapping[str, str] | None:
         record = self._catalog.topics.get(topic_id)
         return None if record is None else record.configs
-
-    def _on_compacted(self, topic_id: bytes) -> None:
-        """Rebuild a topic's live index, which may still contain records that compaction removed."""
-        if (time := self._time()) is not None:
-            time.rebuild_index(topic_id)
 
     def _get_bounds(self, topic_id: bytes) -> RetentionBounds | None:
         """Return a topic's retention bounds, or None if the topic does not exist."""
@@ -257,12 +191,11 @@ class Maintenance:
         record = self._catalog.topics.get(topic_id)
         if record is None or not makes_runs(record.configs):
             return None
-        time = self._time()
-        return 0 if time is None else time.sealed_until(topic_id, partition)
+        return self._time.sealed_until(topic_id, partition)
 
     def _measure_unsealed(self) -> int:
         """Return the size, as produced, of this node's records that must be sealed before they can be evicted."""
-        if (time := self._time()) is None or not self._catalog.remote.url:
+        if not (time := self._time).is_started or not self._catalog.remote.url:
             return 0
         size_bytes = 0
         for topic in (one for one in time.topics.all() if one.is_tiered and one.makes_runs):
@@ -282,10 +215,9 @@ class Maintenance:
 
     def _must_wait_for_seal(self, shard: Shard) -> bool:
         """Return whether packing would take a running seal's space, because its links keep the log's files on disk."""
-        time, disk = self._time(), self.disk
-        if time is None or disk is None or not disk.seal_bytes or 2 * disk.usable_bytes >= disk.reserve_bytes:
+        if not self._disk_status.is_reserved_for_seals:
             return False
-        return any(shard.shard_id in shard_ids for shard_ids in time.sealer.input_folders.values())
+        return any(shard.shard_id in shard_ids for shard_ids in self._time.sealer.input_folders.values())
 
     def _find_unsent_offset(self, chain: Chain) -> int | None:
         """Return the offset from which a partition's records must be kept for sync, or None if it is not synced."""
@@ -304,16 +236,18 @@ class Maintenance:
 
     def _has_history(self, topic_id: bytes) -> bool:
         """Return whether this node has all runs of a topic that belong on it."""
-        time = self._time()
-        return not self._catalog.get_manifests(topic_id) or (time is not None and time.has_held_runs(topic_id))
+        return not self._catalog.get_manifests(topic_id) or self._time.has_held_runs(topic_id)
 
-    def _measure_run_moves(self) -> tuple[int, int, int] | None:
-        return None if (time := self._time()) is None else time.measure_run_moves()
+    async def _report_load(self, _request: None) -> NodeReport:
+        topic_count = await self._release_runs() if self._node_id in self._catalog.draining else None
+        return self._meter.make_report(
+            self._read_disk(), self._time.measure_run_moves(), topic_count, self._has_history
+        )
 
     async def _release_runs(self) -> int:
         """Start handing over the runs of moved topics, and return the number of topics that still have runs here."""
         topic_ids = [one for one, manifests in self._catalog.manifests.items() if manifests]
-        if not topic_ids or (time := self._time()) is None:
+        if not topic_ids or not (time := self._time).is_started:
             return len(topic_ids)
         time.moved_runs.check_now()
         # Any node may have temporary files of a topic whose splits are placed individually.
@@ -323,8 +257,7 @@ class Maintenance:
         return count + await anyio.to_thread.run_sync(lambda: sum(map(time.has_files, others)))
 
     def _read_disk(self) -> DiskReading:
-        if (disk := self.disk) is None:
-            return DiskReading()
+        disk = self.disk
         total_bytes, free_bytes, device = disk.space
         usage = disk.last_usage
         sizes = usage.partitions - usage.run_shares
@@ -335,17 +268,12 @@ class Maintenance:
         return DiskReading(total_bytes, free_bytes, disk.reserve_bytes, sizes, device)
 
     def _get_topic_facts(self, record: TopicRecord) -> TopicFacts:
-        time = self._time()
-        if time is None or not makes_runs(record.configs):
+        if not self._time.is_started or not makes_runs(record.configs):
             return TopicFacts(record.name)
-        ends = [time.sealed_until(record.topic_id, one) for one in range(len(record.shards))]
+        ends = [self._time.sealed_until(record.topic_id, one) for one in range(len(record.shards))]
         return TopicFacts(record.name, None if None in ends else [end or 0 for end in ends])
 
-    async def _replace_pack(self, shard: Shard, source: NodeId, damaged: Path) -> bool:
-        return self.packer is not None and await self.packer.replace_pack(shard, source, damaged)
-
     def _hurry(self, job_bytes_max: int | None) -> None:
-        if job_bytes_max is None and self.memory is not None and self.memory.relief.is_packing_urgent:
+        if job_bytes_max is None and self.memory.relief.is_packing_urgent:
             job_bytes_max = self.memory.bytes_max
-        if self.packer is not None:
-            self.packer.hurry(job_bytes_max)
+        self.packer.hurry(job_bytes_max)

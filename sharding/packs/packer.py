@@ -100,6 +100,7 @@ class Packer:
         catalog: Shard,
         settings: PackingSettings,
         *,
+        cache: PackCache,
         expire: Callable[[Shard], Awaitable[None]],
         free_end: Callable[[bytes, int], int | None],
         peers: NodePeers | None,
@@ -163,7 +164,7 @@ class Packer:
         self.upload_files = UploadFiles(self._run_job, self._get_folder)
         # Shards whose logs contain erased records, which must be removed from disk soon.
         self.urgent: set[Shard] = set()
-        self.cache = PackCache()
+        self.cache = cache
         self.caches = self.cache.packs, self.cache.frames
         self._pending_deletion: set[Path] = set()
         self._pending_eviction: set[Path] = set()
@@ -176,9 +177,7 @@ class Packer:
         """Load the existing packs so that they can be read, without starting to change them."""
         await self._load_new()
 
-    async def start(self) -> None:
-        """Load the existing packs so that they can be read, then start the background tasks."""
-        await self._load_new()
+    def start(self) -> None:
         self._task = start_service("pack logs", self._run)
         self.rewriter.start()
 
@@ -251,7 +250,6 @@ class Packer:
         self._ready &= self._loaded
         for shard in [one for one in self._shards.values() if one not in self._loaded]:
             self._loaded.add(shard)
-            shard.history.cache = self.cache
             await anyio.to_thread.run_sync(self._load, shard.shard_id, shard.history, limiter=self._limiter)
             self._ready.add(shard)
 

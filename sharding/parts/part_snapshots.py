@@ -111,7 +111,7 @@ class PartSnapshots:
         for is_linearizable in (False, True):
             if number > local.history.sealed.number and self.streams.topics.find_tick(point.topic_id, number) is None:
                 try:
-                    await self.streams.mirror.copy_ticks(local, is_linearizable=is_linearizable)
+                    await self.streams.mirror.reader.copy_ticks(local, is_linearizable=is_linearizable)
                 except ShardingError:
                     return
 

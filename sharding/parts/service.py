@@ -17,7 +17,7 @@ from .topic_read import Coordinator
 
 
 class PartService:
-    """Serves calls from its creation on, which must be on the event loop."""
+    """Create it on the event loop, before the event-time services start."""
 
     def __init__(
         self, node: PartsNode, topics: TopicCache, streams: StreamFactory, calls: ReplicaCalls, logger: logging.Logger

@@ -72,8 +72,8 @@ class RemoteMonitor:
         self._cluster = storage.cluster
         self._probe = probe
         self._lag_sources = lag_sources
-        # Describes the Iceberg tables that this node updates.
-        self.list_tables: Callable[[], Sequence[TableStatus]] = tuple
+        # Each describes Iceberg tables that this node updates.
+        self.table_sources: list[Callable[[], Sequence[TableStatus]]] = []
         if (peers := storage.cluster.peers) is not None:
             peers.serve(CallKind.DESCRIBE_REMOTE, self._on_describe)
             peers.serve(CallKind.CHECK_REMOTE, self._on_check)
@@ -101,6 +101,9 @@ class RemoteMonitor:
                 " names the affected offsets and times."
             )
         return problems
+
+    def list_tables(self) -> list[TableStatus]:
+        return [one for describe in self.table_sources for one in describe()]
 
     def measure_lag(self) -> dict[bytes, TopicLag]:
         """Return the lag, by topic id, of the uploads that this node is responsible for."""
@@ -181,7 +184,7 @@ class RemoteMonitor:
             cache=RemoteCacheStatus(cache.size_bytes, cache.bytes_max, cache.hit_count, cache.miss_count),
             problems=self.list_problems(),
         )
-        return NodeReport(status, self.measure_lag(), [*self.list_tables()])
+        return NodeReport(status, self.measure_lag(), self.list_tables())
 
     async def _on_describe(self, caller: Peer, body: memoryview) -> Sequence[Buffer]:
         del caller, body

@@ -9,7 +9,6 @@ import anyio
 import anyio.to_thread
 
 from raft.tasks import TaskSet, start_periodic
-from store.packs.directory import PackCache
 
 from ..api.remote import UploadLag
 from ..packs.packer import Packer
@@ -20,44 +19,34 @@ from .led_topics import LedTopic, LedTopics
 from .pack_evictor import PackEvictor
 from .pack_reader import RemotePackReader
 from .pack_uploader import UPLOAD_ERRORS, PackUploader
-from .storage import RemoteStorage
-from .uploads import Uploader
+from .service import RemoteService
 
 POLL_S: Final = 0.5
 IDLE_POLL_S: Final = 2.0
 
 
 class RemotePackService:
-    """Without a `packer`, a node only reads uploaded packs. See `LedTopics` for `find_sealed_end`."""
+    """See `LedTopics` for `find_sealed_end`."""
 
     def __init__(
         self,
-        storage: RemoteStorage,
-        uploader: Uploader,
-        packer: Packer | None,
+        remote: RemoteService,
+        reader: RemotePackReader,
+        packer: Packer,
         find_sealed_end: Callable[[bytes, int], int | None],
     ) -> None:
-        self._storage = storage
+        self._storage = storage = remote.storage
         self._packer = packer
-        self.reader = RemotePackReader(storage, PackCache() if packer is None else packer.cache)
-        self.topics = LedTopics(
-            storage,
-            is_loaded=lambda shard: packer is not None and packer.is_loaded(shard),
-            find_sealed_end=find_sealed_end,
-        )
-        self.uploader = None if packer is None else PackUploader(storage, uploader, packer.upload_files, self.topics)
+        self.reader = reader
+        self.topics = LedTopics(storage, is_loaded=packer.is_loaded, find_sealed_end=find_sealed_end)
+        self.uploader = PackUploader(storage, remote.uploader, packer.upload_files, self.topics)
         self.evictor = PackEvictor(storage, self.reader, self.topics)
         self._lags: dict[tuple[int, bytes], UploadLag] = {}
         self._limiter = anyio.CapacityLimiter(1)
         self._tasks = TaskSet()
-
-    def attach_shards(self) -> None:
-        for shard in self._storage.cluster.shards.values():
-            shard.remote_packs = self.reader
+        remote.lag_sources.append(self.measure_lag)
 
     def start(self) -> None:
-        if self.uploader is None or self._packer is None:
-            return
         for name, work in (
             ("upload packs", self.uploader.upload_due),
             ("evict packs", self.evictor.evict_due),
@@ -86,11 +75,9 @@ class RemotePackService:
         self._lags = {one.key: await self._measure(one) for one in led}
 
     async def _measure(self, topic: LedTopic) -> UploadLag:
-        if (uploader := self.uploader) is None:
-            return UploadLag()
-        error = uploader.failures.get_cause(topic) or self.evictor.failures.get_cause(topic)
+        error = self.uploader.failures.get_cause(topic) or self.evictor.failures.get_cause(topic)
         with suppress(*UPLOAD_ERRORS):  # The uploader reports these.
-            if await uploader.plan_due(topic) is None:
+            if await self.uploader.plan_due(topic) is None:
                 return UploadLag(error=error)
         now_ms = self._storage.now_ms()
         size_bytes, arrived_ms = await anyio.to_thread.run_sync(_measure_waiting, topic, now_ms, limiter=self._limiter)

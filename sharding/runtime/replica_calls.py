@@ -130,6 +130,11 @@ class ReplicaCalls:
         self._numbers = count(now_ms << 16)
         self._serving: dict[tuple[int, int], asyncio.Task[object]] = {}
         self._cancellations = TaskSet()
+
+    def serve_peers(self) -> None:
+        """Open the registered handlers to other nodes."""
+        for kind, handler in self._handlers.items():
+            self._peers.serve(kind, partial(self._respond, handler))
         self._peers.serve(CallKind.READ_CHUNK, self._serve_chunk)
         self._peers.serve(CallKind.CANCEL_READ, self._serve_cancel)
 
@@ -150,7 +155,6 @@ class ReplicaCalls:
     def serve(self, kind: CallKind, handler: Handler) -> None:
         """Register the handler of a call, which reports expected errors as NodeFailedError."""
         self._handlers[kind] = handler
-        self._peers.serve(kind, partial(self._respond, handler))
 
     async def call(
         self,

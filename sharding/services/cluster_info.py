@@ -4,7 +4,8 @@ from collections.abc import Sequence
 
 from ..api.cluster import ClusterDescription, ClusterHistory, LeaderTerm, NodeAddress
 from ..cluster.catalog import NodeRecord
-from ..cluster.catalog_follower import CATALOG_GROUP, CatalogFollower
+from ..cluster.catalog_follower import CatalogFollower
+from ..cluster.core import CATALOG_GROUP
 from ..cluster.endpoints import EndpointPublisher
 
 

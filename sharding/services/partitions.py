@@ -9,7 +9,6 @@ from ..cluster.cluster import Cluster
 from ..cluster.remote_epochs import RemoteEpochs
 from ..cluster.topics import TopicCache
 from ..errors import (
-    InvalidRequestError,
     NotLeaderError,
     NotReplicatedHereError,
     UnknownPartitionError,
@@ -36,8 +35,8 @@ class PartitionService:
         cluster: Cluster,
         topics: TopicCache,
         *,
-        time: Callable[[], TimeServices | None],
-        txn_opener: TransactionOpener | None,
+        time: TimeServices,
+        txn_opener: TransactionOpener,
         now_ms: Callable[[], int],
     ) -> None:
         self._cluster = cluster
@@ -51,7 +50,7 @@ class PartitionService:
         self._router = cluster.router
         self.remote_epochs = RemoteEpochs(cluster)
         self._rejections = ConfirmedRejections()
-        self._retimers = Retimers(topics, lambda: None if (found := time()) is None else found.schemas, now_ms)
+        self._retimers = Retimers(topics, time.schemas, now_ms)
         self._partitions: dict[str, tuple[Topic, list[Partition | None]]] = {}
         self._lagging_cache: dict[int, tuple[int, frozenset[int]]] = {}
 
@@ -169,11 +168,7 @@ class PartitionService:
             self._topics.get_base_topic(topic) if topic.is_view else self._topics.get_by_id(topic.topic_id)
         )
         if topic.is_view:
-            if (time := self._time()) is None:
-                raise InvalidRequestError(
-                    f"Cannot read the view {topic.name!r}: this node runs without event-time services."
-                )
-            return time.view_partition(topic, self._topics.get_base_topic(topic), index)
+            return self._time.view_partition(topic, self._topics.get_base_topic(topic), index)
         shard, chain = self._shard_and_chain(topic, index)
         # The caller's `Topic` may have outdated settings.
         current = self._topics.get_by_id(topic.topic_id)

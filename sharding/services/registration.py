@@ -7,7 +7,8 @@ from ..api.cluster import (
 )
 from ..cluster.catalog import NodeRecord
 from ..cluster.catalog_commands import RegisterNode
-from ..cluster.catalog_follower import CatalogFollower, NodeSettings
+from ..cluster.catalog_follower import CatalogFollower
+from ..cluster.core import NodeSettings
 from ..cluster.endpoints import ENDPOINTS_MIN_FORMAT, EndpointPublisher
 from ..cluster.router import SUBMIT_TIMEOUT_MS
 from ..errors import (

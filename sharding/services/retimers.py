@@ -17,9 +17,9 @@ POLL_S: Final = 0.02
 
 
 class Retimers:
-    """Keeps one retimer per topic. `lookup` returns None on a node without event-time services."""
+    """Keeps one retimer per topic."""
 
-    def __init__(self, topics: TopicsApi, lookup: Callable[[], SchemaLookup | None], now_ms: Callable[[], int]) -> None:
+    def __init__(self, topics: TopicsApi, lookup: SchemaLookup, now_ms: Callable[[], int]) -> None:
         self._topics = topics
         self._now_ms = now_ms
         self._schemas = RegistrySchemas(lookup)
@@ -57,13 +57,8 @@ class Retimers:
 class RegistrySchemas:
     """Implements `shards.retimer.WriterSchemas`."""
 
-    def __init__(self, lookup: Callable[[], SchemaLookup | None]) -> None:
-        self._find_lookup = lookup
-        self._no_registry = SchemaLookup()
-
-    @property
-    def _lookup(self) -> SchemaLookup:
-        return self._find_lookup() or self._no_registry
+    def __init__(self, lookup: SchemaLookup) -> None:
+        self._lookup = lookup
 
     @property
     def registered(self) -> SchemaCache:

@@ -1,7 +1,5 @@
 """Access to topics by event time. `open_stream` is the entry point of every query on a topic."""
 
-from collections.abc import Callable
-
 from ..api.node import NodeApi
 from ..api.streams import StreamApi
 from ..api.topics import Topic
@@ -15,11 +13,9 @@ from ..topics.configs import is_restoring
 
 
 class StreamService:
-    """Implements `StreamsApi`. `time` returns None on a node without time services, and `parts` if it has no peers."""
+    """Implements `StreamsApi`. `parts` is None on a standalone node."""
 
-    def __init__(
-        self, topics: TopicCache, time: Callable[[], TimeServices | None], parts: Callable[[], PartService | None]
-    ) -> None:
+    def __init__(self, topics: TopicCache, time: TimeServices, parts: PartService | None) -> None:
         self._parts = parts
         self._topics = topics
         self._time = time
@@ -30,16 +26,14 @@ class StreamService:
             raise InvalidRequestError(
                 f"Cannot query {name!r} by event time because it is a view. Query its topic instead."
             )
-        if (time := self._time()) is None:
-            raise InvalidRequestError(f"Cannot query {name!r}: this node runs without event-time services.")
-        return time.stream(topic) if (parts := self._parts()) is None else parts.open_stream(topic)
+        return self._time.stream(topic) if self._parts is None else self._parts.open_stream(topic)
 
     def views(self) -> list[Topic]:
-        return self._topics.views() if self._time() is not None else []
+        return self._topics.views()
 
     @property
     def schema_registry_url(self) -> str:
-        return "" if (time := self._time()) is None else time.schemas.registry_url
+        return self._time.schemas.registry_url
 
 
 async def open_stream(node: NodeApi, name: str, *, is_status_only: bool = False) -> StreamApi:

@@ -16,7 +16,8 @@ from ..api.topics import OFFSETS_TOPIC, NewTopic, Topic
 from ..backups.checks import check_origin, check_restoring_change
 from ..cluster.catalog import REASSIGNMENT_MIN_FORMAT, TopicRecord, check_new_name
 from ..cluster.catalog_commands import SetConfig
-from ..cluster.catalog_follower import CatalogFollower, NodeSettings
+from ..cluster.catalog_follower import CatalogFollower
+from ..cluster.core import NodeSettings
 from ..cluster.destination_commands import make_channel_limit_error
 from ..cluster.node_configs import NodeConfigs
 from ..cluster.remote_catalog import REMOTE_MIN_FORMAT

@@ -21,7 +21,7 @@ class RemotePacks(Protocol):
 
 
 class NoRemotePacks:
-    """Implements `RemotePacks` for a shard that belongs to no node."""
+    """Implements `RemotePacks` for a shard that has no uploaded packs."""
 
     def get_index(self, topic_id: bytes) -> PackIndex:
         del topic_id

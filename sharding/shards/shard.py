@@ -32,7 +32,7 @@ import asyncio
 import logging
 import math
 from collections import deque
-from collections.abc import Awaitable, Callable, Generator, Sequence
+from collections.abc import Callable, Generator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from itertools import starmap
@@ -47,9 +47,10 @@ import numpy as np
 from raft.errors import EntryTooLargeError, GroupStoppedError, LogBusyError, LogFullError, RaftError
 from raft.errors import NotLeaderError as RaftNotLeaderError
 from raft.interfaces import Buffer, GroupId, Index, LogPosition, NodeId, RaftGroup, Role, RoleChange, Term
+from raft.observers import AsyncObservers, Observers
 from store.errors import DamagedPackError
 from store.model.byte_spans import Spans
-from store.packs.directory import PackHistory
+from store.packs.directory import PackCache, PackHistory
 from store.records.batches import BatchHeader, stamp
 
 from ..api.partitions import AppendResult
@@ -111,6 +112,25 @@ class CallSoon(Protocol):
     def __call__(self, callback: Callable[[], object], /) -> object: ...
 
 
+class ShardResources:
+    """The objects that all data shards of a node share."""
+
+    def __init__(self, disk_allowance: DiskAllowance, pack_cache: PackCache, remote_packs: RemotePacks) -> None:
+        self.disk_allowance = disk_allowance
+        self.pack_cache = pack_cache
+        self.remote_packs = remote_packs
+        # Called before a command is submitted, and with None when leadership ends, so that records with `ack=buffer`
+        # are flushed first (see `sharding.buffers`).
+        self.on_flush_due: Observers[[Shard, Command | None]] = Observers()
+        # Awaited by a reader that has found a damaged pack. An observer returns whether it has repaired the shard.
+        self.on_damaged_pack: AsyncObservers[[Shard], bool] = AsyncObservers()
+
+    @classmethod
+    def make_unshared(cls) -> "ShardResources":
+        """Return resources without a disk limit or a bucket, which suit a shard that stores no records."""
+        return cls(DiskAllowance(), PackCache(), NoRemotePacks())
+
+
 class _PendingCommand(msgspec.Struct, eq=False):
     """An uncommitted command, its encoded bytes (`parts`, `size` in total) and its completion callback."""
 
@@ -150,6 +170,7 @@ class Shard:
         self,
         shard_id: int,
         *,
+        resources: ShardResources,
         call_soon: CallSoon,
         logger: logging.Logger,
         sections: Sequence[Section] = (),
@@ -193,7 +214,7 @@ class Shard:
         self._observers = ShardObservers(f"shard {shard_id}", logger)
         # The remaining space on this node's disk, and the reason why other replicas' disks are full, or "" if they are
         # not (see `maintenance.disk_budget`).
-        self.disk_allowance = DiskAllowance()
+        self.disk_allowance = resources.disk_allowance
         self.replica_disk_error = ""
         # By topic id: the delay for each record of a throttled stream, and the reason why this node has no memory for
         # a topic's records (see `maintenance.memory_budget`).
@@ -211,12 +232,10 @@ class Shard:
         self.clock_due_ms = 0
         # All writes acknowledged before this event loop time are applied on this replica (see `read_barriers`).
         self.caught_up_at_s = -math.inf
-        self.history = PackHistory()
-        self.remote_packs: RemotePacks = NoRemotePacks()
-        self.repair_packs: Callable[[], Awaitable[bool]] = _cannot_repair
-        # Called before a command is submitted, and with None when leadership ends, so that records with `ack=buffer`
-        # are flushed first (see `sharding.buffers`).
-        self.flush_buffers: Callable[[Shard, Command | None], None] = _nothing_buffered
+        self.history = PackHistory(resources.pack_cache)
+        self.remote_packs = resources.remote_packs
+        self.flush_buffers = resources.on_flush_due
+        self._on_damaged_pack = resources.on_damaged_pack
         self._readers = anyio.CapacityLimiter(READERS_MAX)
 
     def attach(self, group: RaftGroup) -> None:
@@ -788,6 +807,9 @@ class Shard:
 
         return unregister
 
+    async def repair_packs(self) -> bool:
+        return any(await self._on_damaged_pack(self))
+
     async def run_blocking(self, work: Callable[[], T]) -> T:
         """Run `work`, which reads this shard's packs, in a worker thread.
 
@@ -843,14 +865,6 @@ class Shard:
             if fitting < count:
                 break
         return views
-
-
-async def _cannot_repair() -> bool:
-    return False
-
-
-def _nothing_buffered(_shard: Shard, _command: Command | None) -> None:
-    """Do nothing. This is the default until a client uses `ack=buffer` on the shard."""
 
 
 def _ignore_result(_result: object) -> None: ...

@@ -21,6 +21,7 @@ from typing import Protocol
 
 import numpy as np
 
+from raft.observers import Observers
 from store.decoding.attributes import AttributeDecoder
 from store.decoding.decode_failures import FAILURES_MAX, DecodeFailure, find_decode_failures
 from store.decoding.registry_framing import MISSING_SCHEMAS_MAX
@@ -135,7 +136,7 @@ class LivePartition:
         self.schema_gaps: dict[SchemaId | None, SchemaGap] = {}
         self.initial_schemas = registered.kinds
         # Called when a query begins to wait for records that are not indexed yet.
-        self.on_wait: Callable[[], None] = _do_nothing
+        self.on_wait: Observers[[]] = Observers()
         # The end of the records that may not be deferred any longer, and of all those that ever were deferred.
         self.due_offset = 0
         self.deferred_offset = 0
@@ -376,14 +377,14 @@ class LiveTopic:
         # The values of all events that this index has decoded, including those that are sealed by now.
         self.counts = ValueCounts()
         self._find_tick = find_tick
-        self.on_emitted: Callable[[], None] = _do_nothing
-        self._on_log_changed: Callable[[], None] = _do_nothing
+        self.on_emitted: Observers[[]] = Observers()
+        self._on_log_changed: Observers[[]] = Observers()
         # The partitions that may have new records, so that an append does not cause a check of all partitions.
         self._due: set[int] = set()
         # Those and the partitions that the indexer has taken. Changes of their logs are handled by `finish_chunk`.
         self._scheduled: set[int] = set()
         self._pacer = IndexPacer()
-        self._on_wait: Callable[[], None] = _do_nothing
+        self._on_wait: Observers[[]] = Observers()
         # The timer that makes the deferred partitions due, and the delay with which it was started.
         self._deferral_end: asyncio.TimerHandle | None = None
         self._deferral_s = math.inf
@@ -488,8 +489,8 @@ class LiveTopic:
 
     def watch_logs(self, on_change: Callable[[], None], on_wait: Callable[[], None]) -> None:
         """Call `on_change` when a partition is due, and `on_wait` when a query begins to wait for one."""
-        self._on_wait = on_wait
-        self._on_log_changed = on_change
+        self._on_wait.subscribe(on_wait)
+        self._on_log_changed.subscribe(on_change)
         self._watch(self.partitions)
 
     def mark_due(self, number: int) -> None:
@@ -593,16 +594,13 @@ class LiveTopic:
 
     def _watch(self, partitions: Sequence[LivePartition]) -> None:
         for partition in partitions:
-            partition.on_wait = self._on_query
+            partition.on_wait.subscribe(self._on_query)
             self._unwatchers.append(partition.log.watch(partial(self._on_change, partition)))
             self.mark_due(partition.partition)
 
     def _notify(self) -> None:
         self.on_emitted()
         self.notify_watchers()
-
-
-def _do_nothing() -> None: ...
 
 
 def _locate_chunk(chunk: Chunk, inflated_bytes_max: int) -> tuple[list[RecordPositions], int, int] | None:

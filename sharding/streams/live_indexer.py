@@ -16,6 +16,7 @@ import anyio
 import anyio.lowlevel
 import anyio.to_thread
 
+from raft.observers import Observers
 from store.index.tick_emission import Ledger
 
 from ..errors import NotLeaderError, NotReplicatedHereError, ShardingError, UnknownTopicIdError
@@ -44,12 +45,13 @@ class LiveIndexer:
     first have copied the runs. `monotonic` returns seconds.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - one parameter per dependency
         self,
         topics: LocalTopics,
         visible_ticks: VisibleTicks,
         decoded: DecodedBatchCache,
         *,
+        open_remote: Callable[[bytes, int], PartitionReader],
         monotonic: Callable[[], float],
         limiter: anyio.CapacityLimiter,
         logger: logging.Logger,
@@ -61,11 +63,9 @@ class LiveIndexer:
         self._limiter = limiter
         self._logger = logger
         self._live: dict[bytes, LiveTopic] = {}
-        # Set while the node looks for its runs at startup. An index created then would decode their events again.
-        self.is_waiting_for_runs = False
-        # Set by `spread.mirror`: the reader of a topic's remote partition, and the callback for an index that has any.
-        self.open_remote: Callable[[bytes, int], PartitionReader] | None = None
-        self.on_spread: Callable[[bytes], None] = lambda _topic_id: None
+        self._open_remote = open_remote
+        # Called with a topic's id when an index that has remote partitions is created or extended.
+        self.on_spread: Observers[[bytes]] = Observers()
         self._dirty: OrderedDict[LiveTopic, None] = OrderedDict()
         # Dirty topics for which a query waits. They get every second turn, so that the others do not starve.
         self._awaited: OrderedDict[LiveTopic, None] = OrderedDict()
@@ -73,8 +73,8 @@ class LiveIndexer:
         self._wake = anyio.Event()
         # The topics that have no memory for more events, each with the event that is set when it resumes.
         self._paused: dict[bytes, asyncio.Event] = {}
-        # Set by `maintenance.memory_meter`: called with a topic's id when its log or its index has changed.
-        self.on_resized: Callable[[bytes], None] = lambda _topic_id: None
+        # Called with a topic's id when its log or its index has changed.
+        self.on_resized: Observers[[bytes]] = Observers()
         # For topics whose index failed: the timer of the rebuild, and the delay after the next failure.
         self._restarts: dict[bytes, asyncio.TimerHandle] = {}
         self._pauses_s: WeakKeyDictionary[LocalTopic, float] = WeakKeyDictionary()
@@ -96,8 +96,6 @@ class LiveIndexer:
 
     def follow(self, local: LocalTopic) -> None:
         """Create the index of a topic with a schema or views once all partitions are open, or add new partitions."""
-        if self.is_waiting_for_runs:
-            return
         topic, count = local.topic, local.topic.partition_count
         if (live := local.live_index) is not None and self._has_moved(local, live):
             self.drop(local, LiveIndexDroppedError(message=f"A shard of topic {topic.name!r} has moved. Retry."))
@@ -164,7 +162,7 @@ class LiveIndexer:
             topic.schema,
             remote=self._list_remote(local, topic.partition_count),
         )
-        live.on_emitted = lambda: self._on_emitted(local)
+        live.on_emitted.subscribe(lambda: self._on_emitted(local))
         local.live_index = live
         self.add(live)
         self._on_changed(live)
@@ -177,8 +175,7 @@ class LiveIndexer:
         topic, history = local.topic, local.history
         start = history.find_first_live(index)
         if self._topics.is_remote(topic, index):
-            assert self.open_remote is not None, "A standalone node has no remote partitions."
-            reader = self.open_remote(topic.topic_id, index)
+            reader = self._open_remote(topic.topic_id, index)
             return LivePartition(reader, index, None, start_offset=start or 0, sealed=history.sealed)
         shard, chain = self._topics.shard_and_chain(topic, index)
         if start is not None and not history.awaited:

@@ -33,6 +33,7 @@ from ..errors import (
 )
 from ..runtime.rpc import NodePeers, Rpc
 from ..shards.commands.command import Command
+from ..shards.disk_status import DiskStatus
 from ..shards.event_time_rules import EventTimeRule
 from ..shards.shard import Shard
 from ..shards.shard_state import Chain
@@ -65,6 +66,8 @@ class TimeNode(Protocol):
     def node_id(self) -> int: ...
     @property
     def catalog(self) -> Catalog: ...
+    @property
+    def disk(self) -> DiskStatus: ...
     @property
     def now_ms(self) -> Callable[[], int]: ...
     @property
@@ -239,9 +242,9 @@ class LocalTopics:
     `by_id` is modified only by `TimeServices`. `schemas` fetches writer schemas from the schema registry.
     """
 
-    def __init__(self, node: TimeNode, follow: Callable[[], None], schemas: SchemaLookup | None = None) -> None:
+    def __init__(self, node: TimeNode, follow: Callable[[], None], schemas: SchemaLookup) -> None:
         """`follow` is called when a requested topic is in the catalog but not yet in `by_id`."""
-        self.schemas = schemas or SchemaLookup()
+        self.schemas = schemas
         self._node = node
         self._follow = follow
         self.by_id: dict[bytes, LocalTopic] = {}

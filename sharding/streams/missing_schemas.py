@@ -75,11 +75,9 @@ class MissingSchemas:
         self._lookup = topics.schemas
         self._rebuild = rebuild
         self._wake = asyncio.Event()
+        self._lookup.on_found.subscribe(lambda _ids: self._wake.set())
         # Topic id -> the loop time before which its index is not rebuilt again.
         self._cooldown_until_s: dict[bytes, float] = {}
-
-    def on_found(self) -> None:
-        self._wake.set()
 
     async def run(self) -> None:
         """Rebuild the live indexes that lack a schema that is now known, until cancelled."""

@@ -95,6 +95,10 @@ class OutageMonitor:
         ends = (*(one.ended_ms for one in self.past(shard_id, topic_id)), status.schema_rejection_ms)
         return max((ms for ms in ends if ms is not None), default=None)
 
+    def start(self) -> None:
+        """End the node's own outage, which includes the time since construction in which it waited for the catalog."""
+        self._started_wall_ms, self._polled_ms = self._node.now_ms(), self._monotonic_ms()
+
     def poll(self) -> None:
         now_ms, shards = self._monotonic_ms(), self._node.shards
         has_stalled = now_ms - self._polled_ms > STALL_MS

@@ -10,11 +10,13 @@ import logging
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from itertools import islice
 from typing import Final, Protocol
 
 import anyio.to_thread
 
+from raft.observers import Observers
 from store.decoding.schema_cache import SchemaCache, SchemaId, SchemaKind, SchemaText, is_built_in_form
 from store.errors import RegistryAwayError, SchemaFetchError, UnreadableSchemaError
 
@@ -34,9 +36,6 @@ RETRY_S: Final = 5.0
 RETRY_MAX_S: Final = 600.0
 # The maximum backoff after a failure that does not reveal whether the schema exists.
 UNREACHABLE_RETRY_MAX_S: Final = 30.0
-
-
-def _do_nothing(_ids: Collection[SchemaId]) -> None: ...
 
 
 class SchemaRegistry(Protocol):
@@ -102,7 +101,6 @@ class SchemaLookup:
         registry: SchemaRegistry | None = None,
         *,
         built_in: BuiltInRegistry | None = None,
-        on_found: Callable[[Collection[SchemaId]], None] = _do_nothing,
         logger: logging.Logger | None = None,
     ) -> None:
         self.registered: Final = SchemaCache() if registered is None else registered
@@ -111,7 +109,7 @@ class SchemaLookup:
         self._can_fetch = registry is not None or built_in is not None
         # The identity of the built-in registry whose schemas `registered` has.
         self._claimed = ""
-        self._on_found = on_found
+        self.on_found: Observers[[Collection[SchemaId]]] = Observers()
         self._logger = logger or logging.getLogger(__name__)
         self._pending: dict[SchemaId, _FetchState] = {}
         self._found: set[SchemaId] = set()
@@ -204,8 +202,9 @@ class SchemaLookup:
     async def run(self) -> None:
         """Fetch requested schemas until cancelled."""
         loop = asyncio.get_running_loop()
+        on_missing = partial(_request_threadsafe, loop, self.request)
         if self._can_fetch:
-            self.registered.on_missing = lambda ids: _request_threadsafe(loop, self.request, ids)
+            self.registered.missing_observers.append(on_missing)
         try:
             while True:
                 self._wake.clear()
@@ -221,7 +220,7 @@ class SchemaLookup:
                         await self._wake.wait()
         finally:
             if self._can_fetch:
-                self.registered.on_missing = _do_nothing
+                self.registered.missing_observers.remove(on_missing)
             if self._notify_timer is not None:
                 self._notify_timer.cancel()
                 self._notify_timer = None
@@ -266,7 +265,7 @@ class SchemaLookup:
 
     def _notify_found(self) -> None:
         found, self._found, self._notify_timer = self._found, set(), None
-        self._on_found(found)
+        self.on_found(found)
 
     def _fetch_blocking(self, schema_id: SchemaId) -> SchemaKind:
         """Fetch and cache one schema, and return its kind.

@@ -1,4 +1,4 @@
-"""Creates and connects a node's event-time services. Implements `node.TimeServices`.
+"""Creates and connects a node's event-time services.
 
 The timekeeper, live indexes, sealer, views and streams share one node and one `LocalTopics`. This module routes events
 between them. An append wakes the timekeeper and counts towards the next cut. A newly opened topic gets its live index.
@@ -11,7 +11,7 @@ of runs. Only the leader of partition 0 ticks, cuts and seals.
 import asyncio
 import logging
 import time
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -23,7 +23,7 @@ import anyio.to_thread
 from oscompat.folders import find_paths
 from raft.interfaces import Role, RoleChange
 from raft.tasks import start_periodic, start_service
-from store.decoding.schema_cache import NO_SCHEMAS, SchemaCache, SchemaId
+from store.decoding.schema_cache import NO_SCHEMAS, SchemaCache
 from store.runs.columns import CACHE_BYTES_MAX, DecodedCache
 from store.runs.manifest import ManifestKey, SplitManifest
 
@@ -31,7 +31,7 @@ from ..api.partitions import PartitionApi
 from ..api.streams import StreamApi
 from ..api.topics import Topic
 from ..cluster.catalog import ManifestRecord
-from ..errors import UnknownTopicIdError
+from ..errors import NotLeaderError, UnknownTopicIdError
 from ..remote.service import RemoteService
 from ..runtime.orphan_files import OrphanFileSweeper
 from ..runtime.replica_calls import ReplicaCalls
@@ -74,7 +74,7 @@ from .runs.write_split_cleanup import WriteSplitCleaner
 from .schema_lookup import BuiltInRegistry, SchemaLookup, SchemaRegistry
 from .silences import SilenceMonitor
 from .spread.calls import StreamCalls
-from .spread.mirror import StreamMirror
+from .spread.mirror import RemoteShardReader, StreamMirror
 from .spread.notifier import TimekeeperNotifier
 from .spread.progress import ProgressReader
 from .spread.seal_input import SealInputFetcher
@@ -111,9 +111,15 @@ class TimeSettings:
 
 
 class TimeServices:
-    """Owns a node's event-time services and their background tasks."""
+    """Owns a node's event-time services and their background tasks.
 
-    def __init__(self, node: TimeNode, settings: TimeSettings, *, logger: logging.Logger) -> None:  # noqa: PLR0915 - one statement per service
+    Until `is_started`, the catalog may be outdated and the local runs are not known, so no topic has local state.
+    """
+
+    def __init__(  # noqa: PLR0915 - one statement per service
+        self, node: TimeNode, settings: TimeSettings, remote: RemoteService, *, logger: logging.Logger
+    ) -> None:
+        self.is_started = False
         self._node = node
         self._logger = logger
         self._is_read_only = settings.is_read_only
@@ -127,9 +133,7 @@ class TimeServices:
         tiered_queries = anyio.CapacityLimiter(2 * settings.threads)
         # Separate threads keep background work and queries from delaying each other.
         background = anyio.CapacityLimiter(2)
-        self.schemas = SchemaLookup(
-            settings.registered, settings.registry, built_in=settings.built_in, on_found=self._on_schemas, logger=logger
-        )
+        self.schemas = SchemaLookup(settings.registered, settings.registry, built_in=settings.built_in, logger=logger)
         self.topics = topics = LocalTopics(node, self._follow, self.schemas)
         monotonic_ms = settings.sealing.monotonic_ms
         self._outages = outages = OutageMonitor(node, monotonic_ms)
@@ -139,26 +143,26 @@ class TimeServices:
             else ReplicaCalls(node.node_id, node.peers, now_ms=node.now_ms(), is_read_only=settings.is_read_only)
         )
         self.calls = calls = StreamCalls(node, topics, self.replica_calls)
-        self.progress = progress = ProgressReader(node, topics, calls, monotonic_ms)
         self.holds = RecoveryHolds(node, topics, outages, monotonic_ms) if settings.has_remote_producers else None
-        progress.serve(outages, self.holds)
+        self.progress = progress = ProgressReader(node, topics, calls, monotonic_ms, outages=outages, holds=self.holds)
         self._silences = SilenceMonitor(node, topics, progress, outages, monotonic_ms=monotonic_ms, logger=logger)
         self.timekeeper = Timekeeper(
             node, topics, progress, monotonic_ms=monotonic_ms, logger=logger, holds=self.holds, silences=self._silences
         )
-        self.visible_ticks = VisibleTicks(topics, logger=logger)
+        reader = RemoteShardReader(topics, calls)
+        self.visible_ticks = VisibleTicks(topics, partial(reader.copy_ticks, is_linearizable=True), logger=logger)
         self.demand = WatermarkDemand(topics, calls, self.timekeeper, self.visible_ticks, logger=logger)
         self.indexes = LiveIndexer(
             topics,
             self.visible_ticks,
             decoded,
+            open_remote=reader.open_partition,
             monotonic=time.monotonic,
             limiter=background,
             logger=logger,
         )
-        self.mirror = StreamMirror(topics, calls, self.indexes, decoded, logger=logger)
-        self.visible_ticks.confirm_remote_ticks = partial(self.mirror.copy_ticks, is_linearizable=True)
-        self.remote_runs = RemoteRuns(topics)
+        self.mirror = StreamMirror(topics, calls, reader, self.indexes, decoded, logger=logger)
+        self.remote_runs = RemoteRuns(topics, remote)
         self.copies = RunReplicator(
             node,
             topics,
@@ -194,12 +198,13 @@ class TimeServices:
         self.expiry = RunExpiry(node, topics, progress, logger=logger)
         self._write_splits = WriteSplitCleaner(node, topics, logger=logger)
         self.uploads = RunUploader(node, topics, self.copies, self.remote_runs, self._topics_folder, logger=logger)
-        self.evictions = RunEvictor(node, topics, self.remote_runs, logger=logger)
         self.removals = FileRemover(monotonic=time.monotonic, limiter=background, logger=logger)
         self.run_merges = RunMerger(
             node, topics, self.copies, self.sealer, self.removals, settings.sealing, progress=progress, logger=logger
         )
-        self.evictions.needs_space = lambda: self.run_merges.is_waiting_for_space
+        self.evictions = RunEvictor(
+            node, topics, self.remote_runs, needs_space=lambda: self.run_merges.is_waiting_for_space, logger=logger
+        )
         self.moved_runs = MovedRunCleaner(
             node, topics, self.copies, self.removals, self._topics_folder, is_sealing=self.is_sealing, logger=logger
         )
@@ -299,7 +304,7 @@ class TimeServices:
 
         Return None until it has looked for its runs.
         """
-        if not self._tasks:
+        if not self.is_started:
             return None
         histories = [self.topics.by_id[one].history for one in self._node.catalog.holders if one in self.topics.by_id]
         is_holder = self.topics.is_holder
@@ -363,22 +368,21 @@ class TimeServices:
             self.indexes.drop(local, LiveIndexDroppedError(message="The live index is being rebuilt. Retry."))
             self.indexes.follow(local)
 
-    def _on_schemas(self, _found: Collection[SchemaId]) -> None:
-        self._missing_schemas.on_found()
-
-    async def start(self, remote: RemoteService | None = None) -> None:
+    async def start(self) -> None:
         """Start the background tasks that index local topics, and that tick and seal the topics this node leads."""
-        self.remote_runs.attach(remote)
-        self.indexes.is_waiting_for_runs = True
+        self._outages.start()
         await self.sealer.delete_stale_inputs()
-        self._unsubscribers.append(self._node.observe_topics(self._on_catalog_changed))
         await self.copies.scan_local(
             SplitManifest.unpack(record.manifest)
             for topic_id in list(self._node.catalog.topics)
             for record in self._node.catalog.get_manifests(topic_id).values()
         )
-        self.indexes.is_waiting_for_runs = False
+        self.is_started = True
+        self._unsubscribers.append(self._node.observe_topics(self._on_catalog_changed))
         self._follow()
+        self.copies.serve_peers()
+        if self.replica_calls is not None:
+            self.replica_calls.serve_peers()
         self.timekeeper.on_leader()
         for name, work in (
             ("ticks", self.timekeeper.run),
@@ -402,7 +406,7 @@ class TimeServices:
             ("staleness checks", self.levels.run),
         ):
             self._tasks.append(start_service(name, work))
-        if remote is not None and remote.storage.client is not None and not self._is_read_only:
+        if (remote := self.remote_runs.service).storage.client is not None and not self._is_read_only:
             remote.lag_sources.append(self.uploads.measure_lag)
             self._tasks.append(start_periodic("run uploads", self.uploads.step))
             self._tasks.append(start_periodic("run evictions", self.evictions.step))
@@ -428,6 +432,8 @@ class TimeServices:
         Raises NotLeaderError if this node does not lead it, or while its high watermark would be lower than one that
         was served before.
         """
+        if not self.is_started:
+            raise NotLeaderError(message=f"Cannot read the view {view.name!r} while this node is starting. Retry.")
         return self._views.partition(view, topic, index)
 
     # Reactions to changes in the catalog and the shards.
@@ -456,6 +462,8 @@ class TimeServices:
 
     def _follow(self) -> None:
         """Bring the local topics in line with the catalog. Called whenever the catalog or the local shards change."""
+        if not self.is_started:
+            return
         self.topics.update_remote_shards()
         for shard in self._node.shards.values():
             if shard.shard_id not in self._observed:

@@ -59,7 +59,7 @@ class SenderContext:
     access: ShardAccess
     uplink: Uplink
     get_partition: Callable[[bytes, int], Partition]
-    get_schemas: Callable[[], SchemaLookup]
+    schemas: SchemaLookup
     is_opening: Callable[[bytes], bool]
     random: Random
     logger: logging.Logger
@@ -276,7 +276,7 @@ class ChannelSender:
 
     async def _read(self, offset: int) -> Excerpt:
         """Raises: _BlockedError, and the errors of a fetch."""
-        record_filter, schemas = None, self._context.get_schemas()
+        record_filter, schemas = None, self._context.schemas
         if where := self._destination.where:
             try:
                 record_filter = RecordFilter(where, StreamTopic.from_record(self._topic).schema, schemas.registered)

@@ -1,7 +1,7 @@
 """Implements `SourcesApi`: registers sources in the catalog, and routes their deliveries to the partition's leader."""
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from typing import Final, Protocol
 
 import msgspec
@@ -61,7 +61,7 @@ class SourceService:
         node: ReceivingNode,
         changes: MetadataChanges,
         formats: FormatVersion,
-        time: Callable[[], TimeServices | None],
+        time: TimeServices,
     ) -> None:
         self._topics = node.topics
         self._access = access = node.shard_access
@@ -145,7 +145,7 @@ class SourceService:
             raise result
 
     def _is_crowded(self, topic_id: bytes) -> bool:
-        return (time := self._time()) is not None and topic_id in time.progress.sources.crowded_topics
+        return topic_id in self._time.progress.sources.crowded_topics
 
     async def _serve_delivery(self, topic_id: bytes, partition: int, request: bytes) -> bytes:
         source, _, body = request.partition(b"\0")
@@ -169,9 +169,9 @@ class SourceService:
 
     def _find_holding(self, topic_id: bytes, shard: Shard) -> set[str]:
         """Return the sources in a shard that hold the watermark, as far as the shard's last fence shows it."""
-        time = self._time()
-        topic = None if time is None else time.topics.find(topic_id)
-        if time is None or topic is None or not (chains := time.topics.find_local_chains(topic)):
+        time = self._time
+        topic = time.topics.find(topic_id)
+        if topic is None or not (chains := time.topics.find_local_chains(topic)):
             return set()
         fence_ms = max(one.newest.fence_ms for one in chains.values())
         return {

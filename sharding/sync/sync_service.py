@@ -39,7 +39,6 @@ from ..runtime.replica_calls import gather_all
 from ..runtime.rpc import CallKind
 from ..shards.partition import Partition
 from ..streams.local_topics import StreamTopic
-from ..streams.schema_lookup import SchemaLookup
 from ..streams.time_services import TimeServices
 from ..topics.configs import is_restoring
 from ..topics.schemas_topic import is_managed
@@ -75,18 +74,22 @@ class SendingNode(Protocol):
     @property
     def shard_access(self) -> ShardAccess: ...
     @property
-    def time(self) -> TimeServices | None: ...
+    def time(self) -> TimeServices: ...
 
 
 class SyncService:
-    def __init__(
+    def __init__(  # noqa: PLR0913 - one parameter per dependency
         self,
         node: SendingNode,
         changes: MetadataChanges,
         formats: FormatVersion,
+        uplink: Uplink,
+        *,
+        is_embedded: bool,
         random: Random,
         logger: logging.Logger,
     ) -> None:
+        """`close` closes the uplink. With `is_embedded`, messages name methods instead of commands."""
         self._node = node
         self._access = node.shard_access
         self._catalog = node.shard_access.catalog
@@ -94,34 +97,31 @@ class SyncService:
         self._formats = formats
         self._random = random
         self._logger = logger
-        self._senders: LedSenders | None = None
-        self._is_closed = False
-        self._is_embedded = False
+        self._is_running = self._is_closed = False
         self._calls = LeaderCalls(self._access, CallKind.CONTROL_CHANNEL, self._serve)
-
-    def start(self, uplink: Uplink, *, is_embedded: bool = False) -> None:
-        """Start delivering the partitions that this node leads. `close` closes the uplink.
-
-        With `is_embedded`, messages name methods instead of commands.
-        """
         self._is_embedded = is_embedded
         self._senders = LedSenders(
             SenderContext(
                 access=self._access,
                 uplink=uplink,
                 get_partition=self._get_partition,
-                get_schemas=lambda: SchemaLookup() if self._node.time is None else self._node.time.topics.schemas,
+                schemas=node.time.schemas,
                 is_opening=self._is_opening,
                 random=self._random,
                 logger=self._logger,
                 is_embedded=is_embedded,
             )
         )
+
+    def start(self) -> None:
+        """Start delivering the partitions that this node leads."""
+        self._is_running = True
         self._senders.start()
 
     async def close(self) -> None:
-        was_closed, self._is_closed = self._is_closed, True
-        if self._senders is not None and not was_closed:
+        self._is_closed = True
+        if self._is_running:
+            self._is_running = False
             await self._senders.close()
             await self._senders.context.uplink.close()
 
@@ -170,13 +170,13 @@ class SyncService:
                 self._catalog.sync.destinations[topic_id].destination,
                 [describe_channel(sender) for _, sender in sorted(senders.items())],
             )
-            for topic_id, senders in ({} if self._senders is None else self._senders.by_topic).items()
+            for topic_id, senders in self._senders.by_topic.items()
         ]
         return sorted(statuses, key=lambda one: one.topic)
 
     @property
     def counts(self) -> SyncCounts:
-        return SyncCounts() if self._senders is None else SyncCounts(**self._senders.context.counts)
+        return SyncCounts(**self._senders.context.counts)
 
     async def wait(self, topic: str, timeout_s: float) -> tuple[bool, SyncStatus]:
         found, record = await self._get_synced(topic)
@@ -248,8 +248,8 @@ class SyncService:
             await gather_all([self._calls.call(found.topic_id.bytes, at, body, STATUS_TIMEOUT_MS) for at in indexes])
 
     async def _get_syncable(self, name: str) -> Topic:
-        if self._senders is None:
-            raise InvalidRequestError("This node cannot sync topics, because it is read-only or has no uplink.")
+        if self._access.is_read_only:
+            raise InvalidRequestError("This node cannot sync topics, because it is read-only.")
         if not self._formats.may_use(SYNC_MIN_FORMAT) and not await self._formats.wait_if_supported(SYNC_MIN_FORMAT):
             raise InvalidRequestError(f"Edge sync needs data format {SYNC_MIN_FORMAT}. Upgrade all nodes first.")
         await self._access.catalog_barrier()
@@ -321,7 +321,7 @@ class SyncService:
         return _RESPONSE.decode(await self._calls.call(topic.topic_id.bytes, index, body, timeout_ms))
 
     async def _serve(self, topic_id: bytes, partition: int, body: bytes) -> bytes:
-        if self._senders is None or self._is_closed:
+        if not self._is_running:
             raise NotLeaderError
         return await serve_control(self._senders, topic_id, partition, body)
 
@@ -331,7 +331,6 @@ class SyncService:
         return partition
 
     def _is_opening(self, topic_id: bytes) -> bool:
-        assert self._senders is not None, "Only senders call this."
         return any(one.is_opening for one in self._senders.by_topic.get(topic_id, {}).values())
 
     def _require(self, record: DestinationRecord | None, name: str) -> DestinationRecord:

@@ -124,7 +124,8 @@ class AttributeDecoder:
         return {name: columns[name] for name in self._schema.attributes}
 
     def _report_missing(self, missing: set[SchemaId]) -> None:
-        self._registered.on_missing(missing)
+        for observer in tuple(self._registered.missing_observers):
+            observer(missing)
         if len(self.missing_schemas) < MISSING_SCHEMAS_MAX:
             self.missing_schemas |= missing
 

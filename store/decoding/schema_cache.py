@@ -3,7 +3,7 @@
 A schema that records name by its GUID is cached under that GUID, whether or not it is also cached under its id.
 
 Schemas are immutable, so a cached one stays valid across restarts, threads and processes. This module fetches nothing:
-it reports missing ids through `on_missing`, and the fetcher adds them with `add`.
+it reports missing ids to `missing_observers`, and the fetcher adds them with `add`.
 """
 
 import re
@@ -68,7 +68,7 @@ class SchemaCache:
 
     def __init__(self, folder: Path | None = None) -> None:
         self.folder = folder
-        self.on_missing: Callable[[Collection[SchemaId]], None] = _ignore_missing
+        self.missing_observers: list[Callable[[Collection[SchemaId]], None]] = []
         self._lock = Lock()
         self._texts: dict[SchemaId, SchemaText] = {}
         self._texts_length = 0
@@ -216,10 +216,6 @@ def is_built_in_form(schema_id: SchemaId) -> bool:
 def sort_schema_ids(ids: Iterable[SchemaId]) -> list[SchemaId]:
     """Sort schema ids, with numbers before GUIDs."""
     return sorted(ids, key=lambda one: (isinstance(one, str), one))
-
-
-def _ignore_missing(_ids: Collection[SchemaId]) -> None:
-    """Ignore missing schemas. This is the default when no fetcher is attached."""
 
 
 NO_SCHEMAS: Final = SchemaCache()

@@ -74,7 +74,7 @@ class PausableHost:
         self.removed: list[GroupId] = []
         node = HostInstance(ME, self.disk, HostDependencies(clock=self.clock, runners=runners), SMALL)
         self.host, self.failures = node.host, node.failures
-        self.host.on_removed = self.removed.append
+        self.host.on_removed.subscribe(self.removed.append)
         self.writer = self.runners["raft-writer"]
         self.checkpoints = self.runners["raft-checkpoints"]
 

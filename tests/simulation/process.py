@@ -32,16 +32,14 @@ from raft.storage.damage_marker import accept_doubt
 from raft.transport.rpc import Peers
 from sharding.api.cluster import NodeAddress
 from sharding.api.sync import Uplink
-from sharding.cluster.shard_access import ShardAccess
-from sharding.groups.service import GroupService
+from sharding.cluster.core import NodeSettings
 from sharding.groups.values import GroupLimits
-from sharding.node import Node, NodeParts, NodeSettings
+from sharding.node import Node
 from sharding.packs.packer import PackingSettings
 from sharding.remote.storage import RemoteSettings
 from sharding.shards.shard import Shard, ShardSettings
 from sharding.streams.runs.sealer import SealingSettings
-from sharding.streams.time_services import TimeServices, TimeSettings
-from sharding.transactions.transaction_coordinator import TransactionCoordinator
+from sharding.streams.time_services import TimeSettings
 from store.jobs import pack_job
 from store.jobs import run_merge_job as run_merging
 from store.jobs import seal_job as merge_job
@@ -51,6 +49,7 @@ from store.jobs.seal_job import MergeJob
 from store.runs.manifest import SplitManifest
 from tests.support.faulty_disk import FATES, PowerCutError
 from tests.support.next_commands import NEXT, register_next_command, submit_next_command
+from tests.support.partial_node import make_partial_node
 from timesplit.assembly.peering import Peering
 
 from .bootstrap import PEER_PORT, BootstrapLinks, NodeFiles, SimDataDirectory, new_peering
@@ -485,14 +484,7 @@ class NodeProcess:
             ),
             select_engine=self._choose_engine,
         )
-        groups = GroupService(
-            limits=GroupLimits(),
-            clock=LoopClock(),
-            wall_ms=self.wall_ms,
-            new_id=lambda: f"{self.random.getrandbits(64):016x}",
-            logger=logging.getLogger(f"groups {self.host_name}"),
-        )
-        node = Node(
+        node = make_partial_node(
             NodeSettings(
                 node_id=self.node_id,
                 cluster_id=cluster_id,
@@ -515,20 +507,12 @@ class NodeProcess:
             now_ms=self.wall_ms,
             random=self.random,
             logger=logging.getLogger(f"node {self.host_name}"),
-            parts=NodeParts(
-                groups=groups,
-                transactions=lambda node: TransactionCoordinator(
-                    node,
-                    groups,
-                    clock=LoopClock(),
-                    wall_ms=self.wall_ms,
-                    logger=logging.getLogger(f"transactions {self.host_name}"),
-                ),
-                packing=self._make_packing_settings(incarnation),
-                time=self._make_time_factory(incarnation) if options.has_time else None,
-                uplink=self.uplink,
-                remote=self.remote,
-            ),
+            clock=LoopClock(),
+            groups=GroupLimits(),
+            packing=self._make_packing_settings(incarnation),
+            time=self._make_time_settings(incarnation) if options.has_time else None,
+            uplink=self.uplink,
+            remote=self.remote,
             peers=peers,
         )
         incarnation.node = node
@@ -584,23 +568,15 @@ class NodeProcess:
 
         return blocking
 
-    def _make_time_factory(self, incarnation: Incarnation) -> Callable[[ShardAccess], TimeServices]:
-        def create(node: ShardAccess) -> TimeServices:
-            assert self._folder is not None, "runs need a folder"
-            sealing = SealingSettings(
-                topics_folder=self._folder / self.host_name / "topics",
-                check_ms=self._options.seal_check_ms,
-                retry_ms=200,
-                run_merge=lambda job: self._merge(job, incarnation),
-                merge_runs=lambda job: self._merge(job, incarnation),
-            )
-            return TimeServices(
-                node,
-                TimeSettings(sealing=sealing, has_remote_producers=self._options.has_recovery),
-                logger=logging.getLogger(f"time {self.host_name}"),
-            )
-
-        return create
+    def _make_time_settings(self, incarnation: Incarnation) -> TimeSettings:
+        sealing = SealingSettings(
+            topics_folder=self._folder / self.host_name / "topics",
+            check_ms=self._options.seal_check_ms,
+            retry_ms=200,
+            run_merge=lambda job: self._merge(job, incarnation),
+            merge_runs=lambda job: self._merge(job, incarnation),
+        )
+        return TimeSettings(sealing=sealing, has_remote_producers=self._options.has_recovery)
 
     @property
     def _packs_folder(self) -> Path:

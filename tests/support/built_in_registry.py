@@ -9,8 +9,10 @@ from urllib.parse import unquote
 from gateway.authentication.login_throttle import LoginThrottle
 from gateway.authentication.request_auth import AuthServices
 from gateway.http.app import build_app
+from gateway.registry.checks import SchemaChecks
 from gateway.registry.formats.checker import SchemaChecker
 from gateway.registry.formats.operations import handle_request
+from gateway.registry.log import SchemasLog
 from gateway.registry.service import RegistryService
 from tests.support.asgi import AsgiResponse, Client
 from tests.support.openapi_validator import OpenApiValidator
@@ -36,8 +38,8 @@ class RegistryClient:
         self.node = node
         self.service = service or RegistryService(
             node,
-            InlineChecker(),
-            logging.getLogger("test"),
+            SchemasLog(node.core, logging.getLogger("test")),
+            SchemaChecks(InlineChecker()),
             is_enabled=is_enabled,
             random=Random(f"{node.node_id} {next(_SEEDS)}"),
         )

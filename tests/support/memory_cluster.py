@@ -31,7 +31,8 @@ from sharding.errors import NotLeaderError, UnknownTopicIdError
 from sharding.runtime.rpc import CallHandler
 from sharding.shards.commands.command import Command
 from sharding.shards.commands.splits import Close, Drop, Open
-from sharding.shards.shard import Shard, ShardSettings
+from sharding.shards.disk_status import DiskStatus
+from sharding.shards.shard import Shard, ShardResources, ShardSettings
 from sharding.shards.write_split import SAME_SHARD_EPOCHS, SplitState, SplitTarget
 from tests.support.memory_group import MemoryDisk, MemoryGroup
 from tests.support.rpcs import make_rpc
@@ -175,6 +176,7 @@ class MemoryNode:
         self.shards: dict[int, Shard] = {}
         self.peers = MemoryPeers(cluster, node_id)
         self.rpc = make_rpc(node_id, self.peers)
+        self.disk = DiskStatus()
         self.now_ms = cluster.clock
         self.common_time = cluster.clock
         self.data_format = CURRENT_RELEASE.highest
@@ -185,7 +187,15 @@ class MemoryNode:
         settings = ShardSettings(checkpoint_bytes=1 << 40)
         table = {"table": CATALOG_COMMANDS} if shard_id == 0 else {}
         call_soon = asyncio.get_running_loop().call_soon
-        shard = Shard(shard_id, call_soon=call_soon, logger=LOG, sections=sections, settings=settings, **table)
+        shard = Shard(
+            shard_id,
+            resources=ShardResources.make_unshared(),
+            call_soon=call_soon,
+            logger=LOG,
+            sections=sections,
+            settings=settings,
+            **table,
+        )
         replicas = self.cluster.groups.setdefault(shard_id, Replicas(shard_id))
         folder = self.folder / "shards"
         folder.mkdir(parents=True, exist_ok=True)

@@ -11,8 +11,6 @@ import logging
 from collections.abc import AsyncGenerator, Callable, Collection, Mapping
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
-from functools import partial
-from itertools import count
 from pathlib import Path
 from random import Random
 
@@ -27,6 +25,7 @@ from raft.storage.disk import Disk, LocalDisk
 from sharding.api.cluster import NodeAddress
 from sharding.api.partitions import AppendResult, PartitionApi
 from sharding.api.topics import Topic
+from sharding.cluster.core import NodeSettings
 from sharding.errors import (
     ClosingError,
     CoordinatorNotAvailableError,
@@ -35,23 +34,22 @@ from sharding.errors import (
     ShardingError,
     TimedOutError,
 )
-from sharding.groups.service import GroupService
 from sharding.groups.values import GroupLimits
 from sharding.maintenance.disk_budget import DiskSettings
 from sharding.maintenance.scrub import ScrubSettings
-from sharding.node import Node, NodeParts, NodeSettings
+from sharding.node import Node
 from sharding.packs.packer import PackingSettings
 from sharding.remote.storage import RemoteSettings
 from sharding.shards.shard import Shard, ShardSettings
 from sharding.streams.runs.sealer import SealingSettings
 from sharding.streams.time_services import TimeServices, TimeSettings
-from sharding.transactions.transaction_coordinator import TransactionCoordinator
 from store.model.events import Record
 from store.records.batches import NO_PRODUCER, Producer
 from tests.support import FIXED_PLACEMENT_DELAY_MS, partitions
 from tests.support.fake_clock import FakeClock
 from tests.support.faulty_disk import FaultyDisk
 from tests.support.memory_transport import Network
+from tests.support.partial_node import make_partial_node
 from tests.support.raft_hosts import DIRECTORY, HostInstance, in_memory
 from tests.support.virtual_loop import VirtualClock
 
@@ -84,7 +82,7 @@ class NodeInstance(HostInstance):
         raft: RaftSettings = SETTINGS,
         now_ms: Callable[[], int] = wall_ms,
         random: Random,
-        has_groups: bool = True,
+        uplink=None,
         limits: GroupLimits | None = None,
         sealing: SealingSettings | None = None,
         packing: PackingSettings | None = None,
@@ -96,36 +94,23 @@ class NodeInstance(HostInstance):
     ) -> None:
         super().__init__(peer, disk, dependencies, raft, **host)
         self.now_ms = now_ms
-        ids = count(1)
-        self.groups = GroupService(
-            limits=limits or GroupLimits(),
-            clock=dependencies.clock,
-            wall_ms=now_ms,
-            new_id=lambda: f"{peer.disk_id}-{random.getrandbits(32)}-{next(ids)}",
-            logger=LOG,
-        )
-        time = None
-        if sealing is not None:
-            time = partial(TimeServices, settings=TimeSettings(sealing=sealing, **(schemas or {})), logger=LOG)
-        self.node = Node(
+        self.node = make_partial_node(
             settings,
             self.host,
+            peers=self.peers,
             now_ms=now_ms,
+            clock=dependencies.clock,
             random=random,
             logger=logging.getLogger(f"node{peer.node_id}"),
-            parts=NodeParts(
-                groups=self.groups if has_groups else None,
-                transactions=lambda node: TransactionCoordinator(
-                    node, self.groups, clock=dependencies.clock, wall_ms=now_ms, logger=LOG
-                ),
-                packing=packing,
-                disk=budget,
-                scrub=scrub,
-                time=time,
-                remote=remote or RemoteSettings(),
-            ),
-            peers=self.peers,
+            groups=limits or GroupLimits(),
+            packing=packing,
+            disk=budget,
+            scrub=scrub,
+            time=sealing and TimeSettings(sealing=sealing, **(schemas or {})),
+            remote=remote or RemoteSettings(),
+            uplink=uplink,
         )
+        self.groups = self.node.groups
 
     @property
     def services(self) -> TimeServices:
@@ -257,7 +242,7 @@ class NodeCluster:
         await member.start()
         await self._register(member)
 
-    def _new_instance(self, node_id: int, seed: int) -> NodeInstance:
+    def _new_instance(self, node_id: int, seed: int, **parts: object) -> NodeInstance:
         peer = Peer(NodeId(node_id), self.disk_ids[node_id])
         settings = NodeSettings(
             node_id=node_id,
@@ -278,7 +263,9 @@ class NodeCluster:
         if self.remote is not None:
             cache_folder = self.folder and self.folder / f"node{node_id}" / "remote-cache"
             options = {**options, "remote": replace(self.remote, cache_folder=cache_folder)}
-        return NodeInstance(peer, disk, dependencies, settings, random=Random(seed), network=self.network, **options)
+        return NodeInstance(
+            peer, disk, dependencies, settings, random=Random(seed), network=self.network, **options | parts
+        )
 
     def _node_options(self, node_id: int) -> dict[str, object]:
         """Return the extra `NodeInstance` arguments of a node that uses real files and real time."""
@@ -417,7 +404,6 @@ async def opened_node(
         NodeSettings(node_id=1, cluster_id="c", shard=shard, drain_timeout_ms=1_000, **settings),
         now_ms=FakeClock().now_ms,
         random=Random(seed),
-        has_groups=False,
     )
     try:
         await instance.start()

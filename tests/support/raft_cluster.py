@@ -54,7 +54,7 @@ class Member(HostInstance):
         self.group: Group | None = None
         self.unknown: list[tuple[GroupId, Peer]] = []
         self.removed: list[GroupId] = []
-        self.host.on_removed = self.removed.append
+        self.host.on_removed.subscribe(self.removed.append)
 
     @property
     def bodies(self) -> list[bytes]:
@@ -104,7 +104,9 @@ class RaftCluster:
         dependencies = in_memory(self.clock, node)
         member = Member(peer, disk, dependencies, self.settings, network=self.network, engine=engine)
         self.members[node] = member
-        member.host.on_unknown_group = lambda group_id, sender: self._on_unknown_group(member, group_id, sender)
+        member.host.on_unknown_group.subscribe(
+            lambda group_id, sender: self._on_unknown_group(member, group_id, sender)
+        )
         await member.peers.start()
         return member
 

@@ -1,10 +1,7 @@
 """Complete nodes with time services and one stream in virtual time, and outages of 20 seconds. Nothing is sealed."""
 
 import asyncio
-import logging
 from contextlib import asynccontextmanager
-from dataclasses import replace
-from functools import partial
 from unittest.mock import patch
 
 import anyio.to_thread
@@ -14,7 +11,6 @@ from raft.interfaces import NodeId
 from sharding.api.topics import NewTopic
 from sharding.errors import OverloadedError
 from sharding.streams.runs.sealer import SealingSettings
-from sharding.streams.time_services import TimeServices, TimeSettings
 from store.model.schema import Schema
 from tests.support.node_cluster import NodeCluster, wall_ms
 from tests.support.time_node import merge_in_thread
@@ -38,11 +34,10 @@ class Cluster(NodeCluster):
         self.has_remote_producers = has_remote_producers
 
     def _new_instance(self, node_id, seed):
-        life = super()._new_instance(node_id, seed)
         sealing = SealingSettings(topics_folder=self.topics_folder / str(node_id), run_merge=merge_in_thread)
-        settings = TimeSettings(sealing=sealing, has_remote_producers=self.has_remote_producers)
-        time = partial(TimeServices, settings=settings, logger=logging.getLogger("test"))
-        life.node._parts = replace(life.node._parts, time=time)
+        life = super()._new_instance(
+            node_id, seed, sealing=sealing, schemas={"has_remote_producers": self.has_remote_producers}
+        )
         life.node.now_ms = lambda: wall_ms() + self.stepped_ms
         return life
 

@@ -10,9 +10,10 @@ from sharding.cluster.catalog import Catalog, TopicRecord
 from sharding.shards.commands.command import Command
 from sharding.shards.commands.splits import Open
 from sharding.shards.partition_log import DecodedBatchCache, PartitionLog
-from sharding.shards.shard import Shard
+from sharding.shards.shard import Shard, ShardResources
 from sharding.shards.write_split import SplitState, WriteSplit
 from sharding.streams.local_topics import LocalTopics, StreamTopic
+from sharding.streams.schema_lookup import SchemaLookup
 from store.model.events import Record
 from store.records.batches import encode_batch, read_header
 from tests.support.fake_clock import FakeClock
@@ -30,11 +31,13 @@ class StreamNode:
         self.decoded = DecodedBatchCache()
         self.catalog = Catalog()
         logger = logging.getLogger("test")
-        self.shard = Shard(1, call_soon=asyncio.get_running_loop().call_soon, logger=logger)
+        self.shard = Shard(
+            1, resources=ShardResources.make_unshared(), call_soon=asyncio.get_running_loop().call_soon, logger=logger
+        )
         self.node_id = 1
         self.peers = None
         self.shards = {1: self.shard}
-        self.topics = LocalTopics(self, lambda: None)
+        self.topics = LocalTopics(self, lambda: None, SchemaLookup())
         self.group = MemoryGroup(self.shard, disk, folder=folder)
         self.shard.attach(self.group)
         self.group.replay()

@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import suppress
+from dataclasses import replace
 from random import Random
 
 from sharding import errors
@@ -71,3 +72,11 @@ class SyncLink:
             return (await node.sources.deliver(destination.topic, destination.source, self.principal, body)).response
         except errors.ShardingError as error:
             raise UplinkError(next(cause for kind, cause in CAUSES if isinstance(error, kind)), str(error)) from None
+
+
+async def restart_sync(node, link) -> None:
+    """Make a running node deliver through `link`."""
+    senders = node.sync._senders
+    await senders.close()
+    node.sync._senders = type(senders)(replace(senders.context, uplink=link))
+    node.sync.start()

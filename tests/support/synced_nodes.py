@@ -2,7 +2,6 @@
 
 import asyncio
 from contextlib import asynccontextmanager
-from dataclasses import replace
 from unittest.mock import patch
 
 import anyio.to_thread
@@ -51,9 +50,7 @@ class Edge(Cloud):
         self.link = SyncLink(lambda: cloud.running[0].node if cloud.running else None, seed=seed)
 
     def _new_instance(self, node_id, seed):
-        member = super()._new_instance(node_id, seed)
-        member.node._parts = replace(member.node._parts, uplink=self.link)
-        return member
+        return super()._new_instance(node_id, seed, uplink=self.link)
 
     @property
     def sync(self):

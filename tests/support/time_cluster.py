@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
+from types import SimpleNamespace
 
 from sharding.api.partitions import PartitionApi
 from sharding.api.topics import Topic
@@ -25,6 +26,7 @@ from tests.support.partitions import append_with_retry, read_view_records
 from tests.support.polling import until_true
 from tests.support.time_node import DEADLINE_S, merge_in_thread, merge_runs_in_thread, value_of
 
+NO_BUCKET = SimpleNamespace(storage=SimpleNamespace(client=None))
 SCHEMA = Schema.of({"n": "long", "x": "double", "word": "string"}, ["n", "x"])
 
 
@@ -49,7 +51,7 @@ class TimeCluster:
                 **sealing,
             },
         )
-        self.services[node_id] = TimeServices(node, TimeSettings(sealing=settings), logger=LOG)
+        self.services[node_id] = TimeServices(node, TimeSettings(sealing=settings), NO_BUCKET, logger=LOG)
         await self.services[node_id].start()
 
     async def stop(self, node_id: int) -> None:

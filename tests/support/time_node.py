@@ -18,9 +18,9 @@ from raft.storage.disk import LocalDisk
 from sharding.api.partitions import PartitionApi
 from sharding.api.streams import SplitDescription
 from sharding.api.topics import NewTopic, Topic
+from sharding.cluster.core import NodeSettings
 from sharding.errors import NotLeaderError
 from sharding.maintenance.disk_budget import DiskSettings
-from sharding.node import NodeSettings
 from sharding.packs.packer import PackingSettings
 from sharding.remote.storage import RemoteSettings
 from sharding.streams.runs.sealer import SealingSettings

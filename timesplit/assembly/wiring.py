@@ -9,7 +9,6 @@ directory and the host.
 import logging
 import random
 import time
-import uuid
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
@@ -17,7 +16,9 @@ from pathlib import Path
 
 import anyio.to_thread
 
+from gateway.registry.checks import SchemaChecks
 from gateway.registry.formats.checker import SchemaChecker
+from gateway.registry.log import SchemasLog
 from gateway.registry.service import RegistryService
 from gateway.registry.writer_schemas import BuiltInSchemas
 from oscompat.memory import can_measure_memory
@@ -33,9 +34,8 @@ from raft.settings import RaftSettings
 from raft.storage.data_directory import DataDirectory, open_data_directory, save_format
 from raft.storage.disk import LocalDisk
 from sharding.access.principals import parse_principals
+from sharding.cluster.core import ClusterCore, NodeSettings
 from sharding.cluster.metadata_changes import CATALOG_SHARD
-from sharding.cluster.shard_access import ShardAccess
-from sharding.groups.service import GroupService
 from sharding.groups.values import GroupLimits
 from sharding.maintenance.disk_budget import DiskSettings
 from sharding.maintenance.disk_rules import limit_space
@@ -43,14 +43,13 @@ from sharding.maintenance.disk_usage import measure_space
 from sharding.maintenance.memory_budget import MemorySettings, node_bytes
 from sharding.maintenance.memory_rules import compute_cache_budget
 from sharding.maintenance.scrub import ScrubSettings
-from sharding.node import Node, NodeParts, NodeSettings
+from sharding.node import Node, NodeParts
 from sharding.packs.packer import PackingSettings
 from sharding.shards.decompression_budget import DecompressionBudget
 from sharding.shards.partition_log import DECODED_BYTES_MAX
 from sharding.shards.shard import ShardSettings
 from sharding.streams.runs.sealer import SealingSettings
-from sharding.streams.time_services import TimeServices, TimeSettings
-from sharding.transactions.transaction_coordinator import TransactionCoordinator
+from sharding.streams.time_services import TimeSettings
 from store.decoding.schema_cache import SchemaCache
 from store.packs.directory import CACHE_BYTES_MAX as PACK_CACHE_BYTES_MAX
 from store.runs.columns import CACHE_BYTES_MAX as RUN_CACHE_BYTES_MIN
@@ -185,20 +184,8 @@ def wire_node(
             select_engine=make_engine_selector(settings),
         )
     )
-    groups = GroupService(
-        limits=GroupLimits(
-            session_min_ms=settings.group_session_min_ms,
-            session_max_ms=settings.group_session_max_ms,
-            members_max=settings.group_members_max,
-            initial_rebalance_delay_ms=settings.group_rebalance_delay_ms,
-        ),
-        clock=LoopClock(),
-        wall_ms=wall_ms,
-        new_id=lambda: str(uuid.uuid4()),
-        logger=logging.getLogger("timesplit.groups"),
-    )
     uplink = NodeUplink(settings, is_embedded=is_embedded)
-    node = Node(
+    core = ClusterCore(
         NodeSettings(
             node_id=directory.node_id,
             cluster_id=directory.cluster_id,
@@ -234,32 +221,36 @@ def wire_node(
             is_read_only=is_read_only,
             persist_format=None if is_read_only else partial(_persist_format, directory),
         ),
-        host,
-        now_ms=wall_ms,
-        random=random.SystemRandom(),
-        logger=logging.getLogger("timesplit.node"),
-        parts=NodeParts(
-            groups=groups,
-            transactions=lambda node: TransactionCoordinator(
-                node, groups, clock=LoopClock(), wall_ms=wall_ms, logger=logging.getLogger("timesplit.transactions")
-            ),
-            packing=_packing_settings(settings, directory),
-            disk=_disk_settings(settings, directory, is_embedded=is_embedded),
-            memory=_memory_settings(settings, is_embedded=is_embedded),
-            scrub=_scrub_settings(settings, directory),
-            uplink=uplink,
-            is_embedded=is_embedded,
-            remote=remote,
-            # The node calls this when it starts, after `registry` is assigned below.
-            time=lambda node: _wire_time(
-                settings, directory, node, registry, is_embedded=is_embedded, is_read_only=is_read_only
-            ),
-        ),
         peers=None if peering is None else peering.peers,
+        now_ms=wall_ms,
+        logger=logging.getLogger("timesplit.node"),
     )
-    registry = RegistryService(
-        node, SchemaChecker(), logging.getLogger("timesplit.registry"), is_enabled=not settings.schema_registry_url
+    schemas_log, checks = SchemasLog(core, logging.getLogger("timesplit.registry")), SchemaChecks(SchemaChecker())
+    parts = NodeParts(
+        groups=GroupLimits(
+            session_min_ms=settings.group_session_min_ms,
+            session_max_ms=settings.group_session_max_ms,
+            members_max=settings.group_members_max,
+            initial_rebalance_delay_ms=settings.group_rebalance_delay_ms,
+        ),
+        packing=_packing_settings(settings, directory),
+        disk=_disk_settings(settings, directory, is_embedded=is_embedded),
+        memory=MemorySettings(
+            bytes_max=settings.memory_bytes_max,
+            measure=node_bytes if not is_embedded and can_measure_memory() else None,
+        ),
+        scrub=_scrub_settings(settings, directory),
+        uplink=uplink,
+        is_embedded=is_embedded,
+        remote=remote,
+        time=_time_settings(
+            settings, directory, BuiltInSchemas(schemas_log, checks), is_embedded=is_embedded, is_read_only=is_read_only
+        ),
     )
+    node = Node(
+        core, host, parts, clock=LoopClock(), random=random.SystemRandom(), logger=logging.getLogger("timesplit")
+    )
+    registry = RegistryService(node, schemas_log, checks, is_enabled=not settings.schema_registry_url)
     return NodeAssembly(directory, host, node, registry, uplink, peering)
 
 
@@ -289,13 +280,6 @@ def _disk_settings(settings: Settings, directory: DataDirectory, *, is_embedded:
     )
 
 
-def _memory_settings(settings: Settings, *, is_embedded: bool) -> MemorySettings | None:
-    """Return the memory settings, or None if no limit is known (see `config.memory.fit_settings_to_memory`)."""
-    if not (bytes_max := settings.memory_bytes_max):
-        return None
-    return MemorySettings(bytes_max=bytes_max, measure=node_bytes if not is_embedded and can_measure_memory() else None)
-
-
 def _run_cache_bytes(settings: Settings) -> int:
     """Return the size of the caches of decoded run data, which get the part of the budget that the others leave."""
     left_bytes = compute_cache_budget(settings.memory_bytes_max) - DECODED_BYTES_MAX - PACK_CACHE_BYTES_MAX
@@ -307,15 +291,9 @@ def _scrub_settings(settings: Settings, directory: DataDirectory) -> ScrubSettin
     return ScrubSettings(packs=folder / "packs", progress=folder / "scrub.json", days=settings.scrub_days)
 
 
-def _wire_time(
-    settings: Settings,
-    directory: DataDirectory,
-    node: ShardAccess,
-    built_in: RegistryService,
-    *,
-    is_embedded: bool,
-    is_read_only: bool,
-) -> TimeServices:
+def _time_settings(
+    settings: Settings, directory: DataDirectory, built_in: BuiltInSchemas, *, is_embedded: bool, is_read_only: bool
+) -> TimeSettings:
     sealing = SealingSettings(topics_folder=Path(directory.path) / "topics")
     registry, folder = None, Path(directory.path) / "schemas" / "built-in"
     if settings.schema_registry_url:
@@ -323,14 +301,13 @@ def _wire_time(
 
         registry = HttpSchemaRegistry(settings.schema_registry_url)
         folder = registry.folder(folder.parent)
-    time_settings = TimeSettings(
+    return TimeSettings(
         sealing=sealing,
         threads=settings.query_threads,
         cache_bytes=_run_cache_bytes(settings),
         registry=registry,
-        built_in=BuiltInSchemas(built_in),
+        built_in=built_in,
         registered=SchemaCache(folder),
         has_remote_producers=not is_embedded,
         is_read_only=is_read_only,
     )
-    return TimeServices(node, time_settings, logger=logging.getLogger("timesplit.time"))

@@ -127,8 +127,7 @@ def collect_flight_metrics(metrics: FlightMetrics) -> Iterable[MetricSample]:
 
 
 def collect_stream_metrics(node: Node) -> Iterable[MetricSample]:
-    if (time := node.time) is None:
-        return
+    time = node.time
     for topic in node.topics.all():
         labels = {"topic": topic.name}
         local_topic = time.topics.by_id.get(topic.topic_id.bytes)
@@ -213,8 +212,7 @@ def collect_topic_metrics(node: Node) -> Iterable[MetricSample]:
 
 
 def collect_disk_metrics(node: Node) -> Iterable[MetricSample]:
-    if (disk := node.maintenance.disk) is None:
-        return
+    disk = node.maintenance.disk
     for (topic, kind, why), size in disk.last_usage.summarize().items():
         labels = {"topic": topic, "kind": kind.value, "why": why.value}
         yield MetricSample(name="disk_bytes", help="Disk space used in the data directory.", value=size, labels=labels)
@@ -233,8 +231,6 @@ def collect_disk_metrics(node: Node) -> Iterable[MetricSample]:
 
 
 def _collect_column_cache_metrics(node: Node) -> Iterable[MetricSample]:
-    if node.time is None:
-        return
     cache = node.time.column_cache
     for name, text, value, is_counter in (
         ("hits", "Columns of row groups that queries found in the column cache.", cache.hit_count, True),
@@ -247,7 +243,7 @@ def _collect_column_cache_metrics(node: Node) -> Iterable[MetricSample]:
 
 def collect_memory_metrics(node: Node) -> Iterable[MetricSample]:
     yield from _collect_column_cache_metrics(node)
-    if (memory := node.maintenance.memory) is None:
+    if not (memory := node.maintenance.memory).bytes_max:
         return
     for part, size in memory.measure_components().items():
         yield MetricSample(
@@ -318,8 +314,7 @@ def collect_certificate_metrics(certificate: CertificateMonitor | None) -> Itera
 
 
 def collect_scrub_metrics(node: Node) -> Iterable[MetricSample]:
-    if (scrubber := node.maintenance.scrubber) is None:
-        return
+    scrubber = node.maintenance.scrubber
     yield MetricSample(
         name="scrubbed_bytes", help="Bytes reread by the scrubber.", value=scrubber.read_bytes, is_counter=True
     )

@@ -56,9 +56,9 @@ def collect_health_reasons(node: Node, *, is_ready: bool, is_stopping: bool) -> 
     """Return the reasons why the node is not ready or, if it is ready, why it is degraded."""
     found = [one for one, _ in zip(find_leaderless(node), range(SHARD_REASONS_MAX), strict=False)]
     disk, memory = node.maintenance.disk, node.maintenance.memory
-    if disk is not None and disk.state is DiskState.FULL:
+    if disk.state is DiskState.FULL:
         found.append(Reason("disk", f"The disk is full ({disk.space.free_bytes} bytes free), so records are rejected."))
-    if memory is not None and memory.state >= MemoryState.FULL:
+    if memory.state >= MemoryState.FULL:
         found.append(
             Reason(
                 "memory", f"Memory is full ({memory.used_bytes} bytes in use), so the largest topics are restricted."
@@ -119,7 +119,5 @@ def _buffer_reasons(state: BufferState) -> Iterator[Reason]:
 
 
 def _count_unindexed(node: Node) -> int:
-    if node.time is None:
-        return 0
     live = (topic.live_index for topic in node.time.topics.by_id.values())
     return sum(partition.lag for one in live if one is not None for partition in one.partitions)

@@ -7,24 +7,21 @@ Fetches and queries are not counted. The meter has no task: it takes a sample wh
 
 import asyncio
 import math
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
-import msgspec
-
-from raft.configuration import Peer
-from raft.errors import CallRefusedError, PeerUnreachableError
-from raft.interfaces import Buffer, NodeId
-
-from ...runtime.rpc import CallKind, encode_body
+from ...runtime.rpc import Call
+from ...runtime.rpc_codecs import EMPTY
 from ...shards.shard import Shard
 from ...topics.configs import needs_colocation
 from ..cluster import Cluster
 from .reports import BYTE_S, COMMAND_S, EVENT_S, LEADER_BYTE_S, LEADER_COMMAND_S, NodeReport, ReplicaReport
 
 SAMPLE_MIN_S: Final = 1.0
-REPORT_TIMEOUT_MS: Final = 1_000
+FETCH_LOAD: Final = Call(
+    144, EMPTY, NodeReport, timeout_ms=1_000, is_idempotent=True, min_format=7, allows_read_only=True
+)
 
 
 class DiskReading(NamedTuple):
@@ -72,37 +69,35 @@ class LoadAverage:
 class LoadMeter:
     """Builds this node's report and fetches those of the others.
 
-    The node sets the callbacks. `has_history` returns whether it has all runs of a topic that belong on it.
-    `release_runs` starts handing over the runs that it no longer needs, and returns the number of topics that still
-    have runs here. `measure_run_moves` returns the three sizes of runs in `NodeReport`, or None while they are
-    not known.
+    `maintenance.service` serves `FETCH_LOAD`, because it knows the files of the node.
     """
 
     def __init__(self, cluster: Cluster, *, cores: float, window_s: float) -> None:
-        self.read_disk: Callable[[], DiskReading] = DiskReading
-        self.has_history: Callable[[bytes], bool] = lambda _topic_id: True
-        self.release_runs: Callable[[], Awaitable[int]] = _release_no_runs
-        self.measure_run_moves: Callable[[], tuple[int, int, int] | None] = lambda: None
         self._cluster = cluster
         self._cores = cores
         self._window_s = window_s
         self._averages: dict[Shard, LoadAverage] = {}
         self._sampled_s = -math.inf
-        if cluster.peers is not None:
-            cluster.peers.serve(CallKind.FETCH_LOAD, self._on_fetch)
 
     @property
     def load_cores(self) -> float:
         self._sample()
         return sum(one.cores + shard.is_leader * one.leader_cores for shard, one in self._averages.items())
 
-    async def make_report(self) -> NodeReport:
-        is_draining = self._cluster.node_id in self._cluster.catalog.draining
-        run_topic_count = await self.release_runs() if is_draining else None
+    def make_report(
+        self,
+        disk: DiskReading,
+        runs: tuple[int, int, int] | None,
+        run_topic_count: int | None,
+        has_runs: Callable[[bytes], bool],
+    ) -> NodeReport:
+        """Build the report. `runs` are its three sizes of runs, or None while they are not known.
+
+        `has_runs` returns whether this node has all runs of a topic that belong on it.
+        """
         self._sample()
-        disk, runs = self.read_disk(), self.measure_run_moves()
         shards = [one for one in self._cluster.shards.values() if not one.group.is_stopped]
-        replicas = tuple(self._describe(one, disk) for one in shards)
+        replicas = tuple(self._describe(one, disk, has_runs) for one in shards)
         return NodeReport(
             self._cores,
             disk.total_bytes,
@@ -117,10 +112,9 @@ class LoadMeter:
 
     async def fetch_reports(self) -> dict[int, NodeReport]:
         """Return the reports of this node and of the live nodes that respond. This needs data format 7."""
-        others = sorted(self._cluster.router.live_nodes() - {self._cluster.node_id})
-        responses = await asyncio.gather(*map(self._fetch, others))
-        found = {one: report for one, report in zip(others, responses, strict=True) if report is not None}
-        return {self._cluster.node_id: await self.make_report(), **found}
+        rpc = self._cluster.rpc
+        found = await rpc.call_all(sorted(self._cluster.router.live_nodes() - {rpc.node_id}), FETCH_LOAD, None)
+        return {rpc.node_id: await rpc.call_node(rpc.node_id, FETCH_LOAD, None), **found}
 
     def _sample(self) -> None:
         now_s = asyncio.get_running_loop().time()
@@ -141,14 +135,14 @@ class LoadMeter:
             averages[shard] = average or LoadAverage(counts)
         self._averages = averages
 
-    def _describe(self, shard: Shard, disk: DiskReading) -> ReplicaReport:
+    def _describe(self, shard: Shard, disk: DiskReading, has_runs: Callable[[bytes], bool]) -> ReplicaReport:
         chains, record = shard.state.chains, self._cluster.catalog.shards.get(shard.shard_id)
         # The scan of the disk may be half a minute old.
         log_bytes = sum(size for _, size in shard.group.segments())
         size_bytes = max(log_bytes, sum(disk.partition_bytes.get(key, 0) for key in chains))
         is_moving = record is not None and bool(record.target)
         is_voter = self._cluster.me.peer in shard.group.configuration.voters
-        has_history = is_moving and is_voter and all(map(self.has_history, self._list_home_topics(shard.shard_id)))
+        has_history = is_moving and is_voter and all(map(has_runs, self._list_home_topics(shard.shard_id)))
         average = self._averages.get(shard) or LoadAverage(Counts(0.0, 0, 0, 0))
         measured_ms = int(average.measured_s * 1000)
         return ReplicaReport(shard.shard_id, average.cores, average.leader_cores, measured_ms, size_bytes, has_history)
@@ -156,20 +150,3 @@ class LoadMeter:
     def _list_home_topics(self, shard_id: int) -> list[bytes]:
         """Return the ids of the topics whose partition 0 is on a shard, and whose runs therefore move with it."""
         return [one.topic_id for one in self._cluster.catalog.topics.values() if one.shards[0] == shard_id]
-
-    async def _fetch(self, node_id: int) -> NodeReport | None:
-        peers = self._cluster.peers
-        assert peers is not None, "A standalone node sends no RPCs."
-        try:
-            response = await peers.call(NodeId(node_id), CallKind.FETCH_LOAD, (), REPORT_TIMEOUT_MS)
-        except (PeerUnreachableError, CallRefusedError, TimeoutError) as error:
-            self._cluster.logger.debug("Node %d did not report its load: %s", node_id, error)
-            return None
-        return msgspec.msgpack.decode(response, type=NodeReport)
-
-    async def _on_fetch(self, _sender: Peer, _body: memoryview) -> Sequence[Buffer]:
-        return encode_body(await self.make_report())
-
-
-async def _release_no_runs() -> int:
-    return 0

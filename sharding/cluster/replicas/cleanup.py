@@ -16,11 +16,12 @@ deleted separately (`sharding.streams.runs.cleanup`).
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Mapping
 from typing import Final, Protocol
 
 from raft.errors import RaftError
 from raft.interfaces import GroupId, Index, LogEnd, Term
+from raft.observers import AsyncObservers
 from raft.tasks import start_service
 
 from ...errors import ShardingError
@@ -43,10 +44,10 @@ class LogRemover(Protocol):
 
 
 class ReplicaCleanup:
-    """Owns the task that deletes removed replicas. It awaits `remove_packs(shard_id)` after a shard's log is gone."""
+    """Owns the task that deletes removed replicas. It awaits `on_log_removed(shard_id)` once a shard's log is gone."""
 
     def __init__(self, cluster: Cluster, view: ClusterView, local: LocalShards, host: LogRemover) -> None:
-        self.remove_packs: Callable[[int], Awaitable[None]] = _remove_no_packs
+        self.on_log_removed: AsyncObservers[[int], None] = AsyncObservers()
         self._cluster = cluster
         self._view = view
         self._local = local
@@ -110,7 +111,7 @@ class ReplicaCleanup:
                         "Deleted this node's log of shard %d, because the node no longer holds a replica.",
                         record.shard_id,
                     )
-                await self.remove_packs(record.shard_id)
+                await self.on_log_removed(record.shard_id)
                 self._candidates.discard(record.shard_id)
 
             await self._local.run_while_closed(shard_id, delete_files)
@@ -151,7 +152,3 @@ def _is_fully_replicated(record: ShardRecord, statuses: Mapping[int, ShardStatus
 def _get_leader_log_end(status: ShardStatus) -> LogEnd:
     """Return the last entry that any replica has stored. No committed entry is past it."""
     return Term(status.term), Index(max(one.match for one in status.replicas))
-
-
-async def _remove_no_packs(_shard_id: int) -> None:
-    """Do nothing. This is the default for a node that makes no packs."""

@@ -32,7 +32,15 @@ ROUND_BYTES_MAX: Final = 64 << 20
 class RunEvictor:
     """`step` is a periodic task on every node that has a bucket."""
 
-    def __init__(self, node: TimeNode, topics: LocalTopics, remote: RemoteRuns, *, logger: logging.Logger) -> None:
+    def __init__(
+        self,
+        node: TimeNode,
+        topics: LocalTopics,
+        remote: RemoteRuns,
+        *,
+        needs_space: Callable[[], bool],
+        logger: logging.Logger,
+    ) -> None:
         self._node = node
         self._topics = topics
         self._remote = remote
@@ -40,7 +48,7 @@ class RunEvictor:
         self._skipped_until_s: dict[tuple[bytes, ManifestKey], float] = {}
         self._is_failing = False
         # Returns whether this node needs more space than the disk budget frees.
-        self.needs_space: Callable[[], bool] = lambda: False
+        self._needs_space = needs_space
 
     async def step(self) -> float:
         """Evict the splits that are due, and return the seconds until the next call."""
@@ -62,7 +70,7 @@ class RunEvictor:
 
     def _list_due(self) -> list[SplitManifest]:
         short_nodes = self._remote.service.storage.cluster.short_nodes
-        if self.needs_space():
+        if self._needs_space():
             short_nodes = {*short_nodes, self._node.node_id}
         due, spare = list[SplitManifest](), list[tuple[int, SplitManifest]]()
         for topic in self._topics.all():

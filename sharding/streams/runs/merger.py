@@ -22,7 +22,7 @@ most a tenth longer.
 
 import logging
 import shutil
-from collections.abc import Callable, Collection, Container, Mapping, Sequence
+from collections.abc import Collection, Container, Mapping, Sequence
 from functools import partial
 from itertools import groupby
 from math import ceil, inf
@@ -132,10 +132,6 @@ class RunMerger:
         # The temporary folders of the merges that are running, with their input.
         self.scratch_folders: dict[Path, Sequence[SplitManifest]] = {}
         self._erasing = anyio.Lock()
-        # Returns the size of this node's disk, or 0 if that is unknown.
-        self.get_disk_bytes: Callable[[], int] = lambda: 0
-        # Returns the free space above the disk's reserve.
-        self.get_spare_bytes: Callable[[], float] = lambda: inf
         self._space_waiter_count = 0
         self._evicted_skipped_until_ms: dict[bytes, int] = {}
         # The time in the file names of the last merge.
@@ -250,7 +246,7 @@ class RunMerger:
         large = (one for one in published if one.size_bytes > EVICTED_INPUT_BYTES_MAX)
         skipped = {*skipped, *(one.key for one in large if self._topics.is_evicted(one))}
         is_bounded = topic.is_tiered or self._node.catalog.holders.get(topic.topic_id)
-        if is_bounded and (disk_bytes := self.get_disk_bytes()):
+        if is_bounded and (disk_bytes := self._node.disk.total_bytes):
             bytes_max = min(bytes_max, int(DISK_SHARE_MAX * disk_bytes))
         ticks_max = UNPAGED_TICKS_MAX
         if self._node.may_use(LEDGER_PAGES_FROM):
@@ -400,9 +396,9 @@ class RunMerger:
         topic_id, needed_bytes = job.inputs[0].topic_id, int(SPACE_FACTOR * sum(one.size_bytes for one in job.inputs))
         deadline_s = anyio.current_time() + SPACE_WAIT_S
         # Evictions would be in vain for a job that needs most of the disk.
-        may_fit = not 0 < self.get_disk_bytes() < 2 * needed_bytes
+        may_fit = not 0 < self._node.disk.total_bytes < 2 * needed_bytes
         while may_fit and anyio.current_time() < deadline_s:
-            is_short = self.get_spare_bytes() < needed_bytes
+            is_short = self._node.disk.spare_bytes < needed_bytes
             if not is_short and not self._has_unevicted_output(job):
                 return
             self._space_waiter_count += is_short
@@ -410,7 +406,7 @@ class RunMerger:
                 await anyio.sleep(SPACE_POLL_S)
             finally:
                 self._space_waiter_count -= is_short
-        if self.get_spare_bytes() < needed_bytes:
+        if self._node.disk.spare_bytes < needed_bytes:
             cause = f"Its rewrite needs {needed_bytes} bytes of disk space above the reserve. Give the node more space."
         elif self._has_unevicted_output(job) and not job.erased:
             cause = "The result of an earlier rewrite is not back in the object store yet. See `timesplit remote`."

@@ -45,28 +45,20 @@ class _RemoteRun(NamedTuple):
 
 
 class RemoteRuns:
-    """The event-time services' access to the bucket, which the node attaches when it starts them."""
+    """The event-time services' access to the bucket."""
 
-    def __init__(self, topics: LocalTopics) -> None:
+    def __init__(self, topics: LocalTopics, service: RemoteService) -> None:
         self._topics = topics
-        self._service: RemoteService | None = None
-        self._loop: asyncio.AbstractEventLoop | None = None
+        self.service = service
+        self._loop: asyncio.AbstractEventLoop | None = asyncio.get_running_loop()
         self._limiter = anyio.CapacityLimiter(OPENING_RUNS_MAX)
         self._prefetching: set[str] = set()
         self._is_dropping_blocks = False
         self._tasks = TaskSet()
 
-    def attach(self, service: RemoteService | None) -> None:
-        self._service, self._loop = service, asyncio.get_running_loop()
-
     async def close(self) -> None:
         self._loop = None
         await self._tasks.close()
-
-    @property
-    def service(self) -> RemoteService:
-        assert self._service is not None, "The catalog lists objects, but the node has attached no remote storage."
-        return self._service
 
     def open(self, manifest: SplitManifest, stored: RemoteObject) -> ClosedFile:
         """Return one run of a split as a closed file, without any I/O."""

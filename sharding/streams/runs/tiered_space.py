@@ -5,7 +5,6 @@ are therefore small compared with the reserve, and a seal starts only while few 
 outage of the bucket, sealing stops before the reserve is used up.
 """
 
-from collections.abc import Callable
 from typing import Final
 
 from ...topics.configs import is_uploaded
@@ -21,8 +20,6 @@ class TieredSpace:
     def __init__(self, node: TimeNode, topics: LocalTopics) -> None:
         self._node = node
         self._topics = topics
-        # Returns the reserve of this node's disk, or 0 if that is unknown.
-        self.get_reserve_bytes: Callable[[], int] = lambda: 0
 
     def is_uploaded(self, topic: StreamTopic) -> bool:
         record = self._node.catalog.topics.get(topic.topic_id) if topic.is_tiered else None
@@ -33,12 +30,14 @@ class TieredSpace:
         if size_bytes < SHORT_DISK_SPLIT_BYTES or not self.is_uploaded(topic):
             return False
         is_short = not self._node.may_merge(topic.topic_id, can_wait=True)
-        return 0 < SPLIT_RESERVE_SHARE * self.get_reserve_bytes() <= size_bytes or (is_short and not is_sealing)
+        return 0 < SPLIT_RESERVE_SHARE * self._node.disk.working_bytes <= size_bytes or (is_short and not is_sealing)
 
     def may_seal(self, topic: StreamTopic) -> bool:
         if self._node.may_merge(topic.topic_id):
             return True
-        return self.is_uploaded(topic) and self._measure_waiting() <= WAITING_RESERVE_SHARE * self.get_reserve_bytes()
+        return (
+            self.is_uploaded(topic) and self._measure_waiting() <= WAITING_RESERVE_SHARE * self._node.disk.working_bytes
+        )
 
     def _measure_waiting(self) -> int:
         """Return the size of the runs that this node stores until they are evicted."""

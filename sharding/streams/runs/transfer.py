@@ -119,8 +119,10 @@ class RunReplicator:
         self.part_files: set[Path] = set()
         # The topic ids and keys of the manifests whose last fetch failed.
         self.unavailable: set[tuple[bytes, ManifestKey]] = set()
-        node.rpc.serve(FETCH_RUN, self._on_fetch)
-        node.rpc.serve_with_caller(COPY_SPLIT, self._on_copy)
+
+    def serve_peers(self) -> None:
+        self._rpc.serve(FETCH_RUN, self._on_fetch)
+        self._rpc.serve_with_caller(COPY_SPLIT, self._on_copy)
 
     def is_local(self, manifest: SplitManifest) -> bool:
         """Return whether all runs of a split are on this node. A standalone node always assumes that they are."""

@@ -128,46 +128,19 @@ class RemotePartitionLog:
         return self._read(offsets)
 
 
-class StreamMirror:
-    """Runs one task for each spread stream with views whose copy is behind, and serves the calls of other nodes."""
+class RemoteShardReader:
+    """Reads the ticks and records of remote partitions."""
 
-    def __init__(
-        self,
-        topics: LocalTopics,
-        calls: StreamCalls,
-        indexes: LiveIndexer,
-        decoded: DecodedBatchCache,
-        *,
-        logger: logging.Logger,
-    ) -> None:
+    def __init__(self, topics: LocalTopics, calls: StreamCalls) -> None:
         self._topics = topics
         self._calls = calls
-        self._indexes = indexes
-        self._decoded = decoded
-        self._logger = logger
-        self._limiter = anyio.CapacityLimiter(SERVING_THREADS)
         self._bridge = LoopBridge()
-        self._running: set[bytes] = set()
-        self._tasks = TaskSet()
-        self._is_closed = False
-        indexes.open_remote = lambda topic_id, number: RemotePartitionLog(partial(self._read_records, topic_id, number))
-        indexes.on_spread = self.follow
-        calls.serve(CallKind.READ_TICKS, TicksRequest, self._serve_ticks)
-        calls.serve(CallKind.READ_EVENT_KEYS, EventKeysRequest, self._serve_event_keys)
-        calls.serve(CallKind.READ_RECORDS, RecordsRequest, self._serve_records)
 
     async def close(self) -> None:
-        self._is_closed = True
         await self._bridge.close()
-        await self._tasks.close()
 
-    def follow(self, topic_id: bytes) -> None:
-        """Bring a topic's copy up to date in the background, after a fence, a tick or a change of its live index."""
-        local = self._topics.by_id.get(topic_id)
-        live = None if local is None else local.live_index
-        if live is not None and live.remote and topic_id not in self._running and not self._is_closed:
-            self._running.add(topic_id)
-            self._tasks.add(start_task("mirror a stream", self._follow(topic_id)))
+    def open_partition(self, topic_id: bytes, number: int) -> RemotePartitionLog:
+        return RemotePartitionLog(partial(self._read_records, topic_id, number))
 
     async def copy_ticks(self, local: LocalTopic, *, is_linearizable: bool = False, may_wait: bool = False) -> int:
         """Copy the ticks that a replica of partition 0 has, and return the last one's number. Raises: ShardingError."""
@@ -186,6 +159,64 @@ class StreamMirror:
                     local.live.mark_due(0)
             if _find_last_copied(local) >= response.last_number:
                 return response.last_number
+
+    def _read_records(self, topic_id: bytes, partition: int, offsets: Int64Array) -> RecordTable[Headers]:
+        """Read records from a replica, in a view thread. Raises: ShardingError, BeyondAllowanceError."""
+        request = RecordsRequest(topic_id, partition, offsets.astype("<i8").tobytes(), get_remaining_bytes())
+
+        async def call() -> RecordsResponse:
+            topic: StreamTopic = self._topics.get(topic_id)
+            shard_id = topic.shards[partition]
+            return await self._calls.call_replica(
+                topic, shard_id, CallKind.READ_RECORDS, request, RecordsResponse, timeout_ms=RECORDS_TIMEOUT_MS
+            )
+
+        response = self._bridge.run(call)
+        charge_read(response.read_bytes)
+        assert response.table is not None, "The replica omitted records that are within the limit."
+        return response.table
+
+
+class StreamMirror:
+    """Runs one task for each spread stream with views whose copy is behind, and serves the calls of other nodes."""
+
+    def __init__(
+        self,
+        topics: LocalTopics,
+        calls: StreamCalls,
+        reader: RemoteShardReader,
+        indexes: LiveIndexer,
+        decoded: DecodedBatchCache,
+        *,
+        logger: logging.Logger,
+    ) -> None:
+        self._topics = topics
+        self._calls = calls
+        self._indexes = indexes
+        self._decoded = decoded
+        self._logger = logger
+        self._limiter = anyio.CapacityLimiter(SERVING_THREADS)
+        self.reader = reader
+        self._running: set[bytes] = set()
+        self._tasks = TaskSet()
+        self._is_closed = False
+        indexes.on_spread.subscribe(self.follow)
+        calls.serve(CallKind.READ_TICKS, TicksRequest, self._serve_ticks)
+        calls.serve(CallKind.READ_EVENT_KEYS, EventKeysRequest, self._serve_event_keys)
+        calls.serve(CallKind.READ_RECORDS, RecordsRequest, self._serve_records)
+
+    async def close(self) -> None:
+        self._is_closed = True
+        await self.reader.close()
+        await self._tasks.close()
+
+    def follow(self, topic_id: bytes) -> None:
+        """Bring a topic's copy up to date in the background, after a fence, a tick or a change of its live index."""
+        local = self._topics.by_id.get(topic_id)
+        live = None if local is None else local.live_index
+        if live is not None and live.remote and topic_id not in self._running and not self._is_closed:
+            self._running.add(topic_id)
+            self._tasks.add(start_task("mirror a stream", self._follow(topic_id)))
 
     async def _follow(self, topic_id: bytes) -> None:
         pause_s = RETRY_S
@@ -209,7 +240,7 @@ class StreamMirror:
         fences = (chain.newest.fence for chain in self._topics.find_local_chains(local.topic).values())
         if _find_last_copied(local) >= max((one.number for one in fences if one is not None), default=0):
             return False
-        await self.copy_ticks(local, may_wait=True)
+        await self.reader.copy_ticks(local, may_wait=True)
         return True
 
     async def _copy_events(self, local: LocalTopic, live: LiveTopic) -> bool:
@@ -239,22 +270,6 @@ class StreamMirror:
             columns = np.frombuffer(timestamps, "<i8").copy(), np.frombuffer(offsets, "<i8").copy()
             live.partitions[number].insert(DecodedEvents(*columns, {}, 0, 0, end))
             live.mark_due(number)
-
-    def _read_records(self, topic_id: bytes, partition: int, offsets: Int64Array) -> RecordTable[Headers]:
-        """Read records from a replica, in a view thread. Raises: ShardingError, BeyondAllowanceError."""
-        request = RecordsRequest(topic_id, partition, offsets.astype("<i8").tobytes(), get_remaining_bytes())
-
-        async def call() -> RecordsResponse:
-            topic: StreamTopic = self._topics.get(topic_id)
-            shard_id = topic.shards[partition]
-            return await self._calls.call_replica(
-                topic, shard_id, CallKind.READ_RECORDS, request, RecordsResponse, timeout_ms=RECORDS_TIMEOUT_MS
-            )
-
-        response = self._bridge.run(call)
-        charge_read(response.read_bytes)
-        assert response.table is not None, "The replica omitted records that are within the limit."
-        return response.table
 
     # The replica's side.
 

@@ -121,7 +121,14 @@ class ProgressReader:
     """
 
     def __init__(
-        self, node: TimeNode, topics: LocalTopics, calls: StreamCalls, monotonic_ms: Callable[[], int]
+        self,
+        node: TimeNode,
+        topics: LocalTopics,
+        calls: StreamCalls,
+        monotonic_ms: Callable[[], int],
+        *,
+        outages: OutageMonitor,
+        holds: RecoveryHolds | None,
     ) -> None:
         self.watched_since_ms = 0
         self.sources = SourceMarks(node, monotonic_ms)
@@ -132,12 +139,8 @@ class ProgressReader:
         # The wall clock minus the monotonic clock at the last request, and the monotonic time at which that jumped.
         self._clock_offset_ms: int | None = None
         self._clock_set_ms: int | None = None
-
-    def serve(self, outages: OutageMonitor, holds: RecoveryHolds | None) -> None:
-        async def respond(local: LocalTopic, request: ProgressRequest) -> ShardProgress:
-            return await self._report(local, request, outages, holds)
-
-        self._calls.serve(CallKind.READ_PROGRESS, ProgressRequest, respond)
+        self._outages, self._holds = outages, holds
+        calls.serve(CallKind.READ_PROGRESS, ProgressRequest, self._report)
 
     def get(self, topic: StreamTopic, split_number: int | None = None) -> TopicProgress:
         """Return the progress of a topic that is not spread. Raises: NotReplicatedHereError."""
@@ -228,9 +231,7 @@ class ProgressReader:
             remote_marks=[mark for one in reports for mark in one.marks],
         )
 
-    async def _report(
-        self, local: LocalTopic, request: ProgressRequest, outages: OutageMonitor, holds: RecoveryHolds | None
-    ) -> ShardProgress:
+    async def _report(self, local: LocalTopic, request: ProgressRequest) -> ShardProgress:
         if (numbers := local.topic.partitions_by_shard.get(request.shard_id)) is None:
             raise NotLeaderError(message="This node does not know the topic's new partitions yet.")
         shard = self._node.shards.get(request.shard_id)
@@ -238,13 +239,13 @@ class ProgressReader:
             raise self._topics.make_not_local_error(local.topic)
         if request.is_linearizable:
             await wait_for_barrier(shard)
-        outages.poll()
+        self._outages.poll()
         now_ms, monotonic_ms = self._node.now_ms(), self._monotonic_ms()
         before_ms, self._clock_offset_ms = self._clock_offset_ms, now_ms - monotonic_ms
         if before_ms is not None and abs(self._clock_offset_ms - before_ms) > CLOCK_STEP_MS:
             self._clock_set_ms = monotonic_ms
         # A partition is not idle for the time in which this replica could not have seen its appends.
-        unavailable_ms = outages.last_unavailable_ms(shard.shard_id, local.topic.topic_id)
+        unavailable_ms = self._outages.last_unavailable_ms(shard.shard_id, local.topic.topic_id)
         ends = [ms for ms in (unavailable_ms, self._clock_set_ms) if ms is not None]
         available_ms = monotonic_ms - max(ends) if ends else None
         report = _describe_shard(local.topic, shard, request.split_number, 0, now_ms)
@@ -252,7 +253,7 @@ class ProgressReader:
             partitions={at: _limit_idle(one, available_ms) for at, one in report.partitions.items()},
             has_leader=report.has_leader,
             available_ms=available_ms,
-            hold=None if holds is None else holds.current(local.topic),
+            hold=None if self._holds is None else self._holds.current(local.topic),
             marks=self.sources.list_marks(local.topic, shard),
         )
 

@@ -46,7 +46,13 @@ class _Leadership:
 class VisibleTicks:
     """Tracks the last tick that each led shard may serve, with one task per topic and shard that needs a barrier."""
 
-    def __init__(self, topics: LocalTopics, *, logger: logging.Logger) -> None:
+    def __init__(
+        self,
+        topics: LocalTopics,
+        confirm_remote_ticks: Callable[[LocalTopic], Awaitable[int]],
+        *,
+        logger: logging.Logger,
+    ) -> None:
         self._topics = topics
         self._logger = logger
         self._leaderships: dict[tuple[bytes, int], _Leadership] = {}
@@ -54,7 +60,7 @@ class VisibleTicks:
         # Shards that need a barrier. Callbacks cannot start tasks, so they queue the shards for `run`.
         self._due: deque[tuple[tuple[bytes, int], Shard]] = deque()
         # Passes a barrier on a remote partition 0, and returns the number of its last tick (`spread.mirror`).
-        self.confirm_remote_ticks: Callable[[LocalTopic], Awaitable[int]] | None = None
+        self._confirm_remote_ticks = confirm_remote_ticks
         self._wake = anyio.Event()
 
     async def run(self) -> None:
@@ -151,8 +157,7 @@ class VisibleTicks:
         if self._topics.is_spread(local.topic):
             await self._topics.catalog_barrier()
         if self._topics.is_remote(local.topic, 0):
-            assert self.confirm_remote_ticks is not None, "A standalone node has no remote partitions."
-            return await self.confirm_remote_ticks(local)
+            return await self._confirm_remote_ticks(local)
         await wait_for_barrier(self._topics.shard_and_chain(local.topic, 0)[0])
         return self._topics.last_tick(local.topic).number
 

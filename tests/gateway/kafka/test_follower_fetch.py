@@ -264,14 +264,14 @@ async def test_a_replica_that_is_moved_away_sends_its_consumers_to_the_leader() 
 async def test_a_rack_keeps_a_follower_throughout_an_automatic_move() -> None:
     async with racks(NodeCluster(racks="abcb", shards_per_node=1, balance_ms=0, balance_delay_ms=3_000)) as it:
         await join(it.cluster, 4)
-        meter, catalog, shard = it.cluster.node(4)._follower.manager.meter, it.cluster.node(1).catalog, it.shard(1)
-        meter.has_history = lambda _topic_id: False
+        upkeep, catalog, shard = it.cluster.node(4).maintenance, it.cluster.node(1).catalog, it.shard(1)
+        upkeep._has_history = lambda _topic_id: False
         await it.cluster.node(1).balancer.drain(2)
         await it.cluster.until(lambda: len(shard.group.configuration.voters) == 4, what="node 4 has the log")
         assert summarize(await it.fetch(1)) == (0, 2, []), "the source serves until the destination has everything"
         assert summarize(await it.fetch(2)) == (0, -1, [b"first"])
 
-        meter.has_history = lambda _topic_id: True
+        upkeep._has_history = lambda _topic_id: True
         await it.cluster.until(lambda: 2 not in catalog.shards[shard.shard_id].replicas)
         assert summarize(await it.fetch(2, 1, wait_ms=9_000)) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, 1, [])
         assert summarize(await it.fetch(1, 1)) == (0, 4, [])

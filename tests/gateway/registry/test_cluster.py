@@ -135,7 +135,10 @@ async def test_a_node_without_a_replica_registers_and_decodes_and_calls_no_id_fo
         clients = connect(cluster)
         topic = NewTopic(name="_schemas", replicas=[[1]], configs=MANAGED_CONFIGS)
         await cluster.node(1).topic_admin.create_topic(topic)
-        first, schemas = await clients[2].register("a", '"int"'), BuiltInSchemas(clients[3].service)
+        first, schemas = (
+            await clients[2].register("a", '"int"'),
+            BuiltInSchemas(clients[3].service.log, clients[3].service.checks),
+        )
         assert (await schemas.fetch(first))[1].text == '"int"'
         second = await clients[2].register("b", '"long"')
         await cluster.crash(1)

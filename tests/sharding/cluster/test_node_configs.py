@@ -4,9 +4,9 @@ import pytest
 
 from sharding.api.configs import ConfigEntry
 from sharding.api.topics import NewTopic
+from sharding.cluster.core import NodeSettings
 from sharding.cluster.node_configs import DYNAMIC_CONFIGS, NodeConfigs
 from sharding.errors import InvalidConfigError, InvalidRequestError
-from sharding.node import NodeSettings
 from tests.support.faulty_disk import FaultyDisk
 from tests.support.node_cluster import opened_node
 

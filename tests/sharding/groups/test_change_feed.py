@@ -14,7 +14,7 @@ from sharding.groups.consumer_group import ConsumerGroupChange
 from sharding.groups.coordinator_state import GroupSlots
 from sharding.groups.offsets import OffsetRow
 from sharding.groups.snapshots import SavedGroup
-from sharding.shards.shard import Shard
+from sharding.shards.shard import Shard, ShardResources
 from tests.support.fake_clock import FakeClock
 from tests.support.memory_group import MemoryDisk, MemoryGroup
 
@@ -28,6 +28,7 @@ class Replica:
         self.clock = FakeClock()
         self.shard = Shard(
             1,
+            resources=ShardResources.make_unshared(),
             call_soon=lambda callback: asyncio.get_running_loop().call_soon(callback),
             logger=logging.getLogger("test"),
             sections=[GroupSlots()],

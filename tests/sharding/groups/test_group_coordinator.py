@@ -4,6 +4,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable
 from itertools import count
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -30,10 +31,10 @@ from sharding.errors import (
 )
 from sharding.groups.coordinator_state import SLOT_COUNT, GroupSlots, compute_slot
 from sharding.groups.service import GroupService
-from sharding.groups.subscribed_topics import KnownTopics
+from sharding.groups.subscribed_topics import NO_TOPICS, KnownTopics, SubscribedTopics
 from sharding.groups.values import GroupLimits, TransactionRef
 from sharding.shards.commands.table import decode_body
-from sharding.shards.shard import Shard
+from sharding.shards.shard import Shard, ShardResources
 from tests.sharding.groups.group_driver import SESSION_MS, make_join_spec
 from tests.sharding.groups.test_offsets_and_slots import subscription
 from tests.support.fake_clock import FakeClock
@@ -58,10 +59,18 @@ class CoordinatorNode:
     def __init__(self, disk: MemoryDisk | None = None, limits: GroupLimits = LIMITS, *, leads: bool = True) -> None:
         self.disk = disk or MemoryDisk()
         self.clock = FakeClock()
-        self.shard = Shard(1, call_soon=self._call_soon, logger=LOG, sections=[GroupSlots()], table=DATA_COMMANDS)
+        self.shard = Shard(
+            1,
+            resources=ShardResources.make_unshared(),
+            call_soon=self._call_soon,
+            logger=LOG,
+            sections=[GroupSlots()],
+            table=DATA_COMMANDS,
+        )
         self.raft = MemoryGroup(self.shard, self.disk)
         self.shard.attach(self.raft)
         self.groups = GroupService(
+            SubscribedTopics(lambda: NO_TOPICS, AsyncMock(), lambda: False),
             limits=limits,
             clock=self.clock,
             wall_ms=lambda: WALL_MS,
@@ -553,7 +562,14 @@ async def test_closing_the_coordinator_fails_waiting_requests() -> None:
 
 async def test_group_whose_slot_is_on_another_node_is_not_coordinated_here() -> None:
     node = CoordinatorNode()
-    other = GroupService(limits=LIMITS, clock=node.clock, wall_ms=lambda: 0, new_id=lambda: "x", logger=LOG)
+    other = GroupService(
+        SubscribedTopics(lambda: NO_TOPICS, AsyncMock(), lambda: False),
+        limits=LIMITS,
+        clock=node.clock,
+        wall_ms=lambda: 0,
+        new_id=lambda: "x",
+        logger=LOG,
+    )
     other.serve(node.shard, [compute_slot("g")])
     assert other.describe("g").state == "Dead"
     elsewhere = next(name for name in map(str, range(100)) if compute_slot(name) != compute_slot("g"))

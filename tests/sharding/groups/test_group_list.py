@@ -28,7 +28,7 @@ class StubPeers(NodePeers):
 
 
 async def test_other_nodes_are_not_queried_while_a_local_coordinator_is_loading() -> None:
-    found = GroupList(LoadingGroups, StubPeers(), dict, logger=logging.getLogger("test"))
+    found = GroupList(LoadingGroups(), StubPeers(), dict, logger=logging.getLogger("test"))
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
         with pytest.raises(CoordinatorLoadingError):

@@ -151,7 +151,7 @@ async def test_the_links_of_a_killed_seal_of_another_topic_do_not_outlive_an_era
         await leader.services.sealer.end_split(other.topic_id.bytes)
         await nodes.until(lambda: any(".input" in path for path in files_with(tmp_path, key)))
         # The split is not sealed again, as on a full disk.
-        monkeypatch.setattr("sharding.maintenance.service.Maintenance.may_merge", lambda *_, **__: False)
+        monkeypatch.setattr("sharding.cluster.shard_access.ShardAccess.may_merge", lambda *_, **__: False)
         for running in nodes.running:
             monkeypatch.setattr(running.node.shard_access, "may_merge", lambda *_, **__: False)
         await nodes.stop(leader.node_id)

@@ -18,6 +18,7 @@ from sharding.shards.admission import RECORDS_MAX, TopicPolicy, check_times
 from sharding.shards.event_time_rules import EventTimeRule
 from sharding.shards.retimer import Retimer
 from sharding.shards.write_split import SplitState, WriteSplit
+from sharding.streams.schema_lookup import SchemaLookup
 from sharding.topics import batch_validation
 from sharding.topics.batch_builder import NewRecord
 from sharding.topics.batch_validation import validate_produced_batch
@@ -67,7 +68,7 @@ class Leader:
         self.clock, self.split = FakeClock(), WriteSplit(bytes(16), 0, 0, SplitState())
         self.epoch = 0
         self.policy = TopicPolicy.from_configs(configs)
-        self.retimer = Retimer(EventTimeRule.from_configs(configs), RegistrySchemas(lambda: None), self.clock.now_ms)
+        self.retimer = Retimer(EventTimeRule.from_configs(configs), RegistrySchemas(SchemaLookup()), self.clock.now_ms)
 
     def check(self, batch, **options):
         return self.retimer.check_records(

@@ -31,7 +31,7 @@ from sharding.shards.commands.append import Append
 from sharding.shards.commands.command import CommandPosition
 from sharding.shards.commands.splits import Close, Drop, Open, RaiseLogStart
 from sharding.shards.commands.table import decode_body, encode
-from sharding.shards.shard import Shard, ShardSettings
+from sharding.shards.shard import Shard, ShardResources, ShardSettings
 from sharding.shards.shard_state import Chain, ShardState
 from sharding.shards.write_split import SAME_SHARD_EPOCHS, SplitState, SplitTarget, WriteSplit
 from store.model.events import TIMESTAMP_MS_MIN, Record
@@ -59,6 +59,7 @@ class ShardHarness:
     def __post_init__(self) -> None:
         self.shard = Shard(
             1,
+            resources=ShardResources.make_unshared(),
             call_soon=asyncio.get_running_loop().call_soon,
             logger=LOGGER,
             sections=[GroupSlots()],

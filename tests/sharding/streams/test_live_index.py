@@ -56,8 +56,9 @@ async def indexing(topic: LiveTopic) -> AsyncIterator[LiveIndexer]:
     topics, logger = StreamNode(MemoryDisk()).topics, logging.getLogger("test")
     indexes = LiveIndexer(
         topics,
-        VisibleTicks(topics, logger=logger),
+        VisibleTicks(topics, pytest.fail, logger=logger),
         DecodedBatchCache(),
+        open_remote=pytest.fail,
         monotonic=time.monotonic,
         limiter=anyio.CapacityLimiter(2),
         logger=logger,

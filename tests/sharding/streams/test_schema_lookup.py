@@ -195,7 +195,8 @@ async def test_query_over_raw_records_has_the_attributes_on_the_next_attempt(tmp
 async def running(
     folder: Path, registry: FakeRegistry, notify: Callable[[object], None]
 ) -> AsyncIterator[SchemaLookup]:
-    found = SchemaLookup(SchemaCache(folder), registry, on_found=notify)
+    found = SchemaLookup(SchemaCache(folder), registry)
+    found.on_found.subscribe(notify)
     task = asyncio.ensure_future(found.run())
     try:
         yield found

@@ -14,6 +14,7 @@ from sharding.shards.commands.ticks import CommitTick as TickCommand
 from sharding.shards.commands.ticks import Fence, ForgetTicks, WidenTicks
 from sharding.shards.watermark_rules import FenceResult
 from sharding.shards.write_split import SplitTarget
+from sharding.streams.outages import OutageMonitor
 from sharding.streams.spread.calls import StreamCalls
 from sharding.streams.spread.progress import ProgressReader
 from sharding.streams.watermark_timekeeper import TickRequest, Timekeeper
@@ -31,7 +32,14 @@ SCHEMA = '{"n": "long"}'
 async def running(node: StreamNode, elapsed_clock: FakeClock | None = None) -> AsyncIterator[Timekeeper]:
     """Run a timekeeper. Pass a separate clock for elapsed time if the test steps the node's wall clock."""
     monotonic_ms = (elapsed_clock or node.clock).now_ms
-    progress = ProgressReader(node, node.topics, StreamCalls(node, node.topics, None), monotonic_ms)
+    progress = ProgressReader(
+        node,
+        node.topics,
+        StreamCalls(node, node.topics, None),
+        monotonic_ms,
+        outages=OutageMonitor(node, monotonic_ms),
+        holds=None,
+    )
     keeper = Timekeeper(node, node.topics, progress, monotonic_ms=monotonic_ms, logger=logging.getLogger("test"))
     node.shard.observe_appends(lambda split, append, at: keeper.on_append(split))
     keeper.on_leader()

@@ -12,7 +12,7 @@ from tests.sharding.packs.test_compaction import MINUTE, SOON
 from tests.sharding.packs.test_packer import packing_node, read_records
 from tests.support.fake_clock import FakeClock
 from tests.support.partitions import append
-from tests.support.sync_link import SyncLink
+from tests.support.sync_link import SyncLink, restart_sync
 from tests.support.synced_nodes import make_destination
 
 
@@ -21,7 +21,7 @@ async def paused_edge(folder, configs):
     """Yield a node that syncs its topic `t` to its own topic `copy`, and its link."""
     async with packing_node(folder, FakeClock()) as edge:
         node = edge.node
-        node.sync.start(link := SyncLink(lambda: node))
+        await restart_sync(node, link := SyncLink(lambda: node))
         await node.topic_admin.create_topic(NewTopic(name="t", partitions=1, configs=configs))
         await node.topic_admin.create_topic(NewTopic(name="copy", partitions=1))
         await node.sync.add("t", make_destination(topic="copy"))
@@ -90,7 +90,7 @@ def test_a_replica_keeps_unsent_records_if_either_its_catalog_or_its_partition_i
 async def test_the_error_of_a_full_disk_counts_only_unsent_records(tmp_path):
     async with start_cluster(tmp_path, 1) as cluster:
         node = cluster.node(1)
-        node.sync.start(SyncLink(lambda: None))
+        await restart_sync(node, SyncLink(lambda: None))
         topic = await node.topic_admin.create_topic(NewTopic(name="t", partitions=2))
         for index in (0, 0, 0, 1):
             await cluster.append(topic, bytes(100), index=index)

@@ -85,7 +85,7 @@ def test_all_formats_give_the_same_columns(schemas: SchemaCache) -> None:
 
 def test_a_missing_schema_is_reported_and_does_not_affect_other_values(schemas: SchemaCache) -> None:
     reported: list[set[int]] = []
-    schemas.on_missing = lambda ids: reported.append(set(ids))
+    schemas.missing_observers.append(lambda ids: reported.append(set(ids)))
     decoder = AttributeDecoder(SCHEMA, schemas)
     unknown = prefix(10) + as_avro(1)[5:]
     values = [as_avro(1), unknown, None, b"", b"\0", as_json(3, prefix(11)), as_avro(1)[:-1], prefix(9) + b"{}"]

@@ -11,7 +11,7 @@ from tests.gateway.http.routes.test_sources import PLANT, Cloud
 from tests.gateway.http.test_app import API, assert_problem
 from tests.sharding.access.samples import acl
 from tests.support.stream_cluster import VALUE, stream_cluster
-from tests.support.sync_link import SyncLink
+from tests.support.sync_link import SyncLink, restart_sync
 
 pytestmark = pytest.mark.virtual_time
 
@@ -23,7 +23,7 @@ URL = "https://127.0.0.1:1"
 async def open_edge(folder, **options):
     async with stream_cluster(folder, 1, **options) as cluster:
         await cluster.create("in")
-        cluster.node(1).sync.start(SyncLink(lambda: None))
+        await restart_sync(cluster.node(1), SyncLink(lambda: None))
         yield Cloud(cluster)
 
 

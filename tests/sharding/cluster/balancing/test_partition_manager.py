@@ -121,7 +121,7 @@ async def test_a_move_of_a_stream_survives_a_crash_of_the_manager() -> None:
         await cluster.append("t", b"0")
         await join(cluster, 4)
         node = cluster.node(4)
-        node._follower.manager.meter.has_history = lambda _topic_id: False
+        node.maintenance._has_history = lambda _topic_id: False
         manager = node.cluster.controller_id
         drained = min({1, 2, 3} - {manager})
         await node.balancer.drain(drained)
@@ -133,7 +133,7 @@ async def test_a_move_of_a_stream_survives_a_crash_of_the_manager() -> None:
         (move,) = [one for one in status.running if one.kind is MoveKind.REPLICA]
         assert (move.cause, move.shard_ids, move.topics) == (MoveCause.DRAIN, (first,), ["t"])
         assert (move.source, move.destination, list_drained(status)) == (drained, 4, [])
-        node._follower.manager.meter.has_history = lambda _topic_id: True
+        node.maintenance._has_history = lambda _topic_id: True
         await wait_for_status(cluster, lambda one: list_drained(one) == [drained], 4)
         await cluster.stop(drained)
         assert (await cluster.append("t", b"1")).base_offset == 1
@@ -169,7 +169,7 @@ async def test_raising_the_replication_factor_includes_the_shards_that_are_being
         await node.topic_admin.create_topic(NewTopic(name="t", partitions=2))
         for node_id in (2, 3):
             await join(cluster, node_id)
-            cluster.node(node_id)._follower.manager.meter.has_history = lambda _topic_id: False
+            cluster.node(node_id).maintenance._has_history = lambda _topic_id: False
         shards = node.catalog.shards
         await cluster.until(lambda: any(one.target for one in shards.values()), what="a move has started")
         assert await node.cluster_admin.raise_replication_factor(factor) == [1, 2]

@@ -8,6 +8,7 @@ from sharding.cluster.catalog import HolderRecord
 from sharding.cluster.catalog_commands import SetHolders
 from sharding.errors import InvalidRequestError, NotLeaderError
 from sharding.packs import compactor
+from sharding.shards.disk_status import DiskStatus
 from sharding.streams.runs import merger
 from sharding.streams.runs.historic_splits import split_folder
 from sharding.streams.runs.transfer import RunReplicator, make_part_name
@@ -53,9 +54,9 @@ async def test_splits_are_spread_merged_erased_and_gathered_without_changing_a_r
         await nodes.wait_until_erased("s")
         assert b"k3" not in nodes.list_stored_keys()
         merger, published = nodes[1].services.run_merges, nodes.history(1, "s").published
-        merger.get_disk_bytes = lambda: 10 * sum(one.size_bytes for one in published)
+        merger._node.disk = DiskStatus(total_bytes=10 * sum(one.size_bytes for one in published))
         assert not await merger._choose_inputs(nodes[1].services.topics.get(topic.topic_id.bytes), published)
-        merger.get_disk_bytes = lambda: 1 << 40
+        merger._node.disk = DiskStatus(total_bytes=1 << 40)
         await merger.check()
         assert nodes.history(1, "s").published[0].numbers == range(8)
         await wait_until_placed(nodes, 1)
@@ -136,7 +137,7 @@ async def test_a_split_that_no_node_has_is_left_out_of_merges(tmp_path, monkeypa
         # This has no effect if node 2 is the holder already.
         command = SetHolders(lost.topic_id, 0, lost.version, (1,), HolderRecord((2,), lost.size_bytes))
         await nodes.node(1).shard_access.submit(0, command)
-        services.run_merges.get_disk_bytes = lambda: 1 << 40
+        services.run_merges._node.disk = DiskStatus(total_bytes=1 << 40)
         await nodes.until(lambda: 0 not in nodes.list_stored_splits(1) and not services.sealer.is_busy(lost.topic_id))
         shutil.rmtree(split_folder(tmp_path / "node2" / "topics", lost.topic_id, 0))
         for _ in range(2):

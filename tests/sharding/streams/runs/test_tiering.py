@@ -10,6 +10,7 @@ import pytest
 from sharding.cluster.remote_catalog import ObjectState
 from sharding.errors import RemoteStorageError
 from sharding.remote import guarded_bucket, janitor
+from sharding.shards.disk_status import DiskStatus
 from sharding.streams.runs import evictor, file_removal, merger, tiered_space, transfer, uploader
 from store.model.events import TimeRange
 from store.model.queries import AggregateQuery, EventsQuery
@@ -202,7 +203,7 @@ async def test_evicted_splits_are_merged_and_rewritten_within_the_disk_and_evict
                 nodes[1].services.topics.get(topic.topic_id.bytes), history.published
             )
         with monkeypatch.context() as patch:
-            patch.setattr(merges, "get_spare_bytes", lambda: 0)
+            patch.setattr(merges._node, "disk", DiskStatus(spare_bytes=0))
             merging = asyncio.ensure_future(merges.check())
             await nodes.until(lambda: merges.is_waiting_for_space)
             assert len(history.published) == 9
@@ -283,7 +284,7 @@ async def test_the_splits_of_an_uploaded_stream_fit_into_the_disk_reserve(tmp_pa
     async with spread_cluster(tmp_path, 1, MemoryBucket().settings()) as nodes:
         topic_id = (await create_history(nodes, 0)).topic_id.bytes
         space, topics = nodes[1].services.sealer.space, nodes[1].services.topics
-        space.get_reserve_bytes = lambda: 256 << 20
+        space._node.disk = DiskStatus(working_bytes=256 << 20)
         assert not space.is_cut_due(topics.find(topic_id), 63 << 20, is_sealing=False)
         assert space.is_cut_due(topics.find(topic_id), 64 << 20, is_sealing=True)
         await configure(nodes, remote_log_copy_disable="true")
