@@ -28,10 +28,10 @@ from typing import NamedTuple
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from benchmarks.apache_kafka import ApacheKafka, client_settings, memory_mib
-from benchmarks.costs.meters import cpu_s_by_pid
-from benchmarks.interpreter import describe_interpreter
 from benchmarks.produce_rate import Load, Rate, push
+from benchmarks.runner.interpreter import describe_interpreter
+from benchmarks.runner.meters import cpu_s_by_pid
+from benchmarks.systems.apache_kafka import ApacheKafka, client_settings, memory_mib
 from tests.support.certificates import Authority
 from tests.support.server_cluster import ProcessCluster
 

@@ -30,12 +30,11 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from confluent_kafka import Producer
 
+from benchmarks.runner.meters import cpu_s_by_pid, memory_mib
+from benchmarks.runner.results import number, table
+from benchmarks.systems.questdb import QuestDb
+from benchmarks.workloads.query_workloads import Query, Workload, make_hosts, make_trades
 from tests.support.server_process import NodeProcess
-
-from .costs.meters import cpu_s_by_pid, memory_mib
-from .costs.results import number, table
-from .query_workloads import Query, Workload, make_hosts, make_trades
-from .questdb import QuestDb
 
 WORKLOADS: Final = {"trades": (make_trades, 5_000_000), "hosts": (make_hosts, 4_320_000)}
 STATES: Final = ("live", "sealed", "cold")

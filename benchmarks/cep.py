@@ -35,8 +35,8 @@ import orjson
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 import cep
-from benchmarks.apache_kafka import cpu_seconds
 from benchmarks.apps.bars_plan import DECODINGS, make_bars
+from benchmarks.systems.apache_kafka import cpu_seconds
 from cep.dsl.streams import MergeContext, MergePlan, Stream
 from cep.engine.attribute_usage import find_usage
 from cep.engine.columns import Columns

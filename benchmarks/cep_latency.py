@@ -19,9 +19,8 @@ import orjson
 import psutil
 from confluent_kafka import Consumer, Producer, TopicPartition
 
+from benchmarks.cep import KEYS, wait_until, worker
 from tests.support.server_process import NodeProcess
-
-from .cep import KEYS, wait_until, worker
 
 LATENESS_MS = 200
 STEPS_PER_SECOND = 50

@@ -16,6 +16,8 @@ from pathlib import Path
 
 import numpy as np
 
+from benchmarks.sealing_rate import cpu_seconds
+from benchmarks.workloads.synthetic_trades import SCHEMA, Trades
 from gateway.history.execution import EventSelection, HistoryExecutor
 from gateway.history.plan import QueryPlan
 from gateway.history.planner import plan_query
@@ -27,9 +29,6 @@ from store.runs.format import compute_digest
 from store.runs.manifest import RunKind
 from store.runs.reader import RunFile
 from store.runs.writer import DIGEST_MASK, RunWriter
-
-from .sealing_rate import cpu_seconds
-from .synthetic_trades import SCHEMA, Trades
 
 SHARE = 2e-6
 

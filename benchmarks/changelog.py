@@ -14,8 +14,8 @@ from typing import NamedTuple
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from benchmarks.apache_kafka import ApacheKafka
 from benchmarks.sealing_rate import cpu_seconds
+from benchmarks.systems.apache_kafka import ApacheKafka
 from tests.support.polling import wait_until
 from tests.support.server_process import NodeProcess
 

@@ -20,12 +20,11 @@ from typing import NamedTuple
 
 from playwright.sync_api import Browser, CDPSession, Page, sync_playwright
 
+from benchmarks.large_topic import TOPIC, generate_topic
+from benchmarks.load_rate import cpu_s
+from benchmarks.workloads.synthetic_trades import Trades
 from tests.browser.conftest import FLAGS
 from tests.support.server_process import NodeProcess
-
-from .large_topic import TOPIC, generate_topic
-from .load_rate import cpu_s
-from .synthetic_trades import Trades
 
 SCROLLED_ROWS = 100_000
 FRAMES = 300

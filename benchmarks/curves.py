@@ -11,9 +11,9 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from .costs import points
-from .costs.plots import Panel, draw
-from .costs.results import PointMetrics, Results, machine, make_parser, run, table, with_ratio, write_section
+from benchmarks.costs import points
+from benchmarks.costs.plots import Panel, draw
+from benchmarks.runner.results import PointMetrics, Results, machine, make_parser, run, table, with_ratio, write_section
 
 
 @dataclass(frozen=True, slots=True)

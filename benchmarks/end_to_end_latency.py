@@ -22,8 +22,8 @@ from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from matplotlib.figure import Figure
 
-from benchmarks.apache_kafka import ApacheKafka, run_client
-from benchmarks.interpreter import describe_interpreter
+from benchmarks.runner.interpreter import describe_interpreter
+from benchmarks.systems.apache_kafka import ApacheKafka, run_client
 from sharding.packs.retention import CHECK_S
 from tests.support.server_cluster import ProcessCluster
 

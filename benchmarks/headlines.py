@@ -9,7 +9,7 @@ import sys
 from collections.abc import Mapping
 from pathlib import Path
 
-from benchmarks.interpreter import describe_interpreter
+from benchmarks.runner.interpreter import describe_interpreter
 
 # Each value is a module with its arguments.
 COMMANDS: Mapping[str, str] = {

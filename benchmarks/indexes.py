@@ -19,6 +19,7 @@ import duckdb
 import numpy as np
 import pyarrow as pa
 
+from benchmarks.workloads.synthetic_trades import SCHEMA, Trades
 from store.model.queries import Condition, EventsQuery
 from store.model.schema import Schema
 from store.query.arrow_results import events_table
@@ -27,8 +28,6 @@ from store.runs.format import compute_digest
 from store.runs.manifest import RunKind
 from store.runs.reader import RunFile
 from store.runs.writer import DIGEST_MASK, RunWriter
-
-from .synthetic_trades import SCHEMA, Trades
 
 INDEXED = Schema.of({**SCHEMA.declared(), "account": "string"}, (), ["account"])
 UNINDEXED = INDEXED.indexed_by(())

@@ -15,10 +15,9 @@ from typing import NamedTuple
 
 from confluent_kafka import Producer
 
+from benchmarks.sealing_rate import DEADLINE_S, SCHEMA, TOPIC, cpu_seconds, read_counts
 from tests.support.polling import wait_until
 from tests.support.server_process import NodeProcess, node_of_checkout
-
-from .sealing_rate import DEADLINE_S, SCHEMA, TOPIC, cpu_seconds, read_counts
 
 FIRST_MS, STEP_MS, DELAY_MS = 1_767_600_000_000, 10, 505
 ROW_COUNT = 20_011

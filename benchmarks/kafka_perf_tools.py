@@ -16,8 +16,8 @@ from typing import NamedTuple
 
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from benchmarks.apache_kafka import ApacheKafka, run_client
-from benchmarks.interpreter import describe_interpreter
+from benchmarks.runner.interpreter import describe_interpreter
+from benchmarks.systems.apache_kafka import ApacheKafka, run_client
 from tests.support.server_cluster import ProcessCluster
 
 ROWS = ((1_000, "all"), (100, "all"), (1_000, "1"))

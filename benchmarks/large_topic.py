@@ -21,6 +21,7 @@ from typing import Final
 import anyio
 import anyio.to_thread
 
+from benchmarks.workloads.synthetic_trades import SCHEMA, TickEvents, Trades
 from raft.interfaces import GroupId
 from sharding.api.topics import NewTopic, Topic
 from sharding.cluster.catalog_commands import Cut
@@ -41,8 +42,6 @@ from store.runs.reader import RunFile
 from store.runs.writer import DIGEST_MASK, RunWriter, make_folder
 from timesplit.assembly.wiring import open_directory, wall_ms, wire_node
 from timesplit.config.settings import Settings
-
-from .synthetic_trades import SCHEMA, TickEvents, Trades
 
 TOPIC: Final = "trades"
 CATALOG: Final = 0

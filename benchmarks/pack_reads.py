@@ -22,7 +22,7 @@ from typing import NamedTuple
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from benchmarks.apache_kafka import ApacheKafka
+from benchmarks.systems.apache_kafka import ApacheKafka
 from sharding.maintenance.disk_usage import measure_used_bytes
 from tests.support.polling import wait_until
 from tests.support.server_process import NodeProcess

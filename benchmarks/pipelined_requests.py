@@ -23,9 +23,9 @@ from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from benchmarks.against_kafka import wait_until_writable
-from benchmarks.apache_kafka import ApacheKafka
-from benchmarks.interpreter import describe_interpreter
 from benchmarks.produce_rate import Load, push
+from benchmarks.runner.interpreter import describe_interpreter
+from benchmarks.systems.apache_kafka import ApacheKafka
 from tests.support.server_process import NodeProcess
 
 T = TypeVar("T")

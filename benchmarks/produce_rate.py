@@ -17,8 +17,8 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import NamedTuple
 
-from benchmarks.costs.meters import cpu_s_by_pid
-from benchmarks.interpreter import describe_interpreter
+from benchmarks.runner.interpreter import describe_interpreter
+from benchmarks.runner.meters import cpu_s_by_pid
 from gateway.wire.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tests.support.raw_kafka import batch_of, request_frame
 from tests.support.server_process import NodeProcess, node_of_checkout

@@ -27,12 +27,11 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from benchmarks.large_topic import TOPIC, generate_topic
+from benchmarks.sealing_rate import cpu_seconds
+from benchmarks.workloads.synthetic_trades import Trades
 from store.model.events import TimeRange
 from tests.support.server_process import NodeProcess
-
-from .large_topic import TOPIC, generate_topic
-from .sealing_rate import cpu_seconds
-from .synthetic_trades import Trades
 
 AGGREGATES = "count,sum(price),min(price),max(price),mean(price)"
 COLUMNS = "_ts,_partition,_offset,symbol,price,qty,is_buy"

@@ -22,14 +22,13 @@ import anyio.to_thread
 import numpy as np
 import uvloop
 
+from benchmarks.large_topic import TOPIC
+from benchmarks.queries import Connection, aggregate_query
 from raft.interfaces import GroupId
 from store.model.events import TimeRange
 from timesplit.assembly.wiring import open_directory, wire_node
 from timesplit.config.settings import Settings
 from timesplit.server.listeners import Listeners
-
-from .large_topic import TOPIC
-from .queries import Connection, aggregate_query
 
 WARM: Final = 10
 QUERY_MODULES: Final = frozenset(("sharding.streams.stream", "gateway.http.result_formats"))

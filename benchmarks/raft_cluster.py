@@ -26,9 +26,9 @@ from statistics import median
 
 import uvloop
 
-from benchmarks.interpreter import describe_interpreter
 from benchmarks.raft_log import ClosedLoop
-from benchmarks.replication_floor import FloorGroup, FloorNode
+from benchmarks.runner.interpreter import describe_interpreter
+from benchmarks.systems.replication_floor import FloorGroup, FloorNode
 from raft.clock import LoopClock
 from raft.configuration import Peer
 from raft.group import Group

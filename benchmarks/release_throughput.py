@@ -13,8 +13,8 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from benchmarks.against_kafka import ROWS, Side, Speed, measure
-from benchmarks.interpreter import describe_interpreter
 from benchmarks.release_cpu import build_release, start_cluster
+from benchmarks.runner.interpreter import describe_interpreter
 from tests.support.last_release import ROOT
 
 NODE_COUNT = 3

@@ -19,6 +19,7 @@ from typing import NamedTuple
 import numpy as np
 from confluent_kafka import Producer
 
+from benchmarks.runner.meters import cpu_s, start_nodes
 from tests.support.polling import wait_until
 from tests.support.remote_processes import (
     DEADLINE_S,
@@ -33,8 +34,6 @@ from tests.support.remote_processes import (
 from tests.support.s3_proxy import S3Proxy
 from tests.support.s3_servers import S3Server, run_seaweedfs
 from tests.support.server_process import NodeProcess
-
-from .costs.meters import cpu_s, start_nodes
 
 VARIANTS = ("local", "stalled", "local again", "uploading")
 RECORD_BYTES = 10_000

@@ -17,6 +17,7 @@ from random import Random
 from typing import NamedTuple
 from urllib.parse import urlencode
 
+from benchmarks.runner.meters import cpu_s
 from tests.support.remote_processes import (
     EVICT_ALL,
     MIB,
@@ -35,8 +36,6 @@ from tests.support.s3_proxy import S3Proxy
 from tests.support.s3_servers import ServedBucket, run_seaweedfs
 from tests.support.server_cluster import ProcessCluster
 from tests.support.server_process import NodeProcess
-
-from .costs.meters import cpu_s
 
 # Fetches read the log's records from the disk even after their eviction.
 SHORT_LOG = {"TIMESPLIT_SEGMENT_BYTES": str(4 * MIB), "TIMESPLIT_LOG_KEEP_BYTES": str(8 * MIB)}

@@ -17,6 +17,7 @@ from pathlib import Path
 from threading import Event
 from typing import NamedTuple
 
+from benchmarks.runner.meters import cpu_s, memory_mib
 from tests.support.remote_processes import (
     MIB,
     TIERED,
@@ -32,8 +33,6 @@ from tests.support.s3_servers import ServedBucket, run_seaweedfs
 from tests.support.server_cluster import ProcessCluster
 from tests.support.server_process import NodeProcess
 from tests.support.small_disk import KINDS, small_disk
-
-from .costs.meters import cpu_s, memory_mib
 
 SAMPLE_S = 0.5
 FULL = 2

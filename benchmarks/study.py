@@ -14,12 +14,21 @@ from pathlib import Path
 from statistics import geometric_mean
 from typing import Final, NamedTuple
 
+from benchmarks.costs.cells import Cell, measure
+from benchmarks.costs.plots import Panel, draw
+from benchmarks.runner.meters import start_nodes
+from benchmarks.runner.results import (
+    PointMetrics,
+    Results,
+    machine,
+    make_parser,
+    number,
+    run,
+    table,
+    with_ratio,
+    write_section,
+)
 from tests.support.server_process import NodeProcess
-
-from .costs.cells import Cell, measure
-from .costs.meters import start_nodes
-from .costs.plots import Panel, draw
-from .costs.results import PointMetrics, Results, machine, make_parser, number, run, table, with_ratio, write_section
 
 PAGE: Final = "performance/insert-study.md"
 ACKS: Final = ("quorum", "buffer")

@@ -13,6 +13,8 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple
 
+from benchmarks.runner.meters import cpu_s, memory_mib
+from benchmarks.workloads.sensor_events import SCHEMA, generate_backlog
 from tests.support.polling import wait_until
 from tests.support.sync_processes import (
     DEADLINE_S,
@@ -26,9 +28,6 @@ from tests.support.sync_processes import (
     start_edge,
 )
 from tests.support.tcp_relay import TcpRelay
-
-from .costs.meters import cpu_s, memory_mib
-from .sensor_events import SCHEMA, generate_backlog
 
 WEEK_MS = 7 * 86_400_000
 IDLE_S = 3.0

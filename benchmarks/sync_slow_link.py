@@ -16,12 +16,11 @@ from pathlib import Path
 from random import Random
 from typing import NamedTuple
 
+from benchmarks.sync_backlog import insert_events
+from benchmarks.workloads.sensor_events import SCHEMA, generate_backlog, generate_readings
 from tests.support.polling import wait_until
 from tests.support.sync_processes import DEADLINE_S, TOPIC, Event, check_channel, read_clock_ms, start_cloud, start_edge
 from tests.support.tcp_relay import TcpRelay
-
-from .sensor_events import SCHEMA, generate_backlog, generate_readings
-from .sync_backlog import insert_events
 
 HOUR_MS = 3_600_000
 CAUGHT_UP_MS = 10_000

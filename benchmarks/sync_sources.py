@@ -24,6 +24,8 @@ from typing import NamedTuple
 import numpy as np
 import uvloop
 
+from benchmarks.runner.meters import cpu_s, memory_mib
+from benchmarks.workloads.sensor_events import SCHEMA, generate_readings
 from sharding.sync.messages import CONTENT_TYPE, Delivery, decode_receipt, encode_message
 from tests.support.polling import until_true
 from tests.support.scripted_edge import ScriptedEdge
@@ -39,9 +41,6 @@ from tests.support.sync_processes import (
     read_clock_ms,
     start_cloud,
 )
-
-from .costs.meters import cpu_s, memory_mib
-from .sensor_events import SCHEMA, generate_readings
 
 EDGE_LATENESS_MS = 2_000
 POLL_S = 0.02

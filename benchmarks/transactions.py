@@ -18,7 +18,7 @@ from typing import NamedTuple
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from benchmarks.apache_kafka import ApacheKafka
+from benchmarks.systems.apache_kafka import ApacheKafka
 from tests.support.server_cluster import ProcessCluster
 
 COMMIT_EVERY_S = 0.1

@@ -23,11 +23,10 @@ import numpy as np
 import pyarrow as pa
 
 from benchmarks.queries import ARROW
+from benchmarks.runner.meters import cpu_s, measure_cpu_s
+from benchmarks.runner.results import PointMetrics
 from tests.support.polling import wait_until
 from tests.support.server_process import NodeProcess
-
-from .meters import cpu_s, measure_cpu_s
-from .results import PointMetrics
 
 STREAMS: Final = 5
 WRITERS_PER_STREAM: Final = 2

@@ -16,13 +16,14 @@ from urllib.parse import urlencode
 
 from benchmarks.large_topic import NEWEST, TOPIC
 from benchmarks.queries import ARROW, BenchmarkQuery, aggregate_query, scan_query, window_query
-from benchmarks.synthetic_trades import START_MS
+from benchmarks.runner.meters import cpu_s, idle_percent, measure_cpu_s, memory_mib, start_nodes
+from benchmarks.runner.results import ROOT, PointMetrics
+from benchmarks.workloads.synthetic_trades import START_MS
 from gateway.wire.messages.api_versions import ApiVersionsRequest
 from store.model.events import TimeRange
 from tests.support.produce import fetch_request, fetched
 from tests.support.server_process import NodeProcess
 
-from .meters import cpu_s, idle_percent, measure_cpu_s, memory_mib, start_nodes
 from .producer import (
     TopicAndPartition,
     batch,
@@ -33,7 +34,6 @@ from .producer import (
     produce,
     produce_until_accepted,
 )
-from .results import ROOT, PointMetrics
 
 IDLE_S: Final = 5.0
 SETTLE_S: Final = 6.0

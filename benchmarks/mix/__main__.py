@@ -21,9 +21,9 @@ import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, nullcontext
 
-from benchmarks.apache_kafka import ApacheKafka
-from benchmarks.costs.meters import start_nodes
-from benchmarks.interpreter import describe_interpreter
+from benchmarks.runner.interpreter import describe_interpreter
+from benchmarks.runner.meters import start_nodes
+from benchmarks.systems.apache_kafka import ApacheKafka
 
 from .dashboards import QUERIES_PER_S, refresh_panels
 from .idle import measure_idle_cores

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 import psutil
 
-from benchmarks.costs.meters import cpu_s_by_pid
+from benchmarks.runner.meters import cpu_s_by_pid
 from tests.support.server_process import NodeProcess
 
 from .clients import JavaClients, LibrdkafkaClients, Step

@@ -6,8 +6,8 @@ import time
 
 import psutil
 
-from benchmarks.costs.meters import memory_mib
 from benchmarks.mix.problems import Problems
+from benchmarks.runner.meters import memory_mib
 from sharding.maintenance.disk_usage import measure_used_bytes
 from tests.support.server_cluster import ProcessCluster
 from tests.support.server_process import NodeProcess

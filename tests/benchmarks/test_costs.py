@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from benchmarks import curves, study
-from benchmarks.costs.results import ROOT, PointMetrics, Results, number, write_section
 from benchmarks.curves import CURVES
+from benchmarks.runner.results import ROOT, PointMetrics, Results, number, write_section
 
 
 def make_options(folder: Path) -> list[str]:

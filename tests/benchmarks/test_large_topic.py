@@ -7,7 +7,7 @@ import pyarrow as pa
 
 import timesplit
 from benchmarks.large_topic import TOPIC, generate_topic
-from benchmarks.synthetic_trades import START_MS, Trades
+from benchmarks.workloads.synthetic_trades import START_MS, Trades
 from timesplit.offline.check import check_directory
 
 TRADES = Trades(count=20_000, tick_events=1_024)

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from benchmarks.sensor_events import SCHEMA, generate_backlog
+from benchmarks.workloads.sensor_events import SCHEMA, generate_backlog
 from tests.support.sync_processes import check_channels
 
 EVENTS = [*generate_backlog(3, 0, 1_000)]

@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from benchmarks.synthetic_trades import SCHEMA, Trades
+from benchmarks.workloads.synthetic_trades import SCHEMA, Trades
 from store.index.tick_emission import TickTable
 from store.model.ticks import no_tick
 from store.runs.format import compute_digest, extract_keys, record_schema

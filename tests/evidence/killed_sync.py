@@ -25,7 +25,7 @@ from itertools import islice
 from pathlib import Path
 from random import Random
 
-from benchmarks.sensor_events import SCHEMA, generate_readings
+from benchmarks.workloads.sensor_events import SCHEMA, generate_readings
 from tests.support.polling import wait_until
 from tests.support.server_process import NodeProcess
 from tests.support.sync_processes import (

@@ -25,7 +25,7 @@ import orjson
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from benchmarks.apache_kafka import ApacheKafka
+from benchmarks.systems.apache_kafka import ApacheKafka
 from tests.cep.runtime.test_app import T0, brute_force, end_offset, worker
 from tests.support.server_process import NodeProcess
 

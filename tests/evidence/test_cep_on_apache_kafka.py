@@ -9,7 +9,7 @@ import pytest
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic, ResourceType
 
-from benchmarks.apache_kafka import ApacheKafka
+from benchmarks.systems.apache_kafka import ApacheKafka
 from tests.cep.runtime.test_app import T0, brute_force, rows, worker
 from tests.examples.test_usage_for_billing import check_bills
 from tests.support.server_process import NodeProcess

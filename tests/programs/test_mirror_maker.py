@@ -22,7 +22,7 @@ from confluent_kafka.admin import (
     ResourceType,
 )
 
-from benchmarks.apache_kafka import ApacheKafka
+from benchmarks.systems.apache_kafka import ApacheKafka
 from sharding.topics.configs import TIMESPLIT_SETTING_NAMES, TOPIC_SETTINGS
 from tests.clients.kafka_tools import jars
 from tests.support.manual_pages import commands

@@ -18,7 +18,7 @@ import pytest
 from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from benchmarks.apache_kafka import ApacheKafka
+from benchmarks.systems.apache_kafka import ApacheKafka
 from tests.support.server_process import NodeProcess
 
 pytestmark = [pytest.mark.evidence, pytest.mark.timeout(900)]

@@ -1,0 +1,1 @@
+"""The systems that Timesplit is compared with."""

@@ -1,0 +1,1 @@
+"""Generated events and queries."""
