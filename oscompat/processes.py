@@ -9,6 +9,13 @@ from typing import Final
 
 PR_SET_PDEATHSIG: Final = 1
 POLL_INTERVAL_S: Final = 0.05
+LAUNCHER_VARIABLE: Final = "WORKER_LAUNCHER_PID"
+"""Set by a parent whose starting thread outlives the worker. Nodes of earlier releases do not guarantee that."""
+
+
+def exit_with_launcher() -> None:
+    if (parent := os.environ.get(LAUNCHER_VARIABLE)) and not exit_with_parent(int(parent)):
+        raise SystemExit
 
 
 def exit_with_parent(parent: int) -> bool:

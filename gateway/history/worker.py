@@ -14,6 +14,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final, cast
 
 from oscompat.memory import limit_memory
+from oscompat.processes import exit_with_launcher
 from store.errors import InvalidQueryError, QueryTooLargeError
 
 from ..worker_processes.frames import EMPTY, FrameChannel, encode_ipc_stream, open_ipc_stream
@@ -81,6 +82,7 @@ def _to_error_response(error: Exception) -> HistoryFailure:
 
 
 def main(memory_bytes: int, connection: socket.socket) -> None:
+    exit_with_launcher()
     with suppress(OSError):
         os.nice(NICE)
     # Reference counting frees the events. Searching them for cycles would take longer than all other work.

@@ -5,15 +5,13 @@
 
 from __future__ import annotations
 
-import socket
-import subprocess
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from threading import Lock
 from typing import TYPE_CHECKING, Final, cast
 
 from sharding.errors import OverloadedError
-from sharding.runtime.subprocess_jobs import make_module_command
+from sharding.runtime.workers import SOCKET, WorkerPool, WorkerProcess, WorkerProgram
 from store.errors import InvalidQueryError, QueryTooLargeError
 
 from ..worker_processes.frames import EMPTY, FrameChannel, encode_ipc_stream, open_ipc_stream
@@ -40,7 +38,7 @@ ERRORS: Final[Mapping[HistoryFault, type[Exception]]] = {
     HistoryFault.SIZE: QueryTooLargeError,
     HistoryFault.OWN: HistoryEndedError,
 }
-WORKER: Final = f"{__name__.rpartition('.')[0]}.worker"
+WORKER: Final = WorkerProgram(f"{__name__.rpartition('.')[0]}.worker")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -53,33 +51,16 @@ class HistorySettings:
     """The time that a query may take to produce its first rows, and each later batch of its result."""
 
 
-class HistoryProcess:
+class HistoryProcess(WorkerProcess):
     """The node's handle for a history worker. It runs one query at a time, and serves one thread at a time."""
 
     def __init__(self, memory_bytes: int) -> None:
         """Start the worker without waiting until it is ready. Raises: OSError."""
-        node_end, worker_end = socket.socketpair()
-        command = make_module_command(WORKER, [str(memory_bytes), str(worker_end.fileno())])
-        with worker_end:
-            self._process = subprocess.Popen(  # noqa: S603 - our own program
-                command.argv,
-                cwd=command.folder,
-                env=command.environment,
-                stdin=subprocess.DEVNULL,
-                pass_fds=[worker_end.fileno()],
-                start_new_session=True,  # Ctrl-C in a terminal must reach only the node.
-            )
-        self._frames = FrameChannel(node_end, cast("type[HistoryResponse]", HistoryResponse))
+        super().__init__(WORKER, memory_bytes, SOCKET)
+        self.pid = self.wait_for_start()
+        self._frames = FrameChannel(self.socket, cast("type[HistoryResponse]", HistoryResponse))
         self.has_pending = False
         """Whether events that the worker has received may still contribute to a result row."""
-
-    @property
-    def pid(self) -> int:
-        return self._process.pid
-
-    @property
-    def is_running(self) -> bool:
-        return self._process.poll() is None
 
     def begin(self, query: CepQuery, settled_ms: int) -> None:
         """Start a query in the worker. Raises: HistoryEndedError."""
@@ -108,16 +89,6 @@ class HistoryProcess:
                 case HistoryFailure(reason, fault):
                     raise ERRORS[fault](reason)
 
-    def kill(self) -> None:
-        """Kill the worker without blocking. A thread that is waiting for its response gets an error."""
-        self._process.kill()
-
-    def close(self) -> None:
-        """Kill the worker, close its socket and wait for it to exit. No other thread may be using it."""
-        self.kill()
-        self._frames.close()
-        self._process.wait()
-
     def _send(self, message: HistoryWorkerRequest, rows: memoryview = EMPTY) -> None:
         try:
             self._frames.send(message, rows)
@@ -130,7 +101,7 @@ class HistoryWorkerPool:
 
     def __init__(self, settings: HistorySettings) -> None:
         self.settings = settings
-        self._idle: list[HistoryProcess] = []
+        self._idle = WorkerPool[HistoryProcess](settings.queries_max)
         self._active_count = 0
         self._lock = Lock()
         self._is_closed = False
@@ -143,33 +114,26 @@ class HistoryWorkerPool:
             if self._active_count == ACTIVE_MAX:
                 raise OverloadedError(f"All {ACTIVE_MAX} history worker processes are busy. Retry the query later.")
             self._active_count += 1
-            while self._idle:
-                process = self._idle.pop()
-                if process.is_running:
-                    return process
-                process.close()
         try:
-            return HistoryProcess(self.settings.memory_bytes)
-        except OSError:
+            return self._idle.take(self.settings.memory_bytes, SOCKET) or HistoryProcess(self.settings.memory_bytes)
+        except BaseException:
             with self._lock:
                 self._active_count -= 1
             raise
 
     def release(self, process: HistoryProcess, *, is_reusable: bool) -> None:
-        """Return a worker to the pool, or stop it if it cannot be reused or the pool is full. Blocks briefly.
+        """Return a worker to the pool, or stop it if it cannot be reused. Blocks briefly.
 
         `is_reusable` means that the worker has finished its query.
         """
         with self._lock:
             self._active_count -= 1
-            if is_reusable and not self._is_closed and len(self._idle) < self.settings.queries_max:
-                self._idle.append(process)
+            if is_reusable and not self._is_closed:
+                self._idle.put(process)
                 return
         process.close()
 
     def close(self) -> None:
         with self._lock:
             self._is_closed = True
-            idle, self._idle = self._idle, []
-        for process in idle:
-            process.close()
+        self._idle.clear()

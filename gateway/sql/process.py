@@ -8,14 +8,13 @@ from __future__ import annotations
 import os
 import select
 import socket
-import subprocess
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from threading import Lock
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, TypeVar, cast
 
-from sharding.runtime.subprocess_jobs import make_module_command
+from sharding.runtime.workers import SOCKET, WorkerProcess, WorkerProgram
 
 from ..worker_processes.frames import EMPTY, FrameChannel, encode_ipc_stream, open_ipc_stream
 from .errors import DuckDbError, SqlEndedError, SqlFault
@@ -44,11 +43,9 @@ if TYPE_CHECKING:
     import pyarrow as pa
 
 MIB: Final = 1 << 20
-WORKER: Final = f"{__name__.rpartition('.')[0]}.worker"
 ENVIRONMENT: Final = {"DUCKDB_JE_MALLOC_CONF": "retain:false"}
 """Makes DuckDB's allocator return unused memory to the system, because the process has a memory limit."""
-EXIT_WAIT_S: Final = 2.0
-"""How long to wait for the worker to exit after it has dropped a connection."""
+WORKER: Final = WorkerProgram(f"{__name__.rpartition('.')[0]}.worker", variables=ENVIRONMENT)
 ACCEPT_POLL_S: Final = 0.1
 """How often to check that the worker still runs while it has not accepted a connection."""
 IDLE_CHANNELS_MAX: Final = 2
@@ -69,43 +66,15 @@ class RowSource(Protocol):
     def batches(self) -> Iterator[pa.RecordBatch]: ...
 
 
-class SqlProcess:
+class SqlProcess(WorkerProcess):
     def __init__(self, folder: Path, memory_bytes: int, threads: int) -> None:
         """Start the worker without waiting until it is ready. `folder` contains the runs. Raises: OSError."""
-        self._control, worker_end = socket.socketpair()
-        self._control.setblocking(False)
+        super().__init__(WORKER, folder.absolute(), memory_bytes // MIB, threads, SOCKET, os.getpid(), ACCEPT_FLAG)
+        self.pid = self.wait_for_start()
+        self.socket.setblocking(False)
         self._lock = Lock()
-        self._is_killed = False
         self._count = 0
         self._idle: list[_Channel] = []
-        arguments = [
-            str(folder.absolute()),
-            str(memory_bytes // MIB),
-            str(threads),
-            str(worker_end.fileno()),
-            str(os.getpid()),
-            ACCEPT_FLAG,
-        ]
-        command = make_module_command(WORKER, arguments)
-        # This process runs users' SQL, and never needs the credentials of the object store.
-        environment = {name: value for name, value in command.environment.items() if not name.startswith("AWS_")}
-        with worker_end:
-            self._process = subprocess.Popen(  # noqa: S603 - our own program
-                command.argv,
-                cwd=command.folder,
-                env={**environment, **ENVIRONMENT},
-                stdin=subprocess.DEVNULL,
-                pass_fds=[worker_end.fileno()],
-                start_new_session=True,  # Ctrl-C in a terminal must reach only the node.
-            )
-
-    @property
-    def pid(self) -> int:
-        return self._process.pid
-
-    @property
-    def is_running(self) -> bool:
-        return not self._is_killed and self._process.poll() is None
 
     @contextmanager
     def connect(self) -> Generator[tuple[int, socket.socket, socket.socket]]:
@@ -121,7 +90,7 @@ class SqlProcess:
                 self._count += 1
                 number, ends = self._count, [worker_requests.fileno(), worker_pulls.fileno()]
                 try:
-                    socket.send_fds(self._control, [CONTROL_MESSAGE.pack(False, number)], ends)
+                    socket.send_fds(self.socket, [CONTROL_MESSAGE.pack(False, number)], ends)
                 except OSError:  # The worker has exited or hangs. The first request will report that.
                     self.kill()
             yield number, requests, pulls
@@ -153,25 +122,13 @@ class SqlProcess:
 
     def interrupt(self, number: int) -> None:
         with self._lock, suppress(OSError):
-            self._control.send(CONTROL_MESSAGE.pack(True, number))
-
-    def wait_for_exit(self) -> bool:
-        """Wait briefly for the worker to exit after a connection was lost, and return whether it has stopped."""
-        with suppress(subprocess.TimeoutExpired):
-            self._process.wait(EXIT_WAIT_S)
-        return not self.is_running
-
-    def kill(self) -> None:
-        """Kill the worker, which has no durable state. Does not block."""
-        self._is_killed = True
-        self._process.kill()
+            self.socket.send(CONTROL_MESSAGE.pack(True, number))
 
     def close(self) -> None:
-        """Kill the worker, and block until Linux has reclaimed all of its memory."""
         self.kill()
-        self._process.wait()
+        self.wait_for_exit(None)
         with self._lock:
-            self._control.close()
+            super().close()
             while self._idle:
                 self._idle.pop().close()
 

@@ -1,4 +1,4 @@
-"""The SQL worker process, which runs DuckDB: `python -m gateway.sql.worker FOLDER MEMORY THREADS SOCKET PARENT`.
+"""The SQL worker process, which runs DuckDB: `python -m gateway.sql.worker FOLDER MEMORY THREADS SOCKET ...`.
 
 DuckDB's memory limit does not count individual values, and one list can exceed the machine's memory. The whole process
 therefore has a limit too, and the node survives if the process fails. A statement can open only the files of its
@@ -25,6 +25,7 @@ import duckdb
 import pyarrow as pa
 
 from oscompat.memory import limit_memory
+from oscompat.processes import exit_with_launcher
 from store.limits.open_files import raise_open_files_limit
 
 from ..worker_processes.frames import EMPTY, FrameChannel, encode_ipc_stream, open_ipc_stream
@@ -59,8 +60,6 @@ BATCH_BYTES_MAX: Final = 8 * MIB
 """The maximum size of a result batch. Larger batches are split."""
 VALUES_SHARE: Final = 1.0
 """Extra memory for individual values and other allocations that DuckDB does not count, relative to its limit."""
-ORPHAN_S: Final = 5.0
-"""How long the worker may outlive the node if a forked copy of the node keeps the socket open."""
 FAULTS: Final[Mapping[str, SqlFault]] = {
     "Out of Memory Error": SqlFault.MEMORY,
     "INTERRUPT Error": SqlFault.INTERRUPTED,
@@ -70,19 +69,15 @@ FAULTS: Final[Mapping[str, SqlFault]] = {
 """Error categories by the prefix of DuckDB's message. All other errors are blamed on the statement."""
 
 
-def main(
-    folder: Path, memory_mib: int, threads: int, control: socket.socket, parent: int, *, acknowledges: bool
-) -> None:
+def main(folder: Path, memory_mib: int, threads: int, control: socket.socket, *, acknowledges: bool) -> None:
+    exit_with_launcher()
     raise_open_files_limit()
     databases = Databases(folder, memory_mib, threads)
     limit_memory(int(memory_mib * MIB * (1 + VALUES_SHARE)))
-    control.settimeout(ORPHAN_S)
     connections: dict[int, duckdb.DuckDBPyConnection] = {}
-    while os.getppid() == parent:
-        try:
-            command, ends, _, _ = socket.recv_fds(control, CONTROL_MESSAGE.size, 2)
-        except TimeoutError:
-            continue
+    control.settimeout(None)
+    while True:
+        command, ends, _, _ = socket.recv_fds(control, CONTROL_MESSAGE.size, 2)
         if len(command) < CONTROL_MESSAGE.size:
             return
         is_interrupted, number = CONTROL_MESSAGE.unpack(command)
@@ -337,7 +332,7 @@ def _split_batch(batch: pa.RecordBatch) -> Iterator[pa.RecordBatch]:
 
 
 if __name__ == "__main__":
-    runs_folder, memory, threads, descriptor, parent, *flags = sys.argv[1:]
+    runs_folder, memory, threads, descriptor, *flags = sys.argv[1:]
     node_socket = socket.socket(fileno=int(descriptor))
-    main(Path(runs_folder), int(memory), int(threads), node_socket, int(parent), acknowledges=ACCEPT_FLAG in flags)
+    main(Path(runs_folder), int(memory), int(threads), node_socket, acknowledges=ACCEPT_FLAG in flags)
     os._exit(0)  # Do not wait for the threads of abandoned statements.

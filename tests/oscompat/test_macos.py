@@ -31,7 +31,7 @@ def has_exited(process: psutil.Process) -> bool:
 @pytest.mark.clients
 def test_a_node_stores_seals_queries_and_recovers_with_full_syncs(tmp_path: Path) -> None:
     log = tmp_path / "syncs"
-    node = NodeProcess(tmp_path / "data", environment={**MACOS, "FULL_SYNC_LOG": str(log)}).start()
+    node = NodeProcess(tmp_path / "data", environment={**MACOS, "PYTHON_SYNC_LOG": str(log)}).start()
     try:
         node.post_json("/api/v1/topics", {"name": "orders", "schema": {"qty": "long"}})
         node.post_json("/api/v1/topics/orders/records", {"records": [{"value": {"qty": 3}}]})

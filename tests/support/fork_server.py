@@ -26,7 +26,14 @@ from importlib import import_module
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-PROGRAMS = ("timesplit", "store.worker", "gateway.sql.worker", "gateway.history.worker")
+PROGRAMS = (
+    "timesplit",
+    "store.worker",
+    "gateway.sql.worker",
+    "gateway.history.worker",
+    "gateway.registry.formats.worker",
+    "timesplit.iceberg.worker",
+)
 PRELOADED = (
     "timesplit.cli",
     "timesplit.commands.serve",

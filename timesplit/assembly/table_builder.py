@@ -1,8 +1,6 @@
 """Runs the job of an Iceberg table in `timesplit.iceberg.worker`, so that the node never loads pyiceberg."""
 
-import asyncio
 import os
-from contextlib import suppress
 from importlib.util import find_spec
 from typing import Final
 
@@ -10,11 +8,12 @@ import anyio
 import msgspec
 
 from sharding.api.iceberg import FileRequest, FileServer, TableBuilder, TableJob, TableResult
-from sharding.runtime.subprocess_jobs import make_module_command
+from sharding.runtime.subprocess_jobs import exchange_frames
+from sharding.runtime.workers import WorkerProcess, WorkerProgram
 from store.errors import JobError
-from store.jobs.base import FRAME_LENGTH, JobResult
+from store.jobs.base import JobResult
 
-WORKER: Final = "timesplit.iceberg.worker"
+WORKER: Final = WorkerProgram("timesplit.iceberg.worker", "stdout", is_background=True)
 SILENCE_MAX_S: Final = 600.0
 """A worker is killed if it makes no request for this long. A job has a finite number of them."""
 
@@ -32,36 +31,23 @@ def find_table_builder() -> TableBuilder | None:
 
 async def build_table(job: TableJob, serve: FileServer) -> TableResult:
     """Implement `TableBuilder`. The process has ended when this returns or raises, so it writes no more files."""
-    argv, folder, environment = make_module_command(WORKER, [str(os.getpid())])
-    environment = {name: text for name, text in environment.items() if not name.startswith("AWS_")}
-    pipe = asyncio.subprocess.PIPE
-    process = await asyncio.create_subprocess_exec(*argv, stdin=pipe, stdout=pipe, cwd=folder, env=environment)
+    process = WorkerProcess(WORKER, os.getpid())
     try:
         message = await _exchange(process, msgspec.msgpack.encode(job))
         while not isinstance(message, JobEnd):
             message = await _exchange(process, await serve(message))
     finally:
-        with suppress(ProcessLookupError):
-            process.kill()
-        with anyio.CancelScope(shield=True):
-            await process.communicate()
+        await process.aclose()
     if message.outcome.result is None:
         raise JobError(message.outcome.error)
     return msgspec.msgpack.decode(message.outcome.result, type=TableResult)
 
 
-async def _exchange(process: asyncio.subprocess.Process, frame: bytes) -> FileRequest | JobEnd:
-    assert process.stdin is not None
-    assert process.stdout is not None
+async def _exchange(process: WorkerProcess, frame: bytes) -> FileRequest | JobEnd:
     with anyio.move_on_after(SILENCE_MAX_S):
+        (response,) = await exchange_frames(process, frame)
         try:
-            process.stdin.writelines((FRAME_LENGTH.pack(len(frame)), frame))
-            await process.stdin.drain()
-            (length,) = FRAME_LENGTH.unpack(await process.stdout.readexactly(FRAME_LENGTH.size))
-            return msgspec.msgpack.decode(await process.stdout.readexactly(length), type=FileRequest | JobEnd)
-        # uvloop raises RuntimeError for a write to a closed pipe.
-        except (EOFError, ConnectionError, RuntimeError) as error:
-            raise JobError(f"The worker process exited with code {await process.wait()} without a result.") from error
+            return msgspec.msgpack.decode(response, type=FileRequest | JobEnd)
         except msgspec.DecodeError as error:
             raise JobError(f"The worker process is of another release. Restart the node. ({error})") from error
     raise JobError(f"The worker process made no progress for {SILENCE_MAX_S:.0f} s.")

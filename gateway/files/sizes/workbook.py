@@ -9,11 +9,13 @@ A trial covers all of these without a second parser for each format.
 
 import io
 import resource
-import subprocess
+import socket
 import sys
+from contextlib import closing, suppress
 from typing import Final
 
 from oscompat.memory import limit_memory
+from oscompat.processes import exit_with_launcher
 
 from ..errors import FileError, FileTooLargeError
 from .budget import SizeBudget, make_too_large_error
@@ -30,26 +32,27 @@ def check_workbook(content: bytes, bytes_max: int) -> None:
 
     Raises: FileTooLargeError, FileError, OSError.
     """
-    from sharding.runtime.subprocess_jobs import make_module_command  # the trial process starts faster without it
+    from sharding.runtime.workers import WorkerProcess, WorkerProgram  # the trial process starts faster without it
 
-    command = make_module_command(__name__, [str(bytes_max)])
-    try:
-        done = subprocess.run(  # noqa: S603 - our own program
-            command.argv,
-            input=content,
-            capture_output=True,
-            cwd=command.folder,
-            env=command.environment,
-            timeout=SECONDS_MAX,
-            check=False,
-        )
-    except subprocess.TimeoutExpired as error:
-        raise FileTooLargeError(f"reading the workbook takes more than {SECONDS_MAX:g} s: save it as CSV") from error
-    if done.returncode == TOO_LARGE_EXIT or done.returncode < 0:
+    def exchange() -> tuple[bytes, int | None]:
+        last_line = b""
+        with suppress(OSError):  # The exit code gives the reason.
+            process.socket.sendall(content)
+            process.socket.shutdown(socket.SHUT_WR)
+        with suppress(OSError), process.socket.makefile("rb") as errors:
+            for line in errors:
+                last_line = line.strip() or last_line
+        return last_line, process.wait_for_exit(None)
+
+    with closing(WorkerProcess(WorkerProgram(__name__, "stderr"), bytes_max)) as process:
+        try:
+            reason, code = process.submit(exchange).result(SECONDS_MAX)
+        except TimeoutError:
+            raise FileTooLargeError(f"reading the workbook takes more than {SECONDS_MAX:g} s: save it as CSV") from None
+    if code and (code == TOO_LARGE_EXIT or code < 0):
         raise make_too_large_error(bytes_max)
-    if done.returncode:
-        reason = done.stderr.decode(errors="replace").strip().rpartition("\n")[2]
-        raise FileError(f"the workbook cannot be read: {reason}")
+    if code:
+        raise FileError(f"the workbook cannot be read: {reason.decode(errors='replace')}")
 
 
 def _read_cells(bytes_max: int) -> int:
@@ -76,4 +79,5 @@ def _read_cells(bytes_max: int) -> int:
 
 
 if __name__ == "__main__":
+    exit_with_launcher()
     sys.exit(_read_cells(int(sys.argv[1])))

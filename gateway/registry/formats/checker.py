@@ -9,19 +9,15 @@ from __future__ import annotations
 
 import asyncio
 import signal
-import socket
-import subprocess
 from collections import Counter, OrderedDict
 from collections.abc import Sequence
 from contextlib import nullcontext, suppress
 from hashlib import sha256
 from typing import Final
 
-import anyio
-import anyio.to_thread
 import msgspec
 
-from sharding.runtime.subprocess_jobs import make_module_command
+from sharding.runtime.workers import SOCKET, WorkerPool, WorkerProcess, WorkerProgram
 
 from ...worker_processes.frames import FrameChannel
 from .messages import (
@@ -44,12 +40,11 @@ from .model import (
 )
 
 MIB: Final = 1 << 20
-WORKER: Final = f"{__name__.rpartition('.')[0]}.worker"
+WORKER: Final = WorkerProgram(f"{__name__.rpartition('.')[0]}.worker")
 CPU_S_MAX: Final = 10.0
 MEMORY_BYTES_MAX: Final = 512 * MIB
 RESPONSE_TIMEOUT_S: Final = 60.0
 """Catches a worker that hangs without using CPU time."""
-EXIT_WAIT_S: Final = 2.0
 IDLE_S: Final = 300.0
 WAITING_MAX: Final = 256
 REQUEST_BYTES_MAX: Final = 64 * MIB
@@ -63,37 +58,20 @@ ERRORS: Final = {
 }
 
 
-class _CheckerProcess:
+class _CheckerProcess(WorkerProcess):
     def __init__(self, cpu_s: float, memory_bytes: int) -> None:
-        """Start the worker without waiting until it is ready. Raises: OSError."""
+        super().__init__(WORKER, cpu_s, memory_bytes, SOCKET)
         self._cpu_s, self._memory_bytes = cpu_s, memory_bytes
-        node_end, worker_end = socket.socketpair()
-        command = make_module_command(WORKER, [str(cpu_s), str(memory_bytes), str(worker_end.fileno())])
-        with worker_end:
-            try:
-                self.process = subprocess.Popen(  # noqa: S603 - our own program
-                    command.argv,
-                    cwd=command.folder,
-                    env=command.environment,
-                    stdin=subprocess.DEVNULL,
-                    pass_fds=[worker_end.fileno()],
-                    start_new_session=True,  # Ctrl-C in a terminal must reach only the node.
-                )
-            except OSError:
-                node_end.close()
-                raise
-        node_end.settimeout(RESPONSE_TIMEOUT_S)
-        self._frames = FrameChannel(node_end, CheckerResponse)
+        self.socket.settimeout(RESPONSE_TIMEOUT_S)
+        self._frames = FrameChannel(self.socket, CheckerResponse)
 
     def exchange(self, request: CheckerRequest) -> CheckerResponse:
         """Send a request and block until the response arrives. If the worker exits, the response gives the cause."""
         with suppress(EOFError, OSError):
             self._frames.send(request)
             return self._frames.receive()[0]
-        with suppress(subprocess.TimeoutExpired):
-            self.process.wait(EXIT_WAIT_S)
-        status = self.process.returncode
-        self.close()
+        status = self.wait_for_exit()
+        self.stop()
         if status == -signal.SIGPROF:
             cause = f"Processing the schema takes more than {self._cpu_s:g} seconds of CPU time. Simplify the schema."
             return CheckerResponse(CheckerOutcome.TOO_SLOW, [cause])
@@ -106,11 +84,6 @@ class _CheckerProcess:
         ending = "did not respond" if status is None else f"exited with status {status}"
         return CheckerResponse(CheckerOutcome.UNAVAILABLE, [f"The schema checker {ending}. Retry the request."])
 
-    def close(self) -> None:
-        self.process.kill()
-        self.process.wait()
-        self._frames.close()
-
 
 class SchemaChecker:
     """Parses, compares and converts schemas. Recent results are cached. Every method raises CheckerUnavailableError."""
@@ -122,7 +95,7 @@ class SchemaChecker:
         self._check_lock = asyncio.Lock()
         """Lets only one request that is not a conversion wait for `_lock`."""
         self._waiting_counts = Counter[bool]()
-        self._idle_timer: asyncio.TimerHandle | None = None
+        self._pool = WorkerPool[_CheckerProcess](1, IDLE_S)
         self._is_closed = False
         self._cache: OrderedDict[bytes, CheckerResponse] = OrderedDict()
         self._cache_bytes = 0
@@ -169,7 +142,9 @@ class SchemaChecker:
     def close(self) -> None:
         """Stop the worker. A running request fails."""
         self._is_closed = True
-        self._stop_worker()
+        self._pool.clear()
+        if self._worker is not None:
+            self._worker.close()
 
     async def _request(self, request: CheckerRequest) -> list[str]:
         try:
@@ -212,30 +187,13 @@ class SchemaChecker:
     async def _exchange(self, request: CheckerRequest) -> CheckerResponse:
         if self._is_closed:
             raise CheckerUnavailableError("The node is shutting down. Retry the request on another node.")
-        if self._idle_timer is not None:
-            self._idle_timer.cancel()
-        if self._worker is None or self._worker.process.poll() is not None:
-            self._stop_worker()
-            try:
-                self._worker = _CheckerProcess(*self._limits)
-            except OSError as error:
-                raise CheckerUnavailableError(f"Cannot start the schema checker: {error}.") from error
         try:
-            response = await anyio.to_thread.run_sync(self._worker.exchange, request, abandon_on_cancel=True)
-        except BaseException:
-            # Otherwise the next request would receive the response to this one.
-            self._stop_worker()
-            raise
-        if not self._is_closed:
-            self._idle_timer = asyncio.get_running_loop().call_later(IDLE_S, self._stop_worker)
+            self._worker = worker = self._pool.take(*self._limits, SOCKET) or _CheckerProcess(*self._limits)
+            response = await worker.call(lambda: worker.exchange(request))
+        except OSError as error:
+            raise CheckerUnavailableError(f"Cannot start the schema checker: {error}.") from error
+        self._pool.put(worker)
         return response
-
-    def _stop_worker(self) -> None:
-        if self._idle_timer is not None:
-            self._idle_timer.cancel()
-        worker, self._worker = self._worker, None
-        if worker is not None:
-            worker.close()
 
 
 def _measure_entry(texts: Sequence[str]) -> int:

@@ -10,6 +10,7 @@ from contextlib import suppress
 from typing import Final, cast
 
 from oscompat.memory import limit_memory
+from oscompat.processes import exit_with_launcher
 
 from ...worker_processes.frames import FrameChannel
 from .messages import CheckerRequest
@@ -19,6 +20,7 @@ RECURSION_MAX: Final = 4_000
 
 
 def main(cpu_s: float, memory_bytes: int, connection: socket.socket) -> None:
+    exit_with_launcher()
     sys.setrecursionlimit(RECURSION_MAX)
     signal.signal(signal.SIGPROF, signal.SIG_DFL)
     limit_memory(memory_bytes)

@@ -362,7 +362,7 @@ async def test_an_endless_query_ends_at_its_deadline_or_when_its_client_leaves(
                 requester.start_soon(query_rows, history, ["t"], spec, ALL_EVENTS)
                 await until_true(lambda: len(started) > before, what="a worker has received the query")
                 requester.cancel_scope.cancel()
-        assert all(process._process.poll() is not None for process in started)
+        assert all(process.wait_for_exit(0) is not None for process in started)
         assert len(started) == 3
 
 
@@ -371,11 +371,11 @@ async def test_a_new_worker_replaces_one_that_has_exited(tmp_path: Path) -> None
         await fill(node, count=10)
         query = WindowAggregateSpec(windows=WindowsWanted(tumbling="1h"), measures=parse_measures("count"))
         rows = await query_rows(history, ["t"], query, ALL_EVENTS)
-        (process,) = history._pool._idle
+        (process,) = history._pool._idle._idle
         process.kill()
-        process._process.wait()
+        process.wait_for_exit(None)
         assert normalize_rows(await query_rows(history, ["t"], query, ALL_EVENTS)) == normalize_rows(rows)
-        assert history._pool._idle != [process]
+        assert process not in history._pool._idle._idle
 
 
 async def test_a_query_over_the_memory_limit_is_rejected_and_the_next_one_succeeds(tmp_path: Path) -> None:

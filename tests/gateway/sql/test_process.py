@@ -3,7 +3,6 @@
 import os
 import select
 import signal
-import sys
 from collections.abc import Iterator
 from contextlib import closing
 from datetime import UTC, date, datetime, time, timedelta
@@ -15,7 +14,6 @@ import anyio
 import duckdb
 import numpy as np
 import pandas as pd
-import psutil
 import pyarrow as pa
 import pytest
 
@@ -28,7 +26,6 @@ from gateway.sql.worker import interrupt
 from gateway.sql.worker_messages import Sandbox
 from sharding.errors import TimedOutError
 from store.errors import InvalidQueryError, QueryTooLargeError
-from tests.support.polling import until_true
 
 MIB = 1 << 20
 NOON = datetime(2020, 1, 1, 12)  # noqa: DTZ001 - deliberately without a time zone
@@ -77,13 +74,6 @@ def test_the_workers_socket_ends_stay_open_until_it_has_accepted_them(engine: Sq
         assert select.select([requests, pulls], [], [], 0)[0] == [], "the copies in transit were the only ones"
     with requests, pulls:
         assert requests.recv(1) == b""
-
-
-async def test_the_worker_gets_no_credentials_of_the_object_store(engine: SqlEngine, monkeypatch) -> None:
-    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "test-secret-key")
-    assert await query_rows(engine, "SELECT 1 AS a") == [{"a": 1}]
-    names = psutil.Process(engine.ensure_process().pid).environ().keys()
-    assert ("PYTHONPATH" in names, "AWS_SECRET_ACCESS_KEY" in names) == (True, False)
 
 
 def held_bytes(engine: SqlEngine) -> int:
@@ -170,17 +160,6 @@ async def test_an_unresponsive_worker_is_replaced(tmp_path: Path, monkeypatch: p
     with pytest.raises(TimedOutError):
         await query_rows(engine, "SELECT 1 AS a")
     engine.close()
-
-
-async def test_the_worker_exits_with_the_node() -> None:
-    """The worker must exit even if the node had no time to notify it."""
-    script = (
-        "import os, pathlib; from gateway.sql.engine import SqlEngine, SqlSettings; from gateway.sql.process import *;"
-        "engine = SqlEngine(pathlib.Path(), SqlSettings()); SqlConnection(engine.ensure_process).compute('SELECT 5');"
-        "print(engine.ensure_process().pid, flush=True); os._exit(0)"
-    )
-    result = await anyio.run_process([sys.executable, "-c", script])
-    await until_true(lambda: not Path(f"/proc/{int(result.stdout)}").exists(), what="the process has ended")
 
 
 @pytest.mark.parametrize(

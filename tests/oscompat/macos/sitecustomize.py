@@ -1,7 +1,7 @@
 """Imitates macOS in every Python process that has this folder on its PYTHONPATH.
 
 It hides the Linux calls, /proc and /sys, and adds `F_FULLFSYNC` and `proc_pid_rusage`. `os.fsync` fails, because it is
-not durable on macOS. If `FULL_SYNC_LOG` names a file, the path of each synced file is appended to it.
+not durable on macOS. If `PYTHON_SYNC_LOG` names a file, the path of each synced file is appended to it.
 """
 
 import ctypes
@@ -20,7 +20,7 @@ real_fsync, real_fcntl, find_symbol = os.fsync, fcntl.fcntl, ctypes.CDLL.__getit
 def control_file(descriptor, command, *arguments):
     if command != fcntl.F_FULLFSYNC:
         return real_fcntl(descriptor, command, *arguments)
-    if log := os.environ.get("FULL_SYNC_LOG"):
+    if log := os.environ.get("PYTHON_SYNC_LOG"):
         with open(log, "a") as paths:  # noqa: PTH123 - importing pathlib would slow down every process
             paths.write(os.readlink(f"self/fd/{descriptor}", dir_fd=PROC) + "\n")
     return real_fsync(descriptor)

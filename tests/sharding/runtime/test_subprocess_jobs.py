@@ -1,7 +1,6 @@
 """Jobs in worker subprocesses: workers are reused and bounded, and a failed worker is reported and replaced."""
 
 import asyncio
-import os
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -37,6 +36,7 @@ async def test_a_worker_runs_its_job_in_a_folder_with_special_characters(tmp_pat
     assert folder.is_dir()
 
 
+@pytest.mark.real_exec
 async def test_a_worker_that_exits_before_reading_its_job_raises_a_job_error(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -44,6 +44,7 @@ async def test_a_worker_that_exits_before_reading_its_job_raises_a_job_error(
 
     The node notices either the broken pipe or the exit first, so only the type and the common fact are checked.
     """
+    stop_idle_workers()
     monkeypatch.setattr(sys, "executable", "/bin/false")
     with pytest.raises(JobError, match="worker process exited"):
         await run_in_subprocess(job(tmp_path, "x" * 3_000_000), list[WrittenPack], TIMEOUT_MS)
@@ -75,17 +76,11 @@ while True:
 
 @pytest.fixture
 def fake_worker(tmp_path, monkeypatch):
-    monkeypatch.setattr(subprocess_jobs, "IDLE_S", 3_600)
+    monkeypatch.setattr(subprocess_jobs._pool, "_idle_s", 3_600)
     stop_idle_workers()
-    program = tmp_path / "worker.py"
-    program.write_text(FAKE_WORKER)
-    monkeypatch.setattr(
-        subprocess_jobs,
-        "make_module_command",
-        lambda _, arguments: subprocess_jobs.ProcessCommand(
-            [sys.executable, "-S", str(program), *arguments], ".", os.environ
-        ),
-    )
+    (tmp_path / "fake_worker.py").write_text(FAKE_WORKER)
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path))
+    monkeypatch.setattr(subprocess_jobs, "WORKER", subprocess_jobs.WORKER._replace(module="fake_worker"))
     yield
     stop_idle_workers()
 
@@ -118,7 +113,7 @@ async def test_only_the_newest_idle_workers_remain_and_each_keeps_its_priority()
 
 @pytest.mark.usefixtures("fake_worker")
 async def test_an_idle_worker_ends(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(subprocess_jobs, "IDLE_S", 0.001)
+    monkeypatch.setattr(subprocess_jobs._pool, "_idle_s", 0.001)
     for _ in range(3):
         pid = await run_fake()
     wait_until(lambda: not psutil.pid_exists(pid), what="the end of the idle worker")
@@ -149,10 +144,11 @@ async def test_a_worker_that_was_killed_while_idle_does_not_fail_the_next_job() 
     assert await run_fake() != process.pid
 
 
+@pytest.mark.real_exec
 async def test_a_reused_worker_keeps_no_file_and_reads_new_contents_of_the_same_paths(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(subprocess_jobs, "IDLE_S", 3_600)
+    monkeypatch.setattr(subprocess_jobs._pool, "_idle_s", 3_600)
     stop_idle_workers()
     others, used = list_workers(), set()
     for count in (40, 70):

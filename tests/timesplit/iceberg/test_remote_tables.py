@@ -112,13 +112,15 @@ async def test_an_export_has_all_history_and_exchanges_links_for_objects(
         (ONE_REQUEST, RemoteStorageError, "down"),
     ],
 )
-async def test_a_job_fails_with_the_cause_if_its_worker_or_the_bucket_does(monkeypatch, program, error, cause):
+async def test_a_job_fails_with_the_cause_if_its_worker_or_the_bucket_does(
+    tmp_path, monkeypatch, program, error, cause
+):
     async def serve(_):
         raise RemoteStorageError("The bucket is down.")
 
-    command = table_builder.make_module_command("", [])
-    command = command._replace(argv=[command.argv[0], "-c", program])
-    monkeypatch.setattr(table_builder, "make_module_command", lambda *_: command)
+    (tmp_path / "fake_worker.py").write_text(program)
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path))
+    monkeypatch.setattr(table_builder, "WORKER", table_builder.WORKER._replace(module="fake_worker"))
     if cause == "no progress":
         monkeypatch.setattr(table_builder, "SILENCE_MAX_S", 0.01)
     with pytest.raises(error, match=cause):
