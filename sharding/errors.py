@@ -1,6 +1,6 @@
 """Errors of the sharding layer. The gateway maps each class to a Kafka error code or an HTTP status.
 
-Errors are sent between nodes by class name (see `cluster.result_codec`), so the classes must not be renamed.
+Errors are sent between nodes by class name (see `runtime.rpc_codecs`), so the classes must not be renamed.
 """
 
 from collections.abc import Callable, Sequence

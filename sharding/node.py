@@ -103,7 +103,7 @@ class Node:
         settings, cluster = core.settings, core.cluster
         self.node_id = settings.node_id
         self.cluster_id = settings.cluster_id
-        self.peers = peers = cluster.peers
+        self.peers = cluster.peers
         self.now_ms = now_ms = core.now_ms
         self.catalog = core.catalog
         self.shards = cluster.shards
@@ -148,7 +148,7 @@ class Node:
         self.time = time = TimeServices(self.shard_access, parts.time, self.remote, logger=logger.getChild("time"))
         self.part_service = (
             None
-            if time.replica_calls is None
+            if cluster.rpc.is_standalone
             else PartService(self.shard_access, self.topics, time.streams, time.replica_calls, cluster.logger)
         )
         self.maintenance = Maintenance(
@@ -161,7 +161,7 @@ class Node:
         self.cluster = ClusterService(settings.cluster_id, follower, self._endpoints)
         self.cluster_admin: ClusterAdminApi = follower.admin
 
-        group_list = GroupList(self.groups, peers, cluster.remote_coordinators, logger=cluster.logger)
+        group_list = GroupList(self.groups, cluster.rpc, cluster.remote_coordinators)
         self.coordinators = CoordinatorService(self.shard_access, self.cluster, group_list)
         self._transactions = TransactionCoordinator(
             self.shard_access, self.groups, clock=clock, wall_ms=now_ms, logger=logger.getChild("transactions")
@@ -188,8 +188,8 @@ class Node:
         )
         self.streams = StreamService(self.topics, time, self.part_service)
         self.storage = StorageService(settings.folder, self.maintenance.disk, time)
-        self.forwarding = InsertForwarder(self, peers)
-        self.partition_reads = PartitionReads(self, peers)
+        self.forwarding = InsertForwarder(self, cluster.rpc)
+        self.partition_reads = PartitionReads(self, cluster.rpc)
         self.iceberg = IcebergService(self.shard_access, self.remote, time)
         self.backups = BackupService(self, core.changes)
         self.sources = SourceService(self, core.changes, core.formats, time)

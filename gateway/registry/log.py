@@ -10,29 +10,26 @@ an outdated state, even if an earlier append has an unknown outcome or another l
 import asyncio
 import logging
 from collections.abc import Callable, Iterator, Sequence
-from typing import Final
+from typing import Final, TypeVar
 from uuid import UUID
 
 import anyio
 import anyio.to_thread
 import msgspec
 
-from raft.configuration import Peer
-from raft.errors import CallRefusedError, PeerUnreachableError
-from raft.interfaces import Buffer, NodeId
 from raft.observers import Observers
 from sharding.api.partitions import AppendResult, FetchResult, PartitionsApi
 from sharding.api.topics import Topic
 from sharding.backups.checks import check_not_restoring
 from sharding.cluster.core import ClusterCore
-from sharding.cluster.insert_forwarding import NOT_STARTED_CODES
 from sharding.errors import NotLeaderError, ShardingError, TimedOutError
-from sharding.runtime.rpc import CallKind
+from sharding.runtime.rpc import Call, CallFailedError
+from sharding.runtime.rpc_codecs import Msgpack
 from sharding.shards.admission import TopicPolicy
 from sharding.shards.partition import Partition
 from sharding.shards.read_barriers import ConfirmedRejections
 from sharding.topics.batch_validation import validate_produced_batch
-from sharding.topics.schemas_topic import REGISTRY_MIN_FORMAT, SCHEMAS_TOPIC, is_managed
+from sharding.topics.schemas_topic import SCHEMAS_TOPIC, is_managed
 from store.records.batches import Record, decode_records, encode_batch, split_batches
 
 from .changes import RECORD_BYTES_MAX, STATE_BYTES_MAX
@@ -57,6 +54,14 @@ class _Page(msgspec.Struct, array_like=True):
     end_offset: int
 
 
+Q = TypeVar("Q")
+R = TypeVar("R")
+# A string in the response is an error. The timeout leaves time for a second attempt within `READ_TIMEOUT_S`.
+READ_SCHEMAS: Final = Call(
+    112, tuple[UUID, int], Msgpack[_Page | str](_Page | str), timeout_ms=2_500, is_idempotent=True, min_format=7
+)
+
+
 class SchemasLog:
     """Follows and appends to `_schemas`. `state` reflects the records of `topic_id` below `offset`.
 
@@ -77,8 +82,7 @@ class SchemasLog:
         self._started_count = 0
         self._finished_count = 0
         self._append: asyncio.Future[AppendResult | Exception] | None = None
-        if core.cluster.peers is not None:
-            core.cluster.peers.serve(CallKind.READ_SCHEMAS, self._on_read)
+        core.cluster.rpc.serve(READ_SCHEMAS, self._on_read)
 
     @property
     def topic(self) -> Topic | None:
@@ -185,35 +189,28 @@ class SchemasLog:
             raise NotLeaderError(is_rejected=True, message="its partition has no leader")
         return leader_id
 
-    async def call(self, node_id: int, kind: CallKind, body: object, timeout_s: float) -> memoryview:
+    async def call(self, node_id: int, call: Call[Q, R], request: Q) -> R:
         """Send an RPC. Raises NotLeaderError, with `is_rejected` if it had no effect, or TimedOutError."""
-        if self._core.cluster.peers is None or not self._core.formats.may_use(REGISTRY_MIN_FORMAT):
-            raise NotLeaderError(is_rejected=True, message=f"node {node_id} leads it, and not all nodes are upgraded")
         try:
-            encoded = (msgspec.msgpack.encode(body),)
-            return await self._core.cluster.peers.call(NodeId(node_id), kind, encoded, int(timeout_s * 1000))
-        except PeerUnreachableError as error:
-            raise NotLeaderError(is_rejected=not error.was_sent, message=f"node {node_id} is unreachable") from error
-        except CallRefusedError as error:
-            raise NotLeaderError(is_rejected=error.code in NOT_STARTED_CODES, message=str(error)) from error
-        except TimeoutError as error:
-            raise TimedOutError(f"node {node_id} did not respond in time") from error
+            return await self._core.cluster.rpc.call_node(node_id, call, request)
+        except CallFailedError as error:
+            if error.is_timeout:
+                raise TimedOutError(f"node {node_id} did not respond in time") from error
+            raise NotLeaderError(is_rejected=error.is_rejected, message=str(error).rstrip(".")) from error
 
     async def _fetch_page(self, topic: Topic, offset: int) -> _Page:
         if (leader_id := self.find_leader(topic)) == self._core.cluster.node_id:
             return await self._read_page(topic, offset)
-        response = await self.call(leader_id, CallKind.READ_SCHEMAS, (topic.topic_id, offset), READ_TIMEOUT_S / 2)
-        if isinstance(page := msgspec.msgpack.decode(response, type=_Page | str), str):
+        if isinstance(page := await self.call(leader_id, READ_SCHEMAS, (topic.topic_id, offset)), str):
             raise NotLeaderError(message=page)
         return page
 
-    async def _on_read(self, caller: Peer, body: memoryview) -> Sequence[Buffer]:
-        del caller
-        topic_id, offset = msgspec.msgpack.decode(body, type=tuple[UUID, int])
+    async def _on_read(self, request: tuple[UUID, int]) -> _Page | str:
+        topic_id, offset = request
         try:
-            return (msgspec.msgpack.encode(await self._read_page(self._core.topics.get_by_id(topic_id), offset)),)
+            return await self._read_page(self._core.topics.get_by_id(topic_id), offset)
         except ShardingError as error:
-            return (msgspec.msgpack.encode(str(error)),)
+            return str(error)
 
     async def _read_page(self, topic: Topic, offset: int) -> _Page:
         # The node's partition service is constructed later, because its writes need schemas. A read needs no policy.

@@ -9,7 +9,7 @@ earlier state of this one (docs/decisions/0041).
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
 from enum import StrEnum
 from random import Random, SystemRandom
 from typing import Final, TypeVar
@@ -18,8 +18,6 @@ from uuid import UUID
 import msgspec
 from msgspec.structs import replace
 
-from raft.configuration import Peer
-from raft.interfaces import Buffer
 from sharding.api.topics import NewTopic, Topic
 from sharding.errors import (
     InvalidConfigError,
@@ -30,7 +28,8 @@ from sharding.errors import (
     TopicExistsError,
 )
 from sharding.node import Node
-from sharding.runtime.rpc import CallKind
+from sharding.runtime.rpc import Call
+from sharding.runtime.rpc_codecs import Msgpack
 from sharding.topics.schemas_topic import MANAGED_CONFIGS, SCHEMAS_TOPIC
 from store.decoding.schema_cache import BUILT_IN_IDS
 
@@ -67,6 +66,18 @@ class _Outcome(msgspec.Struct, array_like=True):
     should_retry: bool = False
 
 
+# The timeout exceeds `COMMAND_TIMEOUT_S`. A read-only node never leads, and responds with `should_retry`.
+CHANGE_SCHEMAS: Final = Call(
+    113,
+    Msgpack[Command](Command),
+    _Outcome,
+    timeout_ms=26_000,
+    is_idempotent=False,
+    min_format=7,
+    allows_read_only=True,
+)
+
+
 class RegistryService:
     """Serves reads and commands. A node with the setting `schema_registry_url` passes `is_enabled=False`."""
 
@@ -86,8 +97,7 @@ class RegistryService:
         self.is_enabled: Final = is_enabled
         self._lock = asyncio.Lock()
         self._waiting_count = 0
-        if node.peers is not None:
-            node.peers.serve(CallKind.CHANGE_SCHEMAS, self._on_command)
+        node.shard_access.rpc.serve(CHANGE_SCHEMAS, self._on_command)
 
     def close(self) -> None:
         self.checks.close()
@@ -160,19 +170,17 @@ class RegistryService:
             await asyncio.sleep(RETRY_PAUSE_S)
 
     async def _forward(self, leader_id: int, command: Command) -> bytes:
-        response = await self.log.call(leader_id, CallKind.CHANGE_SCHEMAS, command, COMMAND_TIMEOUT_S + 1)
-        outcome = msgspec.msgpack.decode(response, type=_Outcome)
+        outcome = await self.log.call(leader_id, CHANGE_SCHEMAS, command)
         if outcome.should_retry:
             raise NotLeaderError(is_rejected=True, message=outcome.message)
         if outcome.code is not None:
             raise RegistryError(outcome.code, outcome.message)
         return outcome.result
 
-    async def _on_command(self, caller: Peer, body: memoryview) -> Sequence[Buffer]:
-        del caller
+    async def _on_command(self, command: Command) -> _Outcome:
         try:
             self.check_enabled()
-            outcome = _Outcome(await self._execute_here(_decode_command(body)))
+            outcome = _Outcome(await self._execute_here(command))
         except RegistryError as error:
             outcome = _Outcome(code=error.code, message=str(error))
         except ShardingError as error:
@@ -181,7 +189,7 @@ class RegistryService:
             else:
                 failure = _translate_error(error)
                 outcome = _Outcome(code=failure.code, message=str(failure))
-        return (msgspec.msgpack.encode(outcome),)
+        return outcome
 
     async def _execute_here(self, command: Command) -> bytes:
         if self._waiting_count >= WAITING_MAX:
@@ -267,10 +275,6 @@ class RegistryService:
         guid = str(UUID(bytes=self._random.randbytes(16), version=4))
         text = parsed.normalized if should_normalize else parsed.canonical
         return changes.register(state, command, text, unused_id, guid)
-
-
-def _decode_command(body: memoryview) -> Command:
-    return msgspec.msgpack.Decoder[Command](Command).decode(body)
 
 
 def _translate_error(error: ShardingError) -> RegistryError:

@@ -1,10 +1,12 @@
 """Reads the ticks of a sealed split from any node that has its runs, which may be a former holder."""
 
+from typing import Final
+
 from store.runs.manifest import ManifestKey, SplitManifest
 
 from ..api.backups import TickRecord
 from ..errors import NotReplicatedHereError
-from ..runtime.rpc import CallKind
+from ..runtime.replica_calls import ReplicaCall
 from ..streams.local_topics import LocalTopic
 from ..streams.spread.calls import TopicRequest, get_held_split
 from ..streams.time_services import TimeServices
@@ -18,12 +20,15 @@ class SealedTicksRequest(TopicRequest, frozen=True):
     count: int
 
 
+READ_SEALED_TICKS: Final = ReplicaCall(143, SealedTicksRequest, list[TickRecord], is_idempotent=True)
+
+
 class SealedTicks:
     """Sends and serves READ_SEALED_TICKS."""
 
     def __init__(self, time: TimeServices) -> None:
         self._time = time
-        time.calls.serve(CallKind.READ_SEALED_TICKS, SealedTicksRequest, self._serve)
+        time.calls.serve(READ_SEALED_TICKS, self._serve)
 
     async def read_page(self, local: LocalTopic, manifest: SplitManifest, after: int, count: int) -> list[TickRecord]:
         """Raises: NotLeaderError if no node serves the split, NotReplicatedHereError, DamagedRunError."""
@@ -35,8 +40,7 @@ class SealedTicks:
             raise NotReplicatedHereError(
                 f"split {manifest.number} of topic {local.topic.name!r}", topics.other_holders(manifest)
             )
-        kind = CallKind.READ_SEALED_TICKS
-        return await self._time.calls.call_holder(local.topic, manifest, kind, request, list[TickRecord])
+        return await self._time.calls.call_holder(local.topic, manifest, READ_SEALED_TICKS, request)
 
     async def _serve(self, local: LocalTopic, request: SealedTicksRequest) -> list[TickRecord]:
         main = (await get_held_split(local, request.split)).opened.main

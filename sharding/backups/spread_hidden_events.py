@@ -1,6 +1,7 @@
 """Lookup of hidden events on a replica that lacks runs of the topic. Each split is searched by one of its holders."""
 
 from functools import partial
+from typing import Final
 
 import numpy as np
 
@@ -9,7 +10,7 @@ from store.runs.manifest import ManifestKey, SplitManifest
 
 from ..api.backups import HiddenEvents
 from ..errors import NotLeaderError
-from ..runtime.rpc import CallKind
+from ..runtime.replica_calls import ReplicaCall
 from ..shards.read_barriers import wait_for_barrier
 from ..streams.local_topics import LocalTopic
 from ..streams.runs.historic_splits import count_removed
@@ -29,10 +30,13 @@ class HiddenEventsRequest(TopicRequest, frozen=True):
     offset: int
 
 
+READ_HIDDEN_EVENTS: Final = ReplicaCall(139, HiddenEventsRequest, HiddenEvents, is_idempotent=True)
+
+
 class SpreadHiddenEvents:
     def __init__(self, time: TimeServices) -> None:
         self._time = time
-        time.calls.serve(CallKind.READ_HIDDEN_EVENTS, HiddenEventsRequest, self._serve)
+        time.calls.serve(READ_HIDDEN_EVENTS, self._serve)
 
     async def read_page(self, local: LocalTopic, partition: int, offset: int) -> HiddenEvents:
         """Return a partition's next hidden events. Raises: NotReplicatedHereError, NotLeaderError, TimedOutError."""
@@ -70,7 +74,7 @@ class SpreadHiddenEvents:
             request = HiddenEventsRequest(
                 topic.topic_id, manifest.key, partition, first_offset, deleted_end, erasures, offset
             )
-            found = await time.calls.call_holder(topic, manifest, CallKind.READ_HIDDEN_EVENTS, request, HiddenEvents)
+            found = await time.calls.call_holder(topic, manifest, READ_HIDDEN_EVENTS, request)
             page = await time.snapshots.run_in_thread(local, partial(merge_pages, page, found))
         return page
 

@@ -1,28 +1,24 @@
 """An explicit flush of a topic's buffers. It goes to every node, because a former leader may still have records.
 
-The request is the topic's id. The response is an outcome (`cluster.result_codec`) with a `NodeFlushResult` in msgpack.
+The request is the topic's id. The response has the bytes of a `NodeFlushResult` in msgpack.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
 from typing import Final
 from uuid import UUID
 
 import msgspec
 
-from raft.configuration import Peer
-from raft.errors import CallRefusedError, PeerUnreachableError
-from raft.interfaces import Buffer, NodeId
 from raft.transport.rpc import NOT_SERVED
 
 from ..api.buffers import Flushed, Loss
-from ..cluster.result_codec import decode_outcome, encode_outcome
-from ..errors import ShardingError
-from ..runtime.rpc import CallKind
+from ..runtime.rpc import Call, CallFailedError
+from ..runtime.rpc_codecs import BYTES, Tagged
 from .interfaces import BufferingNode
 
-# Longer than a node waits for its commits, so that the node's own timeout error arrives first.
-CALL_TIMEOUT_MS: Final = 12_000
+# The timeout is longer than a node waits for its commits, so that the node's own timeout error arrives first.
+FLUSH_BUFFERS: Final = Call(106, BYTES, Tagged(), timeout_ms=12_000, is_idempotent=False, allows_read_only=True)
 
 
 class NodeFlushResult(msgspec.Struct, array_like=True, frozen=True):
@@ -37,8 +33,7 @@ class ClusterFlusher:
     def __init__(self, node: BufferingNode, flush_here: Callable[[UUID], Awaitable[NodeFlushResult]]) -> None:
         self._node = node
         self._flush_here = flush_here
-        if node.peers is not None:
-            node.peers.serve(CallKind.FLUSH_BUFFERS, self._on_call)
+        node.shard_access.rpc.serve(FLUSH_BUFFERS, self._on_call)
 
     async def flush_all_nodes(self, topic_id: UUID) -> Flushed:
         """Flush a topic's buffers on all nodes, and return the known and possible losses. Raises: TimedOutError."""
@@ -55,23 +50,13 @@ class ClusterFlusher:
         return Flushed(sum(loss.records for loss in losses), unsure, losses)
 
     async def _flush_node(self, node_id: int, topic_id: UUID) -> NodeFlushResult:
-        if node_id == self._node.node_id:
-            return await self._flush_here(topic_id)
-        if (peers := self._node.peers) is None:
-            return NodeFlushResult(0, is_unsure=True)
         try:
-            response = await peers.call(NodeId(node_id), CallKind.FLUSH_BUFFERS, (topic_id.bytes,), CALL_TIMEOUT_MS)
-        except (PeerUnreachableError, TimeoutError):
-            return NodeFlushResult(0, is_unsure=True)
-        except CallRefusedError as error:
+            outcome = await self._node.shard_access.rpc.call_node(node_id, FLUSH_BUFFERS, topic_id.bytes)
+        except CallFailedError as error:
             # A node that runs a release without buffers cannot have lost buffered records.
             return NodeFlushResult(0, is_unsure=error.code != NOT_SERVED)
-        outcome = decode_outcome(response)
         assert isinstance(outcome, bytes), f"Unexpected response to a flush: {outcome!r}"
         return msgspec.msgpack.decode(outcome, type=NodeFlushResult)
 
-    async def _on_call(self, _caller: Peer, body: memoryview) -> Sequence[Buffer]:
-        try:
-            return (encode_outcome(msgspec.msgpack.encode(await self._flush_here(UUID(bytes=bytes(body))))),)
-        except ShardingError as error:
-            return (encode_outcome(error),)
+    async def _on_call(self, topic_id: bytes) -> bytes:
+        return msgspec.msgpack.encode(await self._flush_here(UUID(bytes=topic_id)))

@@ -8,7 +8,6 @@ from ..api.partitions import ForwardingApi, PartitionsApi
 from ..api.topics import TopicsApi
 from ..api.transactions import ProducerIdsApi
 from ..cluster.shard_access import ShardAccess
-from ..runtime.rpc import NodePeers
 
 
 class BufferingNode(Protocol):
@@ -18,8 +17,6 @@ class BufferingNode(Protocol):
     def node_id(self) -> int: ...
     @property
     def now_ms(self) -> Callable[[], int]: ...
-    @property
-    def peers(self) -> NodePeers | None: ...
     @property
     def cluster(self) -> ClusterApi: ...
     @property

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from enum import Enum, auto
 from typing import Final
+from uuid import UUID
 
 import msgspec
 
@@ -24,7 +25,7 @@ from ..errors import (
     OverloadedError,
     TimedOutError,
 )
-from ..runtime.rpc import CallKind
+from ..runtime.leader_calls import serve_leader
 from ..shards.admission import TopicPolicy
 from ..shards.idempotent_producers import PendingProducers, ProducerSequence
 from ..shards.read_barriers import wait_for_barrier
@@ -33,7 +34,7 @@ from ..shards.shard_state import Chain
 from ..shards.write_split import WriteSplit
 from .append import append_flush
 from .interfaces import BufferingNode
-from .leader_rpc import LeaderRpc, get_led_partition
+from .leader_rpc import RESEND_FLUSH, get_led_partition, send_to_leader
 from .rules import filter_batch
 
 COMMIT_DEADLINE_S: Final = 5.0
@@ -61,7 +62,7 @@ class FlushResender:
 
     def __init__(self, node: BufferingNode) -> None:
         self._node = node
-        self._rpc = LeaderRpc(node, CallKind.RESEND_FLUSH, self._store)
+        serve_leader(node.shard_access.rpc, RESEND_FLUSH, self._store)
 
     async def resend(
         self, topic: Topic, index: int, batch: bytearray, known: Sequence[Erasure]
@@ -71,8 +72,8 @@ class FlushResender:
         Return None if it is committed exactly once, otherwise the conflict. Raises: ShardingError.
         """
         listed = msgspec.msgpack.encode(known)
-        response = await self._rpc.call(topic, index, memoryview(_LENGTH.pack(len(listed)) + listed + batch))
-        if response is None:
+        body = memoryview(_LENGTH.pack(len(listed)) + listed + batch)
+        if not (response := await send_to_leader(self._node, RESEND_FLUSH, topic, index, body)):
             with suppress(DuplicateSequenceError):
                 await self._node.forwarding.append(topic, index, memoryview(batch))
         return msgspec.msgpack.decode(response, type=FlushConflict) if isinstance(response, bytes) else None
@@ -92,7 +93,8 @@ class FlushResender:
         _, chain = self._node.shard_access.get_shard_and_chain(topic.topic_id.bytes, index)
         return _find_flush_state(chain.newest, batch) is _FlushState.COMMITTED
 
-    async def _store(self, topic: Topic, index: int, body: memoryview) -> bool | bytes:
+    async def _store(self, topic_id: UUID, index: int, body: memoryview) -> bool | bytes:
+        topic = self._node.topics.get_by_id(topic_id)
         end = _LENGTH.size + _LENGTH.unpack_from(body)[0]
         known = msgspec.msgpack.decode(body[_LENGTH.size : end], type=list[Erasure])
         batch, policy = bytearray(body[end:]), TopicPolicy.from_configs(topic.configs)

@@ -40,7 +40,7 @@ from ..errors import (
     TimedOutError,
     UnknownTopicIdError,
 )
-from ..runtime.rpc import CallKind
+from ..runtime.leader_calls import serve_leader
 from ..shards.admission import check_records, check_times
 from ..shards.commands.command import Command
 from ..shards.shard import Shard
@@ -53,7 +53,7 @@ from .dirty_marker import DirtyMarker
 from .flush import ClusterFlusher, NodeFlushResult
 from .flush_queue import FlushQueue, FlushQueueContext
 from .interfaces import BufferingNode
-from .leader_rpc import LeaderRpc, get_led_partition
+from .leader_rpc import BUFFER_BATCH, get_led_partition, send_to_leader
 from .resend import FlushResender
 from .rules import BufferRule
 
@@ -115,7 +115,7 @@ class BufferService:
         self._cancelled: set[asyncio.Task[None]] = set()
         self._limiter = anyio.CapacityLimiter(VALIDATION_THREADS)
         self._marker = DirtyMarker(folder, self._has_records, logger)
-        self._buffer_rpc = LeaderRpc(node, CallKind.BUFFER_BATCH, self._accept_locally)
+        serve_leader(node.shard_access.rpc, BUFFER_BATCH, self._accept_locally)
         self._flusher = ClusterFlusher(node, self._flush_here)
         self._queue_context = FlushQueueContext(node, FlushResender(node), self._on_settled, self._on_resent, logger)
         node.shard_access.observe_topics(self._on_topics)
@@ -133,7 +133,7 @@ class BufferService:
         topic = self._node.topics.get_by_id(topic_id)
         if topic.is_view:
             raise InvalidTopicError(f"Cannot write to {topic.name!r}, because it is a view.")
-        match await self._buffer_rpc.call(topic, index, batch):
+        match await send_to_leader(self._node, BUFFER_BATCH, topic, index, batch):
             case True:
                 return 0
             case int(delay_ms) if delay_ms:
@@ -189,7 +189,7 @@ class BufferService:
 
     # Accepting batches.
 
-    async def _accept_locally(self, topic: Topic, index: int, batch: memoryview) -> bool | int:
+    async def _accept_locally(self, topic_id: UUID, index: int, batch: memoryview) -> bool | int:
         """Buffer a batch on this node, which must lead the partition.
 
         Return True, or the delay of a throttled writer in milliseconds. Return False if the batch needs a durable
@@ -202,7 +202,7 @@ class BufferService:
         # All checks are repeated after each wait, because nothing may change between the last check and adding the
         # batch.
         while self._stop_by_s is None:
-            topic = self._node.topics.get_by_id(topic.topic_id)
+            topic = self._node.topics.get_by_id(topic_id)
             shard, chain = get_led_partition(self._node, topic, index)
             if get_config(topic.configs, "event.time.path") and is_compacted(topic.configs):
                 # A flush sorts by event time. A tombstone only borrows its time, and could end up before its key's

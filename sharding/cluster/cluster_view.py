@@ -1,13 +1,9 @@
 """Describes the cluster by combining this node's catalog with the status that shard leaders report."""
 
-import asyncio
 from collections.abc import Callable, Mapping, Sequence
+from typing import Final
 
 import msgspec
-
-from raft.configuration import Peer
-from raft.errors import CallRefusedError, PeerUnreachableError
-from raft.interfaces import Buffer, NodeId
 
 from ..api.cluster import (
     ClusterDescription,
@@ -17,14 +13,13 @@ from ..api.cluster import (
     ReplicaDescription,
     ShardDescription,
 )
-from ..runtime.rpc import CallKind, encode_body
+from ..runtime.rpc import Call
+from ..runtime.rpc_codecs import or_empty
 from ..shards.shard import Shard
 from .catalog import RECOVERY_MIN_FORMAT, NodeRecord
 from .cluster import Cluster
 from .local_shards import LocalShards
 from .replicas.recovery_rules import LeaderlessReplica
-
-DESCRIBE_TIMEOUT_MS = 1_000
 
 
 class ReplicaStatus(msgspec.Struct, array_like=True, frozen=True):
@@ -62,6 +57,11 @@ class ShardStatuses(msgspec.Struct, array_like=True, frozen=True):
     closed: tuple[int, ...] = ()
 
 
+DESCRIBE_SHARDS: Final = Call(
+    35, or_empty(list[int]), ShardStatuses, timeout_ms=1_000, is_idempotent=True, allows_read_only=True
+)
+
+
 class ClusterView:
     """Collects shard status from all live nodes, and serves this node's status to them."""
 
@@ -70,11 +70,9 @@ class ClusterView:
         self._local = local
         self._catalog = cluster.catalog
         self._router = cluster.router
-        self._peers = cluster.peers
         self.damage_sources: list[Callable[[], Sequence[tuple[str, str]]]] = []
         self.are_shards_open = False
-        if cluster.peers is not None:
-            cluster.peers.serve(CallKind.DESCRIBE_SHARDS, self._on_describe)
+        cluster.rpc.serve(DESCRIBE_SHARDS, lambda reopen: self._report(reopen or ()))
 
     async def describe(self, cluster_id: str, node_id: int, nodes: Mapping[int, NodeRecord]) -> ClusterDescription:
         live, responses = self._router.live_nodes(), await self._collect_statuses(node_id)
@@ -134,8 +132,11 @@ class ClusterView:
     async def _collect_statuses(self, node_id: int, reopen: Sequence[int] = ()) -> Sequence[tuple[int, ShardStatuses]]:
         """Collect the shard status of every live node. The first entry is that of this node, `node_id`."""
         others = sorted(self._router.live_nodes() - {node_id})
-        responses = await asyncio.gather(*(self._fetch_statuses(one, reopen) for one in others))
-        return [(node_id, await self._report(reopen)), *zip(others, responses, strict=True)]
+        responses = await self._cluster.rpc.call_all(others, DESCRIBE_SHARDS, [*reopen] or None)
+        return [
+            (node_id, await self._report(reopen)),
+            *((one, responses.get(one, ShardStatuses(()))) for one in others),
+        ]
 
     def _shard_ids(self) -> list[int]:
         """Return the sorted ids of all data shards, except lost shards that are no longer in use."""
@@ -194,20 +195,6 @@ class ClusterView:
         shards = self._cluster.shards
         closed = tuple(one for one in stored if one not in shards or shards[one].group.is_stopped)
         return msgspec.structs.replace(self._describe_local(), closed=closed)
-
-    async def _fetch_statuses(self, node_id: int, reopen: Sequence[int]) -> ShardStatuses:
-        assert self._peers is not None, "A standalone node sends no RPCs."
-        body = (msgspec.msgpack.encode(reopen),) if reopen else ()
-        try:
-            response = await self._peers.call(NodeId(node_id), CallKind.DESCRIBE_SHARDS, body, DESCRIBE_TIMEOUT_MS)
-        except (PeerUnreachableError, CallRefusedError, TimeoutError) as error:
-            self._cluster.logger.debug("Node %d did not report its shard status: %s", node_id, error)
-            return ShardStatuses(())
-        return msgspec.msgpack.decode(response, type=ShardStatuses)
-
-    async def _on_describe(self, _sender: Peer, body: memoryview) -> Sequence[Buffer]:
-        reopen = msgspec.msgpack.decode(body, type=tuple[int, ...]) if body else ()
-        return encode_body(await self._report(reopen))
 
 
 def _find_leaders(responses: Sequence[tuple[int, ShardStatuses]]) -> Mapping[int, tuple[int, ShardStatus]]:

@@ -108,14 +108,12 @@ class ClusterCore:
             is_read_only=settings.is_read_only,
             logger=logger,
         )
-        self.event_history = ClusterEventHistory(self.catalog, peers, now_ms=now_ms, logger=logger)
+        self.event_history = ClusterEventHistory(self.catalog, rpc, now_ms=now_ms)
         self.router = Router(
-            settings.node_id,
-            peers=peers,
+            rpc,
             find_shard=self._find_shard,
             get_members=self._get_members,
             on_announcement=self.event_history.on_leader,
-            logger=logger,
             is_worker=settings.is_worker,
         )
         self.cluster = Cluster(

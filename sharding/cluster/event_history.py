@@ -16,19 +16,17 @@ by its shard's term or its index in the catalog's log, and keeps the earlier tim
 """
 
 import asyncio
-import logging
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 import msgspec
 
 from raft.configuration import Peer
-from raft.errors import CallRefusedError, PeerUnreachableError
-from raft.interfaces import Buffer
 from raft.tasks import start_task
 
 from ..api.cluster import ClusterEvent, ClusterHistory, LeaderTerm
-from ..runtime.rpc import CallKind, NodePeers, encode_body
+from ..runtime.rpc import Call, Rpc
+from ..runtime.rpc_codecs import EMPTY
 from ..shards.commands.command import CommandPosition
 from ..shards.shard import Shard
 from .balancing.commands import StartMove
@@ -39,7 +37,6 @@ EVENTS_MAX: Final = 500
 """The number of events kept of each kind. The oldest are dropped."""
 TERMS_MAX: Final = 50
 """The number of leader terms kept for each shard."""
-RPC_TIMEOUT_MS: Final = 3_000
 AWAY_MIN_MS: Final = 1_000
 REJOINED_MS: Final = 10_000
 # A node that really restarted registers within this time after its connection comes up.
@@ -64,16 +61,16 @@ class _HistoryMessage(msgspec.Struct, array_like=True, frozen=True):
     absences: tuple[_Outage, ...]
 
 
+FETCH_EVENT_HISTORY: Final = Call(80, EMPTY, _HistoryMessage, timeout_ms=3_000, is_idempotent=True)
+
+
 class ClusterEventHistory:
     """Records cluster events and exchanges them with other nodes."""
 
-    def __init__(
-        self, catalog: Catalog, peers: NodePeers | None, *, now_ms: Callable[[], int], logger: logging.Logger
-    ) -> None:
+    def __init__(self, catalog: Catalog, rpc: Rpc, *, now_ms: Callable[[], int]) -> None:
         self._catalog = catalog
-        self._peers = peers
+        self._rpc = rpc
         self._now_ms = now_ms
-        self._logger = logger
         self._since_ms = now_ms()
         self._terms: dict[int, dict[int, LeaderTerm]] = {}
         # Keyed by kind, then by log index and event fields, because one entry may hold several commands.
@@ -89,10 +86,8 @@ class ClusterEventHistory:
         self._reconnected_ms = 0
         self._unconfirmed_outages: dict[int, tuple[int, int]] = {}
         self._tasks: set[asyncio.Task[None]] = set()
-        self._unsubscribe: Callable[[], None] | None = None
-        if peers is not None:
-            peers.serve(CallKind.FETCH_EVENT_HISTORY, self._on_history_request)
-            self._unsubscribe = peers.observe(self._on_up, self._on_down)
+        rpc.serve(FETCH_EVENT_HISTORY, self._on_history_request)
+        self._unsubscribe = rpc.observe(self._on_up, self._on_down)
 
     def describe(self) -> ClusterHistory:
         notes = [
@@ -113,8 +108,7 @@ class ClusterEventHistory:
         return [one for _, one in sorted(self._terms.get(shard_id, {}).items())]
 
     async def close(self) -> None:
-        if self._unsubscribe is not None:
-            self._unsubscribe()
+        self._unsubscribe()
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
@@ -235,13 +229,8 @@ class ClusterEventHistory:
     # Merging the history of other nodes
 
     async def _fetch_history(self, peer: Peer) -> None:
-        assert self._peers is not None, "A standalone node sends no RPCs."
-        try:
-            response = await self._peers.call(peer.node_id, CallKind.FETCH_EVENT_HISTORY, (), RPC_TIMEOUT_MS)
-        except (PeerUnreachableError, CallRefusedError, TimeoutError) as error:
-            self._logger.debug("Node %d did not send its cluster event history: %s", peer.node_id, error)
+        if (history := await self._rpc.try_node(peer.node_id, FETCH_EVENT_HISTORY, None)) is None:
             return
-        history = msgspec.msgpack.decode(response, type=_HistoryMessage)
         self._since_ms = min(self._since_ms, history.since_ms)
         for term in history.terms:
             self._merge_term(term)
@@ -250,9 +239,9 @@ class ClusterEventHistory:
         for outage in history.absences:
             self._merge_outage(outage)
 
-    async def _on_history_request(self, _sender: Peer, _body: memoryview) -> Sequence[Buffer]:
+    async def _on_history_request(self, _request: None) -> _HistoryMessage:
         terms, notes = tuple(self._all_terms()), tuple(self._all_notes())
-        return encode_body(_HistoryMessage(self._since_ms, terms, notes, tuple(self._outages)))
+        return _HistoryMessage(self._since_ms, terms, notes, tuple(self._outages))
 
     def _merge_term(self, term: LeaderTerm) -> None:
         terms = self._terms.setdefault(term.shard_id, {})

@@ -10,16 +10,12 @@ import asyncio
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 
-from raft.errors import CallRefusedError, PeerUnreachableError
-from raft.interfaces import NodeId
-
 from ..api.topics import Topic
 from ..errors import NotLeaderError, UnknownTopicError
-from ..runtime.rpc import CallKind, encode_body
 from .catalog import TopicRecord
 from .cluster import Cluster
 from .remote_epochs import RemoteEpochs
-from .router import LeaderAnnouncement
+from .router import ANNOUNCE_LEADERS, LeaderAnnouncement
 from .topics import TopicCache
 
 PROBE_TIMEOUT_MS = 100
@@ -43,7 +39,6 @@ class LeaderLookup:
         self._now_ms = now_ms
         self._node_id = cluster.node_id
         self._router = cluster.router
-        self._peers = cluster.peers
         self._catalog = cluster.catalog
         self._topics = topics
 
@@ -54,8 +49,12 @@ class LeaderLookup:
         records = self._find_records(topics)
         shards = {shard for record in records for shard in record.shards}
         leaders = {self._router.find_leader(shard) for shard in shards}
-        probes = map(self._probe, leaders & self._router.live_nodes())
-        await asyncio.gather(self._epochs.fetch(records), *probes)
+        others = [one for one in self._cluster.rpc.list_peers() if one in leaders]
+        # The call is empty. If a leader is dead, its connection breaks and it stops counting as the leader.
+        probe = self._cluster.rpc.call_all(
+            others, ANNOUNCE_LEADERS, LeaderAnnouncement(()), timeout_ms=PROBE_TIMEOUT_MS
+        )
+        await asyncio.gather(self._epochs.fetch(records), probe)
         for _ in range(ELECTION_POLLS_MAX):
             if not any(map(self._is_electing, shards)):
                 return
@@ -98,15 +97,6 @@ class LeaderLookup:
                 if (record := self._catalog.topics.get(base_topic.topic_id.bytes)) is not None:
                     found[record.topic_id] = record
         return found.values()
-
-    async def _probe(self, leader: int | None) -> None:
-        """Send an empty RPC to a leader. If it is dead, its connection breaks and it stops counting as the leader."""
-        if leader is None or leader == self._node_id or self._peers is None:
-            return
-        with suppress(PeerUnreachableError, TimeoutError, CallRefusedError):
-            await self._peers.call(
-                NodeId(leader), CallKind.ANNOUNCE_LEADERS, encode_body(LeaderAnnouncement(())), PROBE_TIMEOUT_MS
-            )
 
     def _is_electing(self, shard_id: int) -> bool:
         """Return whether the shard has no leader but a majority of its replicas is live and can elect one."""

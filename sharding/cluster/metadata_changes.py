@@ -12,14 +12,11 @@ times out still completes in the background, and the error says so.
 import asyncio
 import logging
 from collections.abc import Callable, Coroutine, Iterable, Sequence
-from typing import TypeVar
+from typing import Final, TypeVar
 from uuid import UUID
 
 import msgspec
 
-from raft.configuration import Peer
-from raft.errors import CallRefusedError, PeerUnreachableError
-from raft.interfaces import Buffer, NodeId
 from raft.tasks import start_awaited
 
 from ..errors import (
@@ -31,7 +28,7 @@ from ..errors import (
     TimedOutError,
     UnknownTopicIdError,
 )
-from ..runtime.rpc import CallKind, encode_body
+from ..runtime.rpc import Call
 from ..shards.commands.command import Command
 from .balancing.commands import PinShards
 from .balancing.state import BALANCING_MIN_FORMAT
@@ -83,6 +80,10 @@ class AwaitTopicResponse(msgspec.Struct, array_like=True, frozen=True):
     led: tuple[LedPartition, ...] = ()
 
 
+# The timeout is in addition to the wait that the request names.
+AWAIT_TOPIC: Final = Call(33, AwaitTopic, AwaitTopicResponse, timeout_ms=200, is_idempotent=True)
+
+
 class MetadataChanges:
     """Submits metadata changes. Each runs in its own task, which outlives a cancelled caller until `close`."""
 
@@ -97,8 +98,7 @@ class MetadataChanges:
         self._shard_creation_lock = asyncio.Lock()
         self._tasks: set[asyncio.Task[object]] = set()
         self._is_closing = False
-        if cluster.peers is not None:
-            cluster.peers.serve(CallKind.AWAIT_TOPIC, self._on_await_topic)
+        cluster.rpc.serve(AWAIT_TOPIC, self._await_topic)
 
     async def create(self, record: TopicRecord, replicas: Sequence[tuple[int, ...]] = ()) -> None:
         """Create a topic, and wait until each partition has a leader that has opened it.
@@ -371,29 +371,13 @@ class MetadataChanges:
 
     async def _wait_for_nodes(self, request: AwaitTopic) -> dict[int, LedPartition]:
         """Wait about a second at most for all live nodes to see a change, and return the partitions that they lead."""
-        others = sorted(self._cluster.router.live_nodes() - {self._cluster.node_id})
-        responses = await asyncio.gather(
-            self._await_topic(request), *(self._await_topic_on(one, request) for one in others)
-        )
-        led = [one for response in responses if response is not None for one in response.led]
+        rpc = self._cluster.rpc
+        timeout_ms = request.wait_ms + AWAIT_TOPIC.timeout_ms
+        responses = await rpc.call_all([rpc.node_id, *rpc.list_peers()], AWAIT_TOPIC, request, timeout_ms=timeout_ms)
+        led = [one for response in responses.values() for one in response.led]
         # If two nodes claim a partition, one was deposed and cannot be ahead of the other.
         led.sort(key=lambda one: (one.number, one.committed_offset))
         return {one.index: one for one in led}
-
-    async def _await_topic_on(self, node_id: int, request: AwaitTopic) -> AwaitTopicResponse | None:
-        assert self._cluster.peers is not None, "A standalone node sends no RPCs."
-        timeout_ms = request.wait_ms + 200
-        try:
-            response = await self._cluster.peers.call(
-                NodeId(node_id), CallKind.AWAIT_TOPIC, encode_body(request), timeout_ms
-            )
-        except (PeerUnreachableError, CallRefusedError, TimeoutError) as error:
-            self._cluster.logger.debug("Node %d did not report the state of a topic: %r", node_id, error)
-            return None
-        return msgspec.msgpack.decode(response, type=AwaitTopicResponse)
-
-    async def _on_await_topic(self, _sender: Peer, body: memoryview) -> Sequence[Buffer]:
-        return encode_body(await self._await_topic(msgspec.msgpack.decode(body, type=AwaitTopic)))
 
     async def _await_topic(self, request: AwaitTopic) -> AwaitTopicResponse:
         await self._notifier.wait_until(lambda: self._is_applied(request), request.wait_ms / 1000)

@@ -5,22 +5,15 @@ nodes, so each offset has to be fetched only once. This needs data format 7.
 """
 
 import asyncio
-from collections.abc import Collection, Sequence
-from contextlib import suppress
+from collections.abc import Collection
 from typing import Final
 
 import msgspec
 
-from raft.configuration import Peer
-from raft.errors import CallRefusedError, PeerUnreachableError
-from raft.interfaces import Buffer, NodeId
-
-from ..runtime.rpc import CallKind, encode_body
+from ..runtime.rpc import Call
 from .catalog import TopicRecord
 from .cluster import Cluster
 
-# A Metadata request waits for this call, and reports the epoch -1 without its response.
-FETCH_TIMEOUT_MS: Final = 100
 FETCH_PARTITIONS_MAX: Final = 10_000
 
 PartitionKey = tuple[bytes, int]
@@ -33,14 +26,19 @@ class EpochOffsetsRequest(msgspec.Struct, array_like=True, frozen=True):
     partitions: list[PartitionKey]
 
 
+# A Metadata request waits for this call, and reports the epoch -1 without its response.
+FETCH_EPOCH_OFFSETS: Final = Call(
+    36, EpochOffsetsRequest, list[int | None], timeout_ms=100, is_idempotent=True, min_format=7
+)
+
+
 class RemoteEpochs:
     """Sends and serves FETCH_EPOCH_OFFSETS, and keeps the offsets of the topics that the catalog lists."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
         self._offsets: dict[PartitionKey, int] = {}
-        if cluster.peers is not None:
-            cluster.peers.serve(CallKind.FETCH_EPOCH_OFFSETS, self._on_request)
+        cluster.rpc.serve(FETCH_EPOCH_OFFSETS, self._on_request)
 
     def get(self, record: TopicRecord, index: int) -> int:
         """Return the epoch of the leader that the router knows, or -1 if it is unknown."""
@@ -64,19 +62,11 @@ class RemoteEpochs:
             await asyncio.gather(*map(self._call, requests))
 
     async def _call(self, request: EpochOffsetsRequest) -> None:
-        peers, leader = self._cluster.peers, self._cluster.router.find_leader(request.shard_id)
-        if peers is None or leader is None or leader == self._cluster.node_id:
-            return
-        with suppress(PeerUnreachableError, CallRefusedError, TimeoutError):
-            body = await peers.call(
-                NodeId(leader), CallKind.FETCH_EPOCH_OFFSETS, encode_body(request), FETCH_TIMEOUT_MS
-            )
-            offsets = msgspec.msgpack.decode(body, type=list[int | None])
+        rpc, leader = self._cluster.rpc, self._cluster.router.find_leader(request.shard_id)
+        if offsets := await rpc.try_node(leader, FETCH_EPOCH_OFFSETS, request):
             self._offsets |= {key: one for key, one in zip(request.partitions, offsets, strict=True) if one is not None}
 
-    async def _on_request(self, _sender: Peer, body: memoryview) -> Sequence[Buffer]:
-        request = msgspec.msgpack.decode(body, type=EpochOffsetsRequest)
+    async def _on_request(self, request: EpochOffsetsRequest) -> list[int | None]:
         shard = self._cluster.shards.get(request.shard_id)
         chains = [None if shard is None else shard.state.chains.get(key) for key in request.partitions]
-        offsets = [None if one is None else one.newest.epoch_base - one.newest.open_term for one in chains]
-        return (msgspec.msgpack.encode(offsets),)
+        return [None if one is None else one.newest.epoch_base - one.newest.open_term for one in chains]

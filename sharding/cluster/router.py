@@ -9,31 +9,28 @@ failure raises NotLeaderError with an unknown outcome.
 """
 
 import asyncio
-import logging
 import struct
 from collections.abc import Callable, Coroutine, Sequence
+from typing import Final
 
 import msgspec
 
 from raft.configuration import Peer
-from raft.errors import CallRefusedError, PeerUnreachableError, RaftError
-from raft.interfaces import Buffer, NodeId
+from raft.errors import RaftError
 from raft.tasks import start_task
-from raft.transport.rpc import NOT_SERVED, TOO_MANY_CALLS
 
 from ..errors import ClosingError, InvalidRequestError, NotLeaderError, OverloadedError, ShardingError
-from ..runtime.rpc import CallKind, NodePeers, encode_body
+from ..runtime.rpc import Call, CallFailedError, Rpc
+from ..runtime.rpc_codecs import EMPTY, Layout, Tagged
 from ..shards.commands.append import Append
 from ..shards.commands.command import Command
 from ..shards.commands.table import decode_body, encode
 from ..shards.shard import Shard
-from .result_codec import decode_outcome, encode_outcome
+from ..shards.watermark_rules import FenceResult
+from .catalog import ShardRecord, TopicRecord
 
 SUBMIT_TIMEOUT_MS = 10_000
-CALL_TIMEOUT_MS = 5_000
-ANNOUNCE_TIMEOUT_MS = 1_000
 ATTEMPT_PAUSE_S = 0.05
-NOT_STARTED_CODES = frozenset({NOT_SERVED, TOO_MANY_CALLS})
 # The body of a `PROPOSE` request is this shard id, followed by the command in its log encoding.
 _SHARD = struct.Struct(">I")
 
@@ -48,6 +45,18 @@ class LeaderAnnouncement(msgspec.Struct, array_like=True, frozen=True):
     is_worker: bool = False
 
 
+_PROPOSAL: Final = Layout[tuple[int, memoryview]](
+    lambda one: (_SHARD.pack(one[0]), one[1]), lambda data: (_SHARD.unpack_from(data)[0], data[_SHARD.size :])
+)
+_RESULT: Final = Tagged({1: TopicRecord, 2: ShardRecord, 15: FenceResult})
+# A read-only node never leads. It says so in its response, from which the caller knows that it may retry.
+PROPOSE: Final = Call(32, _PROPOSAL, _RESULT, timeout_ms=5_000, is_idempotent=False, allows_read_only=True)
+# An announcement makes a read-only node look for a quorum again.
+ANNOUNCE_LEADERS: Final = Call(
+    34, LeaderAnnouncement, EMPTY, timeout_ms=1_000, is_idempotent=True, allows_read_only=True
+)
+
+
 class Router:
     """Sends commands to shard leaders and owns the RPCs in flight.
 
@@ -55,40 +64,34 @@ class Router:
     have announced, since this node started, that they are one of several under a supervisor.
     """
 
-    def __init__(  # noqa: PLR0913 - one parameter per dependency
+    def __init__(
         self,
-        node_id: int,
+        rpc: Rpc,
         *,
-        peers: NodePeers | None,
         find_shard: Callable[[int], Shard | None],
         get_members: Callable[[int], Sequence[int]],
         on_announcement: Callable[[int, int, int], None],
-        logger: logging.Logger,
         is_worker: bool = False,
     ) -> None:
-        self.workers: set[int] = {node_id} if is_worker else set()
+        self.workers: set[int] = {rpc.node_id} if is_worker else set()
         self._is_worker = is_worker
-        self._node_id = node_id
-        self._peers = peers
+        self._node_id = rpc.node_id
+        self._rpc = rpc
         self._find_shard = find_shard
         self._get_members = get_members
-        self._logger = logger
         # Shard -> (term, leader). Used for shards that have no replica on this node.
         self._known_leaders: dict[int, tuple[int, int]] = {}
         # The shards whose known leader comes from a hint, so that its term is unknown.
         self._hinted: set[int] = set()
         self._led_terms: dict[int, int] = {}
         self._tasks: set[asyncio.Task[object]] = set()
-        self._unsubscribe: Callable[[], None] | None = None
         # Called with the shard, term and leader of each announcement.
         self._on_announced = on_announcement
         self._is_closed = False
-        self._live = frozenset({node_id})
-        if peers is not None:
-            self._live |= {int(one) for one in peers.live_nodes()}
-            peers.serve(CallKind.PROPOSE, self._on_propose)
-            peers.serve(CallKind.ANNOUNCE_LEADERS, self._on_announcement)
-            self._unsubscribe = peers.observe(self._on_up, self._on_down)
+        self._live = frozenset({rpc.node_id, *rpc.list_peers()})
+        rpc.serve(PROPOSE, lambda request: self._propose_locally(*request))
+        rpc.serve_with_caller(ANNOUNCE_LEADERS, self._on_announcement)
+        self._unsubscribe = rpc.observe(self._on_up, self._on_down)
 
     # Leader tracking
 
@@ -120,7 +123,7 @@ class Router:
         """Record that this node has become a shard's leader, and announce it to the other live nodes."""
         self._led_terms[shard_id] = term
         for node_id in self.live_nodes() - {self._node_id}:
-            self._spawn(self._announce(NodeId(node_id), ((shard_id, term),)))
+            self._spawn(self._announce(node_id, ((shard_id, term),)))
 
     def on_following(self, shard_id: int) -> None:
         self._led_terms.pop(shard_id, None)
@@ -144,8 +147,7 @@ class Router:
     async def close(self) -> None:
         """Cancel all commands in flight. Their outcome is unknown."""
         self._is_closed = True
-        if self._unsubscribe is not None:
-            self._unsubscribe()
+        self._unsubscribe()
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
@@ -186,7 +188,7 @@ class Router:
                 if not error.is_rejected and not may_repeat:
                     raise
                 # A standalone node has no other leader to wait for.
-                if self._peers is None or loop.time() >= deadline:
+                if self._rpc.is_standalone or loop.time() >= deadline:
                     raise NotLeaderError(error.leader_id, is_rejected=error.is_rejected) from error
             except OverloadedError:
                 # Nothing was appended, for example because leadership is being transferred.
@@ -204,26 +206,14 @@ class Router:
         if shard is not None and shard.is_leader:
             return await shard.submit(command)
         target = self._choose_target(shard_id, attempt)
-        if target is None or self._peers is None:
+        if target is None:
             raise NotLeaderError(self.find_leader(shard_id), is_rejected=True)
-        body = [_SHARD.pack(shard_id), *encode(command)]
         try:
-            response = await self._peers.call(NodeId(target), CallKind.PROPOSE, body, CALL_TIMEOUT_MS)
-        except PeerUnreachableError as error:
-            raise NotLeaderError(
-                is_rejected=not error.was_sent, message=f"Cannot reach the leader of shard {shard_id}: {error}"
-            ) from error
-        except TimeoutError as error:
-            raise NotLeaderError(
-                message=f"The leader of shard {shard_id} did not respond in time, so the outcome is unknown: {error}"
-            ) from error
-        except CallRefusedError as error:
-            raise NotLeaderError(
-                is_rejected=error.code in NOT_STARTED_CODES,
-                message=f"The request to the leader of shard {shard_id} failed: {error}",
-            ) from error
-        try:
-            return decode_outcome(response)
+            return await self._rpc.call_node(target, PROPOSE, (shard_id, memoryview(b"".join(encode(command)))))
+        except CallFailedError as error:
+            outcome = "" if error.is_rejected else ", so its outcome is unknown"
+            message = f"The request to the leader of shard {shard_id} failed{outcome}: {error}"
+            raise NotLeaderError(is_rejected=error.is_rejected, message=message) from error
         except NotLeaderError as error:
             if error.leader_id is not None and shard is None:
                 term, leader = self._known_leaders.get(shard_id, (0, None))
@@ -242,10 +232,6 @@ class Router:
         return candidates[attempt % len(candidates)] if candidates else None
 
     # RPC handlers
-
-    async def _on_propose(self, _sender: Peer, body: memoryview) -> Sequence[Buffer]:
-        (shard_id,) = _SHARD.unpack_from(body)
-        return (encode_outcome(await self._propose_locally(shard_id, body[_SHARD.size :])),)
 
     async def _propose_locally(self, shard_id: int, data: memoryview) -> object:
         """Execute a forwarded command on the local leader, and return its result or the error to send back."""
@@ -270,31 +256,20 @@ class Router:
         except ShardingError as error:
             return error
 
-    async def _on_announcement(self, sender: Peer, body: memoryview) -> Sequence[Buffer]:
-        announcement = msgspec.msgpack.decode(body, type=LeaderAnnouncement)
+    async def _on_announcement(self, sender: int, announcement: LeaderAnnouncement) -> None:
         if announcement.is_worker:
-            self.workers.add(int(sender.node_id))
+            self.workers.add(sender)
         else:
-            self.workers.discard(int(sender.node_id))
+            self.workers.discard(sender)
         for shard_id, term in announcement.shards:
             if term >= self._known_leaders.get(shard_id, (0, 0))[0]:
-                self._known_leaders[shard_id] = term, int(sender.node_id)
+                self._known_leaders[shard_id] = term, sender
                 self._hinted.discard(shard_id)
-                self._on_announced(shard_id, term, int(sender.node_id))
-        return ()
+                self._on_announced(shard_id, term, sender)
 
-    async def _announce(self, node: NodeId, led: tuple[tuple[int, int], ...]) -> None:
-        assert self._peers is not None, "A standalone node sends no RPCs."
-        try:
-            await self._peers.call(
-                node,
-                CallKind.ANNOUNCE_LEADERS,
-                encode_body(LeaderAnnouncement(led, self._is_worker)),
-                ANNOUNCE_TIMEOUT_MS,
-            )
-        except (PeerUnreachableError, TimeoutError, CallRefusedError) as error:
-            # That node will learn the leader from the response to its first misdirected request.
-            self._logger.debug("Cannot announce this node's leaderships to node %d: %s", node, error)
+    async def _announce(self, node_id: int, led: tuple[tuple[int, int], ...]) -> None:
+        # If this fails, that node learns the leader from the response to its first misdirected request.
+        await self._rpc.try_node(node_id, ANNOUNCE_LEADERS, LeaderAnnouncement(led, self._is_worker))
 
     def _on_up(self, peer: Peer) -> None:
         self._live |= {int(peer.node_id)}

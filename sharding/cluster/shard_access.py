@@ -7,10 +7,7 @@ that it needs as a protocol (`TimeNode`, `CoordinatingNode`). Listeners use the 
 from collections.abc import Mapping
 from uuid import UUID
 
-from ..errors import (
-    CoordinatorNotAvailableError,
-    InvalidRequestError,
-)
+from ..errors import CoordinatorNotAvailableError, InvalidRequestError, UnknownTopicError
 from ..groups.coordinator_state import compute_slot
 from ..shards.shard import Shard
 from ..shards.shard_state import Chain
@@ -88,6 +85,12 @@ class ShardAccess:
         """Return a partition's shard, or None if this node's catalog has no such partition."""
         record = self.catalog.topics.get(topic_id)
         return record.shards[partition] if record is not None and partition < len(record.shards) else None
+
+    def find_partition_leader(self, topic_id: bytes, partition: int) -> int | None:
+        """Return the node to call for a partition, which a standalone node always is. Raises: UnknownTopicError."""
+        if (shard_id := self.find_partition_shard(topic_id, partition)) is None:
+            raise UnknownTopicError("The topic was deleted.")
+        return self.node_id if self.rpc.is_standalone else self.find_shard_leader(shard_id)
 
     def get_shard_and_chain(self, topic_id: bytes, partition: int) -> tuple[Shard, Chain]:
         """Return a partition's local shard and split chain.

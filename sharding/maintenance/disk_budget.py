@@ -18,9 +18,7 @@ import anyio
 import anyio.to_thread
 import msgspec
 
-from raft.configuration import Peer
-from raft.errors import CallRefusedError, PeerUnreachableError, RaftError
-from raft.interfaces import Buffer, NodeId
+from raft.errors import RaftError
 from raft.storage.segments import segment_indexes
 from raft.tasks import TaskSet, start_periodic
 from store.model.events import TimeRange
@@ -32,7 +30,7 @@ from ..cluster.catalog import TopicRecord
 from ..cluster.cluster import ChangeNotifier, Cluster
 from ..remote.service import RemoteService
 from ..runtime.cluster_clock import ClusterClock
-from ..runtime.rpc import CallKind, encode_body
+from ..runtime.rpc import Call
 from ..shards.disk_status import DiskStatus
 from ..shards.shard import Shard
 from ..streams.runs.retention import HistoryBounds
@@ -65,7 +63,6 @@ from .disk_usage import (
     scan_disk_usage,
 )
 
-RPC_TIMEOUT_MS: Final = 3_000
 REPORT_INTERVAL_S: Final = 5.0
 LOG_INTERVAL_S: Final = 10.0
 # How long the disk state that another node reported stays valid.
@@ -117,6 +114,11 @@ class DiskStateReport(msgspec.Struct, array_like=True, frozen=True):
     wants_usage: bool = False
     now_ms: int = 0
     needs_eviction: bool = False
+
+
+DESCRIBE_DISK: Final = Call(
+    58, DiskStateReport, DiskDescription, timeout_ms=3_000, is_idempotent=True, allows_read_only=True
+)
 
 
 class _PeerState(NamedTuple):
@@ -172,8 +174,7 @@ class DiskBudget:
         # Signalled when `state` changes.
         self._state_changed = ChangeNotifier()
         self._tasks = TaskSet()
-        if cluster.peers is not None:
-            cluster.peers.serve(CallKind.DESCRIBE_DISK, self._on_report)
+        cluster.rpc.serve_with_caller(DESCRIBE_DISK, self._on_report)
 
     async def start(self) -> None:
         """Check the free space once, then start the background tasks. Raises: OSError."""
@@ -438,31 +439,20 @@ class DiskBudget:
         return 0
 
     async def _call_peers(self, *, wants_usage: bool) -> Sequence[DiskDescription | None]:
-        peers = self._cluster.peers
-        others = () if peers is None else sorted(map(int, peers.live_nodes()))
+        others = self._cluster.rpc.list_peers()
         return await asyncio.gather(*(self._call_peer(one, wants_usage=wants_usage) for one in others))
 
     async def _call_peer(self, node_id: int, *, wants_usage: bool) -> DiskDescription | None:
-        peers = self._cluster.peers
-        assert peers is not None, "A node without peers sends no disk reports."
-        body = encode_body(
-            DiskStateReport(int(self.state), wants_usage, self._common_time.local_ms, self._needs_eviction)
-        )
-        try:
-            response = await peers.call(NodeId(node_id), CallKind.DESCRIBE_DISK, body, RPC_TIMEOUT_MS)
-        except (PeerUnreachableError, CallRefusedError, TimeoutError) as error:
-            self._logger.debug("Node %d did not report its disk state: %s", node_id, error)
+        report = DiskStateReport(int(self.state), wants_usage, self._common_time.local_ms, self._needs_eviction)
+        if (found := await self._cluster.rpc.try_node(node_id, DESCRIBE_DISK, report)) is None:
             return None
-        found = msgspec.msgpack.decode(response, type=DiskDescription)
         is_short = found.state != DiskState.ROOMY or needs_eviction(found.free_bytes, found.reserve_bytes)
         self._record_peer_state(node_id, found.state, found.now_ms, is_short=is_short)
         return found
 
-    async def _on_report(self, sender: Peer, body: memoryview) -> Sequence[Buffer]:
-        report = msgspec.msgpack.decode(body, type=DiskStateReport)
-        self._record_peer_state(int(sender.node_id), report.state, report.now_ms, is_short=report.needs_eviction)
-        description = await self._describe_with_usage() if report.wants_usage else self._make_description(())
-        return (msgspec.msgpack.encode(description),)
+    async def _on_report(self, sender: int, report: DiskStateReport) -> DiskDescription:
+        self._record_peer_state(sender, report.state, report.now_ms, is_short=report.needs_eviction)
+        return await self._describe_with_usage() if report.wants_usage else self._make_description(())
 
     def _record_peer_state(self, node_id: int, state: int, at_ms: int, *, is_short: bool) -> None:
         self._common_time.record(node_id, at_ms)

@@ -5,24 +5,25 @@ requester checks the CRCs, and tries the next replica if that copy is corrupt to
 """
 
 import logging
-from collections.abc import Callable, Sequence
-from typing import Final
+from collections.abc import Callable
+from typing import Final, TypeVar
 
 import msgspec
 
-from raft.configuration import Peer
-from raft.errors import CallRefusedError, PeerUnreachableError, RaftError
-from raft.interfaces import Buffer, Index, NodeId
+from raft.errors import CallRefusedError, RaftError
+from raft.interfaces import Index, NodeId
 from store.errors import BatchError, StoreError
 from store.records.batches import check_crc, split_batches
 
 from ..errors import ShardingError
-from ..runtime.rpc import CallKind, NodePeers, encode_body
+from ..runtime.rpc import Call, CallFailedError, Rpc
+from ..runtime.rpc_codecs import RAW
 from ..shards.partition_log import DecodedBatchCache, PartitionLog
 from ..shards.shard import Shard
 
-DEADLINE_MS: Final = 10_000
 RESPONSE_BYTES: Final = 1 << 20
+
+Q = TypeVar("Q")
 
 
 class FetchEntry(msgspec.Struct, array_like=True, frozen=True):
@@ -45,23 +46,23 @@ class FetchBatches(msgspec.Struct, array_like=True, frozen=True):
     end_offset: int
 
 
+FETCH_ENTRY: Final = Call(59, FetchEntry, RAW, timeout_ms=10_000, is_idempotent=True)
+FETCH_BATCHES: Final = Call(60, FetchBatches, RAW, timeout_ms=10_000, is_idempotent=True)
+
+
 class RepairSource:
     """Serves this node's log entries and batches to other replicas, and fetches theirs for repairs."""
 
-    def __init__(
-        self, find_shard: Callable[[int], Shard | None], peers: NodePeers | None, *, logger: logging.Logger
-    ) -> None:
-        """Register the RPC handlers. `peers` is None on a standalone node."""
+    def __init__(self, find_shard: Callable[[int], Shard | None], rpc: Rpc, *, logger: logging.Logger) -> None:
         self._find_shard = find_shard
-        self._peers = peers
+        self._rpc = rpc
         self._logger = logger
-        if peers is not None:
-            peers.serve(CallKind.FETCH_ENTRY, self._on_entry)
-            peers.serve(CallKind.FETCH_BATCHES, self._on_batches)
+        rpc.serve(FETCH_ENTRY, self._on_entry)
+        rpc.serve(FETCH_BATCHES, self._on_batches)
 
     def has_other_replicas(self, shard: Shard) -> bool:
         """Return whether the shard has other replicas, reachable or not."""
-        return self._peers is not None and len(shard.group.configuration.peers) > 1
+        return not self._rpc.is_standalone and len(shard.group.configuration.peers) > 1
 
     def has_unreachable_replica(self, shard: Shard) -> bool:
         """Return whether any other replica of the shard is unreachable."""
@@ -71,15 +72,13 @@ class RepairSource:
 
     def list_sources(self, shard: Shard) -> list[NodeId]:
         """Return the other replicas of the shard that are reachable now."""
-        if self._peers is None:
-            return []
-        live = set(self._peers.live_nodes())
+        live = self._rpc.list_peers()
         return [peer.node_id for peer in shard.group.configuration.peers if peer.node_id in live]
 
     async def fetch_entry(self, shard: Shard, index: Index) -> memoryview | None:
         """Fetch a log entry from another replica without verifying it. Return None if no reachable replica has it."""
         for source in self.list_sources(shard):
-            if (found := await self._call(source, CallKind.FETCH_ENTRY, FetchEntry(shard.shard_id, index))) is not None:
+            if (found := await self._call(source, FETCH_ENTRY, FetchEntry(shard.shard_id, index))) is not None:
                 return found
         return None
 
@@ -99,7 +98,7 @@ class RepairSource:
         parts: list[memoryview] = []
         offset = first
         while offset < end:
-            part = await self._call(source, CallKind.FETCH_BATCHES, FetchBatches(shard.shard_id, *key, offset, end))
+            part = await self._call(source, FETCH_BATCHES, FetchBatches(shard.shard_id, *key, offset, end))
             if part is None:
                 return None
             if not part:
@@ -113,23 +112,20 @@ class RepairSource:
             offset = next_offset
         return b"".join(parts)
 
-    async def _call(self, source: NodeId, kind: CallKind, request: msgspec.Struct) -> memoryview | None:
-        assert self._peers is not None, "A node without peers sends no repair requests."
+    async def _call(self, source: NodeId, call: Call[Q, memoryview], request: Q) -> memoryview | None:
         try:
-            return await self._peers.call(source, kind, encode_body(request), DEADLINE_MS)
-        except (CallRefusedError, PeerUnreachableError, TimeoutError) as error:
+            return await self._rpc.call_node(source, call, request)
+        except CallFailedError as error:
             self._logger.info("Node %d did not serve %s: %s", source, request, error)
             return None
 
-    async def _on_entry(self, _caller: Peer, body: memoryview) -> Sequence[Buffer]:
-        request = msgspec.msgpack.decode(body, type=FetchEntry)
+    async def _on_entry(self, request: FetchEntry) -> memoryview:
         try:
-            return (self._get_shard(request.shard_id).group.entry(Index(request.index)),)
+            return memoryview(self._get_shard(request.shard_id).group.entry(Index(request.index)))
         except RaftError as error:
             raise CallRefusedError("NotReplicatedHereError", str(error)) from error
 
-    async def _on_batches(self, _caller: Peer, body: memoryview) -> Sequence[Buffer]:
-        request = msgspec.msgpack.decode(body, type=FetchBatches)
+    async def _on_batches(self, request: FetchBatches) -> memoryview:
         log = PartitionLog(self._get_shard(request.shard_id), request.topic_id, request.partition, DecodedBatchCache())
         try:
             committed = log.committed_offset
@@ -140,7 +136,7 @@ class RepairSource:
             raise CallRefusedError(
                 "NotReplicatedHereError", f"This replica has not committed offset {request.end_offset - 1} yet."
             )
-        return [batch for batch, header in found if header.last_offset < request.end_offset]
+        return memoryview(b"".join(batch for batch, header in found if header.last_offset < request.end_offset))
 
     def _get_shard(self, shard_id: int) -> Shard:
         if (shard := self._find_shard(shard_id)) is None:

@@ -32,7 +32,7 @@ from store.runs.manifest import SplitManifest
 
 from ..cluster.catalog import Catalog
 from ..errors import OffsetNotAvailableError, ShardingError
-from ..runtime.rpc import NodePeers
+from ..runtime.rpc import Rpc
 from ..shards.pack_reads import find_missing_ranges
 from ..shards.shard import Shard
 from ..streams.time_services import TimeServices
@@ -125,7 +125,7 @@ class Scrubber:
         shards: Mapping[int, Shard],
         catalog: Shard,
         settings: ScrubSettings,
-        peers: NodePeers | None,
+        rpc: Rpc,
         *,
         time: TimeServices,
         fetch_packs: Callable[[GroupId, NodeId], Awaitable[None]],
@@ -145,7 +145,7 @@ class Scrubber:
         self._shards = shards
         self._catalog = catalog
         self._settings = settings
-        self._source = RepairSource(lambda number: self._find_shard(str(number)), peers, logger=logger)
+        self._source = RepairSource(lambda number: self._find_shard(str(number)), rpc, logger=logger)
         self._time = time
         self._fetch_packs = fetch_packs
         self._now_ms = now_ms

@@ -64,7 +64,7 @@ class Maintenance:
         remote_reader: RemotePackReader,
         time: TimeServices,
     ) -> None:
-        peers, logger, barrier, now_ms = core.cluster.peers, core.cluster.logger, core.catalog_barrier, core.now_ms
+        rpc, logger, barrier, now_ms = core.cluster.rpc, core.cluster.logger, core.catalog_barrier, core.now_ms
         self._node_id = core.cluster.node_id
         self._catalog = core.catalog
         self._shards = core.shards
@@ -90,7 +90,7 @@ class Maintenance:
             cache=follower.resources.pack_cache,
             expire=self.retention.expire_shard,
             free_end=self.find_sealed_end,
-            peers=peers,
+            rpc=rpc,
             get_configs=self._get_configs,
             find_unsent_offset=self._find_unsent_offset,
             on_compacted=time.rebuild_index,
@@ -150,7 +150,7 @@ class Maintenance:
             self._shards,
             follower.catalog_shard,
             settings.scrub,
-            peers,
+            rpc,
             time=time,
             fetch_packs=self.packer.on_installing,
             replace_pack=self.packer.replace_pack,
@@ -166,7 +166,7 @@ class Maintenance:
             logger=logger,
         )
         follower.view.damage_sources.append(self.scrubber.describe_all)
-        core.cluster.rpc.serve(FETCH_LOAD, self._report_load)
+        rpc.serve(FETCH_LOAD, self._report_load)
 
     # Callbacks between the components.
 

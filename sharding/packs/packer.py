@@ -41,7 +41,7 @@ from store.runs.writer import sync_folder
 from store.worker import NICE
 
 from ..errors import ShardingError
-from ..runtime.rpc import NodePeers
+from ..runtime.rpc import Rpc
 from ..runtime.subprocess_jobs import run_in_subprocess
 from ..shards.pack_reads import find_unpacked
 from ..shards.shard import Shard
@@ -103,7 +103,7 @@ class Packer:
         cache: PackCache,
         expire: Callable[[Shard], Awaitable[None]],
         free_end: Callable[[bytes, int], int | None],
-        peers: NodePeers | None,
+        rpc: Rpc,
         get_configs: Callable[[bytes], Mapping[str, str] | None],
         find_unsent_offset: Callable[[Chain], int | None],
         on_compacted: Callable[[bytes], None],
@@ -126,10 +126,10 @@ class Packer:
         self._swap_lock = anyio.Lock()
         self._transfer = (
             None
-            if peers is None
+            if rpc.is_standalone
             else PackTransfer(
                 shards,
-                peers,
+                rpc,
                 self._get_folder,
                 is_compacted=lambda topic_id: is_compacted(get_configs(topic_id) or {}),
                 is_loaded=self.is_loaded,

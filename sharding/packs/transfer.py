@@ -13,9 +13,8 @@ Replicas need no agreement on packs. A pack's footer is fetched first, and its o
 """
 
 import logging
-import os
 from collections import Counter
-from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import partial
 from itertools import groupby
 from pathlib import Path
@@ -26,9 +25,8 @@ import anyio.to_thread
 import msgspec
 
 from oscompat.files import sync_data
-from raft.configuration import Peer
-from raft.errors import CallRefusedError, InstallFailedError, PeerUnreachableError
-from raft.interfaces import Buffer, NodeId
+from raft.errors import CallRefusedError, InstallFailedError
+from raft.interfaces import NodeId
 from store.errors import DamagedPackError, StoreError
 from store.packs.atomic_swap import READY_SUFFIX, swap
 from store.packs.directory import PackHistory
@@ -37,15 +35,15 @@ from store.packs.names import PackName
 from store.packs.reader import PackFile
 from store.runs.writer import make_folder
 
-from ..runtime.rpc import CallKind, NodePeers, encode_body
+from ..runtime.download import RemoteFile, read_chunk
+from ..runtime.rpc import Call, CallFailedError, Rpc
+from ..runtime.rpc_codecs import RAW
 from ..shards.pack_reads import find_missing_ranges
 from ..shards.shard import Shard
 
-CHUNK_BYTES_MAX: Final = 1 << 20
-CHUNK_DEADLINE_MS: Final = 10_000
 NAMES_MAX: Final = 10_000
 PART_SUFFIX: Final = ".part"
-COPY_ERRORS: Final = (CallRefusedError, PeerUnreachableError, TimeoutError, StoreError, ValueError, OSError)
+COPY_ERRORS: Final = (CallFailedError, StoreError, ValueError, OSError)
 
 
 class ListPacks(msgspec.Struct, array_like=True, frozen=True):
@@ -64,13 +62,17 @@ class FetchPack(msgspec.Struct, array_like=True, frozen=True):
     length: int
 
 
+LIST_PACKS: Final = Call(54, ListPacks, list[tuple[str, int]], timeout_ms=10_000, is_idempotent=True)
+FETCH_PACK: Final = Call(55, FetchPack, RAW, timeout_ms=10_000, is_idempotent=True)
+
+
 class PackTransfer:
     """Serves this node's packs to other replicas, and fetches theirs."""
 
     def __init__(  # noqa: PLR0913 - one parameter per dependency
         self,
         shards: Mapping[int, Shard],
-        peers: NodePeers,
+        rpc: Rpc,
         get_folder: Callable[[int], Path],
         *,
         is_compacted: Callable[[bytes], bool],
@@ -91,13 +93,13 @@ class PackTransfer:
         self._is_loaded = is_loaded
         self._list_evicted = list_evicted
         self._shards = shards
-        self._peers = peers
+        self._rpc = rpc
         self._get_folder = get_folder
         self._swap_lock = swap_lock
         self._limiter = limiter
         self._logger = logger
-        peers.serve(CallKind.LIST_PACKS, self._on_list)
-        peers.serve(CallKind.FETCH_PACK, self._on_fetch)
+        rpc.serve(LIST_PACKS, self._on_list)
+        rpc.serve(FETCH_PACK, self._on_fetch)
 
     async def fetch_missing(self, shard: Shard, source: NodeId) -> None:
         """Copy packs of a shard from node `source` until the local packs cover everything that its packs do.
@@ -123,7 +125,7 @@ class PackTransfer:
         ends: dict[int, int] = {}
         is_compacted = False
         for name, size_bytes in packs:
-            footer = await _fetch_footer(self._make_reader(shard, source, name), size_bytes)
+            footer = await _fetch_footer(self._open(shard, source, name), size_bytes)
             if not _is_covered(shard, topic_id, footer):
                 needed.append((name, size_bytes))
             is_compacted = is_compacted or bool((footer.column("compacted_ms") != NEVER).any())
@@ -156,9 +158,7 @@ class PackTransfer:
             ]
             ends: dict[int, int] = {}
             for name, size_bytes in packs:
-                for partition, _, end in _list_spans(
-                    await _fetch_footer(self._make_reader(shard, source, name), size_bytes)
-                ):
+                for partition, _, end in _list_spans(await _fetch_footer(self._open(shard, source, name), size_bytes)):
                     ends[partition] = max(end, ends.get(partition, 0))
             if any(end > ends.get(partition, 0) for (_, partition), _, end in ranges):
                 return False
@@ -180,38 +180,23 @@ class PackTransfer:
     async def _list_remote(self, shard: Shard, source: NodeId) -> list[tuple[str, int]]:
         found: list[tuple[str, int]] = []
         while True:
-            request = encode_body(ListPacks(shard.shard_id, found[-1][0] if found else ""))
-            response = await self._peers.call(source, CallKind.LIST_PACKS, request, CHUNK_DEADLINE_MS)
-            more = msgspec.msgpack.decode(response, type=list[tuple[str, int]])
-            if not more:
+            request = ListPacks(shard.shard_id, found[-1][0] if found else "")
+            if not (more := await self._rpc.call_node(source, LIST_PACKS, request)):
                 return found
             found += more
 
-    def _make_reader(self, shard: Shard, source: NodeId, name: str) -> Callable[[int, int], Awaitable[memoryview]]:
-        async def read(position: int, length: int) -> memoryview:
-            request = encode_body(FetchPack(shard.shard_id, name, position, length))
-            chunk = await self._peers.call(source, CallKind.FETCH_PACK, request, CHUNK_DEADLINE_MS)
-            if len(chunk) != length:
-                raise DamagedPackError(
-                    f"Received {len(chunk)} bytes of pack {name} at position {position}, but expected {length}."
-                )
-            return chunk
-
-        return read
+    def _open(self, shard: Shard, source: NodeId, name: str) -> RemoteFile[FetchPack]:
+        return RemoteFile(self._rpc, source, FETCH_PACK, partial(FetchPack, shard.shard_id, name))
 
     async def _copy(self, shard: Shard, source: NodeId, name: str, size_bytes: int) -> Path:
         """Download a pack to a temporary file, sync and verify the file, and return its path."""
-        read = self._make_reader(shard, source, name)
         part = self._get_folder(shard.shard_id) / f"{name}{PART_SUFFIX}"
-        await anyio.to_thread.run_sync(_create_empty, part, limiter=self._limiter)
-        for position in range(0, size_bytes, CHUNK_BYTES_MAX):
-            chunk = await read(position, min(CHUNK_BYTES_MAX, size_bytes - position))
-            await anyio.to_thread.run_sync(_write, part, position, chunk, limiter=self._limiter)
+        await anyio.to_thread.run_sync(make_folder, part.parent, limiter=self._limiter)
+        await self._open(shard, source, name).download(part, 0, size_bytes, self._limiter)
         await anyio.to_thread.run_sync(_sync_and_verify, part, limiter=self._limiter)
         return part
 
-    async def _on_list(self, _caller: Peer, body: memoryview) -> Sequence[Buffer]:
-        request = msgspec.msgpack.decode(body, type=ListPacks)
+    async def _on_list(self, request: ListPacks) -> list[tuple[str, int]]:
         if (shard := self._shards.get(request.shard_id)) is None:
             raise CallRefusedError("NotReplicatedHereError", f"This node has no replica of shard {request.shard_id}.")
         if not self._is_loaded(shard):
@@ -224,10 +209,9 @@ class PackTransfer:
         files = [one for one in shard.history.files() if PackName.parse(one[0].name).topic_id not in incomplete]
         evicted = self._list_evicted(shard)
         names = sorted((path.name, size) for path, size in files if path.name > request.after and path not in evicted)
-        return (msgspec.msgpack.encode(names[:NAMES_MAX]),)
+        return names[:NAMES_MAX]
 
-    async def _on_fetch(self, _caller: Peer, body: memoryview) -> Sequence[Buffer]:
-        request = msgspec.msgpack.decode(body, type=FetchPack)
+    async def _on_fetch(self, request: FetchPack) -> memoryview:
         if request.shard_id not in self._shards:
             raise CallRefusedError("NotReplicatedHereError", f"This node has no replica of shard {request.shard_id}.")
         try:
@@ -235,21 +219,14 @@ class PackTransfer:
             path = self._get_folder(request.shard_id) / str(PackName.parse(request.name))
         except ValueError as error:
             raise CallRefusedError("InvalidRequestError", str(error)) from error
-        length = min(max(request.length, 0), CHUNK_BYTES_MAX)
-        try:
-            chunk = await anyio.to_thread.run_sync(_read, path, request.position, length, limiter=self._limiter)
-        except OSError as error:
-            raise CallRefusedError("NotReplicatedHereError", f"Cannot read pack {request.name}: {error}") from error
-        return (chunk,)
+        return await read_chunk("pack", path, request.position, request.length, self._limiter)
 
 
-async def _fetch_footer(read: Callable[[int, int], Awaitable[memoryview]], size_bytes: int) -> PackFooter:
-    """Fetch the footer of a remote pack through `read`. Raises: DamagedPackError, and any error of `read`."""
-    tail = await read(max(0, size_bytes - TAIL.size), min(TAIL.size, size_bytes))
-    begin = size_bytes - TAIL.size - footer_bytes(tail, size_bytes)
-    end = size_bytes - TAIL.size
-    parts = [await read(at, min(CHUNK_BYTES_MAX, end - at)) for at in range(begin, end, CHUNK_BYTES_MAX)]
-    return PackFooter.unpack(tail, b"".join(parts))
+async def _fetch_footer(file: RemoteFile[FetchPack], size_bytes: int) -> PackFooter:
+    """Raises: DamagedPackError, CallFailedError."""
+    end = max(0, size_bytes - TAIL.size)
+    tail = await file.read(end, size_bytes)
+    return PackFooter.unpack(tail, await file.read(end - footer_bytes(tail, size_bytes), end))
 
 
 def _is_covered(shard: Shard, topic_id: bytes, footer: PackFooter) -> bool:
@@ -267,17 +244,6 @@ def _list_spans(footer: PackFooter) -> Iterable[tuple[int, int, int]]:
     """
     heads = [footer.head(row) for row in range(len(footer.heads))]
     return [(head.partition, head.first_offset, head.end_offset) for head in heads]
-
-
-def _create_empty(part: Path) -> None:
-    make_folder(part.parent)
-    part.write_bytes(b"")
-
-
-def _write(part: Path, position: int, chunk: memoryview) -> None:
-    with part.open("r+b") as file:
-        file.seek(position)
-        file.write(chunk)
 
 
 def _sync_and_verify(part: Path) -> None:
@@ -309,11 +275,3 @@ def _install(history: PackHistory, topic_id: bytes, parts: Sequence[Path], ends:
         new.append(path)
     swap(history, topic_id, covered, new)
     return [path.name for path in new]
-
-
-def _read(path: Path, position: int, length: int) -> bytes:
-    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        return os.pread(descriptor, length, position)
-    finally:
-        os.close(descriptor)

@@ -15,6 +15,8 @@ from store.runs.manifest import TickValue
 
 from ..api.consistency import Consistency, Finality, Freshness
 from ..api.streams import BlockingTransaction, PartitionEnd, SplitDescription
+from ..runtime.replica_calls import ReplicaCall
+from ..runtime.rpc_codecs import Msgpack
 from .read_point import Part, ReadPoint
 
 PARTS_MIN_FORMAT: Final = 7
@@ -216,3 +218,11 @@ class InspectionValue(msgspec.Struct, array_like=True, frozen=True):
     faults: dict[str, Faults]
     columns: Sequence[str]
     size_bytes: int
+
+
+_PART_REQUEST: Final = Msgpack[OpenRequest | PartRequest](OpenRequest | PartRequest)
+READ_PART: Final = ReplicaCall(
+    120, _PART_REQUEST, PartResponse, timeout_ms=300_000, is_idempotent=True, is_cancellable=True
+)
+READ_POSITIONS: Final = ReplicaCall(121, PositionsRequest, Positions, is_idempotent=True)
+READ_STATUS: Final = ReplicaCall(122, StatusRequest, object, is_idempotent=True)

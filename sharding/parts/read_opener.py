@@ -18,7 +18,6 @@ from store.runs.manifest import TickValue
 from ..api.consistency import FULLY_FRESH, ConsistencyLevel, Freshness
 from ..errors import NotLeaderError, TimedOutError
 from ..runtime.replica_calls import PartUnavailableError, gather_all
-from ..runtime.rpc import CallKind
 from ..streams.as_of import check_snapshot, cover_sealed, hash_removals
 from ..streams.as_of_tokens import (
     TOKEN_FORMAT,
@@ -32,6 +31,8 @@ from ..streams.as_of_tokens import (
 from ..streams.local_topics import LocalTopic
 from ..streams.query_snapshots import overlaps
 from .messages import (
+    READ_PART,
+    READ_POSITIONS,
     CountEvents,
     OpenedRead,
     OpenRequest,
@@ -43,7 +44,7 @@ from .messages import (
     ReadOptions,
 )
 from .read_point import WHOLE_TOPIC, Part, ReadPoint, digest_schema
-from .topic_read import Coordinator, TopicRead, decode_response
+from .topic_read import Coordinator, TopicRead
 
 # The number of attempts while partitions are being added.
 ATTEMPTS_MAX: Final = 4
@@ -64,18 +65,17 @@ async def open_read(
     if coordinator.placement.list_complete_nodes(local.topic):
         request = OpenRequest(options, coordinator.node.catalog_position, operation)
         try:
-            node_id, body = await coordinator.calls.call(
-                coordinator.make_target(local, WHOLE_TOPIC), CallKind.READ_PART, request
+            node_id, response, size_bytes = await coordinator.calls.call_any(
+                coordinator.make_target(local, WHOLE_TOPIC), READ_PART, request
             )
         except PartUnavailableError as error:
             if error.is_leaderless:
                 raise
         else:
-            response = decode_response(body)
             assert response.opened is not None, "The response to an OpenRequest has no read point."
             read = TopicRead(coordinator, local, response.opened, [WHOLE_TOPIC])
             read.prefer(WHOLE_TOPIC, node_id)
-            read.record(node_id, response, len(body))
+            read.record(node_id, response, size_bytes)
             return read, response
     for _ in range(ATTEMPTS_MAX):
         if (divided := await _PartsOpener(coordinator, local, options).open()) is not None:
@@ -88,8 +88,8 @@ async def read_positions(
 ) -> tuple[int, Positions]:
     """Ask one replica for the positions of some partitions, and return its id too. Raises: PartUnavailableError."""
     target = coordinator.make_target(local, Part(partitions=request.partitions))
-    node_id, body = await coordinator.calls.call(target, CallKind.READ_POSITIONS, request, may_wait=may_wait)
-    return node_id, msgspec.msgpack.decode(body, type=Positions)
+    node_id, positions, _ = await coordinator.calls.call_any(target, READ_POSITIONS, request, may_wait=may_wait)
+    return node_id, positions
 
 
 async def find_catalog_position(coordinator: Coordinator) -> int:

@@ -11,8 +11,6 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Final, TypeVar
 
-import msgspec
-
 from raft.tasks import TaskSet, start_task
 from store.decoding.decode_failures import FAILURES_MAX
 from store.errors import StoreError
@@ -27,12 +25,19 @@ from ..api.streams import DecodeFailureDescription, PartitionEnd, SplitDescripti
 from ..errors import ShardingError
 from ..runtime.expiring_cache import ExpiringCache
 from ..runtime.replica_calls import PartUnavailableError, gather_all
-from ..runtime.rpc import CallKind
 from ..streams.local_topics import LocalTopic
 from ..streams.record_samples import RecordSampler
 from ..streams.stream import describe_historic
 from ..streams.warning_monitor import PAUSE_MIN_S, SMALL_RECORDS_MAX, WarningMonitor
-from .messages import InspectionValue, PartitionStatus, Positions, PositionsRequest, StatusKind, StatusRequest
+from .messages import (
+    READ_STATUS,
+    InspectionValue,
+    PartitionStatus,
+    Positions,
+    PositionsRequest,
+    StatusKind,
+    StatusRequest,
+)
 from .read_opener import read_positions
 from .read_point import Part, ReadPoint
 from .topic_read import Coordinator
@@ -65,8 +70,7 @@ async def read_status(  # noqa: PLR0913 - the fields of a request
         number=number,
     )
     target = coordinator.make_target(local, Part(partitions=partitions))
-    _, body = await coordinator.calls.call(target, CallKind.READ_STATUS, request)
-    return msgspec.msgpack.decode(body, type=result)
+    return (await coordinator.calls.call_any(target, READ_STATUS.returning(result), request))[1]
 
 
 @dataclass(frozen=True, slots=True)

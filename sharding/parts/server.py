@@ -13,7 +13,6 @@ from uuid import UUID
 import msgspec
 
 from raft.errors import RaftError
-from raft.interfaces import Buffer
 from store.errors import StoreError
 from store.limits.nonblocking import cancellable
 from store.runs.manifest import TickValue
@@ -23,13 +22,15 @@ from ..cluster.topics import TopicCache
 from ..errors import NotLeaderError, OffsetNotAvailableError, RemoteStorageError, ShardingError, TimedOutError
 from ..runtime.expiring_cache import ExpiringCache
 from ..runtime.replica_calls import FINAL_ERRORS, Cause, NodeFailedError, ReplicaCalls
-from ..runtime.rpc import CallKind
 from ..shards.read_barriers import try_skip_barriers, wait_for_barriers
 from ..streams.blocking_transaction import find_blocking_transaction, find_last_aborted
 from ..streams.consistency_levels import ReadableSnapshot
 from ..streams.local_topics import LocalTopic
 from ..streams.stream import StreamFactory, TopicStream, describe_end, describe_live
 from .messages import (
+    READ_PART,
+    READ_POSITIONS,
+    READ_STATUS,
     InspectionValue,
     OpenedRead,
     OpenRequest,
@@ -59,8 +60,6 @@ CATALOG_WAIT_S: Final = 1.0
 
 T = TypeVar("T")
 
-_part_decoder = msgspec.msgpack.Decoder(OpenRequest | PartRequest)
-
 
 class PartServer:
     def __init__(
@@ -74,28 +73,25 @@ class PartServer:
         self._parts = PartSnapshots(node, streams)
         self._scans = ExpiringCache[EventPages](OPEN_SCANS_MAX, KEPT_S, OPEN_SCAN_BYTES_MAX)
         self._snapshots = ExpiringCache[ReadableSnapshot](SNAPSHOTS_MAX, KEPT_S)
-        calls.serve(CallKind.READ_PART, self._serve_part)
-        calls.serve(CallKind.READ_POSITIONS, self._serve_positions)
-        calls.serve(CallKind.READ_STATUS, self._serve_status)
+        calls.serve(READ_PART, self._serve_part)
+        calls.serve(READ_POSITIONS, self._serve_positions)
+        calls.serve(READ_STATUS, self._serve_status)
 
     def close(self) -> None:
         self._scans.clear()
         self._snapshots.clear()
 
-    async def _serve_part(self, body: Buffer) -> bytes:
-        request: OpenRequest | PartRequest = _part_decoder.decode(body)
+    async def _serve_part(self, request: OpenRequest | PartRequest) -> PartResponse:
         if isinstance(request, PartRequest):
             return await self._respond(request.point.topic_id, request.part.partitions, partial(self._read, request))
         if request.options.consistency.level is not ConsistencyLevel.EVENTUAL:
             await self._try_reach_catalog(request.catalog_position)
         return await self._respond(request.options.topic_id, None, partial(self._open, request))
 
-    async def _serve_positions(self, body: Buffer) -> bytes:
-        request = msgspec.msgpack.decode(body, type=PositionsRequest)
+    async def _serve_positions(self, request: PositionsRequest) -> Positions:
         return await self._respond(request.topic_id, request.partitions, partial(self._find_positions, request))
 
-    async def _serve_status(self, body: Buffer) -> bytes:
-        request = msgspec.msgpack.decode(body, type=StatusRequest)
+    async def _serve_status(self, request: StatusRequest) -> object:
         await self._try_reach_catalog(request.catalog_position)
         return await self._respond(request.topic_id, request.partitions, partial(self._find_status, request))
 
@@ -104,14 +100,14 @@ class PartServer:
             await wait_until(lambda: self._node.catalog_position >= position, "the catalog", CATALOG_WAIT_S)
 
     async def _respond(
-        self, topic_id: bytes, partitions: Sequence[int] | None, handle: Callable[[LocalTopic], Awaitable[object]]
-    ) -> bytes:
-        """Call a handler and encode its result. Raises NodeFailedError, which says whether a retry can succeed."""
+        self, topic_id: bytes, partitions: Sequence[int] | None, handle: Callable[[LocalTopic], Awaitable[T]]
+    ) -> T:
+        """Call a handler. Raises NodeFailedError, which says whether a retry can succeed."""
         local = self._streams.topics.find_local(topic_id)
         if local is None or max(partitions or [0]) >= local.topic.partition_count:
             raise NodeFailedError(Cause.TRANSIENT, "Its catalog does not list the topic or all of its partitions.")
         try:
-            return msgspec.msgpack.encode(await handle(local))
+            return await handle(local)
         except FINAL_ERRORS as error:
             class_name = next(one for one in type(error).__mro__ if one in FINAL_ERRORS).__name__
             raise NodeFailedError(Cause.FINAL, str(error), class_name) from error

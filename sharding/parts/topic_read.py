@@ -31,12 +31,12 @@ from store.runs.predicate_pushdown import EVENT_KEY_COLUMNS
 from ..api.streams import PartitionOffsetRange, ResultMetadata
 from ..errors import NotLeaderError, UnknownTopicError
 from ..runtime.replica_calls import PartUnavailableError, ReplicaCalls, Target, gather_all
-from ..runtime.rpc import CallKind
 from ..streams.local_topics import LocalTopic
 from ..streams.missing_schemas import LISTED_MAX
 from ..streams.query_snapshots import overlaps
 from ..streams.stream import StreamFactory
 from .messages import (
+    READ_PART,
     Aggregate,
     CountEvents,
     Extent,
@@ -61,8 +61,6 @@ EVENTUAL_ADVICE: Final = "A query with consistency=eventual returns the data tha
 RECOVERY_ADVICE: Final = "If nodes are lost for good, see docs/operations/recovery.md."
 
 T = TypeVar("T")
-
-_response_decoder = msgspec.msgpack.Decoder(PartResponse)
 
 
 @dataclass(frozen=True, slots=True)
@@ -183,10 +181,9 @@ class TopicRead:
         first = self._nodes.get(msgspec.msgpack.encode(part))
         async with self._slots:
             target = coordinator.make_target(self._local, part, is_best_effort=request.point.is_best_effort)
-            node_id, body = await coordinator.calls.call(target, CallKind.READ_PART, request, first=first)
-        response = decode_response(body)
+            node_id, response, size_bytes = await coordinator.calls.call_any(target, READ_PART, request, first=first)
         self.prefer(part, node_id)
-        self.record(node_id, response, len(body))
+        self.record(node_id, response, size_bytes)
         return response
 
     async def divide(self, error: PartUnavailableError) -> None:
@@ -319,10 +316,6 @@ class EventReader:
 def make_part_query(query: EventsQuery, *, is_whole: bool) -> EventsQuery:
     """Add the columns that the coordinator needs to continue a query, and to merge the results of parts."""
     return add_columns(query, [*EVENT_KEY_COLUMNS, *(() if is_whole else query.newest_by)])
-
-
-def decode_response(body: bytes | bytearray | memoryview) -> PartResponse:
-    return _response_decoder.decode(body)
 
 
 def decode_table(data: bytes) -> pa.Table:

@@ -3,16 +3,11 @@
 The RPCs `DESCRIBE_REMOTE` and `CHECK_REMOTE` have no request body, and return a `NodeReport` in msgpack.
 """
 
-import asyncio
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 import msgspec
-
-from raft.configuration import Peer
-from raft.errors import CallRefusedError, PeerUnreachableError
-from raft.interfaces import Buffer, NodeId
 
 from ..api.iceberg import TableStatus
 from ..api.remote import (
@@ -24,13 +19,14 @@ from ..api.remote import (
     RemoteTopicStatus,
     UploadLag,
 )
-from ..cluster.remote_catalog import REMOTE_MIN_FORMAT, ObjectState
-from ..runtime.rpc import CallKind, encode_body
+from ..cluster.remote_catalog import ObjectState
+from ..runtime.rpc import Call
+from ..runtime.rpc_codecs import EMPTY
 from ..topics.configs import is_tiered
 from .probe import RUN_S_MAX, AccessProbe
 from .storage import RemoteStorage, describe_conflict
 
-DEADLINES_MS: Final = {CallKind.DESCRIBE_REMOTE: 3_000, CallKind.CHECK_REMOTE: int(2_000 * RUN_S_MAX) + 3_000}
+CHECK_TIMEOUT_MS: Final = int(2_000 * RUN_S_MAX) + 3_000
 
 
 class TopicLag(msgspec.Struct, array_like=True, frozen=True):
@@ -49,6 +45,10 @@ class NodeReport(msgspec.Struct, array_like=True, frozen=True):
     status: RemoteNodeStatus
     lags: dict[bytes, TopicLag] = {}
     tables: list[TableStatus] = []
+
+
+DESCRIBE_REMOTE: Final = Call(154, EMPTY, NodeReport, timeout_ms=3_000, is_idempotent=True, min_format=7)
+CHECK_REMOTE: Final = Call(155, EMPTY, NodeReport, timeout_ms=CHECK_TIMEOUT_MS, is_idempotent=True, min_format=7)
 
 
 class Inventory(NamedTuple):
@@ -74,9 +74,8 @@ class RemoteMonitor:
         self._lag_sources = lag_sources
         # Each describes Iceberg tables that this node updates.
         self.table_sources: list[Callable[[], Sequence[TableStatus]]] = []
-        if (peers := storage.cluster.peers) is not None:
-            peers.serve(CallKind.DESCRIBE_REMOTE, self._on_describe)
-            peers.serve(CallKind.CHECK_REMOTE, self._on_check)
+        storage.cluster.rpc.serve(DESCRIBE_REMOTE, self._on_describe)
+        storage.cluster.rpc.serve(CHECK_REMOTE, self._on_check)
 
     @property
     def conflict(self) -> str | None:
@@ -130,7 +129,7 @@ class RemoteMonitor:
         return Inventory(counts, sizes, PendingDeletions(retired_count, retired_bytes, due_count))
 
     async def describe(self) -> RemoteStatus:
-        reports = await self._collect(CallKind.DESCRIBE_REMOTE)
+        reports = await self._collect(DESCRIBE_REMOTE)
         inventory = self.take_inventory()
         topics = [_describe_topic(name, topic_id, inventory, reports) for topic_id, name in self.list_topics().items()]
         tables = {one.topic: one for report in reports for one in report.tables}
@@ -146,7 +145,7 @@ class RemoteMonitor:
         )
 
     async def check(self) -> RemoteCheck:
-        nodes = [one.status for one in await self._collect(CallKind.CHECK_REMOTE)]
+        nodes = [one.status for one in await self._collect(CHECK_REMOTE)]
         # Until a topic uses the bucket, the catalog has no URL with which a node could compare its own.
         urls = Counter(one.url for one in nodes if one.url is not None)
         expected = self._storage.records.url or next((url for url, _ in urls.most_common()), "")
@@ -156,27 +155,16 @@ class RemoteMonitor:
         is_ok = self.conflict is None and not any(one.problems for one in nodes)
         return RemoteCheck(is_ok=is_ok, conflict=self.conflict, nodes=nodes)
 
-    async def _collect(self, kind: CallKind) -> list[NodeReport]:
-        return await asyncio.gather(*(self._fetch_report(one, kind) for one in self._cluster.members()))
-
-    async def _fetch_report(self, node_id: int, kind: CallKind) -> NodeReport:
-        if node_id == self._cluster.node_id or (peers := self._cluster.peers) is None:
-            return await self._make_report(kind)
-        if self._cluster.catalog.format < REMOTE_MIN_FORMAT:
-            problem = (
-                f"The node cannot report until the cluster uses data format {REMOTE_MIN_FORMAT}. Upgrade all nodes."
-            )
+    async def _collect(self, call: Call[None, NodeReport]) -> list[NodeReport]:
+        rpc, members = self._cluster.rpc, self._cluster.members()
+        if rpc.may_send(call):
+            problem = "The node did not respond, so its access and its lag are unknown. Run `timesplit cluster`."
         else:
-            try:
-                response = await peers.call(NodeId(node_id), kind, (), DEADLINES_MS[kind])
-                return msgspec.msgpack.decode(response, type=NodeReport)
-            except (PeerUnreachableError, CallRefusedError, TimeoutError):
-                problem = "The node did not respond, so its access and its lag are unknown. Run `timesplit cluster`."
-        return NodeReport(RemoteNodeStatus(node_id=node_id, problems=[problem]))
+            problem = f"The node cannot report until the cluster uses data format {call.min_format}. Upgrade all nodes."
+        reports = await rpc.call_all(members, call, None)
+        return [reports.get(one) or NodeReport(RemoteNodeStatus(node_id=one, problems=[problem])) for one in members]
 
-    async def _make_report(self, kind: CallKind) -> NodeReport:
-        if kind is CallKind.CHECK_REMOTE:
-            await self._probe.run()
+    async def _on_describe(self, _request: None) -> NodeReport:
         client, cache = self._storage.client, self._storage.cache
         status = RemoteNodeStatus(
             node_id=self._cluster.node_id,
@@ -186,13 +174,9 @@ class RemoteMonitor:
         )
         return NodeReport(status, self.measure_lag(), self.list_tables())
 
-    async def _on_describe(self, caller: Peer, body: memoryview) -> Sequence[Buffer]:
-        del caller, body
-        return encode_body(await self._make_report(CallKind.DESCRIBE_REMOTE))
-
-    async def _on_check(self, caller: Peer, body: memoryview) -> Sequence[Buffer]:
-        del caller, body
-        return encode_body(await self._make_report(CallKind.CHECK_REMOTE))
+    async def _on_check(self, _request: None) -> NodeReport:
+        await self._probe.run()
+        return await self._on_describe(None)
 
 
 def _describe_topic(

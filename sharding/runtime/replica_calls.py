@@ -8,7 +8,6 @@ messages on the same link do not wait behind it. The local node is called withou
 import asyncio
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from enum import IntEnum
 from functools import partial
@@ -18,9 +17,7 @@ from typing import Any, Final, TypeVar, cast
 
 import msgspec
 
-from raft.configuration import Peer
-from raft.errors import CallRefusedError, PeerUnreachableError
-from raft.interfaces import Buffer, NodeId
+from raft.interfaces import Buffer
 from raft.tasks import TaskSet, start_awaited, start_task
 from store import errors as store_errors
 from store.errors import InvalidQueryError, InvalidTimeError, QueryTooLargeError
@@ -28,11 +25,9 @@ from store.errors import InvalidQueryError, InvalidTimeError, QueryTooLargeError
 from .. import errors
 from ..errors import InvalidConfigError, NotLeaderError, RemoteStorageError, SchemaUnavailableError, SnapshotGoneError
 from .expiring_cache import ExpiringCache
-from .rpc import CallKind, NodePeers, check_may_serve_peers
+from .rpc import Call, CallFailedError, Rpc
+from .rpc_codecs import BYTES, EMPTY, RAW, Codec, Layout
 
-# A dead node is noticed sooner, when its link closes. These limits are for a node that is alive but stuck.
-QUERY_TIMEOUT_MS: Final = 300_000
-STATUS_TIMEOUT_MS: Final = 20_000
 # How long the nodes are tried again while one of them expects to serve the call soon, as during an election.
 RETRY_S: Final = 10.0
 RETRY_PAUSE_S: Final = 0.1
@@ -41,10 +36,6 @@ AVOID_S: Final = 10.0
 AVOIDED_MAX: Final = 4_096
 # Other calls, such as forwarded writes, share the link's limit on concurrent calls.
 CALLS_PER_NODE_MAX: Final = 128
-# Watermarks depend on these calls, so they have their own limit and never wait behind queries.
-CONTROL_CALLS: Final = frozenset({CallKind.READ_PROGRESS, CallKind.NOTIFY_TIMEKEEPER, CallKind.DEMAND_TICKS})
-# The caller stops the handlers of these calls when it stops waiting, because they may run for long.
-CANCELLABLE_CALLS: Final = frozenset({CallKind.READ_PART, CallKind.SEAL_SPLIT})
 CHUNK_BYTES: Final = 6 << 20
 CHUNKED_MAX: Final = 16
 CHUNKED_LIFETIME_S: Final = 10.0
@@ -62,7 +53,29 @@ FINAL_ERRORS: Final = (
 )
 
 T = TypeVar("T")
-Handler = Callable[[Buffer], Awaitable[bytes]]
+Q = TypeVar("Q")
+R = TypeVar("R")
+Handler = Callable[[memoryview], Awaitable[bytes]]
+
+_CHUNK_REQUEST: Final = Layout[tuple[int, int]](lambda one: (CHUNK_HEADER.pack(*one),), CHUNK_HEADER.unpack)
+READ_CHUNK: Final = Call(123, _CHUNK_REQUEST, RAW, timeout_ms=20_000, is_idempotent=False, min_format=7)
+CANCEL_READ: Final = Call(124, BYTES, EMPTY, timeout_ms=20_000, is_idempotent=True, min_format=7)
+
+
+@dataclass(frozen=True, kw_only=True)
+class ReplicaCall(Call[Q, R]):
+    """A call in this module's framing, which data format 7 introduced. Only `ReplicaCalls` sends and serves it."""
+
+    # A dead node is noticed sooner, when its link closes. This limit is for a node that is alive but stuck.
+    timeout_ms: int = 20_000
+    min_format: int = 7
+    # Watermarks depend on control calls, so they have their own limit and never wait behind queries.
+    is_control: bool = False
+    # The caller stops a handler that may run for long when it stops waiting.
+    is_cancellable: bool = False
+
+    def returning(self, response: Codec[T] | type[T]) -> "ReplicaCall[Q, T]":
+        return cast("ReplicaCall[Q, T]", super().returning(response))
 
 
 class ReplyKind(IntEnum):
@@ -118,25 +131,24 @@ class Target:
 class ReplicaCalls:
     """Sends and serves the calls of one node."""
 
-    def __init__(self, node_id: int, peers: NodePeers, *, now_ms: int, is_read_only: bool) -> None:
-        self._node_id = node_id
-        self._peers = peers
-        self._is_read_only = is_read_only
-        self._handlers: dict[CallKind, Handler] = {}
+    def __init__(self, rpc: Rpc, *, now_ms: int) -> None:
+        self._node_id = rpc.node_id
+        self._rpc = rpc
+        self._handlers: dict[int, tuple[ReplicaCall[Any, Any], Handler]] = {}
         self._slots = defaultdict[tuple[int, bool], asyncio.Semaphore](partial(asyncio.Semaphore, CALLS_PER_NODE_MAX))
         self._avoided = ExpiringCache[bool](AVOIDED_MAX, AVOID_S)
         self._chunked = ExpiringCache[bytes](CHUNKED_MAX, CHUNKED_LIFETIME_S)
         # The numbers differ from those before a restart.
         self._numbers = count(now_ms << 16)
-        self._serving: dict[tuple[int, int], asyncio.Task[object]] = {}
+        self._serving: dict[tuple[int, bytes], asyncio.Task[object]] = {}
         self._cancellations = TaskSet()
 
     def serve_peers(self) -> None:
         """Open the registered handlers to other nodes."""
-        for kind, handler in self._handlers.items():
-            self._peers.serve(kind, partial(self._respond, handler))
-        self._peers.serve(CallKind.READ_CHUNK, self._serve_chunk)
-        self._peers.serve(CallKind.CANCEL_READ, self._serve_cancel)
+        for call, handler in self._handlers.values():
+            self._rpc.serve_encoded(call, partial(self._respond, handler))
+        self._rpc.serve(READ_CHUNK, self._serve_chunk)
+        self._rpc.serve_with_caller(CANCEL_READ, self._serve_cancel)
 
     async def close(self) -> None:
         await self._cancellations.close()
@@ -152,25 +164,23 @@ class ReplicaCalls:
     def is_avoided(self, node_id: int, topic_id: bytes) -> bool:
         return self._avoided.get((node_id, topic_id)) is not None
 
-    def serve(self, kind: CallKind, handler: Handler) -> None:
+    def serve(self, call: ReplicaCall[Q, R], handler: Callable[[Q], Awaitable[R]]) -> None:
         """Register the handler of a call, which reports expected errors as NodeFailedError."""
-        self._handlers[kind] = handler
 
-    async def call(
-        self,
-        target: Target,
-        kind: CallKind,
-        request: msgspec.Struct,
-        *,
-        first: int | None = None,
-        may_wait: bool = True,
-    ) -> tuple[int, Buffer]:
-        """Send a request to one node after another, beginning with `first`, and return the node and its response.
+        async def handle(body: memoryview) -> bytes:
+            return b"".join(call.response_codec.encode(await handler(call.request_codec.decode(body))))
+
+        self._handlers[call.kind] = call, handle
+
+    async def call_any(
+        self, target: Target, call: ReplicaCall[Q, R], request: Q, *, first: int | None = None, may_wait: bool = True
+    ) -> tuple[int, R, int]:
+        """Send a request to one node after another, beginning with `first`. Return the node, its response and its size.
 
         Raises: PartUnavailableError, RemoteStorageError, or one of FINAL_ERRORS.
         """
         try:
-            body = msgspec.msgpack.encode(request)
+            body = b"".join(call.request_codec.encode(request))
         except (OverflowError, UnicodeEncodeError) as error:
             raise InvalidQueryError(f"A number or a name in the request is out of range: {error}.") from error
         loop = asyncio.get_running_loop()
@@ -179,19 +189,22 @@ class ReplicaCalls:
             failures: dict[int, NodeFailedError] = {}
             for node_id in self._sort_nodes(target, first):
                 try:
-                    return node_id, await self._call_node(node_id, kind, body, target.timeout_ms)
+                    data = await self._call_node(node_id, call, body, target.timeout_ms or call.timeout_ms)
+                    return node_id, call.response_codec.decode(memoryview(data)), len(data)
                 except NodeFailedError as failure:
                     if failure.cause is Cause.FINAL:
                         raise _make_final_error(failure) from None
                     failures[node_id] = failure
                     if node_id != self._node_id or failure.cause is Cause.UNAVAILABLE:
                         self.avoid(node_id, target.topic_id)
+                    if not call.is_idempotent:
+                        raise _make_unavailable_error(target, failures) from None
             if loop.time() >= deadline_s or all(one.cause is not Cause.TRANSIENT for one in failures.values()):
                 raise _make_unavailable_error(target, failures)
             await asyncio.sleep(RETRY_PAUSE_S)
 
     def _list_live_nodes(self) -> set[int]:
-        return {self._node_id, *map(int, self._peers.live_nodes())}
+        return {self._node_id, *self._rpc.list_peers()}
 
     def _sort_nodes(self, target: Target, first: int | None) -> list[int]:
         """Order the nodes for a call. Each coordinator has its own favourite, whose caches therefore stay warm."""
@@ -205,54 +218,47 @@ class ReplicaCalls:
 
         return sorted([*nodes[start:], *nodes[:start], *others], key=rank)
 
-    async def _call_node(self, node_id: int, kind: CallKind, body: bytes, timeout_ms: int | None) -> Buffer:
+    async def _call_node(self, node_id: int, call: ReplicaCall[Q, R], body: bytes, timeout_ms: int) -> Buffer:
         if node_id == self._node_id:
-            return await self._handlers[kind](body)
-        timeout_ms = timeout_ms or (QUERY_TIMEOUT_MS if kind is CallKind.READ_PART else STATUS_TIMEOUT_MS)
+            return await self._handlers[call.kind][1](memoryview(body))
         try:
-            async with asyncio.timeout(timeout_ms / 1000), self._slots[node_id, kind in CONTROL_CALLS]:
-                reply = await self._send(NodeId(node_id), kind, body, timeout_ms)
+            async with asyncio.timeout(timeout_ms / 1000), self._slots[node_id, call.is_control]:
+                reply = await self._send(node_id, call, body, timeout_ms)
                 if reply[0] == ReplyKind.CHUNKED:
-                    return await self._fetch_chunks(NodeId(node_id), *CHUNK_HEADER.unpack(reply[1:]))
+                    return await self._fetch_chunks(node_id, *CHUNK_HEADER.unpack(reply[1:]))
         except TimeoutError as error:
             raise NodeFailedError(Cause.UNAVAILABLE, f"It did not respond within {timeout_ms} ms.") from error
-        except PeerUnreachableError as error:
+        except CallFailedError as error:
+            if not error.is_unreachable:
+                raise NodeFailedError(Cause.UNAVAILABLE, error.text) from error
             # A full send queue is no outage.
             is_live = node_id in self._list_live_nodes()
             raise NodeFailedError(Cause.TRANSIENT if is_live else Cause.UNAVAILABLE, "It is unreachable.") from error
-        except CallRefusedError as error:
-            raise NodeFailedError(Cause.UNAVAILABLE, error.text) from error
         if reply[0] == ReplyKind.FAILED:
             raise NodeFailedError(*msgspec.msgpack.decode(reply[1:], type=tuple[Cause, str, str]))
         return reply[1:]
 
-    async def _send(self, node_id: NodeId, kind: CallKind, body: bytes, timeout_ms: int) -> memoryview:
+    async def _send(self, node_id: int, call: ReplicaCall[Q, R], body: bytes, timeout_ms: int) -> memoryview:
         """Make a call. Abandoned queries would otherwise keep the node's threads and use up the link's calls."""
         number = REQUEST_NUMBER.pack(next(self._numbers))
         try:
-            return await self._peers.call(node_id, kind, [number, body], timeout_ms)
+            return await self._rpc.send_encoded(node_id, call, [number, body], timeout_ms)
         except asyncio.CancelledError:
-            if kind in CANCELLABLE_CALLS:
-                self._cancellations.add(start_task("cancel a query", self._cancel(node_id, number)))
+            if call.is_cancellable:
+                # The handler also ends when its link closes or its deadline passes.
+                self._cancellations.add(start_task("cancel a query", self._rpc.try_node(node_id, CANCEL_READ, number)))
             raise
 
-    async def _cancel(self, node_id: NodeId, number: bytes) -> None:
-        # The handler also ends when its link closes or its deadline passes.
-        with suppress(PeerUnreachableError, CallRefusedError, TimeoutError):
-            await self._peers.call(node_id, CallKind.CANCEL_READ, [number], STATUS_TIMEOUT_MS)
-
-    async def _fetch_chunks(self, node_id: NodeId, handle: int, size_bytes: int) -> bytearray:
+    async def _fetch_chunks(self, node_id: int, handle: int, size_bytes: int) -> bytearray:
         data = bytearray()
         while len(data) < size_bytes:
-            request = CHUNK_HEADER.pack(handle, len(data))
-            if not (chunk := await self._peers.call(node_id, CallKind.READ_CHUNK, [request], STATUS_TIMEOUT_MS)):
+            if not (chunk := await self._rpc.call_node(node_id, READ_CHUNK, (handle, len(data)))):
                 raise NodeFailedError(Cause.TRANSIENT, "It is sending too many large results at once.")
             data += chunk
         return data
 
-    async def _respond(self, handler: Handler, peer: Peer, body: memoryview) -> Sequence[Buffer]:
-        check_may_serve_peers(is_read_only=self._is_read_only)
-        key = peer.node_id, REQUEST_NUMBER.unpack_from(body)[0]
+    async def _respond(self, handler: Handler, caller: int, body: memoryview) -> Sequence[Buffer]:
+        key = caller, bytes(body[: REQUEST_NUMBER.size])
         self._serving[key] = cast("asyncio.Task[object]", asyncio.current_task())
         try:
             response = await handler(body[REQUEST_NUMBER.size :])
@@ -266,18 +272,17 @@ class ReplicaCalls:
         self._chunked.put(handle := next(self._numbers), response)
         return bytes([ReplyKind.CHUNKED]), CHUNK_HEADER.pack(handle, len(response))
 
-    async def _serve_cancel(self, peer: Peer, body: memoryview) -> Sequence[Buffer]:
-        if (task := self._serving.get((peer.node_id, REQUEST_NUMBER.unpack(body)[0]))) is not None:
+    async def _serve_cancel(self, caller: int, number: bytes) -> None:
+        if (task := self._serving.get((caller, number))) is not None:
             task.cancel()
-        return ()
 
-    async def _serve_chunk(self, _peer: Peer, body: memoryview) -> Sequence[Buffer]:
+    async def _serve_chunk(self, request: tuple[int, int]) -> memoryview:
         """Return a chunk of a response, or nothing if the response was dropped."""
-        handle, position = CHUNK_HEADER.unpack(body)
+        handle, position = request
         response = self._chunked.pop(handle) or b""
         if position + CHUNK_BYTES < len(response):
             self._chunked.put(handle, response)
-        return [memoryview(response)[position : position + CHUNK_BYTES]]
+        return memoryview(response)[position : position + CHUNK_BYTES]
 
 
 async def gather_all(calls: Sequence[Coroutine[Any, Any, T]]) -> list[T]:

@@ -7,10 +7,10 @@ add routing and retries.
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Collection, Sequence
-from dataclasses import KW_ONLY, dataclass
+from dataclasses import KW_ONLY, dataclass, replace
 from enum import IntEnum
 from functools import cached_property
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Generic, Protocol, TypeVar, cast
 
 import msgspec
 
@@ -25,6 +25,7 @@ from .rpc_codecs import Codec, to_codec
 
 Q = TypeVar("Q")
 R = TypeVar("R")
+T = TypeVar("T")
 ErrorTypes = tuple[type[Exception], ...]
 
 
@@ -136,6 +137,10 @@ class Call(Generic[Q, R]):
     @cached_property
     def response_codec(self) -> Codec[R]:
         return to_codec(self.response)
+
+    def returning(self, response: Codec[T] | type[T]) -> "Call[Q, T]":
+        """Narrow the response of a call in which the request decides its type."""
+        return cast("Call[Q, T]", replace(self, response=response))
 
     def encode_error(self, error: ShardingError) -> Sequence[Buffer]:
         return self.response_codec.encode_error(error)

@@ -121,6 +121,8 @@ class Tagged(Codec[object]):
         self._structs = structs or {}
 
     def encode(self, value: object) -> Sequence[Buffer]:
+        if isinstance(value, ShardingError):
+            return self.encode_error(value)
         tag = next((tag for tag, kind in self._structs.items() if isinstance(value, kind)), PLAIN)
         assert tag != PLAIN or isinstance(value, int | str | bytes | None), f"Cannot encode the result {value!r}."
         return (_encode((tag, value)),)

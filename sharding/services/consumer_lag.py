@@ -24,7 +24,7 @@ from ..errors import UnknownTopicError
 from ..groups.coordinator_state import GroupSlots
 from ..groups.lag_history import RETENTION_MS, LagHistory, LagPoint, SavedLagHistory
 from ..groups.offsets import Offsets
-from ..runtime.rpc import NodePeers
+from ..runtime.rpc import Rpc
 from ..shards.shard import Shard
 from .partition_lag import UNKNOWN, ConsumerLag, EventLookup, LagMeter, LagQuery, PartitionLag, combine_lags
 from .partition_reads import PartitionReads
@@ -90,10 +90,7 @@ class _Series:
 class ConsumerLagTracker:
     """Measures consumer lag periodically, and saves the lag history to a file."""
 
-    def __init__(
-        self, node: LagTrackerNode, path: Path, *, now_ms: Callable[[], int], peers: NodePeers | None = None
-    ) -> None:
-        """Without `peers`, the tracker reports only the groups whose slot has a replica on this node."""
+    def __init__(self, node: LagTrackerNode, path: Path, *, now_ms: Callable[[], int], rpc: Rpc) -> None:
         self._node = node
         self._path = path
         self._now_ms = now_ms
@@ -104,7 +101,7 @@ class ConsumerLagTracker:
         self._is_measured = False
         self._lock = asyncio.Lock()
         self._tasks = TaskSet()
-        self._rpcs = LagRpcs(node.shard_access, peers, self._list_local)
+        self._rpcs = LagRpcs(node.shard_access, rpc, self._list_local)
 
     async def start(self) -> None:
         self._restore(await anyio.to_thread.run_sync(_load, self._path))

@@ -3,9 +3,6 @@
 Any replica serves a topic's partition, and only the leader serves a view's. A request goes to this node if it can serve
 it, then to the leader, and then to the other live replicas. Requests are stateless, and an offset means the same record
 on every node, so a read continues on another node after a failure. The serving node checks no ACLs: the caller has.
-
-`READ_PARTITION` carries one of the request structs below in msgpack. The response is `u8 1` followed by msgpack, or
-`u8 0` followed by an encoded error (see `cluster.result_codec`).
 """
 
 import asyncio
@@ -16,15 +13,11 @@ from uuid import UUID
 
 import msgspec
 
-from raft.configuration import Peer
-from raft.errors import CallRefusedError, PeerUnreachableError
-from raft.interfaces import Buffer, NodeId
 from store.errors import StoreError
 
 from ..api.partitions import FetchResult, OffsetAndTimestamp, OffsetRange, PartitionsApi
 from ..api.topics import Topic, TopicsApi
 from ..cluster.leader_lookup import LeaderLookup
-from ..cluster.result_codec import decode_outcome, encode_outcome
 from ..cluster.shard_access import ShardAccess
 from ..errors import (
     ClosingError,
@@ -37,13 +30,12 @@ from ..errors import (
     UnknownTopicIdError,
 )
 from ..runtime.replica_calls import gather_all
-from ..runtime.rpc import CallKind, NodePeers, check_may_serve_peers, encode_body
+from ..runtime.rpc import Call, CallFailedError, Rpc
+from ..runtime.rpc_codecs import Flagged, Msgpack
 from ..shards.event_times import find_by_offset, find_by_timestamp
 from ..shards.read_barriers import wait_for_barriers
 from .partition_lag import EventLookup, LagMeter, LagQuery, PartitionLag
 
-PARTITION_READS_MIN_FORMAT: Final = 7
-CALL_TIMEOUT_MS: Final = 5_000
 LISTING_TIMEOUT_MS: Final = 500
 """The timeout of a call for a listing, which a stalled node must not hold up."""
 FAILOVER_S: Final = 10.0
@@ -51,7 +43,6 @@ FAILOVER_S: Final = 10.0
 RETRY_PAUSE_S: Final = 0.05
 LAG_READS_MAX: Final = 50
 """The maximum number of batches that a node reads from disk for one request for consumer lag."""
-REJECTED, SUCCEEDED = 0, 1
 # After these errors another node may serve the request. An unknown topic or partition means that a catalog is behind.
 FAILOVER_ERRORS: Final = (
     NotLeaderError,
@@ -61,8 +52,7 @@ FAILOVER_ERRORS: Final = (
     ClosingError,
     ShardStoppedError,
     TimedOutError,
-    PeerUnreachableError,
-    CallRefusedError,
+    CallFailedError,
     TimeoutError,
 )
 T = TypeVar("T")
@@ -108,11 +98,13 @@ class _MeasureLag(msgspec.Struct, array_like=True, frozen=True, tag=6):
 _Listing = _ListRanges | _MeasureLag
 """The requests that need no leader and are not repeated. Their responses have None for what the node lacks."""
 _Request = _Listing | _ReadRanges | _FindByTime | _FindByOffset | _ReadView
-_REQUEST: Final = msgspec.msgpack.Decoder[_Request](_Request)
-_RANGES: Final = msgspec.msgpack.Decoder[list[OffsetRange | None]](list[OffsetRange | None])
-_FOUND: Final = msgspec.msgpack.Decoder[OffsetAndTimestamp | None](OffsetAndTimestamp | None)
-_LAGS: Final = msgspec.msgpack.Decoder[list[PartitionLag | None]](list[PartitionLag | None])
-_BATCHES: Final = msgspec.msgpack.Decoder(bytes)
+READ_PARTITION: Final = Call(
+    128, Msgpack[_Request](_Request), Flagged(object), timeout_ms=5_000, is_idempotent=True, min_format=7
+)
+_RANGES: Final = READ_PARTITION.returning(Flagged(list[OffsetRange | None]))
+_FOUND: Final = READ_PARTITION.returning(Flagged(Msgpack[OffsetAndTimestamp | None](OffsetAndTimestamp | None)))
+_LAGS: Final = READ_PARTITION.returning(Flagged(list[PartitionLag | None]))
+_BATCHES: Final = READ_PARTITION.returning(Flagged(bytes))
 
 
 class PartitionReadsNode(Protocol):
@@ -133,15 +125,14 @@ class PartitionReadsNode(Protocol):
 class PartitionReads:
     """Sends reads to a node that has the partition, which may be this one, and serves such reads for other nodes."""
 
-    def __init__(self, node: PartitionReadsNode, peers: NodePeers | None) -> None:
+    def __init__(self, node: PartitionReadsNode, rpc: Rpc) -> None:
         self._node = node
-        self._peers = peers
-        if peers is not None:
-            peers.serve(CallKind.READ_PARTITION, self._on_read)
+        self._rpc = rpc
+        rpc.serve_with_caller(READ_PARTITION, self._on_read, expected=(StoreError,))
 
     @property
     def may_call_other_nodes(self) -> bool:
-        return self._peers is not None and self._node.shard_access.may_use(PARTITION_READS_MIN_FORMAT)
+        return self._rpc.may_send(READ_PARTITION)
 
     async def list_offset_ranges(self, partitions: Sequence[tuple[Topic, int]]) -> list[OffsetRange | None]:
         ranges = [self._node.partitions.get_offset_range(*one) for one in partitions]
@@ -184,13 +175,13 @@ class PartitionReads:
         values: list[T | None],
         partitions: Sequence[tuple[Topic, int]],
         make_request: Callable[[Sequence[int]], _Listing],
-        decoder: "msgspec.msgpack.Decoder[list[T | None]]",
+        call: Call[_Request, list[T | None]],
     ) -> None:
         """Request the values of the partitions whose value is None, with one concurrent request for each shard."""
 
         async def fill(positions: Sequence[int]) -> None:
             with suppress(ShardingError):
-                found = await self._route(*partitions[positions[0]], make_request(positions), decoder)
+                found = await self._route(*partitions[positions[0]], make_request(positions), call)
                 for at, one in zip(positions, found, strict=True):
                     values[at] = one
 
@@ -210,12 +201,13 @@ class PartitionReads:
             groups.setdefault((shard_id, topic.is_view), []).append(at)
         return [*groups.values()]
 
-    async def _route(self, topic: Topic, index: int, request: _Request, decoder: "msgspec.msgpack.Decoder[T]") -> T:
+    async def _route(self, topic: Topic, index: int, request: _Request, call: Call[_Request, T]) -> T:
         """Run a request on the first node that serves it. A listing tries each node only once."""
         if not self.may_call_other_nodes:
             return cast("T", await self._execute(request))
         loop, own_id = asyncio.get_running_loop(), self._node.node_id
         deadline = loop.time() + (0 if isinstance(request, _Listing) else FAILOVER_S)
+        timeout_ms = LISTING_TIMEOUT_MS if isinstance(request, _Listing) else None
         while True:
             placement, cause = self._node.partitions.get_placement(topic, index), "No replica is reachable."
             first_ids = (placement.leader_id, own_id) if topic.is_view else (own_id, placement.leader_id)
@@ -223,9 +215,7 @@ class PartitionReads:
                 if node_id not in placement.replicas or node_id in placement.offline:
                     continue
                 try:
-                    if node_id == own_id:
-                        return cast("T", await self._execute(request))
-                    return decoder.decode(await self._call(node_id, request))
+                    return await self._rpc.call_node(node_id, call, request, timeout_ms=timeout_ms)
                 except FAILOVER_ERRORS as error:
                     cause = f"Node {node_id} failed with: {error}"
             outage = self._node.leaders.explain_outage(placement.shard_id)
@@ -237,28 +227,11 @@ class PartitionReads:
                 )
             await asyncio.sleep(RETRY_PAUSE_S)
 
-    async def _call(self, node_id: int, request: _Request) -> memoryview:
-        assert self._peers is not None, "Only a node with peers calls other nodes."
-        timeout_ms = LISTING_TIMEOUT_MS if isinstance(request, _Listing) else CALL_TIMEOUT_MS
-        response = await self._peers.call(NodeId(node_id), CallKind.READ_PARTITION, encode_body(request), timeout_ms)
-        if response[0] == SUCCEEDED:
-            return response[1:]
-        decode_outcome(response[1:])
-        raise AssertionError("decode_outcome must raise for a rejected request.")
-
-    async def _on_read(self, caller: Peer, body: memoryview) -> Sequence[Buffer]:
-        del caller
-        check_may_serve_peers(is_read_only=self._node.shard_access.is_read_only)
-        request = _REQUEST.decode(body)
-        try:
-            if isinstance(request, _FindByTime | _FindByOffset):
-                # The caller may have got the partition's range from a replica that is further ahead.
-                await self._catch_up([(self._node.topics.get_by_id(request.topic_id), request.index)])
-            return bytes([SUCCEEDED]), msgspec.msgpack.encode(await self._execute(request))
-        except ShardingError as error:
-            return bytes([REJECTED]), encode_outcome(error)
-        except StoreError as error:
-            raise CallRefusedError(type(error).__name__, str(error)) from error
+    async def _on_read(self, caller: int, request: _Request) -> object:
+        if caller != self._node.node_id and isinstance(request, _FindByTime | _FindByOffset):
+            # The caller may have got the partition's range from a replica that is further ahead.
+            await self._catch_up([(self._node.topics.get_by_id(request.topic_id), request.index)])
+        return await self._execute(request)
 
     async def _execute(self, request: _Request) -> object:
         """Serve a request from this node's replicas."""

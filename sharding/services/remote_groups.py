@@ -1,26 +1,19 @@
-"""RPCs that describe a consumer group or reset its offsets on whichever node coordinates it.
+"""RPCs that describe a consumer group or reset its offsets on whichever node coordinates it."""
 
-A request is msgpack. A response is `u8 1` followed by msgpack, or `u8 0` followed by an encoded error (see
-`cluster.result_codec`).
-"""
-
-from collections.abc import Awaitable, Mapping, Sequence
-from typing import Final, Protocol
+from collections.abc import Mapping
+from types import NoneType
+from typing import Final, Protocol, TypeVar
 
 import msgspec
 
-from raft.configuration import Peer
-from raft.errors import CallRefusedError, PeerUnreachableError
-from raft.interfaces import Buffer, NodeId
-
 from ..api.coordinators import CoordinatorsApi
 from ..api.groups import CommittedOffset, GroupDescription, GroupsApi
-from ..cluster.result_codec import decode_outcome, encode_outcome
 from ..errors import NotCoordinatorError, NotLeaderError, ShardingError, TimedOutError
-from ..runtime.rpc import CallKind, NodePeers, encode_body
+from ..runtime.rpc import Call, CallFailedError, Rpc
+from ..runtime.rpc_codecs import Flagged
 
-DEADLINE_MS: Final = 5_000
-REJECTED, SUCCEEDED = 0, 1
+Q = TypeVar("Q")
+R = TypeVar("R")
 PartitionKey = tuple[str, int]
 
 
@@ -42,6 +35,10 @@ class SetOffsetsRequest(msgspec.Struct, array_like=True, frozen=True):
     offsets: list[tuple[PartitionKey, int | None]]
 
 
+DESCRIBE_GROUP: Final = Call(88, str, Flagged(GroupOffsetsReport), timeout_ms=5_000, is_idempotent=True)
+RESET_GROUP_OFFSETS: Final = Call(89, SetOffsetsRequest, Flagged(NoneType), timeout_ms=5_000, is_idempotent=False)
+
+
 class GroupRpcNode(Protocol):
     """The parts of `sharding.node.Node` that the group RPCs use."""
 
@@ -56,12 +53,12 @@ class GroupRpcNode(Protocol):
 class GroupRpcs:
     """Sends group requests to the coordinator, which may be this node, and serves such requests from other nodes."""
 
-    def __init__(self, node: GroupRpcNode, peers: NodePeers | None) -> None:
+    def __init__(self, node: GroupRpcNode, rpc: Rpc | None) -> None:
         self._node = node
-        self._peers = peers
-        if peers is not None:
-            peers.serve(CallKind.DESCRIBE_GROUP, self._on_describe)
-            peers.serve(CallKind.RESET_GROUP_OFFSETS, self._on_reset)
+        self._rpc = rpc
+        if rpc is not None:
+            rpc.serve(DESCRIBE_GROUP, self._describe_locally)
+            rpc.serve(RESET_GROUP_OFFSETS, self._reset_locally)
 
     async def describe(self, group_id: str) -> GroupOffsetsReport:
         """Return a group's description and offsets from its coordinator.
@@ -71,8 +68,7 @@ class GroupRpcs:
         try:
             return await self._describe_locally(group_id)
         except (NotCoordinatorError, NotLeaderError) as error:
-            response = await self._call(group_id, CallKind.DESCRIBE_GROUP, (msgspec.msgpack.encode(group_id),), error)
-        return msgspec.msgpack.decode(response, type=GroupOffsetsReport)
+            return await self._call(group_id, DESCRIBE_GROUP, group_id, error)
 
     async def reset_offsets(self, group_id: str, offsets: Mapping[PartitionKey, int | None]) -> None:
         """Commit offsets atomically for a group without members, then delete the offsets given as None.
@@ -83,28 +79,17 @@ class GroupRpcs:
         try:
             await self._reset_locally(request)
         except (NotCoordinatorError, NotLeaderError) as error:
-            await self._call(group_id, CallKind.RESET_GROUP_OFFSETS, encode_body(request), error)
+            await self._call(group_id, RESET_GROUP_OFFSETS, request, error)
 
-    async def _call(
-        self, group_id: str, kind: CallKind, body: Sequence[Buffer], local_error: ShardingError
-    ) -> memoryview:
+    async def _call(self, group_id: str, call: Call[Q, R], request: Q, local_error: ShardingError) -> R:
         target = self._node.coordinators.find_coordinator("group", group_id).node_id
-        if self._peers is None or target == self._node.node_id:
+        if self._rpc is None or target == self._node.node_id:
             raise local_error
         try:
-            response = await self._peers.call(NodeId(target), kind, body, DEADLINE_MS)
-        except (PeerUnreachableError, CallRefusedError) as error:
-            raise NotCoordinatorError(
-                f"The request to node {target}, which coordinates group {group_id!r}, failed: {error}"
-            ) from error
-        except TimeoutError as error:
-            raise TimedOutError(
-                f"The request to node {target}, which coordinates group {group_id!r}, timed out: {error}"
-            ) from error
-        if response[0] == SUCCEEDED:
-            return response[1:]
-        decode_outcome(response[1:])
-        raise AssertionError("decode_outcome must raise for a rejected request.")
+            return await self._rpc.call_node(target, call, request)
+        except CallFailedError as error:
+            message = f"The request to node {target}, which coordinates group {group_id!r}, failed: {error}"
+            raise (TimedOutError if error.is_timeout else NotCoordinatorError)(message) from error
 
     async def _describe_locally(self, group_id: str) -> GroupOffsetsReport:
         groups = self._node.groups
@@ -124,18 +109,3 @@ class GroupRpcs:
         for error in await groups.delete_offsets(request.group_id, to_delete) if to_delete else ():
             if error is not None:
                 raise error
-
-    async def _on_describe(self, caller: Peer, body: memoryview) -> Sequence[Buffer]:
-        del caller
-        return await _encode_response(self._describe_locally(msgspec.msgpack.decode(body, type=str)))
-
-    async def _on_reset(self, caller: Peer, body: memoryview) -> Sequence[Buffer]:
-        del caller
-        return await _encode_response(self._reset_locally(msgspec.msgpack.decode(body, type=SetOffsetsRequest)))
-
-
-async def _encode_response(work: Awaitable[object]) -> Sequence[Buffer]:
-    try:
-        return bytes([SUCCEEDED]), msgspec.msgpack.encode(await work)
-    except ShardingError as error:
-        return bytes([REJECTED]), encode_outcome(error)

@@ -137,11 +137,7 @@ class TimeServices:
         self.topics = topics = LocalTopics(node, self._follow, self.schemas)
         monotonic_ms = settings.sealing.monotonic_ms
         self._outages = outages = OutageMonitor(node, monotonic_ms)
-        self.replica_calls = (
-            None
-            if node.peers is None
-            else ReplicaCalls(node.node_id, node.peers, now_ms=node.now_ms(), is_read_only=settings.is_read_only)
-        )
+        self.replica_calls = ReplicaCalls(node.rpc, now_ms=node.now_ms())
         self.calls = calls = StreamCalls(node, topics, self.replica_calls)
         self.holds = RecoveryHolds(node, topics, outages, monotonic_ms) if settings.has_remote_producers else None
         self.progress = progress = ProgressReader(node, topics, calls, monotonic_ms, outages=outages, holds=self.holds)
@@ -381,8 +377,7 @@ class TimeServices:
         self._unsubscribers.append(self._node.observe_topics(self._on_catalog_changed))
         self._follow()
         self.copies.serve_peers()
-        if self.replica_calls is not None:
-            self.replica_calls.serve_peers()
+        self.replica_calls.serve_peers()
         self.timekeeper.on_leader()
         for name, work in (
             ("ticks", self.timekeeper.run),

@@ -15,7 +15,7 @@ from typing import Final
 from raft.tasks import TaskSet, start_task
 
 from ..errors import NotLeaderError, ShardingError
-from ..runtime.rpc import CallKind
+from ..runtime.replica_calls import ReplicaCall
 from ..shards.shard import Shard
 from .arrival_waiters import wait_for_tick
 from .local_topics import LocalTopic, LocalTopics, StreamTopic
@@ -34,6 +34,9 @@ class DemandRequest(TopicRequest, frozen=True):
     """The response is the number of the last tick. Unless `is_renewal`, it waits for a tick that was deferred."""
 
     is_renewal: bool
+
+
+DEMAND_TICKS: Final = ReplicaCall(160, DemandRequest, int, is_idempotent=True, is_control=True, min_format=8)
 
 
 @dataclass(slots=True, kw_only=True)
@@ -67,7 +70,7 @@ class WatermarkDemand:
         self._demands: dict[bytes, _Demand] = {}
         self._tasks = TaskSet()
         self._is_closed = False
-        calls.serve(CallKind.DEMAND_TICKS, DemandRequest, lambda local, request: self._serve(local.topic, request))
+        calls.serve(DEMAND_TICKS, lambda local, request: self._serve(local.topic, request))
 
     async def close(self) -> None:
         self._is_closed = True
@@ -147,7 +150,7 @@ class WatermarkDemand:
             async with asyncio.timeout(WAIT_MS / 1000):
                 if self._calls.is_standalone or self._topics.find_led(topic.topic_id) is not None:
                     return await self._serve(topic, request)
-                return await self._calls.call_replica(topic, topic.shards[0], CallKind.DEMAND_TICKS, request, int)
+                return await self._calls.call_replica(topic, topic.shards[0], DEMAND_TICKS, request)
         except (ShardingError, TimeoutError) as error:
             self._logger.debug("Cannot report a reader to the timekeeper of topic %s: %r", topic.name, error)
             return 0

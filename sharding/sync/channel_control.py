@@ -1,7 +1,8 @@
-"""The requests that inspect and control a channel, which its leader serves (`CallKind.CONTROL_CHANNEL`)."""
+"""The requests that inspect and control a channel, which its leader serves."""
 
 from contextlib import suppress
 from enum import StrEnum
+from typing import Final
 
 import msgspec
 
@@ -12,6 +13,8 @@ from ..api.sources import GapCause
 from ..api.sync import OutboundStatus, SyncState
 from ..cluster.sync_catalog import DestinationRecord
 from ..errors import InvalidRequestError, NotLeaderError, NotSyncedError, OffsetNotAvailableError, StorageFullError
+from ..runtime.leader_calls import LeaderCall, to_partition
+from ..runtime.rpc_codecs import Flagged, Msgpack, or_empty
 from ..shards.inbound_channels import append_gap
 from ..shards.read_barriers import wait_for_barrier
 from .backlog import measure_bytes
@@ -52,18 +55,27 @@ class ControlResponse(msgspec.Struct, array_like=True, frozen=True):
     is_stopped: bool = False
 
 
-async def serve_control(senders: LedSenders, topic_id: bytes, partition: int, body: bytes) -> bytes:
-    request, access = msgspec.msgpack.decode(body, type=ControlRequest), senders.context.access
+# Only a RELEASE has no response. The timeout is in addition to the wait that the request names.
+_RESPONSE: Final = Flagged(or_empty(ControlResponse))
+CONTROL_CHANNEL: Final = LeaderCall(
+    147, to_partition(Msgpack(ControlRequest)), _RESPONSE, timeout_ms=3_000, is_idempotent=True, min_format=7
+)
+
+
+async def serve_control(
+    senders: LedSenders, topic_id: bytes, partition: int, request: ControlRequest
+) -> ControlResponse | None:
+    access = senders.context.access
     if access.catalog.sync.destinations.get(topic_id) != request.record:
         await access.catalog_barrier()
     if request.action is Action.RELEASE:
         await senders.release(access.get_shard_and_chain(topic_id, partition)[0], (topic_id, partition))
-        return b""
+        return None
     if topic_id not in access.catalog.sync.destinations:
         raise NotSyncedError("The topic is no longer synced.")
     sender = senders.get(topic_id, partition)
     if request.action is Action.WAIT:
-        return msgspec.msgpack.encode(await _wait(sender, request))
+        return await _wait(sender, request)
     if request.action is Action.START:
         with suppress(StorageFullError):  # The status reports it.
             await sender.channel.commit()
@@ -77,7 +89,7 @@ async def serve_control(senders: LedSenders, topic_id: bytes, partition: int, bo
             )
         await sender.give_up(request.offset, GapCause.SKIPPED)
     await _update_times(sender)
-    return msgspec.msgpack.encode(ControlResponse(describe_channel(sender), sender.blocked_end))
+    return ControlResponse(describe_channel(sender), sender.blocked_end)
 
 
 async def _wait(sender: ChannelSender, request: ControlRequest) -> ControlResponse:

@@ -2,9 +2,9 @@
 
 import asyncio
 from collections.abc import Iterable
-from typing import Final, Protocol
-
-import msgspec
+from functools import partial
+from typing import Final, Protocol, TypeVar
+from uuid import UUID
 
 from ..api.partitions import PartitionsApi
 from ..api.sources import SYNC_MIN_FORMAT, DeliveryResult, InboundStatus, SourceStatus
@@ -23,8 +23,9 @@ from ..errors import (
     ShardingError,
     UnknownTopicError,
 )
+from ..runtime.leader_calls import LeaderCall, call_leader, serve_leader, to_partition
 from ..runtime.replica_calls import gather_all
-from ..runtime.rpc import CallKind
+from ..runtime.rpc_codecs import BYTES, EMPTY, Flagged
 from ..shards.commands.command import Command
 from ..shards.inbound_channels import InboundChannel
 from ..shards.shard import Shard
@@ -32,7 +33,6 @@ from ..shards.source_holds import is_holding
 from ..streams.time_services import TimeServices
 from ..topics.configs import is_restoring
 from ..topics.schemas_topic import check_client_write
-from .leader_calls import LeaderCalls
 from .messages import Receipt, check_owner, check_source_name, decode_delivery, encode_message
 from .receiver import Outcome, Receiver
 
@@ -40,8 +40,17 @@ from .receiver import Outcome, Receiver
 # share log entries, an fsync and a pass of the indexer, whose fixed costs far exceed those of a few records.
 ROUND_S: Final = 0.2
 ROUND_SOURCES_MIN: Final = 100
-_OUTCOME: Final = msgspec.msgpack.Decoder(Outcome)
-_STATUSES: Final = msgspec.msgpack.Decoder(list[SourceStatus])
+LEADER_WAIT_S: Final = 3.0
+# The payload is the source's name, a zero byte and the delivery, which is stored only at the channel's position.
+DELIVER: Final = LeaderCall(
+    145, to_partition(BYTES), Flagged(Outcome), timeout_ms=20_000, is_idempotent=True, min_format=7
+)
+LIST_SOURCES: Final = LeaderCall(
+    146, to_partition(EMPTY), Flagged(list[SourceStatus]), timeout_ms=20_000, is_idempotent=True, min_format=7
+)
+
+P = TypeVar("P")
+R = TypeVar("R")
 
 
 class ReceivingNode(Protocol):
@@ -70,8 +79,8 @@ class SourceService:
         self._formats = formats
         self._time = time
         self._receiver = Receiver(node.topics, node.partitions, now_ms=access.now_ms, is_crowded=self._is_crowded)
-        self._deliveries = LeaderCalls(access, CallKind.DELIVER, self._serve_delivery)
-        self._listings = LeaderCalls(access, CallKind.LIST_SOURCES, self._serve_listing)
+        serve_leader(access.rpc, DELIVER, self._serve_delivery)
+        serve_leader(access.rpc, LIST_SOURCES, self._serve_listing)
 
     async def deliver(self, topic: str, source: str, principal: str, body: bytes) -> DeliveryResult:
         check_source_name(source)
@@ -90,7 +99,7 @@ class SourceService:
                 await self._submit(RegisterSource(topic_id, source, principal, self._access.now_ms()))
             record = _check_may_deliver(self._find_record(topic_id, source), topic, source, principal)
         request = b"".join((source.encode(), b"\0", body))
-        outcome = _OUTCOME.decode(await self._deliveries.call(topic_id, record.partition, request))
+        outcome = await self._call(DELIVER, topic_id, record.partition, request)
         return DeliveryResult(
             response=encode_message(outcome.receipt), record_count=outcome.record_count, size_bytes=outcome.size_bytes
         )
@@ -98,8 +107,8 @@ class SourceService:
     async def list_sources(self, topic: str) -> list[SourceStatus]:
         topic_id = self._topics.get(topic).topic_id.bytes
         partitions = sorted({one.partition for one in self._catalog.sync.get_sources(topic_id).values()})
-        responses = await gather_all([self._listings.call(topic_id, one, b"") for one in partitions])
-        return sorted((one for body in responses for one in _STATUSES.decode(body)), key=lambda one: one.name)
+        responses = await gather_all([self._call(LIST_SOURCES, topic_id, one, None) for one in partitions])
+        return sorted((one for statuses in responses for one in statuses), key=lambda one: one.name)
 
     def list_led_sources(self) -> dict[str, list[SourceStatus]]:
         found: dict[str, list[SourceStatus]] = {}
@@ -147,16 +156,21 @@ class SourceService:
     def _is_crowded(self, topic_id: bytes) -> bool:
         return topic_id in self._time.progress.sources.crowded_topics
 
-    async def _serve_delivery(self, topic_id: bytes, partition: int, request: bytes) -> bytes:
-        source, _, body = request.partition(b"\0")
-        return msgspec.msgpack.encode(await self._receiver.receive(topic_id, partition, source.decode(), body))
+    async def _call(self, call: LeaderCall[P, R], topic_id: bytes, partition: int, payload: P) -> R:
+        find_leader = partial(self._access.find_partition_leader, topic_id, partition)
+        request = UUID(bytes=topic_id), partition, payload
+        return await call_leader(self._access.rpc, call, request, find_leader, retry_s=LEADER_WAIT_S)
 
-    async def _serve_listing(self, topic_id: bytes, partition: int, _request: bytes) -> bytes:
-        shard_id = self._access.find_partition_shard(topic_id, partition)
+    async def _serve_delivery(self, topic_id: UUID, partition: int, request: bytes) -> Outcome:
+        source, _, body = request.partition(b"\0")
+        return await self._receiver.receive(topic_id.bytes, partition, source.decode(), body)
+
+    async def _serve_listing(self, topic_id: UUID, partition: int, _request: None) -> list[SourceStatus]:
+        shard_id = self._access.find_partition_shard(topic_id.bytes, partition)
         shard = None if shard_id is None else self._access.shards.get(shard_id)
         if shard is None or not shard.is_leader:
             raise NotLeaderError(message=f"Partition {partition} has no leader. Retry, and see /health.")
-        return msgspec.msgpack.encode(self._describe(topic_id, shard, [partition]))
+        return self._describe(topic_id.bytes, shard, [partition])
 
     def _describe(self, topic_id: bytes, shard: Shard, partitions: Iterable[int]) -> list[SourceStatus]:
         chains = {one: shard.state.chains.get((topic_id, one)) for one in partitions}
@@ -222,7 +236,7 @@ def _make_status(
                 watermark_ms=one.watermark_ms,
                 backlog_count=one.backlog_count,
                 gap_offset_count=one.gap_offset_count,
-                gaps=one.gaps,
+                gaps=[*one.gaps],
             )
             for one in channels
         ],

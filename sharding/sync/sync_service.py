@@ -5,6 +5,7 @@ import logging
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from random import Random
 from typing import Final, Protocol
 from uuid import UUID
@@ -35,28 +36,26 @@ from ..errors import (
     ShardStoppedError,
     TimedOutError,
 )
+from ..runtime.leader_calls import RETRY_PAUSE_S, call_leader, serve_leader
 from ..runtime.replica_calls import gather_all
-from ..runtime.rpc import CallKind
 from ..shards.partition import Partition
 from ..streams.local_topics import StreamTopic
 from ..streams.time_services import TimeServices
 from ..topics.configs import is_restoring
 from ..topics.schemas_topic import is_managed
-from .channel_control import Action, ControlRequest, ControlResponse, describe_channel, serve_control
+from .channel_control import CONTROL_CHANNEL, Action, ControlRequest, ControlResponse, describe_channel, serve_control
 from .channel_sender import SenderContext
 from .destination_rules import check_destination
-from .leader_calls import RETRY_PAUSE_S, LeaderCalls
 from .led_senders import LedSenders
 from .messages import ID_BYTES
 from .problems import explain_failure, name_actions
 from .record_filter import RecordFilter
 
 ATTEMPTS_MAX: Final = 5
-STATUS_TIMEOUT_MS: Final = 3_000
+LEADER_WAIT_S: Final = 3.0
 WAIT_STEP_S: Final = 5.0
 """A wait is a series of calls of at most this length, each of which ends the channel's backoff."""
 _LEADER_ERRORS: Final = (NotLeaderError, TimedOutError, ShardStoppedError)
-_RESPONSE: Final = msgspec.msgpack.Decoder(ControlResponse)
 _STATES: Final = tuple(SyncState)
 
 Change = Callable[[DestinationRecord | None], DestinationRecord | None]
@@ -98,7 +97,7 @@ class SyncService:
         self._random = random
         self._logger = logger
         self._is_running = self._is_closed = False
-        self._calls = LeaderCalls(self._access, CallKind.CONTROL_CHANNEL, self._serve)
+        serve_leader(self._access.rpc, CONTROL_CHANNEL, self._serve)
         self._is_embedded = is_embedded
         self._senders = LedSenders(
             SenderContext(
@@ -242,10 +241,9 @@ class SyncService:
                     f" {self._name_action('discard', topic)}."
                 )
         await self._change(found, lambda _record: None)
-        body = msgspec.msgpack.encode(ControlRequest(Action.RELEASE, None))
         # A leader that is not reached releases its records when it learns of the removal.
         with suppress(ShardingError):
-            await gather_all([self._calls.call(found.topic_id.bytes, at, body, STATUS_TIMEOUT_MS) for at in indexes])
+            await gather_all([self._send(found, at, ControlRequest(Action.RELEASE, None)) for at in indexes])
 
     async def _get_syncable(self, name: str) -> Topic:
         if self._access.is_read_only:
@@ -316,14 +314,20 @@ class SyncService:
     async def _call(self, topic: Topic, index: int, request: ControlRequest) -> ControlResponse:
         if self._is_closed:
             raise ClosingError("The node is shutting down.")
-        timeout_ms = STATUS_TIMEOUT_MS + int(request.timeout_s * 1000)
-        body = msgspec.msgpack.encode(request)
-        return _RESPONSE.decode(await self._calls.call(topic.topic_id.bytes, index, body, timeout_ms))
+        response = await self._send(topic, index, request)
+        assert response is not None, "Only a RELEASE has no response."
+        return response
 
-    async def _serve(self, topic_id: bytes, partition: int, body: bytes) -> bytes:
+    async def _send(self, topic: Topic, index: int, request: ControlRequest) -> ControlResponse | None:
+        find_leader = partial(self._access.find_partition_leader, topic.topic_id.bytes, index)
+        timeout_ms = CONTROL_CHANNEL.timeout_ms + int(request.timeout_s * 1000)
+        rpc, body = self._access.rpc, (topic.topic_id, index, request)
+        return await call_leader(rpc, CONTROL_CHANNEL, body, find_leader, timeout_ms=timeout_ms, retry_s=LEADER_WAIT_S)
+
+    async def _serve(self, topic_id: UUID, partition: int, request: ControlRequest) -> ControlResponse | None:
         if not self._is_running:
             raise NotLeaderError
-        return await serve_control(self._senders, topic_id, partition, body)
+        return await serve_control(self._senders, topic_id.bytes, partition, request)
 
     def _get_partition(self, topic_id: bytes, index: int) -> Partition:
         partition = self._node.partitions.get(self._node.topics.get_by_id(UUID(bytes=topic_id)), index)

@@ -10,11 +10,6 @@ from collections.abc import Callable, Mapping
 from typing import Final, Protocol
 
 import anyio.to_thread
-import msgspec
-
-from raft.configuration import Peer
-from raft.errors import CallRefusedError, PeerUnreachableError
-from raft.interfaces import Buffer, NodeId
 
 from ..api.transactions import AbortSpec, TransactionDescription, TransactionFilter
 from ..errors import (
@@ -26,17 +21,17 @@ from ..errors import (
     InvalidRequestError,
     NotCoordinatorError,
     NotLeaderError,
-    ShardingError,
     TransactionalIdNotFoundError,
 )
 from ..groups.subscribed_topics import PATTERN_CHARS_MAX, match_names
-from ..runtime.rpc import CallKind, NodePeers
+from ..runtime.rpc import Call, CallFailedError, Rpc
+from ..runtime.rpc_codecs import Msgpack
 from ..shards.read_barriers import wait_for_barrier
 from ..shards.shard import Shard
 from .local_ids import iter_coordinated_ids
 from .markers import MarkerWriter, PartitionLocator
 from .rpc import Marker, OpenTransactionRef
-from .transaction_coordinator import CALL_TIMEOUT_MS, TransactionCoordinator
+from .transaction_coordinator import TransactionCoordinator
 from .transactional_id import Phase, TransactionalId
 
 STATES: Final[Mapping[Phase, str]] = {
@@ -50,13 +45,17 @@ STATES: Final[Mapping[Phase, str]] = {
 """Kafka's name for each phase."""
 
 
+_HAS_ENDED: Final = Msgpack(bool, error_code="NotLeaderError")
+ABORT_TRANSACTION: Final = Call(67, OpenTransactionRef, _HAS_ENDED, timeout_ms=5_000, is_idempotent=True, min_format=5)
+
+
 class AdministeredNode(PartitionLocator, Protocol):
     """The part of `sharding.cluster.shard_access.ShardAccess` that transaction administration needs."""
 
     @property
     def node_id(self) -> int: ...
     @property
-    def peers(self) -> NodePeers | None: ...
+    def rpc(self) -> Rpc: ...
     @property
     def shards(self) -> Mapping[int, Shard]: ...
     @property
@@ -73,8 +72,7 @@ class TransactionAdmin:
         self._logger = logger
         self._transactions = transactions
         self._marker_writer = MarkerWriter(node, transactions.verifier, wall_ms=node.now_ms)
-        if node.peers is not None:
-            node.peers.serve(CallKind.ABORT_TRANSACTION, self._on_abort)
+        node.rpc.serve(ABORT_TRANSACTION, lambda ref: transactions.abort(*ref))
 
     def describe(self, transactional_id: str) -> TransactionDescription:
         if not transactional_id:
@@ -131,36 +129,18 @@ class TransactionAdmin:
         """
         try:
             node = self._node.find_shard_leader(self._node.get_slot_shard_id("transaction", ref.name))
-            if node == self._node.node_id:
-                return await self._transactions.abort(*ref)
-            return await self._request_abort(node, ref)
+            return await self._node.rpc.call_node(node, ABORT_TRANSACTION, ref)
         except (
             ClosingError,
             CoordinatorLoadingError,
             CoordinatorNotAvailableError,
             NotCoordinatorError,
-            PeerUnreachableError,
-            CallRefusedError,
+            CallFailedError,
             TimeoutError,
         ) as error:
             raise NotLeaderError(
                 is_rejected=True, message=f"The coordinator of transactional id {ref.name!r} is not available: {error}"
             ) from error
-
-    async def _request_abort(self, node: int | None, ref: OpenTransactionRef) -> bool:
-        peers = self._node.peers
-        if node is None or peers is None:
-            raise CoordinatorNotAvailableError("The coordinator's shard has no leader.")
-        body = (msgspec.msgpack.encode(ref),)
-        response = await peers.call(NodeId(node), CallKind.ABORT_TRANSACTION, body, CALL_TIMEOUT_MS)
-        return msgspec.msgpack.decode(response, type=bool)
-
-    async def _on_abort(self, _caller: Peer, body: memoryview) -> tuple[Buffer]:
-        try:
-            has_ended = await self._transactions.abort(*msgspec.msgpack.decode(body, type=OpenTransactionRef))
-        except ShardingError as error:
-            raise CallRefusedError("NotLeaderError", str(error)) from error
-        return (msgspec.msgpack.encode(has_ended),)
 
 
 def _matches_filter(txn: TransactionalId, txn_filter: TransactionFilter, now_ms: int) -> bool:

@@ -14,12 +14,8 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Final, NamedTuple, Protocol
 
-import msgspec
-
 from raft.clock import Clock
-from raft.configuration import Peer
-from raft.errors import CallRefusedError, PeerUnreachableError
-from raft.interfaces import Buffer, NodeId, Role, RoleChange
+from raft.interfaces import Role, RoleChange
 from raft.tasks import start_service
 
 from ..api.transactions import OffsetCommitSpec
@@ -41,7 +37,8 @@ from ..errors import (
 )
 from ..groups.deadlines import Deadlines
 from ..groups.service import GroupService
-from ..runtime.rpc import CallKind, NodePeers
+from ..runtime.rpc import Call, Rpc
+from ..runtime.rpc_codecs import Msgpack
 from ..shards.commands.command import Command
 from ..shards.read_barriers import wait_for_barrier
 from ..shards.shard import Shard
@@ -71,7 +68,6 @@ TIMEOUT_MAX_MS: Final = 900_000
 WAIT_S: Final = 1.0
 RETRY_S: Final = 0.05
 RETRY_MAX_S: Final = 1.0
-CALL_TIMEOUT_MS: Final = 5_000
 # Commands carry a spare producer id once the epoch is this close to its maximum.
 EPOCHS_AHEAD: Final = 1_000
 UNSET: Final = -1
@@ -80,13 +76,20 @@ Participant = TopicIdPartition | str
 """A partition, or the id of a consumer group."""
 
 
+_VERIFIED: Final = Msgpack[Sequence[AddPartitionResponse]](list[AddPartitionResponse], error_code="NotLeaderError")
+ADD_TO_TRANSACTION: Final = Call(
+    52, Sequence[AddPartitionRequest], _VERIFIED, timeout_ms=5_000, is_idempotent=True, min_format=5
+)
+WRITE_MARKERS: Final = Call(53, Sequence[Marker], Sequence[bool], timeout_ms=5_000, is_idempotent=True, min_format=5)
+
+
 class CoordinatingNode(PartitionLocator, Protocol):
     """The part of `sharding.cluster.shard_access.ShardAccess` that the transaction coordinator needs."""
 
     @property
     def node_id(self) -> int: ...
     @property
-    def peers(self) -> NodePeers | None: ...
+    def rpc(self) -> Rpc: ...
     @property
     def shards(self) -> Mapping[int, Shard]: ...
     def may_use(self, number: int) -> bool:
@@ -136,9 +139,8 @@ class TransactionCoordinator:
         self._stop_observing: Callable[[], None] = _do_nothing
         self._is_closed = False
         self.counts = TransactionCounts()
-        if node.peers is not None:
-            node.peers.serve(CallKind.ADD_TO_TRANSACTION, self._on_verify)
-            node.peers.serve(CallKind.WRITE_MARKERS, self._on_markers)
+        node.rpc.serve(ADD_TO_TRANSACTION, self.verify)
+        node.rpc.serve(WRITE_MARKERS, self._write_markers)
 
     def start(self) -> None:
         """Start coordinating the slots of all shards that this node leads, now or later."""
@@ -439,18 +441,7 @@ class TransactionCoordinator:
         ]
 
     async def _send_markers_to(self, node: int | None, markers: Sequence[Marker]) -> Sequence[bool]:
-        if node == self._node.node_id:
-            return await self._write_markers(markers)
-        peers = self._node.peers
-        if node is None or peers is None:
-            return [False] * len(markers)
-        try:
-            body = (msgspec.msgpack.encode(markers),)
-            response = await peers.call(NodeId(node), CallKind.WRITE_MARKERS, body, CALL_TIMEOUT_MS)
-        except (PeerUnreachableError, CallRefusedError, TimeoutError) as error:
-            self._logger.debug("Cannot send transaction markers to node %d: %s", node, error)
-            return [False] * len(markers)
-        return msgspec.msgpack.decode(response, type=list[bool])
+        return await self._node.rpc.try_node(node, WRITE_MARKERS, markers) or [False] * len(markers)
 
     async def _write_markers(self, markers: Sequence[Marker]) -> list[bool]:
         writes = [(self._offsets if one.group_id else self._marker_writer).write_marker(one) for one in markers]
@@ -471,33 +462,12 @@ class TransactionCoordinator:
         response.
         """
         try:
-            return await self._route_verification(name, requests)
-        except (ShardingError, PeerUnreachableError, CallRefusedError, TimeoutError) as error:
+            node = self._node.find_shard_leader(self._node.get_slot_shard_id("transaction", name))
+            return await self._node.rpc.call_node(node, ADD_TO_TRANSACTION, requests)
+        except (ShardingError, TimeoutError) as error:
             raise NotLeaderError(
                 is_rejected=True, message=f"The coordinator of transactional id {name!r} is not available: {error}"
             ) from error
-
-    async def _route_verification(
-        self, name: str, requests: Sequence[AddPartitionRequest]
-    ) -> Sequence[AddPartitionResponse]:
-        node, peers = self._node.find_shard_leader(self._node.get_slot_shard_id("transaction", name)), self._node.peers
-        if node == self._node.node_id:
-            return await self.verify(requests)
-        if node is None or peers is None:
-            raise CoordinatorNotAvailableError("The coordinator's shard has no leader.")
-        body = (msgspec.msgpack.encode(requests),)
-        response = await peers.call(NodeId(node), CallKind.ADD_TO_TRANSACTION, body, CALL_TIMEOUT_MS)
-        return msgspec.msgpack.decode(response, type=list[AddPartitionResponse])
-
-    async def _on_verify(self, _caller: Peer, body: memoryview) -> Sequence[Buffer]:
-        try:
-            found = await self.verify(msgspec.msgpack.decode(body, type=list[AddPartitionRequest]))
-        except ShardingError as error:
-            raise CallRefusedError("NotLeaderError", str(error)) from error
-        return (msgspec.msgpack.encode(found),)
-
-    async def _on_markers(self, _caller: Peer, body: memoryview) -> Sequence[Buffer]:
-        return (msgspec.msgpack.encode(await self._write_markers(msgspec.msgpack.decode(body, type=list[Marker]))),)
 
 
 def _do_nothing() -> None:

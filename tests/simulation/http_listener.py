@@ -26,7 +26,7 @@ async def listen_for_http(sockets: Sockets, process: NodeProcess, node: Node) ->
         is_ready=lambda: process.is_up,
         render_metrics=lambda *_: (b"", "text/plain"),
         now_ms=process.wall_ms,
-        group_calls=GroupRpcs(node, node.peers),
+        group_calls=GroupRpcs(node, node.shard_access.rpc),
     )
     loop = asyncio.get_running_loop()
     await sockets.listen(loop, lambda: _HttpConnection(process, app), process.host_name, HTTP_PORT)

@@ -63,6 +63,7 @@ from sharding.errors import (
 from sharding.services.partition_reads import PartitionReads
 from store.model.events import TimeRange
 from store.records.batches import BatchHeader, decode_records, read_header, stamp, time_bounds
+from tests.support.rpcs import make_rpc
 
 from .fake_balancer import FakeBalancer
 from .fake_cluster_admin import FakeClusterAdmin
@@ -769,7 +770,7 @@ class FakeNode:
         self.topic_admin = FakeTopicAdmin(self)
         self.configs = FakeConfigs(self)
         self.partitions = FakePartitions(self)
-        self.partition_reads = PartitionReads(self, None)
+        self.partition_reads = PartitionReads(self, make_rpc(self.node_id))
         self.rack_reads = FakeRackReads(self)
         self.streams = FakeStreams(self)
         self.erasures = FakeErasures(self)

@@ -18,6 +18,7 @@ from store.model.events import Record
 from store.records.batches import encode_batch, read_header
 from tests.support.fake_clock import FakeClock
 from tests.support.memory_group import MemoryDisk, MemoryGroup
+from tests.support.rpcs import make_rpc
 
 TOPIC = b"t" * 16
 
@@ -36,6 +37,7 @@ class StreamNode:
         )
         self.node_id = 1
         self.peers = None
+        self.rpc = make_rpc()
         self.shards = {1: self.shard}
         self.topics = LocalTopics(self, lambda: None, SchemaLookup())
         self.group = MemoryGroup(self.shard, disk, folder=folder)

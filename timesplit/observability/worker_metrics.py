@@ -1,6 +1,5 @@
 """Combined /metrics for all workers of a machine. Any worker serves all samples, each with a `node` label."""
 
-import asyncio
 import re
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from typing import Final
@@ -11,14 +10,12 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from gateway.http.metrics_filter import filter_metrics
 from gateway.http.request_access import get_request_access
-from raft.configuration import Peer
-from raft.errors import CallRefusedError, PeerUnreachableError
-from raft.interfaces import Buffer, NodeId
-from sharding.runtime.rpc import CallKind, NodePeers
+from sharding.runtime.rpc import Call, Rpc
+from sharding.runtime.rpc_codecs import BYTES, EMPTY
 
 from .prometheus import TEXT
 
-DEADLINE_MS: Final = 2_000
+FETCH_METRICS: Final = Call(96, EMPTY, BYTES, timeout_ms=2_000, is_idempotent=True, allows_read_only=True)
 _NAME_END: Final = re.compile(r"[{ ]")
 
 
@@ -26,21 +23,14 @@ class WorkerMetricsMiddleware:
     """ASGI middleware that merges all workers' metrics. The wrapped HTTP API authorizes the request first."""
 
     def __init__(
-        self,
-        app: ASGIApp,
-        render: Callable[[], Awaitable[tuple[bytes, str]]],
-        peers: NodePeers,
-        *,
-        node_id: int,
-        siblings: Sequence[int],
+        self, app: ASGIApp, render: Callable[[], Awaitable[tuple[bytes, str]]], rpc: Rpc, *, siblings: Sequence[int]
     ) -> None:
         """`render` returns this node's metrics and their type. `siblings` has the machine's node ids in order."""
         self._app = app
         self._render = render
-        self._peers = peers
-        self._node_id = node_id
+        self._rpc = rpc
         self._siblings = siblings
-        peers.serve(CallKind.FETCH_METRICS, self._serve_metrics)
+        rpc.serve(FETCH_METRICS, self._serve_metrics)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] != "http" or scope["path"] != "/metrics" or scope["method"] != "GET":
@@ -56,27 +46,16 @@ class WorkerMetricsMiddleware:
             for message in messages:
                 await send(message)
             return
-        texts = await asyncio.gather(*(self._fetch_metrics(one) for one in self._siblings))
-        by_node = {one: text for one, text in zip(self._siblings, texts, strict=True) if text is not None}
+        texts = await self._rpc.call_all(self._siblings, FETCH_METRICS, None)
+        by_node = {one: text.decode() for one, text in texts.items()}
         body = await anyio.to_thread.run_sync(merge_metrics, by_node)
         body = filter_metrics(body, get_request_access(Request(scope)).may_describe)
         headers = [(b"content-type", TEXT.encode()), (b"content-length", b"%d" % len(body))]
         await send({"type": "http.response.start", "status": 200, "headers": headers})
         await send({"type": "http.response.body", "body": body})
 
-    async def _fetch_metrics(self, node_id: int) -> str | None:
-        """Return a node's metrics as text, or None if it does not respond, in which case they are omitted."""
-        if node_id == self._node_id:
-            return (await self._render())[0].decode()
-        try:
-            response = await self._peers.call(NodeId(node_id), CallKind.FETCH_METRICS, (), DEADLINE_MS)
-        except (PeerUnreachableError, CallRefusedError, TimeoutError):
-            return None
-        return bytes(response).decode()
-
-    async def _serve_metrics(self, caller: Peer, body: memoryview) -> Sequence[Buffer]:
-        del caller, body
-        return ((await self._render())[0],)
+    async def _serve_metrics(self, _request: None) -> bytes:
+        return (await self._render())[0]
 
 
 def merge_metrics(texts: Mapping[int, str]) -> bytes:

@@ -67,7 +67,7 @@ def get_login_parts(kafka: KafkaServer, security: ListenerSecurity) -> AuthServi
 
 def wire_lag_tracker(assembly: NodeAssembly) -> ConsumerLagTracker:
     path = Path(assembly.directory.path) / "standings"
-    return ConsumerLagTracker(assembly.node, path, now_ms=wall_ms, peers=assembly.node.peers)
+    return ConsumerLagTracker(assembly.node, path, now_ms=wall_ms, rpc=assembly.node.shard_access.rpc)
 
 
 def wire_http(  # noqa: PLR0913 - all but two are keyword-only
@@ -150,11 +150,11 @@ def wire_http(  # noqa: PLR0913 - all but two are keyword-only
         sql_service=sql,
         history=history,
         lag_tracker=lag_tracker,
-        group_calls=GroupRpcs(node, node.peers),
+        group_calls=GroupRpcs(node, node.shard_access.rpc),
         registry=assembly.registry,
     )
     if siblings and node.peers is not None:
-        app = WorkerMetricsMiddleware(app, exposition.render, node.peers, node_id=node.node_id, siblings=siblings)
+        app = WorkerMetricsMiddleware(app, exposition.render, node.shard_access.rpc, siblings=siblings)
     if middleware is not None:
         app = middleware(app)
     return HttpServer(app, http_settings, security.tls if settings.http_tls else None)

@@ -10,15 +10,13 @@ from typing import Final
 
 import msgspec
 
-from raft.configuration import Peer
-from raft.errors import CallRefusedError, PeerUnreachableError, RaftError
-from raft.interfaces import Buffer, NodeId
+from raft.errors import RaftError
+from raft.interfaces import NodeId
 
 from ...errors import ElectionNotNeededError, NoEligibleLeaderError, PreferredLeaderError, ShardingError
-from ...runtime.rpc import CallKind, encode_body
+from ...runtime.rpc import Call, CallFailedError
 from ..cluster import Cluster
 
-ELECT_TIMEOUT_MS: Final = 10_000
 PROPAGATION_TIMEOUT_S: Final = 1.0
 
 
@@ -34,12 +32,14 @@ class ElectPreferredResponse(msgspec.Struct, array_like=True, frozen=True):
     rejections: tuple[tuple[int, str], ...]
 
 
+ELECT_PREFERRED: Final = Call(72, ElectPreferred, ElectPreferredResponse, timeout_ms=10_000, is_idempotent=True)
+
+
 class PreferredLeaderElection:
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
         self._router = cluster.router
-        if cluster.peers is not None:
-            cluster.peers.serve(CallKind.ELECT_PREFERRED, self._on_elect)
+        cluster.rpc.serve(ELECT_PREFERRED, lambda request: self._transfer(request.shards))
 
     async def elect(self, shard_ids: Collection[int], *, is_unclean: bool) -> Mapping[int, ShardingError | None]:
         """Transfer shards to their preferred leaders, and return an error or None for each shard.
@@ -88,20 +88,12 @@ class PreferredLeaderElection:
         return self._router.find_leader(shard_id) == self._get_preferred(shard_id)
 
     async def _request_transfer(self, leader: int, shards: tuple[int, ...]) -> ElectPreferredResponse:
-        if leader == self._cluster.node_id:
-            return await self._transfer(shards)
-        assert self._cluster.peers is not None, "A standalone node leads all shards."
-        body = encode_body(ElectPreferred(shards))
         try:
-            response = await self._cluster.peers.call(NodeId(leader), CallKind.ELECT_PREFERRED, body, ELECT_TIMEOUT_MS)
-        except (PeerUnreachableError, CallRefusedError, TimeoutError) as error:
+            return await self._cluster.rpc.call_node(leader, ELECT_PREFERRED, ElectPreferred(shards))
+        except CallFailedError as error:
             return ElectPreferredResponse(
                 tuple((one, f"The current leader, node {leader}, did not respond: {error}") for one in shards)
             )
-        return msgspec.msgpack.decode(response, type=ElectPreferredResponse)
-
-    async def _on_elect(self, _sender: Peer, body: memoryview) -> Sequence[Buffer]:
-        return encode_body(await self._transfer(msgspec.msgpack.decode(body, type=ElectPreferred).shards))
 
     async def _transfer(self, shard_ids: Sequence[int]) -> ElectPreferredResponse:
         """Transfer the shards one at a time, because each transfer pauses its shard for an election."""

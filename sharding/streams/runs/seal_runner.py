@@ -19,7 +19,7 @@ from store.jobs.seal_job import MergeJob
 from store.runs.manifest import SplitManifest
 
 from ...errors import SealingError
-from ...runtime.rpc import CallKind
+from ...runtime.replica_calls import ReplicaCall
 from ...shards.read_barriers import wait_for_barriers
 from ..local_topics import LocalTopic, LocalTopics, StreamTopic, TimeNode
 from ..spread.calls import StreamCalls, TopicRequest
@@ -42,6 +42,11 @@ class SealRequest(TopicRequest, frozen=True):
 
     plan: SealPlan
     leader_id: int
+
+
+SEAL_SPLIT: Final = ReplicaCall(
+    142, SealRequest, bytes, is_idempotent=False, timeout_ms=REMOTE_TIMEOUT_MS, is_cancellable=True
+)
 
 
 class SealRunner:
@@ -78,7 +83,7 @@ class SealRunner:
         self.is_serving = False
         # The folder in which the running job links log segments and packs, and the ids of their shards.
         self.input_folders: dict[Path, set[int]] = {}
-        calls.serve(CallKind.SEAL_SPLIT, SealRequest, self._serve)
+        calls.serve(SEAL_SPLIT, self._serve)
 
     @property
     def is_busy(self) -> bool:
@@ -95,7 +100,7 @@ class SealRunner:
             request = SealRequest(topic.topic_id, plan, self._node.node_id)
             work_ms = max(plan.offset_count // REMOTE_OFFSETS_PER_MS, topic.split_bytes // REMOTE_BYTES_PER_MS)
             timeout_ms = min(self._timeout_ms, REMOTE_TIMEOUT_MS + work_ms)
-            packed = await self._calls.call_node(topic, node_id, CallKind.SEAL_SPLIT, request, bytes, timeout_ms)
+            packed = await self._calls.call_node(topic, node_id, SEAL_SPLIT, request, timeout_ms)
             return SplitManifest.unpack(packed)
         except BaseException:
             self._copies.on_merge_failed(topic.topic_id, plan.number)

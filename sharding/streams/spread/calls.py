@@ -7,13 +7,11 @@ from typing import Final, TypeVar
 import msgspec
 
 from raft.errors import RaftError
-from raft.interfaces import Buffer
 from store.errors import StoreError
 from store.runs.manifest import ManifestKey, SplitManifest
 
 from ...errors import NotLeaderError, NotReplicatedHereError, ShardingError
-from ...runtime.replica_calls import Cause, NodeFailedError, ReplicaCalls, Target
-from ...runtime.rpc import CallKind
+from ...runtime.replica_calls import Cause, NodeFailedError, ReplicaCall, ReplicaCalls, Target
 from ..local_topics import LocalTopic, LocalTopics, StreamTopic, TimeNode
 from ..runs.historic_splits import HistoricSplit
 
@@ -31,46 +29,33 @@ T = TypeVar("T")
 
 
 class StreamCalls:
-    """Sends and serves the calls. `calls` is None on a standalone node, which never has a remote shard.
+    """Sends and serves the calls.
 
     A call tries each node once, and raises PartUnavailableError, a NotLeaderError, if none serves it.
     """
 
-    def __init__(self, node: TimeNode, topics: LocalTopics, calls: ReplicaCalls | None) -> None:
+    def __init__(self, node: TimeNode, topics: LocalTopics, calls: ReplicaCalls) -> None:
         self._node = node
         self._topics = topics
         self._calls = calls
 
     @property
     def is_standalone(self) -> bool:
-        return self._calls is None
+        return self._node.rpc.is_standalone
 
-    def serve(
-        self, kind: CallKind, request_type: type[R], handle: Callable[[LocalTopic, R], Awaitable[object]]
-    ) -> None:
-        decoder = msgspec.msgpack.Decoder(request_type)
-
-        async def respond(body: Buffer) -> bytes:
-            request = decoder.decode(body)
+    def serve(self, call: ReplicaCall[R, T], handle: Callable[[LocalTopic, R], Awaitable[T]]) -> None:
+        async def respond(request: R) -> T:
             if (local := self._topics.find_local(request.topic_id)) is None:
                 raise NodeFailedError(Cause.TRANSIENT, "Its catalog does not list the topic.")
             try:
-                return msgspec.msgpack.encode(await handle(local, request))
+                return await handle(local, request)
             except (ShardingError, StoreError, RaftError, OSError) as error:
                 raise NodeFailedError(Cause.TRANSIENT, str(error)) from error
 
-        if self._calls is not None:
-            self._calls.serve(kind, respond)
+        self._calls.serve(call, respond)
 
     async def call_replica(
-        self,
-        topic: StreamTopic,
-        shard_id: int,
-        kind: CallKind,
-        request: TopicRequest,
-        response_type: type[T],
-        *,
-        timeout_ms: int | None = None,
+        self, topic: StreamTopic, shard_id: int, call: ReplicaCall[R, T], request: R, *, timeout_ms: int | None = None
     ) -> T:
         """Call another node that has a shard, its leader first."""
         leader = self._node.find_shard_leader(shard_id)
@@ -79,35 +64,20 @@ class StreamCalls:
         others = sorted(nodes - {self._node.node_id})
         name = f"shard {shard_id} of topic {topic.name!r}"
         target = Target(topic.topic_id, name, lambda: others, timeout_ms=timeout_ms)
-        return await self._call(target, kind, request, response_type, leader)
+        return (await self._calls.call_any(target, call, request, first=leader, may_wait=False))[1]
 
-    async def call_holder(
-        self, topic: StreamTopic, manifest: SplitManifest, kind: CallKind, request: TopicRequest, response_type: type[T]
-    ) -> T:
+    async def call_holder(self, topic: StreamTopic, manifest: SplitManifest, call: ReplicaCall[R, T], request: R) -> T:
         """Call a node that has a split's runs, which may be this one. Any node can read an evicted split."""
         holders: Sequence[int] = self._topics.list_holders(manifest) or [self._node.node_id]
         name = f"split {manifest.number} of topic {topic.name!r}"
         target = Target(topic.topic_id, name, lambda: holders, may_be_elsewhere=True)
-        return await self._call(target, kind, request, response_type, None)
+        return (await self._calls.call_any(target, call, request, may_wait=False))[1]
 
     async def call_node(
-        self,
-        topic: StreamTopic,
-        node_id: int,
-        kind: CallKind,
-        request: TopicRequest,
-        response_type: type[T],
-        timeout_ms: int,
+        self, topic: StreamTopic, node_id: int, call: ReplicaCall[R, T], request: R, timeout_ms: int
     ) -> T:
         target = Target(topic.topic_id, f"topic {topic.name!r}", lambda: [node_id], timeout_ms=timeout_ms)
-        return await self._call(target, kind, request, response_type, None)
-
-    async def _call(
-        self, target: Target, kind: CallKind, request: TopicRequest, response_type: type[T], first: int | None
-    ) -> T:
-        assert self._calls is not None, "A standalone node sends no RPCs."
-        _, body = await self._calls.call(target, kind, request, first=first, may_wait=False)
-        return msgspec.msgpack.decode(body, type=response_type)
+        return (await self._calls.call_any(target, call, request, may_wait=False))[1]
 
 
 async def get_held_split(local: LocalTopic, key: ManifestKey) -> HistoricSplit:

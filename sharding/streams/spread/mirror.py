@@ -31,8 +31,7 @@ from store.runs.manifest import TickValue
 
 from ...errors import NotLeaderError, ShardingError
 from ...runtime.loop_bridge import LoopBridge
-from ...runtime.replica_calls import gather_all
-from ...runtime.rpc import CallKind
+from ...runtime.replica_calls import ReplicaCall, gather_all
 from ...shards.partition_log import DecodedBatchCache, PartitionLog
 from ...shards.read_barriers import wait_for_barrier
 from ..arrival_waiters import wait_for_tick
@@ -85,6 +84,13 @@ class RecordsResponse(msgspec.Struct, array_like=True, frozen=True):
 
     read_bytes: int
     table: RecordTable[Headers] | None
+
+
+READ_TICKS: Final = ReplicaCall(134, TicksRequest, TicksResponse, is_idempotent=True)
+READ_EVENT_KEYS: Final = ReplicaCall(135, EventKeysRequest, list[tuple[int, bytes, bytes]], is_idempotent=True)
+READ_RECORDS: Final = ReplicaCall(
+    136, RecordsRequest, RecordsResponse, is_idempotent=True, timeout_ms=RECORDS_TIMEOUT_MS
+)
 
 
 class RemotePartitionLog:
@@ -147,9 +153,7 @@ class RemoteShardReader:
         while True:
             request = TicksRequest(local.topic.topic_id, _find_last_copied(local), is_linearizable, may_wait)
             shard_id = local.topic.shards[0]
-            response = await self._calls.call_replica(
-                local.topic, shard_id, CallKind.READ_TICKS, request, TicksResponse
-            )
+            response = await self._calls.call_replica(local.topic, shard_id, READ_TICKS, request)
             last = _find_last_copied(local)
             if new := [one.tick() for one in response.ticks if one.number > last]:
                 if local.copied_ticks and local.copied_ticks[-1].number < last:
@@ -167,9 +171,7 @@ class RemoteShardReader:
         async def call() -> RecordsResponse:
             topic: StreamTopic = self._topics.get(topic_id)
             shard_id = topic.shards[partition]
-            return await self._calls.call_replica(
-                topic, shard_id, CallKind.READ_RECORDS, request, RecordsResponse, timeout_ms=RECORDS_TIMEOUT_MS
-            )
+            return await self._calls.call_replica(topic, shard_id, READ_RECORDS, request)
 
         response = self._bridge.run(call)
         charge_read(response.read_bytes)
@@ -201,9 +203,9 @@ class StreamMirror:
         self._tasks = TaskSet()
         self._is_closed = False
         indexes.on_spread.subscribe(self.follow)
-        calls.serve(CallKind.READ_TICKS, TicksRequest, self._serve_ticks)
-        calls.serve(CallKind.READ_EVENT_KEYS, EventKeysRequest, self._serve_event_keys)
-        calls.serve(CallKind.READ_RECORDS, RecordsRequest, self._serve_records)
+        calls.serve(READ_TICKS, self._serve_ticks)
+        calls.serve(READ_EVENT_KEYS, self._serve_event_keys)
+        calls.serve(READ_RECORDS, self._serve_records)
 
     async def close(self) -> None:
         self._is_closed = True
@@ -263,9 +265,7 @@ class StreamMirror:
         self, local: LocalTopic, live: LiveTopic, shard_id: int, ranges: list[tuple[int, int, int]]
     ) -> None:
         request = EventKeysRequest(local.topic.topic_id, local.history.sealed.number, ranges)
-        pages = await self._calls.call_replica(
-            local.topic, shard_id, CallKind.READ_EVENT_KEYS, request, list[tuple[int, bytes, bytes]]
-        )
+        pages = await self._calls.call_replica(local.topic, shard_id, READ_EVENT_KEYS, request)
         for (number, _, _), (end, timestamps, offsets) in zip(ranges, pages, strict=True):
             columns = np.frombuffer(timestamps, "<i8").copy(), np.frombuffer(offsets, "<i8").copy()
             live.partitions[number].insert(DecodedEvents(*columns, {}, 0, 0, end))

@@ -12,7 +12,7 @@ from raft.tasks import TaskSet, start_task
 from store.runs.manifest import TickValue
 
 from ...errors import NotLeaderError, ShardingError
-from ...runtime.rpc import CallKind
+from ...runtime.replica_calls import ReplicaCall
 from ..local_topics import LocalTopic, LocalTopics, StreamTopic, TimeNode
 from ..runs.sealer import Sealer
 from ..watermark_timekeeper import Timekeeper
@@ -28,6 +28,9 @@ class Notification(TopicRequest, frozen=True):
     until_ms: int | None = None
     lifts_hold: bool = False
     releases_sources: bool = False
+
+
+NOTIFY_TIMEKEEPER: Final = ReplicaCall(133, Notification, TickValue, is_idempotent=True, is_control=True)
 
 
 class TimekeeperNotifier:
@@ -54,7 +57,7 @@ class TimekeeperNotifier:
         self._running: set[bytes] = set()
         self._tasks = TaskSet()
         self._is_closed = False
-        calls.serve(CallKind.NOTIFY_TIMEKEEPER, Notification, self._on_notification)
+        calls.serve(NOTIFY_TIMEKEEPER, self._on_notification)
 
     async def close(self) -> None:
         self._is_closed = True
@@ -137,7 +140,7 @@ class TimekeeperNotifier:
         )
 
     async def _send(self, topic: StreamTopic, request: Notification) -> TickValue:
-        return await self._calls.call_replica(topic, topic.shards[0], CallKind.NOTIFY_TIMEKEEPER, request, TickValue)
+        return await self._calls.call_replica(topic, topic.shards[0], NOTIFY_TIMEKEEPER, request)
 
     async def _on_notification(self, local: LocalTopic, request: Notification) -> TickValue:
         if (topic := self._topics.find_led(local.topic.topic_id)) is None:

@@ -16,8 +16,7 @@ from store.records.erasures import Erasure
 
 from ...api.streams import RecoveryHold
 from ...errors import NotLeaderError, ShardingError, TimedOutError
-from ...runtime.replica_calls import gather_all
-from ...runtime.rpc import CallKind
+from ...runtime.replica_calls import ReplicaCall, gather_all
 from ...shards.read_barriers import wait_for_barrier, wait_for_barriers
 from ...shards.shard import Shard
 from ...shards.shard_state import Chain
@@ -72,6 +71,9 @@ class ShardProgress(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
     available_ms: int | None = None
     hold: RecoveryHold | None = None
     marks: Sequence[ChannelMark] = ()
+
+
+READ_PROGRESS: Final = ReplicaCall(132, ProgressRequest, ShardProgress, is_idempotent=True, is_control=True)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -140,7 +142,7 @@ class ProgressReader:
         self._clock_offset_ms: int | None = None
         self._clock_set_ms: int | None = None
         self._outages, self._holds = outages, holds
-        calls.serve(CallKind.READ_PROGRESS, ProgressRequest, self._report)
+        calls.serve(READ_PROGRESS, self._report)
 
     def get(self, topic: StreamTopic, split_number: int | None = None) -> TopicProgress:
         """Return the progress of a topic that is not spread. Raises: NotReplicatedHereError."""
@@ -158,9 +160,7 @@ class ProgressReader:
             request = ProgressRequest(topic.topic_id, shard_id, split_number, is_linearizable)
             timeout_ms = None if is_linearizable else POLL_TIMEOUT_MS
             try:
-                return await self._calls.call_replica(
-                    topic, shard_id, CallKind.READ_PROGRESS, request, ShardProgress, timeout_ms=timeout_ms
-                )
+                return await self._calls.call_replica(topic, shard_id, READ_PROGRESS, request, timeout_ms=timeout_ms)
             except ShardingError as error:
                 return error
 

@@ -15,8 +15,7 @@ import msgspec
 from store.jobs.seal_job import AbortedTransaction, LogSlice, MergeJob
 
 from ...errors import NotLeaderError
-from ...runtime.replica_calls import gather_all
-from ...runtime.rpc import CallKind
+from ...runtime.replica_calls import ReplicaCall, gather_all
 from ...shards.partition_log import DecodedBatchCache, PartitionLog
 from ...shards.read_barriers import wait_for_barrier
 from ..local_topics import LocalTopic, LocalTopics, StreamTopic
@@ -43,12 +42,15 @@ class SealInputChunk(msgspec.Struct, array_like=True, frozen=True):
     aborted: list[AbortedTransaction]
 
 
+READ_SEAL_INPUT: Final = ReplicaCall(137, SealInputRequest, SealInputChunk, is_idempotent=True)
+
+
 class SealInputFetcher:
     def __init__(self, topics: LocalTopics, calls: StreamCalls, decoded: DecodedBatchCache) -> None:
         self._topics = topics
         self._calls = calls
         self._decoded = decoded
-        calls.serve(CallKind.READ_SEAL_INPUT, SealInputRequest, self._serve)
+        calls.serve(READ_SEAL_INPUT, self._serve)
 
     async def add_remote(self, topic: StreamTopic, job: MergeJob, partitions: Sequence[int], folder: Path) -> MergeJob:
         """Copy these partitions' input to `folder`, and return the job with it. Raises: ShardingError, OSError."""
@@ -63,9 +65,7 @@ class SealInputFetcher:
                     while offset < end:
                         is_first = offset == job.first_offsets[partition]
                         request = SealInputRequest(topic.topic_id, partition, offset, end, is_first)
-                        chunk = await self._calls.call_replica(
-                            topic, shard_id, CallKind.READ_SEAL_INPUT, request, SealInputChunk
-                        )
+                        chunk = await self._calls.call_replica(topic, shard_id, READ_SEAL_INPUT, request)
                         await anyio.to_thread.run_sync(_append, path, chunk.batches)
                         slices.append(LogSlice(str(path), position, len(chunk.batches), partition, chunk.base_offset))
                         aborted.extend(chunk.aborted)

@@ -4,6 +4,7 @@ A rank maps to the same record on every node, so the holder builds the batches, 
 """
 
 from functools import partial
+from typing import Final
 
 import msgspec
 
@@ -11,7 +12,7 @@ from store.index.tick_emission import ViewKind
 from store.records.erasures import Erasure
 from store.runs.manifest import ManifestKey, SplitManifest
 
-from ...runtime.rpc import CallKind
+from ...runtime.replica_calls import ReplicaCall
 from ..local_topics import LocalTopic, StreamTopic
 from ..query_snapshots import QuerySnapshots
 from ..spread.calls import StreamCalls, TopicRequest, get_held_split
@@ -42,20 +43,23 @@ class ViewRequest(TopicRequest, frozen=True):
     operation: FetchRanks | FindRank
 
 
+READ_VIEW: Final = ReplicaCall(138, ViewRequest, object, is_idempotent=True)
+
+
 class RemoteSplits:
     """Sends and serves READ_VIEW. The methods raise NotLeaderError if no holder responds, so that consumers retry."""
 
     def __init__(self, calls: StreamCalls, snapshots: QuerySnapshots) -> None:
         self._calls = calls
         self._snapshots = snapshots
-        calls.serve(CallKind.READ_VIEW, ViewRequest, self._serve)
+        calls.serve(READ_VIEW, self._serve)
 
     async def fetch(
         self, topic: StreamTopic, manifest: SplitManifest, reader: ViewReader, operation: FetchRanks
     ) -> tuple[list[memoryview], Cursor | None]:
         request = ViewRequest(topic.topic_id, manifest.key, reader.kind, reader.index, operation)
         batches, cursor = await self._calls.call_holder(
-            topic, manifest, CallKind.READ_VIEW, request, tuple[list[bytes], Cursor | None]
+            topic, manifest, READ_VIEW.returning(tuple[list[bytes], Cursor | None]), request
         )
         return [*map(memoryview, batches)], cursor
 
@@ -63,7 +67,7 @@ class RemoteSplits:
         self, topic: StreamTopic, manifest: SplitManifest, reader: ViewReader, timestamp_ms: int | None
     ) -> RankAndTime | None:
         request = ViewRequest(topic.topic_id, manifest.key, reader.kind, reader.index, FindRank(timestamp_ms))
-        found = await self._calls.call_holder(topic, manifest, CallKind.READ_VIEW, request, list[RankAndTime])
+        found = await self._calls.call_holder(topic, manifest, READ_VIEW.returning(list[RankAndTime]), request)
         return found[0] if found else None
 
     async def _serve(self, local: LocalTopic, request: ViewRequest) -> object:

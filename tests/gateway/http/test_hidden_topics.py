@@ -12,6 +12,7 @@ from tests.gateway.http.test_app import API, NOW
 from tests.gateway.http.test_authorization import ADMIN, BOB, make_secured_api
 from tests.sharding.access.samples import acl
 from tests.support.asgi import Client
+from tests.support.rpcs import make_rpc
 from timesplit.observability.prometheus import OPENMETRICS, Exposition
 from timesplit.observability.telemetry import MetricSample
 from timesplit.observability.worker_metrics import WorkerMetricsMiddleware
@@ -66,7 +67,7 @@ async def test_metrics_of_the_other_nodes_of_a_machine_are_filtered_too():
         async def call(self, *_):
             return (await exposition.render())[0]
 
-    client = Client(WorkerMetricsMiddleware(app, exposition.render, Peers(), node_id=1, siblings=[1, 2]))
+    client = Client(WorkerMetricsMiddleware(app, exposition.render, make_rpc(1, Peers()), siblings=[1, 2]))
     response = await client.get("/metrics", authorization=BOB)
     assert b"secret" not in response.body
     assert series(response) == [*"002255"]

@@ -16,6 +16,8 @@ from raft.interfaces import NodeId
 from sharding.api.buffers import Flushed
 from sharding.api.topics import NewTopic, Topic
 from sharding.buffers import dirty_marker as notice
+from sharding.buffers.flush import FLUSH_BUFFERS
+from sharding.buffers.leader_rpc import BUFFER_BATCH, RESEND_FLUSH
 from sharding.errors import (
     InvalidRecordError,
     InvalidTimestampError,
@@ -25,7 +27,6 @@ from sharding.errors import (
     StorageFullError,
     TimedOutError,
 )
-from sharding.runtime.rpc import CallKind
 from sharding.services.inserts import Buffered, Inserts, Outcome, Stored
 from sharding.shards.commands.erase import Erase
 from sharding.shards.commands.ticks import Fence
@@ -193,7 +194,7 @@ async def test_a_leader_of_a_release_without_buffers_stores_durably() -> None:
     async with node_cluster() as cluster:
         topic = await create(cluster)
         leader = cluster.leader("t")
-        for kind in (CallKind.BUFFER_BATCH, CallKind.RESEND_FLUSH, CallKind.FLUSH_BUFFERS):
+        for kind in (BUFFER_BATCH.kind, RESEND_FLUSH.kind, FLUSH_BUFFERS.kind):
             del leader.peers._served[kind]
         other = other_than(cluster, leader)
         assert await insert(other, [NewRecord(b"v")]) == [Stored(0, 0)]
@@ -242,7 +243,7 @@ async def test_deposed_leader_forwards_its_buffer_without_duplicates(
             if not were_flushes_replicated:
                 cluster.network.cut(old.node_id, other.node_id)
             if not has_next_leader_the_call:
-                del other.peers._served[CallKind.RESEND_FLUSH]
+                del other.peers._served[RESEND_FLUSH.kind]
         # Use more flushes than the batches that a partition remembers per producer.
         for time_ms in range(1, 9):
             await asyncio.sleep(0.015)
@@ -324,7 +325,7 @@ async def test_flushing_continues_after_a_leader_without_buffers_rejected_a_flus
         cluster.network.isolate(old.node_id)
         await buffer(old, 10)
         new = await depose(cluster, old)
-        del new.peers._served[CallKind.RESEND_FLUSH]
+        del new.peers._served[RESEND_FLUSH.kind]
         await shard_of(new).submit(Fence(topic.topic_id.bytes, 0, 1, 10))
         cluster.network.rejoin(old.node_id)
         assert (await old.node.buffers.flush(topic.topic_id)).lost_records == 1
@@ -344,7 +345,7 @@ async def test_rejection_of_an_already_stored_flush_causes_no_loss_or_duplicates
         others = [one for one in cluster.running if one is not old]
         for other in others:
             cluster.network.hold(other.node_id, old.node_id)
-            del other.peers._served[CallKind.RESEND_FLUSH]
+            del other.peers._served[RESEND_FLUSH.kind]
         for time_ms in (10, 20):
             await buffer(old, time_ms)
             await asyncio.sleep(0.015)

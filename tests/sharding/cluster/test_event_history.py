@@ -1,7 +1,6 @@
 """The cluster event history (absences, leader terms, replica moves) is equal on all nodes, even after a restart."""
 
 import asyncio
-import logging
 
 import pytest
 
@@ -11,6 +10,7 @@ from sharding.api.topics import NewTopic
 from sharding.cluster.catalog import Catalog
 from sharding.cluster.event_history import TERMS_MAX, ClusterEventHistory
 from tests.support.node_cluster import NodeCluster, NodeInstance, node_cluster
+from tests.support.rpcs import make_rpc
 
 pytestmark = pytest.mark.virtual_time
 
@@ -72,7 +72,7 @@ async def test_a_node_that_is_still_down_after_a_network_partition_heals_is_reco
 
 
 async def test_only_the_latest_leader_terms_of_each_shard_are_kept() -> None:
-    history = ClusterEventHistory(Catalog(), None, now_ms=lambda: 5, logger=logging.getLogger("test"))
+    history = ClusterEventHistory(Catalog(), make_rpc(), now_ms=lambda: 5)
     for term in range(1, 2 * TERMS_MAX):
         history.on_leader(1, term, 1 + term % 3)
     history.on_leader(2, 1, 3)

@@ -41,7 +41,7 @@ class InsertingNode:
         self.leaders = SimpleNamespace(explain_error=lambda _topic, _index, error: error)
         self.topics = node.topics
         self.partitions = self
-        self.forwarding = InsertForwarder(self, node.peers)
+        self.forwarding = InsertForwarder(self, node.rpc)
         self.inserts = Inserts(self, now_ms=node.now_ms, limiter=anyio.CapacityLimiter(1))
 
     def get(self, topic: Topic, index: int) -> PartitionApi:
@@ -194,7 +194,7 @@ async def test_a_waiting_insert_is_stored_locally_if_this_node_becomes_the_leade
 async def test_without_a_leader_the_error_shows_that_nothing_was_stored(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("sharding.cluster.insert_forwarding.REJECTED_DEADLINE_S", 0.1)
+    monkeypatch.setattr("sharding.runtime.leader_calls.RETRY_S", 0.1)
     async with open_cluster(tmp_path) as (memory, nodes):
         topic = await memory.create("t", (1, 2))
         memory.groups[2].depose()

@@ -9,8 +9,7 @@ from raft.errors import LogBusyError
 from raft.interfaces import Buffer, NodeId, Proposal
 from sharding.api.topics import NewTopic
 from sharding.cluster.catalog_commands import AllocateProducerIds
-from sharding.cluster.result_codec import decode_outcome
-from sharding.cluster.router import Router
+from sharding.cluster.router import PROPOSE, Router
 from sharding.errors import InvalidRequestError, NotLeaderError
 from sharding.shards.commands.append import Append
 from sharding.shards.commands.splits import Drop, RaiseLogStart
@@ -115,10 +114,9 @@ async def test_a_forwarded_append_cannot_bypass_admission() -> None:
         batch = memoryview(bytearray(encode_batch([Record(7, 5, None, b"x")], base_offset=7)))
         append = Append(topic.topic_id.bytes, 0, 0, 7, 0, 5, 5, batch, read_header(batch))
         shard_id = leader.node.partitions._shard_and_chain(topic, 0)[0].shard_id
-        body = memoryview(b"".join([shard_id.to_bytes(4, "big"), *encode(append)]))
-        (response,) = await leader.node._follower.router._on_propose(cluster.bootstrap_peers[0], body)
+        rpc = cluster.node(other_than(cluster, leader.node_id)).shard_access.rpc
         with pytest.raises(InvalidRequestError):
-            decode_outcome(memoryview(response))
+            await rpc.call_node(leader.node_id, PROPOSE, (shard_id, b"".join(encode(append))))
         assert leader.records(topic) == []
 
 

@@ -10,7 +10,7 @@ from raft.interfaces import NodeId
 from sharding.api.topics import NewTopic
 from sharding.cluster.catalog import TopicRecord
 from sharding.cluster.catalog_commands import CreateTopic, DeleteTopic
-from sharding.cluster.metadata_changes import AwaitTopic, AwaitTopicResponse, LedPartition
+from sharding.cluster.metadata_changes import AWAIT_TOPIC, AwaitTopic, AwaitTopicResponse, LedPartition
 from sharding.errors import (
     InvalidReplicationFactorError,
     InvalidRequestError,
@@ -305,8 +305,9 @@ async def test_a_stale_report_of_a_deposed_leader_does_not_make_a_cut_skip_a_spl
             """Respond like a former leader that reports the state from before it was paused."""
             return AwaitTopicResponse(True, (LedPartition(0, 0, 0, 0),))
 
-        last.node._follower.changes._await_topic = stale  # type: ignore[method-assign]
-        first.node._follower.changes._await_topic = stale  # type: ignore[method-assign]
+        for one in (first, last):
+            del one.node.peers._served[AWAIT_TOPIC.kind]
+            one.node.shard_access.rpc.serve(AWAIT_TOPIC, stale)
         assert await leader.node.shard_access.cut(topic.topic_id) == (0, (1,))
 
 

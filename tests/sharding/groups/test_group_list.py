@@ -1,7 +1,6 @@
 """Listing the groups of all nodes while a coordinator is loading or missing."""
 
 import asyncio
-import logging
 import warnings
 
 import pytest
@@ -12,6 +11,7 @@ from sharding.errors import CoordinatorLoadingError
 from sharding.groups.group_list import GroupList
 from sharding.runtime.rpc import NodePeers
 from tests.support.node_cluster import node_cluster
+from tests.support.rpcs import make_rpc
 
 
 class LoadingGroups(GroupsApi):
@@ -28,7 +28,7 @@ class StubPeers(NodePeers):
 
 
 async def test_other_nodes_are_not_queried_while_a_local_coordinator_is_loading() -> None:
-    found = GroupList(LoadingGroups(), StubPeers(), dict, logger=logging.getLogger("test"))
+    found = GroupList(LoadingGroups(), make_rpc(1, StubPeers()), dict)
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
         with pytest.raises(CoordinatorLoadingError):

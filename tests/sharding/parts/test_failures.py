@@ -376,6 +376,6 @@ async def test_nodes_whose_state_may_be_outdated_do_not_serve_other_nodes(tmp_pa
             assert get_sum((await stream.aggregate(SUM)).table) == total
             assert (await stream.aggregate(SUM, consistency=eventual)).meta.freshness.incomplete_splits == (0,)
 
-        nodes[1].services.replica_calls._is_read_only = True
+        nodes[1].services.replica_calls._rpc._is_read_only = True
         with pytest.raises(NotLeaderError, match="read-only"):
             await stream.aggregate(SUM)

@@ -12,6 +12,7 @@ from sharding.services.remote_lag import LagSelection
 from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN, Record
 from store.records.batches import encode_batch
 from tests.support.node_cluster import NodeCluster, node_cluster, wall_ms
+from tests.support.rpcs import make_rpc
 
 
 class ShiftedClock:
@@ -24,7 +25,9 @@ class ShiftedClock:
 
 
 def make_tracker(cluster: NodeCluster, node_id: int, folder: Path, clock: ShiftedClock) -> ConsumerLagTracker:
-    return ConsumerLagTracker(cluster.node(node_id), folder / f"standings{node_id}", now_ms=clock)
+    return ConsumerLagTracker(
+        cluster.node(node_id), folder / f"standings{node_id}", now_ms=clock, rpc=make_rpc(node_id)
+    )
 
 
 async def read_lags(tracker: ConsumerLagTracker) -> dict[str, ConsumerLag]:
@@ -194,7 +197,7 @@ async def test_every_node_reports_the_lag_wherever_the_group_and_the_topic_are_s
         await cluster.until_caught_up()
         clock = ShiftedClock()
         trackers = {
-            one.node_id: ConsumerLagTracker(one.node, tmp_path / "lag", now_ms=clock, peers=one.node.peers)
+            one.node_id: ConsumerLagTracker(one.node, tmp_path / "lag", now_ms=clock, rpc=one.node.shard_access.rpc)
             for one in cluster.running
         }
         for tracker in trackers.values():

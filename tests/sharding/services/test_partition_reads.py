@@ -1,5 +1,7 @@
 """Reads by offset on a node without a replica, in virtual time."""
 
+from dataclasses import replace
+
 import pytest
 
 from sharding.api.topics import NewTopic, Topic
@@ -40,7 +42,7 @@ async def test_reads_continue_on_another_replica_and_name_the_nodes_when_none_is
 
 
 async def test_no_other_node_is_called_before_the_data_format_allows_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(partition_reads, "PARTITION_READS_MIN_FORMAT", 99)
+    monkeypatch.setattr(partition_reads, "READ_PARTITION", replace(partition_reads.READ_PARTITION, min_format=99))
 
     async with node_cluster(4) as cluster:
         topic, reads = await create_topic(cluster), cluster.node(4).partition_reads

@@ -16,7 +16,7 @@ pytestmark = pytest.mark.virtual_time
 async def test_every_node_can_describe_a_group_and_reset_its_offsets() -> None:
     async with node_cluster(3) as cluster:
         await cluster.node(1).topic_admin.create_topic(NewTopic(name="t", partitions=2))
-        calls = [GroupRpcs(one.node, one.node.peers) for one in cluster.running]
+        calls = [GroupRpcs(one.node, one.node.shard_access.rpc) for one in cluster.running]
         for offset, one in enumerate(calls):
             await one.reset_offsets("g", {("t", 0): offset, ("t", 1): offset})
             for other in calls:
@@ -44,4 +44,4 @@ async def test_the_error_names_a_coordinator_that_does_not_support_the_request()
         coordinator = cluster.node(1).coordinators.find_coordinator("group", "g").node_id
         requester = next(one.node for one in cluster.running if one.node_id != coordinator)
         with pytest.raises(NotCoordinatorError, match=f"node {coordinator}"):
-            await GroupRpcs(requester, requester.peers).describe("g")
+            await GroupRpcs(requester, requester.shard_access.rpc).describe("g")

@@ -9,6 +9,7 @@ from unittest.mock import patch
 import pytest
 
 from sharding.errors import UnknownTopicIdError
+from sharding.runtime.replica_calls import ReplicaCalls
 from sharding.shards.commands.splits import Close, Open
 from sharding.shards.commands.ticks import CommitTick as TickCommand
 from sharding.shards.commands.ticks import Fence, ForgetTicks, WidenTicks
@@ -35,7 +36,7 @@ async def running(node: StreamNode, elapsed_clock: FakeClock | None = None) -> A
     progress = ProgressReader(
         node,
         node.topics,
-        StreamCalls(node, node.topics, None),
+        StreamCalls(node, node.topics, ReplicaCalls(node.rpc, now_ms=0)),
         monotonic_ms,
         outages=OutageMonitor(node, monotonic_ms),
         holds=None,

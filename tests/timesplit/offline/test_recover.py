@@ -12,11 +12,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 import anyio
-import msgspec
 import pytest
 from click.testing import CliRunner
 
-from raft.configuration import Peer
 from raft.errors import FoundingRefusedError
 from raft.storage import directory_swap
 from raft.storage.damage_marker import DamageMarker, write_damage_marker
@@ -586,8 +584,7 @@ async def test_a_read_only_node_starts_again_when_the_catalog_has_a_leader(stage
     async with WiredNodes(tmp_path) as nodes:
         node = await nodes.start(3, is_read_only=True)
         assert not watch.may_find_quorum(nodes.running[3])
-        body = memoryview(msgspec.msgpack.encode(LeaderAnnouncement(((0, 99),))))
-        await node._follower.router._on_announcement(Peer(1, "disk"), body)
+        await node._follower.router._on_announcement(1, LeaderAnnouncement(((0, 99),)))
         assert watch.may_find_quorum(nodes.running[3])
 
 

@@ -18,6 +18,7 @@ from tests.sharding.groups.group_driver import make_join_spec
 from tests.support.asgi import AsgiResponse, Client
 from tests.support.node_cluster import NodeCluster, node_cluster, wall_ms
 from tests.support.polling import until_true
+from tests.support.rpcs import make_rpc
 
 TIMES = (1_000, 5_000, 9_000)
 
@@ -27,7 +28,7 @@ class GroupHarness:
 
     def __init__(self, cluster: NodeCluster, folder: Path) -> None:
         self.node = cluster.node(1)
-        self.lags = ConsumerLagTracker(self.node, folder / "standings", now_ms=wall_ms)
+        self.lags = ConsumerLagTracker(self.node, folder / "standings", now_ms=wall_ms, rpc=make_rpc(self.node.node_id))
         self.client = Client(
             build_app(
                 self.node,

@@ -9,10 +9,11 @@ from raft.configuration import Peer
 from raft.interfaces import NodeId
 from sharding import errors
 from sharding.cluster.catalog import ShardRecord, TopicRecord
-from sharding.cluster.result_codec import decode_outcome, encode_outcome
+from sharding.cluster.router import PROPOSE
 from sharding.errors import MemberIdRequiredError, NotLeaderError, OffsetOutOfRangeError, ShardingError
 from sharding.shards.watermark_rules import FenceResult
 
+CODEC = PROPOSE.response_codec
 INT64 = st.integers(-(1 << 63), (1 << 63) - 1)
 RESULTS = st.one_of(
     st.none(),
@@ -27,7 +28,7 @@ RESULTS = st.one_of(
 
 
 def round_trip(outcome: object) -> object:
-    return decode_outcome(memoryview(encode_outcome(outcome)))
+    return CODEC.decode(memoryview(b"".join(CODEC.encode(outcome))))
 
 
 @given(RESULTS)
@@ -41,8 +42,8 @@ def test_a_result_survives_a_round_trip(result: object) -> None:
     "result", [FenceResult(1, 2, 3), ShardRecord(1, 3, (1, 2)), TopicRecord(b"t", "t", 1, {}, 0, ())]
 )
 def test_a_field_that_a_newer_node_adds_is_ignored(result: msgspec.Struct) -> None:
-    tag, fields = msgspec.msgpack.decode(encode_outcome(result))
-    assert decode_outcome(memoryview(msgspec.msgpack.encode((tag, [*fields, "new"])))) == result
+    tag, fields = msgspec.msgpack.decode(b"".join(CODEC.encode(result)))
+    assert CODEC.decode(memoryview(msgspec.msgpack.encode((tag, [*fields, "new"])))) == result
 
 
 def list_error_classes() -> list[type[ShardingError]]:
@@ -76,6 +77,6 @@ def test_a_not_leader_error_keeps_the_leader_id_and_whether_the_outcome_is_certa
 
 def test_an_unknown_result_tag_or_error_class_is_decoded_as_an_error() -> None:
     with pytest.raises(ShardingError, match="tag 7"):
-        decode_outcome(memoryview(b"\x92\x07\xc0"))
+        CODEC.decode(memoryview(b"\x92\x07\xc0"))
     with pytest.raises(ShardingError, match="FutureError: why"):
-        decode_outcome(memoryview(b"\x93\x20\xabFutureError\x91\xa3why"))
+        CODEC.decode(memoryview(b"\x93\x20\xabFutureError\x91\xa3why"))
