@@ -16,6 +16,7 @@ import numpy as np
 from raft.tasks import start_awaited
 from store.decoding.decode_failures import FAILURES_MAX, FailureCause
 from store.errors import DamagedRunError
+from store.index.tick_emission import Ledger
 from store.inspection.attribute_warnings import Inspection
 from store.inspection.proposal import Proposal, propose
 from store.inspection.time_survey import TimeSurvey
@@ -60,7 +61,7 @@ from .missing_schemas import MissingSchemas
 from .query_snapshots import QuerySnapshot, QuerySnapshots, overlaps, select_overlapping
 from .runs.sealer import Sealer
 from .spread.mirror import StreamMirror
-from .spread.progress import ProgressReader
+from .spread.progress import ProgressReader, TopicProgress
 from .tick_replay import TickReplay
 from .warning_monitor import WarningMonitor
 from .watermark_demand import WatermarkDemand
@@ -222,48 +223,39 @@ class TopicStream:
         return [*historic, *(describe_live(chains, number) for number in self.unsealed_numbers())]
 
     def watermark(self) -> WatermarkDescription:
-        tick = self._topics.last_tick(self._local.topic)
         topic = self._local.topic
         ledger = self._streams.indexes.get(topic.topic_id).ledger if topic.is_live else None
-        totals = self._local.history.totals if ledger is None else ledger.totals
-        chains = [chain for _, chain in self._topics.shards_and_chains(self._local.topic)]
-        splits = [chain.newest for chain in chains]
-        progress = self._streams.progress.get(topic)
-        ahead, holder = self._streams.timekeeper.find_extremes(progress)
-        return WatermarkDescription(
-            tick=tick.number,
-            watermark_ms=tick.watermark_ms if tick.number else None,
-            cut=list(tick.cut),
-            late_count=sum(totals.late),
-            ahead=None if ahead is None else describe_end(splits[ahead]),
-            held_by=None if holder is None else describe_end(splits[holder]),
-            transaction=find_blocking_transaction(chains),
-            aborted=None if holder is None else find_last_aborted(chains[holder]),
-            recovery=self._streams.timekeeper.recovery_hold(progress),
-            source=self._streams.timekeeper.find_awaited_source(progress),
-        )
+        chains = [chain for _, chain in self._topics.shards_and_chains(topic)]
+        return self._describe_watermark(self._streams.progress.get(topic), ledger, chains)
 
     async def describe_spread_watermark(self) -> WatermarkDescription:
         """Describe the watermark on a node with partition 0, except for what only a partition's replicas know."""
         await self._streams.demand.refresh(self._local)
-        local, timekeeper = self._local, self._streams.timekeeper
-        progress = await self._streams.progress.read(local.topic)
-        self._topics.get_local_partition(local.topic, 0)
-        tick, totals = (
-            self._topics.last_tick(local.topic),
-            local.history.totals if local.ledger is None else local.ledger.totals,
-        )
-        ahead, holder = (
-            None if one is None else PartitionEnd(partition=one, last_ms=None, client_id=None)
-            for one in timekeeper.find_extremes(progress)
-        )
+        progress = await self._streams.progress.read(self._local.topic)
+        self._topics.get_local_partition(self._local.topic, 0)
+        return self._describe_watermark(progress, self._local.ledger, ())
+
+    def _describe_watermark(
+        self, progress: TopicProgress, ledger: Ledger | None, chains: Sequence[Chain]
+    ) -> WatermarkDescription:
+        """`chains` has all partitions, or none if the caller adds what their replicas report."""
+        timekeeper, tick = self._streams.timekeeper, self._topics.last_tick(self._local.topic)
+        ahead, holder = timekeeper.find_extremes(progress)
+
+        def describe(at: int) -> PartitionEnd:
+            return (
+                describe_end(chains[at].newest) if chains else PartitionEnd(partition=at, last_ms=None, client_id=None)
+            )
+
         return WatermarkDescription(
             tick=tick.number,
             watermark_ms=tick.watermark_ms if tick.number else None,
             cut=list(tick.cut),
-            late_count=sum(totals.late),
-            ahead=ahead,
-            held_by=holder,
+            late_count=sum((self._local.history if ledger is None else ledger).totals.late),
+            ahead=None if ahead is None else describe(ahead),
+            held_by=None if holder is None else describe(holder),
+            transaction=find_blocking_transaction(chains),
+            aborted=find_last_aborted(chains[holder]) if chains and holder is not None else None,
             recovery=timekeeper.recovery_hold(progress),
             source=timekeeper.find_awaited_source(progress),
         )
