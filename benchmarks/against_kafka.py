@@ -1,4 +1,4 @@
-"""Throughput, latency and CPU compared with Apache Kafka: `python -m benchmarks.against_kafka [--rf 3]`.
+"""Throughput, latency and CPU compared with Apache Kafka: `python -m benchmarks against_kafka [--rf 3]`.
 
 The two systems alternate within one run. `--rf 1` compares one node with one broker, and `--rf 3` three nodes with
 three brokers (min.insync.replicas 2). With `--tls`, clients use TLS for both systems.
@@ -9,15 +9,13 @@ Kafka's over ours, so higher is better everywhere. `client` is the share of that
 busy; near 100 %, the client is the bottleneck. A final test sends small prebuilt produce requests, and reports
 requests/s and server CPU per request.
 
-Timesplit syncs to disk before it responds, while Kafka runs with its default settings. The exit code is 1 if a produce
+Timesplit syncs to disk before it responds, while Kafka runs with its default settings. The exit code is 3 if a produce
 or consume ratio is below `--floor`. Flush latency does not count, because it compares a disk with memory.
 """
 
 import argparse
-import fcntl
 import os
 import statistics
-import sys
 import tempfile
 import time
 import uuid
@@ -29,11 +27,12 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from benchmarks.produce_rate import Load, Rate, push
-from benchmarks.runner.interpreter import describe_interpreter
-from benchmarks.runner.meters import cpu_s_by_pid
-from benchmarks.systems.apache_kafka import ApacheKafka, client_settings, memory_mib
+from benchmarks.runner.meters import cpu_s_by_pid, own_memory_mib
+from benchmarks.runner.nodes import start_cluster
+from benchmarks.runner.options import option
+from benchmarks.runner.results import check_target
+from benchmarks.systems.apache_kafka import ApacheKafka, client_settings
 from tests.support.certificates import Authority
-from tests.support.server_cluster import ProcessCluster
 
 ROWS = ((1_000, "all"), (100, "all"), (1_000, "1"))
 FLUSHES = 200
@@ -140,53 +139,36 @@ def get_file_system(folder: str) -> str:
     return max(holding, key=lambda mount: len(mount[0]))[1]
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
-    parser.add_argument("--rf", type=int, default=1, choices=(1, 3), help="the number of nodes and of replicas")
-    parser.add_argument("--runs", type=int, default=3, help="measured rounds of each row")
-    parser.add_argument("--mb", type=int, default=150, help="size of each run; a quarter of it for small records")
-    parser.add_argument("--seconds", type=float, default=5.0, help="duration of the test of small requests")
-    parser.add_argument("--floor", type=float, default=0.7, help="the lowest ratio that passes")
-    parser.add_argument("--tls", action="store_true", help="connect the clients with TLS")
-    args = parser.parse_args()
-    print(describe_interpreter())
-    is_below = False
-    lock_path = Path(os.environ.get("BENCH_LOCK", Path(tempfile.gettempdir()) / "bench.lock"))
-    count = 1 if args.rf == 1 else 3
-    with lock_path.open("w") as lock, tempfile.TemporaryDirectory() as folder:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        authority = Authority(Path(folder)) if args.tls else None
-        tls = (
-            {
-                "TIMESPLIT_LISTENERS": "SSL://127.0.0.1:0",
-                "TIMESPLIT_TLS_CERTIFICATE": str(authority.issue("node")),
+OPTIONS = [
+    option("--rf", type=int, default=1, choices=(1, 3), help="the number of nodes and of replicas"),
+    option("--runs", type=int, default=3, help="measured rounds of each row"),
+    option("--mb", type=int, default=150, help="size of each run; a quarter of it for small records"),
+    option("--seconds", type=float, default=5.0, help="duration of the test of small requests"),
+    option("--floor", type=float, default=0.7, help="the lowest ratio that passes"),
+    option("--tls", action="store_true", help="connect the clients with TLS"),
+]
+
+
+def run(args: argparse.Namespace) -> None:
+    with tempfile.TemporaryDirectory() as folder:
+        authority, tls = Authority(Path(folder)) if args.tls else None, {}
+        if authority:
+            tls = {"listeners": "SSL://127.0.0.1:0", "tls_certificate": authority.issue("node")}
+        with start_cluster(args.rf, **tls) as ours, ApacheKafka(args.rf, authority) as kafka:
+            print(f"file system: {get_file_system(folder)}, load average {os.getloadavg()[0]:.1f}")
+            print(f"ready: ours {max(node.ready_s for node in ours.running):.2f} s, Kafka {kafka.ready_s:.2f} s")
+            sides = {
+                "ours": Side(client_settings(ours.kafka, authority), [node.pid for node in ours.running]),
+                "Kafka": Side(kafka.client, kafka.pids),
             }
-            if authority
-            else {}
-        )
-        with ProcessCluster(Path(folder), count=count, environment=tls) as ours:
-            ours.start()
-            idle_mib = sum(memory_mib(node.pid) for node in ours.running)
-            with ApacheKafka(count, authority) as kafka:
-                print(f"data directory: {folder} ({get_file_system(folder)}), load average {os.getloadavg()[0]:.1f}")
-                ready_s = max(node.ready_s for node in ours.running)
-                print(f"ready: ours {ready_s:.2f} s, Kafka {kafka.ready_s:.2f} s")
-                print(f"idle memory: ours {idle_mib:.0f} MiB, Kafka {sum(map(memory_mib, kafka.pids)):.0f} MiB")
-                sides = {
-                    "ours": Side(client_settings(ours.kafka, authority), [node.pid for node in ours.running]),
-                    "Kafka": Side(kafka.client, kafka.pids),
-                }
-                for size, acks in ROWS:
-                    is_below |= _measure_row(sides, size, acks, args) < args.floor
-                if count == 1 and authority is None:
-                    pids = {"Kafka": (kafka.address, kafka.pid), "ours": (ours.kafka, ours.running[0].pid)}
-                    for name, (address, pid) in pids.items():
-                        rate, cpu_us = measure_small_requests(address, pid, args.seconds)
-                        print(
-                            f"small requests: {name} {rate:,.0f} requests/s, {cpu_us:.0f} µs CPU per request",
-                            flush=True,
-                        )
-    sys.exit(is_below)
+            for name, side in sides.items():
+                print(f"idle memory: {name} {sum(own_memory_mib(pid, 'VmRSS') for pid in side.pids):.0f} MiB")
+            lowest = min(_measure_row(sides, size, acks, args) for size, acks in ROWS)
+            if args.rf == 1 and authority is None:
+                for name, address in {"Kafka": kafka.address, "ours": ours.kafka}.items():
+                    rate, cpu_us = measure_small_requests(address, sides[name].pids[0], args.seconds)
+                    print(f"small requests: {name} {rate:,.0f} requests/s, {cpu_us:.0f} µs CPU per request", flush=True)
+    check_target(lowest >= args.floor, f"produce and consume ratios of at least {args.floor}")
 
 
 def _measure_row(sides: Mapping[str, Side], size: int, acks: str, args: argparse.Namespace) -> float:
@@ -215,7 +197,3 @@ def _format_speed(speed: Speed) -> str:
     rates = f"produce {speed.produce_mb_s:.0f} consume {speed.consume_mb_s:.0f} MB/s"
     latencies = f"p50 {speed.flush_p50_ms:.2f} p99 {speed.flush_p99_ms:.2f} ms"
     return f"{rates}, {latencies}, client {100 * speed.client_share:.0f} %"
-
-
-if __name__ == "__main__":
-    main()

@@ -1,4 +1,4 @@
-"""Ingest and everyday SQL queries compared with QuestDB: `python -m benchmarks.against_questdb [--data hosts]`.
+"""Ingest and everyday SQL queries compared with QuestDB: `python -m benchmarks against_questdb [--data hosts]`.
 
 Both servers get the same events: Timesplit as JSON from a Kafka producer, and QuestDB as line protocol over HTTP.
 Ingest ends when all events can be queried, and its CPU time includes child processes. Queries use HTTP with JSON
@@ -14,12 +14,10 @@ import argparse
 import http.client
 import math
 import statistics
-import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
-from pathlib import Path
 from random import Random
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlencode
@@ -31,6 +29,8 @@ import pyarrow.compute as pc
 from confluent_kafka import Producer
 
 from benchmarks.runner.meters import cpu_s_by_pid, memory_mib
+from benchmarks.runner.nodes import start_node
+from benchmarks.runner.options import option
 from benchmarks.runner.results import number, table
 from benchmarks.systems.questdb import QuestDb
 from benchmarks.workloads.query_workloads import Query, Workload, make_hosts, make_trades
@@ -294,25 +294,22 @@ def compare(
         report_queries("cold", workload.queries, comparison.time_cold)
 
 
-def main(arguments: Sequence[str] | None = None) -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--data", choices=WORKLOADS, default="trades")
-    parser.add_argument("--events", type=int, help="default: 5,000,000 trades, or three hours of hosts")
-    parser.add_argument("--states", choices=STATES, nargs="+", default=STATES)
-    parser.add_argument("--runs", type=int, default=11, help="timed runs of each query")
-    parser.add_argument("--split-bytes", type=int, default=SPLIT_BYTES_MAX, help="the topic's split.bytes")
-    parser.add_argument("--memory-bytes-max", type=int, default=0, help="the node's memory limit")
-    args = parser.parse_args(arguments)
+OPTIONS = [
+    option("--data", choices=WORKLOADS, default="trades"),
+    option("--events", type=int, help="default: 5,000,000 trades, or three hours of hosts"),
+    option("--states", choices=STATES, nargs="+", default=STATES),
+    option("--runs", type=int, default=11, help="timed runs of each query"),
+    option("--split-bytes", type=int, default=SPLIT_BYTES_MAX, help="the topic's split.bytes"),
+    option("--memory-bytes-max", type=int, default=0, help="the node's memory limit"),
+]
+
+
+def run(args: argparse.Namespace) -> None:
     make_workload, default_count = WORKLOADS[args.data]
-    with tempfile.TemporaryDirectory(prefix="timesplit-questdb-") as name, QuestDb(Path(name) / "questdb") as questdb:
-        node = NodeProcess(Path(name) / "node", environment={"TIMESPLIT_MEMORY_BYTES_MAX": str(args.memory_bytes_max)})
-        try:
-            workload = make_workload(args.events or default_count)
-            with closing(Comparison(workload, node.start(), questdb)) as comparison:
-                compare(comparison, workload, node, questdb, args)
-        finally:
-            node.stop()
-
-
-if __name__ == "__main__":
-    main()
+    workload = make_workload(args.events or default_count)
+    with (
+        start_node(memory_bytes_max=args.memory_bytes_max) as node,
+        QuestDb(node.data.with_name("questdb")) as questdb,
+        closing(Comparison(workload, node, questdb)) as comparison,
+    ):
+        compare(comparison, workload, node, questdb, args)

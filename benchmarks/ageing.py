@@ -1,4 +1,4 @@
-"""The cost of age: `python -m benchmarks.ageing year|month [--seals N] [--objects]`.
+"""The cost of age: `python -m benchmarks ageing year|month [--seals N] [--objects]`.
 
 A young node seals 24 splits of each stream, and an old one a year or a month of them. Each is a process with a server's
 assembly and defaults, but without listeners. Before each seal, its wall clock jumps ahead by an hour and every
@@ -6,7 +6,7 @@ partition gets one batch. After it, runs are expired and merged, and the last ho
 week. The packer's periods are shortened, because an hour passes in a fraction of a second.
 
 The two nodes are then measured in alternating rounds, so that both see the same machine. Times are the CPU time of the
-node's process, and a ratio is the median of the rounds' ratios. The exit status is 1 if any ratio reaches 2.
+node's process, and a ratio is the median of the rounds' ratios. The exit status is 3 if any ratio reaches 2.
 """
 
 import argparse
@@ -28,6 +28,8 @@ from unittest.mock import patch
 
 import uvloop
 
+from benchmarks.runner.options import option
+from benchmarks.runner.results import check_target
 from oscompat.memory import anonymous_bytes
 from sharding.api.cluster import NodeAddress
 from sharding.api.topics import NewTopic, Topic
@@ -48,7 +50,6 @@ RETAINED_HOURS = 168
 EXTRA_HOURS_MAX = RETAINED_HOURS // 10 + 2
 YOUNG_SEALS = 24
 BATCH_RECORDS = 4
-ROUNDS = 21
 RATIO_MAX = 2
 
 
@@ -220,7 +221,7 @@ async def serve(folder: Path, scenario: Scenario, clock: JumpingClock, pipe: Con
         pipe.send(await method(workload, *arguments))
 
 
-def compare(young: NodeHandle, old: NodeHandle, *, lists_objects: bool) -> float:
+def compare(young: NodeHandle, old: NodeHandle, round_count: int, *, lists_objects: bool) -> float:
     """Print the measurements of both nodes, and return the highest ratio."""
     rounds = {"anonymous memory, MiB": [[one.call(Workload.measure_memory_mib) for one in (young, old)]]}
     print(f"young: {young.call(Workload.describe_storage)}\nold: {old.call(Workload.describe_storage)}")
@@ -228,7 +229,7 @@ def compare(young: NodeHandle, old: NodeHandle, *, lists_objects: bool) -> float
         added = old.call(Workload.count_objects) - young.call(Workload.count_objects)
         print("more objects:", ", ".join(f"{count} {name}" for name, count in added.most_common(25)))
     for name, work in MEASUREMENTS.items():
-        rounds[f"{name}, ms"] = [[one.call(*work) for one in (young, old)] for _ in range(ROUNDS)]
+        rounds[f"{name}, ms"] = [[one.call(*work) for one in (young, old)] for _ in range(round_count)]
     ratios = {name: median(after / before for before, after in pairs) for name, pairs in rounds.items()}
     print("\n| measure | young | old | ratio |\n|---|---|---|---|")
     for name, pairs in rounds.items():
@@ -237,28 +238,29 @@ def compare(young: NodeHandle, old: NodeHandle, *, lists_objects: bool) -> float
     return max(ratios.values())
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("scenario", choices=SCENARIOS, help="8,760 seals of 6 partitions, or 720 seals of 300")
-    parser.add_argument("--seals", type=int, help="the number of seals of the old node, instead of the scenario's")
-    parser.add_argument("--young-seals", type=int, default=YOUNG_SEALS, help="the number of seals of the young node")
-    parser.add_argument("--objects", action="store_true", help="list the types of which the old node has more objects")
-    options = parser.parse_args()
-    scenario, start_s = SCENARIOS[options.scenario], time.monotonic()
-    seal_count = options.seals or scenario.seal_count
+OPTIONS = [
+    option("scenario", choices=SCENARIOS, help="8,760 seals of 6 partitions, or 720 seals of 300"),
+    option("--seals", type=int, help="the number of seals of the old node, instead of the scenario's"),
+    option("--young-seals", type=int, default=YOUNG_SEALS, help="the number of seals of the young node"),
+    option("--objects", action="store_true", help="list the types of which the old node has more objects"),
+    option("--rounds", type=int, default=21),
+]
+
+
+def run(args: argparse.Namespace) -> None:
+    scenario, start_s = SCENARIOS[args.scenario], time.monotonic()
+    seal_count = args.seals or scenario.seal_count
     with (
         tempfile.TemporaryDirectory() as folder,
         closing(NodeHandle(Path(folder) / "young", scenario)) as young,
         closing(NodeHandle(Path(folder) / "old", scenario)) as old,
     ):
         old.call(Workload.age, seal_count)
-        young.call(Workload.age, options.young_seals)
+        young.call(Workload.age, args.young_seals)
         print(
-            f"{scenario.stream_count} x {scenario.partition_count} partitions, {options.young_seals} and {seal_count}"
+            f"{scenario.stream_count} x {scenario.partition_count} partitions, {args.young_seals} and {seal_count}"
             f" seals in {time.monotonic() - start_s:.0f} s"
         )
-        return int(compare(young, old, lists_objects=options.objects) >= RATIO_MAX)
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+        check_target(
+            compare(young, old, args.rounds, lists_objects=args.objects) < RATIO_MAX, f"ratios below {RATIO_MAX}"
+        )

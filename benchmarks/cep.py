@@ -1,6 +1,6 @@
 """CPU per event of a `cep` worker (merge, OHLC, transactional output), compared with a stock Faust agent.
 
-    python -m benchmarks.cep [--events 1000000] [--faust-events 20000] [--only pipeline|windows|cep|faust] [--profile F]
+    python -m benchmarks cep [--events 1000000] [--faust-events 20000] [--only pipeline|windows|cep|faust] [--profile F]
                              [--decoding members|strict|strict-whole|filled|filled-whole]
 
 The input is JSON market ticks of about 50 bytes with 100 keys, 1 ms apart, in windows of 10 s. Three rates are reported
@@ -24,7 +24,6 @@ import random
 import re
 import subprocess
 import sys
-import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
@@ -36,7 +35,9 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 
 import cep
 from benchmarks.apps.bars_plan import DECODINGS, make_bars
-from benchmarks.systems.apache_kafka import cpu_seconds
+from benchmarks.runner.meters import own_cpu_s
+from benchmarks.runner.nodes import start_node
+from benchmarks.runner.options import option
 from cep.dsl.streams import MergeContext, MergePlan, Stream
 from cep.engine.attribute_usage import find_usage
 from cep.engine.columns import Columns
@@ -202,9 +203,9 @@ def measure_until(
     pid, log = started
     consumer = Consumer({"bootstrap.servers": node.kafka, "group.id": "bench"})
     wait_until("start", lambda: "starts at" in log.read_text(), log)
-    cpu, of_node, wall = cpu_seconds(pid), cpu_seconds(node.pid), time.perf_counter()
+    cpu, of_node, wall = own_cpu_s(pid), own_cpu_s(node.pid), time.perf_counter()
     wait_until("rows", lambda: end_offset(consumer, topic) >= row_count, log)
-    spent = cpu_seconds(pid) - cpu, cpu_seconds(node.pid) - of_node, time.perf_counter() - wall
+    spent = own_cpu_s(pid) - cpu, own_cpu_s(node.pid) - of_node, time.perf_counter() - wall
     consumer.close()
     return spent
 
@@ -223,21 +224,23 @@ def measure_faust(node: NodeProcess, input_ticks: Sequence[MarketTick], folder: 
     load(node, "plain-ticks", input_ticks)
     with worker(node, "stock", folder) as (pid, log):
         wait_until("start", lambda: "counted 1000" in log.read_text(), log)
-        cpu = cpu_seconds(pid)
+        cpu = own_cpu_s(pid)
         wait_until("end", lambda: f"counted {len(input_ticks)}" in log.read_text(), log)
-        spent = cpu_seconds(pid) - cpu
+        spent = own_cpu_s(pid) - cpu
     first = min(int(n) for n in re.findall(r"counted (\d+)", log.read_text()))
     return (len(input_ticks) - first) / spent
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--events", type=int, default=1_000_000)
-    parser.add_argument("--faust-events", type=int, default=20_000)
-    parser.add_argument("--only", choices=("pipeline", "windows", "cep", "faust"))
-    parser.add_argument("--decoding", choices=DECODINGS, default="members")
-    parser.add_argument("--profile", help="write a cProfile of the pipeline, or of the cep worker, to this file")
-    args = parser.parse_args()
+OPTIONS = [
+    option("--events", type=int, default=1_000_000),
+    option("--faust-events", type=int, default=20_000),
+    option("--only", choices=("pipeline", "windows", "cep", "faust")),
+    option("--decoding", choices=DECODINGS, default="members"),
+    option("--profile", help="write a cProfile of the pipeline, or of the cep worker, to this file"),
+]
+
+
+def run(args: argparse.Namespace) -> None:
     input_ticks = list(ticks(args.events))
     print(
         f"{len(input_ticks):,} ticks of {sum(len(t.value) for t in input_ticks) / len(input_ticks):.0f} bytes,"
@@ -257,22 +260,14 @@ def main() -> None:
         for name, speed in measure_windows(input_ticks):
             print(f"{name:<32} {speed:>10,.0f} events per CPU-second")
     if args.only in {None, "cep", "faust"}:
-        with tempfile.TemporaryDirectory() as name:
-            folder = Path(name)
-            node = NodeProcess(folder / "data").start()
-            try:
-                if args.only != "faust":
-                    speeds["cep"], of_node, wall = measure_cep(node, input_ticks, folder, args.profile, args.decoding)
-                    print(f"cep worker              {speeds['cep']:>10,.0f} events per CPU-second ({wall:,.0f}/s wall)")
-                    print(f"node serving it         {of_node:>10,.0f} events per CPU-second")
-                if args.only != "cep":
-                    speeds["faust"] = measure_faust(node, input_ticks[: args.faust_events], folder)
-                    print(f"stock Faust, table      {speeds['faust']:>10,.0f} events per CPU-second")
-            finally:
-                node.stop()
+        with start_node() as node:
+            folder = node.data.parent
+            if args.only != "faust":
+                speeds["cep"], of_node, wall = measure_cep(node, input_ticks, folder, args.profile, args.decoding)
+                print(f"cep worker              {speeds['cep']:>10,.0f} events per CPU-second ({wall:,.0f}/s wall)")
+                print(f"node serving it         {of_node:>10,.0f} events per CPU-second")
+            if args.only != "cep":
+                speeds["faust"] = measure_faust(node, input_ticks[: args.faust_events], folder)
+                print(f"stock Faust, table      {speeds['faust']:>10,.0f} events per CPU-second")
     if {"cep", "faust"} <= speeds.keys():
         print(f"ratio                   {speeds['cep'] / speeds['faust']:>10.0f}")
-
-
-if __name__ == "__main__":
-    main()

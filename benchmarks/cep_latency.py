@@ -1,4 +1,4 @@
-"""Latency from the end of a window until its row is readable: `python -m benchmarks.cep_latency`.
+"""Latency from the end of a window until its row is readable: `python -m benchmarks cep_latency`.
 
 Market ticks arrive at a steady rate, stamped with their send time. An app computes one-second candles for 100 symbols
 and publishes them exactly once, and a read_committed consumer waits for them. A window is complete no earlier than
@@ -7,12 +7,9 @@ the transaction and the consumer. `stolen` is the CPU steal time of a virtual ma
 """
 
 import argparse
-import os
 import random
-import tempfile
 import threading
 import time
-from pathlib import Path
 
 import numpy as np
 import orjson
@@ -20,7 +17,8 @@ import psutil
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 from benchmarks.cep import KEYS, wait_until, worker
-from tests.support.server_process import NodeProcess
+from benchmarks.runner.nodes import start_node
+from benchmarks.runner.options import option
 
 LATENESS_MS = 200
 STEPS_PER_SECOND = 50
@@ -66,17 +64,15 @@ def measure_latencies(address: str, seconds: float) -> tuple[list[float], int]:
     return found, len(ends)
 
 
-def measure(folder: Path, rate: int, seconds: float, tick_ms: int) -> str:
-    node = NodeProcess(folder / f"data{tick_ms}").start()
+def measure(rate: int, seconds: float, tick_ms: int) -> str:
     is_over = threading.Event()
-    try:
+    with start_node() as node:
         schema = {"sym": "string", "px": "double", "qty": "long", "venue": "string"}
         configs = {"lateness.ms": str(LATENESS_MS), "tick.ms": str(tick_ms)}
         spec = {"name": "ticks", "partitions": 4, "schema": schema, "configs": configs}
         node.post_json("/api/v1/topics", spec)
         node.post_json("/api/v1/topics", {"name": "bars", "partitions": 1})
-        os.environ["WINDOW"] = "1s"
-        with worker(node, "bars", folder) as (_, log):
+        with worker(node, "bars", node.data.parent, WINDOW="1s") as (_, log):
             wait_until("start", lambda: "starts at" in log.read_text(), log)
             load = threading.Thread(target=send, args=(node.kafka, rate, is_over))
             load.start()
@@ -87,25 +83,18 @@ def measure(folder: Path, rate: int, seconds: float, tick_ms: int) -> str:
             finally:
                 is_over.set()
                 load.join()
-    finally:
-        node.stop()
     middle, high, worst = np.percentile(found, [50, 99, 100])
     return f"| {tick_ms} ms | {middle:.0f} ms | {high:.0f} ms | {worst:.0f} ms | {windows} | {stolen:.0f} % |"
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--rate", type=int, default=20_000, help="events per second")
-    parser.add_argument("--seconds", type=float, default=30.0)
-    parser.add_argument(
-        "--tick-ms", type=int, nargs="+", default=[250, 50], help="values of the topic's `tick.ms` to measure"
-    )
-    args = parser.parse_args()
+OPTIONS = [
+    option("--rate", type=int, default=20_000, help="events per second"),
+    option("--seconds", type=float, default=30.0),
+    option("--tick-ms", type=int, nargs="+", default=[250, 50], help="values of the topic's `tick.ms` to measure"),
+]
+
+
+def run(args: argparse.Namespace) -> None:
     print("| tick.ms | median | p99 | worst | windows | stolen |\n|---|---|---|---|---|---|")
-    with tempfile.TemporaryDirectory() as name:
-        for tick_ms in args.tick_ms:
-            print(measure(Path(name), args.rate, args.seconds, tick_ms), flush=True)
-
-
-if __name__ == "__main__":
-    main()
+    for tick_ms in args.tick_ms:
+        print(measure(args.rate, args.seconds, tick_ms), flush=True)

@@ -1,4 +1,4 @@
-"""Pattern queries over history, with and without the index: `python -m benchmarks.cep_queries [--events N]`.
+"""Pattern queries over history, with and without the index: `python -m benchmarks cep_queries [--events N]`.
 
 The trades are in one Parquet file, and a rare price starts a match. The pattern is written both as `cep` steps and as
 MATCH_RECOGNIZE. Each query runs as planned, and again as if any event could belong to a match. Both must return the
@@ -16,7 +16,8 @@ from pathlib import Path
 
 import numpy as np
 
-from benchmarks.sealing_rate import cpu_seconds
+from benchmarks.runner.meters import cpu_s_by_pid
+from benchmarks.runner.options import option
 from benchmarks.workloads.synthetic_trades import SCHEMA, Trades
 from gateway.history.execution import EventSelection, HistoryExecutor
 from gateway.history.plan import QueryPlan
@@ -40,11 +41,11 @@ class MeteredProcesses(HistoryWorkerPool):
 
     def acquire(self) -> HistoryProcess:
         process = super().acquire()
-        self.used_s -= cpu_seconds(process.pid)
+        self.used_s -= cpu_s_by_pid([process.pid])
         return process
 
     def release(self, process: HistoryProcess, *, is_reusable: bool) -> None:
-        self.used_s += cpu_seconds(process.pid)
+        self.used_s += cpu_s_by_pid([process.pid])
         super().release(process, is_reusable=is_reusable)
 
 
@@ -88,10 +89,11 @@ def measure_query(
     return ids, time.process_time() - start_s + processes.used_s, reading.counts.events
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--events", type=int, default=2_000_000)
-    event_count = parser.parse_args().events
+OPTIONS = [option("--events", type=int, default=2_000_000)]
+
+
+def run(args: argparse.Namespace) -> None:
+    event_count = args.events
     processes = MeteredProcesses(HistorySettings())
     with tempfile.TemporaryDirectory() as folder:
         run, price = write_trades(Path(folder) / "main.parquet", event_count)
@@ -111,7 +113,3 @@ def main() -> None:
                 flush=True,
             )
     processes.close()
-
-
-if __name__ == "__main__":
-    main()

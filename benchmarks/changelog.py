@@ -1,4 +1,4 @@
-"""Time to restore a compacted changelog, as a restarting stream processor does: `python -m benchmarks.changelog`.
+"""Time to restore a compacted changelog, as a restarting stream processor does: `python -m benchmarks changelog`.
 
 librdkafka writes `--updates` updates of `--keys` keys to a topic with `cleanup.policy=compact`. A consumer reads the
 topic from the start, once immediately and once after our node has compacted it about two minutes later. The baseline is
@@ -6,18 +6,17 @@ Apache Kafka with its default settings.
 """
 
 import argparse
-import tempfile
 import time
-from pathlib import Path
 from typing import NamedTuple
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from benchmarks.sealing_rate import cpu_seconds
+from benchmarks.runner.meters import cpu_s_by_pid
+from benchmarks.runner.nodes import start_node
+from benchmarks.runner.options import option
 from benchmarks.systems.apache_kafka import ApacheKafka
 from tests.support.polling import wait_until
-from tests.support.server_process import NodeProcess
 
 TOPIC, VALUE_BYTES = "app-store-changelog", 100
 DEADLINE_S = 300.0
@@ -33,24 +32,19 @@ class RestoreResult(NamedTuple):
         return f"{self.count:,} records in {self.took_s:.2f} s"
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--updates", type=int, default=1_000_000)
-    parser.add_argument("--keys", type=int, default=1_000)
-    args = parser.parse_args()
-    with tempfile.TemporaryDirectory() as folder, ApacheKafka() as kafka:
-        node = NodeProcess(Path(folder) / "data").start()
-        try:
-            for name, address in {"Kafka": kafka.address, "ours": node.kafka}.items():
-                write(address, args.updates, args.keys)
-                print(f"{name}: {restore(address, args)} immediately", flush=True)
-            start_s, start_cpu_s = time.perf_counter(), cpu_seconds(node.pid)
-            wait_until(lambda: "were compacted" in node.log.read_text(), what="compaction", deadline_s=DEADLINE_S)
-            passed_s, cpu_s = time.perf_counter() - start_s, cpu_seconds(node.pid) - start_cpu_s
-            print(f"ours: {restore(node.kafka, args)} after {passed_s:.0f} s and {cpu_s:.1f} s of CPU")
-            print(f"Kafka: {restore(kafka.address, args)} at the same time")
-        finally:
-            node.kill()
+OPTIONS = [option("--updates", type=int, default=1_000_000), option("--keys", type=int, default=1_000)]
+
+
+def run(args: argparse.Namespace) -> None:
+    with ApacheKafka() as kafka, start_node() as node:
+        for name, address in {"Kafka": kafka.address, "ours": node.kafka}.items():
+            write(address, args.updates, args.keys)
+            print(f"{name}: {restore(address, args)} immediately", flush=True)
+        start_s, start_cpu_s = time.perf_counter(), cpu_s_by_pid([node.pid])
+        wait_until(lambda: "were compacted" in node.log.read_text(), what="compaction", deadline_s=DEADLINE_S)
+        passed_s, cpu_s = time.perf_counter() - start_s, cpu_s_by_pid([node.pid]) - start_cpu_s
+        print(f"ours: {restore(node.kafka, args)} after {passed_s:.0f} s and {cpu_s:.1f} s of CPU")
+        print(f"Kafka: {restore(kafka.address, args)} at the same time")
 
 
 def write(address: str, updates: int, keys: int) -> None:
@@ -88,7 +82,3 @@ def restore(address: str, args: argparse.Namespace) -> RestoreResult:
     newest = range(args.updates - args.keys, args.updates)
     assert state == {str(one % args.keys).encode(): str(one).rjust(VALUE_BYTES).encode() for one in newest}
     return RestoreResult(count, took_s)
-
-
-if __name__ == "__main__":
-    main()

@@ -1,4 +1,4 @@
-"""Speed of the web console in Chromium: `python -m benchmarks.console_speed [--data DATA] [--rounds 9]`.
+"""Speed of the web console in Chromium: `python -m benchmarks console_speed [--data DATA] [--rounds 9]`.
 
 The node serves 10,000,000 events from `benchmarks.large_topic`, or the existing directory `--data`. It measures:
 
@@ -21,7 +21,9 @@ from typing import NamedTuple
 from playwright.sync_api import Browser, CDPSession, Page, sync_playwright
 
 from benchmarks.large_topic import TOPIC, generate_topic
-from benchmarks.load_rate import cpu_s
+from benchmarks.runner.meters import own_cpu_s
+from benchmarks.runner.nodes import start_node
+from benchmarks.runner.options import option
 from benchmarks.workloads.synthetic_trades import Trades
 from tests.browser.conftest import FLAGS
 from tests.support.server_process import NodeProcess
@@ -99,9 +101,9 @@ def measure_paint(session: CDPSession, node: NodeProcess, action: Callable[[], S
         found = session.send("Performance.getMetrics")["metrics"]
         return next(one["value"] for one in found if one["name"] == "TaskDuration")
 
-    before = cpu_s(node.pid), page_s()
+    before = own_cpu_s(node.pid), page_s()
     taken, awaited = action()
-    return PaintTiming(taken, awaited, (cpu_s(node.pid) - before[0]) * 1e3, (page_s() - before[1]) * 1e3)
+    return PaintTiming(taken, awaited, (own_cpu_s(node.pid) - before[0]) * 1e3, (page_s() - before[1]) * 1e3)
 
 
 def format_timings(found: Sequence[PaintTiming]) -> str:
@@ -164,26 +166,18 @@ def measure(browser: Browser, node: NodeProcess, rounds: int) -> None:
     )
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--data", type=Path, help="a data directory of benchmarks.large_topic")
-    parser.add_argument(
-        "--events", type=int, default=10_000_000, help="number of events to generate if --data is not given"
-    )
-    parser.add_argument("--rounds", type=int, default=9)
-    args = parser.parse_args()
+OPTIONS = [
+    option("--data", type=Path, help="a data directory of benchmarks.large_topic"),
+    option("--events", type=int, default=10_000_000, help="number of events to generate if --data is not given"),
+    option("--rounds", type=int, default=9),
+]
+
+
+def run(args: argparse.Namespace) -> None:
     with tempfile.TemporaryDirectory() as folder, sync_playwright() as playwright:
         data = args.data or Path(folder) / "data"
         if args.data is None:
             generate_topic(data, Trades(count=args.events))
         browser = playwright.chromium.launch(executable_path="/usr/bin/chromium", args=list(FLAGS))
-        node = NodeProcess(data).start()
-        try:
+        with start_node(data) as node, browser:
             measure(browser, node, args.rounds)
-        finally:
-            browser.close()
-            node.stop()
-
-
-if __name__ == "__main__":
-    main()

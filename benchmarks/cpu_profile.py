@@ -1,4 +1,4 @@
-"""CPU breakdown of three nodes, extrapolated to larger machines: `python -m benchmarks.cpu_profile`.
+"""CPU breakdown of three nodes, extrapolated to larger machines: `python -m benchmarks cpu_profile`.
 
 The load is prebuilt `acks=all` requests of three sizes to one partition with three replicas. The CPU per request of the
 leader and of a follower is split into the event loop (one core at most), other threads (mainly the log writer), and the
@@ -10,10 +10,8 @@ a core utilization of `BUSY`.
 """
 
 import argparse
-import tempfile
 from collections.abc import Sequence
 from contextlib import suppress
-from pathlib import Path
 from statistics import median
 from typing import NamedTuple
 
@@ -22,6 +20,8 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from benchmarks.produce_rate import TOPIC, Load, push
 from benchmarks.raft_cluster import Case, measure
+from benchmarks.runner.nodes import start_cluster
+from benchmarks.runner.options import option
 from tests.support.server_cluster import ProcessCluster
 from tests.support.server_process import NodeProcess
 
@@ -77,7 +77,7 @@ def measure_round(nodes: Sequence[NodeProcess], load: Load, seconds: float) -> R
         for node, earlier in zip(nodes, before, strict=True)
     )
     follower = CpuBreakdown(*(sum(values) / len(followers) for values in zip(*followers, strict=True)))
-    floor = measure(Case("", 1, len(frame), load.connections * load.in_flight), None, seconds, is_floor=True)
+    floor = measure(Case("", 1, len(frame), load.connections * load.in_flight), seconds, is_floor=True)
     return Round(leader, follower, sum(floor.cpu_us))
 
 
@@ -106,23 +106,21 @@ def format_row(load: Load, rounds: Sequence[Round], cores: int) -> str:
     return f"| {' | '.join(cells)} |"
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--seconds", type=float, default=3.0, help="duration of each measurement")
-    parser.add_argument("--cores", type=int, default=16, help="cores per machine in the extrapolation")
-    args = parser.parse_args()
+OPTIONS = [
+    option("--rounds", type=int, default=3),
+    option("--seconds", type=float, default=3.0, help="duration of each measurement"),
+    option("--cores", type=int, default=16, help="cores per machine in the extrapolation"),
+]
+
+
+def run(args: argparse.Namespace) -> None:
     print(
         "| records per request | leader, µs: loop + threads + processes; kernel share | follower | all three /"
         f" floor | capacity of three machines with {args.cores} cores |\n{'|---' * 5}|"
     )
     for load in LOADS:
-        with tempfile.TemporaryDirectory() as folder, ProcessCluster(Path(folder), count=NODES) as cluster:
-            nodes = leader_first(cluster.start())
+        with start_cluster(NODES) as cluster:
+            nodes = leader_first(cluster)
             push(nodes[0].kafka, nodes[0].pid, load.frame(), load.connections, 1.0, load.in_flight)
             rounds = [measure_round(nodes, load, args.seconds) for _ in range(args.rounds)]
         print(format_row(load, rounds, args.cores), flush=True)
-
-
-if __name__ == "__main__":
-    main()

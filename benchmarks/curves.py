@@ -1,10 +1,11 @@
-"""Scaling curves: a node's cost as one dimension grows. Run `python -m benchmarks.curves [CURVE …]`.
+"""Scaling curves: a node's cost as one dimension grows. Run `python -m benchmarks curves [CURVE …]`.
 
 Each point uses new nodes. The metrics are their CPU time and memory, each also as a ratio to the curve's first point. A
 complete curve is written into docs/performance/cost-curves.md with its plot. An interrupted run resumes where it
 stopped.
 """
 
+import argparse
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -13,7 +14,16 @@ from typing import Final
 
 from benchmarks.costs import points
 from benchmarks.costs.plots import Panel, draw
-from benchmarks.runner.results import PointMetrics, Results, machine, make_parser, run, table, with_ratio, write_section
+from benchmarks.runner.options import option
+from benchmarks.runner.results import (
+    PointMetrics,
+    Results,
+    list_result_options,
+    machine,
+    table,
+    with_ratio,
+    write_section,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,14 +98,17 @@ CURVES: Final = {
 }
 
 
-def main() -> Results:
-    parser = make_parser(__doc__, "curves")
-    parser.add_argument("curves", nargs="*", metavar="CURVE", help=f"any of {', '.join(CURVES)}; default: all")
-    parser.add_argument("--sizes", type=int, nargs="+", help="sizes to measure instead of the curves' defaults")
-    parser.add_argument("--effort", type=float, default=1.0, help="factor for the duration of each measurement")
-    args = parser.parse_args()
+OPTIONS = [
+    *list_result_options("curves"),
+    option("curves", nargs="*", metavar="CURVE", help=f"any of {', '.join(CURVES)}; default: all"),
+    option("--sizes", type=int, nargs="+", help="sizes to measure instead of the curves' defaults"),
+    option("--effort", type=float, default=1.0, help="factor for the duration of each measurement"),
+]
+
+
+def run(args: argparse.Namespace) -> None:
     if unknown := set(args.curves) - set(CURVES):
-        parser.error(f"Unknown curve {', '.join(sorted(unknown))}. Choose from {', '.join(CURVES)}.")
+        raise SystemExit(f"Unknown curve {', '.join(sorted(unknown))}. Choose from {', '.join(CURVES)}.")
     results = Results(args.results, is_reset=args.anew)
     for name in args.curves or CURVES:
         curve, found = CURVES[name], dict[int, PointMetrics]()
@@ -106,7 +119,7 @@ def main() -> Results:
                 found[size] = metrics
         if len(found) == len(sizes):
             write(args.docs, name, curve, found)
-    return results
+    results.check_complete()
 
 
 def write(docs: Path, name: str, curve: Curve, found: Mapping[int, PointMetrics]) -> None:
@@ -127,10 +140,6 @@ def write(docs: Path, name: str, curve: Curve, found: Mapping[int, PointMetrics]
     draw(docs / image, [panel])
     text = table([curve.dimension, *curve.columns.values()], rows)
     print(text, flush=True)
-    command = f"Measured with `python -m benchmarks.curves {name}` on {machine()}:"
+    command = f"Measured with `python -m benchmarks curves {name}` on {machine()}:"
     plot = f"![Cost relative to the first row, by {curve.dimension}](../{image})"
     write_section(docs / PAGE, f"curve {name}", f"{command}\n\n{text}\n\n{plot}")
-
-
-if __name__ == "__main__":
-    run(main)

@@ -1,4 +1,4 @@
-"""End-to-end latency at fixed rates, against Apache Kafka: `python -m benchmarks.end_to_end_latency [--plot FILE.svg]`.
+"""End-to-end latency at fixed rates, against Apache Kafka: `python -m benchmarks end_to_end_latency [--plot FILE.svg]`.
 
 The method is that of the OpenMessaging benchmark. Java clients write records of 1 KB to 16 partitions with `acks=all`,
 and read them back. A first run finds each system's peak rate, and the others use 50% and 80% of the lower peak.
@@ -12,7 +12,6 @@ Each run has a new cluster, so that the background work of one run cannot delay 
 
 import argparse
 import statistics
-import tempfile
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import NamedTuple
@@ -22,10 +21,11 @@ from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from matplotlib.figure import Figure
 
-from benchmarks.runner.interpreter import describe_interpreter
+from benchmarks.runner.nodes import start_cluster
+from benchmarks.runner.options import option
+from benchmarks.runner.results import check_target
 from benchmarks.systems.apache_kafka import ApacheKafka, run_client
 from sharding.packs.retention import CHECK_S
-from tests.support.server_cluster import ProcessCluster
 
 PROGRAM = Path(__file__).parent / "java" / "FixedRateLoad.java"
 TOPIC = "latency"
@@ -57,6 +57,10 @@ def list_offsets(address: str) -> list[tuple[int, int]]:
     return offsets
 
 
+def covers_retention(args: argparse.Namespace) -> bool:
+    return args.warm_up + args.seconds > CHECK_S
+
+
 def check_retention(address: str) -> None:
     assert all(start for start, _ in list_offsets(address)), (
         "Retention deleted nothing in a partition. Raise --seconds or lower --retention-mib."
@@ -68,8 +72,7 @@ def make_configs(args: argparse.Namespace) -> dict[str, str]:
 
 
 def measure_timesplit(rate: int, args: argparse.Namespace) -> Result:
-    with tempfile.TemporaryDirectory() as folder, ProcessCluster(Path(folder), count=args.rf) as cluster:
-        cluster.start()
+    with start_cluster(args.rf) as cluster:
         topic = {
             "name": TOPIC,
             "partitions": PARTITIONS,
@@ -83,7 +86,7 @@ def measure_timesplit(rate: int, args: argparse.Namespace) -> Result:
         share = sealed_count / sum(end for _, end in list_offsets(cluster.kafka))
         print(f"At {result.records_per_s:,.0f} records/s, Timesplit sealed {share:.0%} of the records.", flush=True)
         # Retention deletes only the records of a stream that are sealed. At the peak rate, sealing may lag.
-        if rate:
+        if rate and covers_retention(args):
             check_retention(cluster.kafka)
         return result
 
@@ -96,7 +99,7 @@ def measure_kafka(rate: int, args: argparse.Namespace) -> Result:
         admin = AdminClient(kafka.client)
         admin.create_topics([NewTopic(TOPIC, PARTITIONS, args.rf, config=configs)])[TOPIC].result(30)
         result = run_load(kafka.address, rate, args)
-        if rate:
+        if rate and covers_retention(args):
             check_retention(kafka.address)
         return result
 
@@ -131,16 +134,17 @@ def plot(latencies: Mapping[str, Mapping[str, list[float]]], path: Path) -> None
         figure.savefig(path, metadata={"Date": None} if path.suffix == ".svg" else None)
 
 
-def main(arguments: list[str] | None = None) -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--rf", type=int, default=1, choices=(1, 3), help="the number of nodes and of replicas")
-    parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--warm-up", type=float, default=20, help="seconds of each run that are not measured")
-    parser.add_argument("--seconds", type=float, default=60, help="measured seconds of each run")
-    parser.add_argument("--retention-mib", type=int, default=256, help="the size that the topic retains")
-    parser.add_argument("--plot", type=Path, help="the image file to write")
-    args = parser.parse_args(arguments)
-    print(describe_interpreter())
+OPTIONS = [
+    option("--rf", type=int, default=1, choices=(1, 3), help="the number of nodes and of replicas"),
+    option("--rounds", type=int, default=3),
+    option("--warm-up", type=float, default=20, help="seconds of each run that are not measured"),
+    option("--seconds", type=float, default=60, help="measured seconds of each run"),
+    option("--retention-mib", type=int, default=256, help="the size that the topic retains"),
+    option("--plot", type=Path, help="the image file to write"),
+]
+
+
+def run(args: argparse.Namespace) -> None:
     peaks = {name: measure(0, args).records_per_s for name, measure in SYSTEMS.items()}
     print("Peak records per second:", ", ".join(f"{name} {peak:,.0f}" for name, peak in peaks.items()))
     latencies = dict[str, dict[str, list[float]]]()
@@ -154,7 +158,4 @@ def main(arguments: list[str] | None = None) -> None:
             print(f"| {title} | {name} | {' | '.join(f'{one:.1f}' for one in values_ms)} |", flush=True)
     if args.plot is not None:
         plot(latencies, args.plot)
-
-
-if __name__ == "__main__":
-    main()
+    check_target(covers_retention(args), f"runs of more than {CHECK_S:.0f} s, which include retention")

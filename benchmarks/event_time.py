@@ -1,4 +1,4 @@
-"""Admission cost of event time from the payload: `python -m benchmarks.event_time`.
+"""Admission cost of event time from the payload: `python -m benchmarks event_time`.
 
 Reports the minimum CPU time per record over all turns, on one thread, for validating a produced batch without and with
 `event.time.path`, and how much the stored batch grows. Values are nested JSON of about 150 bytes. It also reports
@@ -15,7 +15,9 @@ from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 
-from benchmarks import kernel, registry_values
+from benchmarks import registry_values
+from benchmarks.runner.options import option
+from benchmarks.workloads import seal_jobs
 from sharding.services.retimers import RegistrySchemas
 from sharding.shards.admission import TopicPolicy, check_records
 from sharding.shards.event_time_rules import EventTimeRule
@@ -30,13 +32,15 @@ NOW_MS = 1_767_605_400_000
 RECORDS_PER_TURN = {1_000: 10_000, 1: 200}
 
 
-def main() -> None:
-    options = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    options.add_argument("--turns", type=int, default=7)
-    options.add_argument("--path", default="ts", help="ts is RFC 3339 text, and at is a number of milliseconds")
-    options.add_argument("--format", default="auto")
-    options.add_argument("--sealed", type=int, default=50_000, help="records for the sealing cost of the header")
-    args = options.parse_args()
+OPTIONS = [
+    option("--turns", type=int, default=7),
+    option("--path", default="ts", help="ts is RFC 3339 text, and at is a number of milliseconds"),
+    option("--format", default="auto"),
+    option("--sealed", type=int, default=50_000, help="records for the sealing cost of the header"),
+]
+
+
+def run(args: argparse.Namespace) -> None:
     configs = {"event.time.path": args.path, "event.time.format": args.format}
     checks = [
         partial(check_records, TopicPolicy.from_configs({})),
@@ -75,11 +79,11 @@ def main() -> None:
 
 def measure_sealing(count, with_header):
     written = []
-    for batch in kernel.written_batches(count, 1_000, Compression.NONE):
+    for batch in seal_jobs.written_batches(count, 1_000, Compression.NONE):
         header, records = read_header(batch), locate_records(batch)
         times = records.timestamps + 1
         written.append(bytes(retime_batch(header, records, times, int(times.max()), keeps_produced=with_header)))
-    return min(kernel.user_s(kernel.seal, written) for _ in range(3)) / count * 1e6
+    return min(seal_jobs.user_s(seal_jobs.seal, written) for _ in range(3)) / count * 1e6
 
 
 def make_check(configs, lookup=None):
@@ -112,7 +116,3 @@ def measure(check, batch, repeats, turns):
             check(batch, validate_batch(batch))
         spent.append(time.process_time() - start)
     return min(spent) / repeats * 1e6
-
-
-if __name__ == "__main__":
-    main()

@@ -4,67 +4,45 @@ The output of each is saved in the given folder. A later run skips the benchmark
 """
 
 import argparse
-import subprocess
 import sys
 from collections.abc import Mapping
 from pathlib import Path
 
-from benchmarks.runner.interpreter import describe_interpreter
+from benchmarks.runner.options import option
+from benchmarks.runner.results import run_missing
 
 # Each value is a module with its arguments.
 COMMANDS: Mapping[str, str] = {
-    "mix": "benchmarks.mix --parts fixed peak idle --peak-modes dashboards",
-    "mix-three-nodes": "benchmarks.mix --nodes 3 --parts peak --clients librdkafka --modes dashboards --rate 200"
+    "mix": "benchmarks mix --parts fixed peak idle --peak-modes dashboards",
+    "mix-three-nodes": "benchmarks mix --nodes 3 --parts peak --clients librdkafka --modes dashboards --rate 200"
     " --peak-from 250 --kafka-warmup 75",
-    **{f"three-nodes-{run}": "benchmarks.against_kafka --rf 3 --floor 0" for run in (1, 2, 3)},
-    **{f"small-requests-{run}": "benchmarks.pipelined_requests" for run in (1, 2, 3)},
-    "raft-groups": "benchmarks.raft_cluster --times 5",
-    "kafka-tools": "benchmarks.kafka_perf_tools --rf 3",
-    "latency": "benchmarks.end_to_end_latency --rounds 1 --plot docs/images/latency.svg",
+    **{f"three-nodes-{run}": "benchmarks against_kafka --rf 3 --floor 0" for run in (1, 2, 3)},
+    **{f"small-requests-{run}": "benchmarks pipelined_requests" for run in (1, 2, 3)},
+    "raft-groups": "benchmarks raft_cluster --times 5",
+    "kafka-tools": "benchmarks kafka_perf_tools --rf 3",
+    "latency": "benchmarks end_to_end_latency --rounds 1 --plot docs/images/latency.svg",
     "failover": "tests.evidence.faults --faults kill_leader --count 100 --seconds 540 --rate 300",
-    "restart": "benchmarks.restart --limit inf",
-    "sql": "benchmarks.against_questdb --runs 21",
-    "sql-large": "benchmarks.against_questdb --events 100000000 --split-bytes 268435456 --memory-bytes-max 1073741824"
+    "restart": "benchmarks restart --limit inf",
+    "sql": "benchmarks against_questdb --runs 21",
+    "sql-large": "benchmarks against_questdb --events 100000000 --split-bytes 268435456 --memory-bytes-max 1073741824"
     " --states sealed --runs 5",
-    "queries-large": "benchmarks.queries --events 100000000",
-    "inserts": "benchmarks.inserts",
-    "loading": "benchmarks.load_rate",
-    "cep": "benchmarks.cep",
-    "cep-latency": "benchmarks.cep_latency --seconds 120 --tick-ms 250",
-    "sync-backlog": "benchmarks.sync_backlog",
-    "sync-sources": "benchmarks.sync_sources",
-    "remote-reads": "benchmarks.remote_reads",
-    "remote-replacement": "benchmarks.remote_replacement --data-mib 2048",
+    "queries-large": "benchmarks queries --events 100000000",
+    "inserts": "benchmarks inserts",
+    "loading": "benchmarks load_rate",
+    "cep": "benchmarks cep",
+    "cep-latency": "benchmarks cep_latency --seconds 120 --tick-ms 250",
+    "sync-backlog": "benchmarks sync_backlog",
+    "sync-sources": "benchmarks sync_sources",
+    "remote-reads": "benchmarks remote_reads",
+    "remote-replacement": "benchmarks remote_replacement --data-mib 2048",
 }
 
 
-def run_missing(commands: Mapping[str, str], folder: Path) -> list[str]:
-    """Run the commands that have no result in the folder, and return the names of those that failed."""
-    folder.mkdir(parents=True, exist_ok=True)
-    failed = list[str]()
-    for name, command in commands.items():
-        result, log = folder / f"{name}.txt", folder / f"{name}.log"
-        if result.exists():
-            continue
-        print(f"{name}: python -m {command}", flush=True)
-        with log.open("w") as output:
-            done = subprocess.run([sys.executable, "-m", *command.split()], stdout=output, stderr=output, check=False)
-        if done.returncode:
-            failed.append(name)
-        else:
-            log.rename(result)
-    return failed
+OPTIONS = [option("folder", type=Path)]
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("folder", type=Path)
-    folder = parser.parse_args().folder
-    print(describe_interpreter())
+def run(args: argparse.Namespace) -> None:
+    folder = args.folder
     if failed := run_missing(COMMANDS, folder):
         sys.exit(f"These benchmarks failed or missed their limits: {', '.join(failed)}. See the logs in {folder}.")
     print(f"The results are in {folder}.")
-
-
-if __name__ == "__main__":
-    main()

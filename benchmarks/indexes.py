@@ -1,4 +1,4 @@
-"""Benefit and cost of an attribute index: `python -m benchmarks.indexes [--events N]`.
+"""Benefit and cost of an attribute index: `python -m benchmarks indexes [--events N]`.
 
 The same events are written into two runs, one of which has an index on `account`. There is one account per two events,
 in random order. Timesplit and DuckDB then take turns looking up accounts in both runs, and all must return the same
@@ -19,6 +19,7 @@ import duckdb
 import numpy as np
 import pyarrow as pa
 
+from benchmarks.runner.options import option
 from benchmarks.workloads.synthetic_trades import SCHEMA, Trades
 from store.model.queries import Condition, EventsQuery
 from store.model.schema import Schema
@@ -93,13 +94,12 @@ def sides(runs: Sequence[RunFile]) -> list[Side]:
     ]
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--events", type=int, default=2_000_000)
-    parser.add_argument("--questions", type=int, default=30)
-    options = parser.parse_args()
+OPTIONS = [option("--events", type=int, default=2_000_000), option("--questions", type=int, default=30)]
+
+
+def run(args: argparse.Namespace) -> None:
     with tempfile.TemporaryDirectory() as folder:
-        batches = list(events(options.events))
+        batches = list(events(args.events))
         # The first write loads libraries.
         write_run(Path(folder) / "warm.parquet", INDEXED, [batches[0].slice(0, 1)])
         runs, taken_s = zip(
@@ -113,14 +113,10 @@ def main() -> None:
         print(f"{'run size':<32}{sizes[0] / sizes[1]:8.3f} times that without an index")
         print(f"{'CPU to write the run':<32}{taken_s[0] / taken_s[1]:8.3f} times that without an index")
         all_sides = sides(runs)
-        for account in accounts(-1 % (1 << 32), options.questions, options.events // 2):
+        for account in accounts(-1 % (1 << 32), args.questions, args.events // 2):
             first, *others = (side.rows(account) for side in all_sides)
             assert all(rows == first for rows in others), account
         ours = median(all_sides[0].taken_ms)
         for side in all_sides:
             taken_ms = median(side.taken_ms)
             print(f"{side.name:<32}{taken_ms:8.1f} ms of CPU, {taken_ms / ours:6.1f} times that with index")
-
-
-if __name__ == "__main__":
-    main()

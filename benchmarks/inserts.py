@@ -1,4 +1,4 @@
-"""Insert rate of the database API, compared with SQLite: `python -m benchmarks.inserts`.
+"""Insert rate of the database API, compared with SQLite: `python -m benchmarks inserts`.
 
 Bulk inserts write one Arrow table: embedded, through `timesplit.connect`, and as an HTTP request body. All are durable
 when the insert returns, and SQLite uses one synced transaction.
@@ -12,7 +12,6 @@ covers this process and the server node, including the live index.
 
 import argparse
 import sqlite3
-import tempfile
 import time
 import urllib.request
 from collections.abc import Callable, Mapping
@@ -24,6 +23,8 @@ import numpy as np
 import pyarrow as pa
 
 import timesplit
+from benchmarks.runner.nodes import start_node
+from benchmarks.runner.options import option
 from tests.support.server_process import NodeProcess
 
 SCHEMA = {"symbol": "string", "price": "double", "qty": "long"}
@@ -39,17 +40,18 @@ def make_table(rows: int) -> pa.Table:
     return pa.table({"at": times, "symbol": symbols, "price": rng.random(rows), "qty": rng.integers(1, 900, rows)})
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--rows", type=int, default=300_000)
-    parser.add_argument("--calls", type=int, default=1_000, help="number of single-row inserts")
-    parser.add_argument("--rounds", type=int, default=5)
-    args = parser.parse_args()
+OPTIONS = [
+    option("--rows", type=int, default=300_000),
+    option("--calls", type=int, default=1_000, help="number of single-row inserts"),
+    option("--rounds", type=int, default=5),
+]
+
+
+def run(args: argparse.Namespace) -> None:
     table = make_table(args.rows)
     with ExitStack() as stack:
-        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        node = NodeProcess(folder / "served").start()
-        stack.callback(node.stop)
+        node = stack.enter_context(start_node())
+        folder = node.data.parent
         embedded = stack.enter_context(timesplit.open(folder / "embedded"))
         connected = stack.enter_context(timesplit.connect(node.http))
         for database in (embedded, connected):
@@ -139,7 +141,3 @@ def _post(node: NodeProcess, table: pa.Table) -> None:
             urllib.request.Request(url, sink.getvalue().to_pybytes(), headers), timeout=120
         ) as response:
             response.read()
-
-
-if __name__ == "__main__":
-    main()

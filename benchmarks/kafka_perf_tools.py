@@ -1,4 +1,4 @@
-"""Throughput by Apache Kafka's own performance tools: `python -m benchmarks.kafka_perf_tools [--rf 3]`.
+"""Throughput by Apache Kafka's own performance tools: `python -m benchmarks kafka_perf_tools [--rf 3]`.
 
 `kafka-producer-perf-test` writes to a new topic at full speed, and `kafka-consumer-perf-test` reads it back. Timesplit
 and Kafka alternate, and the first round only warms them up. A ratio is the median over the rounds of Timesplit's rate
@@ -11,14 +11,13 @@ import re
 import statistics
 import tempfile
 import uuid
-from pathlib import Path
 from typing import NamedTuple
 
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from benchmarks.runner.interpreter import describe_interpreter
+from benchmarks.runner.nodes import start_cluster
+from benchmarks.runner.options import option
 from benchmarks.systems.apache_kafka import ApacheKafka, run_client
-from tests.support.server_cluster import ProcessCluster
 
 ROWS = ((1_000, "all"), (100, "all"), (1_000, "1"))
 # The default of 16 KiB would measure the client, which then sends five small requests per round trip.
@@ -78,22 +77,17 @@ def compare(ours: str, theirs: str, size: int, acks: str, args: argparse.Namespa
     return f"| {' | '.join(cells)} |"
 
 
-def main(arguments: list[str] | None = None) -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--rf", type=int, default=1, choices=(1, 3), help="the number of nodes and of replicas")
-    parser.add_argument("--partitions", type=int, default=1)
-    parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--mb", type=int, default=600, help="size of each run; a quarter of it for small records")
-    parser.add_argument("--batch-bytes", type=int, default=BATCH_BYTES, help="the producer's batch.size")
-    args = parser.parse_args(arguments)
-    print(describe_interpreter())
-    with tempfile.TemporaryDirectory() as folder, ProcessCluster(Path(folder), count=args.rf) as ours:
-        ours.start()
-        with ApacheKafka(args.rf) as kafka:
-            print("| Records | Produce | Consume |\n|---|---|---|")
-            for size, acks in ROWS:
-                print(compare(ours.kafka, kafka.address, size, acks, args), flush=True)
+OPTIONS = [
+    option("--rf", type=int, default=1, choices=(1, 3), help="the number of nodes and of replicas"),
+    option("--partitions", type=int, default=1),
+    option("--rounds", type=int, default=3),
+    option("--mb", type=int, default=600, help="size of each run; a quarter of it for small records"),
+    option("--batch-bytes", type=int, default=BATCH_BYTES, help="the producer's batch.size"),
+]
 
 
-if __name__ == "__main__":
-    main()
+def run(args: argparse.Namespace) -> None:
+    with start_cluster(args.rf) as ours, ApacheKafka(args.rf) as kafka:
+        print("| Records | Produce | Consume |\n|---|---|---|")
+        for size, acks in ROWS:
+            print(compare(ours.kafka, kafka.address, size, acks, args), flush=True)

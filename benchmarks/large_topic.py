@@ -1,4 +1,4 @@
-"""Generate a topic's history without producing it: `python -m benchmarks.large_topic DATA [--events N]`.
+"""Generate a topic's history without producing it: `python -m benchmarks large_topic DATA [--events N]`.
 
 `timesplit serve --data DATA` opens the result like any other directory. Its topic `trades` has N events in historic
 splits, with runs like those that sealing writes, followed by some newer events in the log.
@@ -21,6 +21,7 @@ from typing import Final
 import anyio
 import anyio.to_thread
 
+from benchmarks.runner.options import option
 from benchmarks.workloads.synthetic_trades import SCHEMA, TickEvents, Trades
 from raft.interfaces import GroupId
 from sharding.api.topics import NewTopic, Topic
@@ -167,14 +168,16 @@ async def _wait_for_cleanup(node: Node, topic_id: bytes) -> None:
             await anyio.sleep(0.01)
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("data", type=Path, help="data directory; created if it does not exist")
-    parser.add_argument("--events", type=int, default=10_000_000)
-    parser.add_argument("--splits", type=int, default=SPLITS)
-    parser.add_argument("--partitions", type=int, default=4)
-    parser.add_argument("--seed", type=int, default=1)
-    args = parser.parse_args()
+OPTIONS = [
+    option("data", type=Path, help="data directory; created if it does not exist"),
+    option("--events", type=int, default=10_000_000),
+    option("--splits", type=int, default=SPLITS),
+    option("--partitions", type=int, default=4),
+    option("--seed", type=int, default=1),
+]
+
+
+def run(args: argparse.Namespace) -> None:
     trades = Trades(count=args.events, seed=args.seed, partition_count=args.partitions)
     start, used = time.perf_counter(), time.process_time()
     manifests = generate_topic(args.data, trades, split_count=args.splits)
@@ -182,7 +185,3 @@ def main() -> None:
     size = sum(one.size_bytes for one in manifests)
     print(f"{args.events:,} events in {len(manifests)} splits, {size >> 20} MiB, in {taken_s:.1f} s")
     print(f"{args.events / cpu_s:,.0f} events per CPU-second")
-
-
-if __name__ == "__main__":
-    main()

@@ -1,4 +1,4 @@
-"""CPU cost of InfluxDB line protocol: `python -m benchmarks.line_protocol`.
+"""CPU cost of InfluxDB line protocol: `python -m benchmarks line_protocol`.
 
 It reports the time to decode a trade into four attributes in this process, and a node's CPU time per point for several
 kinds of request. That time is counted from the first request until a query has seen the last point, so it includes the
@@ -11,14 +11,14 @@ import gzip
 import http.client
 import json
 import random
-import tempfile
 import time
 from collections.abc import Callable, Mapping
 from contextlib import closing
-from pathlib import Path
 from statistics import median
 from typing import NamedTuple
 
+from benchmarks.runner.nodes import start_node
+from benchmarks.runner.options import option
 from store.decoding.attributes import AttributeDecoder
 from store.model.byte_spans import make_spans
 from store.model.schema import Schema
@@ -66,27 +66,25 @@ VARIANTS = {
 }
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--points", type=int, default=50_000, help="number of points per variant and round")
-    parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--variant", action="append", choices=VARIANTS, help="measure only this one; can be repeated")
-    parser.add_argument("--topics", type=int, default=0, help="measure this many idle auto-created topics instead")
-    args = parser.parse_args()
-    with tempfile.TemporaryDirectory() as folder:
-        node = NodeProcess(Path(folder) / "data", environment={"TIMESPLIT_INFLUX_TOPICS_MAX": "100000"}).start()
-        try:
-            if args.topics:
-                with closing(http.client.HTTPConnection(node.http, timeout=120)) as connection:
-                    _measure_topics(node, connection, args.topics)
-                return
-            print(f"{'':<24}{'bytes':>7}{'per request':>13}{'attributes':>12}{'CPU µs/point':>14}")
-            print(f"{'decoding':<56}{1e6 * _measure_decoding():>14.2f}")
-            for name in args.variant or VARIANTS:
-                with closing(http.client.HTTPConnection(node.http, timeout=120)) as connection:
-                    _measure_writes(node, connection, name, args.points, args.rounds)
-        finally:
-            node.stop()
+OPTIONS = [
+    option("--points", type=int, default=50_000, help="number of points per variant and round"),
+    option("--rounds", type=int, default=3),
+    option("--variant", action="append", choices=VARIANTS, help="measure only this one; can be repeated"),
+    option("--topics", type=int, default=0, help="measure this many idle auto-created topics instead"),
+]
+
+
+def run(args: argparse.Namespace) -> None:
+    with start_node(environment={"TIMESPLIT_INFLUX_TOPICS_MAX": "100000"}) as node:
+        if args.topics:
+            with closing(http.client.HTTPConnection(node.http, timeout=120)) as connection:
+                _measure_topics(node, connection, args.topics)
+            return
+        print(f"{'':<24}{'bytes':>7}{'per request':>13}{'attributes':>12}{'CPU µs/point':>14}")
+        print(f"{'decoding':<56}{1e6 * _measure_decoding():>14.2f}")
+        for name in args.variant or VARIANTS:
+            with closing(http.client.HTTPConnection(node.http, timeout=120)) as connection:
+                _measure_writes(node, connection, name, args.points, args.rounds)
 
 
 def _measure_decoding() -> float:
@@ -161,7 +159,3 @@ def _send(connection: http.client.HTTPConnection, method: str, path: str, body: 
     content = response.read()
     assert response.status < 300, content
     return content
-
-
-if __name__ == "__main__":
-    main()

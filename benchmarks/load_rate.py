@@ -1,4 +1,4 @@
-"""Throughput, CPU and memory of `timesplit load`: `python -m benchmarks.load_rate [--rows 10000000]`.
+"""Throughput, CPU and memory of `timesplit load`: `python -m benchmarks load_rate [--rows 10000000]`.
 
 A separate process loads a CSV or JSON lines file of trades into a stream on a new node, which then counts them.
 """
@@ -14,7 +14,9 @@ from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
-from tests.support.server_process import NodeProcess
+from benchmarks.runner.meters import own_cpu_s, own_memory_mib
+from benchmarks.runner.nodes import start_node
+from benchmarks.runner.options import option
 
 START = datetime(2026, 1, 5, 9, 30, tzinfo=UTC)
 SCHEMA = {"symbol": "string", "price": "double", "qty": "long", "venue": "string"}
@@ -33,48 +35,34 @@ def lines(form: str, count: int) -> Iterator[str]:
             yield json.dumps(dict(zip(["time", *SCHEMA], row, strict=True))) + "\n"
 
 
-def peak_mib(pid: int) -> int:
-    status = Path(f"/proc/{pid}/status").read_text()
-    return next(int(line.split()[1]) for line in status.splitlines() if line.startswith("VmHWM")) >> 10
+OPTIONS = [
+    option("--rows", type=int, default=10_000_000),
+    option("--form", choices=["csv", "jsonl"], default="csv"),
+    option("--partitions", type=int, default=4),
+]
 
 
-def cpu_s(pid: int) -> float:
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
-
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--rows", type=int, default=10_000_000)
-    parser.add_argument("--form", choices=["csv", "jsonl"], default="csv")
-    parser.add_argument("--partitions", type=int, default=4)
-    args = parser.parse_args()
-    with tempfile.TemporaryDirectory(dir=os.environ.get("TMPDIR")) as folder:
+def run(args: argparse.Namespace) -> None:
+    with tempfile.TemporaryDirectory() as folder:
         path = Path(folder) / f"trades.{args.form}"
         with path.open("w") as file:
             file.writelines(lines(args.form, args.rows))
-        node = NodeProcess(Path(folder) / "data").start()
-        try:
+        with start_node() as node:
             node.post_json("/api/v1/topics", {"name": "trades", "partitions": args.partitions, "schema": SCHEMA})
             command = [sys.executable, "-m", "timesplit", "load", "trades", str(path), "--key", "symbol"]
-            start, node_s = time.perf_counter(), cpu_s(node.pid)
+            start, node_s = time.perf_counter(), own_cpu_s(node.pid)
             loading = subprocess.Popen(
                 [*command, "--http", node.http], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
             )
             _, status, used = os.wait4(loading.pid, 0)
-            taken_s, node_s = time.perf_counter() - start, cpu_s(node.pid) - node_s
+            taken_s, node_s = time.perf_counter() - start, own_cpu_s(node.pid) - node_s
             assert not status, f"The load failed with status {status}."
             found = node.get_json("/api/v1/topics/trades/aggregate?agg=count,sum(qty)")["rows"][0]
             assert found["count"] == args.rows, f"{found['count']} rows of {args.rows}"
             assert found["sum(qty)"] == sum(at % 1000 for at in range(args.rows))
+            peak_mib = own_memory_mib(node.pid, "VmHWM")
             cpu_us = (used.ru_utime + used.ru_stime) / args.rows * 1e6
             print(f"{args.rows:,} rows, {path.stat().st_size >> 20} MiB of {args.form}, in {taken_s:.1f} s")
             print(f"{args.rows / taken_s:,.0f} rows/s from the start of the process to its end")
             print(f"CPU of the loader: {cpu_us:.1f} us per row; memory: {used.ru_maxrss >> 10} MiB")
-            print(f"CPU of the node: {node_s / args.rows * 1e6:.1f} us per row; memory: {peak_mib(node.pid)} MiB")
-        finally:
-            node.stop()
-
-
-if __name__ == "__main__":
-    main()
+            print(f"CPU of the node: {node_s / args.rows * 1e6:.1f} us per row; memory: {peak_mib:.0f} MiB")

@@ -1,4 +1,4 @@
-"""A stream at twice the rate that sealing sustains: `python -m benchmarks.memory_bound [--bound-mib 256]`.
+"""A stream at twice the rate that sealing sustains: `python -m benchmarks memory_bound [--bound-mib 256]`.
 
 An idempotent producer first floods a stream, to find the rate that the node sustains once its memory has filled. It
 then offers twice that rate for `--seconds`, and waits whenever its queue is full. Meanwhile, a plain topic and a quiet
@@ -6,24 +6,23 @@ stream get HTTP inserts, and the quiet stream is queried. With `--string-bytes`,
 that length, and batches are compressed.
 
 A stop is the time between two acknowledgements. The memory is the peak RssAnon of the node, and of its workers, which
-the limit does not cover. The exit code is 1 after an error, a stop above a second, a wrong count or an exceeded limit.
+the limit does not cover. The target is no error, no stop above a second and no exceeded limit.
 """
 
 import argparse
 import json
 import math
-import sys
-import tempfile
 import threading
 import time
 from contextlib import suppress
-from pathlib import Path
 
 import numpy as np
 from confluent_kafka import Producer
 
-from benchmarks.sealing_rate import memory_mib
-from benchmarks.sizing import workers_mib
+from benchmarks.runner.meters import own_memory_mib, workers_mib
+from benchmarks.runner.nodes import start_node
+from benchmarks.runner.options import option
+from benchmarks.runner.results import check_target
 from tests.support.server_process import NodeProcess
 
 TOPIC = "wide"
@@ -56,7 +55,7 @@ class Bystanders:
 
     def _measure(self) -> None:
         while not self._is_over.wait(SAMPLE_S):
-            self.node_mib = max(self.node_mib, memory_mib(self.node.pid))
+            self.node_mib = max(self.node_mib, own_memory_mib(self.node.pid))
             self.workers_mib = max(self.workers_mib, sum(workers_mib(self.node.pid)))
 
     def _request(self) -> None:
@@ -106,8 +105,7 @@ class Flood:
         self.stored_count += error is None
 
 
-def measure(node: NodeProcess, args: argparse.Namespace) -> bool:
-    """Print the measurements, and return whether they meet the goals."""
+def measure(node: NodeProcess, args: argparse.Namespace) -> None:
     attributes = [f"a{number}" for number in range(args.attributes)]
     schema = {**dict.fromkeys(attributes, "long"), **({"text": "string"} if args.string_bytes else {})}
     for topic in ({"name": TOPIC, "schema": schema}, {"name": "quiet", "schema": {"n": "long"}}, {"name": "plain"}):
@@ -131,25 +129,21 @@ def measure(node: NodeProcess, args: argparse.Namespace) -> bool:
     print(f"events: {flood.sent_count:,} sent, {flood.stored_count:,} acknowledged, {counted:,} counted")
     print(f"other topics, two inserts and a query: {others.error_count} errors, {loaded} (idle: {idle})")
     print(f"memory: node {others.node_mib:.0f} of {args.bound_mib} MiB, workers {others.workers_mib:.0f} MiB")
-    is_correct = not rejected and not others.error_count and flood.sent_count == flood.stored_count == counted
-    return is_correct and flood.stop_s <= STOP_S_MAX and others.node_mib <= args.bound_mib
+    assert flood.sent_count == flood.stored_count == counted, "Events were lost or duplicated."
+    check_target(not rejected and not others.error_count, "no rejected request")
+    check_target(flood.stop_s <= STOP_S_MAX, f"no stop above {STOP_S_MAX} s")
+    check_target(others.node_mib <= args.bound_mib, f"at most {args.bound_mib} MiB")
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--bound-mib", type=int, default=256)
-    parser.add_argument("--seconds", type=float, default=60)
-    parser.add_argument("--attributes", type=int, default=30)
-    parser.add_argument("--string-bytes", type=int, default=0)
-    args = parser.parse_args()
-    with tempfile.TemporaryDirectory() as folder:
-        environment = {"TIMESPLIT_MEMORY_BYTES_MAX": str(args.bound_mib << 20)}
-        node = NodeProcess(Path(folder) / "data", environment=environment).start()
-        try:
-            sys.exit(not measure(node, args))
-        finally:
-            node.kill()
+OPTIONS = [
+    option("--bound-mib", type=int, default=256),
+    option("--seconds", type=float, default=60),
+    option("--attributes", type=int, default=30),
+    option("--string-bytes", type=int, default=0),
+]
 
 
-if __name__ == "__main__":
-    main()
+def run(args: argparse.Namespace) -> None:
+    environment = {"TIMESPLIT_MEMORY_BYTES_MAX": str(args.bound_mib << 20)}
+    with start_node(environment=environment) as node:
+        measure(node, args)

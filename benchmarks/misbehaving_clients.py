@@ -1,4 +1,4 @@
-"""Latency of a normal client among misbehaving ones: `python -m benchmarks.misbehaving_clients`.
+"""Latency of a normal client among misbehaving ones: `python -m benchmarks misbehaving_clients`.
 
 The normal client repeatedly produces a record and reads it back. It alternates between running alone and running
 alongside `--connections` others. A quarter of those each send half a request, stay silent, fetch a whole topic 200
@@ -16,13 +16,14 @@ import time
 from pathlib import Path
 from typing import NamedTuple
 
+from benchmarks.runner.options import option
 from tests.support.good_client import GoodClient
 from tests.support.hostile_node import hostile_node
 from tests.support.produce import fetch_request
 from tests.support.raw_kafka import request_frame
 from tests.support.server_process import NodeProcess
 
-TURN_S, LIFE_S = 15.0, 15.0
+LIFE_S = 15.0
 FETCH = request_frame("fetch", 11, 1, fetch_request(("good", 0, 0), bytes_max=2**31 - 1, partition_bytes_max=2**31 - 1))
 
 
@@ -36,22 +37,25 @@ class RoundTrips(NamedTuple):
         return f"median {self.median_ms:.1f} ms, 99th percentile {self.most_ms:.1f} ms"
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--connections", type=int, default=1_000)
-    parser.add_argument("--turns", type=int, default=5)
-    args = parser.parse_args()
+OPTIONS = [
+    option("--connections", type=int, default=1_000),
+    option("--turns", type=int, default=5),
+    option("--seconds", type=float, default=15, help="duration of each measurement"),
+]
+
+
+def run(args: argparse.Namespace) -> None:
     alone: list[RoundTrips] = []
     with_others: list[RoundTrips] = []
     with tempfile.TemporaryDirectory() as folder, hostile_node(Path(folder)) as hostile:
         for _ in range(args.turns):
-            alone.append(measure_round_trips(hostile.node))
+            alone.append(measure_round_trips(hostile.node, args.seconds))
             others = multiprocessing.get_context("spawn").Process(
                 target=misbehave, args=(hostile.plain, args.connections), daemon=True
             )
             others.start()
             time.sleep(3)
-            with_others.append(measure_round_trips(hostile.node))
+            with_others.append(measure_round_trips(hostile.node, args.seconds))
             print(
                 f"alone: {alone[-1]}; with {hostile.node.metric('timesplit_kafka_connections'):.0f} others:"
                 f" {with_others[-1]}"
@@ -67,9 +71,9 @@ def main() -> None:
     print(f"the node grew by {max(one.growth_bytes for one in with_others) >> 20} MiB")
 
 
-def measure_round_trips(node: NodeProcess) -> RoundTrips:
+def measure_round_trips(node: NodeProcess, seconds: float) -> RoundTrips:
     with GoodClient(node, "good") as good:
-        time.sleep(TURN_S)
+        time.sleep(seconds)
     taken_ms = sorted(good.rounds_ms)
     return RoundTrips(statistics.median(taken_ms), taken_ms[len(taken_ms) * 99 // 100], good.growth_bytes)
 
@@ -103,6 +107,3 @@ async def misbehave_forever(address: str, kind: str) -> None:
 
 
 KINDS = ("half a request", "silent", "never reads", "byte by byte")
-
-if __name__ == "__main__":
-    main()

@@ -1,23 +1,23 @@
-"""Leader elections under overload: `python -m benchmarks.overload [--seconds 600] [--times 5] [--size 1000]`.
+"""Leader elections under overload: `python -m benchmarks overload [--seconds 600] [--times 5] [--size 1000]`.
 
 One librdkafka process first measures the throughput of three nodes (`--size` bytes per record, acks=all). Then
 `--times` such processes produce for `--seconds`, each with as many records in flight as the client allows. Small
 records save disk space, which must hold three copies of everything. The output shows the rates, the failed records, and
-the increase of each Raft group's term. The exit code is 1 if any term increased.
+the increase of each Raft group's term. The exit code is 3 if any term increased.
 """
 
 import argparse
 import multiprocessing
 import os
-import sys
-import tempfile
 import time
 from multiprocessing.queues import Queue
-from pathlib import Path
 
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
+from benchmarks.runner.nodes import start_cluster
+from benchmarks.runner.options import option
+from benchmarks.runner.results import check_target
 from tests.support.server_cluster import ProcessCluster
 
 TOPIC, PARTITIONS = "overload", 6
@@ -71,25 +71,22 @@ def read_terms(cluster: ProcessCluster) -> dict[int, int]:
     return {shard["shard_id"]: shard["term"] for shard in response["shards"]}
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--seconds", type=float, default=600)
-    parser.add_argument("--times", type=int, default=5)
-    parser.add_argument("--size", type=int, default=1_000)
-    args = parser.parse_args()
-    with tempfile.TemporaryDirectory() as folder, ProcessCluster(Path(folder)) as cluster:
-        cluster.start()
+OPTIONS = [
+    option("--seconds", type=float, default=600),
+    option("--times", type=int, default=5),
+    option("--size", type=int, default=1_000),
+]
+
+
+def run(args: argparse.Namespace) -> None:
+    with start_cluster() as cluster:
         admin = AdminClient({"bootstrap.servers": cluster.kafka})
         admin.create_topics([NewTopic(TOPIC, PARTITIONS, 3)])[TOPIC].result(30)
-        sustainable, _ = run_producers(cluster.kafka, args.size, 10, 1)
+        sustainable, _ = run_producers(cluster.kafka, args.size, min(10, args.seconds), 1)
         before = read_terms(cluster)
         rate, failed = run_producers(cluster.kafka, args.size, args.seconds, args.times)
         after = read_terms(cluster)
     increases = {shard: after[shard] - term for shard, term in before.items() if after[shard] != term}
     print(f"one client {sustainable:.0f} MB/s; {args.times} clients for {args.seconds:.0f} s: {rate:.0f} MB/s, ")
     print(f"{failed} records failed; term increases: {increases or 'none'} in {len(before)} groups")
-    sys.exit(bool(increases))
-
-
-if __name__ == "__main__":
-    main()
+    check_target(not increases, "no election")

@@ -1,4 +1,4 @@
-"""Consumer throughput from packs, compared with Apache Kafka: `python -m benchmarks.pack_reads`.
+"""Consumer throughput from packs, compared with Apache Kafka: `python -m benchmarks pack_reads`.
 
 Each system has one topic with 64 partitions. Our node keeps only 16 MiB of log, so that packs serve the reads. The
 systems alternate in two cases:
@@ -14,18 +14,17 @@ import argparse
 import json
 import random
 import statistics
-import tempfile
 import time
-from pathlib import Path
 from typing import NamedTuple
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
+from benchmarks.runner.nodes import start_node
+from benchmarks.runner.options import option
 from benchmarks.systems.apache_kafka import ApacheKafka
 from sharding.maintenance.disk_usage import measure_used_bytes
 from tests.support.polling import wait_until
-from tests.support.server_process import NodeProcess
 
 TOPIC, PARTITIONS, RECORD_BYTES = "old", 64, 1_000
 LOG_KEEP_BYTES = 16 << 20
@@ -42,33 +41,31 @@ class Rates(NamedTuple):
     all: float
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--mb", type=int, default=2_000, help="size of the topic in MB")
-    parser.add_argument("--lone", type=int, default=8, help="number of partitions to read one at a time")
-    parser.add_argument("--runs", type=int, default=3)
-    args = parser.parse_args()
+OPTIONS = [
+    option("--mb", type=int, default=2_000, help="size of the topic in MB"),
+    option("--lone", type=int, default=8, help="number of partitions to read one at a time"),
+    option("--runs", type=int, default=3),
+]
+
+
+def run(args: argparse.Namespace) -> None:
     count = args.mb * 1_000_000 // RECORD_BYTES // PARTITIONS
-    with tempfile.TemporaryDirectory() as folder, ApacheKafka() as kafka:
-        node = NodeProcess(Path(folder) / "data", environment=LOG).start()
-        try:
-            addresses = {"ours": node.kafka, "Kafka": kafka.address}
-            for name, address in addresses.items():
-                print(f"{name}: {write(address, count):.0f} MB/s written", flush=True)
-            wait_until(
-                lambda: measure_used_bytes(node.data / "shards") <= 7 * LOG_KEEP_BYTES,
-                what="packs",
-                deadline_s=DEADLINE_S,
-            )
-            runs: dict[str, list[Rates]] = {name: [] for name in addresses}
-            for turn in range(args.runs):
-                for name in sorted(addresses, reverse=bool(turn % 2)):
-                    lone = sum(read(addresses[name], [one], count) for one in range(args.lone))
-                    all_s = read(addresses[name], range(PARTITIONS), count)
-                    megabytes = count * RECORD_BYTES / 1e6
-                    runs[name].append(Rates(args.lone * megabytes / lone, PARTITIONS * megabytes / all_s))
-        finally:
-            node.kill()
+    with ApacheKafka() as kafka, start_node(environment=LOG) as node:
+        addresses = {"ours": node.kafka, "Kafka": kafka.address}
+        for name, address in addresses.items():
+            print(f"{name}: {write(address, count):.0f} MB/s written", flush=True)
+        wait_until(
+            lambda: measure_used_bytes(node.data / "shards") <= 7 * LOG_KEEP_BYTES,
+            what="packs",
+            deadline_s=DEADLINE_S,
+        )
+        runs: dict[str, list[Rates]] = {name: [] for name in addresses}
+        for turn in range(args.runs):
+            for name in sorted(addresses, reverse=bool(turn % 2)):
+                lone = sum(read(addresses[name], [one], count) for one in range(args.lone))
+                all_s = read(addresses[name], range(PARTITIONS), count)
+                megabytes = count * RECORD_BYTES / 1e6
+                runs[name].append(Rates(args.lone * megabytes / lone, PARTITIONS * megabytes / all_s))
     ours, theirs = (Rates(*map(statistics.median, zip(*runs[name], strict=True))) for name in addresses)
     print(f"lone: ours {ours.lone:.0f} MB/s, Kafka {theirs.lone:.0f} MB/s, ratio {ours.lone / theirs.lone:.2f}")
     print(f"all: ours {ours.all:.0f} MB/s, Kafka {theirs.all:.0f} MB/s, ratio {ours.all / theirs.all:.2f}")
@@ -126,7 +123,3 @@ def read(address: str, partitions: "range | list[int]", count: int) -> float:
     took_s = time.perf_counter() - start
     consumer.close()
     return took_s
-
-
-if __name__ == "__main__":
-    main()

@@ -1,4 +1,4 @@
-"""Throughput and CPU of the transport between nodes: `python -m benchmarks.peer_transport`.
+"""Throughput and CPU of the transport between nodes: `python -m benchmarks peer_transport`.
 
 Sender and receiver are separate processes on loopback. The JSON output gives the throughput and the CPU per frame on
 each side, without TLS, with TLS, and as their ratio. The values are medians of alternating runs.
@@ -18,6 +18,7 @@ from typing import Protocol
 
 import uvloop
 
+from benchmarks.runner.options import option
 from raft.clock import LoopClock
 from raft.configuration import Peer
 from raft.interfaces import NodeId
@@ -135,10 +136,11 @@ def measure(keys: Path | None) -> dict[str, float]:
     return metrics
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--rounds", type=int, default=5)
-    rounds: int = parser.parse_args().rounds
+OPTIONS = [option("--rounds", type=int, default=5)]
+
+
+def run(args: argparse.Namespace) -> None:
+    rounds: int = args.rounds
     runs: dict[str, list[dict[str, float]]] = {"plain": [], "tls": []}
     with tempfile.TemporaryDirectory() as folder:
         create_authority(Path(folder), (1, 2), days=1)
@@ -153,7 +155,3 @@ def main() -> None:
     ]
     report["tls_by_plain"] = {name: round(median(one[name] for one in ratios), 2) for name in ratios[0]}
     print(json.dumps(report, indent=2))
-
-
-if __name__ == "__main__":
-    main()

@@ -1,4 +1,4 @@
-"""Small produce requests, compared with Apache Kafka: `python -m benchmarks.pipelined_requests [--rounds 30]`.
+"""Small produce requests, compared with Apache Kafka: `python -m benchmarks pipelined_requests [--rounds 30]`.
 
 One node and one broker alternate, with `acks=all` and records of 100 bytes. Timesplit syncs each record to disk before
 it responds. Kafka does so for a topic with `flush.messages=1`, and uses only the page cache for a second topic with
@@ -12,7 +12,6 @@ over the rounds, after some warm-up rounds for the JVM.
 import argparse
 import os
 import statistics
-import tempfile
 import time
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -24,9 +23,9 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from benchmarks.against_kafka import wait_until_writable
 from benchmarks.produce_rate import Load, push
-from benchmarks.runner.interpreter import describe_interpreter
+from benchmarks.runner.nodes import start_node
+from benchmarks.runner.options import option
 from benchmarks.systems.apache_kafka import ApacheKafka
-from tests.support.server_process import NodeProcess
 
 T = TypeVar("T")
 RECORD_BYTES = 100
@@ -72,9 +71,9 @@ def measure_disk(path: Path) -> float:
 def run_alternating(measures: Mapping[str, Callable[[], T]], rounds: int) -> list[dict[str, T]]:
     found = [
         {name: measures[name]() for name in sorted(measures, reverse=bool(number % 2))}
-        for number in range(WARM_ROUNDS + rounds)
+        for number in range(min(WARM_ROUNDS, rounds) + rounds)
     ]
-    return found[WARM_ROUNDS:]
+    return found[-rounds:]
 
 
 def compare_times(sides: Mapping[str, Side], folder: Path, rounds: int) -> None:
@@ -105,32 +104,24 @@ def compare_rates(sides: Mapping[str, Side], rounds: int) -> None:
         print(f"| {name} | {rate:,.0f} | {cpu_us:.0f} µs | {ratio:.2f} times that rate |")
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--rounds", type=int, default=30)
-    rounds = parser.parse_args().rounds
-    print(describe_interpreter())
-    with tempfile.TemporaryDirectory() as folder, ApacheKafka() as kafka:
-        node = NodeProcess(Path(folder) / "data").start()
-        try:
-            node.post_json("/api/v1/topics", {"name": "durable", "partitions": 1})
-            admin = AdminClient(kafka.client)
-            topics = [NewTopic("durable", 1, 1, config={"flush.messages": "1"}), NewTopic("cached", 1, 1)]
-            for made in admin.create_topics(topics).values():
-                made.result(30)
-            sides = {
-                OURS: Side(node.kafka, node.pid, "durable"),
-                "Kafka with fsync": Side(kafka.address, kafka.pid, "durable"),
-                "Kafka without fsync": Side(kafka.address, kafka.pid, "cached"),
-            }
-            for side in sides.values():
-                wait_until_writable(side.address, side.topic)
-            # Measure the rates first, because that warms up the JVM.
-            compare_rates(sides, rounds)
-            compare_times(sides, Path(folder), rounds)
-        finally:
-            node.stop()
+OPTIONS = [option("--rounds", type=int, default=30)]
 
 
-if __name__ == "__main__":
-    main()
+def run(args: argparse.Namespace) -> None:
+    rounds = args.rounds
+    with ApacheKafka() as kafka, start_node() as node:
+        node.post_json("/api/v1/topics", {"name": "durable", "partitions": 1})
+        admin = AdminClient(kafka.client)
+        topics = [NewTopic("durable", 1, 1, config={"flush.messages": "1"}), NewTopic("cached", 1, 1)]
+        for made in admin.create_topics(topics).values():
+            made.result(30)
+        sides = {
+            OURS: Side(node.kafka, node.pid, "durable"),
+            "Kafka with fsync": Side(kafka.address, kafka.pid, "durable"),
+            "Kafka without fsync": Side(kafka.address, kafka.pid, "cached"),
+        }
+        for side in sides.values():
+            wait_until_writable(side.address, side.topic)
+        # Measure the rates first, because that warms up the JVM.
+        compare_rates(sides, rounds)
+        compare_times(sides, node.data.parent, rounds)

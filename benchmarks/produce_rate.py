@@ -1,4 +1,4 @@
-"""Produce rate compared with another checkout: `python -m benchmarks.produce_rate --base CHECKOUT`.
+"""Produce rate compared with another version: `python -m benchmarks produce_rate [--base COMMIT]`.
 
 One node of each checkout runs in alternation, with a plain topic of one partition and durable writes. Requests are
 prebuilt, so that the client costs little. The output gives the median ratios to the base for requests per second and
@@ -10,18 +10,19 @@ import selectors
 import socket
 import statistics
 import struct
-import tempfile
 import time
 from collections.abc import Mapping
 from contextlib import ExitStack
-from pathlib import Path
 from typing import NamedTuple
 
-from benchmarks.runner.interpreter import describe_interpreter
+from benchmarks.runner.baseline import BASE_OPTION, prepare_baseline
 from benchmarks.runner.meters import cpu_s_by_pid
+from benchmarks.runner.nodes import start_node
+from benchmarks.runner.options import option
 from gateway.wire.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tests.support.last_release import ROOT
 from tests.support.raw_kafka import batch_of, request_frame
-from tests.support.server_process import NodeProcess, node_of_checkout
+from tests.support.server_process import NodeProcess
 
 TOPIC, VERSION = "bench", 9
 # Offsets in a response of that version for one partition: the length of the topic's name plus one, and the error code
@@ -52,34 +53,23 @@ class Rate(NamedTuple):
     cpu_us: float
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--base", type=Path, required=True, help="the checkout to compare with")
-    parser.add_argument("--rounds", type=int, default=24)
-    parser.add_argument("--loads", type=int, default=len(LOADS), help="number of workloads to run, smallest first")
-    parser.add_argument("--seconds", type=float, default=0.5, help="duration of each measurement")
-    args = parser.parse_args()
-    print(describe_interpreter())
-    base, this = args.base.absolute(), Path(__file__).parents[1]
-    for checkout in (base, this):
-        check_kernel(checkout)
-    with tempfile.TemporaryDirectory() as folder:
-        checkouts = {"base": base, "this": this, "base again": base}
-        nodes = {name: node_of_checkout(Path(folder) / name, checkout) for name, checkout in checkouts.items()}
-        try:
-            for node in nodes.values():
-                node.start().post_json("/api/v1/topics", {"name": TOPIC, "partitions": 1})
-            for load in LOADS[: args.loads]:
-                compare(load, nodes, args.rounds, args.seconds)
-        finally:
-            for node in nodes.values():
-                node.kill()
+OPTIONS = [
+    BASE_OPTION,
+    option("--rounds", type=int, default=24),
+    option("--loads", type=int, default=len(LOADS), help="number of workloads to run, smallest first"),
+    option("--seconds", type=float, default=0.5, help="duration of each measurement"),
+]
 
 
-def check_kernel(checkout: Path) -> None:
-    """Exit if a checkout has not compiled its kernel, because its node would silently use the Python fallback."""
-    if (checkout / "store" / "native").exists() and not any((checkout / "store").rglob("_kernel*.so")):
-        raise SystemExit(f"{checkout} has no compiled kernel. Run `python setup.py build_ext --inplace` there.")
+def run(args: argparse.Namespace) -> None:
+    base = prepare_baseline(args.base)
+    with ExitStack() as stack:
+        sources = {"base": base, "this": ROOT, "base again": base}
+        nodes = {name: stack.enter_context(start_node(source=source)) for name, source in sources.items()}
+        for node in nodes.values():
+            node.post_json("/api/v1/topics", {"name": TOPIC, "partitions": 1})
+        for load in LOADS[: args.loads]:
+            compare(load, nodes, args.rounds, args.seconds)
 
 
 def compare(load: Load, nodes: Mapping[str, NodeProcess], rounds: int, seconds: float) -> None:
@@ -137,7 +127,3 @@ def _count_responses(data: bytes) -> tuple[int, bytes]:
         assert not code, f"A produce request failed with error code {code}."
         count, data = count + 1, data[end:]
     return count, data
-
-
-if __name__ == "__main__":
-    main()

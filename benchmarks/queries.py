@@ -1,4 +1,4 @@
-"""Query latency over a large history, compared with DuckDB on the same files: `python -m benchmarks.queries`.
+"""Query latency over a large history, compared with DuckDB on the same files: `python -m benchmarks queries`.
 
 The node serves 10,000,000 events from `benchmarks.large_topic`, or the existing directory `--data`. Each query goes
 alternately to the node over HTTP and to an in-process DuckDB, with a new time range in each round, and both must return
@@ -28,7 +28,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from benchmarks.large_topic import TOPIC, generate_topic
-from benchmarks.sealing_rate import cpu_seconds
+from benchmarks.runner.meters import cpu_s_by_pid
+from benchmarks.runner.nodes import start_node
+from benchmarks.runner.options import option
 from benchmarks.workloads.synthetic_trades import Trades
 from store.model.events import TimeRange
 from tests.support.server_process import NodeProcess
@@ -264,9 +266,8 @@ def open_duckdb(data: Path) -> Callable[[BenchmarkQuery, TimeRange], pa.Table]:
     return lambda query, span: database.sql(query.statement(span)).to_arrow_table()
 
 
-def run(data: Path, args: argparse.Namespace) -> None:
-    node = NodeProcess(data).start()
-    try:
+def measure(data: Path, args: argparse.Namespace) -> None:
+    with start_node(data) as node:
         history, rng = get_history_range(node), np.random.default_rng(1)
 
         def spans(share: float) -> TimeRange:
@@ -276,7 +277,7 @@ def run(data: Path, args: argparse.Namespace) -> None:
 
         connection = Connection(node.http)
         sides = (
-            Side(connection.execute, lambda: cpu_seconds(node.pid) + time.process_time()),
+            Side(connection.execute, lambda: cpu_s_by_pid([node.pid]) + time.process_time()),
             Side(open_duckdb(data), time.process_time),
         )
         print("| ms | node: median | p99 | CPU | DuckDB: median | p99 | CPU | ratio | CPU ratio |")
@@ -285,8 +286,6 @@ def run(data: Path, args: argparse.Namespace) -> None:
         for query in chosen:
             compare(query, sides, spans, args.rounds, args.seconds)
         measure_first_queries(node, aggregate_query(0.1), spans, args.starts)
-    finally:
-        node.stop()
 
 
 def _length_ms(span: TimeRange) -> int:
@@ -305,24 +304,20 @@ def _within(span: TimeRange) -> str:
     return f"{TOPIC}._ts >= TIMESTAMPTZ '{first}' AND {TOPIC}._ts < TIMESTAMPTZ '{end}'"
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--events", type=int, default=10_000_000)
-    parser.add_argument(
-        "--data", type=Path, default=None, help="a data directory of benchmarks.large_topic; default: generate one"
-    )
-    parser.add_argument("--rounds", type=int, default=100, help="maximum rounds per query")
-    parser.add_argument("--seconds", type=float, default=10.0, help="approximate time per query")
-    parser.add_argument("--only", default="", help="run only the queries whose names match this regular expression")
-    parser.add_argument("--starts", type=int, default=3)
-    args = parser.parse_args()
+OPTIONS = [
+    option("--events", type=int, default=10_000_000),
+    option("--data", type=Path, default=None, help="a data directory of benchmarks.large_topic; default: generate one"),
+    option("--rounds", type=int, default=100, help="maximum rounds per query"),
+    option("--seconds", type=float, default=10.0, help="approximate time per query"),
+    option("--only", default="", help="run only the queries whose names match this regular expression"),
+    option("--starts", type=int, default=3),
+]
+
+
+def run(args: argparse.Namespace) -> None:
     if args.data is not None:
-        run(args.data, args)
+        measure(args.data, args)
         return
     with tempfile.TemporaryDirectory() as folder:
         generate_topic(Path(folder) / "data", Trades(count=args.events))
-        run(Path(folder) / "data", args)
-
-
-if __name__ == "__main__":
-    main()
+        measure(Path(folder) / "data", args)

@@ -1,6 +1,6 @@
 """CPU and latency of three-member Raft groups: three processes over TCP, each with its own files and fdatasync.
 
-    python -m benchmarks.raft_cluster [--directory DIR] [--seconds 2] [--times 3] [--only NAME]
+    python -m benchmarks raft_cluster [--seconds 2] [--times 3] [--only NAME]
         [--ours-only | --idle-only]
 
 The leader's process runs a closed loop with N proposals in flight. Each is replaced when it is applied, which means
@@ -17,23 +17,25 @@ import os
 import subprocess
 import sys
 import tempfile
+import time
 from collections.abc import Callable, Generator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from random import Random
 from statistics import median
+from typing import Protocol
 
 import uvloop
 
-from benchmarks.raft_log import ClosedLoop
-from benchmarks.runner.interpreter import describe_interpreter
+from benchmarks.runner.meters import own_cpu_s
+from benchmarks.runner.options import option
 from benchmarks.systems.replication_floor import FloorGroup, FloorNode
 from raft.clock import LoopClock
 from raft.configuration import Peer
 from raft.group import Group
 from raft.host import RaftHost
-from raft.interfaces import Buffer, GroupId, Index, LogPosition, NodeId, Term
+from raft.interfaces import Buffer, GroupId, Index, LogPosition, NodeId, Proposal, Role, RoleChange, Term
 from raft.settings import RaftSettings
 from raft.storage.disk import LocalDisk
 from raft.transport.interfaces import PeerAddress
@@ -43,7 +45,7 @@ from tests.support.ports import free_ports
 
 KIB = 1024
 NODES = (1, 2, 3)
-TICKS_PER_S = os.sysconf("SC_CLK_TCK")
+MEMBER_CODE = "import sys; from benchmarks.raft_cluster import run_member; run_member(sys.argv[1])"
 IDLE_GROUPS = 64
 START_DEADLINE_S = 30.0
 
@@ -66,14 +68,44 @@ CASES = (
 )
 
 
-class LeadersLoop(ClosedLoop):
-    """A closed loop that ignores applied entries on followers, which have proposed nothing."""
+class Log(Protocol):
+    def propose(self, body: Sequence[Buffer]) -> Proposal: ...
 
-    leads_here = False
+
+class ClosedLoop:
+    """A state machine that proposes the next entry when one is applied."""
+
+    def __init__(self, body: Sequence[Buffer]) -> None:
+        self.body = body
+        self.group: Log | None = None
+        self.is_running = False
+        self.leads = asyncio.Event()
+        self.began: dict[Index, float] = {}
+        self.took: list[float] = []
+        self.leads_here = False
+
+    def restore(self, state: bytes) -> None:
+        raise AssertionError(f"A new log cannot have a checkpoint, but got one of {len(state)} bytes.")
+
+    def on_role(self, change: RoleChange) -> None:
+        if change.role is Role.LEADER:
+            self.leads.set()
+
+    def on_persisted(self, term: Term, index: Index) -> None:
+        pass
 
     def apply(self, term: Term, index: Index, body: Sequence[Buffer], log_position: LogPosition) -> None:
-        if self.began:
-            super().apply(term, index, body, log_position)
+        if not self.began:  # A follower has proposed nothing.
+            return
+        self.took.append(time.perf_counter() - self.began.pop(index))
+        if self.is_running:
+            self.propose()
+
+    def propose(self) -> None:
+        assert self.group is not None
+        start = time.perf_counter()
+        index = self.group.propose(self.body).index
+        self.began[index] = start
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,38 +116,33 @@ class Measurement:
     cpu_us: list[float]  # Per node, the leader first.
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--directory", default=None, help="where to write (default: the temporary directory)")
-    parser.add_argument("--seconds", type=float, default=2.0, help="duration of each measurement")
-    parser.add_argument("--times", type=int, default=3, help="measurements per case, alternating with the floor")
-    parser.add_argument("--only", default=None, choices=[case.name for case in CASES])
-    only = parser.add_mutually_exclusive_group()
-    only.add_argument("--ours-only", action="store_true", help="without the floor")
-    only.add_argument("--idle-only", action="store_true")
-    parser.add_argument("--member", type=json.loads, default=None, help=argparse.SUPPRESS)
-    options = parser.parse_args()
-    if options.member is not None:
-        uvloop.run(member(**options.member))
-        return
-    print(describe_interpreter())
-    if not options.idle_only:
+OPTIONS = [
+    option("--seconds", type=float, default=2.0, help="duration of each measurement"),
+    option("--times", type=int, default=3, help="measurements per case, alternating with the floor"),
+    option("--only", default=None, choices=[case.name for case in CASES]),
+    option("--ours-only", action="store_true", help="without the floor"),
+    option("--idle-only", action="store_true"),
+]
+
+
+def run(args: argparse.Namespace) -> None:
+    if not args.idle_only:
         print("case            |   entries/s   MB/s  p50 ms  p99 ms | CPU us: leader  others     all | ratio")
         for case in CASES:
-            if options.only in {None, case.name}:
-                compare(case, options.directory, options.seconds, options.times, with_floor=not options.ours_only)
-    if options.only is None:
-        percent = measure_idle(options.directory, options.seconds)
+            if args.only in {None, case.name}:
+                compare(case, args.seconds, args.times, with_floor=not args.ours_only)
+    if args.only is None:
+        percent = measure_idle(args.seconds)
         print(f"{IDLE_GROUPS} idle groups: {percent:.1f} % of a core, three nodes together")
 
 
-def compare(case: Case, directory: str | None, seconds: float, times: int, *, with_floor: bool) -> None:
+def compare(case: Case, seconds: float, times: int, *, with_floor: bool) -> None:
     ours: list[Measurement] = []
     floor: list[Measurement] = []
     for _ in range(times):
-        ours.append(measure(case, directory, seconds, is_floor=False))
+        ours.append(measure(case, seconds, is_floor=False))
         if with_floor:
-            floor.append(measure(case, directory, seconds, is_floor=True))
+            floor.append(measure(case, seconds, is_floor=True))
     print(format_row("ours", case, ours), end="")
     if with_floor:
         ratio = median(sum(one.cpu_us) / sum(base.cpu_us) for one, base in zip(ours, floor, strict=True))
@@ -134,50 +161,49 @@ def format_row(who: str, case: Case, measured: Sequence[Measurement]) -> str:
     )
 
 
-def measure(case: Case, directory: str | None, seconds: float, *, is_floor: bool) -> Measurement:
+def measure(case: Case, seconds: float, *, is_floor: bool) -> Measurement:
     arguments = {"groups": case.groups, "entry_bytes": case.entry_bytes, "in_flight": case.in_flight}
-    with members(directory, seconds=seconds, is_floor=is_floor, **arguments) as processes:
+    with members(seconds=seconds, is_floor=is_floor, **arguments) as processes:
         leader = processes[0]
         assert leader.stdout is not None
         assert leader.stdout.readline() == "begin\n"
-        before = [cpu_s(process) for process in processes]
+        before = [own_cpu_s(process.pid) for process in processes]
         result = json.loads(leader.stdout.readline())
-        used = [cpu_s(process) - start for process, start in zip(processes, before, strict=True)]
+        used = [own_cpu_s(process.pid) - start for process, start in zip(processes, before, strict=True)]
     cpu_us = [seconds_used * 1e6 / result["count"] for seconds_used in used]
     return Measurement(result["count"] / result["wall_s"], result["p50_ms"], result["p99_ms"], cpu_us)
 
 
-def measure_idle(directory: str | None, seconds: float) -> float:
+def measure_idle(seconds: float) -> float:
     """Return the percent of a core that idle groups use, with their leaders spread over all nodes."""
-    with members(directory, seconds=2 * seconds, groups=IDLE_GROUPS, entry_bytes=0, in_flight=0) as processes:
+    with members(seconds=2 * seconds, groups=IDLE_GROUPS, entry_bytes=0, in_flight=0) as processes:
         leader = processes[0]
         assert leader.stdout is not None
         assert leader.stdout.readline() == "begin\n"
-        before = sum(cpu_s(process) for process in processes)
+        before = sum(own_cpu_s(process.pid) for process in processes)
         result = json.loads(leader.stdout.readline())
-        return (sum(cpu_s(process) for process in processes) - before) / result["wall_s"] * 100
-
-
-def cpu_s(process: "subprocess.Popen[str]") -> float:
-    fields = Path(f"/proc/{process.pid}/stat").read_text().rsplit(")", 1)[1].split()
-    return (int(fields[11]) + int(fields[12])) / TICKS_PER_S
+        return (sum(own_cpu_s(process.pid) for process in processes) - before) / result["wall_s"] * 100
 
 
 @contextmanager
-def members(directory: str | None, **arguments: float) -> "Generator[list[subprocess.Popen[str]]]":
-    with tempfile.TemporaryDirectory(dir=directory) as folder:
+def members(**arguments: float) -> "Generator[list[subprocess.Popen[str]]]":
+    with tempfile.TemporaryDirectory() as folder:
         ports = free_ports(len(NODES))
         processes: list[subprocess.Popen[str]] = []
         try:
             for node in NODES:
                 own = json.dumps({"node": node, "ports": ports, "directory": f"{folder}/{node}", **arguments})
-                command = [sys.executable, "-m", "benchmarks.raft_cluster", "--member", own]
+                command = [sys.executable, "-c", MEMBER_CODE, own]
                 processes.append(subprocess.Popen(command, stdout=subprocess.PIPE, stdin=subprocess.PIPE, text=True))
             yield processes
         finally:
             for process in processes:
                 process.kill()
                 process.communicate()
+
+
+def run_member(arguments: str) -> None:
+    uvloop.run(member(**json.loads(arguments)))
 
 
 async def member(
@@ -191,7 +217,7 @@ async def member(
     seconds: float,
     is_floor: bool = False,
 ) -> None:
-    loops = [LeadersLoop([os.urandom(entry_bytes)]) for _ in range(groups)]
+    loops = [ClosedLoop([os.urandom(entry_bytes)]) for _ in range(groups)]
     async with asyncio.timeout(START_DEADLINE_S):
         if is_floor:
             advance = await floor_member(node, ports, directory, loops)
@@ -222,7 +248,7 @@ async def member(
 
 
 async def raft_member(
-    node: int, ports: list[int], directory: str, loops: Sequence[LeadersLoop], *, spread_leaders: bool
+    node: int, ports: list[int], directory: str, loops: Sequence[ClosedLoop], *, spread_leaders: bool
 ) -> Callable[[], None]:
     """Open the groups, and wait until all have a leader. Node 1 leads those that get proposals."""
     everyone = [Peer(NodeId(one), f"disk-{one}") for one in NODES]
@@ -267,7 +293,7 @@ async def until(condition: Callable[[], bool]) -> None:
     await is_met.wait()
 
 
-async def floor_member(node: int, ports: list[int], directory: str, loops: Sequence[LeadersLoop]) -> Callable[[], None]:
+async def floor_member(node: int, ports: list[int], directory: str, loops: Sequence[ClosedLoop]) -> Callable[[], None]:
     """Start a floor node, and wait until it is connected."""
     floor = FloorNode(node, Path(directory))
     for number, loop in enumerate(loops):
@@ -275,7 +301,3 @@ async def floor_member(node: int, ports: list[int], directory: str, loops: Seque
         floor.groups.append(loop.group)
     await floor.start(ports)
     return floor.advance
-
-
-if __name__ == "__main__":
-    main()

@@ -1,4 +1,4 @@
-"""Attribute decoding cost of Avro and Protobuf, compared with JSON: `python -m benchmarks.registry_values`.
+"""Attribute decoding cost of Avro and Protobuf, compared with JSON: `python -m benchmarks registry_values`.
 
 Reports the minimum user time per value over all turns, on one thread. Values have at least seven fields, of which four
 are declared.
@@ -10,6 +10,7 @@ import resource
 import tempfile
 from pathlib import Path
 
+from benchmarks.runner.options import option
 from store.decoding.attributes import AttributeDecoder
 from store.decoding.schema_cache import SchemaKind
 from store.model.byte_spans import make_spans
@@ -25,11 +26,13 @@ WRITER_SCHEMAS = {
 }
 
 
-def main() -> None:
-    options = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    options.add_argument("--values", type=int, default=20_000, help="rounded down to thousands")
-    options.add_argument("--turns", type=int, default=5)
-    args = options.parse_args()
+OPTIONS = [
+    option("--values", type=int, default=20_000, help="rounded down to thousands"),
+    option("--turns", type=int, default=5),
+]
+
+
+def run(args: argparse.Namespace) -> None:
     with tempfile.TemporaryDirectory() as folder:
         known = registered(Path(folder), WRITER_SCHEMAS)
         for form in (as_json, as_avro, as_protobuf):
@@ -59,7 +62,3 @@ def as_avro(number: int) -> bytes:
 def as_protobuf(number: int) -> bytes:
     more = {"price": {"value": number / 4}, "side": 0, "at": {"seconds": T0_S}}
     return prefix(8) + protobuf(trade_file(), "acme.Trade", {**common_fields(number), **more}, b"\x02\x02")
-
-
-if __name__ == "__main__":
-    main()

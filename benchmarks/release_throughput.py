@@ -1,4 +1,4 @@
-"""Produce throughput of three nodes, relative to the last release: `python -m benchmarks.release_throughput`.
+"""Produce throughput of three nodes, relative to the last release: `python -m benchmarks release_throughput`.
 
 The rows and the client are those of `benchmarks.against_kafka --rf 3`. Three clusters alternate: this version, the
 release, and the release again, which shows the noise. Each cell has the median and the range over the rounds of a
@@ -7,14 +7,13 @@ cluster's MB/s divided by the release's, and then the median ratio of their CPU 
 
 import argparse
 import statistics
-import tempfile
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
-from pathlib import Path
 
 from benchmarks.against_kafka import ROWS, Side, Speed, measure
-from benchmarks.release_cpu import build_release, start_cluster
-from benchmarks.runner.interpreter import describe_interpreter
+from benchmarks.runner.baseline import BASE_OPTION, prepare_baseline
+from benchmarks.runner.nodes import start_cluster
+from benchmarks.runner.options import option
 from tests.support.last_release import ROOT
 
 NODE_COUNT = 3
@@ -38,23 +37,21 @@ def format_cell(rounds: Sequence[Mapping[str, Speed]], name: str) -> str:
     return f"{statistics.median(rates):.2f} ({min(rates):.2f} to {max(rates):.2f}), CPU {cpu:.2f}"
 
 
-def main(arguments: list[str] | None = None) -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--rounds", type=int, default=9)
-    parser.add_argument("--mb", type=int, default=150, help="size of each run; a quarter of it for small records")
-    args = parser.parse_args(arguments)
-    print(describe_interpreter())
-    with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
-        release, sides = build_release(Path(folder)), dict[str, Side]()
+OPTIONS = [
+    option("--rounds", type=int, default=9),
+    option("--mb", type=int, default=150, help="size of each run; a quarter of it for small records"),
+    BASE_OPTION,
+]
+
+
+def run(args: argparse.Namespace) -> None:
+    with ExitStack() as stack:
+        release, sides = prepare_baseline(args.base), dict[str, Side]()
         for name, source in {BASE: release, "current": ROOT, "control": release}.items():
-            cluster = start_cluster(stack, source, NODE_COUNT)
+            cluster = stack.enter_context(start_cluster(NODE_COUNT, source=source))
             sides[name] = Side({"bootstrap.servers": cluster.kafka}, [node.pid for node in cluster.running])
         print("| Records | This version | The release again |\n|---|---|---|")
         for size, acks in ROWS:
             rounds = measure_rounds(sides, size, acks, args)
             cells = " | ".join(format_cell(rounds, name) for name in ("current", "control"))
             print(f"| {size} B `acks={acks}` | {cells} |", flush=True)
-
-
-if __name__ == "__main__":
-    main()

@@ -1,4 +1,4 @@
-"""Produce latency with a stalled object store, and the cost of uploads: `python -m benchmarks.remote_produce`.
+"""Produce latency with a stalled object store, and the cost of uploads: `python -m benchmarks remote_produce`.
 
 Each run starts a new node, and sends records with `acks=all` at a fixed rate, one per request. The variants take turns,
 in reverse order in every other round, and each p99 is divided by that of the round's node without remote storage. A
@@ -19,7 +19,9 @@ from typing import NamedTuple
 import numpy as np
 from confluent_kafka import Producer
 
-from benchmarks.runner.meters import cpu_s, start_nodes
+from benchmarks.runner.meters import cpu_s
+from benchmarks.runner.nodes import start_nodes
+from benchmarks.runner.options import option
 from tests.support.polling import wait_until
 from tests.support.remote_processes import (
     DEADLINE_S,
@@ -54,13 +56,15 @@ class UploadCost(NamedTuple):
     request_count: int
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--rounds", type=int, default=6)
-    parser.add_argument("--seconds", type=float, default=40, help="duration of each run")
-    parser.add_argument("--rate", type=int, default=500, help="requests per second, of 10 kB each")
-    parser.add_argument("--upload-mib", type=int, default=2_048)
-    args = parser.parse_args()
+OPTIONS = [
+    option("--rounds", type=int, default=6),
+    option("--seconds", type=float, default=40, help="duration of each run"),
+    option("--rate", type=int, default=500, help="requests per second, of 10 kB each"),
+    option("--upload-mib", type=int, default=2_048),
+]
+
+
+def run(args: argparse.Namespace) -> None:
     with tempfile.TemporaryDirectory(prefix="remote-produce-") as folder, run_seaweedfs(Path(folder)) as server:
         rounds = list[dict[str, Latency]]()
         for number in range(args.rounds):
@@ -146,7 +150,3 @@ def _is_idle(node: NodeProcess) -> bool:
 
 def _get_status(node: NodeProcess) -> dict:
     return call(node, "GET", "/cluster/remote")
-
-
-if __name__ == "__main__":
-    main()

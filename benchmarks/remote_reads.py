@@ -1,4 +1,4 @@
-"""Cold reads of evicted history from a distant object store: `python -m benchmarks.remote_reads [--latency-ms 30]`.
+"""Cold reads of evicted history from a distant object store: `python -m benchmarks remote_reads [--latency-ms 30]`.
 
 A node evicts a plain topic and a stream to SeaweedFS. It is then restarted, which empties its caches, with a proxy that
 delays every request. One consumer with default fetch sizes reads and checks the plain topic. Each short query covers
@@ -18,6 +18,7 @@ from typing import NamedTuple
 from urllib.parse import urlencode
 
 from benchmarks.runner.meters import cpu_s
+from benchmarks.runner.options import option
 from tests.support.remote_processes import (
     EVICT_ALL,
     MIB,
@@ -66,11 +67,13 @@ class ReadResult(NamedTuple):
     queries: dict[str, list[Cost]]
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    for name, default in Workload()._asdict().items():
-        parser.add_argument(f"--{name.replace('_', '-')}", type=int, default=default)
-    workload = Workload(**vars(parser.parse_args()))
+OPTIONS = [
+    *(option(f"--{name.replace('_', '-')}", type=int, default=value) for name, value in Workload()._asdict().items())
+]
+
+
+def run(args: argparse.Namespace) -> None:
+    workload = Workload(**vars(args))
     with tempfile.TemporaryDirectory(prefix="remote-reads-") as name, run_seaweedfs(Path(name, "s3")) as server:
         size_bytes, fetch, queries = measure(Path(name), server.create_bucket(), workload)
     print(
@@ -163,7 +166,3 @@ def _read_meters(node: NodeProcess) -> tuple[float, float, float]:
 def _compute_cost(node: NodeProcess, seconds: float, before: tuple[float, float, float]) -> Cost:
     used_s, request_count, read_bytes = (now - then for now, then in zip(_read_meters(node), before, strict=True))
     return Cost(seconds, used_s, int(request_count), read_bytes)
-
-
-if __name__ == "__main__":
-    main()

@@ -1,4 +1,4 @@
-"""A node with an empty disk replaces one whose history is evicted: `python -m benchmarks.remote_replacement`.
+"""A node with an empty disk replaces one whose history is evicted: `python -m benchmarks remote_replacement`.
 
 Three nodes store a plain topic and a stream in SeaweedFS, and keep `--local-mib` of each partition. Node 3 loses its
 data directory, and is started again. The time runs from that start until it is a voter that has caught up in every
@@ -13,6 +13,7 @@ import time
 from pathlib import Path
 from typing import NamedTuple
 
+from benchmarks.runner.options import option
 from tests.support.polling import wait_until
 from tests.support.remote_processes import (
     DEADLINE_S,
@@ -43,12 +44,14 @@ class ReplacementResult(NamedTuple):
     count: int
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--data-mib", type=int, default=5_120, help="size of each of the two topics")
-    parser.add_argument("--local-mib", type=int, default=64, help="local.retention.bytes")
-    parser.add_argument("--log-mib", type=int, default=256, help="log_keep_bytes, and the size of a split")
-    args = parser.parse_args()
+OPTIONS = [
+    option("--data-mib", type=int, default=5_120, help="size of each of the two topics"),
+    option("--local-mib", type=int, default=64, help="local.retention.bytes"),
+    option("--log-mib", type=int, default=256, help="log_keep_bytes, and the size of a split"),
+]
+
+
+def run(args: argparse.Namespace) -> None:
     with tempfile.TemporaryDirectory(prefix="remote-replacement-") as name, run_seaweedfs(Path(name, "s3")) as server:
         result = measure(Path(name), server.create_bucket(), args.data_mib, args.local_mib, args.log_mib)
     print(f"The bucket has {result.stored_bytes / MIB:,.0f} MiB.")
@@ -121,7 +124,3 @@ def _is_voting(node: NodeProcess) -> bool:
         )
         for shard in call(node, "GET", "/cluster")["shards"]
     )
-
-
-if __name__ == "__main__":
-    main()

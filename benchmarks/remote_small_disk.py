@@ -1,4 +1,4 @@
-"""A node takes and serves ten times its disk: `python -m benchmarks.remote_small_disk [--disk-mib 2048]`.
+"""A node takes and serves ten times its disk: `python -m benchmarks remote_small_disk [--disk-mib 2048]`.
 
 The topic only sets `remote.storage.enable`, so the lack of space alone causes evictions. One producer sends as fast as
 the node accepts records, which are mostly noise, and SeaweedFS is the object store. The node is then killed and
@@ -18,6 +18,7 @@ from threading import Event
 from typing import NamedTuple
 
 from benchmarks.runner.meters import cpu_s, memory_mib
+from benchmarks.runner.options import option
 from tests.support.remote_processes import (
     MIB,
     TIERED,
@@ -58,13 +59,15 @@ class SmallDiskResult(NamedTuple):
     query_s: float | None
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--disk-mib", type=int, default=2_048)
-    parser.add_argument("--data-mib", type=int, help="size of the values (default: ten times the disk)")
-    parser.add_argument("--topics", nargs="+", choices=("plain", "stream"), default=("plain", "stream"))
-    parser.add_argument("--disk-kind", choices=KINDS, default=KINDS[-1])
-    args = parser.parse_args()
+OPTIONS = [
+    option("--disk-mib", type=int, default=2_048),
+    option("--data-mib", type=int, help="size of the values (default: ten times the disk)"),
+    option("--topics", nargs="+", choices=("plain", "stream"), default=("plain", "stream")),
+    option("--disk-kind", choices=KINDS, default=KINDS[-1]),
+]
+
+
+def run(args: argparse.Namespace) -> None:
     for topic in args.topics:
         with tempfile.TemporaryDirectory(prefix="remote-disk-") as name, run_seaweedfs(Path(name, "s3")) as server:
             sizes = args.disk_mib, args.data_mib or 10 * args.disk_mib
@@ -132,7 +135,3 @@ def _sample(node: NodeProcess, disk_bytes: int) -> Iterator[list[Sample]]:
         finally:
             is_over.set()
         sampling.result()
-
-
-if __name__ == "__main__":
-    main()

@@ -1,4 +1,4 @@
-"""Catch-up of a replica that missed 10 GB, under load: `python -m benchmarks.replica_catch_up [--gb 10]`.
+"""Catch-up of a replica that missed 10 GB, under load: `python -m benchmarks replica_catch_up [--gb 10]`.
 
 Three nodes run on one machine. The third is killed, and restarts after the others have accepted `--gb`. Records arrive
 throughout, at `--rate` or as fast as they are accepted. Once the third node has caught up, it is made the leader of all
@@ -7,14 +7,14 @@ partitions, and every record is read from it and checked against its offset.
 
 import argparse
 import random
-import tempfile
 import threading
 import time
-from pathlib import Path
 
 import httpx
 from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartition
 
+from benchmarks.runner.nodes import start_cluster
+from benchmarks.runner.options import option
 from tests.support.polling import wait_until
 from tests.support.server_cluster import ProcessCluster
 from tests.support.server_process import NodeProcess
@@ -74,14 +74,14 @@ class Feed:
             self.sent_bytes += len(message)
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--gb", type=float, default=10, help="GB to produce while the node is offline")
-    parser.add_argument("--rate", type=float, default=0, help="MB/s; default: as fast as records are accepted")
-    parser.add_argument("--folder", type=Path, help="where to write (default: the temporary directory)")
-    args = parser.parse_args()
-    with tempfile.TemporaryDirectory(dir=args.folder) as folder, ProcessCluster(Path(folder)) as cluster:
-        cluster.start()
+OPTIONS = [
+    option("--gb", type=float, default=10, help="GB to produce while the node is offline"),
+    option("--rate", type=float, default=0, help="MB/s; default: as fast as records are accepted"),
+]
+
+
+def run(args: argparse.Namespace) -> None:
+    with start_cluster() as cluster:
         first = cluster.nodes[1]
         first.post_json("/api/v1/topics", {"name": TOPIC, "partitions": PARTITIONS, "replication_factor": 3})
         cluster.nodes[OFFLINE_NODE].kill()
@@ -152,7 +152,3 @@ def read_all(cluster: ProcessCluster, ends: list[int]) -> int:
                 offset += 1
     consumer.close()
     return sum(ends)
-
-
-if __name__ == "__main__":
-    main()

@@ -1,23 +1,23 @@
-"""Downtime of a killed node with a long log: `python -m benchmarks.restart [--gb 10] [--nodes 1]`.
+"""Downtime of a killed node with a long log: `python -m benchmarks restart [--gb 10] [--nodes 1]`.
 
 librdkafka fills a topic with 1 KB records, and then all nodes are killed (SIGKILL) and restarted. Times run from
 process start until every node is ready, until a batch is acknowledged (acks=all), and until the first and last records
-are fetched. The exit code is 1 if the median of the last of these exceeds `--limit` seconds.
+are fetched. The exit code is 3 if the median of the last of these exceeds `--limit` seconds.
 """
 
 import argparse
 import os
 import statistics
-import sys
-import tempfile
 import time
 from collections.abc import Callable
-from pathlib import Path
 from typing import NamedTuple
 
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
+from benchmarks.runner.nodes import start_cluster
+from benchmarks.runner.options import option
+from benchmarks.runner.results import check_target
 from gateway.wire.error_codes import ErrorCode
 from store.model.events import Record
 from store.records.batches import encode_batch
@@ -90,20 +90,17 @@ def restart(cluster: ProcessCluster, end: int) -> RestartTimes:
     return RestartTimes(max(node.ready_s for node in nodes), produced_s, fetched_s)
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--gb", type=float, default=10.0)
-    parser.add_argument("--nodes", type=int, default=1, choices=(1, 3))
-    parser.add_argument("--runs", type=int, default=3)
-    parser.add_argument("--limit", type=float, default=1.0)
-    parser.add_argument("--directory", default=None, help="where to write (default: the temporary directory)")
-    args = parser.parse_args()
+OPTIONS = [
+    option("--gb", type=float, default=10.0),
+    option("--nodes", type=int, default=1, choices=(1, 3)),
+    option("--runs", type=int, default=3),
+    option("--limit", type=float, default=1.0),
+]
+
+
+def run(args: argparse.Namespace) -> None:
     count = int(args.gb * 1e9) // RECORD_BYTES
-    with (
-        tempfile.TemporaryDirectory(dir=args.directory) as folder,
-        ProcessCluster(Path(folder), count=args.nodes) as cluster,
-    ):
-        cluster.start()
+    with start_cluster(args.nodes) as cluster:
         admin = AdminClient({"bootstrap.servers": cluster.kafka})
         admin.create_topics([NewTopic(TOPIC, 1, args.nodes)])[TOPIC].result(30)
         start = time.perf_counter()
@@ -116,8 +113,4 @@ def main() -> None:
             print("restart: ready {:.2f} s, produce {:.2f} s, fetch {:.2f} s".format(*runs[-1]), flush=True)
     median = RestartTimes(*map(statistics.median, zip(*runs, strict=True)))
     print("median:  ready {:.2f} s, produce {:.2f} s, fetch {:.2f} s".format(*median))
-    sys.exit(max(median.produced_s, median.fetched_s) > args.limit)
-
-
-if __name__ == "__main__":
-    main()
+    check_target(max(median.produced_s, median.fetched_s) <= args.limit, f"a restart within {args.limit} s")

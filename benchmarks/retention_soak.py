@@ -1,24 +1,22 @@
-"""Soak test of retention and packing: `python -m benchmarks.retention_soak [--plain-gb 100] [--stream-gb 5]`.
+"""Soak test of retention and packing: `python -m benchmarks retention_soak [--plain-gb 100] [--stream-gb 5]`.
 
 A node receives far more than it retains: plain records as fast as it accepts them, and stream events at a steady rate.
 The plain topic retains `--keep-gb` across four partitions. The stream has one partition, which retains as much as one
 of those, and as much again in runs. Meanwhile a consumer lags by a quarter of the retained data and checks every batch,
-and queries count the events in random past seconds of the stream. Disk usage is sampled every two seconds, and `--csv
-FILE` saves the samples.
+and queries count the events in random past seconds of the stream. Disk usage is sampled every two seconds, and `--plot
+FILE` draws the samples.
 
 Before that, `--unpacked-gb` are sent to a node that never packs its log. Produce latencies are compared over that first
 part.
 """
 
 import argparse
-import csv
 import functools
 import json
 import multiprocessing
 import random
 import socket
 import struct
-import tempfile
 import time
 import urllib.error
 from collections.abc import Callable, Iterator
@@ -28,9 +26,13 @@ from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import NamedTuple
 
+import matplotlib as mpl
 import numpy as np
 from crc32c import crc32c
+from matplotlib.figure import Figure
 
+from benchmarks.runner.nodes import start_node
+from benchmarks.runner.options import option
 from gateway.wire.messages import fetch, list_offsets, produce
 from sharding.maintenance.disk_usage import measure_used_bytes
 from store.model.events import Record
@@ -50,6 +52,7 @@ SAMPLE_S = 2.0
 SPLIT_BYTES = 32 << 20
 DEADLINE_S = 14_400.0
 KINDS = {"log": "shards", "packs": "packs", "runs": "topics"}
+COLORS = ("#4477aa", "#66ccee", "#ccbb44")
 _SIZE = struct.Struct(">i")
 
 
@@ -73,18 +76,17 @@ class SoakResult:
     query_count: int = 0
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--plain-gb", type=float, default=100)
-    parser.add_argument("--stream-gb", type=float, default=5)
-    parser.add_argument("--keep-gb", type=float, default=1, help="retention of the plain topic")
-    parser.add_argument(
-        "--unpacked-gb", type=float, default=20, help="GB to send to a node that never packs, as a baseline"
-    )
-    parser.add_argument("--rate", type=int, default=3_000, help="stream events per second")
-    parser.add_argument("--folder", type=Path, help="where to write (default: the temporary directory)")
-    parser.add_argument("--csv", type=Path, help="file for the disk usage samples")
-    args = parser.parse_args()
+OPTIONS = [
+    option("--plain-gb", type=float, default=100),
+    option("--stream-gb", type=float, default=5),
+    option("--keep-gb", type=float, default=1, help="retention of the plain topic"),
+    option("--unpacked-gb", type=float, default=20, help="GB to send to a node that never packs, as a baseline"),
+    option("--rate", type=int, default=3_000, help="stream events per second"),
+    option("--plot", type=Path, help="the image file to write"),
+]
+
+
+def run(args: argparse.Namespace) -> None:
     before = None
     if args.unpacked_gb:
         before = run_soak(args, plain_gb=args.unpacked_gb, keeps_all=True)
@@ -101,9 +103,21 @@ def main() -> None:
         f"{result.consumed:,} records read in order without gaps;"
         f" {result.query_count} past seconds queried, all complete"
     )
-    if args.csv:
-        with args.csv.open("w", newline="") as file:
-            csv.writer(file).writerows([Sample._fields, *result.samples])
+    if args.plot:
+        plot(result.samples, args.plot)
+
+
+def plot(samples: list[Sample], path: Path) -> None:
+    sent_gb, *parts = zip(*samples, strict=True)
+    figure = Figure(figsize=(8, 3.2), layout="constrained")
+    axes = figure.subplots()
+    axes.stackplot(sent_gb, parts, labels=list(KINDS), colors=COLORS)
+    axes.set(xlabel="GB produced to the plain topic", ylabel="disk usage, GB", xlim=(0, sent_gb[-1]), ylim=(0, None))
+    axes.spines[["top", "right"]].set_visible(False)
+    axes.legend(loc="upper left", ncols=len(KINDS), frameon=False)
+    # Keep text as text, and make equal data produce equal bytes.
+    with mpl.rc_context({"svg.fonttype": "none", "svg.hashsalt": "disk"}):
+        figure.savefig(path, metadata={"Date": None} if path.suffix == ".svg" else None)
 
 
 def percentiles(latencies_ms: np.ndarray) -> str:
@@ -115,23 +129,19 @@ def run_soak(args: argparse.Namespace, *, plain_gb: float, keeps_all: bool) -> S
     """Start a node and run the load. With `keeps_all`, nothing is packed or deleted."""
     environment = {"TIMESPLIT_LOG_KEEP_BYTES": str(1_000 * GB)} if keeps_all else {}
     retention_bytes = -1 if keeps_all else int(args.keep_gb * GB / PARTITIONS)
-    with tempfile.TemporaryDirectory(dir=args.folder) as folder:
-        node = NodeProcess(Path(folder) / "data", environment=environment).start()
-        try:
-            plain = {"retention.bytes": str(retention_bytes)}
-            node.post_json("/api/v1/topics", {"name": PLAIN, "partitions": PARTITIONS, "configs": plain})
-            stream = {
-                "retention.bytes": str(retention_bytes),
-                "history.retention.bytes": str(retention_bytes),
-                "split.bytes": str(SPLIT_BYTES),
-                "lateness.ms": "0",
-                "max.message.bytes": str(16 << 20),
-            }
-            schema = {"device": "string", "value": "double"}
-            node.post_json("/api/v1/topics", {"name": STREAM, "schema": schema, "configs": stream})
-            return _run_load(node, args, int(plain_gb * GB / BATCH_RECORDS / RECORD_BYTES))
-        finally:
-            node.kill()
+    with start_node(environment=environment) as node:
+        plain = {"retention.bytes": str(retention_bytes)}
+        node.post_json("/api/v1/topics", {"name": PLAIN, "partitions": PARTITIONS, "configs": plain})
+        stream = {
+            "retention.bytes": str(retention_bytes),
+            "history.retention.bytes": str(retention_bytes),
+            "split.bytes": str(SPLIT_BYTES),
+            "lateness.ms": "0",
+            "max.message.bytes": str(16 << 20),
+        }
+        schema = {"device": "string", "value": "double"}
+        node.post_json("/api/v1/topics", {"name": STREAM, "schema": schema, "configs": stream})
+        return _run_load(node, args, int(plain_gb * GB / BATCH_RECORDS / RECORD_BYTES))
 
 
 def _run_load(node: NodeProcess, args: argparse.Namespace, batches: int) -> SoakResult:
@@ -337,7 +347,3 @@ def connected(address: str) -> Iterator[tuple[socket.socket, Callable[[], memory
     with socket.create_connection((host, int(port))) as connection, connection.makefile("rb") as responses:
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         yield connection, lambda: memoryview(responses.read(_SIZE.unpack(responses.read(_SIZE.size))[0]))
-
-
-if __name__ == "__main__":
-    main()

@@ -1,4 +1,4 @@
-"""Sealing throughput: `python -m benchmarks.sealing_rate [--base CHECKOUT] [--events 10000000]`.
+"""Sealing throughput: `python -m benchmarks sealing_rate [--base COMMIT] [--events 10000000]`.
 
 A separate process sends prebuilt batches to one topic with a schema on one node. Each checkout is measured twice:
 
@@ -7,31 +7,33 @@ A separate process sends prebuilt batches to one topic with a schema on one node
 
 Events are JSON of about 100 bytes with a key and seven fields, of which three are declared, and 1 % are late. CPU time
 covers the node and its merge workers. Memory is the node's RssAnon, which excludes mapped files. `--base` names an
-older checkout, which runs with the same Python interpreter.
+older version, which runs with the same Python interpreter.
 """
 
 import argparse
 import json
 import multiprocessing
-import os
 import random
 import socket
 import struct
-import tempfile
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
 from crc32c import crc32c
 
+from benchmarks.runner.baseline import prepare_baseline
+from benchmarks.runner.meters import cpu_s_by_pid, own_memory_mib
+from benchmarks.runner.nodes import start_node
+from benchmarks.runner.options import option
 from gateway.wire.messages import produce
 from store.model.events import Record
 from store.records.batches import CRC_FROM, CRC_POSITION, MAX_TIMESTAMP_POSITION, encode_batch, read_header
 from tests.support.polling import wait_until
 from tests.support.raw_kafka import request_frame
-from tests.support.server_process import NodeProcess, node_of_checkout
+from tests.support.server_process import NodeProcess
 
 TOPIC = "trades"
 SCHEMA = {"price": "double", "qty": "long", "symbol": "string"}
@@ -61,17 +63,19 @@ class FloodResult(NamedTuple):
     after_mib: float
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--base", type=Path, help="an older checkout to compare with")
-    parser.add_argument("--events", type=int, default=2_000_000)
-    parser.add_argument("--split-mib", type=int, default=32, help="size at which splits are cut")
-    parser.add_argument("--splits", type=int, default=6, help="number of splits to fill at each steady rate")
-    parser.add_argument("--low", type=int, default=5_000, help="lower bound of the search, in events/s")
-    parser.add_argument("--high", type=int, default=320_000, help="upper bound of the search, in events/s")
-    parser.add_argument("--precision", type=float, default=0.1, help="relative precision of the search")
-    args = parser.parse_args()
-    sides = {"this": Path(__file__).parents[1], **({"base": args.base.absolute()} if args.base else {})}
+OPTIONS = [
+    option("--base", help="a commit or the folder of a checkout to compare with"),
+    option("--events", type=int, default=2_000_000),
+    option("--split-mib", type=int, default=32, help="size at which splits are cut"),
+    option("--splits", type=int, default=6, help="number of splits to fill at each steady rate"),
+    option("--low", type=int, default=5_000, help="lower bound of the search, in events/s"),
+    option("--high", type=int, default=320_000, help="upper bound of the search, in events/s"),
+    option("--precision", type=float, default=0.1, help="relative precision of the search"),
+]
+
+
+def run(args: argparse.Namespace) -> None:
+    sides = {"this": Path(__file__).parents[1], **({"base": prepare_baseline(args.base)} if args.base else {})}
     rates = {name: highest_rate(name, checkout, args) for name, checkout in sides.items() if args.precision}
     floods = {name: flood(checkout, args) for name, checkout in sides.items() if args.events}
     print(f"{'':8}{'sustained':>14}{'all sealed':>14}{'CPU/event':>12}{'peak':>10}{'after':>10}")
@@ -95,7 +99,7 @@ def highest_rate(name: str, checkout: Path, args: argparse.Namespace) -> float:
 
 def keeps_up(checkout: Path, rate: float, args: argparse.Namespace) -> bool:
     """Return whether sealing and indexing each catch up at some point in the last third of a steady load."""
-    with start_node(checkout, args.split_mib) as node:
+    with start_stream(checkout, args.split_mib) as node:
         seconds = args.splits * args.split_mib * (1 << 20) / EVENT_BYTES / rate
         with run_feeder(node, rate, int(rate * seconds) + BATCH_EVENTS) as is_feeding:
             wait_until(lambda: read_counts(node).count or not is_feeding(), what="the first event")
@@ -109,35 +113,31 @@ def keeps_up(checkout: Path, rate: float, args: argparse.Namespace) -> bool:
 
 
 def flood(checkout: Path, args: argparse.Namespace) -> FloodResult:
-    with start_node(checkout, args.split_mib) as node:
-        start, cpu_s, peak_mib = time.perf_counter(), cpu_seconds(node.pid), 0.0
+    with start_stream(checkout, args.split_mib) as node:
+        start, cpu_s, peak_mib = time.perf_counter(), cpu_s_by_pid([node.pid]), 0.0
         with run_feeder(node, 0, args.events) as is_feeding:
             while is_feeding() or (state := read_counts(node)).closed_count:
-                peak_mib = max(peak_mib, memory_mib(node.pid))
+                peak_mib = max(peak_mib, own_memory_mib(node.pid))
                 assert time.perf_counter() - start < DEADLINE_S, f"{read_counts(node)} after {DEADLINE_S:.0f} s"
                 time.sleep(SAMPLE_S)
         # The watermark advances to the end only if the sealed split has an event.
         node.post_json(f"/api/v1/topics/{TOPIC}/records", {"records": [{"value": {}}]})
         node.post_json(f"/api/v1/topics/{TOPIC}/splits/seal", {})
-        took_s, cpu_s = time.perf_counter() - start, cpu_seconds(node.pid) - cpu_s
+        took_s, cpu_s = time.perf_counter() - start, cpu_s_by_pid([node.pid]) - cpu_s
         state = read_counts(node)
         assert state.sealed_count == args.events + 1, f"{state} of {args.events} events"
         time.sleep(1)
-        after_mib = memory_mib(node.pid)
+        after_mib = own_memory_mib(node.pid)
     return FloodResult(args.events / took_s, cpu_s / args.events * 1e6, peak_mib, after_mib)
 
 
 @contextmanager
-def start_node(checkout: Path, split_mib: int) -> Iterator[NodeProcess]:
+def start_stream(checkout: Path, split_mib: int) -> Iterator[NodeProcess]:
     """Start a node from a checkout, and create the topic."""
-    with tempfile.TemporaryDirectory() as folder:
-        node = node_of_checkout(Path(folder) / "data", checkout).start()
-        try:
-            configs = {"split.bytes": str(split_mib << 20), "lateness.ms": str(LATENESS_MS)}
-            node.post_json("/api/v1/topics", {"name": TOPIC, "schema": SCHEMA, "configs": configs})
-            yield node
-        finally:
-            node.kill()
+    with start_node(source=checkout) as node:
+        configs = {"split.bytes": str(split_mib << 20), "lateness.ms": str(LATENESS_MS)}
+        node.post_json("/api/v1/topics", {"name": TOPIC, "schema": SCHEMA, "configs": configs})
+        yield node
 
 
 @contextmanager
@@ -233,23 +233,3 @@ def read_counts(node: NodeProcess) -> TopicCounts:
 
 
 STATES = ("open", "sealing", "historic")
-
-
-def cpu_seconds(pid: int) -> float:
-    """Return the user and system time of a process and all its descendants."""
-    times = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
-    started = list[str]()
-    for task in Path(f"/proc/{pid}/task").iterdir():
-        with suppress(OSError):  # The thread has just ended.
-            started += (task / "children").read_text().split()
-    own_s = sum(map(int, times[11:15])) / os.sysconf("SC_CLK_TCK")
-    return own_s + sum(cpu_seconds(int(child)) for child in started)
-
-
-def memory_mib(pid: int) -> float:
-    rows = Path(f"/proc/{pid}/status").read_text().splitlines()
-    return next(int(row.split()[1]) / 1024 for row in rows if row.startswith("RssAnon"))
-
-
-if __name__ == "__main__":
-    main()

@@ -1,4 +1,4 @@
-"""Machine sizing by event rate and retention: `python -m benchmarks.sizing [--measure] [--events 4000000]`.
+"""Machine sizing by event rate and retention: `python -m benchmarks sizing [--measure] [--events 4000000]`.
 
 Prints the table in docs/operations/capacity.md, computed from `MEASURED`, or with `--measure` from this machine.
 
@@ -9,15 +9,16 @@ its workers, and memory is measured for the live index and the largest worker.
 """
 
 import argparse
-import tempfile
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from pathlib import Path
 from typing import NamedTuple
 
-from benchmarks.sealing_rate import EVENT_BYTES, SCHEMA, TOPIC, cpu_seconds, memory_mib, read_counts, run_feeder
+from benchmarks.runner.meters import cpu_s_by_pid, workers_mib
+from benchmarks.runner.nodes import start_node
+from benchmarks.runner.options import option
+from benchmarks.sealing_rate import EVENT_BYTES, SCHEMA, TOPIC, read_counts, run_feeder
 from sharding.maintenance.disk_usage import measure_used_bytes
 from tests.support.polling import wait_until
 from tests.support.server_process import NodeProcess
@@ -86,11 +87,10 @@ def format_disk_size(size_gb: float) -> str:
     return f"{size:.1f} {unit}" if size < 10 else f"{float(f'{size:.2g}'):.0f} {unit}"
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--measure", action="store_true")
-    parser.add_argument("--events", type=int, default=4_000_000)
-    args = parser.parse_args()
+OPTIONS = [option("--measure", action="store_true"), option("--events", type=int, default=4_000_000)]
+
+
+def run(args: argparse.Namespace) -> None:
     measured = MEASURED
     if args.measure:
         measured = {kind: measure(kind, args.events) for kind in ("stream", "plain")}
@@ -102,39 +102,35 @@ def measure(kind: str, event_count: int) -> EventCost:
     is_stream = kind == "stream"
     # Only whole segments are packed.
     environment = {"TIMESPLIT_LOG_KEEP_BYTES": str(16 * MIB), "TIMESPLIT_SEGMENT_BYTES": str(4 * MIB)}
-    with tempfile.TemporaryDirectory() as folder:
-        node = NodeProcess(Path(folder) / "data", environment=environment).start()
-        try:
-            configs = {"lateness.ms": "500"} if is_stream else {}
-            schema = {"schema": SCHEMA} if is_stream else {}
-            node.post_json("/api/v1/topics", {"name": TOPIC, "configs": configs, **schema})
-            cpu_s, live_bytes, merge_mib = cpu_seconds(node.pid), 0.0, 0.0
+    with start_node(environment=environment) as node:
+        configs = {"lateness.ms": "500"} if is_stream else {}
+        schema = {"schema": SCHEMA} if is_stream else {}
+        node.post_json("/api/v1/topics", {"name": TOPIC, "configs": configs, **schema})
+        cpu_s, live_bytes, merge_mib = cpu_s_by_pid([node.pid]), 0.0, 0.0
 
-            def is_sealed() -> bool:
-                nonlocal merge_mib
-                merge_mib = max([merge_mib, *workers_mib(node.pid)])
-                return read_counts(node).sealed_count >= event_count
+        def is_sealed() -> bool:
+            nonlocal merge_mib
+            merge_mib = max([merge_mib, *workers_mib(node.pid)])
+            return read_counts(node).sealed_count >= event_count
 
-            deadline = time.monotonic() + DEADLINE_S
-            with run_feeder(node, 0, event_count) as is_feeding:
-                while is_feeding() or (is_stream and read_counts(node).closed_count):
-                    assert time.monotonic() < deadline, f"{read_counts(node)} after {DEADLINE_S:.0f} s"
-                    is_sealed()
-                    if is_stream and (count := node.metric("timesplit_live_events")):
-                        live_bytes = node.metric("timesplit_memory_part_bytes", part="live") / count
-                    time.sleep(0.1)
-            if is_stream:
-                node.post_json(f"/api/v1/topics/{TOPIC}/records", {"records": [{"value": {}}]})
-                with ThreadPoolExecutor(1) as executor:
-                    sealing = executor.submit(node.post_json, f"/api/v1/topics/{TOPIC}/splits/seal", {})
-                    wait_until(is_sealed, deadline_s=DEADLINE_S, what="sealed")
-                    with suppress(TimeoutError):  # On a busy machine the request times out, but sealing continues.
-                        sealing.result()
-            wait_until(lambda: is_packed(node), deadline_s=DEADLINE_S, what="all is packed")
-            cpu_s = cpu_seconds(node.pid) - cpu_s
-            logs, packs, runs = (measure_used_bytes(node.data / name) for name in ("shards", "packs", "topics"))
-        finally:
-            node.kill()
+        deadline = time.monotonic() + DEADLINE_S
+        with run_feeder(node, 0, event_count) as is_feeding:
+            while is_feeding() or (is_stream and read_counts(node).closed_count):
+                assert time.monotonic() < deadline, f"{read_counts(node)} after {DEADLINE_S:.0f} s"
+                is_sealed()
+                if is_stream and (count := node.metric("timesplit_live_events")):
+                    live_bytes = node.metric("timesplit_memory_part_bytes", part="live") / count
+                time.sleep(0.1)
+        if is_stream:
+            node.post_json(f"/api/v1/topics/{TOPIC}/records", {"records": [{"value": {}}]})
+            with ThreadPoolExecutor(1) as executor:
+                sealing = executor.submit(node.post_json, f"/api/v1/topics/{TOPIC}/splits/seal", {})
+                wait_until(is_sealed, deadline_s=DEADLINE_S, what="sealed")
+                with suppress(TimeoutError):  # On a busy machine the request times out, but sealing continues.
+                    sealing.result()
+        wait_until(lambda: is_packed(node), deadline_s=DEADLINE_S, what="all is packed")
+        cpu_s = cpu_s_by_pid([node.pid]) - cpu_s
+        logs, packs, runs = (measure_used_bytes(node.data / name) for name in ("shards", "packs", "topics"))
     merged_count = min(event_count, SPLIT_BYTES // EVENT_BYTES)
     merge_bytes = merge_mib * MIB / merged_count if is_stream else 0.0
     packed_count = event_count - logs // EVENT_BYTES
@@ -144,18 +140,3 @@ def measure(kind: str, event_count: int) -> EventCost:
 def is_packed(node: NodeProcess) -> bool:
     """Return whether everything is packed, except for the tail that a log always keeps."""
     return measure_used_bytes(node.data / "packs") > 0 and not node.metric("timesplit_packing_lag_bytes")
-
-
-def workers_mib(pid: int) -> Sequence[float]:
-    """Return the memory of each child process of a node, skipping any that exits meanwhile."""
-    found: list[float] = []
-    for task in Path(f"/proc/{pid}/task").iterdir():
-        try:
-            found += [memory_mib(int(child)) for child in (task / "children").read_text().split()]
-        except (OSError, StopIteration):
-            continue
-    return found
-
-
-if __name__ == "__main__":
-    main()

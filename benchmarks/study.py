@@ -1,10 +1,11 @@
-"""Insert cost by buffer size, replicas, nodes and late events: `python -m benchmarks.study`.
+"""Insert cost by buffer size, replicas, nodes and late events: `python -m benchmarks study`.
 
 Each combination of cluster, buffer size, acknowledgement mode and share of late events is a cell, and each cell checks
 that all its events arrived. Once all cells are measured, tables and plots are written into
 docs/performance/insert-study.md. An interrupted run resumes where it stopped.
 """
 
+import argparse
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
@@ -16,14 +17,14 @@ from typing import Final, NamedTuple
 
 from benchmarks.costs.cells import Cell, measure
 from benchmarks.costs.plots import Panel, draw
-from benchmarks.runner.meters import start_nodes
+from benchmarks.runner.nodes import start_nodes
+from benchmarks.runner.options import option
 from benchmarks.runner.results import (
     PointMetrics,
     Results,
+    list_result_options,
     machine,
-    make_parser,
     number,
-    run,
     table,
     with_ratio,
     write_section,
@@ -77,15 +78,30 @@ class Clusters(ExitStack):
         return metrics
 
 
-def main() -> Results:
-    parser = make_parser(__doc__, "study")
-    usual = [parse_cluster(text) for text in ("1/1", "3/1", "3/3", "5/3", "5/5")]
-    parser.add_argument("--clusters", type=parse_cluster, nargs="+", default=usual, metavar="NODES/REPLICAS")
-    parser.add_argument("--buffers", type=int, nargs="+", default=[4, 64, 1_024], metavar="KIB", help="at least 4")
-    parser.add_argument("--late", type=int, nargs="+", default=[0, 10, 50], metavar="PERCENT")
-    parser.add_argument("--acks", choices=ACKS, nargs="+", default=ACKS)
-    parser.add_argument("--events", type=int, default=60_000, help="events per cell")
-    args = parser.parse_args()
+def parse_cluster(text: str) -> tuple[int, int]:
+    nodes, replicas = map(int, text.split("/"))
+    if not 1 <= replicas <= nodes:
+        raise ValueError(text)
+    return nodes, replicas
+
+
+OPTIONS = [
+    *list_result_options("study"),
+    option(
+        "--clusters",
+        type=parse_cluster,
+        nargs="+",
+        default=[(1, 1), (3, 1), (3, 3), (5, 3), (5, 5)],
+        metavar="NODES/REPLICAS",
+    ),
+    option("--buffers", type=int, nargs="+", default=[4, 64, 1_024], metavar="KIB", help="at least 4"),
+    option("--late", type=int, nargs="+", default=[0, 10, 50], metavar="PERCENT"),
+    option("--acks", choices=ACKS, nargs="+", default=ACKS),
+    option("--events", type=int, default=60_000, help="events per cell"),
+]
+
+
+def run(args: argparse.Namespace) -> None:
     cells = {
         Cell(nodes=nodes, replicas=replicas, buffer_bytes=kib << 10, ack=ack, late_percent=late): None
         for (nodes, replicas), kib, late, ack in product(args.clusters, args.buffers, args.late, args.acks)
@@ -99,14 +115,7 @@ def main() -> Results:
                 found[cell] = metrics
     if len(found) == len(cells):
         write(args.docs, found, args.events)
-    return results
-
-
-def parse_cluster(text: str) -> tuple[int, int]:
-    nodes, replicas = map(int, text.split("/"))
-    if not 1 <= replicas <= nodes:
-        raise ValueError(text)
-    return nodes, replicas
+    results.check_complete()
 
 
 def write(docs: Path, found: CellMetrics, event_count: int) -> None:
@@ -117,7 +126,7 @@ def write(docs: Path, found: CellMetrics, event_count: int) -> None:
         draw(docs / image, [_panel(by_ack, factor, key, axis_label) for factor in FACTORS])
         pictures.append(f"![{axis_label}: by cluster, buffer size and share of late events](../{image})")
     parts = [
-        f"Measured with `python -m benchmarks.study` on {machine()}: {len(found)} cells of {event_count:,} events.",
+        f"Measured with `python -m benchmarks study` on {machine()}: {len(found)} cells of {event_count:,} events.",
         "### Results by cluster",
         "Each value is the geometric mean of a cluster's cells. The ratio of `buffer` to `quorum` is in parentheses.",
         _by_cluster(found),
@@ -184,7 +193,3 @@ def _group_by(found: CellMetrics, level: Callable[[Cell], str]) -> dict[str, dic
 
 def _mean(found: CellMetrics, key: str) -> float:
     return geometric_mean(metrics[key] for metrics in found.values())
-
-
-if __name__ == "__main__":
-    run(main)

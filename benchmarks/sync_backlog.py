@@ -1,4 +1,4 @@
-"""An edge drains the backlog of a week over HTTPS: `python -m benchmarks.sync_backlog [--events 10000000]`.
+"""An edge drains the backlog of a week over HTTPS: `python -m benchmarks sync_backlog [--events 10000000]`.
 
 A Kafka producer inserts sensor events in batches into one partition of an edge node, while the cloud is unreachable.
 The edge is then restarted with its sync paused, so that memory freed after the inserts cannot hide the sender's. It
@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from benchmarks.runner.meters import cpu_s, memory_mib
+from benchmarks.runner.options import option
 from benchmarks.workloads.sensor_events import SCHEMA, generate_backlog
 from tests.support.polling import wait_until
 from tests.support.sync_processes import (
@@ -46,10 +47,10 @@ class BacklogResult(NamedTuple):
     late_count: int
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--events", type=int, default=10_000_000)
-    args = parser.parse_args()
+OPTIONS = [option("--events", type=int, default=10_000_000)]
+
+
+def run(args: argparse.Namespace) -> None:
     with tempfile.TemporaryDirectory(prefix="sync-backlog-") as folder:
         result = measure(Path(folder), args.events)
     print(f"{result.event_count:,} events of {result.value_bytes:.1f} bytes and a key arrived once and in order")
@@ -121,7 +122,3 @@ def _watch_drain(edge: Edge) -> float:
             least_count, deadline_s = status["unsent_count"], time.monotonic() + DEADLINE_S
         assert time.monotonic() < deadline_s, f"The edge has stopped delivering: {status}"
     return peak_mib
-
-
-if __name__ == "__main__":
-    main()

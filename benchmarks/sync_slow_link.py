@@ -1,4 +1,4 @@
-"""An edge catches up over a slow link: `python -m benchmarks.sync_slow_link [--kbits 64] [--latency-ms 500]`.
+"""An edge catches up over a slow link: `python -m benchmarks sync_slow_link [--kbits 64] [--latency-ms 500]`.
 
 A relay with small buffers limits the rate of each direction and delays it, so a round trip takes twice the latency.
 The edge starts with a backlog of sensor events, in the middle of which is one large record that does not compress, and
@@ -16,6 +16,7 @@ from pathlib import Path
 from random import Random
 from typing import NamedTuple
 
+from benchmarks.runner.options import option
 from benchmarks.sync_backlog import insert_events
 from benchmarks.workloads.sensor_events import SCHEMA, generate_backlog, generate_readings
 from tests.support.polling import wait_until
@@ -44,16 +45,17 @@ class SlowLinkResult(NamedTuple):
     connection_count: int
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    defaults = Workload()
-    parser.add_argument("--kbits", type=float, default=defaults.kbits, help="kbit/s in each direction")
-    parser.add_argument("--latency-ms", type=float, default=defaults.latency_ms, help="in each direction")
-    parser.add_argument("--events", type=int, default=defaults.backlog_count, help="events in the backlog")
-    parser.add_argument("--rate", type=float, default=defaults.events_per_s, help="new events per second")
-    parser.add_argument("--large-bytes", type=int, default=defaults.large_bytes, help="random bytes of one record")
-    parser.add_argument("--deadline", type=float, default=defaults.deadline_s, help="seconds allowed to catch up")
-    args = parser.parse_args()
+OPTIONS = [
+    option("--kbits", type=float, default=Workload().kbits, help="kbit/s in each direction"),
+    option("--latency-ms", type=float, default=Workload().latency_ms, help="in each direction"),
+    option("--events", type=int, default=Workload().backlog_count, help="events in the backlog"),
+    option("--rate", type=float, default=Workload().events_per_s, help="new events per second"),
+    option("--large-bytes", type=int, default=Workload().large_bytes, help="random bytes of one record"),
+    option("--deadline", type=float, default=Workload().deadline_s, help="seconds allowed to catch up"),
+]
+
+
+def run(args: argparse.Namespace) -> None:
     workload = Workload(args.kbits, args.latency_ms, args.events, args.rate, args.large_bytes, args.deadline)
     with tempfile.TemporaryDirectory(prefix="sync-slow-link-") as folder:
         result = measure(Path(folder), workload)
@@ -98,7 +100,3 @@ def measure(folder: Path, workload: Workload) -> SlowLinkResult:
         wait_until(lambda: not edge.get_status()["unsent_count"], what="the rest is delivered", pause_s=STEP_S)
         count = check_channel(cloud.read_records(), sent)
         return SlowLinkResult(count, elapsed_s, large_s, utilization, relay.connection_count)
-
-
-if __name__ == "__main__":
-    main()

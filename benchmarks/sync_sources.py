@@ -1,4 +1,4 @@
-"""Many edges deliver to one cloud node: `python -m benchmarks.sync_sources [--sources 1000] [--seconds 60]`.
+"""Many edges deliver to one cloud node: `python -m benchmarks sync_sources [--sources 1000] [--seconds 60]`.
 
 One process plays all sources. Each has its own HTTPS connection, logs in with Basic authentication, and delivers the
 events of the last 5 seconds with the watermark of an edge that has default settings. The sources are spread evenly over
@@ -10,7 +10,6 @@ fetches. Finally every record in the cloud is compared with the one that was sen
 import argparse
 import asyncio
 import re
-import resource
 import ssl
 import tempfile
 import time
@@ -25,6 +24,7 @@ import numpy as np
 import uvloop
 
 from benchmarks.runner.meters import cpu_s, memory_mib
+from benchmarks.runner.options import option
 from benchmarks.workloads.sensor_events import SCHEMA, generate_readings
 from sharding.sync.messages import CONTENT_TYPE, Delivery, decode_receipt, encode_message
 from tests.support.polling import until_true
@@ -120,17 +120,16 @@ class Source:
         self._channel.position = delivery.end
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    defaults = Workload()
-    parser.add_argument("--sources", type=int, default=defaults.source_count)
-    parser.add_argument("--seconds", type=float, default=defaults.seconds, help="duration of the steady state")
-    parser.add_argument("--period", type=float, default=defaults.period_s, help="seconds between two deliveries")
-    parser.add_argument("--events", type=int, default=defaults.delivery_events, help="events per delivery")
-    parser.add_argument("--partitions", type=int, default=defaults.partition_count, help="of the cloud's topic")
-    args = parser.parse_args()
-    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (min(files_max, 2 * args.sources + 4_096), files_max))
+OPTIONS = [
+    option("--sources", type=int, default=Workload().source_count),
+    option("--seconds", type=float, default=Workload().seconds, help="duration of the steady state"),
+    option("--period", type=float, default=Workload().period_s, help="seconds between two deliveries"),
+    option("--events", type=int, default=Workload().delivery_events, help="events per delivery"),
+    option("--partitions", type=int, default=Workload().partition_count, help="of the cloud's topic"),
+]
+
+
+def run(args: argparse.Namespace) -> None:
     with tempfile.TemporaryDirectory(prefix="sync-sources-") as folder:
         result = measure(Path(folder), Workload(args.sources, args.seconds, args.period, args.events, args.partitions))
     median_s, p99_s, longest_s = np.percentile(result.delays_s, (50, 99, 100))
@@ -186,7 +185,3 @@ async def _follow_view(cloud: Cloud, finals: list[tuple[int, int]], is_over: asy
                 assert message.error() is None, message.error()
                 finals.append((message.timestamp()[1], read_clock_ms()))
             await asyncio.sleep(POLL_S)
-
-
-if __name__ == "__main__":
-    main()

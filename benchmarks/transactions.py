@@ -1,4 +1,4 @@
-"""Transactions compared with Apache Kafka: `python -m benchmarks.transactions [--rf 3] [--runs 3]`.
+"""Transactions compared with Apache Kafka: `python -m benchmarks transactions [--rf 3] [--runs 3]`.
 
 A librdkafka producer writes as fast as it can and commits every 100 ms, alternating between the systems. The ratios are
 our MB/s over Kafka's, and Kafka's median commit latency over ours, so higher is better for both. Timesplit syncs to
@@ -6,20 +6,18 @@ disk before it responds, while Kafka runs with its default settings.
 """
 
 import argparse
-import fcntl
 import os
 import statistics
-import tempfile
 import time
 import uuid
-from pathlib import Path
 from typing import NamedTuple
 
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
+from benchmarks.runner.nodes import start_cluster
+from benchmarks.runner.options import option
 from benchmarks.systems.apache_kafka import ApacheKafka
-from tests.support.server_cluster import ProcessCluster
 
 COMMIT_EVERY_S = 0.1
 DEADLINE_S = 60.0
@@ -64,20 +62,17 @@ def measure(address: str, size: int, *, replication_factor: int, seconds: float)
     return Speed(count * size / 1e6 / (now - start), statistics.median(waits))
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--rf", type=int, default=3, choices=(1, 3))
-    parser.add_argument("--runs", type=int, default=3)
-    parser.add_argument("--seconds", type=float, default=8.0)
-    args = parser.parse_args()
-    lock_path = Path(os.environ.get("BENCH_LOCK", Path(tempfile.gettempdir()) / "bench.lock"))
-    with lock_path.open("w") as lock, tempfile.TemporaryDirectory() as folder:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        with ProcessCluster(Path(folder), count=args.rf) as ours:
-            ours.start()
-            with ApacheKafka(args.rf) as kafka:
-                for size in (100, 1_000):
-                    _measure_row(ours.kafka, kafka.address, size, args)
+OPTIONS = [
+    option("--rf", type=int, default=3, choices=(1, 3)),
+    option("--runs", type=int, default=3),
+    option("--seconds", type=float, default=8.0),
+]
+
+
+def run(args: argparse.Namespace) -> None:
+    with start_cluster(args.rf) as ours, ApacheKafka(args.rf) as kafka:
+        for size in (100, 1_000):
+            _measure_row(ours.kafka, kafka.address, size, args)
 
 
 def _measure_row(ours: str, kafka: str, size: int, args: argparse.Namespace) -> None:
@@ -94,7 +89,3 @@ def _measure_row(ours: str, kafka: str, size: int, args: argparse.Namespace) -> 
 
 def _format_speed(speed: Speed) -> str:
     return f"{speed.mb_s:.1f} MB/s {speed.commit_p50_ms:.1f} ms"
-
-
-if __name__ == "__main__":
-    main()

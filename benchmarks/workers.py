@@ -1,4 +1,4 @@
-"""Speedup from a second worker node on the same machine: `python -m benchmarks.workers`.
+"""Speedup from a second worker node on the same machine: `python -m benchmarks workers`.
 
 Measurements alternate between one node and two nodes under one supervisor. A control group (cgroup v1, which needs
 root) limits each node to the same share of a core, because the load generator would otherwise compete with the nodes
@@ -8,7 +8,6 @@ for two cores. A producer sends small batches as fast as they are acknowledged.
 import argparse
 import tempfile
 import time
-from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
 from statistics import median
@@ -16,6 +15,7 @@ from statistics import median
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
+from benchmarks.runner.options import option
 from tests.support.cpu_quota import limit_cpu
 from tests.support.server_workers import SupervisorProcess
 
@@ -73,21 +73,19 @@ def measure(workers: int, cores: float, seconds: float, size: int, batch: int) -
             node.stop()
 
 
-def main(arguments: Sequence[str] | None = None) -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--cores", type=float, default=0.4, help="CPU limit of each node, in cores")
-    parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--seconds", type=float, default=8.0)
-    parser.add_argument("--size", type=int, default=100, help="bytes per record")
-    parser.add_argument("--batch", type=int, default=20, help="records")
-    args = parser.parse_args(arguments)
+OPTIONS = [
+    option("--cores", type=float, default=0.4, help="CPU limit of each node, in cores"),
+    option("--rounds", type=int, default=3),
+    option("--seconds", type=float, default=8.0),
+    option("--size", type=int, default=100, help="bytes per record"),
+    option("--batch", type=int, default=20, help="records"),
+]
+
+
+def run(args: argparse.Namespace) -> None:
     ratios: list[float] = []
     for _ in range(args.rounds):
         one, two = (measure(n, args.cores, args.seconds, args.size, args.batch) for n in (1, 2))
         ratios.append(two / one)
         print(f"one node {one:,.0f}/s, two {two:,.0f}/s: {ratios[-1]:.2f}", flush=True)
     print(f"median {median(ratios):.2f}")
-
-
-if __name__ == "__main__":
-    main()

@@ -1,7 +1,6 @@
 """Measurement of one point of each scaling curve, on new nodes. `effort` scales durations and repetitions."""
 
 import random
-import resource
 import subprocess
 import sys
 from collections.abc import Callable, Sequence
@@ -16,7 +15,8 @@ from urllib.parse import urlencode
 
 from benchmarks.large_topic import NEWEST, TOPIC
 from benchmarks.queries import ARROW, BenchmarkQuery, aggregate_query, scan_query, window_query
-from benchmarks.runner.meters import cpu_s, idle_percent, measure_cpu_s, memory_mib, start_nodes
+from benchmarks.runner.meters import cpu_s, idle_percent, measure_cpu_s, memory_mib
+from benchmarks.runner.nodes import start_node, start_nodes
 from benchmarks.runner.results import ROOT, PointMetrics
 from benchmarks.workloads.synthetic_trades import START_MS
 from gateway.wire.messages.api_versions import ApiVersionsRequest
@@ -89,8 +89,6 @@ def partitions(
 
 def connections(count: int, effort: float) -> PointMetrics:
     """Measure `count` connections to one node with one partition. Each first sends one request."""
-    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     with start_nodes(connections_max=count + 100, connections_per_ip_max=count + 100) as nodes, ExitStack() as opened:
         (node,) = nodes
         node.post_json("/api/v1/topics", {"name": "t", "partitions": 1})
@@ -127,11 +125,11 @@ def connections(count: int, effort: float) -> PointMetrics:
 def events(count: int, effort: float) -> PointMetrics:
     """Measure one stream with a generated history of `count` events, one per millisecond."""
     with TemporaryDirectory(prefix="timesplit-costs-") as folder:
-        node = NodeProcess(Path(folder) / "data")
-        making = [sys.executable, "-m", "benchmarks.large_topic", str(node.data), "--events", str(count)]
+        data = Path(folder) / "data"
+        making = [sys.executable, "-m", "benchmarks", "large_topic", str(data), "--events", str(count)]
         subprocess.run(making, cwd=ROOT, check=True, stdout=subprocess.DEVNULL)
-        try:
-            nodes = [node.start()]
+        with start_node(data) as node:
+            nodes = [node]
             (row,) = node.get_json(f"/api/v1/topics/{TOPIC}/aggregate?agg=count&format=json")["rows"]
             assert row["count"] == count + NEWEST, row
             metrics = {"start_s": cpu_s(nodes)}
@@ -154,8 +152,6 @@ def events(count: int, effort: float) -> PointMetrics:
             metrics["memory_mib"] = memory_mib(nodes)
             metrics["disk_mib"] = sum(path.stat().st_size for path in node.data.rglob("*.parquet")) / 2**20
             return metrics
-        finally:
-            node.kill()
 
 
 def cluster(count: int, effort: float) -> PointMetrics:

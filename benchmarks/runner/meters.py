@@ -1,28 +1,13 @@
 """CPU and memory of node processes, measured from outside. Other programs disturb these less than wall time."""
 
 import time
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
 import psutil
 
-from tests.support.server_cluster import ProcessCluster
 from tests.support.server_process import NodeProcess
-
-
-@contextmanager
-def start_nodes(
-    count: int = 1, *, environment: dict[str, str] | None = None, **settings: object
-) -> Iterator[list[NodeProcess]]:
-    """Start a cluster of new nodes, and remove them and their data afterwards."""
-    environment = (environment or {}) | {f"TIMESPLIT_{name.upper()}": str(value) for name, value in settings.items()}
-    with (
-        TemporaryDirectory(prefix="timesplit-costs-") as folder,
-        ProcessCluster(Path(folder), count=count, environment=environment) as cluster,
-    ):
-        yield cluster.start().running
 
 
 def cpu_s(nodes: Sequence[NodeProcess]) -> float:
@@ -35,8 +20,7 @@ def cpu_s_by_pid(pids: Sequence[int]) -> float:
     for process in _processes(pids):
         with suppress(psutil.Error, OSError):  # The process has just exited.
             times = process.cpu_times()
-            # The process CPU clock (see clock_getcpuclockid(3)) counts nanoseconds, whereas /proc counts 10 ms.
-            total_s += time.clock_gettime(~process.pid << 3 | 2) + times.children_user + times.children_system
+            total_s += own_cpu_s(process.pid) + times.children_user + times.children_system
     return total_s
 
 
@@ -62,6 +46,38 @@ def memory_mib(nodes: Sequence[NodeProcess]) -> float:
     return total / 2**20
 
 
+def own_cpu_s(pid: int) -> float:
+    """Return the CPU seconds of a process, without its children."""
+    # The process CPU clock (see clock_getcpuclockid(3)) counts nanoseconds, whereas /proc counts 10 ms.
+    return time.clock_gettime(~pid << 3 | 2)
+
+
+def own_memory_mib(pid: int, field: str = "RssAnon") -> float:
+    """Return a field of /proc/PID/status, or 0 if the process is exiting."""
+    rows = Path(f"/proc/{pid}/status").read_text().splitlines()
+    return sum(int(row.split()[1]) / 1024 for row in rows if row.startswith(field))
+
+
+def workers_mib(pid: int) -> list[float]:
+    """Return the memory of each descendant of a process."""
+    found = list[float]()
+    for process in _processes([pid])[1:]:
+        with suppress(OSError):
+            found.append(own_memory_mib(process.pid))
+    return found
+
+
 def _processes(pids: Sequence[int]) -> list[psutil.Process]:
-    own = [psutil.Process(pid) for pid in pids]
-    return own + [child for one in own for child in one.children(recursive=True)]
+    """Return the processes and their descendants. psutil would read all of /proc, which takes as long as a query."""
+    found = [psutil.Process(pid) for pid in pids]
+    for process in found:
+        children = list[str]()
+        # Any thread or process may have just ended.
+        with suppress(OSError):
+            for task in Path(f"/proc/{process.pid}/task").iterdir():
+                with suppress(OSError):
+                    children += (task / "children").read_text().split()
+        for child in children:
+            with suppress(psutil.NoSuchProcess):
+                found.append(psutil.Process(int(child)))
+    return found

@@ -4,11 +4,11 @@ A results file has one JSON line per completed point. A line is valid only while
 measurement is unchanged, so a table never mixes two versions.
 """
 
-import argparse
 import hashlib
 import json
 import os
 import signal
+import subprocess
 import sys
 import time
 import traceback
@@ -17,9 +17,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from .options import Option, option
+
 ROOT: Final = Path(__file__).parents[2]
-SOURCE_FOLDERS: Final = ("timesplit", "gateway", "sharding", "raft", "store", "oscompat", "benchmarks/costs")
+SOURCE_FOLDERS: Final = ("timesplit", "gateway", "sharding", "raft", "store", "oscompat", "benchmarks")
 POINT_DEADLINE_S: Final = 900
+MISSED_TARGET_EXIT_CODE: Final = 3
 
 PointMetrics = Mapping[str, float]
 
@@ -62,30 +65,46 @@ class Results:
         print(f"{point}: {summary} ({time.monotonic() - start:.0f} s)", flush=True)
         return metrics
 
+    def check_complete(self) -> None:
+        if self.failed:
+            sys.exit(f"These points failed, so their sections were not updated: {'; '.join(self.failed)}")
+
     def _line(self, point: str) -> str:
         return json.dumps({"source": self._source, "point": point, "figures": self._known[point]}) + "\n"
 
 
-def make_parser(description: str | None, name: str) -> argparse.ArgumentParser:
-    """Create an argument parser with the options that both commands share."""
-    parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--results", type=Path, default=ROOT / "build" / f"{name}.jsonl", help="file to resume from")
-    parser.add_argument("--anew", action="store_true", help="discard the stored results")
-    parser.add_argument(
-        "--docs", type=Path, default=ROOT / "docs", help="folder in which performance/ and images/ are updated"
-    )
-    return parser
+def list_result_options(name: str) -> list[Option]:
+    """Return the options of a benchmark that stores its points and writes them into the manual."""
+    return [
+        option("--results", type=Path, default=ROOT / "build" / f"{name}.jsonl", help="file to resume from"),
+        option("--anew", action="store_true", help="discard the stored results"),
+        option("--docs", type=Path, default=ROOT / "docs", help="folder in which performance/ and images/ are updated"),
+    ]
 
 
-def run(measure: Callable[[], Results]) -> None:
-    """Run a benchmark command. SIGTERM stops its nodes, and the exit code shows whether all points were measured."""
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-    try:
-        failed = measure().failed
-    except KeyboardInterrupt:
-        sys.exit("Interrupted. Run the same command again to resume.")
-    if failed:
-        sys.exit(f"These points failed, so their sections were not updated: {'; '.join(failed)}")
+def check_target(is_met: bool, target: str) -> None:
+    """End a complete measurement that misses its target, with an exit code that differs from that of an error."""
+    if not is_met:
+        print(f"The benchmark missed its target of {target}.", file=sys.stderr)
+        sys.exit(MISSED_TARGET_EXIT_CODE)
+
+
+def run_missing(commands: Mapping[str, str], folder: Path) -> list[str]:
+    """Run the commands that have no result in the folder, and return the names of those that failed."""
+    folder.mkdir(parents=True, exist_ok=True)
+    failed = list[str]()
+    for name, command in commands.items():
+        result, log = folder / f"{name}.txt", folder / f"{name}.log"
+        if result.exists():
+            continue
+        print(f"{name}: python -m {command}", flush=True)
+        with log.open("w") as output:
+            done = subprocess.run([sys.executable, "-m", *command.split()], stdout=output, stderr=output, check=False)
+        if done.returncode:
+            failed.append(name)
+        else:
+            log.rename(result)
+    return failed
 
 
 def write_section(page: Path, name: str, text: str) -> None:

@@ -4,13 +4,10 @@ import itertools
 import re
 import time
 
-import psutil
-
 from benchmarks.mix.problems import Problems
-from benchmarks.runner.meters import memory_mib
+from benchmarks.runner.meters import memory_mib, own_memory_mib
 from sharding.maintenance.disk_usage import measure_used_bytes
 from tests.support.server_cluster import ProcessCluster
-from tests.support.server_process import NodeProcess
 
 from .stability import ElectionCheck
 
@@ -51,7 +48,7 @@ class Nodes:
         return bool(self.kills_s) and start_s < self.kills_s[-1] + DOWN_S
 
     def observe(self) -> None:
-        self.samples_mib.append(_read_own_mib(self.survivor))
+        self.samples_mib.append(own_memory_mib(self.survivor.pid))
         for node_id, node in self._cluster.nodes.items():
             if (process := node.process) and process.poll() is not None and node in self.ready:
                 self.ready = [one for one in self.ready if one is not node]
@@ -69,13 +66,7 @@ class Nodes:
 
     def __str__(self) -> str:
         return (
-            f"elections {dict(self.elections.counts)}; node {self.survivor_id}: {_read_own_mib(self.survivor):.0f} MiB"
-            f" ({memory_mib([self.survivor]):.0f} with workers),"
+            f"elections {dict(self.elections.counts)}; node {self.survivor_id}:"
+            f" {own_memory_mib(self.survivor.pid):.0f} MiB ({memory_mib([self.survivor]):.0f} with workers),"
             f" {measure_used_bytes(self.survivor.data) >> 20} MiB on disk"
         )
-
-
-def _read_own_mib(node: NodeProcess) -> float:
-    """Return the anonymous memory without that of worker processes, which come and go."""
-    memory = psutil.Process(node.pid).memory_info()
-    return (memory.rss - memory.shared) / 2**20

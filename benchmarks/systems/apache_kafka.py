@@ -4,7 +4,6 @@
 fdatasync before it responds in every comparison.
 """
 
-import os
 import shutil
 import subprocess
 import tempfile
@@ -164,15 +163,3 @@ def run_client(program: str, *arguments: str) -> str:
 def client_settings(servers: str, authority: Authority | None) -> dict[str, object]:
     tls = {} if authority is None else {"security.protocol": "SSL", "ssl.ca.location": str(authority.ca)}
     return {"bootstrap.servers": servers, **tls}
-
-
-def cpu_seconds(pid: int) -> float:
-    """Return the user and system time that a process has used so far."""
-    times = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
-    return (int(times[11]) + int(times[12])) / os.sysconf("SC_CLK_TCK")
-
-
-def memory_mib(pid: int) -> float:
-    """Return the resident memory of a process."""
-    rows = Path(f"/proc/{pid}/status").read_text().splitlines()
-    return next(int(row.split()[1]) / 1024 for row in rows if row.startswith("VmRSS"))

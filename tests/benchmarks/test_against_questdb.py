@@ -3,6 +3,7 @@
 import pytest
 
 from benchmarks import against_questdb
+from benchmarks.__main__ import main
 from benchmarks.against_questdb import check_equal
 
 ROWS = [["2026-01-01T00:00:10.500Z", "a", 0.3], ["2026-01-01T00:00:20Z", "b", 2]]
@@ -30,5 +31,5 @@ def test_other_rows_are_a_difference(other):
 @pytest.mark.parametrize("data", against_questdb.WORKLOADS)
 def test_questdb_returns_the_same_results(data, monkeypatch, capsys):
     monkeypatch.setattr(against_questdb, "WARM_UP_RUNS", 0)
-    against_questdb.main(["--data", data, "--events", "100000", "--runs", "1", "--states", "live", "sealed"])
+    main(["against_questdb", "--data", data, "--events", "100000", "--runs", "1", "--states", "live", "sealed"])
     assert capsys.readouterr().out.count("geometric mean") == 2

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from benchmarks import curves, study
+from benchmarks.__main__ import main
 from benchmarks.curves import CURVES
 from benchmarks.runner.results import ROOT, PointMetrics, Results, number, write_section
 
@@ -18,7 +19,7 @@ def make_options(folder: Path) -> list[str]:
 
 def run_study(folder: Path, *options: str) -> list[str]:
     """Run the study, and return the points that this run measured."""
-    command = [sys.executable, "-m", "benchmarks.study", *options, *make_options(folder)]
+    command = [sys.executable, "-m", "benchmarks", "study", *options, *make_options(folder)]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
     return [line.partition(":")[0] for line in done.stdout.splitlines() if line.endswith(" s)")]
@@ -35,8 +36,7 @@ def test_curve_resumes_with_its_missing_points(tmp_path: Path, monkeypatch: pyte
     monkeypatch.setitem(CURVES, "connections", replace(curve, measure=measure))
     for sizes in (["1"], ["1", "3"]):
         arguments = ["curves", "connections", "--effort", "0.01", "--sizes", *sizes, *make_options(tmp_path)]
-        monkeypatch.setattr(sys, "argv", arguments)
-        assert curves.main().failed == []
+        main(arguments)
     assert measured == [(1, 0.01), (3, 0.01)]
     page = tmp_path / curves.PAGE
     text = page.read_text()

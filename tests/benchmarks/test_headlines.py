@@ -1,11 +1,9 @@
 """The runner of the headline benchmarks resumes, and the output of Kafka's tools is read only when it is complete."""
 
-from importlib.util import find_spec
-
 import pytest
 
-from benchmarks.headlines import COMMANDS, run_missing
 from benchmarks.kafka_perf_tools import read_consume_rate, read_produce_rate
+from benchmarks.runner.results import run_missing
 
 PRODUCED = """\
 500 records sent, 100.0 records/sec (0.10 MB/sec), 9.0 ms avg latency, 20.0 ms max latency.
@@ -15,10 +13,6 @@ CONSUMED = """\
 start.time, end.time, data.consumed.in.MB, data.consumed.in.nMsg, nMsg.sec, fetch.nMsg.sec
 2026-01-05 09:00:00:000, 2026-01-05 09:00:04:000, 0.95, 1000, 250.0, 1000.5
 """
-
-
-def test_every_headline_command_names_a_module():
-    assert all(find_spec(command.split()[0]) for command in COMMANDS.values())
 
 
 def test_a_second_run_repeats_only_the_benchmarks_that_failed(tmp_path):

@@ -5,7 +5,8 @@ import os
 import anyio.to_thread
 import pytest
 
-from benchmarks.produce_rate import Load, check_kernel, push
+from benchmarks.produce_rate import Load, push
+from benchmarks.runner.baseline import check_kernel
 from tests.support.kafka_listener import served
 
 LOAD = Load(1, 100, 2, 1)

@@ -21,6 +21,7 @@ from pathlib import Path
 
 from benchmarks.mix.dashboards import QUERIES_PER_S
 from benchmarks.mix.problems import Problems
+from benchmarks.runner.options import option
 from tests.support.server_cluster import ProcessCluster
 
 from .scenario import Scenario
@@ -32,17 +33,19 @@ ENVIRONMENT = {
 }
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--minutes", type=float, default=30, help="duration of the load")
-    parser.add_argument("--rate", type=int, default=200, help="records per second")
-    parser.add_argument("--queries", type=float, default=QUERIES_PER_S, help="dashboard queries per second")
-    parser.add_argument("--topics", type=int, default=50)
-    parser.add_argument("--age-seconds", type=float, default=120, help="time spent on ageing")
-    parser.add_argument("--kill-seconds", type=float, default=300, help="time between kills")
-    parser.add_argument("--split-seconds", type=int, default=60)
-    parser.add_argument("--retention-seconds", type=int, default=300)
-    args = parser.parse_args()
+OPTIONS = [
+    option("--minutes", type=float, default=30, help="duration of the load"),
+    option("--rate", type=int, default=200, help="records per second"),
+    option("--queries", type=float, default=QUERIES_PER_S, help="dashboard queries per second"),
+    option("--topics", type=int, default=50),
+    option("--age-seconds", type=float, default=120, help="time spent on ageing"),
+    option("--kill-seconds", type=float, default=300, help="time between kills"),
+    option("--split-seconds", type=int, default=60),
+    option("--retention-seconds", type=int, default=300),
+]
+
+
+def run(args: argparse.Namespace) -> None:
     folder, problems = Path(tempfile.mkdtemp(prefix="timesplit-soak-")), Problems()
     print(f"{args.topics} streams, {args.rate:,} records/s for {args.minutes:g} minutes, in {folder}", flush=True)
     with problems.catch("aborted"), ProcessCluster(folder, environment=ENVIRONMENT) as cluster:
@@ -51,7 +54,3 @@ def main() -> None:
         sys.exit(f"FAILED ({problems}). The logs and data are in {folder}.")
     shutil.rmtree(folder, ignore_errors=True)
     print("PASSED")
-
-
-if __name__ == "__main__":
-    main()

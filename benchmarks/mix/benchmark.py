@@ -1,4 +1,4 @@
-"""The load of a shared cluster, on Timesplit and on a warm Apache Kafka: `python -m benchmarks.mix`.
+"""The load of a shared cluster, on Timesplit and on a warm Apache Kafka: `python -m benchmarks mix`.
 
 Ten producers write keyed JSON records of 500 B to 50 topics of 6 partitions, and three groups of two members tail all
 of them. Clients keep their default settings. Kafka has plain topics. Timesplit has `plain` topics, `streams`, or
@@ -15,14 +15,13 @@ code is 1 unless every group received every record once and in order, and every 
 import argparse
 import itertools
 import os
-import resource
 import sys
 import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, nullcontext
 
-from benchmarks.runner.interpreter import describe_interpreter
-from benchmarks.runner.meters import start_nodes
+from benchmarks.runner.nodes import start_nodes
+from benchmarks.runner.options import option
 from benchmarks.systems.apache_kafka import ApacheKafka
 
 from .dashboards import QUERIES_PER_S, refresh_panels
@@ -108,31 +107,28 @@ class Benchmark:
             yield Server(f"Timesplit {mode}", ",".join(one.kafka for one in nodes), [one.pid for one in nodes], nodes)
 
 
-def parse_arguments() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--parts", nargs="+", choices=("fixed", "peak", "idle"), default=["fixed"])
-    parser.add_argument("--servers", nargs="+", choices=("kafka", "timesplit"), default=["kafka", "timesplit"])
-    parser.add_argument("--clients", nargs="+", choices=CLIENTS, default=[*CLIENTS])
-    parser.add_argument("--modes", nargs="+", choices=MODES, default=["plain", "dashboards"])
-    parser.add_argument("--peak-modes", nargs="+", choices=MODES, help="other modes for the peak")
-    parser.add_argument("--nodes", type=int, choices=(1, 3), default=1, help="the number of nodes and of replicas")
-    parser.add_argument("--topics", type=int, default=50)
-    parser.add_argument("--rate", type=int, default=1_000, help="records per second")
-    parser.add_argument("--seconds", type=float, default=15, help="duration of a fixed or idle measurement")
-    parser.add_argument("--warmup", type=float, default=25, help="seconds of warm-up for Timesplit")
-    parser.add_argument("--kafka-warmup", type=float, default=150, help="seconds; the second client adds a third")
-    parser.add_argument("--peak-from", type=int, default=2_000, help="the first rate of the search")
-    parser.add_argument("--step-seconds", type=float, default=3, help="duration of each rate of the search")
-    parser.add_argument("--idle-topics", type=int, default=500)
-    parser.add_argument("--idle-consumers", type=int, default=200)
-    return parser.parse_args()
+OPTIONS = [
+    option("--parts", nargs="+", choices=("fixed", "peak", "idle"), default=["fixed"]),
+    option("--servers", nargs="+", choices=("kafka", "timesplit"), default=["kafka", "timesplit"]),
+    option("--clients", nargs="+", choices=CLIENTS, default=[*CLIENTS]),
+    option("--modes", nargs="+", choices=MODES, default=["plain", "dashboards"]),
+    option("--peak-modes", nargs="+", choices=MODES, help="other modes for the peak"),
+    option("--nodes", type=int, choices=(1, 3), default=1, help="the number of nodes and of replicas"),
+    option("--topics", type=int, default=50),
+    option("--rate", type=int, default=1_000, help="records per second"),
+    option("--seconds", type=float, default=15, help="duration of a fixed or idle measurement"),
+    option("--warmup", type=float, default=25, help="seconds of warm-up for Timesplit"),
+    option("--kafka-warmup", type=float, default=150, help="seconds; the second client adds a third"),
+    option("--peak-from", type=int, default=2_000, help="the first rate of the search"),
+    option("--step-seconds", type=float, default=3, help="duration of each rate of the search"),
+    option("--idle-topics", type=int, default=500),
+    option("--idle-consumers", type=int, default=200),
+]
 
 
-def main() -> None:
-    args, start_s = parse_arguments(), time.monotonic()
-    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
-    print(f"{describe_interpreter()}\nnodes: {args.nodes}, load average: {os.getloadavg()[0]:.1f}", flush=True)
+def run(args: argparse.Namespace) -> None:
+    start_s = time.monotonic()
+    print(f"nodes: {args.nodes}, load average: {os.getloadavg()[0]:.1f}", flush=True)
     benchmark = Benchmark(args)
     if "kafka" in args.servers:
         benchmark.run_kafka()
@@ -141,7 +137,3 @@ def main() -> None:
     print(f"\nResults after {time.monotonic() - start_s:.0f} s", *benchmark.results.lines, sep="\n")
     print(f"Problems: {benchmark.problems}")
     sys.exit(bool(benchmark.problems.counts))
-
-
-if __name__ == "__main__":
-    main()
