@@ -4,27 +4,31 @@
 # make quick                 Run lint and the fast tests (about a minute).
 # make test                  Run lint and all tests that need only Python and a C compiler.
 # make test-system           Install the test tools, with sudo, and run the remaining tests and the full type check.
-# make evidence              Run the long tests: more seeds, real clients at full size, benchmarks against Apache Kafka.
+# make evidence              Run the long tests with fixed seeds, in groups. Resumes, unless ANEW=1. LIST=1 lists the groups.
+# make evidence ONLY=a,b     Run these groups, and install only their programs.
+# make search                Search for faults with new seeds and the newest dependencies. Also accepts ONLY and LIST.
 # make docs                  Build the manual as a searchable site in build/docs. Fails on a broken link.
 # make flight-messages       Regenerate gateway/flight/protocol/ from Apache Arrow's .proto files.
 # make python-api            Regenerate docs/reference/python-api.md from signatures and docstrings.
+# make shake ONLY=tests/browser          Run tests with random pauses and a slow replica, to expose races.
+# make study                 Measure cost curves and inserts for docs/performance/ (20 minutes). Resumable.
+# make headlines             Measure the summary of docs/performance.md on this commit (two hours). Resumable.
+#
+# These aliases run one group of `make evidence` or `make search` at a larger size:
 # make simulate SEEDS=100    Simulate complete nodes under faults in one process, on two engines.
 # make simulate SEED=17 ENGINE=trio      Replay one seed.
 # make simulate NEW=1        Simulate new seeds, derived from the current commit.
-# make simulate LIFECYCLE=1 SEEDS=1000   Simulate backup, restore, erasure, compaction and outages. Resumable.
-# make simulate SCALE_OUT=1 SEEDS=1000   Simulate queries on any of 5 to 7 nodes that join, drain and fail. Resumable.
-# make simulate SYNC=1 SEEDS=1000        Simulate edges that deliver to a cluster, with faults on both sides. Resumable.
-# make simulate REMOTE=1 SEEDS=1000      Simulate history in an object store that fails, stalls and lags. Resumable.
-# make shake ONLY=tests/browser          Run tests with random pauses and a slow replica, to expose races.
+# make simulate LIFECYCLE=1 SEEDS=1000   Simulate backup, restore, erasure, compaction and outages.
+# make simulate SCALE_OUT=1 SEEDS=1000   Simulate queries on any of 5 to 7 nodes that join, drain and fail.
+# make simulate SYNC=1 SEEDS=1000        Simulate edges that deliver to a cluster, with faults on both sides.
+# make simulate REMOTE=1 SEEDS=1000      Simulate history in an object store that fails, stalls and lags.
 # make fuzz FUZZ_MINUTES=60  Fuzz the store's C and Python kernels under sanitizers, with new seeds on each run.
-# make hostile FRAMES=1000000            Send hostile requests and measure the effect on a normal client. Resumable.
-# make kills FAULTS=200      Kill, stop and freeze cep workers, against Timesplit and Apache Kafka. Resumable.
-# make sync-kills FAULTS=200             Kill an edge and the nodes of its cloud, and cut their connections. Resumable.
-# make remote-kills FAULTS=100           Kill nodes during uploads to SeaweedFS and during evictions. Resumable.
+# make hostile FRAMES=1000000            Send hostile requests and measure the effect on a normal client.
+# make kills FAULTS=200      Kill, stop and freeze cep workers, against Timesplit and Apache Kafka.
+# make sync-kills FAULTS=200             Kill an edge and the nodes of its cloud, and cut their connections.
+# make remote-kills FAULTS=100           Kill nodes during uploads to SeaweedFS and during evictions.
 # make soak MINUTES=30 RATE=200          Run the mix on three aged nodes, kill leaders, and check every record and result.
 # make newest                Run `make demo ONCE=1` in a fresh environment with the newest dependencies.
-# make study                 Measure cost curves and inserts for docs/performance/ (20 minutes). Resumable.
-# make headlines             Measure the summary of docs/performance.md on this commit (two hours). Resumable.
 SHELL := /bin/bash
 # A Python without profile-guided optimization, such as pyenv's default build, needs about a third more CPU. Use the
 # system's build if it has the same minor version as `python3`, can create an environment and can compile the kernel.
@@ -51,7 +55,7 @@ QUICK_TESTS := $(addprefix tests/,raft/core cep/model cep/dsl cep/operators time
 SOURCES := timesplit gateway cep sharding raft store oscompat
 KERNEL_SOURCES := $(wildcard store/native/*.[ch])
 
-.PHONY: demo quick test test-system test-types changed-types system-suite shake simulate fuzz hostile kills sync-kills remote-kills soak study headlines evidence newest lint style install tools messages flight-messages docs python-api clean
+.PHONY: demo quick test test-system test-types changed-types system-suite shake simulate fuzz hostile kills sync-kills remote-kills soak study headlines evidence search newest lint style install tools messages flight-messages docs python-api clean
 
 $(BIN)/python:
 	$(PYTHON) -m venv $(VENV)
@@ -73,14 +77,15 @@ $(STAMPS)/docs: pyproject.toml constraints.txt | $(BIN)/python
 	$(BIN)/python -m pip install --quiet -c constraints.txt -e '.[docs]'
 	@touch $@
 
-$(STAMPS)/tools: tests/install_tools.sh tests/install_packages.sh tests/clients/java/pom.xml
+$(STAMPS)/tools: tests/install_tools.sh tests/install_packages.sh tests/clients/java/pom.xml \
+		$(patsubst %,tests/programs/install_%.sh,shell_clients chromium kafka)
 	@mkdir -p $(STAMPS)
 	tests/install_tools.sh
 	@touch $@
 
-$(STAMPS)/programs: $(wildcard tests/programs/install*.sh tests/programs/*/pom.xml tests/programs/*.txt) | $(STAMPS)/tools
-	@mkdir -p $(STAMPS)
-	tests/programs/install.sh
+$(STAMPS)/installed/%: tests/programs/install_%.sh $(wildcard tests/*/*/pom.xml tests/programs/*.txt)
+	@mkdir -p $(@D)
+	$<
 	@touch $@
 
 install: $(STAMPS)/dev
@@ -122,56 +127,47 @@ system-suite: $(STAMPS)/dev $(STAMPS)/tools
 shake: $(STAMPS)/dev $(STAMPS)/tools
 	$(BIN)/python -m pytest -p tests.random_pauses -p tests.slow_node -m "not evidence" -p no:cacheprovider --numprocesses $$(($(TESTERS) + 2)) --dist worksteal $(ONLY)
 
-# Most of these tests wait for faults to heal or programs to start. The benchmark runs alone, last.
-evidence: $(STAMPS)/dev $(STAMPS)/tools $(STAMPS)/programs
-	$(BIN)/pytest -m evidence -rP --durations=30 -p no:cacheprovider --numprocesses $(TESTERS) --dist worksteal
-	$(BIN)/pytest -m "hypothesis and not evidence" --hypothesis-profile search -p no:cacheprovider --numprocesses 2 --dist worksteal
-	$(MAKE) newest
-	$(BIN)/python -m benchmarks.against_kafka
+# The tests read these variables with `get_size` of tests/support/tiers.py.
+SIZES := SEEDS FIRST KINDS ENGINE FAULTS FOR_S FRAMES FUZZ_MINUTES MINUTES RATE AGE_S KILL_S
+RUN_GROUPS = $(strip $(foreach name,$(SIZES),$(if $($(name)),EVIDENCE_$(name)=$($(name)))) \
+	$(BIN)/python -m tests.evidence --processes $(TESTERS) $(if $(ANEW),--anew) $(if $(LIST),--list))
 
-# Install from scratch without constraints.txt. Run from another directory, so that the installed package is imported.
-newest:
-	rm -rf $(STAMPS)/newest build
-	$(PYTHON) -m venv $(STAMPS)/newest
-	env -u PYTHONPATH $(STAMPS)/newest/bin/python -m pip install --quiet '.[demo]'
-	@echo "installed versions that constraints.txt does not have:"
-	@env -u PYTHONPATH $(STAMPS)/newest/bin/python -m pip freeze --exclude timesplit | tr _ - | grep -ivxFf <(tr _ - < constraints.txt) || true
-	cd $(STAMPS)/newest && env -u PYTHONPATH bin/python -m timesplit.demo --once
+evidence: $(STAMPS)/dev
+	$(RUN_GROUPS) --only '$(ONLY)'
+
+search: SEEDS ?= 50
+search: $(STAMPS)/dev
+	$(RUN_GROUPS) --search --only '$(ONLY)'
+
+hostile: FRAMES ?= 1000000
+kills sync-kills: FAULTS ?= 200
+remote-kills: FAULTS ?= 100
+soak: MINUTES ?= 30
+hostile kills sync-kills remote-kills soak: $(STAMPS)/dev
+	$(RUN_GROUPS) --only $@
+
+fuzz newest: $(STAMPS)/dev
+	$(RUN_GROUPS) --search --only $@
+
+KIND = $(if $(LIFECYCLE),lifecycle)$(if $(SCALE_OUT),scale-out)$(if $(SYNC),sync)$(if $(REMOTE),remote)
+simulate: KINDS ?= $(or $(KIND),nodes)
+simulate: SEEDS ?= 100
+simulate: FIRST ?= 0
+simulate: $(STAMPS)/dev
+ifeq ($(SEED)$(NEW),)
+	$(RUN_GROUPS) --only $@
+else
+	$(BIN)/python -m tests.simulation $(KIND:%=--%) $(ENGINE:%=--engine %) \
+		$(if $(NEW),--new --for-s $(or $(FOR_S),600),--seed $(SEED))
+endif
 
 # The curves are measured even if a cell of the study fails.
 study: $(STAMPS)/dev
-	$(BIN)/python -m benchmarks.study $(if $(ANEW),--anew); code=$$?; \
-		$(BIN)/python -m benchmarks.curves $(if $(ANEW),--anew) && exit $$code
+	$(BIN)/python -m benchmarks study $(if $(ANEW),--anew); code=$$?; \
+		$(BIN)/python -m benchmarks curves $(if $(ANEW),--anew) && exit $$code
 
-headlines: $(STAMPS)/dev $(STAMPS)/tools $(STAMPS)/programs
-	$(BIN)/python -m benchmarks.headlines $(STAMPS)/headlines/$$(git rev-parse --short HEAD)
-
-simulate: $(STAMPS)/dev
-	$(BIN)/python -m tests.simulation $(if $(LIFECYCLE),--lifecycle) $(if $(SCALE_OUT),--scale-out) $(if $(SYNC),--sync) \
-		$(if $(REMOTE),--remote) --engine $(or $(ENGINE),$(if $(LIFECYCLE)$(SCALE_OUT)$(SYNC)$(REMOTE),seeded,both)) \
-		$(if $(NEW),--new --for-s $(or $(FOR_S),600),$(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),100)) \
-		--first $(or $(FIRST),0))
-
-fuzz: $(STAMPS)/dev
-	$(BIN)/python -m tests.fuzz --minutes $(or $(FUZZ_MINUTES),10)
-
-hostile: $(STAMPS)/dev
-	$(BIN)/python -m tests.fuzz.hostile --frames $(or $(FRAMES),1000000)
-
-kills: $(STAMPS)/dev $(STAMPS)/tools
-	for broker in timesplit kafka; do $(BIN)/python -m tests.evidence.killed_workers --broker $$broker \
-		--faults $(or $(FAULTS),200) --results $(STAMPS)/kills.jsonl || exit; done
-
-sync-kills: $(STAMPS)/dev
-	$(BIN)/python -m tests.evidence.killed_sync --faults $(or $(FAULTS),200) --results $(STAMPS)/sync-kills.jsonl
-
-remote-kills: $(STAMPS)/dev
-	tests/programs/install_seaweedfs.sh
-	$(BIN)/python -m tests.evidence.killed_remote --faults $(or $(FAULTS),100) --results $(STAMPS)/remote-kills.jsonl
-
-soak: $(STAMPS)/dev
-	$(BIN)/python -m benchmarks.soak $(if $(MINUTES),--minutes $(MINUTES)) $(if $(RATE),--rate $(RATE)) \
-		$(if $(AGE_S),--age-seconds $(AGE_S)) $(if $(KILL_S),--kill-seconds $(KILL_S))
+headlines: $(STAMPS)/dev $(addprefix $(STAMPS)/installed/,kafka questdb seaweedfs)
+	$(BIN)/python -m benchmarks headlines $(STAMPS)/headlines/$$(git rev-parse --short HEAD)
 
 messages: $(STAMPS)/dev
 	$(BIN)/python -m gateway.wire.generate

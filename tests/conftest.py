@@ -17,8 +17,9 @@ __all__ = ["moto_bucket", "moto_server", "seaweed_bucket", "seaweed_server"]
 
 DEFAULT_ENVIRONMENT["TIMESPLIT_BALANCE_DELAY_MS"] = str(FIXED_PLACEMENT_DELAY_MS)
 
-# `make evidence` searches with new seeds. Every other run tries the same, smaller set of examples.
+# `make search` draws new examples. `make evidence` (thorough) always tries the same ones, and `make test` fewer.
 settings.register_profile("search", deadline=None, suppress_health_check=[HealthCheck.too_slow], derandomize=False)
+settings.register_profile("thorough", settings.get_profile("search"), derandomize=True)
 settings.register_profile("repeatable", settings.get_profile("search"), derandomize=True, max_examples=25)
 settings.load_profile("repeatable")
 

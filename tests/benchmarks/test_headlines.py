@@ -1,4 +1,4 @@
-"""The runner of the headline benchmarks resumes, and the output of Kafka's tools is read only when it is complete."""
+"""`make headlines` resumes, and the output of Kafka's tools is read only when it is complete."""
 
 import pytest
 

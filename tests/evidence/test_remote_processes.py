@@ -1,4 +1,4 @@
-"""Node processes with SeaweedFS: the kill test and the benchmarks of remote storage, each at a small size."""
+"""Node processes with SeaweedFS: the benchmarks of remote storage, each at a small size."""
 
 import pytest
 
@@ -6,15 +6,7 @@ from benchmarks import remote_reads, remote_replacement, remote_small_disk
 from tests.support.remote_processes import MIB
 from tests.support.small_disk import KINDS
 
-from .killed_remote import FILES, PHASES, run_round
-
 pytestmark = [pytest.mark.evidence, pytest.mark.timeout(600)]
-
-
-def test_kills_during_uploads_and_evictions_lose_nothing(tmp_path, seaweed_bucket):
-    result = run_round(tmp_path, seaweed_bucket, seed=1, fault_count=len(FILES) * len(PHASES))
-    print(result)
-    assert len(result["faults"]) == len(FILES) * len(PHASES)
 
 
 @pytest.mark.parametrize("is_stream", [False, True], ids=["plain", "stream"])

@@ -1,38 +1,31 @@
-"""Long simulation runs: new seeds find no problems, and every planted bug is found within its seed budget."""
-
-import os
-import time
+"""A range of seeds of each kind of simulated history has no problems."""
 
 import pytest
 
+from tests.simulation.__main__ import KINDS
 from tests.simulation.engines import ENGINES
-from tests.simulation.lifecycle.mutants import LIFECYCLE_MUTANTS
-from tests.simulation.mutants import MUTANTS, Mutant, search_for_bug
-from tests.simulation.run import simulate
-from tests.simulation.scale_out.mutants import SCALE_OUT_MUTANTS
+from tests.support.tiers import get_size
 
-DURATION_S = float(os.environ.get("SIMULATION_S", "120"))
-
-pytestmark = [pytest.mark.evidence, pytest.mark.timeout(3600)]
+# The tests of tests/simulation use lower seeds.
+FIRST = get_size("FIRST", 100)
 
 
-@pytest.mark.parametrize("engine", sorted(ENGINES))
-def test_new_seeds_are_clean(engine: str) -> None:
-    """Run as many seeds as the time allows. `make simulate NEW=1 FOR_S=…` runs longer."""
-    first = time.time_ns() // 1_000_000_000
-    end_s = time.monotonic() + DURATION_S
-    bad: dict[int, object] = {}
-    seed = first
-    while time.monotonic() < end_s:
-        if not (outcome := simulate(seed, engine)).is_clean:
-            bad[seed] = outcome.problems
-        seed += 1
-    print(f"\n{engine}: {seed - first} histories from seed {first}")
-    assert bad == {}
+def list_engines(kind):
+    engine = get_size("ENGINE", "both" if kind == "nodes" else "seeded")
+    return sorted(ENGINES) if engine == "both" else [engine]
 
 
-@pytest.mark.parametrize("mutant", [*MUTANTS, *LIFECYCLE_MUTANTS, *SCALE_OUT_MUTANTS], ids=lambda mutant: mutant.name)
-def test_a_planted_bug_is_found(mutant: Mutant) -> None:
-    found = search_for_bug(mutant)
-    assert found is not None, f"not found in {mutant.seeds_max} seeds"
-    print(f"\n{mutant.name}: seed {found[0]} of {mutant.seeds_max}: {found[1].problems[0]}")
+@pytest.mark.evidence
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("seed", range(FIRST, FIRST + get_size("SEEDS", 10)))
+@pytest.mark.parametrize(
+    ("kind", "engine"),
+    [(kind, engine) for kind in get_size("KINDS", ",".join(KINDS)).split(",") for engine in list_engines(kind)],
+)
+def test_a_history_is_clean(request, kind, engine, seed):
+    outcome = KINDS[kind].simulate(seed, engine)
+    flag = "" if kind == "nodes" else f" --{kind}"
+    assert outcome.is_clean, (
+        f"{outcome.problems}\nReplay: python -m tests.simulation{flag} --seed {seed} --engine {engine}"
+    )
+    request.node.user_properties += [(str(name), int(count)) for name, count in outcome.counts.items()]

@@ -1,4 +1,4 @@
-"""Edge sync between processes over HTTPS: the kill test and the benchmarks, each at a small size."""
+"""Edge sync between processes over HTTPS: the benchmarks, each at a small size."""
 
 from pathlib import Path
 
@@ -6,16 +6,7 @@ import pytest
 
 from benchmarks import sync_backlog, sync_slow_link, sync_sources
 
-from .killed_sync import FAULT_DECK, run_round
-
 pytestmark = [pytest.mark.evidence, pytest.mark.timeout(600)]
-
-
-def test_kills_and_cut_connections_lose_double_and_reorder_nothing(tmp_path: Path) -> None:
-    result = run_round(tmp_path, seed=1, fault_count=15)
-    print(result)
-    assert result["faults"].keys() == FAULT_DECK.keys()
-    assert result["cloud_splits"] > 0
 
 
 def test_a_backlog_takes_at_most_25_bytes_per_event_on_the_wire(tmp_path: Path) -> None:

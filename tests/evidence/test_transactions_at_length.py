@@ -1,7 +1,7 @@
 """Long test of transactions: records are copied exactly once while copiers and nodes are killed.
 
 `python -m tests.evidence.copying --kills 200` runs longer and lets a partition stall for at most 5 s. This test allows
-15 s because other tests run at the same time.
+15 s, so that a slow machine passes too.
 """
 
 import json

@@ -1,20 +1,27 @@
-"""A few seconds of differential fuzzing of the C kernel. `make fuzz` runs the same cases for longer."""
+"""Differential fuzzing of the C kernel with fixed seeds. `make fuzz` runs the same cases with new seeds."""
 
-import time
+import json
+import math
+import subprocess
 
+import pytest
+
+from tests.fuzz.__main__ import ROOT, build, worker_command
 from tests.fuzz.cases import differences
 from tests.support.kernel import built_kernel
-
-FIRST_SEEDS = 4
-DURATION_S = 3
+from tests.support.tiers import get_size
 
 
-def test_the_c_kernel_and_python_agree_on_corrupt_input() -> None:
-    """Run fixed seeds first, then new seeds for a few seconds."""
-    compiled = built_kernel()
-    for seed in range(FIRST_SEEDS):
-        assert list(differences(seed, compiled)) == [], f"seed {seed}"
-    end = time.monotonic() + DURATION_S
-    while time.monotonic() < end:
-        seed = time.time_ns()
-        assert list(differences(seed, compiled)) == [], f"seed {seed}"
+@pytest.mark.parametrize("seed", range(4))
+def test_the_c_kernel_and_python_agree_on_corrupt_input(seed):
+    assert list(differences(seed, built_kernel())) == []
+
+
+@pytest.mark.evidence
+@pytest.mark.timeout(3_600)
+@pytest.mark.parametrize(("first_seed", "count"), [(get_size("FIRST", 0), get_size("SEEDS", 20))])
+def test_the_sanitizers_find_no_fault(first_seed, count):
+    command = [*worker_command(first_seed, math.inf), str(count)]
+    lines = subprocess.check_output(command, env=build(), cwd=ROOT, text=True).splitlines()
+    assert len(lines) == count
+    assert {seed: mismatches for seed, _, mismatches in map(json.loads, lines) if mismatches} == {}

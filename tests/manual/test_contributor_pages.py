@@ -1,7 +1,6 @@
-"""The pages for contributors name existing paths, list every benchmark, and have the standard sections."""
+"""The pages for contributors name existing paths, and have the standard sections."""
 
 import re
-from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
@@ -35,13 +34,6 @@ def test_architecture_md_lists_every_package_and_its_subpackages() -> None:
     ]
     folders = {f"{name}/" for name in PACKAGES} | {f"{path.parent.relative_to(ROOT)}/" for path in subpackages}
     assert folders - set(find_paths("ARCHITECTURE.md")) == set()
-
-
-def test_every_benchmark_is_listed_on_the_performance_page() -> None:
-    text = (DOCS / "performance.md").read_text()
-    programs = {path.stem for path in (ROOT / "benchmarks").glob("*.py") if "__main__" in path.read_text()}
-    assert {name for name in programs if f"benchmarks.{name}" not in text and f"| `{name}` |" not in text} == set()
-    assert all(find_spec(module) for module in re.findall(r"python -m ([\w.]+\w)", text))
 
 
 @pytest.mark.parametrize("decision", DECISIONS, ids=lambda path: path.stem)

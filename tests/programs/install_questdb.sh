@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# QuestDB from Maven Central, where benchmarks/systems/questdb.py looks for it. tests/install_tools.sh installs Java and Maven.
+# QuestDB from Maven Central, where benchmarks/systems/questdb.py looks for it. install_kafka.sh installs Java and Maven.
 set -euo pipefail
 version=9.3.4
 folder=${XDG_CACHE_HOME:-$HOME/.cache}/timesplit/questdb

@@ -3,7 +3,7 @@
 # own: a root directory in the cache, which only root can use. No service is started.
 set -euo pipefail
 missing=()
-for package in rsyslog rsyslog-kafka collectd-core; do
+for package in rsyslog rsyslog-kafka collectd-core mmdebstrap; do
   dpkg-query -W -f='${db:Status-Status}\n' "$package" 2>/dev/null | grep -qx installed || missing+=("$package")
 done
 if ((${#missing[@]})); then

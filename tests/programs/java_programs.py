@@ -31,7 +31,7 @@ class JavaProgram:
         self, folder: Path, main_class: str, *arguments: Path, levels: Mapping[str, str] | None = None
     ) -> None:
         """`folder` receives the log. `levels` sets log levels by class name."""
-        assert jars().is_dir(), "Kafka's programs are missing: run tests/programs/install.sh"
+        assert jars().is_dir(), "Kafka's programs are missing: run tests/programs/install_java.sh"
         loggers = "".join(
             f'<Logger name="{name}" level="{level}"/>' for name, level in (_QUIET | dict(levels or {})).items()
         )

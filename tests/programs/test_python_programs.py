@@ -264,7 +264,7 @@ class App:
     """A running program, in its own process group."""
 
     def __init__(self, command: list[str], folder: Path, environment: Mapping[str, str] | None = None) -> None:
-        assert Path(command[0]).exists(), "the programs are missing: run tests/programs/install.sh"
+        assert Path(command[0]).exists(), "the programs are missing: run tests/programs/install_python.sh"
         self._log = folder / "app.log"
         with self._log.open("ab") as log:
             self._process = subprocess.Popen(

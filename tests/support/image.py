@@ -1,6 +1,6 @@
 """Builds and runs the container image without a container engine, by executing the Dockerfile in a plain Debian.
 
-The base image is a root file system that tests/install_tools.sh creates, with Debian's Python. Each instruction that
+The base image is the root file system of tests/programs/install_debian.sh, with its Python. Each instruction that
 changes files produces a layer, which is cached under a hash of its inputs. A container gets what an engine would give
 it: an overlay of the layers, volumes, its own network namespace, and PID 1.
 """
@@ -74,7 +74,7 @@ def skip_reason(path: Path) -> str:
     if os.geteuid() != 0:
         return "mount and chroot need root"
     if not root.is_dir():
-        return f"{root} is missing: run tests/install_tools.sh"
+        return f"{root} is missing: run tests/programs/install_debian.sh"
     steps = [["mount", "-t", "overlay", "overlay", "-o", f"lowerdir={root}/etc:{root}/usr", f"{root}/mnt"]]
     command = [*_unshare("--net"), "sh", "-euc", _script(steps, ["chroot", str(root), "true"])]
     tried = subprocess.run(command, capture_output=True, text=True, check=False)

@@ -1,18 +1,11 @@
 """Exactly-once test of a `cep` app whose workers are killed, stopped, frozen and replaced under load.
 
-    python -m tests.evidence.killed_workers --faults 200 --broker kafka --results killed.jsonl
-
-The app computes keyed windows over three partitions. Each round runs a new app with 20 faults and writes one line of
-results. A later run with the same results file resumes after those rounds. The exit code is 0 only if every row was
-written exactly once, with the values that a brute-force computation gives.
+The app computes keyed windows over three partitions. Each round runs a new app with up to 20 faults. Every
+row must be written exactly once, with the values that a brute-force computation gives. `make kills` runs ten rounds.
 """
 
-import argparse
-import json
 import random
 import signal
-import sys
-import tempfile
 import threading
 import time
 from collections import Counter
@@ -22,12 +15,14 @@ from pathlib import Path
 from typing import NamedTuple
 
 import orjson
+import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from benchmarks.systems.apache_kafka import ApacheKafka
 from tests.cep.runtime.test_app import T0, brute_force, end_offset, worker
 from tests.support.server_process import NodeProcess
+from tests.support.tiers import list_rounds
 
 PARTITIONS = 3
 GROUPS = "abcdefg"
@@ -212,32 +207,13 @@ def start_broker(name: str, folder: Path) -> Iterator[BrokerUnderTest]:
         node.stop()
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--faults", type=int, default=ROUND_FAULTS)
-    parser.add_argument("--broker", choices=("timesplit", "kafka"), default="timesplit")
-    parser.add_argument("--results", type=Path, help="file with one line per round; recorded rounds are not repeated")
-    parser.add_argument("--seed", type=int, default=1)
-    options = parser.parse_args()
-    lines = options.results.read_text().splitlines() if options.results and options.results.exists() else []
-    rounds = [one for one in map(json.loads, lines) if one["broker"] == options.broker]
-    done = sum(sum(one["faults"].values()) for one in rounds)
-    while done < options.faults:
-        count = min(ROUND_FAULTS, options.faults - done)
-        with (
-            tempfile.TemporaryDirectory(prefix="killed-") as folder,
-            start_broker(options.broker, Path(folder)) as broker,
-        ):
-            result = Round(broker, options.seed + len(rounds), Path(folder)).run(count)
-        result = {"broker": options.broker, **result}
-        print(json.dumps(result), flush=True)
-        if options.results:
-            with options.results.open("a") as results:
-                results.write(json.dumps(result) + "\n")
-        rounds.append(result)
-        done += sum(result["faults"].values())
-    return int(any(one["lost"] or one["wrong"] for one in rounds))
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+@pytest.mark.evidence
+@pytest.mark.timeout(1_800)
+@pytest.mark.parametrize(("seed", "fault_count"), list_rounds("FAULTS", 6, round_size=ROUND_FAULTS))
+@pytest.mark.parametrize("name", ["timesplit", "kafka"])
+def test_every_row_is_written_exactly_once(tmp_path, request, name, seed, fault_count):
+    with start_broker(name, tmp_path) as broker:
+        result = Round(broker, seed, tmp_path).run(fault_count)
+    print(result)
+    assert (result["lost"], result["wrong"]) == (0, 0)
+    request.node.user_properties += [*result["faults"].items(), ("rows", result["rows"])]

@@ -1,7 +1,5 @@
 """Exactly-once test of remote storage while nodes are killed during uploads and evictions.
 
-    python -m tests.evidence.killed_remote --faults 100 --results killed.jsonl
-
 Producers keep writing a plain topic and a stream to three nodes, which upload to SeaweedFS and evict within seconds.
 Each node reaches the bucket through its own proxy, which recognizes the requests of uploads and evictions. A fault
 waits for one such request for a pack or a run, and kills its sender, or at times all nodes, at one of these points:
@@ -13,19 +11,14 @@ waits for one such request for a pack or a run, and kills its sender, or at time
     evict      just after that request, when the node is about to commit the eviction
     delete     up to a second after that request, when the nodes delete their copies
 
-A killed node restarts at once. Each round has new processes and up to 24 faults, and writes one line of results. A
-later run with the same results file resumes after those rounds. A round fails, and keeps its data and logs, unless each
-node serves every acknowledged record once and in order, to consumers and to queries. A seed decides the order of the
-faults, but not their timing.
+A killed node restarts at once. Each round has new processes and up to 24 faults, and `make remote-kills` runs five. A
+round fails unless each node serves every acknowledged record once and in order, to consumers and to queries. A seed
+decides the order of the faults, but not their timing.
 """
 
-import argparse
 import asyncio
-import json
 import os
-import shutil
 import signal
-import tempfile
 import threading
 import time
 from collections import Counter
@@ -36,6 +29,8 @@ from itertools import islice, product
 from pathlib import Path
 from random import Random
 from typing import NamedTuple
+
+import pytest
 
 from tests.support.remote_processes import (
     DEADLINE_S,
@@ -49,9 +44,10 @@ from tests.support.remote_processes import (
     wait_until_evicted,
 )
 from tests.support.s3_proxy import ErrorResponse, S3Proxy
-from tests.support.s3_servers import ServedBucket, run_seaweedfs
+from tests.support.s3_servers import ServedBucket
 from tests.support.server_cluster import ProcessCluster
 from tests.support.server_process import NodeProcess
+from tests.support.tiers import list_rounds
 
 ROUND_FAULTS = 24
 FILES = ("pack", "run")
@@ -217,33 +213,16 @@ def run_round(folder: Path, bucket: ServedBucket, seed: int, fault_count: int) -
     }
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--faults", type=int, default=ROUND_FAULTS)
-    parser.add_argument("--results", type=Path, help="file with one line per round; recorded rounds are not repeated")
-    parser.add_argument("--seed", type=int, default=1)
-    options = parser.parse_args()
-    lines = options.results.read_text().splitlines() if options.results and options.results.exists() else []
-    rounds = [*map(json.loads, lines)]
-    while (faults := sum((Counter(one["faults"]) for one in rounds), Counter())).total() < options.faults:
-        folder, count = Path(tempfile.mkdtemp(prefix="killed-remote-")), options.faults - faults.total()
-        try:
-            with run_seaweedfs(folder / "s3") as server:
-                result = run_round(folder, server.create_bucket(), options.seed + len(rounds), min(ROUND_FAULTS, count))
-        except Exception as error:
-            error.add_note(f"The data and the logs of this round are in {folder}.")
-            raise
-        shutil.rmtree(folder)
-        print(json.dumps(result), flush=True)
-        if options.results:
-            with options.results.open("a") as results:
-                results.write(json.dumps(result) + "\n")
-        rounds.append(result)
-    record_count = sum(one["records"] for one in rounds)
-    print(
-        f"Each node served {record_count:,} records once and in order, through {faults.total()} kills: {dict(faults)}"
-    )
-
-
-if __name__ == "__main__":
-    main()
+@pytest.mark.evidence
+@pytest.mark.timeout(1_800)
+@pytest.mark.parametrize(
+    ("seed", "fault_count"), list_rounds("FAULTS", len(FILES) * len(PHASES), round_size=ROUND_FAULTS)
+)
+def test_kills_during_uploads_and_evictions_lose_nothing(tmp_path, request, seaweed_bucket, seed, fault_count):
+    result = run_round(tmp_path, seaweed_bucket, seed, fault_count)
+    print(result)
+    assert len(result["faults"]) == min(fault_count, len(FILES) * len(PHASES))
+    request.node.user_properties += [
+        *result["faults"].items(),
+        *((one, result[one]) for one in ("records", "kills_of_all_nodes")),
+    ]

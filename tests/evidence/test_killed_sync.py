@@ -1,20 +1,14 @@
 """Exactly-once test of edge sync while the edge and the nodes of its cloud are killed and their connections are cut.
 
-    python -m tests.evidence.killed_sync --faults 200 --results killed.jsonl
-
 A producer keeps inserting into the partitions of an edge with short retention. The edge delivers over HTTPS, through a
 relay that acts as a load balancer, to three nodes that cut a split every two seconds. A killed node restarts at once,
 and the next fault follows as soon as the edge has delivered something, so faults overlap with recovery.
 
-Each round has new processes and up to 50 faults, and writes one line of results. A later run with the same results file
-resumes after those rounds. A round fails, and keeps its data and logs, unless the cloud has every acknowledged record
-once and in order, without a gap or a divergence. A seed decides the order of the faults, but not their timing.
+Each round has new processes and up to 50 faults, and `make sync-kills` runs four. A round fails unless the cloud has
+every acknowledged record once and in order, without a gap or a divergence. A seed decides the order of the faults, but
+not their timing.
 """
 
-import argparse
-import json
-import shutil
-import tempfile
 import threading
 import time
 from collections import Counter
@@ -24,6 +18,8 @@ from functools import partial
 from itertools import islice
 from pathlib import Path
 from random import Random
+
+import pytest
 
 from benchmarks.workloads.sensor_events import SCHEMA, generate_readings
 from tests.support.polling import wait_until
@@ -42,6 +38,7 @@ from tests.support.sync_processes import (
     start_edge,
 )
 from tests.support.tcp_relay import Direction, TcpRelay
+from tests.support.tiers import list_rounds
 
 ROUND_FAULTS = 50
 FAULT_DECK = {"kill_edge": 3, "kill_leader": 2, "kill_follower": 1, "cut_request": 2, "cut_response": 2}
@@ -195,30 +192,13 @@ def run_round(folder: Path, seed: int, fault_count: int) -> dict[str, object]:
     return {"seed": seed, **result, "seconds": round(time.monotonic() - started_s)}
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--faults", type=int, default=ROUND_FAULTS)
-    parser.add_argument("--results", type=Path, help="file with one line per round; recorded rounds are not repeated")
-    parser.add_argument("--seed", type=int, default=1)
-    options = parser.parse_args()
-    lines = options.results.read_text().splitlines() if options.results and options.results.exists() else []
-    rounds = [*map(json.loads, lines)]
-    while (faults := sum((Counter(one["faults"]) for one in rounds), Counter())).total() < options.faults:
-        folder = Path(tempfile.mkdtemp(prefix="killed-sync-"))
-        try:
-            result = run_round(folder, options.seed + len(rounds), min(ROUND_FAULTS, options.faults - faults.total()))
-        except Exception as error:
-            error.add_note(f"The data and the logs of this round are in {folder}.")
-            raise
-        shutil.rmtree(folder)
-        print(json.dumps(result), flush=True)
-        if options.results:
-            with options.results.open("a") as results:
-                results.write(json.dumps(result) + "\n")
-        rounds.append(result)
-    record_count = sum(one["records"] for one in rounds)
-    print(f"{record_count:,} records arrived once and in order, through {faults.total()} faults: {dict(faults)}")
-
-
-if __name__ == "__main__":
-    main()
+@pytest.mark.evidence
+@pytest.mark.timeout(1_800)
+@pytest.mark.parametrize(("seed", "fault_count"), list_rounds("FAULTS", 15, round_size=ROUND_FAULTS))
+def test_kills_and_cut_connections_lose_double_and_reorder_nothing(tmp_path, request, seed, fault_count):
+    result = run_round(tmp_path, seed, fault_count)
+    print(result)
+    if fault_count >= sum(FAULT_DECK.values()):
+        assert result["faults"].keys() == FAULT_DECK.keys()
+        assert result["cloud_splits"] > 0
+    request.node.user_properties += [*result["faults"].items(), ("records", result["records"])]

@@ -1,0 +1,1 @@
+"""Runs groups of long tests, and remembers which tests have passed on this source tree."""

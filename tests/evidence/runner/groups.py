@@ -1,0 +1,148 @@
+"""The groups of `make evidence` and of `make search`, in the order in which they run."""
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from tests.support.tiers import get_size
+
+
+@dataclass(frozen=True)
+class Group:
+    """The tests below `paths` that match `marker`, or else one `command`.
+
+    Paths are relative to tests/, and a file belongs to the group with its longest path. Each of `programs` is installed
+    by tests/programs/install_NAME.sh. A group that `is_serial` runs one test at a time, because its faults and
+    deadlines are in real time. In a command, `python` is the current interpreter.
+    """
+
+    name: str
+    summary: str
+    paths: str = ""
+    programs: str = ""
+    is_serial: bool = False
+    marker: str = "evidence"
+    options: str = ""
+    command: str = ""
+
+
+SIMULATE = Group("simulate", "Simulated histories of every kind", "evidence/test_simulation_at_length.py")
+PROPERTIES = Group(
+    "properties",
+    "The Hypothesis tests of `make test`, with four times the examples",
+    ".",
+    marker="hypothesis and not evidence",
+    options="--hypothesis-profile thorough",
+)
+FLINK = Group(
+    "flink-patterns", "Random patterns against Flink CEP", "programs/test_flink_patterns.py", "kafka flink_patterns"
+)
+HOSTILE = Group(
+    "hostile",
+    "Malformed requests beside a normal client",
+    "fuzz/test_hostile.py evidence/test_bad_input_at_length.py clients/test_hostile_requests.py",
+    is_serial=True,
+)
+
+EVIDENCE = (
+    Group("layers", "More seeds and larger cases of the layers' tests, and upgrades", "."),
+    PROPERTIES,
+    Group("planted-bugs", "Planted bugs, and the other checks of the simulators", "simulation"),
+    SIMULATE,
+    Group("fuzz", "The C kernel under sanitizers against its Python twin", "fuzz"),
+    Group(
+        "clients",
+        "Kafka clients, and cep on Apache Kafka",
+        "clients evidence/test_cep_on_apache_kafka.py",
+        "kafka shell_clients",
+    ),
+    Group(
+        "manual",
+        "The console, the slow pages of the manual, and its site",
+        "browser manual",
+        "kafka shell_clients chromium",
+    ),
+    Group(
+        "image", "The container image and the wheel", "docker/test_image.py test_packaging.py", "debian shell_clients"
+    ),
+    Group(
+        "object-store",
+        "Remote storage in SeaweedFS",
+        "sharding/remote/test_bucket_contract.py sharding/remote/test_s3_bucket.py docker/test_compose.py"
+        " timesplit/commands/test_erase_remote.py timesplit/commands/test_remote.py"
+        " evidence/test_evicted_runs.py evidence/test_remote_processes.py",
+        "seaweedfs",
+    ),
+    Group(
+        "other-clients",
+        "Old clients, and clients in Go, Rust and JavaScript",
+        "programs/test_old_clients.py programs/test_registry_clients.py programs/test_secure_programs.py"
+        " programs/test_transactional_clients.py",
+        "kafka old_clients",
+    ),
+    Group(
+        "agents",
+        "Log shippers and metrics agents",
+        "programs/test_log_shippers.py programs/test_metrics_agents.py",
+        "shippers telegraf python",
+    ),
+    Group(
+        "programs",
+        "Stream processors, connectors and query engines",
+        "programs",
+        "kafka shell_clients java mirror flink spark iceberg jdbc python seaweedfs",
+    ),
+    FLINK,
+    Group("benchmarks", "Every benchmark at a tiny size", "benchmarks", "kafka questdb seaweedfs chromium"),
+    Group(
+        "processes",
+        "Node processes that crash, join, drain or run out of space under load",
+        "evidence clients/test_full_disk.py clients/test_memory_bound.py clients/test_watermark_hold.py",
+        is_serial=True,
+    ),
+    Group(
+        "cluster-faults",
+        "Kills, pauses, network partitions, power cuts and full disks",
+        "evidence/test_cluster_faults.py",
+        "nftables",
+        is_serial=True,
+    ),
+    HOSTILE,
+    Group(
+        "kills", "Killed, stopped and frozen cep workers", "evidence/test_killed_workers.py", "kafka", is_serial=True
+    ),
+    Group("sync-kills", "Kills and cut connections during edge sync", "evidence/test_killed_sync.py", is_serial=True),
+    Group(
+        "remote-kills",
+        "Kills during uploads and evictions",
+        "evidence/test_killed_remote.py",
+        "seaweedfs",
+        is_serial=True,
+    ),
+    Group("soak", "Three aged nodes under load and leader kills", "evidence/test_soak.py", is_serial=True),
+)
+
+
+def list_searches(first_seed: int) -> Sequence[Group]:
+    return (
+        SIMULATE,
+        replace(PROPERTIES, options=f"--hypothesis-profile search --hypothesis-seed {first_seed}"),
+        FLINK,
+        replace(HOSTILE, paths="fuzz/test_hostile.py"),
+        Group(
+            "fuzz",
+            "The C kernel under sanitizers, from the seed at which the last run ended",
+            command=f"python -m tests.fuzz --minutes {get_size('FUZZ_MINUTES', 10.0)}",
+        ),
+        Group("newest", "The demo with the newest dependencies", command="tests/evidence/newest.sh python"),
+    )
+
+
+def list_files(group: Group, groups: Iterable[Group], tests: Path) -> list[Path]:
+    """Return the test files of a group. Groups with the same marker share no file."""
+    owners = {tests / path: one for one in groups if one.marker == group.marker for path in one.paths.split()}
+    return [
+        file
+        for file in sorted(tests.rglob("test_*.py"))
+        if next((owners[path] for path in (file, *file.parents) if path in owners), None) == group
+    ]

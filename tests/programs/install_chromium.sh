@@ -1,0 +1,5 @@
+#!/usr/bin/env bash
+# Chromium, for the tests of the console.
+set -euo pipefail
+cd "$(dirname "$0")"
+command -v chromium >/dev/null || ../install_packages.sh chromium
