@@ -41,6 +41,8 @@ from .cluster.local_shards import GroupHost
 from .cluster.node_configs import NodeConfigs
 from .cluster.producer_ids import ProducerIdAllocator
 from .cluster.shard_access import ShardAccess
+from .erasure.context import ErasureContext
+from .erasure.service import ErasureService
 from .errors import (
     CoordinatorNotAvailableError,
 )
@@ -56,7 +58,6 @@ from .remote.service import RemoteService
 from .remote.storage import RemoteSettings, RemoteStorage
 from .services.cluster_info import ClusterService
 from .services.coordinators import CoordinatorService
-from .services.erasures import ErasureService
 from .services.node_configs import NodeConfigService
 from .services.partition_reads import PartitionReads
 from .services.partitions import PartitionService
@@ -193,10 +194,6 @@ class Node:
         self.iceberg = IcebergService(self.shard_access, self.remote, time)
         self.backups = BackupService(self, core.changes)
         self.sources = SourceService(self, core.changes, core.formats, time)
-        progress = self.maintenance.erasure_progress
-        self.erasures = ErasureService(
-            cluster, self.topics, core.formats, progress, random, sources=self.sources, now_ms=now_ms
-        )
         self.sync = SyncService(
             self,
             core.changes,
@@ -209,7 +206,17 @@ class Node:
         self.buffers = BufferService(
             self, bytes_max=settings.shard.inflight_bytes, folder=settings.folder, logger=cluster.logger
         )
-        self.maintenance.eraser.is_buffered = self.buffers.has_older_than
+        erasure_context = ErasureContext(
+            cluster=cluster,
+            host=host,
+            packer=self.maintenance.packer,
+            time=time,
+            remote=self.remote,
+            find_sealed_end=self.maintenance.find_sealed_end,
+            is_buffered=self.buffers.has_older_than,
+            now_ms=now_ms,
+        )
+        self.erasures = ErasureService(erasure_context, self.topics, core.formats, self.sources, random)
 
     def list_starts(self) -> list[Step]:
         """Return the steps of `start`. A read-only node changes no data, because its state may be uncommitted."""
@@ -226,9 +233,8 @@ class Node:
             *if_writable(maintenance.packer.start, maintenance.disk.start),
             self.time.start,
             self.iceberg.start,
-            *if_writable(maintenance.erasure_progress.start),
             maintenance.memory.start,
-            *if_writable(maintenance.retention.start, maintenance.id_expiry.start, maintenance.eraser.start),
+            *if_writable(maintenance.retention.start, maintenance.id_expiry.start, self.erasures.eraser.start),
             *if_writable(maintenance.sweep.start, maintenance.scrubber.start, self.remote_packs.start),
             self._transactions.start,
             *if_writable(self.sync.start),
@@ -248,8 +254,7 @@ class Node:
             maintenance.memory.close,
             maintenance.retention.close,
             maintenance.id_expiry.close,
-            maintenance.eraser.close,
-            maintenance.erasure_progress.close,
+            self.erasures.eraser.close,
             *(() if self.part_service is None else (self.part_service.close,)),
             self.time.close,
             maintenance.sweep.close,

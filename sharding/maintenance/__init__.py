@@ -1,1 +1,1 @@
-"""Background work: disk and memory budgets, erasure, scrubbing and repair."""
+"""Background work: disk and memory budgets, scrubbing and repair."""

@@ -1,4 +1,4 @@
-"""A node's background maintenance: packing, retention, id expiry, erasure, disk and memory budgets, scrubbing.
+"""A node's background maintenance: packing, retention, id expiry, disk and memory budgets, scrubbing.
 
 Each component has its own module and owns its tasks. This module connects them, and `Node` starts and stops them.
 """
@@ -30,16 +30,9 @@ from ..topics.configs import get_config, get_int_config, is_uploaded, makes_runs
 from ..transactions.expiry import TransactionalIdExpiry
 from .disk_budget import DiskBudget, DiskSettings, SpaceReclaimers
 from .disk_usage import TopicFacts
-from .eraser import Eraser
-from .erasure_progress import ErasureProgress
-from .former_replicas import FormerReplicas
 from .memory_budget import MemoryBudget, MemorySettings
-from .object_purge import ObjectPurge
 from .object_scrub import ObjectScrubber
-from .run_erasure import RunErasure
 from .scrub import Scrubber, ScrubSettings
-from .uploaded_pack_erasure import UploadedPackErasure
-from .uploaded_run_search import UploadedRunSearch
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -108,30 +101,6 @@ class Maintenance:
         )
         host.on_installing.subscribe(self.packer.on_installing)
         follower.replica_cleanup.on_log_removed.subscribe(self.packer.remove)
-
-        def find_time() -> TimeServices | None:
-            return time if time.is_started else None
-
-        self.eraser = Eraser(
-            self._shards,
-            self.packer,
-            free_end=self.find_sealed_end,
-            time=find_time,
-            discard_fetched=host.discard_fetched,
-            now_ms=now_ms,
-            logger=logger,
-        )
-        former_replicas = FormerReplicas(
-            follower.cluster, follower.formats, host=host, packer=self.packer, eraser=self.eraser, time=find_time
-        )
-        self.erasure_progress = ErasureProgress(
-            follower.cluster,
-            self.eraser,
-            former_replicas,
-            runs=RunErasure(follower.cluster, self.packer, UploadedRunSearch(remote.storage, find_time), find_time),
-            packs=UploadedPackErasure(remote, self.packer, free_end=self.find_sealed_end, time=find_time),
-            purge=ObjectPurge(remote.storage, self.packer.cache),
-        )
         self.remote_packs = RemotePackService(remote, remote_reader, self.packer, self.find_sealed_end)
         caches = [*time.caches, *self.packer.caches]
         self.memory = MemoryBudget(settings.memory, self._shards, time, caches, logger=logger)

@@ -58,7 +58,7 @@ from .record_samples import RecordSampler
 from .runs.cleanup import MovedRunCleaner
 from .runs.evictor import RunEvictor
 from .runs.expiry import RunExpiry
-from .runs.exported_files import delete_files, exports_folder, files_to_search, make_export_filter
+from .runs.exported_files import exports_folder, files_to_search, make_export_filter
 from .runs.file_removal import FileRemover
 from .runs.historic_splits import HistoricSplit, TopicHistory, split_folder
 from .runs.leftover_runs import LeftoverRuns
@@ -120,8 +120,8 @@ class TimeServices:
         self, node: TimeNode, settings: TimeSettings, remote: RemoteService, *, logger: logging.Logger
     ) -> None:
         self.is_started = False
+        self.exports_folder = exports_folder(settings.sealing.topics_folder)
         self._node = node
-        self._logger = logger
         self._is_read_only = settings.is_read_only
         self._cache = DecodedCache(settings.cache_bytes)
         self.column_cache = self._cache.columns
@@ -202,7 +202,13 @@ class TimeServices:
             node, topics, self.remote_runs, needs_space=lambda: self.run_merges.is_waiting_for_space, logger=logger
         )
         self.moved_runs = MovedRunCleaner(
-            node, topics, self.copies, self.removals, self._topics_folder, is_sealing=self.is_sealing, logger=logger
+            node,
+            topics,
+            self.copies,
+            self.removals,
+            self._topics_folder,
+            is_sealing=self.sealer.is_sealing,
+            logger=logger,
         )
         self.unpublished = UnpublishedRuns(node, topics, self.copies, self.removals, self._topics_folder, logger=logger)
         self.leftovers = LeftoverRuns(
@@ -285,11 +291,6 @@ class TimeServices:
             if run.row_count
         ]
 
-    async def end_split(self, topic_id: bytes, until_ms: int) -> None:
-        """Have the open split ended if the watermark has reached `until_ms`. See `maintenance.eraser.RunsApi`."""
-        if (topic := self.topics.find(topic_id)) is not None:
-            await self.notifier.end_split(topic, until_ms)
-
     def has_held_runs(self, topic_id: bytes) -> bool:
         """Return whether this node has intact copies of all the topic's splits that belong on it."""
         history = None if (local := self.topics.find_local(topic_id)) is None else local.history
@@ -314,46 +315,14 @@ class TimeServices:
         is_wanted = self.topics.is_holder(manifest) if is_placed else not self.topics.is_evicted(manifest)
         return is_wanted and not self.copies.is_local(manifest)
 
-    def is_sealing(self, topic_id: bytes) -> bool:
-        """Return whether the sealer is working on the topic. See `maintenance.eraser.RunsApi`."""
-        return self.sealer.is_sealing(topic_id)
-
-    def may_write_freed_records(self, topic_id: bytes) -> bool:
-        return self.sealer.may_write_freed_records(topic_id)
-
     def run_paths(self, topic_id: bytes) -> Sequence[Path]:
-        """List a topic's run files, including those of Iceberg exports. See `maintenance.eraser.RunsApi`."""
+        """List a topic's run files, including those of Iceberg exports. Blocks. Raises: OSError."""
         runs = find_paths(self._topics_folder / str(UUID(bytes=topic_id)), "*/*.parquet")
         return [*runs, *files_to_search(exports_folder(self._topics_folder, topic_id), runs)]
 
     def has_files(self, topic_id: bytes) -> bool:
         """Return whether this node stores any run of a topic, or a partial copy of one. Blocks. Raises: OSError."""
         return bool(find_paths(self._topics_folder / str(UUID(bytes=topic_id)), "*/*") or self.run_paths(topic_id))
-
-    async def erase_runs(self, topic_id: bytes, paths: Sequence[Path]) -> None:
-        """Have the runs at `paths` rewritten without erased records. See `maintenance.eraser.RunsApi`.
-
-        Exported files are deleted instead, whichever node leads the topic.
-        """
-        await self.delete_exports(topic_id, paths)
-        await self.run_merges.erase(
-            topic_id, {(int(path.parent.name), path.name) for path in paths if self.is_run(path)}
-        )
-
-    def is_run(self, path: Path) -> bool:
-        """Return whether one of `run_paths` is a run, and not an exported file."""
-        return not path.is_relative_to(exports_folder(self._topics_folder))
-
-    async def delete_exports(self, topic_id: bytes, paths: Sequence[Path]) -> None:
-        """Delete the exported files among `paths`, which contain erased records. Raises: OSError."""
-        exports = exports_folder(self._topics_folder, topic_id)
-        if exported := [path for path in paths if path.is_relative_to(exports)]:
-            await anyio.to_thread.run_sync(delete_files, exported)
-            self._logger.info(
-                "Deleted %d exported files in %s because they contain erased records. Run the export again.",
-                len(exported),
-                exports,
-            )
 
     def rebuild_index(self, topic_id: bytes) -> None:
         """Rebuild a topic's live index, after records were compacted or erased, or a missing schema has arrived."""

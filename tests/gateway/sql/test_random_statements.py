@@ -128,7 +128,7 @@ class Comparison:
 
     async def erase(self, key: bytes) -> None:
         """Erase a key's records, which then stay in the log and the runs, so that every query has to hide them."""
-        await self.node.node.maintenance.eraser.close()
+        await self.node.node.erasures.eraser.close()
         for name, rows in self.rows.items():
             await self.node.node.erasures.erase(name, key)
             rows[:] = [row for row in rows if row["_key"] != key]

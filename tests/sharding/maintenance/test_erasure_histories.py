@@ -81,7 +81,7 @@ async def test_remaining_records_match_the_model(
                         clock.advance(model.rng.choice([MINUTE, 5 * MINUTE]))
                         await node.node.maintenance.packer.rewriter.rewrite_due()
                     case _:
-                        await node.node.maintenance.eraser.run_pass()
+                        await node.node.erasures.eraser.run_pass()
                 await model.check(node, topic, is_compacted=is_compacted)
             if life == 2:
                 await model.append(node, topic)

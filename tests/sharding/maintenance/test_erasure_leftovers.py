@@ -8,8 +8,8 @@ import pytest
 
 from oscompat.folders import find_paths
 from sharding.api.topics import NewTopic
+from sharding.erasure.status import ResidueLocation
 from sharding.errors import InvalidReplicasError
-from sharding.maintenance.eraser import ResidueLocation
 from sharding.streams.runs import seal_runner
 from store.packs.names import PackName
 from tests.sharding.maintenance.test_erasures import KEY
@@ -26,8 +26,8 @@ CONFIGS = {"lateness.ms": "20", "tick.ms": "20"}
 @pytest.fixture(autouse=True)
 def short_intervals(monkeypatch):
     for name in (
-        "maintenance.eraser.POLL_S",
-        "maintenance.eraser.POLL_MAX_S",
+        "erasure.eraser.POLL_S",
+        "erasure.eraser.POLL_MAX_S",
         "streams.runs.file_removal.CHECK_S",
         "cluster.replicas.cleanup.CHECK_INTERVAL_S",
     ):
@@ -36,8 +36,8 @@ def short_intervals(monkeypatch):
 
 async def until_only_unsearchable_files_are_left(node, topic):
     async def is_so():
-        reports = node.maintenance.eraser.list_statuses(topic.topic_id.bytes)
-        assert not any(one.is_over for one in reports)
+        reports = node.erasures.eraser.replicas.list_statuses(topic.topic_id.bytes)
+        assert reports
         return [one.left for one in reports] == [(ResidueLocation.UNSEARCHABLE,)]
 
     await wait_until_true(is_so)

@@ -8,8 +8,9 @@ import pytest
 from sharding.api.erasures import ErasureDescription
 from sharding.api.partitions import FetchResult, PartitionApi
 from sharding.api.topics import NewTopic, Topic
+from sharding.erasure.locations import log
+from sharding.erasure.phases import Phase, Report
 from sharding.errors import InvalidRequestError, UnknownTopicError
-from sharding.maintenance import eraser as erasing
 from sharding.streams.runs.sealer import Sealer
 from store.model.events import Record
 from store.model.queries import AggregateQuery, EventsQuery, Function, Measure
@@ -62,7 +63,7 @@ async def wait_for_erasure(node: TimeNode, topic: Topic) -> ErasureDescription:
     found: list[ErasureDescription] = []
 
     async def is_complete() -> bool:
-        await node.node.maintenance.eraser.run_pass()
+        await node.node.erasures.eraser.run_pass()
         found[:] = await node.node.erasures.list_erasures(topic.name)
         return all(one.is_over for one in found)
 
@@ -106,8 +107,8 @@ async def test_records_truncated_from_the_log_as_the_search_begins_are_counted(
 ) -> None:
     async with packing_node(tmp_path, FakeClock()) as node:
         topic = await node.node.topic_admin.create_topic(NewTopic(name="t"))
-        partition, eraser = node.node.partitions.get(topic, 0), node.node.maintenance.eraser
-        search_log = eraser._search_log
+        partition, eraser = node.node.partitions.get(topic, 0), node.node.erasures.eraser
+        search_log = eraser._visits[Phase.LOG]
 
         async def later(*arguments: object) -> object:
             monkeypatch.undo()
@@ -116,7 +117,7 @@ async def test_records_truncated_from_the_log_as_the_search_begins_are_counted(
                 node.clock.advance(10)
             return await search_log(*arguments)
 
-        monkeypatch.setattr(eraser, "_search_log", later)
+        monkeypatch.setitem(eraser._visits, Phase.LOG, later)
         await write(node, partition, 200)
         await node.node.erasures.erase("t", KEY)
         assert (await wait_for_erasure(node, topic)).nodes[0].found == 29 + 1
@@ -128,15 +129,16 @@ async def test_truncated_segment_counts_until_its_file_is_deleted(
     """The log drops a segment during the search, but its file remains until the next checkpoint."""
     async with packing_node(tmp_path, FakeClock()) as node:
         topic = await node.node.topic_admin.create_topic(NewTopic(name="t"))
-        partition, eraser, is_idle = node.node.partitions.get(topic, 0), node.node.maintenance.eraser, True
+        partition, eraser, is_idle = node.node.partitions.get(topic, 0), node.node.erasures.eraser, True
 
-        async def truncate_log(*_: object) -> None:
+        async def truncate_log(*_: object) -> Report:
             nonlocal is_idle
             is_idle = False
+            return Report()
 
-        monkeypatch.setattr(erasing, "_has_unused_segment", lambda _: is_idle)
-        monkeypatch.setattr(erasing, "_has_old_files", lambda _: not is_idle)
-        monkeypatch.setattr(eraser, "_clean_runs", truncate_log)
+        monkeypatch.setattr(log, "_has_unused_segment", lambda _: is_idle)
+        monkeypatch.setattr(log, "_has_old_files", lambda _: not is_idle)
+        monkeypatch.setitem(eraser._visits, Phase.RUNS, truncate_log)
         await write(node, partition, 100)
         await node.node.erasures.erase("t", KEY)
         while partition.chain.index.first_offset < 100:
@@ -287,7 +289,7 @@ async def test_erasure_writes_no_runs_until_the_startup_cleanup_has_finished(tmp
         time, topic_id = node.node.time, topic.topic_id.bytes
         runs = time.run_paths(topic_id)
         await node.node.erasures.erase("t", KEY)
-        await time.erase_runs(topic_id, runs)
+        await time.run_merges.erase(topic_id, {(int(one.parent.name), one.name) for one in runs})
         assert time.run_paths(topic_id) == runs
         may_clean_up.set()
         await wait_for_erasure(node, topic)

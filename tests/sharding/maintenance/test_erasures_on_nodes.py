@@ -101,14 +101,16 @@ async def test_replica_that_is_receiving_packs_does_not_report_itself_clean(tmp_
         await cluster.node(1).erasures.erase("t", KEY)
         shard_id, eraser = (
             cluster.node(1).catalog.topics[topic.topic_id.bytes].shards[0],
-            cluster.node(1).maintenance.eraser,
+            cluster.node(1).erasures.eraser,
         )
 
         async def is_clean() -> bool:
-            return [one.left for one in eraser.list_statuses(topic.topic_id.bytes)] == [()]
+            return [one.left for one in eraser.replicas.list_statuses(topic.topic_id.bytes)] == [()]
 
         async def has_packs_to_give() -> bool:
-            return [one.left for one in cluster.node(2).maintenance.eraser.list_statuses(topic.topic_id.bytes)] == [()]
+            return [
+                one.left for one in cluster.node(2).erasures.eraser.replicas.list_statuses(topic.topic_id.bytes)
+            ] == [()]
 
         await wait_until_true(is_clean)
         await wait_until_true(has_packs_to_give)

@@ -8,10 +8,9 @@ import pytest
 from sharding.api.topics import NewTopic
 from sharding.cluster.replicas import cleanup as leaving
 from sharding.cluster.shard_access import ShardAccess
+from sharding.erasure.locations.former_replicas import StaleDataRequest
+from sharding.erasure.status import ErasureStatus, describe
 from sharding.errors import NotLeaderError, TimedOutError
-from sharding.maintenance.eraser import ErasureStatus
-from sharding.maintenance.erasure_requests import _describe
-from sharding.maintenance.former_replicas import StaleDataRequest
 from store.model.queries import EventsQuery
 from store.records.erasures import SALT_BYTES, Erasure
 from store.runs.manifest import SplitManifest
@@ -27,7 +26,7 @@ from tests.support.time_nodes import SCHEMA
 
 @pytest.fixture(autouse=True)
 def short_intervals(monkeypatch):
-    monkeypatch.setattr("sharding.maintenance.eraser.POLL_MAX_S", 0.25)
+    monkeypatch.setattr("sharding.erasure.eraser.POLL_MAX_S", 0.25)
     monkeypatch.setattr(leaving, "CHECK_INTERVAL_S", 0.25)
 
 
@@ -92,9 +91,9 @@ async def test_a_former_replica_has_stale_data_while_a_seal_links_the_shards_log
         shard = shard_of(nodes, topic)
         former = nodes.node(3 - shard.replicas[0])
         request = StaleDataRequest(bytes(16), (shard.shard_id,), ())
-        assert not await former.maintenance.erasure_progress.former_replicas._has_stale_data(request)
+        assert not await former.erasures.eraser.former_replicas._has_stale_data(request)
         former.time.sealer.input_folders[tmp_path / ".main.parquet.input"] = {shard.shard_id}
-        assert await former.maintenance.erasure_progress.former_replicas._has_stale_data(request)
+        assert await former.erasures.eraser.former_replicas._has_stale_data(request)
     finally:
         await nodes.close()
 
@@ -177,9 +176,10 @@ async def test_open_erasure_stays_listed_until_the_new_replica_has_learned_of_it
         await write(cluster, topic, 0, 5)
         (old,) = shard_of(cluster, topic).replicas
         new = old % 3 + 1
-        monkeypatch.setattr(cluster.node(old).maintenance.eraser, "_process_shard", nothing)
+        monkeypatch.setattr(cluster.node(old).erasures.eraser, "_process_shard", nothing)
         monkeypatch.setattr(cluster.node(old)._follower.membership, "_reconfigure", lambda _: asyncio.Event().wait())
-        monkeypatch.setattr(cluster.node(new).maintenance.erasure_progress, "_report", nothing)
+        fetch_report = (replicas := cluster.node(old).erasures.eraser.replicas).fetch_report
+        monkeypatch.setattr(replicas, "fetch_report", lambda at, one: nothing() if at == new else fetch_report(at, one))
         begun = await cluster.node(old).erasures.erase("t", KEY)
         await cluster.node(old).cluster_admin.move_shard(shard_of(cluster, topic).shard_id, [new])
         listed = await cluster.node(old).erasures.list_erasures("t")
@@ -230,6 +230,6 @@ async def test_runs_stay_intact_if_their_manifest_commits_after_a_restart_of_the
 def test_an_erasure_is_not_over_while_a_returned_node_has_old_files(awaits_unreachable, has_stale_data, is_over):
     erasure = Erasure.of(KEY, bytes(SALT_BYTES))
     status = ErasureStatus(0, erasure, 1, (), is_over=True, awaits_unreachable=awaits_unreachable)
-    found = _describe(erasure.digest, {1: [status]}, {2: has_stale_data}, is_reported=True)
+    found = describe(erasure.digest, {1: [status]}, {2: has_stale_data}, is_reported=True)
     assert found.is_over is is_over
     assert [one.node_id for one in found.nodes if one.left] == ([] if is_over else [2])

@@ -6,9 +6,10 @@ import pytest
 
 from sharding.cluster.remote_catalog import ObjectState
 from sharding.cluster.remote_commands import BeginUpload, ReportConflict
+from sharding.erasure import eraser
+from sharding.erasure.locations import uploaded_packs, uploaded_runs
+from sharding.erasure.locations.old_objects import OldObjects
 from sharding.errors import NotLeaderError
-from sharding.maintenance import eraser, uploaded_pack_erasure, uploaded_run_search
-from sharding.maintenance.object_purge import ObjectPurge
 from sharding.shards.commands.splits import RaiseLogStart
 from store.model.events import Record
 from tests.sharding.maintenance.test_erasures import KEY, read_keys
@@ -26,7 +27,7 @@ from tests.support.spread_cluster import spread_cluster
 
 @pytest.fixture(autouse=True)
 def short_erasure_pauses(monkeypatch):
-    for module in (eraser, uploaded_pack_erasure, uploaded_run_search):
+    for module in (eraser, uploaded_packs, uploaded_runs):
         for name in {"POLL_S", "POLL_MAX_S", "RETRY_S"} & vars(module).keys():
             monkeypatch.setattr(module, name, 0.03)
 
@@ -156,7 +157,7 @@ async def test_a_damaged_pack_and_a_conflict_keep_an_erasure_open_but_a_lost_pac
 
 
 async def test_uploads_continue_while_a_damaged_pack_keeps_an_erasure_open(tmp_path, monkeypatch):
-    monkeypatch.setattr(uploaded_pack_erasure, "DAMAGED_RETRY_S", 0)
+    monkeypatch.setattr(uploaded_packs, "DAMAGED_RETRY_S", 0)
     async with pack_site(tmp_path, EVICTED) as site:
         await write(site, [KEY, b"a"])
         bucket, damaged = site.bucket, site.packs[0].stored.key
@@ -183,7 +184,7 @@ async def test_uploads_continue_while_a_damaged_pack_keeps_an_erasure_open(tmp_p
 
 @pytest.mark.parametrize("replicas", [((1,), (1,)), pytest.param(((1, 2), (2, 3)), marks=pytest.mark.evidence)])
 async def test_evicted_runs_are_rewritten_while_the_stream_keeps_uploading(tmp_path, replicas, monkeypatch):
-    monkeypatch.setattr(uploaded_run_search, "REWRITTEN_BYTES_MAX", 1)
+    monkeypatch.setattr(uploaded_runs, "REWRITTEN_BYTES_MAX", 1)
     bucket = MemoryBucket()
     async with spread_cluster(tmp_path / "nodes", replicas[1][-1], bucket.settings()) as nodes:
         await create_history(nodes, 3, replicas, local_retention_ms="0", segment_ms="1")
@@ -225,7 +226,7 @@ def read_run_keys(bucket):
 
 
 async def test_a_node_that_missed_the_request_to_drop_its_cache_is_called_again(tmp_path, monkeypatch):
-    call, missed, dropped = ObjectPurge._call, [], []
+    call, missed, dropped = OldObjects._call, [], []
 
     async def miss_node_once(purge, node_id, request):
         if not missed and node_id != purge._cluster.node_id:
@@ -234,7 +235,7 @@ async def test_a_node_that_missed_the_request_to_drop_its_cache_is_called_again(
         dropped.append(node_id)
         return await call(purge, node_id, request)
 
-    monkeypatch.setattr(ObjectPurge, "_call", miss_node_once)
+    monkeypatch.setattr(OldObjects, "_call", miss_node_once)
     async with pack_site(tmp_path, EVICTED, size=3) as site:
         await write(site, [KEY, b"a"])
         await site.first.erasures.erase("t", KEY)

@@ -116,7 +116,7 @@ async def test_an_open_transaction_stays_local_and_an_aborted_one_stays_hidden(t
 
 async def test_an_upload_omits_the_records_of_an_open_erasure(tmp_path):
     async with pack_site(tmp_path, TIERED) as site:
-        await site.first.maintenance.eraser.close()
+        await site.first.erasures.eraser.close()
         secret = make_value(-1_000)
         await append(site.partition, [Record(0, site.wall.now_ms(), b"key", secret)], now_ms=site.wall.now_ms())
         await site.write(1, 100)

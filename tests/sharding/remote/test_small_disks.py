@@ -37,7 +37,7 @@ def watch_jobs(site, before_job):
 
 
 async def write_small_packs(site):
-    await site.first.maintenance.eraser.close()
+    await site.first.erasures.eraser.close()
     site.first.maintenance.packer.urgent.add(shard := site.partition.shard)
     for first in range(0, 100, 10):
         await site.write(first, first + 10)

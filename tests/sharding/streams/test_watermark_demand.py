@@ -189,7 +189,7 @@ async def test_a_reader_of_a_silent_stream_gets_the_watermark_that_follows_the_c
 async def test_an_erasure_that_waits_for_the_watermark_is_a_reader(tmp_path):
     async with written_cluster(tmp_path, 1) as cluster:
         stale = await wait_until_stale(cluster)
-        await cluster[1].services.end_split(get_id(cluster), wall_ms())
+        await cluster[1].services.notifier.end_split(cluster[1].services.topics.find(get_id(cluster)), wall_ms())
         await asyncio.sleep(1)
         assert last_tick(cluster).number >= stale.number + 2
 

@@ -7,7 +7,7 @@ import msgspec
 
 from gateway.http import parameters
 from sharding.cluster.catalog import Catalog
-from sharding.maintenance.former_replicas import FormerReplicas
+from sharding.erasure.locations.former_replicas import FormerReplicas
 from sharding.shards.partition import Partition
 from sharding.shards.shard import Shard
 from sharding.shards.write_split import WriteSplit

@@ -21,8 +21,8 @@ from ..worker_threads import get_process_loop
 # interval of `runs.cleanup` stays, so that the runs of a former replica leave in time only if the erasure sees to it.
 INTERVALS = {
     "sharding.cluster.replicas.cleanup.CHECK_INTERVAL_S": 1.0,
-    "sharding.maintenance.eraser.POLL_MAX_S": 0.5,
-    "sharding.maintenance.eraser.RETRY_S": 0.5,
+    "sharding.erasure.eraser.POLL_MAX_S": 0.5,
+    "sharding.erasure.eraser.RETRY_S": 0.5,
     "sharding.packs.compactor.CLOCK_MS": 250,
     "sharding.packs.compactor.LAG_MS_MIN": 100,
     "sharding.packs.compactor.CHECK_INTERVAL_S": 0.5,
@@ -80,6 +80,6 @@ def logs_on_simulated_disks(processes: Sequence[NodeProcess], folder: Path) -> I
     with (
         patch.object(search_job, "run", search),
         patch.object(merging._InputLinks, "pin", hold),
-        patch("sharding.maintenance.eraser._has_old_files", has_old_files),
+        patch("sharding.erasure.locations.log._has_old_files", has_old_files),
     ):
         yield

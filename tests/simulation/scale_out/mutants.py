@@ -7,7 +7,7 @@ from unittest.mock import AsyncMock, patch
 import msgspec
 
 from sharding.cluster.balancing.layout import Layout
-from sharding.maintenance.run_erasure import RunErasure, RunOutcome
+from sharding.erasure.locations.held_runs import HeldRuns
 from sharding.maintenance.service import Maintenance
 from sharding.parts.placement import Placement
 from sharding.parts.read_opener import _PartsOpener
@@ -50,7 +50,7 @@ def parts_ignore_the_end_offsets() -> BugPatch:
 
 
 def erasure_skips_runs_on_other_nodes() -> BugPatch:
-    return patch.object(RunErasure, "clean", AsyncMock(return_value=RunOutcome(is_clean=True)))
+    return patch.object(HeldRuns, "_choose_nodes", AsyncMock(return_value=[]))
 
 
 def seal_ignores_remote_aborts() -> BugPatch:

@@ -9,8 +9,8 @@ from unittest.mock import AsyncMock, patch
 from msgspec.structs import replace
 
 from sharding.backups.sources import save_sources
+from sharding.erasure.service import ErasureService
 from sharding.maintenance.service import Maintenance
-from sharding.services.erasures import ErasureService
 from sharding.shards.commands.sources import Delivered
 from sharding.shards.inbound_channels import InboundChannels
 from sharding.shards.shard import Shard

@@ -9,8 +9,8 @@ from click.testing import CliRunner
 from msgspec.structs import replace
 
 from sharding.cluster.remote_catalog import ObjectState
+from sharding.erasure.eraser import Eraser
 from sharding.maintenance.disk_budget import DiskSettings
-from sharding.maintenance.eraser import Eraser
 from sharding.remote import guarded_bucket, janitor, pack_service
 from sharding.streams.runs import evictor, uploader
 from store.model.events import Record

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from oscompat.folders import find_paths
-from sharding.streams.time_services import TimeServices
+from sharding.streams.runs.merger import RunMerger
 from store.model.events import Record
 from tests.support.backup_nodes import backup_nodes
 from tests.support.markdown import DOCS, find_code_blocks
@@ -142,7 +142,7 @@ async def test_the_table_has_the_rows_that_a_query_shows(tmp_path, monkeypatch):
         async def keep_runs(*_):
             pass
 
-        monkeypatch.setattr(TimeServices, "erase_runs", keep_runs)
+        monkeypatch.setattr(RunMerger, "erase", keep_runs)
         await nodes.http("POST", "/topics/t/erasures", {"key": "b"})
         assert await exported(1) == [(0, 0), (0, 2), (0, 3), (0, 5), (1, 3), (1, 5)]
         assert not (await nodes.http("GET", "/topics/t/erasures"))["erasures"][0]["is_over"]

@@ -27,9 +27,9 @@ from sharding.api.consistency import LINEARIZABLE, Consistency, ConsistencyLevel
 from sharding.api.groups import CommittedOffset
 from sharding.api.topics import NewTopic
 from sharding.cluster.router import LeaderAnnouncement
+from sharding.erasure.eraser import Eraser
 from sharding.errors import NotLeaderError, ShardingError
 from sharding.groups.coordinator_state import compute_slot
-from sharding.maintenance.eraser import Eraser
 from sharding.node import Node
 from sharding.recovery.report import RecoveryReport, TopicOutcome, TopicReport
 from sharding.services.inserts import Inserts
@@ -532,7 +532,7 @@ async def test_a_read_only_survivor_serves_weak_queries_and_changes_no_file(stag
         await until_true(lambda: not (copies._to_verify or copies._to_clean), what="the runs are checked")
         # Other nodes must not choose a replica by a log that may be incomplete, or count an erasure as done here.
         assert node._follower.view._describe_local().with_leader is None
-        assert not node.maintenance.erasure_progress.former_replicas._is_started
+        assert not node.erasures.eraser._work._is_running
     assert read_files(data) == before
 
 

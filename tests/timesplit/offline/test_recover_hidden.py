@@ -8,7 +8,7 @@ from unittest.mock import patch
 import pytest
 
 from sharding.api.topics import NewTopic
-from sharding.maintenance.eraser import Eraser
+from sharding.erasure.eraser import Eraser
 from sharding.remote import janitor, pack_service
 from store.model.events import Record
 from tests.support.async_tests import run_test

@@ -103,7 +103,7 @@ async def test_a_stuck_node_does_not_stop_sealing_and_an_erasure_waits_for_its_f
         assert jobs.finished == [(0, 1), (1, 1)]
 
         # Node 2 has a copy of partition 0's records, although it has never been a replica of it.
-        find_stale = nodes[1].node.erasures._progress.former_replicas.find
+        find_stale = nodes[1].node.erasures.eraser.former_replicas.find
         assert await find_stale(topic.topic_id.bytes, {nodes[1].services.topics.all()[0].shards[0]: [1]}) == {2: True}
         await nodes.seal(topic)
         await nodes.erase_key("s", b"k3")
@@ -125,7 +125,7 @@ async def test_a_backlog_survives_added_partitions_and_does_not_delay_the_erasur
         await close_splits(nodes, topic, 3)
         await nodes.tick("s", 3_600)
         await nodes.until(lambda: len(jobs.started) == 3, what="both nodes have a job")
-        assert not any(nodes[one].services.may_write_freed_records(topic.topic_id.bytes) for one in (1, 2))
+        assert not any(nodes[one].services.sealer.may_write_freed_records(topic.topic_id.bytes) for one in (1, 2))
         await nodes.node(1).topic_admin.create_partitions("s", 3, replicas=[[2]])
         await nodes.tick("s", 3_700)
         await nodes.until(lambda: nodes[1].services.topics.by_id[topic.topic_id.bytes].ledger.partition_count == 3)

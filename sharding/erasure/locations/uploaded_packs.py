@@ -1,4 +1,4 @@
-"""On a shard's leader: replaces the uploaded packs that have erased records.
+"""The packs in the bucket, which the shard's leader replaces if they have erased records.
 
 An upload that begins after an erasure leaves its records out (`remote.pack_uploader`), and the earlier ones are aborted
 before the packs are listed. Each pack is then downloaded once for all open erasures, and a node works on one at a time.
@@ -8,28 +8,28 @@ has replaced it or an operator has restored or deleted it. Uploads continue mean
 """
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 import anyio
 
-from raft.tasks import TaskSet, start_task
 from store.jobs.erasure_search_job import ErasureHit, SearchJob
-from store.records.erasures import Erasure
 
-from ..cluster.remote_catalog import ObjectState, RemotePack
-from ..cluster.remote_commands import AbortUpload, ReplacePacks
-from ..errors import MissingObjectError
-from ..packs.packer import Packer
-from ..remote.pack_reader import describe_ranges
-from ..remote.pack_uploader import UPLOAD_ERRORS, make_object_name
-from ..remote.service import RemoteService
-from ..remote.uploads import UploadRejectedError
-from ..runtime.expiring_cache import ExpiringCache
-from ..shards.shard import Shard
-from .eraser import RunsApi
-from .uploaded_run_search import DAMAGED_RETRY_S, Erasures
+from ...cluster.remote_catalog import ObjectState, RemotePack
+from ...cluster.remote_commands import AbortUpload, ReplacePacks
+from ...errors import MissingObjectError
+from ...remote.pack_reader import describe_ranges
+from ...remote.pack_uploader import UPLOAD_ERRORS, make_object_name
+from ...remote.uploads import UploadRejectedError
+from ...runtime.expiring_cache import ExpiringCache
+from ...shards.shard import Shard
+from ..background import BackgroundWork
+from ..context import DAMAGED_RETRY_S, ErasureContext
+from ..job import ErasureJob, flatten
+from ..phases import Report
+from ..status import Erasures, PartitionErasure
 
 RETRY_S: Final = 2.0
 # A poll waits this long for the pass, which continues in the background.
@@ -37,8 +37,7 @@ PASS_WAIT_S: Final = 1.0
 SHARD_TOPICS_MAX: Final = 4_096
 LIFETIME_S: Final = 3_600.0
 
-ErasureSet = frozenset[tuple[int, Erasure]]
-"""Erasures with their partitions."""
+ErasureSet = frozenset[PartitionErasure]
 
 
 class _Progress:
@@ -57,55 +56,37 @@ class _Progress:
         self.unsealed: dict[str, Sequence[ErasureHit]] = {}
         self.left_count = 0
         self.problem = ""
-        self.task: asyncio.Task[None] | None = None
 
     def list_open(self) -> Erasures:
         chains = self.shard.state.chains.items()
         return {key[1]: [*one.erasures] for key, one in chains if key[0] == self.topic_id and one.erasures}
 
 
-class UploadedPackErasure:
-    """See `Eraser` for `free_end` and `time`."""
-
-    def __init__(
-        self,
-        remote: RemoteService,
-        packer: Packer,
-        *,
-        free_end: Callable[[bytes, int], int | None],
-        time: Callable[[], RunsApi | None],
-    ) -> None:
-        self._storage = remote.storage
-        self._uploader = remote.uploader
-        self._packer = packer
-        self._free_end = free_end
-        self._time = time
+class UploadedPacks:
+    def __init__(self, context: ErasureContext, work: BackgroundWork) -> None:
+        self._context = context
+        self._storage = context.remote.storage
+        self._uploader = context.remote.uploader
+        self._packer = context.packer
+        self._work = work
         self._progress = ExpiringCache[_Progress](SHARD_TOPICS_MAX, LIFETIME_S)
         # Held while a pack is on this node's disk.
         self._lock = asyncio.Lock()
-        self._tasks = TaskSet()
 
-    async def close(self) -> None:
+    def clear(self) -> None:
         self._progress.clear()
-        await self._tasks.close()
 
-    async def clean(self, shard: Shard, topic_id: bytes, erased: Erasures) -> tuple[Erasures, str]:
-        """Return those erasures of which no listed pack has records, and what the others wait for."""
-        key = shard.shard_id, topic_id
-        if (progress := self._progress.get(key)) is None or progress.shard is not shard:
-            progress = _Progress(shard, topic_id)
+    async def clean(self, job: ErasureJob) -> Report:
+        key = job.shard.shard_id, job.topic_id
+        if (progress := self._progress.get(key)) is None or progress.shard is not job.shard:
+            progress = _Progress(job.shard, job.topic_id)
         self._progress.put(key, progress)
-        if not _to_set(erased) <= progress.finished:
-            if progress.task is None or progress.task.done():
-                progress.task = self._tasks.add(start_task("erase from uploaded packs", self._try_pass(progress)))
-            await asyncio.wait([progress.task], timeout=PASS_WAIT_S)
-        if _to_set(erased) <= progress.finished:
-            return erased, ""
-        found = {at: [one for one in listed if (at, one) in progress.finished] for at, listed in erased.items()}
+        if not progress.finished.issuperset(job.state.candidates):
+            await self._work.poll("erase from uploaded packs", progress, partial(self._try_pass, progress), PASS_WAIT_S)
+        if not (left := {*job.state.candidates} - progress.finished):
+            return Report()
         wait = f"possibly records in {progress.left_count:,} uploaded packs"
-        return {
-            at: one for at, one in found.items() if one
-        }, f"{wait}: {progress.problem}" if progress.problem else wait
+        return Report(left, wait=f"{wait}: {progress.problem}" if progress.problem else wait)
 
     async def _try_pass(self, progress: _Progress) -> None:
         try:
@@ -118,7 +99,7 @@ class UploadedPackErasure:
 
     async def _run_pass(self, progress: _Progress) -> None:
         """Clean all packs for the erasures that are open now. Later ones are searched for too, but need a new pass."""
-        storage, open_erasures = self._storage, _to_set(progress.list_open())
+        storage, open_erasures = self._storage, frozenset(flatten(progress.list_open()))
         wanted = open_erasures - progress.finished
         await storage.cluster.barrier()
         # A retry aborts nothing: the uploads that have begun since leave the records out, whichever node leads.
@@ -177,7 +158,7 @@ class UploadedPackErasure:
                 f"the object {storage.records.url}/{key} is damaged, so it cannot be searched or rewritten. Restore it,"
                 " or delete it from the bucket to give up its records"
             )
-        progress.clean[key] = _to_set(erased)
+        progress.clean[key] = frozenset(flatten(erased))
         return ""
 
     async def _search_and_replace(self, progress: _Progress, pack: RemotePack, erased: Erasures) -> str:
@@ -194,7 +175,7 @@ class UploadedPackErasure:
                     key = await self._replace(progress, pack, path, erased)
                 except MissingObjectError as error:
                     raise UploadRejectedError(f"A rewritten pack did not arrive intact. {error}") from error
-        progress.clean[key] = _to_set(erased)
+        progress.clean[key] = frozenset(flatten(erased))
         return ""
 
     async def _replace(self, progress: _Progress, pack: RemotePack, download: Path, erased: Erasures) -> str:
@@ -218,15 +199,9 @@ class UploadedPackErasure:
 
     async def _wait_for_seal(self, progress: _Progress, hits: Sequence[ErasureHit]) -> str:
         """Have unsealed hits sealed, since ticks count them. A topic that became a stream may have uploaded some."""
-        topic_id, time = progress.topic_id, self._time()
-        for hit in hits:
-            if (end := self._free_end(topic_id, hit.partition)) is not None and end <= hit.last_offset:
-                if time is not None and not time.is_sealing(topic_id):
-                    splits = progress.shard.state.chains[topic_id, hit.partition].splits
-                    await time.end_split(topic_id, max([hit.greatest_ms, *(one.greatest_ms for one in splits[-2:-1])]))
-                return "their records are not sealed yet"
-        return ""
-
-
-def _to_set(erased: Mapping[int, Sequence[Erasure]]) -> ErasureSet:
-    return frozenset((partition, one) for partition, listed in erased.items() for one in listed)
+        topic_id, context = progress.topic_id, self._context
+        hit = next((one for one in hits if context.is_unsealed(topic_id, one.partition, one.last_offset)), None)
+        if hit is not None and not context.time.sealer.is_sealing(topic_id):
+            splits = progress.shard.state.chains[topic_id, hit.partition].splits
+            await context.end_split(topic_id, max([hit.greatest_ms, *(one.greatest_ms for one in splits[-2:-1])]))
+        return "" if hit is None else "their records are not sealed yet"

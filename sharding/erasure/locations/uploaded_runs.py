@@ -1,4 +1,4 @@
-"""Searches runs in the bucket for erased records, on the leader of the topic's partition 0.
+"""The runs in the bucket, which the leader of the topic's partition 0 searches.
 
 The leaders of all the topic's shards ask that node. It remembers where each key first occurs in each partition of a
 run, whatever the erasure's end offsets, so one pass serves all shards. It reads only keys, partitions and offsets.
@@ -7,40 +7,35 @@ A rewritten split returns to the nodes' disks until it is evicted again, so only
 time. A lost object has no records to erase. A damaged one may still have some, and keeps the erasure open.
 """
 
-import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 
 import anyio
 import anyio.to_thread
 import msgspec
 
-from raft.configuration import Peer
-from raft.errors import CallRefusedError, PeerUnreachableError
-from raft.interfaces import Buffer, NodeId
-from raft.tasks import TaskSet, start_task
 from store.errors import DamagedRunError
-from store.records.erasures import Erasure, erasure_end_offset
+from store.records.erasures import Erasure
 from store.runs.columns import DecodedCache
 from store.runs.erased_lookup import find_first_offsets
-from store.runs.manifest import RunDescription, SplitManifest
 from store.runs.reader import RunFile
 
-from ..cluster.remote_catalog import RemoteObject
-from ..errors import ClosingError, MissingObjectError, ShardingError
-from ..remote.storage import RemoteStorage, describe_conflict
-from ..runtime.expiring_cache import ExpiringCache
-from ..runtime.rpc import CallKind, encode_body
-from ..streams.runs.seal_job import FIRST_VERSION
-from ..streams.time_services import TimeServices
+from ...errors import MissingObjectError, ShardingError
+from ...remote.storage import RemoteStorage, describe_conflict
+from ...runtime.expiring_cache import ExpiringCache
+from ...runtime.rpc import Call
+from ...streams.runs.seal_job import FIRST_VERSION
+from ..background import BackgroundWork
+from ..context import DAMAGED_RETRY_S, ErasureContext, UploadedRun
+from ..job import ErasureJob
+from ..phases import Report
+from ..status import Erasures, RunName
 
-CALL_TIMEOUT_MS: Final = 20_000
 # A response waits this long for the search, which continues in the background.
 SEARCH_WAIT_S: Final = 1.0
 RETRY_S: Final = 2.0
-DAMAGED_RETRY_S: Final = 600.0
 TOPICS_MAX: Final = 1_024
 # The results for a key are dropped once no shard has asked for it for this long.
 LIFETIME_S: Final = 600.0
@@ -48,10 +43,6 @@ LIFETIME_S: Final = 600.0
 REWRITTEN_BYTES_MAX: Final = 128 << 20
 DECODED_BYTES_MAX: Final = 8 << 20
 END_OF_PARTITION: Final = (1 << 63) - 1
-
-RunName = tuple[int, str]
-"""A run's split number and file name."""
-Erasures = dict[int, list[Erasure]]
 
 
 class SearchUploadedRuns(msgspec.Struct, array_like=True, frozen=True):
@@ -68,11 +59,9 @@ class UploadedRunReport(msgspec.Struct, array_like=True, frozen=True):
     dirty: list[RunName] = []
 
 
-class _UploadedRun(NamedTuple):
-    manifest: SplitManifest
-    description: RunDescription
-    stored: RemoteObject
-    split_objects: Sequence[RemoteObject]
+SEARCH_UPLOADED_RUNS: Final = Call(
+    158, SearchUploadedRuns, UploadedRunReport, timeout_ms=20_000, is_idempotent=True, min_format=7
+)
 
 
 class _KeySearch:
@@ -90,7 +79,6 @@ class _TopicSearch:
         # By object key: when a damaged object is read again.
         self.damaged_until_s: dict[str, float] = {}
         self.problem = ""
-        self.task: asyncio.Task[None] | None = None
 
     def check(self, name: RunName, erased: Erasures) -> bool | None:
         """Return whether a run has erased records, or None if it has not been searched for all of them."""
@@ -111,72 +99,37 @@ def _describe_damaged(storage: RemoteStorage, key: str) -> str:
     )
 
 
-class UploadedRunSearch:
-    """Sends and serves `SearchUploadedRuns`, and owns the tasks that it starts."""
-
-    def __init__(self, storage: RemoteStorage, time: Callable[[], TimeServices | None]) -> None:
-        self._storage = storage
-        self._cluster = storage.cluster
-        self._time = time
+class UploadedRuns:
+    def __init__(self, context: ErasureContext, work: BackgroundWork) -> None:
+        self._context = context
+        self._storage = context.remote.storage
+        self._cluster = context.cluster
+        self._work = work
         self._searches = ExpiringCache[_TopicSearch](TOPICS_MAX, LIFETIME_S)
         self._limiter = anyio.CapacityLimiter(1)
-        self._tasks = TaskSet()
-        self._is_running = False
-        if self._cluster.peers is not None:
-            self._cluster.peers.serve(CallKind.SEARCH_UPLOADED_RUNS, self._on_request)
+        self._cluster.rpc.serve(SEARCH_UPLOADED_RUNS, self._search)
 
-    def start(self) -> None:
-        self._is_running = True
-
-    async def close(self) -> None:
-        self._is_running = False
+    def clear(self) -> None:
         self._searches.clear()
-        await self._tasks.close()
 
-    def list_candidates(self, topic_id: bytes, erased: Erasures) -> set[RunName]:
-        """Return the uploaded runs of the splits that have offsets below the erasures' ends."""
-        ends = {partition: erasure_end_offset(erasures) for partition, erasures in erased.items()}
-        return {
-            name
-            for name, run in self._list_uploaded(topic_id).items()
-            if any(
-                first < ends.get(at, 0) for at, one in enumerate(run.manifest.parts) for first, _ in one.intervals[:1]
-            )
-        }
-
-    async def request(self, topic_id: bytes, erased: Erasures, names: list[RunName]) -> UploadedRunReport:
-        """Advance the search of these runs, and return its state."""
-        cluster, request = self._cluster, SearchUploadedRuns(topic_id, erased, names)
-        leader = cluster.router.find_leader(cluster.get_topic(topic_id).shards[0])
+    async def search(self, job: ErasureJob) -> Report:
+        request = SearchUploadedRuns(job.topic_id, job.erased, sorted(job.state.runs))
+        leader = self._context.find_topic_leader(job.topic_id)
         try:
-            if cluster.peers is None or leader == cluster.node_id:
-                return await self._search(request)
-            if leader is None:
-                return UploadedRunReport(_describe_wait(len(names), "partition 0 has no leader"))
-            body = encode_body(request)
-            response = await cluster.peers.call(NodeId(leader), CallKind.SEARCH_UPLOADED_RUNS, body, CALL_TIMEOUT_MS)
-        except (PeerUnreachableError, CallRefusedError, TimeoutError, ShardingError) as error:
-            return UploadedRunReport(_describe_wait(len(names), f"node {leader} did not search them: {error}"))
-        return msgspec.msgpack.decode(response, type=UploadedRunReport)
-
-    async def _on_request(self, _sender: Peer, body: memoryview) -> Sequence[Buffer]:
-        try:
-            return encode_body(await self._search(msgspec.msgpack.decode(body, type=SearchUploadedRuns)))
-        except ShardingError as error:
-            raise CallRefusedError(type(error).__name__, str(error)) from error
+            found = await self._cluster.rpc.call_node(leader, SEARCH_UPLOADED_RUNS, request)
+        except (ShardingError, TimeoutError) as error:
+            problem = "partition 0 has no leader" if leader is None else f"node {leader} did not search them: {error}"
+            found = UploadedRunReport(_describe_wait(len(request.names), problem))
+        return Report(job.list_all_if(found.wait), wait=found.wait, dirty_runs=found.dirty, clean_runs=found.clean)
 
     async def _search(self, request: SearchUploadedRuns) -> UploadedRunReport:
-        if not self._is_running:
-            raise ClosingError("The node is starting or shutting down.")
+        self._work.check_running()
         await self._cluster.barrier()
         topic_id, erased, names = request.topic_id, request.erased, request.names
-        runs, search = self._list_uploaded(topic_id), self._register(request)
-        if search.task is None or search.task.done():
-            for one in search.by_digest.values():
-                one.firsts = {name: firsts for name, firsts in one.firsts.items() if name in runs}
-            search.damaged_until_s = {k: s for k, s in search.damaged_until_s.items() if self._storage.is_listed(k)}
-            search.task = self._tasks.add(start_task("search uploaded runs", self._try_pass(search, request, runs)))
-        await asyncio.wait([search.task], timeout=SEARCH_WAIT_S)
+        runs, search = self._context.list_uploaded(topic_id), self._register(request)
+        await self._work.poll(
+            "search uploaded runs", search, partial(self._try_pass, search, request, runs), SEARCH_WAIT_S
+        )
         found = {name: search.check(name, erased) for name in names}
         clean = [name for name, has_hits in found.items() if has_hits is False]
         if len(clean) == len(names):
@@ -193,7 +146,7 @@ class UploadedRunSearch:
         search.by_digest = {at: one for at, one in search.by_digest.items() if now_s - one.requested_s < LIFETIME_S}
         return search
 
-    def _release(self, topic_id: bytes, dirty: dict[RunName, _UploadedRun]) -> tuple[list[RunName], str]:
+    def _release(self, topic_id: bytes, dirty: dict[RunName, UploadedRun]) -> tuple[list[RunName], str]:
         """Choose the runs to rewrite next. If there are none, also return the reason."""
         records, released = self._storage.records, list[RunName]()
         if records.conflict:
@@ -201,7 +154,7 @@ class UploadedRunSearch:
         end = records.get_topic(topic_id).evicted_end
         size_bytes = sum(
             one.size_bytes
-            for one in self._list_published(topic_id)
+            for one in self._context.list_published(topic_id)
             if one.number < end and one.version > FIRST_VERSION and not records.is_evicted(topic_id, one.key)
         )
         for name, run in dirty.items():
@@ -214,8 +167,11 @@ class UploadedRunSearch:
         return released, ""
 
     async def _try_pass(
-        self, search: _TopicSearch, request: SearchUploadedRuns, runs: dict[RunName, _UploadedRun]
+        self, search: _TopicSearch, request: SearchUploadedRuns, runs: dict[RunName, UploadedRun]
     ) -> None:
+        for one in search.by_digest.values():
+            one.firsts = {name: firsts for name, firsts in one.firsts.items() if name in runs}
+        search.damaged_until_s = {k: s for k, s in search.damaged_until_s.items() if self._storage.is_listed(k)}
         problem = ""
         try:
             for name in (one for one in request.names if one in runs):
@@ -233,7 +189,7 @@ class UploadedRunSearch:
         if problem:
             await anyio.sleep(RETRY_S)
 
-    async def _search_run(self, search: _TopicSearch, erased: Erasures, name: RunName, run: _UploadedRun) -> str:
+    async def _search_run(self, search: _TopicSearch, erased: Erasures, name: RunName, run: UploadedRun) -> str:
         """Search a run for all keys that are being erased. Return why it can be neither searched nor rewritten."""
         storage, key = self._storage, run.stored.key
         unsearched = [one for one in search.by_digest.values() if name not in one.firsts]
@@ -265,23 +221,10 @@ class UploadedRunSearch:
         )
         return _describe_damaged(storage, key) if is_blocked else ""
 
-    def _find_firsts(self, run: _UploadedRun, erasures: Sequence[Erasure]) -> dict[tuple[int, bytes], int]:
+    def _find_firsts(self, run: UploadedRun, erasures: Sequence[Erasure]) -> dict[tuple[int, bytes], int]:
         remote = self._storage.open(run.stored)
         file = RunFile(Path(run.stored.key), run.description, DecodedCache(DECODED_BYTES_MAX), remote)
         return find_first_offsets(file, dict.fromkeys(range(len(run.manifest.parts)), erasures))
-
-    def _list_published(self, topic_id: bytes) -> Sequence[SplitManifest]:
-        local = None if (time := self._time()) is None else time.topics.find_local(topic_id)
-        return () if local is None else local.history.published
-
-    def _list_uploaded(self, topic_id: bytes) -> dict[RunName, _UploadedRun]:
-        records = self._storage.records
-        return {
-            (manifest.number, run.name): _UploadedRun(manifest, run, stored, split.objects)
-            for manifest in (self._list_published(topic_id) if topic_id in records.topics else ())
-            if (split := records.find_split(topic_id, manifest.key)) is not None
-            for run, stored in zip(manifest.runs, split.objects, strict=True)
-        }
 
 
 def _describe_wait(count: int, problem: str) -> str:

@@ -1,0 +1,104 @@
+"""The parts of a node that own its data, and the operations on them that several locations need."""
+
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final, NamedTuple
+from uuid import UUID
+
+import anyio
+import anyio.to_thread
+
+from store.jobs.erasure_search_job import ErasureHit, SearchJob
+from store.records.erasures import Erasure
+from store.runs.manifest import RunDescription, SplitManifest
+
+from ..cluster.cluster import Cluster
+from ..cluster.local_shards import GroupHost
+from ..cluster.remote_catalog import RemoteObject
+from ..packs.packer import Packer
+from ..remote.service import RemoteService
+from ..streams.runs.exported_files import delete_files
+from ..streams.time_services import TimeServices
+from .status import RunName
+
+DAMAGED_RETRY_S: Final = 600.0
+
+
+class UploadedRun(NamedTuple):
+    manifest: SplitManifest
+    description: RunDescription
+    stored: RemoteObject
+    split_objects: Sequence[RemoteObject]
+
+
+@dataclass(frozen=True, kw_only=True)
+class ErasureContext:
+    """The dependencies of the locations. Both functions take a topic id and a partition.
+
+    `find_sealed_end` returns the offset from which records must be sealed before they are removed, if there is one.
+    `is_buffered` returns whether the partition has buffered records that are older than an erasure.
+    """
+
+    cluster: Cluster
+    host: GroupHost
+    packer: Packer
+    time: TimeServices
+    remote: RemoteService
+    find_sealed_end: Callable[[bytes, int], int | None]
+    is_buffered: Callable[[bytes, int, Erasure], bool]
+    now_ms: Callable[[], int]
+
+    def is_unsealed(self, topic_id: bytes, partition: int, offset: int) -> bool:
+        return (end := self.find_sealed_end(topic_id, partition)) is not None and end <= offset
+
+    async def end_split(self, topic_id: bytes, until_ms: int) -> None:
+        """Have the open split ended if the watermark has reached `until_ms`. Before that, events would become late."""
+        if (topic := self.time.topics.find(topic_id)) is not None:
+            await self.time.notifier.end_split(topic, until_ms)
+
+    async def search_files(self, job: SearchJob, paths: Sequence[Path]) -> dict[Path, Sequence[ErasureHit]]:
+        """Run a job that searches the files at `paths`, and return the hits in each."""
+        size_bytes = await anyio.to_thread.run_sync(lambda: sum(path.stat().st_size for path in paths))
+        hits = await self.packer.search(job, size_bytes)
+        return {path: [one for one in hits if one.path == str(path.absolute())] for path in paths}
+
+    def name_runs(self, paths: Iterable[Path]) -> list[RunName]:
+        """Return the names of the runs among `paths`, which may also have exported files."""
+        exports = self.time.exports_folder
+        return [(int(path.parent.name), path.name) for path in paths if not path.is_relative_to(exports)]
+
+    async def delete_exports(self, topic_id: bytes, paths: Sequence[Path]) -> None:
+        """Delete the exported files among `paths`, which contain erased records. Raises: OSError."""
+        exports = self.time.exports_folder / str(UUID(bytes=topic_id))
+        if exported := [path for path in paths if path.is_relative_to(exports)]:
+            await anyio.to_thread.run_sync(delete_files, exported)
+            self.cluster.logger.info(
+                "Deleted %d exported files in %s because they contain erased records. Run the export again.",
+                len(exported),
+                exports,
+            )
+
+    def find_topic_leader(self, topic_id: bytes) -> int | None:
+        return self.cluster.router.find_leader(self.cluster.get_topic(topic_id).shards[0])
+
+    def list_run_nodes(self, topic_id: bytes) -> set[int]:
+        """Return the nodes on which a topic's runs may rightly be. Before data format 7, those are its replicas."""
+        catalog = self.cluster.catalog
+        topic = catalog.topics.get(topic_id)
+        if topic is None or not topic.split_number or not catalog.allows_spread_streams:
+            return set()
+        return {*self.cluster.members()} if topic_id in catalog.holders else {*catalog.list_home_nodes(topic_id)}
+
+    def list_published(self, topic_id: bytes) -> Sequence[SplitManifest]:
+        local = self.time.topics.find_local(topic_id)
+        return () if local is None else local.history.published
+
+    def list_uploaded(self, topic_id: bytes) -> dict[RunName, UploadedRun]:
+        records = self.cluster.catalog.remote
+        return {
+            (manifest.number, run.name): UploadedRun(manifest, run, stored, split.objects)
+            for manifest in (self.list_published(topic_id) if topic_id in records.topics else ())
+            if (split := records.find_split(topic_id, manifest.key)) is not None
+            for run, stored in zip(manifest.runs, split.objects, strict=True)
+        }

@@ -1,0 +1,82 @@
+"""The work on a topic's open erasures in one shard, and the interface of the locations."""
+
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from pathlib import Path
+
+from store.jobs.erasure_search_job import ErasureHit
+from store.packs.names import PackName
+from store.records.erasures import Erasure
+
+from ..shards.shard import Shard
+from ..shards.shard_state import Chain
+from .phases import Pass, Report
+from .status import Erasures, PartitionErasure
+
+
+class ErasureJob:
+    """The state machine's state and the search results. A new job replaces it when the open erasures change.
+
+    Hits are cached by path, because a file's content never changes under the same name.
+    """
+
+    def __init__(self, shard: Shard, topic_id: bytes, found: Counter[tuple[int, bytes]]) -> None:
+        self.shard = shard
+        self.topic_id = topic_id
+        self.state = Pass()
+        self.chains: Mapping[int, Chain] = {}
+        # How many records the first search matched, by partition and digest. The counts do not survive a restart.
+        self.found = found
+        self.is_counted = False
+        self.logged: Sequence[ErasureHit] | None = None
+        # The first offset of each partition in the log at the time of the search.
+        self.logged_from: dict[int, int] = {}
+        self.needs_packing = self.has_old_segments = False
+        self.packed: dict[Path, Sequence[ErasureHit]] = {}
+        self.unsealed: list[ErasureHit] = []
+        self.runs: dict[Path, Sequence[ErasureHit]] = {}
+        # The temporary files at the start of the pass, and those that existed while a search still had hits.
+        self.temporary: set[Path] = set()
+        self.unsearchable: set[Path] = set()
+        self.had_hits = True
+        # The packs and nodes that the reports cover.
+        self.reported_packs: set[Path] = set()
+        self.replicas: list[int] = []
+        self.run_nodes: list[int] = []
+
+    @property
+    def erased(self) -> Erasures:
+        """The erasures that the current phase works on, by partition."""
+        found: Erasures = {}
+        for partition, one in self.state.candidates:
+            found.setdefault(partition, []).append(one)
+        return found
+
+    def report_hits(self, hits: Iterable[ErasureHit]) -> Report:
+        found = {(one.partition, one.digest) for one in hits}
+        return Report([(at, one) for at, one in self.state.candidates if (at, one.digest) in found])
+
+    def list_all_if(self, condition: object) -> Sequence[PartitionErasure]:
+        """Return `Report.left` for a location that cannot tell the erasures apart."""
+        return self.state.candidates if condition else ()
+
+
+Visit = Callable[[ErasureJob], Awaitable[Report]]
+"""Searches a location, removes the erased records that may go already, and reports the rest. It may be repeated."""
+
+
+def flatten(erased: Mapping[int, Sequence[Erasure]]) -> tuple[PartitionErasure, ...]:
+    return tuple((partition, one) for partition, listed in erased.items() for one in listed)
+
+
+def find_erased_topics(shard: Shard) -> dict[bytes, dict[int, Chain]]:
+    """Return the shard's partitions that have open erasures, by topic id and partition."""
+    found: dict[bytes, dict[int, Chain]] = {}
+    for (topic_id, partition), chain in shard.state.chains.items():
+        if chain.erasures:
+            found.setdefault(topic_id, {})[partition] = chain
+    return found
+
+
+def list_packs(shard: Shard, topic_id: bytes) -> list[Path]:
+    return sorted(path for path, _ in shard.history.files() if PackName.parse(path.name).topic_id == topic_id)

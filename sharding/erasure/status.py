@@ -1,0 +1,100 @@
+"""A replica's report on an erasure, and the description that users get from the reports of all nodes."""
+
+from collections.abc import Mapping, Sequence
+from enum import IntEnum
+from itertools import chain
+from typing import Final
+
+import msgspec
+
+from store.records.erasures import Erasure
+
+from ..api.erasures import ErasureDescription, ErasureOnNode
+
+PartitionErasure = tuple[int, Erasure]
+Erasures = dict[int, list[Erasure]]
+RunName = tuple[int, str]
+"""A run's split number and file name."""
+
+
+class ResidueLocation(IntEnum):
+    """Where erased records still remain on a node."""
+
+    UNSEEN = 0
+    """The node has not searched its files yet."""
+    LOG = 1
+    PACK = 2
+    UNSEALED = 3
+    RUN = 4
+    BUFFER = 5
+    """Possibly in flushes that this node will resend to the next leader, which drops them while the erasure is open."""
+    UNSEARCHABLE = 6
+    """Possibly in a temporary file or an unreadable pack."""
+
+
+RESIDUE_TEXTS: Final[Mapping[int, str]] = {
+    ResidueLocation.UNSEEN: "files not searched yet",
+    ResidueLocation.LOG: "records in the log",
+    ResidueLocation.PACK: "records in packs",
+    ResidueLocation.UNSEALED: "records in unsealed splits",
+    ResidueLocation.RUN: "records in Parquet runs",
+    ResidueLocation.BUFFER: "buffered records are not committed yet",
+    ResidueLocation.UNSEARCHABLE: "possibly records in temporary files or unreadable packs",
+}
+STALE_DATA: Final = "files of a former replica that are not deleted yet"
+
+
+class ErasureStatus(msgspec.Struct, array_like=True, frozen=True):
+    """A replica's report on one erasure in one partition: how many records it `found`, and where some are `left`.
+
+    `awaits_unreachable` means that it `is_over` except on nodes that the leader could not reach. `remote_wait` is what
+    the shard's leader waits for in the object store.
+    """
+
+    partition: int
+    erasure: Erasure
+    found: int
+    left: tuple[int, ...]
+    is_over: bool = False
+    awaits_unreachable: bool = False
+    remote_wait: str = ""
+
+
+def describe(
+    digest: bytes,
+    reports: Mapping[int, Sequence[ErasureStatus] | None],
+    others: Mapping[int, bool | None],
+    *,
+    is_reported: bool,
+) -> ErasureDescription:
+    """Combine the nodes' reports on one erasure into a description.
+
+    `others` is the result of `FormerReplicas.find`. `is_reported` means that a replica of each partition has responded.
+    """
+    entries = {
+        node_id: [one for one in report or () if one.erasure.digest == digest] for node_id, report in reports.items()
+    }
+    ends: dict[int, int] = {}
+    for one in chain.from_iterable(entries.values()):
+        ends[one.partition] = max(one.erasure.end_offset, ends.get(one.partition, 0))
+    # Only the leader of a shard declares an erasure complete, so one such entry for each partition is enough.
+    ended = {(one.partition, one.erasure.end_offset) for one in chain.from_iterable(entries.values()) if one.is_over}
+    # A node that was unreachable may have returned with its old files since the leader last asked.
+    has_returned = any(others.values()) and any(one.awaits_unreachable for one in chain.from_iterable(entries.values()))
+    is_over = is_reported and ended >= ends.items() and not has_returned
+    nodes: list[ErasureOnNode] = []
+    for node_id in sorted({*reports, *others}):
+        own = entries.get(node_id, ())
+        left = [
+            RESIDUE_TEXTS.get(kind, "records in other locations")
+            for kind in sorted({kind for one in own for kind in one.left})
+        ]
+        left += sorted({one.remote_wait for one in own if one.remote_wait})
+        if others.get(node_id):
+            left.append(STALE_DATA)
+        is_live = reports.get(node_id, ()) is not None and others.get(node_id, False) is not None
+        found = sum(one.found for one in own)
+        nodes.append(ErasureOnNode(node_id=node_id, is_live=is_live, found=found, left=[] if is_over else left))
+    return ErasureDescription(
+        erasure_id=digest.hex(), end_offsets=dict(sorted(ends.items())), is_over=is_over, nodes=nodes
+    )
