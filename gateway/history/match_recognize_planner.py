@@ -13,11 +13,19 @@ from store.model.schema import AttributeType
 from .evaluator import compile_expression, compile_measure
 from .match_recognize import AfterMatchSkip, RecognizeOperator, RecognizePlan, RowContext, RowPredicate
 from .parser import NameScope, parse_condition, parse_expression
-from .plan import ColumnKind, QueryPlan
+from .plan import NULL_COMPARISON, ColumnKind, QueryPlan
 from .predicate_pushdown import pushdown_predicates, union_filters
 from .query_specs import CepQuery, RecognizeSpec
 from .row_patterns import BranchStep, LoopStep, RowPattern, RowStep, compile_row_pattern
-from .syntax_tree import Constant, ExpressionTree, can_fail, depends_on_match, list_attributes, list_previous
+from .syntax_tree import (
+    Constant,
+    ExpressionTree,
+    can_fail,
+    compares_with_null,
+    depends_on_match,
+    list_attributes,
+    list_previous,
+)
 
 SKIPS: Final = "PAST LAST ROW, TO NEXT ROW, TO FIRST variable, TO LAST variable"
 
@@ -68,6 +76,7 @@ def plan_match_recognize(query: CepQuery, spec: RecognizeSpec, attributes: Mappi
         columns=columns,
         reads=list(dict.fromkeys([*query.by, *list_attributes(used)])),
         previous=previous,
+        warnings=[NULL_COMPARISON] if compares_with_null(used) else [],
         scan_filters=dict.fromkeys(query.topics),
         start_filters=None if previous or start_filters is None else dict.fromkeys(query.topics, start_filters),
         measures={},

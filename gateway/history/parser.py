@@ -1,4 +1,4 @@
-"""Expression parser for history queries, such as `price < high.price - 1 and symbol in ('ACME', 'INIT')`.
+"""Translates expressions of history queries, such as `price < high.price - 1 and symbol in ('ACME', 'INIT')`.
 
 As in all queries, attribute names may be in double quotes (`"dep delay"`), and strings are in single quotes.
 `high.price` refers to the last event of the step `high`. `first(high.price)`, `sum(high.qty)`, `count(high)` and
@@ -6,14 +6,15 @@ As in all queries, attribute names may be in double quotes (`"dep delay"`), and 
 """
 
 import re
-from collections.abc import Callable, Container, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import islice
-from typing import Final, NamedTuple
+from typing import Final
 
 from store.errors import InvalidQueryError, InvalidTimeError
 from store.model.durations import SQL_UNITS_MS, parse_duration_ms
+from store.model.grammar import NUMBER, SIGN, TEXT, Parser, Token, compile_tokens
 from store.model.identifiers import QUOTED, unquote_name
 from store.model.name_suggestions import suggest_name
 from store.model.schema import AttributeType
@@ -21,7 +22,6 @@ from store.runs.predicate_pushdown import NO_SCHEMA
 
 from .scalar_functions import FUNCTION_SYNONYMS, SCALAR_FUNCTIONS, make_call, make_case, make_cast
 from .syntax_tree import (
-    COMPARISONS,
     EDGES,
     FOLDS,
     Attribute,
@@ -39,7 +39,6 @@ CHARACTERS_MAX: Final = 8_192
 # Python's limit for converting text to an integer.
 DIGITS_MAX: Final = 4_300
 DEPTH_MAX: Final = 50
-CHAIN_LENGTH_MAX: Final = 100
 TREE_DEPTH_MAX: Final = 250
 NODES_PER_TOKEN_MAX: Final = 20
 """A query may have many expressions, so the cost of planning each one must be proportional to its length."""
@@ -48,7 +47,7 @@ OFFSET_MAX: Final = 1_000
 PREVIOUS: Final = "prev"
 _CAST_FUNCTIONS: Final = ("cast", "try_cast")
 FUNCTIONS: Final = (*sorted(EDGES), *sorted(FOLDS), PREVIOUS, *SCALAR_FUNCTIONS, *_CAST_FUNCTIONS)
-_SYNONYMS: Final = {"==": "=", "<>": "!=", "avg": "mean", **FUNCTION_SYNONYMS}
+_SYNONYMS: Final = {"avg": "mean", **FUNCTION_SYNONYMS}
 _FUNCTION_OPERATORS: Final = {"%": "mod", "||": "||"}
 _KEYWORDS: Final = frozenset(("and", "or", "not", "is", "in", "between"))
 _CONSTANTS: Final[Mapping[str, Constant]] = {
@@ -58,13 +57,7 @@ _CONSTANTS: Final[Mapping[str, Constant]] = {
 }
 _COUNT: Final = re.compile(r"\d{1,12}(?:\.\d{1,9})?", re.ASCII)
 _OFFSET: Final = re.compile(r"[0-9]{1,9}")
-_TOKEN: Final = re.compile(
-    rf"""\s*(?:(?P<number>(?:\d+\.?\d*|\.\d+)(?:[eE][+-]?\d+)?)
-    |(?P<name>(?:[^\W\d]\w*|{QUOTED})(?:\.(?:[^\W\d]\w*|{QUOTED}))*(?:\.\*)?)
-    |(?P<text>'(?:[^']|'')*')
-    |(?P<sign><=|>=|<>|!=|==|\|\||[-+*/%(),=<>]))""",
-    re.VERBOSE,
-)
+_NAME: Final = rf"(?:[^\W\d]\w*|{QUOTED})"
 _PART: Final = re.compile(rf"{QUOTED}|[^.]+")
 
 
@@ -101,35 +94,12 @@ class NameScope:
         return next((one for one in known if one.lower() == name.lower()), None)
 
 
-class Token(NamedTuple):
-    """A token and its start position. `kind` is `number`, `name`, `text` or `sign`, or empty at the end of input."""
-
-    kind: str
-    text: str
-    position: int
-
-
-def tokenize(text: str) -> list[Token]:
-    """Split an expression into tokens, followed by an end token. Raises: InvalidQueryError."""
-    if len(text) > CHARACTERS_MAX:
-        raise InvalidQueryError(f"The expression has {len(text)} characters, but at most {CHARACTERS_MAX} are allowed.")
-    tokens, position, text = list[Token](), 0, text.rstrip()
-    while position < len(text):
-        match = _TOKEN.match(text, position)
-        if match is None or match.lastgroup is None:
-            raise InvalidQueryError(f"Syntax error in {text!r} at {text[position:].strip()[:20]!r}.")
-        tokens.append(Token(match.lastgroup, match[match.lastgroup], match.start(match.lastgroup)))
-        position = match.end()
-    return [*tokens, Token("", "", len(text))]
-
-
 def parse_expression(text: str, names: NameScope) -> ExpressionTree:
     """Parse and type-check an expression. Raises: InvalidQueryError."""
+    if len(text) > CHARACTERS_MAX:
+        raise InvalidQueryError(f"The expression has {len(text)} characters, but at most {CHARACTERS_MAX} are allowed.")
     parser = _ExpressionParser(text, names)
-    tree = parser.parse_or()
-    if parser.next.kind:
-        raise parser.make_syntax_error()
-    return parser.check_size(tree, 0)
+    return parser.check_size(parser.parse(), 0)
 
 
 def parse_condition(text: str, names: NameScope) -> ExpressionTree:
@@ -140,28 +110,22 @@ def parse_condition(text: str, names: NameScope) -> ExpressionTree:
     return tree
 
 
-class _ExpressionParser:
-    """A recursive descent parser. Its methods are ordered from the lowest operator precedence to the highest."""
+class _ExpressionParser(Parser[ExpressionTree]):
+    tokens = compile_tokens(number=NUMBER, name=rf"{_NAME}(?:\.{_NAME})*(?:\.\*)?", text=TEXT, sign=SIGN)
+    depth_max = DEPTH_MAX
 
     def __init__(self, text: str, names: NameScope) -> None:
-        self._text = text
+        super().__init__(text)
         self._names = names
-        self._tokens = tokenize(text)
-        self._position = 0
-        self._depth = 0
         self._argument_steps: set[str | None] | None = None
         """Inside an aggregate or `prev`, the steps that the attributes of its argument have named so far."""
-
-    @property
-    def next(self) -> Token:
-        return self._tokens[self._position]
 
     def check_size(self, tree: ExpressionTree, start: int) -> ExpressionTree:
         """Reject a tree that is too deep, or too large for the tokens from `start` on.
 
         IN, BETWEEN and CASE repeat an operand, so nesting them grows a tree exponentially.
         """
-        count_max = NODES_PER_TOKEN_MAX * (self._position - start)
+        count_max = NODES_PER_TOKEN_MAX * (self._token_count - start)
         level, count = [tree], 1
         for _ in range(TREE_DEPTH_MAX):
             level = [*islice((child for node in level for child in get_operands(node)), count_max)]
@@ -174,101 +138,31 @@ class _ExpressionParser:
                 return tree
         raise InvalidQueryError(f"The expression has more than {TREE_DEPTH_MAX} levels of nested operations.")
 
-    def parse_or(self) -> ExpressionTree:
-        self._depth += 1
-        if self._depth > DEPTH_MAX:
-            raise InvalidQueryError(f"The expression has more than {DEPTH_MAX} levels of nested parentheses.")
-        operands = [self._parse_and()]
-        while self._accept("or"):
-            operands.append(self._parse_and())
-        self._depth -= 1
-        return _join_balanced("or", operands)
+    def _build(self, operator: str, *operands: ExpressionTree) -> ExpressionTree:
+        match operator, operands:
+            case "and" | "or", _:
+                return _join_balanced(operator, operands)
+            case "in", (left, *values):
+                return _join_balanced("or", [make_operation("=", left, one) for one in values])
+            case "between", (left, lower, upper):
+                return make_operation("and", make_operation(">=", left, lower), make_operation("<=", left, upper))
+            case "negative", (Constant(int() | float() as value, kind),) if not isinstance(value, bool):
+                return Constant(-value, kind)
+            case "negative", _:
+                return make_operation("-", Constant(0, AttributeType.LONG), *operands)
+            case _:
+                function = _FUNCTION_OPERATORS.get(operator)
+                return make_operation(operator, *operands) if function is None else make_call(function, operands)
 
-    def _parse_and(self) -> ExpressionTree:
-        operands = [self._parse_not()]
-        while self._accept("and"):
-            operands.append(self._parse_not())
-        return _join_balanced("and", operands)
-
-    def _parse_not(self) -> ExpressionTree:
-        count = 0
-        while self._accept("not"):
-            count += 1
-        tree = self._parse_comparison()
-        return make_operation("not", tree) if count % 2 else tree
-
-    def _parse_comparison(self) -> ExpressionTree:
-        left = self._parse_concatenation()
-        if (operator := _SYNONYMS.get(self.next.text, self.next.text)) in COMPARISONS and self.next.kind == "sign":
-            self._position += 1
-            return make_operation(operator, left, self._parse_concatenation())
-        if self._accept("is"):
-            is_not = self._accept("not")
-            self._expect("null")
-            return _negate_if(is_not, make_operation("is null", left))
-        is_not = self._accept("not")
-        if self._accept("in"):
-            self._expect("(")
-            operands = [make_operation("=", left, self._parse_concatenation())]
-            while self._accept(","):
-                operands.append(make_operation("=", left, self._parse_concatenation()))
-            self._expect(")")
-            return _negate_if(is_not, _join_balanced("or", operands))
-        if self._accept("between"):
-            lower = self._parse_concatenation()
-            self._expect("and")
-            return _negate_if(
-                is_not,
-                make_operation(
-                    "and", make_operation(">=", left, lower), make_operation("<=", left, self._parse_concatenation())
-                ),
-            )
-        if is_not:
-            raise self.make_syntax_error()
-        return left
-
-    def _parse_concatenation(self) -> ExpressionTree:
-        return self._parse_chain({"||"}, self._parse_sum)
-
-    def _parse_sum(self) -> ExpressionTree:
-        return self._parse_chain({"+", "-"}, self._parse_product)
-
-    def _parse_product(self) -> ExpressionTree:
-        return self._parse_chain({"*", "/", "%"}, self._parse_unary)
-
-    def _parse_chain(self, operators: Container[str], parse_operand: Callable[[], ExpressionTree]) -> ExpressionTree:
-        """Parse a chain of left-associative operators of equal precedence."""
-        tree, count = parse_operand(), 0
-        while self.next.kind == "sign" and self.next.text in operators:
-            operator, operands, count = self._advance().text, (tree, parse_operand()), count + 1
-            function = _FUNCTION_OPERATORS.get(operator)
-            tree = make_operation(operator, *operands) if function is None else make_call(function, operands)
-            if count > CHAIN_LENGTH_MAX:
-                raise InvalidQueryError(
-                    f"The expression has more than {CHAIN_LENGTH_MAX} arithmetic operators in a row."
-                )
-        return tree
-
-    def _parse_unary(self) -> ExpressionTree:
-        is_negative = False
-        while self.next.text in {"-", "+"}:
-            is_negative ^= self._advance().text == "-"
-        tree = self._parse_primary()
-        if not is_negative:
-            return tree
-        if isinstance(tree, Constant) and isinstance(tree.value, int | float) and not isinstance(tree.value, bool):
-            return Constant(-tree.value, tree.kind)
-        return make_operation("-", Constant(0, AttributeType.LONG), tree)
-
-    def _parse_primary(self) -> ExpressionTree:
-        token = self.next
-        if self._accept("("):
-            tree = self.parse_or()
-            self._expect(")")
-            return tree
-        if token.kind in {"", "sign"} or token.text.lower() in _KEYWORDS:
-            raise self.make_syntax_error()
-        self._position += 1
+    def _parse_operand(self) -> ExpressionTree:
+        # SQL's prefixes FINAL and RUNNING have no effect.
+        while (
+            self._names.now_ms is not None and self._next.word in {"final", "running"} and self._peek().kind == "name"
+        ):
+            self._advance()
+        if self._next.kind in {"", "sign"} or self._next.text.lower() in _KEYWORDS:
+            raise self._make_expected_error("a value")
+        token = self._advance()
         if token.kind == "number":
             if len(token.text) > DIGITS_MAX:
                 raise InvalidQueryError(f"A number has {len(token.text)} digits, but at most {DIGITS_MAX} are allowed.")
@@ -278,9 +172,9 @@ class _ExpressionParser:
         if token.kind == "text":
             return Constant(token.text[1:-1].replace("''", "'"), AttributeType.STRING)
         # `case` is not reserved, because it may be the name of an attribute.
-        if token.text.lower() == "case" and (self._is_next("when") or not self._names.has_attribute("case")):
+        if token.text.lower() == "case" and (self._next.word == "when" or not self._names.has_attribute("case")):
             return self._parse_case()
-        if self.next.text == "(" and self.next.kind == "sign":
+        if self._next.text == "(" and self._next.kind == "sign":
             return self._parse_call(token)
         if (constant := _CONSTANTS.get(token.text.lower())) is not None:
             return constant
@@ -289,21 +183,16 @@ class _ExpressionParser:
         return self._parse_reference(token.text)
 
     def _try_parse_sql(self, token: Token) -> ExpressionTree | None:
-        """Parse SQL-only syntax, such as `INTERVAL '5' MINUTE` or `TIMESTAMP '2026-01-05'`, or return None.
-
-        The prefixes FINAL and RUNNING are accepted and have no effect.
-        """
-        word = token.text.lower()
-        if word in {"final", "running"} and self.next.kind == "name":
-            return self._parse_primary()
-        if word in {"timestamp", "timestamptz", "date"} and self.next.kind == "text":
+        """Parse SQL-only syntax, such as `INTERVAL '5' MINUTE` or `TIMESTAMP '2026-01-05'`, or return None."""
+        word = token.word
+        if word in {"timestamp", "timestamptz", "date"} and self._next.kind == "text":
             return parse_time_constant(self._advance().text[1:-1])
-        if word != "interval" or self.next.kind not in {"text", "number"}:
+        if word != "interval" or self._next.kind not in {"text", "number"}:
             return None
         length = self._advance().text.strip("'").split()
         with suppress(InvalidTimeError):  # A duration such as '1.5s'; otherwise it must be SQL's `5 minutes`.
             return Constant(parse_duration_ms(" ".join(length)), AttributeType.LONG)
-        length += [self._advance().text] if len(length) == 1 and self.next.kind == "name" else []
+        length += [self._advance().text] if len(length) == 1 and self._next.kind == "name" else []
         unit_ms = SQL_UNITS_MS.get(length[-1].lower().removesuffix("s")) if len(length) == 2 else None
         if unit_ms is None or _COUNT.fullmatch(length[0]) is None:
             raise InvalidQueryError(
@@ -323,16 +212,16 @@ class _ExpressionParser:
 
     def _parse_case(self) -> ExpressionTree:
         """Parse `[value] WHEN … THEN … [ELSE …] END`."""
-        subject = None if self._is_next("when") else self.parse_or()
+        subject = None if self._next.word == "when" else self._parse()
         conditions, results = list[ExpressionTree](), list[ExpressionTree]()
         self._expect("when")
         while not conditions or self._accept("when"):
-            when = self.parse_or()
+            when = self._parse()
             conditions.append(when if subject is None else make_operation("=", subject, when))
             self._expect("then")
-            results.append(self.parse_or())
+            results.append(self._parse())
         if self._accept("else"):
-            results.append(self.parse_or())
+            results.append(self._parse())
         self._expect("end")
         return make_case(conditions, results)
 
@@ -345,9 +234,9 @@ class _ExpressionParser:
         elif word in _CAST_FUNCTIONS:
             tree = self._parse_cast(word)
         elif word in SCALAR_FUNCTIONS:
-            arguments = [self.parse_or()]
+            arguments = [self._parse()]
             while self._accept(",") or (word == "substring" and self._accept("from" if len(arguments) == 1 else "for")):
-                arguments.append(self.parse_or())
+                arguments.append(self._parse())
             tree = make_call(word, arguments)
         elif word not in FUNCTIONS:
             raise InvalidQueryError(f"Unknown function {token.text}(): {suggest_name(word, FUNCTIONS)}")
@@ -362,10 +251,10 @@ class _ExpressionParser:
         return tree
 
     def _parse_cast(self, word: str) -> ExpressionTree:
-        tree = self.parse_or()
+        tree = self._parse()
         self._expect("as")
-        if self.next.kind != "name":
-            raise self.make_syntax_error()
+        if self._next.kind != "name":
+            raise self._make_expected_error("a type")
         target = self._advance().text.lower()
         if target == "double":
             self._accept("precision")
@@ -374,23 +263,24 @@ class _ExpressionParser:
     def _parse_aggregate(self, word: str) -> MatchAggregate:
         if word == "count" and self._accept("*"):
             return make_aggregate(word, None, None)
-        token = self.next
+        token = self._next
         if word == "count" and self._is_lone_name() and token.text not in self._names.attributes:
             step = self._names.find_step(unquote_name(token.text.removesuffix(".*")))
             if step is not None:
-                self._position += 1
+                self._advance()
                 return make_aggregate(word, step, None)
         step, argument = self._parse_argument(word)
-        if word in FOLDS and self._is_next(","):
+        if word in FOLDS and self._next.word == ",":
             raise InvalidQueryError(f"{word}() takes exactly one argument.")
         return make_aggregate(word, step, argument, self._parse_offset(word, 0))
 
     def _parse_previous(self) -> ExpressionTree:
         """Parse the arguments of `prev`, which goes back from the current event, or from an event of a step."""
-        if self.next.text.lower() in {"final", "running"} and self._peek().text.lower() in EDGES:
-            self._position += 1
-        if (word := self.next.text.lower()) in EDGES and self._peek().text == "(":
-            self._position += 2
+        if self._next.text.lower() in {"final", "running"} and self._peek().text.lower() in EDGES:
+            self._advance()
+        if (word := self._next.text.lower()) in EDGES and self._peek().text == "(":
+            self._advance()
+            self._expect("(")
             edge = self._parse_aggregate(word)
             self._expect(")")
             assert edge.argument is not None
@@ -401,9 +291,9 @@ class _ExpressionParser:
 
     def _parse_argument(self, word: str) -> tuple[str | None, ExpressionTree]:
         """Parse an expression over a single event, and return it with the step that its attributes name."""
-        start = self._position
+        start = self._token_count
         steps = self._argument_steps = set[str | None]()
-        tree = self._parse_reference(self._advance().text) if self._is_lone_name() else self.parse_or()
+        tree = self._parse_reference(self._advance().text) if self._is_lone_name() else self._parse()
         self._argument_steps = None
         if len(steps) > 1:
             names = " and ".join(sorted(step or "no step" for step in steps))
@@ -413,12 +303,9 @@ class _ExpressionParser:
     def _parse_offset(self, word: str, default: int) -> int:
         if not self._accept(","):
             return default
-        text = self.next.text
+        text = self._next.text
         if _OFFSET.fullmatch(text) is None or int(text) > OFFSET_MAX:
-            raise InvalidQueryError(
-                f"The offset of {word}() must be a whole number from 0 to {OFFSET_MAX}, but there is none"
-                f" {self._describe_position()}."
-            )
+            raise self._make_expected_error(f"a whole number from 0 to {OFFSET_MAX} as the offset of {word}()")
         return int(self._advance().text)
 
     def _resolve_path(self, text: str) -> tuple[str | None, str]:
@@ -428,36 +315,12 @@ class _ExpressionParser:
             return step, self._names.resolve_attribute(".".join(others))
         return None, self._names.resolve_attribute(".".join([first, *others]))
 
-    def _advance(self) -> Token:
-        self._position += 1
-        return self._tokens[self._position - 1]
-
-    def _peek(self) -> Token:
-        """Return the token after the next one."""
-        return self._tokens[min(self._position + 1, len(self._tokens) - 1)]
-
     def _is_lone_name(self) -> bool:
         """Return whether the next argument is only a name, which may then be a keyword."""
-        return self.next.kind == "name" and self._peek().text in {",", ")"}
+        return self._next.kind == "name" and self._peek().text in {",", ")"}
 
-    def _is_next(self, word: str) -> bool:
-        return self.next.kind != "text" and self.next.text.lower() == word
-
-    def _accept(self, word: str) -> bool:
-        if not self._is_next(word):
-            return False
-        self._position += 1
-        return True
-
-    def _expect(self, word: str) -> None:
-        if not self._accept(word):
-            raise InvalidQueryError(f"Syntax error in {self._text!r}: expected {word!r} {self._describe_position()}.")
-
-    def make_syntax_error(self) -> InvalidQueryError:
-        return InvalidQueryError(f"Syntax error in {self._text!r} {self._describe_position()}.")
-
-    def _describe_position(self) -> str:
-        return f"at {self._text[self.next.position :][:20]!r}" if self.next.kind else "at its end"
+    def _make_error(self, cause: str) -> InvalidQueryError:
+        return InvalidQueryError(f"Syntax error in {self._text!r}: {cause}")
 
 
 def _join_balanced(operator: str, operands: Sequence[ExpressionTree]) -> ExpressionTree:
@@ -468,7 +331,3 @@ def _join_balanced(operator: str, operands: Sequence[ExpressionTree]) -> Express
     return make_operation(
         operator, _join_balanced(operator, operands[:middle]), _join_balanced(operator, operands[middle:])
     )
-
-
-def _negate_if(is_not: bool, tree: ExpressionTree) -> ExpressionTree:
-    return make_operation("not", tree) if is_not else tree

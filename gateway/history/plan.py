@@ -7,6 +7,7 @@ from typing import Final, cast
 from cep.model.events import Attributes, Value
 from cep.model.patterns import MatchSoFar
 from cep.operators.operator import Operator
+from store.inspection.topic_warnings import TopicWarning
 from store.model.schema import AttributeType
 from store.runs.predicate_pushdown import EVENT_KEY_COLUMNS, KEY
 
@@ -21,6 +22,11 @@ BUILTIN_COLUMNS: Final[Mapping[str, AttributeType]] = {
     KEY: AttributeType.STRING,
 }
 """The built-in columns that every event has in addition to its attributes."""
+_NEVER_TRUE: Final = "In a pattern, a comparison with null is never true. Write `is null` or `is not null` instead."
+# Released clients decode only the problems that they know.
+NULL_COMPARISON: Final = TopicWarning(
+    topic="", problem="mistyped", count=0, total=0, partition=-1, offset=-1, cause=_NEVER_TRUE, message=_NEVER_TRUE
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,6 +59,7 @@ class QueryPlan:
     start_filters: Mapping[str, Alternatives | None] | None = None
     measures: Mapping[str, Callable[[MatchSoFar], Value]]
     steps: Sequence[str] = ()
+    warnings: Sequence[TopicWarning] = ()
 
     def compute_values(self, row: Attributes) -> Mapping[str, object]:
         """Return the values of the result columns for a row that the operator emitted."""

@@ -20,10 +20,10 @@ from .evaluator import compile_measure
 from .match_recognize_planner import plan_match_recognize
 from .parser import NameScope, parse_expression
 from .patterns import PatternBuilder, TopicCondition
-from .plan import BUILTIN_COLUMNS, ID, ColumnKind, EventListType, QueryPlan
+from .plan import BUILTIN_COLUMNS, ID, NULL_COMPARISON, ColumnKind, EventListType, QueryPlan
 from .predicate_pushdown import Alternatives, pushdown_predicates, union_filters
 from .query_specs import PARTIAL_MAX, CepQuery, PatternSpec, WindowAggregateSpec, WindowsWanted
-from .syntax_tree import NUMBERS, ExpressionTree, list_attributes, list_previous
+from .syntax_tree import NUMBERS, ExpressionTree, compares_with_null, list_attributes, list_previous
 
 FOREVER_MS: Final = 1 << 61
 """The `within` that is given to a pattern that has a skip strategy but no `within`.
@@ -94,6 +94,7 @@ def _plan_pattern(query: CepQuery, spec: PatternSpec, names: NameScope) -> Query
         columns={**columns, **{name: tree.kind or AttributeType.STRING for name, tree in measures.items()}},
         reads=list(dict.fromkeys([*query.by, *projection, *list_attributes(trees)])),
         previous=previous,
+        warnings=[NULL_COMPARISON] if compares_with_null(trees) else [],
         scan_filters={topic: None if needs_all else _build_filter(builder.conditions, topic) for topic in query.topics},
         start_filters=None
         if previous

@@ -4,10 +4,11 @@ from collections.abc import Sequence
 from itertools import product
 from typing import Final
 
+from store.model.grammar import COMPARISONS
 from store.model.queries import Condition
 from store.model.schema import AttributeType
 
-from .syntax_tree import COMPARISONS, Attribute, Constant, ExpressionTree, OperatorCall
+from .syntax_tree import Attribute, Constant, ExpressionTree, OperatorCall
 
 ALTERNATIVES_MAX: Final = 32
 EXACT_MAX: Final = 1 << 53

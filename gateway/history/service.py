@@ -80,7 +80,7 @@ class CepQueryService:
         return BatchedResult(
             schema=executor.schema,
             batches=rows,
-            meta=replace(merge_metadata([one.meta() for one in snapshots]), warnings=warnings),
+            meta=replace(merge_metadata([one.meta() for one in snapshots]), warnings=[*plan.warnings, *warnings]),
         )
 
     def close(self) -> None:

@@ -13,6 +13,7 @@ from typing import Final
 
 from store.errors import InvalidQueryError
 from store.model.fields import SUB_MILLISECOND_TIMESTAMPS, TIMESTAMPS, TimeUnit
+from store.model.grammar import COMPARISONS
 from store.model.schema import SUMMABLE, AttributeType
 from store.model.timestamps import parse_timestamp
 
@@ -22,7 +23,6 @@ ExpressionType = AttributeType | None
 
 NS_PER_MS: Final = 1_000_000
 NUMBERS: Final = SUMMABLE
-COMPARISONS: Final = frozenset(("=", "!=", "<", "<=", ">", ">="))
 FOLDS: Final = frozenset(("count", "sum", "min", "max", "mean"))
 EDGES: Final = frozenset(("first", "last"))
 
@@ -125,6 +125,11 @@ def depends_on_match(tree: ExpressionTree) -> bool:
 def can_fail(tree: ExpressionTree) -> bool:
     """Return whether the expression may raise an error for some events, which only a cast does."""
     return any(isinstance(one, FunctionCall) and one.function == "cast" for one in iter_subtrees(tree))
+
+
+def compares_with_null(trees: Iterable[ExpressionTree]) -> bool:
+    calls = (part for tree in trees for part in iter_subtrees(tree) if isinstance(part, OperatorCall))
+    return any(one.operator in COMPARISONS and Constant(None, None) in one.operands for one in calls)
 
 
 def list_attributes(trees: Iterable[ExpressionTree]) -> list[str]:

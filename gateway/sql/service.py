@@ -436,7 +436,7 @@ async def _find_warnings(
 ) -> list[TopicWarning]:
     """Return the warnings about the attributes that a statement may use, from all of its topics."""
     tables = {topic for name, topic in statement.tables.items() if name not in matches}
-    found: list[TopicWarning] = []
+    found = [warning for one in matches.values() for warning in one.plan.warnings]
     for topic, snapshot in snapshots.items():
         used = {
             name

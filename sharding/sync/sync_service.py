@@ -14,6 +14,7 @@ import msgspec
 
 from raft.tasks import TaskSet, start_awaited
 from store.errors import InvalidQueryError
+from store.model.where_parser import has_extended_syntax
 
 from ..api.partitions import PartitionReadsApi, PartitionsApi
 from ..api.sources import CHANNELS_MAX, SYNC_MIN_FORMAT
@@ -51,6 +52,7 @@ from .messages import ID_BYTES
 from .problems import explain_failure, name_actions
 from .record_filter import RecordFilter
 
+SYNTAX_MIN_FORMAT: Final = 8
 ATTEMPTS_MAX: Final = 5
 LEADER_WAIT_S: Final = 3.0
 WAIT_STEP_S: Final = 5.0
@@ -134,6 +136,11 @@ class SyncService:
                 )
             except InvalidQueryError as error:
                 raise InvalidConfigError(f"Invalid filter: {error}") from None
+            if has_extended_syntax(destination.where) and not await self._formats.wait_for_format(SYNTAX_MIN_FORMAT):
+                raise InvalidConfigError(
+                    f"A filter with `is null`, `between` or a leading `not` needs data format {SYNTAX_MIN_FORMAT}."
+                    " Upgrade all nodes first, or write it with comparisons, such as `= null`."
+                )
         ranges = await self._node.partition_reads.read_offset_ranges(
             [(found, index) for index in range(found.partition_count)]
         )

@@ -5,7 +5,6 @@ identifier is written in double quotes. Arithmetic uses doubles, with timestamps
 an operand is null or the result is not finite.
 """
 
-import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
@@ -15,17 +14,14 @@ from numpy.typing import NDArray
 
 from ..errors import InvalidSchemaError
 from .blocks import Column
+from .grammar import NUMBER, SUM, Parser, compile_tokens
 from .identifiers import QUOTED, unquote_name
 
 CHARACTERS_MAX: Final = 1_000
 
 Doubles = NDArray[np.float64]
 
-_TOKEN: Final = re.compile(
-    rf"\s*(?:(?P<number>(?:\d+\.?\d*|\.\d+)(?:[eE][+-]?\d+)?)|(?P<name>[^\W\d][\w.]*|{QUOTED})|(?P<sign>[-+*/()]))"
-)
-_MINUS: Final = "negative"
-_PRECEDENCE: Final = {"+": 1, "-": 1, "*": 2, "/": 2, _MINUS: 3}
+_OPERATORS: Final = {"+": np.add, "-": np.subtract, "*": np.multiply, "/": np.divide}
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +37,7 @@ class Formula:
         text = text.strip()
         if len(text) > CHARACTERS_MAX:
             raise InvalidSchemaError(f"The formula has {len(text)} characters, but the limit is {CHARACTERS_MAX}.")
-        steps = _to_postfix(text)
+        steps = _FormulaParser(text).parse()
         if not any(isinstance(step, AttributeRef) for step in steps):
             raise InvalidSchemaError(f"Formula {text!r} must use at least one attribute.")
         return Formula(text, tuple(steps))
@@ -64,11 +60,11 @@ class Formula:
                     results.append(parts[step.key].values.astype(np.float64))
                 elif not isinstance(step, str):
                     results.append(np.full(len(is_null), step))
-                elif step == _MINUS:
+                elif step == "negative":
                     results.append(-results.pop())
                 else:
                     right, left = results.pop(), results.pop()
-                    results.append(_apply_operator(step, left, right))
+                    results.append(_OPERATORS[step](left, right))
         (values,) = results
         is_null |= ~np.isfinite(values)
         return Column(np.where(is_null, 0.0, values), is_null if bool(is_null.any()) else None)
@@ -79,50 +75,25 @@ class AttributeRef:
     key: str
 
 
-def _to_postfix(text: str) -> list[float | AttributeRef | str]:
-    """Convert a formula to postfix order with Dijkstra's shunting-yard algorithm. Raises InvalidSchemaError."""
-    output: list[float | AttributeRef | str] = []
-    operators: list[str] = []
-    position, is_value_next = 0, True
-    while position < len(text):
-        token = _TOKEN.match(text, position)
-        sign = token["sign"] if token else None
-        # An operand position takes a value, an opening parenthesis or a minus. Other tokens must follow an operand.
-        if token is None or (sign in {None, "(", "-"}) < is_value_next or (sign in {None, "("}) > is_value_next:
-            raise InvalidSchemaError(f"Formula {text!r} has a syntax error at {text[position:].strip()[:20]!r}.")
-        position = token.end()
-        if sign is None:
-            output.append(float(token["number"]) if token["number"] else AttributeRef(unquote_name(token["name"])))
-            is_value_next = False
-        elif sign == "(":
-            operators.append(sign)
-        elif sign == ")":
-            while operators and operators[-1] != "(":
-                output.append(operators.pop())
-            if not operators:
-                raise InvalidSchemaError(f"Formula {text!r} has a closing parenthesis without an opening one.")
-            operators.pop()
-        elif is_value_next:
-            operators.append(_MINUS)
-        else:
-            while operators and operators[-1] != "(" and _PRECEDENCE[operators[-1]] >= _PRECEDENCE[sign]:
-                output.append(operators.pop())
-            operators.append(sign)
-            is_value_next = True
-    if is_value_next:
-        raise InvalidSchemaError(f"Formula {text!r} ends where a value is expected.")
-    if "(" in operators:
-        raise InvalidSchemaError(f"Formula {text!r} has an unclosed parenthesis.")
-    return output + operators[::-1]
+_Steps = list[float | AttributeRef | str]
 
 
-def _apply_operator(sign: str, left: Doubles, right: Doubles) -> Doubles:
-    match sign:
-        case "+":
-            return left + right
-        case "-":
-            return left - right
-        case "*":
-            return left * right
-        case _:
-            return left / right
+class _FormulaParser(Parser[_Steps]):
+    """Translates arithmetic into postfix order. Formulas are stored, so further syntax needs a new data format."""
+
+    tokens = compile_tokens(number=NUMBER, name=rf"[^\W\d][\w.]*|{QUOTED}", sign="[-+*/()]")
+    depth_max = CHARACTERS_MAX // 2
+    lowest_level = SUM
+    prefix_signs = ("-",)
+
+    def _parse_operand(self) -> _Steps:
+        if self._next.kind not in {"number", "name"}:
+            raise self._make_expected_error("a value")
+        token = self._advance()
+        return [float(token.text) if token.kind == "number" else AttributeRef(unquote_name(token.text))]
+
+    def _build(self, operator: str, *operands: _Steps) -> _Steps:
+        return [*(step for operand in operands for step in operand), operator]
+
+    def _make_error(self, cause: str) -> InvalidSchemaError:
+        return InvalidSchemaError(f"Formula {self._text!r} has a syntax error: {cause}")

@@ -12,18 +12,19 @@ from store.errors import InvalidTimeError
 from store.model import time_arguments as times
 from store.model.durations import parse_duration_ms
 from store.model.fields import TIMESTAMPS
+from store.model.grammar import TEXT
 from store.model.identifiers import QUOTED, unquote_name
 
 LOCAL: Final = "timesplit.is_local"
 UNITS_PER_MS: Final = {kind.value: kind.cells_per_ms for kind in TIMESTAMPS}
 """The number of units in a millisecond for each column type that is a timestamp."""
-_TEXT: Final = r"'(?:[^']|'')*'"
 _CONDITION: Final = re.compile(
     rf"(?P<name>{QUOTED}|[\w.\[\]-]+)"
-    rf"(?:\s*[<>=!]+\s*(?P<value>{_TEXT}|[^\s'()]+)|\s*(?:\bnot\s+)?\bin\s*\((?P<list>(?>{_TEXT}|[^')])*+)(?=\)))",
+    rf"(?:\s*[<>=!]+\s*(?P<value>{TEXT}|[^\s'()]+)|\s*(?:\bnot\s+)?\bin\s*\((?P<list>(?>{TEXT}|[^')])*+)(?=\))"
+    rf"|\s*(?:\bnot\s+)?\bbetween\b\s*(?P<range>(?:{TEXT}|[^\s'()]+)\s*and\s*(?:{TEXT}|[^\s'()]+)))",
     re.IGNORECASE,
 )
-_LIST_VALUE: Final = re.compile(rf"{_TEXT}|[^\s',]+")
+_LIST_VALUE: Final = re.compile(rf"{TEXT}|[^\s',]+")
 
 F = TypeVar("F", bound=Callable[..., Any])  # the same bound as click's own decorators
 
@@ -107,7 +108,7 @@ def localize_conditions(where: str, types: Mapping[str, str]) -> str:
             return condition[0]
         if (value := condition["value"]) is not None:
             return condition[0].removesuffix(value) + localize_value(value)
-        values = condition["list"]
+        values = condition["range"] or condition["list"]
         return condition[0].removesuffix(values) + _LIST_VALUE.sub(lambda one: localize_value(one[0]), values)
 
     return _CONDITION.sub(localize, where)

@@ -56,6 +56,7 @@ def test_an_expression_evaluates_as_in_sql(text: str, value: object) -> None:
     ("text", "value"),
     [
         ("N + 1", 6),
+        pytest.param("final " * 1_300 + "n", 5, id="many prefixes"),
         ("now() - INTERVAL 2 seconds", 998_000),
         ("INTERVAL '1.5' MINUTE", 90_000),
         ("INTERVAL '3 hours'", 10_800_000),
@@ -100,11 +101,11 @@ def test_a_filter_allows_only_comparisons() -> None:
 @pytest.mark.parametrize(
     ("text", "fragment"),
     [
-        ("", "at its end"),
-        ("n >", "at its end"),
-        ("n > 3 4", "at '4'"),
-        ("n > 'a", 'at "\'a"'),
-        ("(n > 3", "expected ')' at its end"),
+        ("", "the text ends"),
+        ("n >", "the text ends"),
+        ("n > 3 4", "found '4'"),
+        ("n > 'a", "no closing quote"),
+        ("(n > 3", "closes the `(`"),
         ("m > 3", "Unknown attribute 'm'"),
         ("high.m > 3", "Unknown attribute 'm'"),
         ("height.n > 3", "Unknown attribute 'height.n'"),
@@ -134,7 +135,7 @@ def test_a_filter_allows_only_comparisons() -> None:
         ("at > 'yesterday'", "'yesterday' is not a valid timestamp"),
         ("n", "is not a condition"),
         ("(" * 60 + "n = 1" + ")" * 60, "nested parentheses"),
-        ("n" + "+ n" * 200 + " > 1", "arithmetic operators"),
+        ("n" + "+ n" * 300 + " > 1", "levels of nested operations"),
         ("n = 1 or " * 1_000 + "n = 1", "9005 characters"),
         ("n = " + "1" * 5_000, "5000 digits"),
     ],

@@ -366,6 +366,16 @@ async def test_an_endless_query_ends_at_its_deadline_or_when_its_client_leaves(
         assert len(started) == 3
 
 
+async def test_a_comparison_with_null_matches_nothing_and_warns(tmp_path: Path, pool: HistoryWorkerPool) -> None:
+    async with time_node(tmp_path, FakeClock(START_MS + 86_400_000)) as node:
+        await node.append(await node.create("t"), 0, [START_MS])
+        for where, row_count, warning_count in ("_offset != null", 0, 1), ("_offset is not null", 1, 0):
+            spec = PatternSpec(steps=[StepWanted(step="a", where=where)])
+            result = await CepQueryService(node.node, pool).query(["t"], spec, ALL_EVENTS)
+            assert sum([len(batch) async for batch in result.batches]) == row_count
+            assert sum("is not null" in one.message for one in result.meta.warnings) == warning_count
+
+
 async def test_a_new_worker_replaces_one_that_has_exited(tmp_path: Path) -> None:
     async with time_node(tmp_path, FakeClock(START_MS + 86_400_000)) as node, run_query_service(node) as history:
         await fill(node, count=10)

@@ -264,6 +264,20 @@ async def test_a_filter_advances_without_records_and_a_change_keeps_the_position
         assert cloud.values() == [*numbered(10, 12), *numbered(110, 111)]
 
 
+async def test_a_filter_that_an_older_node_cannot_parse_is_not_stored_before_format_8(monkeypatch):
+    async with synced_nodes(schema=SCHEMA) as (edge, cloud):
+        with monkeypatch.context() as patch:
+            patch.setattr("sharding.cluster.format_version.FORMAT_WAIT_S", 0.01)
+            patch.setattr(edge.sync._formats, "may_use", lambda number: number <= 7)
+            await edge.add(where="n != null and n not in (1)")
+            with pytest.raises(InvalidConfigError, match="format 8"):
+                await edge.add(where="n between 1 and 2")
+        await edge.add(where="n between 1 and 2")
+        await edge.append("t", *numbered(0, 5))
+        await edge.drain()
+        assert cloud.values() == numbered(1, 3)
+
+
 async def test_a_filter_whose_attribute_was_removed_blocks_the_channel_and_drops_nothing():
     async with synced_nodes(schema=SCHEMA) as (edge, cloud):
         await edge.add(where="n > 2")

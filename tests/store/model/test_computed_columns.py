@@ -62,12 +62,12 @@ def test_a_null_operand_or_a_non_numeric_result_gives_null() -> None:
 @pytest.mark.parametrize(
     ("text", "fragment"),
     [
-        ("double =", "ends where a value is expected"),
+        ("double =", "expected a value, but the text ends"),
         ("double = 3", "at least one attribute"),
-        ("double = n n", "syntax error at 'n'"),
-        ("double = (n", "unclosed parenthesis"),
-        ("double = n)", "without an opening"),
-        ("double = n ** 2", r"syntax error at '\* 2'"),
+        ("double = n n", "found 'n'"),
+        ("double = (n", "closes the .* at character 1"),
+        ("double = n)", r"found '\)'"),
+        ("double = n ** 2", r"found '\* 2'"),
         ("double = m", "unknown attribute 'm'.* n, word, c, new"),
         ("double = word", "'word', which is a string"),
         ("double = c", "'c', which is itself computed"),

@@ -38,9 +38,9 @@ def test_filters_are_parsed_with_the_precedence_of_sql(text, expected):
         ("a in 1", 6, "parentheses"),
         ("a in ()", 7, "number"),
         ("a in (1 2)", 9, "`,`"),
-        ("a not in (1, X)", 14, "a not in ('X')"),
+        ("a not in (1, X)", 14, "a not in (1, 'X'"),
         ("a='it''s", 3, "closing quote"),
-        ("not (a=1)", 5, "!="),
+        ("(a=1) = 1", 10, "condition"),
         ("unit price>1", 6, "double quotes"),
     ],
 )
@@ -68,8 +68,8 @@ def test_a_filter_may_reach_each_limit_but_not_exceed_it(limit, build):
 @pytest.mark.parametrize(
     ("text", "advice"),
     [
-        ("a IS NULL", "a = null"),
-        ("a not between 1 and 2", "two comparisons"),
+        ("a + 1 > 2", "SQL"),
+        ("a not like 'x'", "SQL"),
         ("a like 'x%'", "SQL"),
         ("a", "a = true"),
         ("(a) or b = 1", "a = true"),

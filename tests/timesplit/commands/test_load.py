@@ -358,6 +358,7 @@ def test_local_applies_to_files_and_to_times_in_conditions(node, timesplit, tmp_
             conditions = (
                 "_ts='2026-01-05 10:30' and (due = 2026-01-05T11:30) and label='2026-01-05' and label in ('2026-01-05')"
                 " and due IN ('2026-01-06', '2026-01-05 11:30') and _ts not in (2026-01-05T09:30,5)"
+                " and due between '2026-01-05 11:29' AND 2026-01-05T11:31 and not _ts between 5 and 2026-01-05T10:29"
             )
             where = ("--local", "--json", "--where", conditions)
             found = [
