@@ -41,6 +41,7 @@ from store.model.queries import AggregateQuery, EventsQuery, Function, Measure, 
 from store.model.schema import Schema
 from tests.support.partitions import append_with_retry
 from timesplit.assembly import wiring
+from timesplit.assembly.environment import Environment
 from timesplit.config.memory import fit_settings_to_memory, read_memory_limit
 from timesplit.config.settings import Settings
 
@@ -198,17 +199,19 @@ class NodeHandle:
 
 
 def run_node(folder: Path, scenario: Scenario, pipe: Connection) -> None:
-    with (
-        patch.object(wiring, "wall_ms", clock := JumpingClock()),
-        patch.object(wiring, "PackingSettings", partial(packer.PackingSettings, check_ms=200)),
-        patch.object(packer, "SWEEP_S", 2.0),
-    ):
-        uvloop.run(serve(folder, scenario, clock, pipe))
+    with patch.object(packer, "SWEEP_S", 2.0):
+        uvloop.run(serve(folder, scenario, JumpingClock(), pipe))
 
 
 async def serve(folder: Path, scenario: Scenario, clock: JumpingClock, pipe: Connection) -> None:
     settings = fit_settings_to_memory(Settings(data=str(folder)), read_memory_limit())
-    assembly = wiring.wire_node(settings, wiring.open_directory(settings), lambda _, error: sys.exit(str(error)))
+    environment = Environment(
+        directory=wiring.open_directory(settings),
+        on_failure=lambda _, error: sys.exit(str(error)),
+        wall_ms=clock,
+        overrides={packer.PackingSettings: {"check_ms": 200}},
+    )
+    assembly = wiring.wire_node(settings, environment)
     await assembly.start()
     node, schema = assembly.node, Schema.of({"v": "double"}, ["v"])
     await node.registration.register(NodeAddress(node_id=node.node_id, host="127.0.0.1", kafka_port=0, http_port=0))

@@ -41,7 +41,8 @@ from store.runs.format import LEDGER_KEY, compute_digest
 from store.runs.manifest import FORMAT, RunKind, SplitManifest, TickValue, TotalsValue
 from store.runs.reader import RunFile
 from store.runs.writer import DIGEST_MASK, RunWriter, make_folder
-from timesplit.assembly.wiring import open_directory, wall_ms, wire_node
+from timesplit.assembly.environment import Environment, wall_ms
+from timesplit.assembly.wiring import open_directory, wire_node
 from timesplit.config.settings import Settings
 
 TOPIC: Final = "trades"
@@ -99,7 +100,9 @@ async def _generate(data: Path, trades: Trades, split_count: int, newest_count: 
         failed.append(error)
 
     settings = Settings(data=str(data))
-    wired = wire_node(settings, open_directory(settings), on_failure, is_embedded=True)
+    wired = wire_node(
+        settings, Environment(directory=open_directory(settings), on_failure=on_failure, is_embedded=True)
+    )
     try:
         await wired.start()
         ends = trades.ends(trades.count)

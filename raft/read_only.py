@@ -6,7 +6,6 @@ reaches later. It must not be saved or acted upon, and is discarded before the n
 """
 
 from collections.abc import Callable, Sequence
-from functools import partial
 from typing import NoReturn
 
 import anyio.to_thread
@@ -15,6 +14,7 @@ from .configuration import Configuration, Peer
 from .errors import CorruptLogError, NotLeaderError, SegmentReleasedError
 from .interfaces import Buffer, GroupId, Index, LogEnd, MemberProgress, NodeId, Role, StateMachine, Term
 from .observers import AsyncObservers, Observers
+from .storage.disk import Disk
 from .storage.stored_log import StoredLog, read_stored_log
 
 
@@ -99,10 +99,11 @@ class ReadOnlyGroup:
 class ReadOnlyHost:
     """Opens the groups in a node's `shards` folder as `ReadOnlyGroup`s. It never calls its callbacks."""
 
-    def __init__(self, directory: str) -> None:
+    def __init__(self, disk: Disk, directory: str) -> None:
         self.on_removed: Observers[[GroupId]] = Observers()
         self.on_installing: AsyncObservers[[GroupId, NodeId], None] = AsyncObservers()
         self.on_unknown_group: Observers[[GroupId, Peer]] = Observers()
+        self._disk = disk
         self._directory = directory
 
     async def open_group(
@@ -142,4 +143,4 @@ class ReadOnlyHost:
     async def close(self) -> None: ...
 
     async def _read(self, group_id: GroupId) -> StoredLog | None:
-        return await anyio.to_thread.run_sync(partial(read_stored_log, f"{self._directory}/{group_id}", group_id))
+        return await anyio.to_thread.run_sync(read_stored_log, f"{self._directory}/{group_id}", group_id, self._disk)

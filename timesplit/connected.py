@@ -37,7 +37,7 @@ from sharding.topics.batch_builder import NewRecord
 from store.errors import InvalidQueryError, InvalidSchemaError, StoreError
 from store.model.schema import Schema
 
-from .assembly.wiring import wall_ms
+from .assembly.environment import wall_ms
 from .clients.credentials import Credentials
 from .clients.http_api import API, Body, BufferedResponse, HttpClient, ProblemError
 from .databases import http_records

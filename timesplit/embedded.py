@@ -49,8 +49,9 @@ from sharding.topics.batch_builder import NewRecord
 from store.model.queries import AggregateQuery, EventsQuery
 
 from .assembly.cep_queries import make_history_processes
+from .assembly.environment import Environment, wall_ms
 from .assembly.sql import make_sql_service
-from .assembly.wiring import NodeAssembly, open_directory, wall_ms, wire_node
+from .assembly.wiring import NodeAssembly, open_directory, wire_node
 from .config.memory import fit_settings_to_memory, read_memory_limit
 from .config.settings import Settings
 from .config.worker_directories import find_worker_folders
@@ -271,7 +272,7 @@ async def _start_core(settings: Settings) -> _Core:
             f" `timesplit serve --workers {worker_folders[-1].name}` and timesplit.connect() instead."
         )
     try:
-        assembly = wire_node(settings, directory, on_failure, is_embedded=True)
+        assembly = wire_node(settings, Environment(directory=directory, on_failure=on_failure, is_embedded=True))
     except BaseException:
         directory.close()
         raise

@@ -5,7 +5,6 @@ A member does not store its commit index, so the entries after its checkpoint ma
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from pathlib import Path
 
 import msgspec
 
@@ -66,14 +65,15 @@ class StoredLog:
 class InstalledView(LocalDisk):
     """Shows a group's directory as it will be once an interrupted snapshot install is completed."""
 
-    def __init__(self, directory: str) -> None:
+    def __init__(self, disk: Disk, directory: str) -> None:
         """Raises: CorruptLogError, OSError."""
-        names = super().names(directory)
+        self._disk = disk
+        names = self._disk.names(directory)
         self._fetched: set[str] = set()
         if INSTALLING_NAME in names:
             path = f"{directory}/{INSTALLING_NAME}"
             try:
-                snapshot = msgspec.json.decode(super().read(path), type=list[str])
+                snapshot = msgspec.json.decode(self._disk.read(path), type=list[str])
             except (msgspec.DecodeError, UnicodeDecodeError) as error:
                 raise CorruptLogError(path, f"cannot decode the file: {error}") from error
             self._fetched = {f"{directory}/{name}" for name in snapshot if name + FETCHED_SUFFIX in names}
@@ -88,20 +88,21 @@ class InstalledView(LocalDisk):
         return self._names
 
     def read(self, path: str) -> bytes:
-        return super().read(self.resolve(path))
+        return self._disk.read(self.resolve(path))
 
     def map(self, path: str) -> memoryview:
-        return super().map(self.resolve(path))
+        return self._disk.map(self.resolve(path))
 
 
-def read_stored_log(directory: str, group_id: GroupId) -> StoredLog | None:
+def read_stored_log(directory: str, group_id: GroupId, source: Disk | None = None) -> StoredLog | None:
     """Read a log without changing any file, or return None if the directory has none. This blocks.
 
     Raises: DataDirectoryError, OSError.
     """
-    if not Path(directory).is_dir():
+    try:
+        disk = InstalledView(source or LocalDisk(), directory)
+    except (FileNotFoundError, NotADirectoryError):
         return None
-    disk = InstalledView(directory)
     names = disk.names(directory)
     if is_being_removed(disk, directory) or not (segment_indexes(names) or CHECKPOINT_NAMES & {*names}):
         return None

@@ -81,7 +81,7 @@ class DiskSettings:
 
     If `bytes_max` is 0, the limit is the size of the file system. If `reserve_bytes` is None, the reserve is derived
     from the limit, and is smaller for a node that `is_embedded` in a user's program. A log is packed when it reaches
-    `log_bytes_max`. Tests replace `measure` to simulate a file system.
+    `log_bytes_max`. Tests replace `measure` to simulate a file system, and raise `pause_min_s` to check it rarely.
     """
 
     folder: Path
@@ -90,6 +90,7 @@ class DiskSettings:
     is_embedded: bool = False
     log_bytes_max: int = 512 << 20
     measure: Callable[[Path], DiskSpace] = measure_space
+    pause_min_s: float = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -196,7 +197,7 @@ class DiskBudget:
 
     async def _watch(self) -> float:
         await self.check()
-        return compute_pause_s(self.usable_bytes, self.reserve_bytes, self._check_s)
+        return max(self._settings.pause_min_s, compute_pause_s(self.usable_bytes, self.reserve_bytes, self._check_s))
 
     @property
     def usable_bytes(self) -> int:

@@ -9,7 +9,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import TYPE_CHECKING
 from unittest.mock import patch
 
@@ -22,6 +22,7 @@ from raft.transport.bootstrap import Bootstrapper
 from raft.transport.handshake import ANY_NODE, NONCE_BYTES, Handshake, Purpose
 from raft.transport.interfaces import PeerAddress
 from raft.transport.rpc import Peers
+from tests.support.environments import FakeDataDirectory
 from timesplit.assembly.peering import Peering
 from timesplit.config.settings import Settings
 
@@ -33,21 +34,6 @@ if TYPE_CHECKING:
 PEER_PORT = 9192
 LOG = logging.getLogger("peering")
 Addresses = dict[NodeId, PeerAddress]
-
-
-@dataclass(frozen=True, slots=True)
-class SimDataDirectory:
-    """Test double for `raft.storage.data_directory.DataDirectory`. It lives as long as the node's disk."""
-
-    path: str
-    node_id: NodeId
-    disk_id: str
-    cluster_id: str = ""
-    founders: tuple[Peer, ...] = ()
-
-    @property
-    def peer(self) -> Peer:
-        return Peer(self.node_id, self.disk_id)
 
 
 class BootstrapLinks(SimLinks):
@@ -162,23 +148,23 @@ class NodeFiles:
     """In-memory `node.json` and `peers.json` files of all nodes, by path."""
 
     def __init__(self) -> None:
-        self.identities: dict[str, SimDataDirectory] = {}
+        self.identities: dict[str, FakeDataDirectory] = {}
         self.hints: dict[str, Addresses] = {}
 
-    def identity(self, path: str, peer: Peer) -> SimDataDirectory:
-        return self.identities.setdefault(path, SimDataDirectory(path, peer.node_id, peer.disk_id))
+    def identity(self, path: str, peer: Peer) -> FakeDataDirectory:
+        return self.identities.setdefault(path, FakeDataDirectory(path, peer.node_id, peer.disk_id))
 
-    def note_promise(self, identity: SimDataDirectory, founders: Sequence[Peer]) -> SimDataDirectory:
+    def note_promise(self, identity: FakeDataDirectory, founders: Sequence[Peer]) -> FakeDataDirectory:
         assert not identity.founders, f"the node has already promised to bootstrap with {identity.founders}"
         return self._store(replace(identity, founders=tuple(founders)))
 
     def note_cluster(
-        self, identity: SimDataDirectory, cluster_id: str, founders: Sequence[Peer] = ()
-    ) -> SimDataDirectory:
+        self, identity: FakeDataDirectory, cluster_id: str, founders: Sequence[Peer] = ()
+    ) -> FakeDataDirectory:
         assert not identity.cluster_id, f"the node already belongs to cluster {identity.cluster_id}"
         return self._store(replace(identity, cluster_id=cluster_id, founders=tuple(founders)))
 
-    def _store(self, identity: SimDataDirectory) -> SimDataDirectory:
+    def _store(self, identity: FakeDataDirectory) -> FakeDataDirectory:
         self.identities[identity.path] = identity
         return identity
 
@@ -186,7 +172,7 @@ class NodeFiles:
     def patched(self) -> Iterator[None]:
         """Patch the product to use this object instead of real files."""
 
-        def write_known(identity: SimDataDirectory, known: Addresses, _listens: PeerAddress) -> None:
+        def write_known(identity: FakeDataDirectory, known: Addresses, _listens: PeerAddress) -> None:
             self.hints[identity.path] = {node: at for node, at in known.items() if node != identity.node_id}
 
         with ExitStack() as stack:

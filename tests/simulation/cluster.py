@@ -25,7 +25,7 @@ from .world import World
 
 
 class Cluster:
-    def __init__(self, world: World, options: Options, folder: Path | None, **node_overrides: object) -> None:
+    def __init__(self, world: World, options: Options, folder: Path, **node_overrides: object) -> None:
         raft = RaftSettings(
             segment_bytes=options.segment_bytes,
             append_bytes_max=options.append_bytes_max,
@@ -47,7 +47,6 @@ class Cluster:
         node_options = NodeOptions(
             raft=raft,
             checkpoint_bytes=options.checkpoint_bytes,
-            has_time=options.has_streams,
             has_bootstrap=options.is_changing,
             replace_after_ms=options.replace_after_ms,
             balance_ms=options.balance_ms,
@@ -70,12 +69,10 @@ class Cluster:
             )
             for peer in peers
         ]
-        self.run_files: RunFiles | None = None
-        if folder is not None:
-            by_host = {process.host_name: process for process in processes}
-            self.run_files = RunFiles(folder, lambda host: by_host[host].disk)
-            for process in processes:
-                process.run_files = self.run_files
+        by_host = {process.host_name: process for process in processes}
+        self.run_files = RunFiles(folder, lambda host: by_host[host].disk)
+        for process in processes:
+            process.run_files = self.run_files
         self.processes = processes[: options.nodes]
         # These nodes join later.
         self.joiners = processes[options.nodes :]

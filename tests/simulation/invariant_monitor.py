@@ -23,7 +23,7 @@ from store.model.ticks import Tick, no_tick
 from .world import World
 
 if TYPE_CHECKING:
-    from .process import Incarnation, NodeProcess
+    from .process import NodeProcess
 
 
 class TimedBatch(NamedTuple):
@@ -118,9 +118,6 @@ class InvariantMonitor:
                 self.world.report_problem(
                     f"two leaders of group {group_id} in term {change.term}: nodes {known} and {node_id}"
                 )
-
-    def on_crash(self, node_id: int, incarnation: "Incarnation") -> None:
-        """Do nothing: the entries that the node applied stay on record."""
 
     def compare_logs(self, processes: "Sequence[NodeProcess]") -> None:
         """Check Log Matching for all pairs of replicas that are currently open."""

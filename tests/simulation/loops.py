@@ -72,6 +72,7 @@ class ProcessLoop(asyncio.AbstractEventLoop):
         self.unhandled_errors: list[dict[str, Any]] = []
         self.iteration_count = 0
         self.new_server: Callable[..., Coroutine[object, object, object]] | None = None
+        self.disk = None  # Only the process of a node has one.
         self._timeline = timeline
         self._ready: deque[events.Handle] = deque()
         self._timers: list[tuple[float, float, int, events.TimerHandle]] = []

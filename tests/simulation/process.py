@@ -1,7 +1,8 @@
 """A whole node as a simulated process that can boot, crash, pause and stop. Its disk survives restarts.
 
-Time, threads, the log's disk, the network and client connections are simulated. Runs (Parquet files) are stored in a
-real folder, and `run_files` decides what survives a power cut. Merge jobs run inline.
+The node is assembled as a server's is, in an environment that simulates time, threads, the log's disk, the network and
+the probes of disk space and memory. All other files are stored in a real folder, and `run_files` decides which of them
+survive a power cut. Jobs run inline.
 """
 
 import asyncio
@@ -10,8 +11,9 @@ import shutil
 import tempfile
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, fields, replace
 from enum import Enum
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
@@ -21,25 +23,24 @@ from gateway.kafka.server import KafkaServer
 from gateway.kafka.settings import KafkaSettings
 from raft.clock import LoopClock
 from raft.configuration import Peer
-from raft.engines import Engine as RaftEngine
 from raft.errors import DataDirectoryError, FoundingRefusedError, RaftError
 from raft.formats import CURRENT_RELEASE
 from raft.group import Group
-from raft.host import HostDependencies, RaftHost
-from raft.interfaces import Buffer, GroupId, Index, LogPosition, NodeId, RaftGroup, RoleChange, StateMachine, Term
+from raft.host import HostDependencies
+from raft.interfaces import Buffer, GroupId, Index, LogPosition, NodeId, RoleChange, StateMachine, Term
 from raft.settings import RaftSettings
 from raft.storage.damage_marker import accept_doubt
 from raft.transport.rpc import Peers
 from sharding.api.cluster import NodeAddress
 from sharding.api.sync import Uplink
 from sharding.cluster.core import NodeSettings
-from sharding.groups.values import GroupLimits
+from sharding.maintenance.memory_budget import MemorySettings
+from sharding.maintenance.scrub import ScrubSettings
 from sharding.node import Node
 from sharding.packs.packer import PackingSettings
 from sharding.remote.storage import RemoteSettings
-from sharding.shards.shard import Shard, ShardSettings
+from sharding.shards.shard import Shard
 from sharding.streams.runs.sealer import SealingSettings
-from sharding.streams.time_services import TimeSettings
 from store.jobs import pack_job
 from store.jobs import run_merge_job as run_merging
 from store.jobs import seal_job as merge_job
@@ -47,12 +48,19 @@ from store.jobs.pack_job import PackJob, WrittenPack
 from store.jobs.run_merge_job import RunMergeJob
 from store.jobs.seal_job import MergeJob
 from store.runs.manifest import SplitManifest
+from tests.support.environments import ROOMY_DISK, FakeDataDirectory, InlineChecker, OfflineUplink, StaticPeering
 from tests.support.faulty_disk import FATES, PowerCutError
+from tests.support.live_files import list_files
 from tests.support.next_commands import NEXT, register_next_command, submit_next_command
-from tests.support.partial_node import make_partial_node
+from timesplit.assembly.environment import Environment
 from timesplit.assembly.peering import Peering
+from timesplit.assembly.wiring import NodeAssembly, wire_node
+from timesplit.config.settings import Settings
+from timesplit.errors import DataDirectoryError as StartupError
+from timesplit.server.isolation import IsolationWatch
+from timesplit.server.lifecycle import run_unless
 
-from .bootstrap import PEER_PORT, BootstrapLinks, NodeFiles, SimDataDirectory, new_peering
+from .bootstrap import BootstrapLinks, NodeFiles, new_peering
 from .disk import SimDisk
 from .loops import ProcessLoop
 from .network import Network, SimLinks
@@ -77,6 +85,7 @@ class Phase(Enum):
     DOWN = "down"
     STARTING = "starting"
     UP = "up"
+    READ_ONLY = "read-only"  # The node found no quorum, and serves its stored data.
     REFUSED = "refused"  # The node rejected its data directory and will not start.
 
 
@@ -87,7 +96,6 @@ class NodeOptions:
     raft: RaftSettings
     shards_per_node: int = 1
     checkpoint_bytes: int = 8 << 10
-    has_time: bool = False
     seal_check_ms: int = 500
     has_bootstrap: bool = False
     replace_after_ms: int = 300_000
@@ -96,7 +104,7 @@ class NodeOptions:
     cores: float = 1.0
     log_keep_bytes: int = 0
     has_upgrades: bool = False
-    has_recovery: bool = False
+    memory_bytes_max: int = 4 << 30
     pack_check_ms: int = 50
 
 
@@ -108,11 +116,8 @@ class Incarnation:
     loop: ProcessLoop
     threads: Threads
     links: SimLinks | None = None
-    host: RaftHost | None = None
-    node: Node | None = None
-    peering: Peering | None = None
+    assembly: NodeAssembly | None = None
     kafka: KafkaServer | None = None
-    shards: dict[int, "WatchedMachine"] = field(default_factory=dict)
     has_failed: bool = False
 
 
@@ -139,63 +144,6 @@ class WatchedMachine:
         self.machine.on_role(change)
 
 
-class WatchedHost:
-    """Implements `sharding.cluster.local_shards.GroupHost`, and wraps each state machine in a `WatchedMachine`."""
-
-    def __init__(self, host: RaftHost, node_id: int, monitor: "InvariantMonitor") -> None:
-        self._host = host
-        self._node_id = node_id
-        self._monitor = monitor
-
-    @property
-    def on_removed(self) -> Callable[[GroupId], None]:
-        return self._host.on_removed
-
-    @on_removed.setter
-    def on_removed(self, on_removed: Callable[[GroupId], None]) -> None:
-        self._host.on_removed = on_removed
-
-    @property
-    def on_unknown_group(self) -> Callable[[GroupId, Peer], None]:
-        return self._host.on_unknown_group
-
-    @on_unknown_group.setter
-    def on_unknown_group(self, on_unknown_group: Callable[[GroupId, Peer], None]) -> None:
-        self._host.on_unknown_group = on_unknown_group
-
-    @property
-    def on_installing(self) -> Callable[[GroupId, NodeId], Awaitable[None]]:
-        return self._host.on_installing
-
-    @on_installing.setter
-    def on_installing(self, on_installing: Callable[[GroupId, NodeId], Awaitable[None]]) -> None:
-        self._host.on_installing = on_installing
-
-    async def has_log(self, group_id: GroupId) -> bool:
-        return await self._host.has_log(group_id)
-
-    async def has_log_files(self, group_id: GroupId) -> bool:
-        return await self._host.has_log_files(group_id)
-
-    async def remove_log(self, group_id: GroupId, vote_floor) -> None:
-        await self._host.remove_log(group_id, vote_floor)
-
-    async def discard_fetched(self, group_id: GroupId) -> None:
-        await self._host.discard_fetched(group_id)
-
-    async def open_group(
-        self,
-        group_id: GroupId,
-        state_machine: StateMachine,
-        /,
-        *,
-        founders: Sequence[Peer] | None = (),
-        is_permanent: bool = False,
-    ) -> RaftGroup:
-        watched = WatchedMachine(state_machine, group_id, self._node_id, self._monitor)
-        return await self._host.open_group(group_id, watched, founders=founders, is_permanent=is_permanent)
-
-
 class NodeProcess:
     """A node's disk and its successive incarnations. Call the public methods from outside the node's event loop."""
 
@@ -209,7 +157,7 @@ class NodeProcess:
         network: Network,
         sockets: Sockets,
         monitor: "InvariantMonitor",
-        folder: Path | None,
+        folder: Path,
         files: NodeFiles,
         torn_writes: TornWriteCounter,
     ) -> None:
@@ -228,7 +176,9 @@ class NodeProcess:
         self.incarnation: Incarnation | None = None
         self.startup_error: Exception | None = None
         self.run_files: RunFiles | None = None
-        self.uplink: Uplink | None = None
+        self.space = ROOMY_DISK
+        self.used_memory_share = 0.0
+        self.uplink: Uplink = OfflineUplink()
         self.remote = RemoteSettings()
         self.on_hard_state: Callable[[NodeProcess], None] = lambda _: None
         self.on_written: Callable[[], None] = lambda: None
@@ -264,7 +214,7 @@ class NodeProcess:
     @property
     def live_node(self) -> Node | None:
         """The node while it is up, and otherwise None."""
-        return self.incarnation.node if self.incarnation is not None and self.is_up else None
+        return self.incarnation.assembly.node if self.incarnation is not None and self.is_up else None
 
     @property
     def has_unsynced_log(self) -> bool:
@@ -275,7 +225,7 @@ class NodeProcess:
         return WALL_MS + int(self.world.now * 1000) + self.wall_skew_ms
 
     @property
-    def identity(self) -> SimDataDirectory:
+    def identity(self) -> FakeDataDirectory:
         """The identity that is stored on the node's current disk."""
         return self._files.identity(f"{self.host_name}/{self.peer.disk_id}", self.peer)
 
@@ -292,7 +242,7 @@ class NodeProcess:
         loop.new_server = lambda factory, _host, _port: self._sockets.listen(loop, factory, self.host_name, KAFKA_PORT)
         threads = Threads(self.world, name, self.random, sync_s=self.sync_s)
         threads.on_written = self._on_written
-        self.disk.pace = threads.pace
+        self.disk.pace, loop.disk = threads.pace, self.disk
         self.incarnation = Incarnation(self._boot_count, loop, threads)
         self.phase = Phase.STARTING
         loop.start(self._main(self.incarnation))
@@ -307,7 +257,6 @@ class NodeProcess:
             return
         is_power_cut |= self.disk.is_off
         self.world.trace("crash", self.node_id, is_power_cut)
-        self._monitor.on_crash(self.node_id, incarnation)
         self._torn_writes.on_crash(self.node_id)
         self._end(incarnation)
         if is_power_cut:
@@ -336,8 +285,7 @@ class NodeProcess:
         self.disk = SimDisk(self.random.randrange(1 << 30))
         self._watch_disk()
         self.peer = Peer(self.peer.node_id, f"{self.peer.disk_id}-swapped")
-        if self._folder is not None:
-            shutil.rmtree(self._folder / self.host_name, ignore_errors=True)
+        shutil.rmtree(self._folder / self.host_name, ignore_errors=True)
 
     def _end(self, incarnation: Incarnation) -> None:
         self._halt(incarnation)
@@ -454,101 +402,165 @@ class NodeProcess:
         self.phase = Phase.REFUSED
         self.world.after(0, lambda: self._end(incarnation))
 
-    def _choose_engine(self, group_id: GroupId) -> RaftEngine:
-        """Choose a group's Raft engine. Depending on the seed, the catalog runs on one engine or on a mix of both."""
-        variant = self.world.seed % 3
-        uses_pysyncobj = group_id == 0 and (variant == 0 or (variant == 1 and self.node_id % 2 == 1))
-        return RaftEngine.PYSYNCOBJ if uses_pysyncobj else RaftEngine.NATIVE
-
     async def _start(self, incarnation: Incarnation) -> None:
-        options, loop = self._options, incarnation.loop
-        cluster_id, founders = "simulated", ()
-        if options.has_bootstrap:
-            incarnation.links = links = BootstrapLinks(self._network, self.peer, loop)
-            incarnation.peering = peering = new_peering(self, links, options.raft.rpcs_max)
-            await peering.find_cluster()
-            peers, cluster_id, founders = peering.peers, peering.directory.cluster_id, peering.directory.founders
-        else:
-            incarnation.links = SimLinks(self._network, self.peer, loop)
-            peers = Peers(incarnation.links, options.raft.rpcs_max, LoopClock()) if len(self._founders) > 1 else None
-            founders = self._founders if len(self._founders) > 1 and self.peer in self._founders else ()
-        incarnation.host = RaftHost(
-            self.disk,
-            DIRECTORY,
-            self.peer,
-            peers=peers,
-            settings=options.raft,
-            on_failure=lambda group_id, error: self._on_failure(incarnation, group_id, error),
-            dependencies=HostDependencies(
-                runners=incarnation.threads.runner, blocking=self._make_blocking_runner(incarnation), random=self.random
-            ),
-            select_engine=self._choose_engine,
-        )
-        node = make_partial_node(
-            NodeSettings(
-                node_id=self.node_id,
-                cluster_id=cluster_id,
-                disk_id=self.peer.disk_id.encode(),
-                founders=founders,
-                peer_host=self.host_name if incarnation.peering is not None else "",
-                peer_port=PEER_PORT if incarnation.peering is not None else 0,
-                replace_after_ms=options.replace_after_ms,
-                balance_ms=options.balance_ms,
-                balance_delay_ms=options.balance_delay_ms,
-                cores=options.cores,
-                host=self.host_name,
-                auto_create_topics=False,
-                shards_per_node=options.shards_per_node,
-                shard=ShardSettings(checkpoint_bytes=options.checkpoint_bytes),
-                drain_timeout_ms=2_000,
-                release=self.release,
-            ),
-            WatchedHost(incarnation.host, self.node_id, self._monitor),
-            now_ms=self.wall_ms,
-            random=self.random,
-            logger=logging.getLogger(f"node {self.host_name}"),
-            clock=LoopClock(),
-            groups=GroupLimits(),
-            packing=self._make_packing_settings(incarnation),
-            time=self._make_time_settings(incarnation) if options.has_time else None,
-            uplink=self.uplink,
-            remote=self.remote,
-            peers=peers,
-        )
-        incarnation.node = node
-        if self.release is NEXT:
-            register_next_command(node)
-        if incarnation.peering is not None:
-            await incarnation.peering.start()
-        elif peers is not None:
-            await peers.start()
-        await node.start()
-        if incarnation.peering is not None:
-            incarnation.peering.follow_catalog(node)
-        incarnation.kafka = KafkaServer(
-            node, KafkaSettings(), wall_ms=self.wall_ms, monotonic_us=lambda: int(loop.time() * 1e6)
-        )
-        await incarnation.kafka.start(self.host_name, KAFKA_PORT)
-        if self.on_started is not None:
-            await self.on_started(self, node)
+        """Start the node, and alternate with the read-only mode while it has no quorum, as a server does."""
+        watch = IsolationWatch()
+        while True:
+            assembly = await self._assemble(incarnation, is_read_only=False)
+            try:
+                if await run_unless(partial(watch.wait_until_isolated, assembly), assembly.start):
+                    break
+            except StartupError as error:
+                raise error.__cause__ from None
+            await self._leave_mode(incarnation)
+            await self._serve_read_only(incarnation, watch)
+        node = assembly.node
+        await self._listen(incarnation)
         await node.registration.register(
             NodeAddress(node_id=self.node_id, host=self.host_name, kafka_port=KAFKA_PORT, http_port=HTTP_PORT)
         )
         self.phase = Phase.UP
         self.world.trace("up", self.node_id)
         if self.release is NEXT:
-            loop.start(submit_next_command(node))
+            incarnation.loop.start(submit_next_command(node))
+
+    async def _serve_read_only(self, incarnation: Incarnation, watch: IsolationWatch) -> None:
+        stored = self._list_data_files()
+        assembly = await self._assemble(incarnation, is_read_only=True)
+        try:
+            await assembly.start()
+        except StartupError:
+            watch.is_enabled = False
+        else:
+            if not watch.may_find_quorum(assembly):
+                await self._listen(incarnation)
+                self.phase = Phase.READ_ONLY
+                self.world.counts["read-only starts"] += 1
+                self.world.trace("read-only", self.node_id)
+                await watch.wait_for_peers(assembly)
+        await self._leave_mode(incarnation)
+        if deleted := stored - self._list_data_files():
+            self.world.report_problem(f"{self.host_name} deleted files while it was read-only: {sorted(deleted)}")
+
+    def _list_data_files(self) -> set[str]:
+        folder = self._folder / self.host_name
+        paths = [*list_files(folder, "topics/*/*/*.parquet"), *list_files(folder, "packs/*/*.pack")]
+        return {*self.disk.paths(), *(str(one.relative_to(folder)) for one in paths)}
+
+    async def _listen(self, incarnation: Incarnation) -> None:
+        node, loop = incarnation.assembly.node, incarnation.loop
+        incarnation.kafka = KafkaServer(
+            node, KafkaSettings(), wall_ms=self.wall_ms, monotonic_us=lambda: int(loop.time() * 1e6)
+        )
+        await incarnation.kafka.start(self.host_name, KAFKA_PORT)
+        if self.on_started is not None:
+            await self.on_started(self, node)
+
+    async def _leave_mode(self, incarnation: Incarnation) -> None:
+        incarnation.assembly.node.buffers.keep_marker()
+        await self._close(incarnation)
+        self._sockets.die(self.host_name)
+
+    async def _close(self, incarnation: Incarnation) -> None:
+        self.phase = Phase.STARTING
+        kafka, incarnation.kafka = incarnation.kafka, None
+        if kafka is not None:
+            await kafka.close(1_000)
+        await incarnation.assembly.close()
+
+    async def _find_cluster(self, incarnation: Incarnation) -> tuple[FakeDataDirectory, Peering | None]:
+        rpcs_max = self._options.raft.rpcs_max
+        if self._options.has_bootstrap:
+            incarnation.links = BootstrapLinks(self._network, self.peer, incarnation.loop)
+            peering = new_peering(self, incarnation.links, rpcs_max)
+            await peering.find_cluster()
+            if incarnation.assembly is not None:
+                peering.known |= incarnation.assembly.peering.known
+            return peering.directory, peering
+        incarnation.links = SimLinks(self._network, self.peer, incarnation.loop)
+        peering = StaticPeering(Peers(incarnation.links, rpcs_max, LoopClock())) if len(self._founders) > 1 else None
+        founders = self._founders if self.peer in self._founders else ()
+        return replace(self.identity, cluster_id="simulated", founders=founders), peering
+
+    async def _assemble(self, incarnation: Incarnation, *, is_read_only: bool) -> NodeAssembly:
+        directory, peering = await self._find_cluster(incarnation)
+        (folder := self._folder / self.host_name).mkdir(exist_ok=True)
+        environment = Environment(
+            directory=replace(directory, path=str(folder)),
+            on_failure=partial(self._on_failure, incarnation),
+            peering=peering,
+            is_read_only=is_read_only,
+            release=self.release,
+            wall_ms=self.wall_ms,
+            random=self.random,
+            logger=logging.getLogger(self.host_name),
+            raft=HostDependencies(
+                runners=incarnation.threads.runner, blocking=self._make_blocking_runner(incarnation), random=self.random
+            ),
+            disk=self.disk,
+            log_folder=DIRECTORY,
+            measure_space=lambda _: self.space,
+            uplink=self.uplink,
+            schema_checker=InlineChecker(),
+            overrides=self._make_overrides(incarnation),
+        )
+        assembly = incarnation.assembly = wire_node(self._make_settings(folder), environment)
+        if self.release is NEXT:
+            register_next_command(assembly.node)
+        # A read-only node also applies uncommitted entries, which the monitor would take for a violation.
+        if not is_read_only:
+            open_group = assembly.host.open_group
+            assembly.host.open_group = lambda group_id, machine, **options: open_group(
+                group_id, WatchedMachine(machine, group_id, self.node_id, self._monitor), **options
+            )
+        return assembly
+
+    def _make_settings(self, folder: Path) -> Settings:
+        options, variant = self._options, self.world.seed % 3
+        # Depending on the seed, the catalog runs on one Raft engine or on a mix of both.
+        uses_pysyncobj = variant == 0 or (variant == 1 and self.node_id % 2 == 1)
+        return Settings(
+            data=str(folder),
+            node_id=self.node_id,
+            host=self.host_name,
+            meta_engine="pysyncobj" if uses_pysyncobj else "native",
+            auto_create_topics=False,
+            recovery_ms=0,
+            query_threads=4,
+            shards_per_node=options.shards_per_node,
+            checkpoint_bytes=options.checkpoint_bytes,
+            log_keep_bytes=options.log_keep_bytes or Settings().log_keep_bytes,
+            replace_after_ms=options.replace_after_ms,
+            balance_ms=options.balance_ms,
+            balance_delay_ms=options.balance_delay_ms,
+        )
+
+    def _make_overrides(self, incarnation: Incarnation) -> dict[type, dict[str, object]]:
+        options, merge = self._options, partial(self._merge, incarnation=incarnation)
+        return {
+            RaftSettings: asdict(options.raft),
+            NodeSettings: {"cores": options.cores, "drain_timeout_ms": 2_000, "persist_format": None},
+            SealingSettings: {
+                "check_ms": options.seal_check_ms,
+                "retry_ms": 200,
+                "run_merge": merge,
+                "merge_runs": merge,
+            },
+            PackingSettings: {
+                "check_ms": options.pack_check_ms if options.log_keep_bytes else 1_000,
+                "retry_ms": 200,
+                "run_pack": partial(self._pack, incarnation=incarnation),
+            },
+            MemorySettings: {
+                "bytes_max": options.memory_bytes_max,
+                "measure": lambda: int(self.used_memory_share * options.memory_bytes_max),
+            },
+            ScrubSettings: {"bytes_per_s": 0, "retry_ms": 2_000},
+            RemoteSettings: {one.name: getattr(self.remote, one.name) for one in fields(self.remote)},
+        }
 
     async def _stop(self, incarnation: Incarnation) -> None:
-        self.phase = Phase.STARTING
-        assert incarnation.kafka is not None, "a node that is up has a Kafka listener"
-        assert incarnation.node is not None
-        assert incarnation.host is not None
-        await incarnation.kafka.close(1_000)
-        await incarnation.node.close()
-        await incarnation.host.close()
-        if incarnation.peering is not None:
-            await incarnation.peering.close()
+        await self._close(incarnation)
         self.world.trace("stopped", self.node_id)
         self.world.after(0, lambda: self.crash(is_power_cut=False) if self.incarnation is incarnation else None)
 
@@ -567,35 +579,6 @@ class NodeProcess:
             return work()
 
         return blocking
-
-    def _make_time_settings(self, incarnation: Incarnation) -> TimeSettings:
-        sealing = SealingSettings(
-            topics_folder=self._folder / self.host_name / "topics",
-            check_ms=self._options.seal_check_ms,
-            retry_ms=200,
-            run_merge=lambda job: self._merge(job, incarnation),
-            merge_runs=lambda job: self._merge(job, incarnation),
-        )
-        return TimeSettings(sealing=sealing, has_remote_producers=self._options.has_recovery)
-
-    @property
-    def _packs_folder(self) -> Path:
-        assert self._folder is not None, "packs need a folder"
-        return self._folder / self.host_name / "packs"
-
-    def _make_packing_settings(self, incarnation: Incarnation) -> PackingSettings | None:
-        if not (keep_bytes := self._options.log_keep_bytes):
-            return None
-        return PackingSettings(
-            folder=self._packs_folder,
-            log_bytes_max=2 * keep_bytes,
-            log_keep_bytes=keep_bytes,
-            job_bytes_max=keep_bytes,
-            log_held_bytes=8 * keep_bytes,
-            check_ms=self._options.pack_check_ms,
-            retry_ms=200,
-            run_pack=lambda job: self._pack(job, incarnation),
-        )
 
     async def _pack(self, job: PackJob, incarnation: Incarnation) -> list[WrittenPack]:
         """Run a pack job inline, on real copies of the log segments."""
@@ -639,9 +622,8 @@ class NodeProcess:
 
 def find_group(process: NodeProcess, group_id: int) -> Group | None:
     """Return the node's replica of a Raft group if it is open, even while the node is starting or stopping."""
-    if process.incarnation is None or process.incarnation.host is None:
-        return None
-    return process.incarnation.host.get_group(GroupId(group_id))
+    assembly = process.incarnation and process.incarnation.assembly
+    return None if assembly is None or assembly.node.is_read_only else assembly.host.get_group(GroupId(group_id))
 
 
 __all__ = ["DIRECTORY", "HTTP_PORT", "KAFKA_PORT", "NodeId", "NodeOptions", "NodeProcess", "Phase", "find_group"]

@@ -25,6 +25,7 @@ from raft.syncobj.library import CURRENT
 from sharding.shards.shard import Shard
 from sharding.shards.shard_state import Chain
 from sharding.streams.runs.historic_splits import HistoricSplit
+from tests.support.environments import TMPFS
 from tests.support.next_commands import NEXT
 
 from .admin_operations import ShardMover, TopicRecreator
@@ -34,6 +35,7 @@ from .cluster import Cluster
 from .engines import ENGINES, SimulationStuckError
 from .faults import Nemesis
 from .history import History, PartitionKey
+from .log_paths import simulated_log_folders
 from .loops import NumberedTask
 from .options import Options, draw_options
 from .streams import SCHEMA, CountQuerier, check_replicas_agree, check_transaction_watermarks, list_view_partitions
@@ -54,6 +56,7 @@ from .world import World
 BOOT_S = 30.0
 HEAL_S = 30.0
 SETTLE_S = 30.0
+QUORUM_WAIT_S = 1.0  # Shorter than the longest faults, so that histories contain read-only starts.
 BUG_ERRORS = (AssertionError, LookupError, TypeError, ValueError, AttributeError, RuntimeError)
 _FROZEN: list[bool] = []
 PROBLEMS_MAX = 20
@@ -67,7 +70,7 @@ STREAM_CONFIGS = {
     "tick_ms": "100",
     "split_ms": "1000",
 }
-ScenarioFactory = Callable[[World, Options, History, Path | None], "Scenario"]
+ScenarioFactory = Callable[[World, Options, History, Path], "Scenario"]
 
 
 @dataclass(slots=True)
@@ -139,14 +142,11 @@ def _run_scenario(
     world = World(seed, ENGINES[engine](seed), echo=echo)
     history = History()
     with ExitStack() as stack:
-        folder = None
-        if options.has_streams or options.log_keep_bytes:
-            folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="simulation-", dir=_find_tmpfs())))
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="simulation-", dir=TMPFS)))
         stack.enter_context(simulated_environment(world))
         scenario = new_scenario(world, options, history, folder)
         stack.enter_context(scenario.cluster.files.patched())
-        if scenario.cluster.run_files is not None:
-            stack.enter_context(scenario.cluster.run_files.patched())
+        stack.enter_context(scenario.cluster.run_files.patched())
         stack.enter_context(scenario.patches())
         operator = world.new_loop("operator")
         task = operator.start(scenario.run())
@@ -181,7 +181,7 @@ class Scenario:
     """The phases of one history, which run in the operator's event loop."""
 
     def __init__(
-        self, world: World, options: Options, history: History, folder: Path | None, **node_overrides: object
+        self, world: World, options: Options, history: History, folder: Path, **node_overrides: object
     ) -> None:
         self.world = world
         self.options = options
@@ -440,7 +440,7 @@ class Scenario:
 
 @contextmanager
 def simulated_environment(world: World) -> Iterator[None]:
-    """Patch the global facilities that the product uses: worker threads, the monotonic clock and logging."""
+    """Patch the global facilities that the product uses: worker threads, clocks, listings of logs and logging."""
 
     def monotonic() -> float:
         return world.now
@@ -451,6 +451,9 @@ def simulated_environment(world: World) -> Iterator[None]:
     with (
         simulated_worker_threads(world),
         patch("time.monotonic", monotonic),
+        patch("time.thread_time", monotonic),
+        patch("timesplit.server.isolation.QUORUM_WAIT_S", QUORUM_WAIT_S),
+        simulated_log_folders(),
         deterministic_hashes(HASHED_TYPES),
     ):
         root.setLevel(logging.ERROR)
@@ -500,7 +503,3 @@ class _BugLogHandler(logging.Handler):
 def _describe_error(fault: dict) -> str:
     error = fault.get("exception")
     return f"{fault.get('message')}: {''.join(traceback.format_exception(error)[-3:]) if error else ''}"
-
-
-def _find_tmpfs() -> str | None:
-    return "/dev/shm" if Path("/dev/shm").is_dir() else None

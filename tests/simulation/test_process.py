@@ -4,6 +4,7 @@ import asyncio
 import gc
 from collections.abc import Awaitable, Callable
 from contextlib import ExitStack
+from pathlib import Path
 
 import pytest
 
@@ -15,10 +16,10 @@ from tests.simulation.run import simulated_environment
 from tests.simulation.world import World
 
 
-def run_with_node(engine: str, scenario: Callable[[World, NodeProcess], Awaitable[None]]) -> World:
+def run_with_node(engine: str, folder: Path, scenario: Callable[[World, NodeProcess], Awaitable[None]]) -> World:
     """Boot a single node and run the scenario once it is up."""
     world = World(1, ENGINES[engine](1))
-    cluster = Cluster(world, draw_options(1, nodes=1, joiners=0, has_streams=False), None)
+    cluster = Cluster(world, draw_options(1, nodes=1, joiners=0, has_streams=False), folder)
     (process,) = cluster.processes
 
     async def main() -> None:
@@ -45,7 +46,7 @@ def run_with_node(engine: str, scenario: Callable[[World, NodeProcess], Awaitabl
 
 
 @pytest.mark.parametrize("engine", sorted(ENGINES))
-def test_a_power_cut_during_a_disk_operation_causes_no_unhandled_error(engine: str) -> None:
+def test_a_power_cut_during_a_disk_operation_causes_no_unhandled_error(engine: str, tmp_path: Path) -> None:
     async def scenario(_world: World, process: NodeProcess) -> None:
         incarnation, disk = process.incarnation, process.disk
         assert incarnation is not None
@@ -59,4 +60,4 @@ def test_a_power_cut_during_a_disk_operation_causes_no_unhandled_error(engine: s
         assert process.phase is Phase.DOWN
         assert process.disk is not disk, "a power cut must replace the disk state"
 
-    assert run_with_node(engine, scenario).counts["power cut inside a disk call"] == 1
+    assert run_with_node(engine, tmp_path, scenario).counts["power cut inside a disk call"] == 1

@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+import re
 from collections import Counter
 from collections.abc import Callable
 from hashlib import blake2b
@@ -9,6 +10,9 @@ from zlib import crc32
 
 from .engines import Engine
 from .loops import ProcessLoop
+
+# Nodes send their folder's path to each other, and its random part must not change the digest.
+FOLDER_NAME = re.compile(rb"simulation-\w{8}")
 
 
 class World:
@@ -58,7 +62,7 @@ class World:
             self._echo(line)
 
     def trace_bytes(self, event: str, sender: object, to: object, data: bytes) -> None:
-        self.trace(event, sender, to, len(data), crc32(data))
+        self.trace(event, sender, to, len(data), crc32(FOLDER_NAME.sub(b"", data)))
 
     def digest(self) -> str:
         return self._hash.hexdigest()

@@ -5,12 +5,12 @@ The loop is uvloop, as in production. With `@pytest.mark.virtual_time` it is a `
 
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import TypeVar
 
 import uvloop
 
-from .virtual_loop import VirtualLoop
+from .virtual_loop import VirtualLoop, virtual_threads
 
 T = TypeVar("T")
 DEADLINE_S = 170.0  # below pytest's timeout, whose alarm does not interrupt a waiting uvloop
@@ -27,7 +27,10 @@ def run_test(
         async with asyncio.timeout(None if is_virtual else deadline_s):
             await work
 
-    with asyncio.Runner(loop_factory=VirtualLoop if is_virtual else uvloop.new_event_loop) as runner:
+    with (
+        virtual_threads() if is_virtual else nullcontext(),
+        asyncio.Runner(loop_factory=VirtualLoop if is_virtual else uvloop.new_event_loop) as runner,
+    ):
         runner.run(run_with_deadline())
     assert not errors, errors
 

@@ -6,7 +6,6 @@ Retention, expiry and compaction run only when the test calls them, so a topic d
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
-from dataclasses import replace
 from pathlib import Path
 from typing import TypeVar
 from unittest.mock import patch
@@ -15,14 +14,11 @@ from sharding.api.backups import RESTORE_FROM
 from sharding.api.partitions import PartitionApi
 from sharding.packs import compactor as pack_rewriting
 from sharding.packs import retention
-from sharding.packs.packer import PackingSettings
 from sharding.streams.runs import expiry
-from store.jobs import pack_job
 from store.model.events import Record
 from store.records.batches import decode_records
 from tests.support.node_cluster import wall_ms
 from tests.support.partitions import append_with_retry
-from tests.support.time_node import merge_runs_in_thread
 from tests.support.time_nodes import TimeNodes
 from timesplit.backups.layout import Backup
 from timesplit.backups.restore import RestoredTopic, restore
@@ -50,15 +46,7 @@ class BackupNodes(TimeNodes):
         return wall_ms() + self.skipped_ms
 
     def _node_options(self, node_id: int) -> dict[str, object]:
-        choices = super()._node_options(node_id)
-        packing = PackingSettings(
-            folder=self.folder / f"node{node_id}" / "packs",
-            check_ms=20,
-            retry_ms=50,
-            run_pack=lambda job: asyncio.to_thread(pack_job.run, job),
-        )
-        sealing = replace(choices["sealing"], merge_runs=merge_runs_in_thread)
-        return {**choices, "packing": packing, "sealing": sealing, "now_ms": self.now_ms}
+        return {**super()._node_options(node_id), "now_ms": self.now_ms}
 
     def client(self, node_id: int = 1) -> RetryingClient:
         return RetryingClient(NodeTarget(self.addresses[node_id][1]))

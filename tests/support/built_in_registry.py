@@ -1,28 +1,14 @@
-"""The built-in schema registry of an in-process node, behind its HTTP routes and without a checker process."""
+"""The built-in schema registry of an in-process node, behind its HTTP routes."""
 
 import json
-import logging
-from itertools import count
-from random import Random
 from urllib.parse import unquote
 
 from gateway.authentication.login_throttle import LoginThrottle
 from gateway.authentication.request_auth import AuthServices
 from gateway.http.app import build_app
-from gateway.registry.checks import SchemaChecks
-from gateway.registry.formats.checker import SchemaChecker
-from gateway.registry.formats.operations import handle_request
-from gateway.registry.log import SchemasLog
-from gateway.registry.service import RegistryService
 from tests.support.asgi import AsgiResponse, Client
 from tests.support.openapi_validator import OpenApiValidator
-
-_SEEDS = count()
-
-
-class InlineChecker(SchemaChecker):
-    async def _exchange(self, request):
-        return handle_request(request)
+from timesplit.assembly.wiring import NodeAssembly
 
 
 def record_schema(name: str = "R", **fields: object) -> str:
@@ -34,15 +20,9 @@ def record_schema(name: str = "R", **fields: object) -> str:
 class RegistryClient:
     """Sends requests to one node. A target is a percent-encoded path with its query."""
 
-    def __init__(self, node, service: RegistryService | None = None, *, is_enabled: bool = True, tokens=None) -> None:
-        self.node = node
-        self.service = service or RegistryService(
-            node,
-            SchemasLog(node.core, logging.getLogger("test")),
-            SchemaChecks(InlineChecker()),
-            is_enabled=is_enabled,
-            random=Random(f"{node.node_id} {next(_SEEDS)}"),
-        )
+    def __init__(self, assembly: NodeAssembly, *, tokens=None) -> None:
+        self.node = node = assembly.node
+        self.service = assembly.registry
         app = build_app(
             node,
             is_ready=lambda: True,

@@ -1,20 +1,23 @@
 """Complete nodes in one process, connected in memory, with real Raft groups, catalogs and elections.
 
-By default, disks are in memory and no threads are used. Mark such tests `virtual_time`, so that waits take no time.
-With a `folder`, files, threads and time are real, as the time services require (see `time_nodes`).
+By default, logs are in memory, and other files are in a temporary folder. Mark such tests `virtual_time`, so that waits
+take no time and no threads are used. With a `folder`, logs, threads and time are real. Sealing, packing and erasure
+need that, because they open the log's files (see `time_nodes`).
 
 To choose leaders and lagging replicas yourself, use `memory_cluster`. For processes, use `server_process`.
 """
 
 import asyncio
 import logging
+import shutil
+import tempfile
+import weakref
 from collections.abc import AsyncGenerator, Callable, Collection, Mapping
 from contextlib import asynccontextmanager, suppress
-from dataclasses import replace
+from dataclasses import fields, is_dataclass, replace
 from pathlib import Path
 from random import Random
 
-from raft.clock import LoopClock
 from raft.configuration import Peer
 from raft.errors import RaftError
 from raft.formats import CURRENT_RELEASE, Release
@@ -22,8 +25,10 @@ from raft.host import HostDependencies
 from raft.interfaces import NodeId
 from raft.settings import RaftSettings
 from raft.storage.disk import Disk, LocalDisk
+from raft.transport.rpc import Peers
 from sharding.api.cluster import NodeAddress
 from sharding.api.partitions import AppendResult, PartitionApi
+from sharding.api.sync import Uplink
 from sharding.api.topics import Topic
 from sharding.cluster.core import NodeSettings
 from sharding.errors import (
@@ -36,22 +41,36 @@ from sharding.errors import (
 )
 from sharding.groups.values import GroupLimits
 from sharding.maintenance.disk_budget import DiskSettings
+from sharding.maintenance.memory_budget import MemorySettings
 from sharding.maintenance.scrub import ScrubSettings
-from sharding.node import Node
+from sharding.node import Node, run_steps
 from sharding.packs.packer import PackingSettings
 from sharding.remote.storage import RemoteSettings
 from sharding.shards.shard import Shard, ShardSettings
 from sharding.streams.runs.sealer import SealingSettings
-from sharding.streams.time_services import TimeServices, TimeSettings
+from sharding.streams.time_services import TimeSettings
 from store.model.events import Record
 from store.records.batches import NO_PRODUCER, Producer
 from tests.support import FIXED_PLACEMENT_DELAY_MS, partitions
+from tests.support.environments import (
+    ROOMY_DISK,
+    TMPFS,
+    FakeDataDirectory,
+    InlineChecker,
+    OfflineUplink,
+    StaticPeering,
+    merge_in_thread,
+    merge_runs_in_thread,
+    pack_in_thread,
+)
 from tests.support.fake_clock import FakeClock
 from tests.support.faulty_disk import FaultyDisk
-from tests.support.memory_transport import Network
-from tests.support.partial_node import make_partial_node
-from tests.support.raft_hosts import DIRECTORY, HostInstance, in_memory
+from tests.support.memory_transport import MemoryLinks, Network
+from tests.support.raft_hosts import DIRECTORY, in_memory
 from tests.support.virtual_loop import VirtualClock
+from timesplit.assembly.environment import Environment
+from timesplit.assembly.wiring import wire_node
+from timesplit.config.settings import Settings
 
 # A cluster of this release stays at data format 6, where all shards of a stream have the same replicas.
 FORMAT_6 = Release("format 6", CURRENT_RELEASE.lowest, 6)
@@ -59,6 +78,23 @@ LOG = logging.getLogger("test")
 SETTINGS = RaftSettings(segment_bytes=64 * 1024)
 # For real time: all nodes share one loop on a possibly busy machine, and no thread sends their liveness heartbeats.
 REAL_TIME_SETTINGS = RaftSettings(segment_bytes=1 << 20, election_ms=2_000)
+HOUR_MS = 3_600_000
+# By keyword of `NodeInstance`: the class of a component's settings, and the fields in which tests differ from a server.
+# The probe of disk space returns a constant, so polling it would only cost time.
+COMPONENTS = {
+    "raft": (RaftSettings, {}),
+    "node": (NodeSettings, {"drain_timeout_ms": 1_000, "cores": 1.0, "persist_format": None}),
+    "limits": (GroupLimits, {"initial_rebalance_delay_ms": 3_000}),
+    "schemas": (TimeSettings, {}),
+    "sealing": (SealingSettings, {"run_merge": merge_in_thread, "merge_runs": merge_runs_in_thread}),
+    "packing": (PackingSettings, {"run_pack": pack_in_thread}),
+    "budget": (DiskSettings, {"pause_min_s": HOUR_MS / 1000}),
+    "memory": (MemorySettings, {"measure": None}),
+    "scrub": (ScrubSettings, {"days": 0, "bytes_per_s": 0}),
+    "remote": (RemoteSettings, {}),
+}
+# A log in memory is never sealed, and has no packs to repair.
+IN_MEMORY_INTERVALS = {name: {"check_ms": HOUR_MS} for name in ("sealing", "scrub")}
 
 
 def wall_ms() -> int:
@@ -66,57 +102,66 @@ def wall_ms() -> int:
     return 1_700_000_000_000 + int(asyncio.get_running_loop().time() * 1000)
 
 
-class NodeInstance(HostInstance):
-    """One incarnation of a node, from start to stop. It runs time services if `sealing` is given.
+def _list_fields(settings: object) -> Mapping[str, object]:
+    if is_dataclass(settings):
+        return {one.name: getattr(settings, one.name) for one in fields(settings)}
+    return settings or {}
 
-    `schemas` holds the schema registry settings of the time services.
+
+class NodeInstance:
+    """One incarnation of a node, from start to stop. Its disk and its folder survive it.
+
+    With a `disk`, the logs are on it and Raft uses no threads. Without a `network`, the node is standalone. `server`
+    has fields of `Settings`. Each of `components` (see `COMPONENTS`) is a settings object, or some of its fields.
     """
 
     def __init__(
         self,
         peer: Peer,
-        disk: Disk,
-        dependencies: HostDependencies,
-        settings: NodeSettings,
+        folder: Path,
         *,
-        raft: RaftSettings = SETTINGS,
+        seed: int,
+        disk: Disk | None = None,
+        network: Network | None = None,
+        founders: tuple[Peer, ...] = (),
         now_ms: Callable[[], int] = wall_ms,
-        random: Random,
-        uplink=None,
-        limits: GroupLimits | None = None,
-        sealing: SealingSettings | None = None,
-        packing: PackingSettings | None = None,
-        budget: DiskSettings | None = None,
-        scrub: ScrubSettings | None = None,
-        schemas: Mapping[str, object] | None = None,
-        remote: RemoteSettings | None = None,
-        **host: object,
+        uplink: Uplink | None = None,
+        is_embedded: bool = False,
+        server: Mapping[str, object] | None = None,
+        **components: object,
     ) -> None:
-        super().__init__(peer, disk, dependencies, raft, **host)
-        self.now_ms = now_ms
-        self.node = make_partial_node(
-            settings,
-            self.host,
-            peers=self.peers,
-            now_ms=now_ms,
-            clock=dependencies.clock,
-            random=random,
-            logger=logging.getLogger(f"node{peer.node_id}"),
-            groups=limits or GroupLimits(),
-            packing=packing,
-            disk=budget,
-            scrub=scrub,
-            time=sealing and TimeSettings(sealing=sealing, **(schemas or {})),
-            remote=remote or RemoteSettings(),
-            uplink=uplink,
+        assert components.keys() <= COMPONENTS.keys(), f"unknown components among {[*components]}"
+        self.peer, self.node_id, self.disk, self.now_ms = peer, peer.node_id, disk, now_ms
+        self.failures: list[tuple[int | None, Exception]] = []
+        threads = HostDependencies() if disk is None else in_memory(VirtualClock(), seed)
+        intervals = {} if disk is None else IN_MEMORY_INTERVALS
+        self.links = None if network is None else MemoryLinks(network, peer, SETTINGS.link_queue_bytes_max)
+        self.peers = None if self.links is None else Peers(self.links, SETTINGS.rpcs_max, threads.clock)
+        folder.mkdir(parents=True, exist_ok=True)
+        environment = Environment(
+            directory=FakeDataDirectory(str(folder), peer.node_id, peer.disk_id, "c", founders),
+            on_failure=lambda group_id, error: self.failures.append((group_id, error)),
+            peering=None if self.peers is None else StaticPeering(self.peers),
+            is_embedded=is_embedded,
+            release=CURRENT_RELEASE,
+            wall_ms=now_ms,
+            random=Random(seed),
+            logger=LOG.getChild(f"node{peer.node_id}"),
+            raft=threads,
+            disk=disk or LocalDisk(),
+            log_folder=None if disk is None else DIRECTORY,
+            measure_space=lambda _: ROOMY_DISK,
+            uplink=uplink or OfflineUplink(),
+            schema_checker=InlineChecker(),
+            overrides={
+                kind: {**usual, **intervals.get(name, {}), **_list_fields(components.get(name))}
+                for name, (kind, usual) in COMPONENTS.items()
+            },
         )
-        self.groups = self.node.groups
-
-    @property
-    def services(self) -> TimeServices:
-        services = self.node.time
-        assert isinstance(services, TimeServices)
-        return services
+        settings = Settings(data=str(folder), meta_engine="native", recovery_ms=0, query_threads=4)
+        self.assembly = wire_node(replace(settings, **(server or {})), environment)
+        self.node, self.host, self.registry = self.assembly.node, self.assembly.host, self.assembly.registry
+        self.services, self.groups = self.node.time, self.node.groups
 
     async def start(self) -> None:
         if self.peers is not None:
@@ -131,28 +176,20 @@ class NodeInstance(HostInstance):
         await self.node.registration.register(address)
 
     async def crash(self) -> None:
+        """Simulate a kill: the other nodes see their links go down, and get no other notice."""
         if self.links is not None:
             self.links.disconnect()
-        await self.node.sync.close()
-        await self.node.remote_packs.close()
-        await self.node.iceberg.close()
-        await self.node.remote.close()
-        if self.node.part_service is not None:
-            await self.node.part_service.close()
-        if self.node.time is not None:
-            await self.node.time.close()
-        if self.node.maintenance.eraser is not None:
-            await self.node.maintenance.eraser.close()
-        if self.node.maintenance.packer is not None:
-            await self.node.maintenance.packer.close()
-        # Stop its tasks without notifying any other node.
-        await self.node._follower.stop()
-        await super().crash()
+        await self.end_tasks()
+        await self.host.abandon()
+
+    async def end_tasks(self) -> None:
+        """End the background tasks without the steps of a shutdown that write or notify other nodes."""
+        if not self.node._is_closing:
+            await run_steps([step for step in self.node.list_stops() if step != self.node.hand_over])
 
     async def stop(self) -> None:
         """Shut down gracefully, as on SIGTERM."""
-        await self.node.close()
-        await super().stop()
+        await self.assembly.close()
 
     def partition(self, topic: Topic | str, index: int = 0) -> PartitionApi:
         return self.node.partitions.get(self.node.topics.get(topic) if isinstance(topic, str) else topic, index)
@@ -197,14 +234,21 @@ class NodeCluster:
         racks: str = "",
         workers: Collection[int] = (),
         remote: RemoteSettings | None = None,
+        is_in_memory: bool = False,
+        components: Mapping[str, object] | None = None,
         **settings: object,
     ) -> None:
         """`hosts` has one letter per node that names its host; by default each node has its own host.
 
-        `racks` names their racks in the same way. `workers` lists the nodes that run under a supervisor. With a
-        `folder`, each node gets its own cache folder for `remote`.
+        `racks` names their racks in the same way. `workers` lists the nodes that run under a supervisor. Each node gets
+        its own cache folder for `remote`. `components` are further arguments of every `NodeInstance`. With
+        `is_in_memory`, the logs stay in memory even if there is a `folder`.
         """
-        self.folder = folder
+        self.folder = folder or Path(tempfile.mkdtemp(prefix="nodes-", dir=TMPFS))
+        self.is_in_memory = is_in_memory or folder is None
+        if folder is None:
+            weakref.finalize(self, shutil.rmtree, self.folder, ignore_errors=True)
+        self.components = {**(components or {})}
         self._hosts = dict(enumerate(hosts, 1))
         self.racks = dict(enumerate(racks, 1))
         self._workers = workers
@@ -242,34 +286,29 @@ class NodeCluster:
         await member.start()
         await self._register(member)
 
-    def _new_instance(self, node_id: int, seed: int, **parts: object) -> NodeInstance:
+    def _new_instance(self, node_id: int, seed: int) -> NodeInstance:
         peer = Peer(NodeId(node_id), self.disk_ids[node_id])
-        settings = NodeSettings(
-            node_id=node_id,
-            cluster_id="c",
-            disk_id=peer.disk_id.encode(),
-            host=self.host_of(node_id),
-            rack=self.racks.get(node_id, ""),
-            is_worker=node_id in self._workers,
-            founders=self.bootstrap_peers if peer in self.bootstrap_peers else (),
-            drain_timeout_ms=1_000,
-            **self._settings,
-        )
-        disk, dependencies, options = self.disks[node_id], in_memory(VirtualClock(), seed), {}
-        if self.racks:
-            options = {"raft": replace(SETTINGS, commit_notice_ms=5_000)}
-        if self.folder is not None:
-            disk, dependencies, options = LocalDisk(), HostDependencies(clock=LoopClock()), self._node_options(node_id)
-        if self.remote is not None:
-            cache_folder = self.folder and self.folder / f"node{node_id}" / "remote-cache"
-            options = {**options, "remote": replace(self.remote, cache_folder=cache_folder)}
+        place = {
+            "host": self.host_of(node_id),
+            "rack": self.racks.get(node_id, ""),
+            "is_worker": node_id in self._workers,
+        }
         return NodeInstance(
-            peer, disk, dependencies, settings, random=Random(seed), network=self.network, **options | parts
+            peer,
+            self.folder / (f"node{node_id}-{peer.disk_id}" if self.is_in_memory else f"node{node_id}"),
+            seed=seed,
+            disk=self.disks[node_id] if self.is_in_memory else None,
+            network=self.network,
+            founders=self.bootstrap_peers if peer in self.bootstrap_peers else (),
+            node=place | self._settings,
+            remote={name: one for name, one in _list_fields(self.remote).items() if name != "cache_folder"},
+            **self._node_options(node_id),
         )
 
-    def _node_options(self, node_id: int) -> dict[str, object]:
-        """Return the extra `NodeInstance` arguments of a node that uses real files and real time."""
-        return {"directory": f"{self.folder}/node{node_id}/shards", "raft": REAL_TIME_SETTINGS}
+    def _node_options(self, _node_id: int) -> dict[str, object]:
+        """Return further arguments of one node's `NodeInstance`."""
+        raft = replace(SETTINGS, commit_notice_ms=5_000 if self.racks else 0)
+        return {"raft": raft if self.is_in_memory else REAL_TIME_SETTINGS, **self.components}
 
     async def _register(self, member: NodeInstance) -> None:
         await member.register()
@@ -397,13 +436,15 @@ async def opened_node(
 ) -> AsyncGenerator[NodeInstance, None]:
     """Run a standalone node on the given disk, with a wall clock that does not advance."""
     shard = ShardSettings(checkpoint_bytes=checkpoint_bytes)
+    folder = tempfile.TemporaryDirectory(prefix="node-", dir=TMPFS)
     instance = NodeInstance(
         Peer(NodeId(1), "disk-one"),
-        disk,
-        in_memory(VirtualClock(), seed),
-        NodeSettings(node_id=1, cluster_id="c", shard=shard, drain_timeout_ms=1_000, **settings),
+        Path(folder.name),
+        seed=seed,
+        disk=disk,
         now_ms=FakeClock().now_ms,
-        random=Random(seed),
+        raft=SETTINGS,
+        node={"shard": shard, "host": "", **settings},
     )
     try:
         await instance.start()
@@ -418,6 +459,8 @@ async def opened_node(
         raise
     finally:
         await instance.host.close()
+        await instance.end_tasks()
+        folder.cleanup()
 
 
 __all__ = ["DIRECTORY", "NodeCluster", "NodeInstance", "node_cluster", "opened_node", "wall_ms"]

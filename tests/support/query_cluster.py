@@ -4,7 +4,6 @@ import asyncio
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from dataclasses import replace
 from pathlib import Path
 from random import Random
 from unittest.mock import patch
@@ -13,6 +12,7 @@ import pyarrow as pa
 
 from sharding.api.topics import NewTopic, Topic
 from sharding.errors import CoordinatorLoadingError, CoordinatorNotAvailableError, NotCoordinatorError
+from sharding.node import run_steps
 from sharding.parts.placement import Placement
 from sharding.shards.commands.erase import Erase
 from sharding.streams.runs import merger
@@ -21,7 +21,6 @@ from store.model.queries import EventsQuery, Order
 from store.model.schema import Schema
 from store.records.erasures import SALT_BYTES, Erasure
 from tests.support import partitions
-from tests.support.time_node import merge_runs_in_thread
 from tests.support.time_nodes import DEADLINE_S, TimeNodes
 
 SCHEMA = Schema.of({"n": "long", "x": "double", "word": "string", "flag": "boolean"}, ["n", "x"])
@@ -78,7 +77,9 @@ class QueryCluster(TimeNodes):
             ]
 
     async def erase(self, name: str, key: bytes, *, is_over: bool = False) -> None:
-        """Begin or end an erasure in all partitions. These nodes have no eraser, so it does not end by itself."""
+        """Begin or end an erasure in all partitions. The erasers are stopped, so it does not end by itself."""
+        for member in self.running:
+            await run_steps([step for step in member.node.list_stops() if "eras" in step.__qualname__.lower()])
         record = self.running[0].node.catalog.find_topic(name)
         for partition, shard_id in enumerate(record.shards):
             leader = await self.wait_for_leader(name, partition)
@@ -96,10 +97,6 @@ class QueryCluster(TimeNodes):
                 if asyncio.get_running_loop().time() > deadline_s:
                     raise
                 await asyncio.sleep(0.02)
-
-    def _node_options(self, node_id: int) -> dict[str, object]:
-        options = super()._node_options(node_id)
-        return {**options, "sealing": replace(options["sealing"], merge_runs=merge_runs_in_thread)}
 
     def history(self, node_id: int, name: str):
         return self[node_id].services.topics.find_local(self.node(node_id).catalog.find_topic(name).topic_id).history

@@ -7,13 +7,11 @@ from pathlib import Path
 from unittest.mock import patch
 
 from sharding.errors import NotReplicatedHereError
-from sharding.packs.packer import PackingSettings
 from sharding.remote.storage import RemoteSettings
 from sharding.streams.runs import merger
 from store.index.tick_emission import ViewKind
 from store.model.queries import AggregateQuery, EventsQuery, Function, Measure
 from store.model.ticks import Tick
-from tests.sharding.packs.test_packer import pack_in_thread
 from tests.support.live_files import list_files, read_files
 from tests.support.query_cluster import QueryCluster
 from tests.support.time_nodes import DEADLINE_S
@@ -23,17 +21,11 @@ SUM = AggregateQuery(measures=[Measure(Function.SUM, "n")])
 
 
 class SpreadCluster(QueryCluster):
-    """Its nodes also pack and erase. `hidden` has the (partition, offset) of events that views must leave out."""
+    """`hidden` has the (partition, offset) of events that views must leave out."""
 
     def __init__(self, folder: Path, size: int) -> None:
         super().__init__(folder, size)
         self.hidden: set[tuple[int, int]] = set()
-
-    def _node_options(self, node_id: int) -> dict[str, object]:
-        packing = PackingSettings(
-            folder=self.folder / f"node{node_id}" / "packs", check_ms=50, retry_ms=50, run_pack=pack_in_thread
-        )
-        return {**super()._node_options(node_id), "packing": packing}
 
     def topic(self, name: str):
         return self.running[0].node.topics.get(name)

@@ -1,45 +1,33 @@
-"""Complete nodes with time services and one stream in virtual time, and outages of 20 seconds. Nothing is sealed."""
+"""Complete nodes with one stream in virtual time, and outages of 20 seconds. Nothing is sealed."""
 
 import asyncio
 from contextlib import asynccontextmanager
-from unittest.mock import patch
 
-import anyio.to_thread
 import pytest
 
 from raft.interfaces import NodeId
 from sharding.api.topics import NewTopic
 from sharding.errors import OverloadedError
-from sharding.streams.runs.sealer import SealingSettings
 from store.model.schema import Schema
 from tests.support.node_cluster import NodeCluster, wall_ms
-from tests.support.time_node import merge_in_thread
 
 VALUE = b'{"n": 1}'
 
 
-async def _run_without_thread(work, *arguments, **_):
-    await asyncio.sleep(0)
-    return work(*arguments)
-
-
 class Cluster(NodeCluster):
-    """Nodes with time services and one stream, `t`, of two partitions."""
+    """Nodes with one stream, `t`, of two partitions."""
 
     def __init__(self, folder, size, *, has_remote_producers=True, **settings):
-        super().__init__(size, **{"recovery_ms": 30_000, "shards_per_node": 1, **settings})
-        self.topics_folder = folder
-        # Added to the wall clocks of the nodes' time services, but not to those of producers.
-        self.stepped_ms = 0
-        self.has_remote_producers = has_remote_producers
-
-    def _new_instance(self, node_id, seed):
-        sealing = SealingSettings(topics_folder=self.topics_folder / str(node_id), run_merge=merge_in_thread)
-        life = super()._new_instance(
-            node_id, seed, sealing=sealing, schemas={"has_remote_producers": self.has_remote_producers}
+        super().__init__(
+            size, folder=folder, is_in_memory=True, **{"recovery_ms": 30_000, "shards_per_node": 1, **settings}
         )
-        life.node.now_ms = lambda: wall_ms() + self.stepped_ms
-        return life
+        # Added to the wall clocks of the nodes, but not to those of producers.
+        self.stepped_ms = 0
+        self.components |= {
+            "now_ms": lambda: wall_ms() + self.stepped_ms,
+            "is_embedded": not has_remote_producers,
+            "sealing": {"check_ms": 1_000},
+        }
 
     async def create(self, name="t", replication_factor=-1, replicas=(), **configs):
         named = {key.replace("_", "."): text for key, text in configs.items()}
@@ -89,16 +77,15 @@ class Cluster(NodeCluster):
 async def stream_cluster(folder, size, configs=None, **settings):
     """Run a cluster whose stream has been written to for four seconds."""
     cluster = Cluster(folder, size, balance_ms=0, **settings)
-    with patch.object(anyio.to_thread, "run_sync", _run_without_thread):
-        try:
-            await cluster.start(*cluster.disks)
-            if configs and "replicas" in configs:
-                await cluster.until(lambda: all(one.node.catalog.allows_spread_streams for one in cluster.running))
-            await cluster.create(**(configs or {}))
-            await cluster.produce(4)
-            yield cluster
-        finally:
-            await cluster.close()
+    try:
+        await cluster.start(*cluster.disks)
+        if configs and "replicas" in configs:
+            await cluster.until(lambda: all(one.node.catalog.allows_spread_streams for one in cluster.running))
+        await cluster.create(**(configs or {}))
+        await cluster.produce(4)
+        yield cluster
+    finally:
+        await cluster.close()
 
 
 async def restart(cluster):

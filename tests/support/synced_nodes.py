@@ -2,9 +2,6 @@
 
 import asyncio
 from contextlib import asynccontextmanager
-from unittest.mock import patch
-
-import anyio.to_thread
 
 from sharding.api.sync import Destination
 from sharding.api.topics import NewTopic
@@ -13,11 +10,6 @@ from tests.support.node_cluster import NodeCluster
 from tests.support.sync_link import SyncLink
 
 SCHEMA = Schema.of({"n": "long", "s": "string"}, [])
-
-
-async def _run_without_thread(work, *arguments, **_):
-    await asyncio.sleep(0)
-    return work(*arguments)
 
 
 def numbered(first, end):
@@ -48,9 +40,7 @@ class Edge(Cloud):
     def __init__(self, cloud, size=1, *, seed=1, **settings):
         super().__init__(size, seed=seed, **settings)
         self.link = SyncLink(lambda: cloud.running[0].node if cloud.running else None, seed=seed)
-
-    def _new_instance(self, node_id, seed):
-        return super()._new_instance(node_id, seed, uplink=self.link)
+        self.components["uplink"] = self.link
 
     @property
     def sync(self):
@@ -81,12 +71,11 @@ async def synced_nodes(edge_size=1, partitions=1, *, seed=1, cloud_configs=None,
     """Yield a running edge and cloud. The test adds the destination."""
     cloud = Cloud(1, shards_per_node=1, balance_ms=0)
     edge = Edge(cloud, edge_size, seed=seed, shards_per_node=1, balance_ms=0)
-    with patch.object(anyio.to_thread, "run_sync", _run_without_thread):
-        try:
-            await asyncio.gather(cloud.start(1), edge.start(*edge.disks))
-            await cloud.create(**(cloud_configs or {}))
-            await edge.create(partitions=partitions, **edge_configs)
-            yield edge, cloud
-        finally:
-            await edge.close()
-            await cloud.close()
+    try:
+        await asyncio.gather(cloud.start(1), edge.start(*edge.disks))
+        await cloud.create(**(cloud_configs or {}))
+        await edge.create(partitions=partitions, **edge_configs)
+        yield edge, cloud
+    finally:
+        await edge.close()
+        await cloud.close()

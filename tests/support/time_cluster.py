@@ -20,11 +20,12 @@ from store.model.events import Record
 from store.model.schema import Schema
 from store.model.ticks import Tick
 from tests.support.emissions import emitted_ticks
+from tests.support.environments import merge_in_thread, merge_runs_in_thread
 from tests.support.fake_clock import FakeClock
 from tests.support.memory_cluster import LOG, MemoryCluster
 from tests.support.partitions import append_with_retry, read_view_records
 from tests.support.polling import until_true
-from tests.support.time_node import DEADLINE_S, merge_in_thread, merge_runs_in_thread, value_of
+from tests.support.time_node import DEADLINE_S, value_of
 
 NO_BUCKET = SimpleNamespace(storage=SimpleNamespace(client=None))
 SCHEMA = Schema.of({"n": "long", "x": "double", "word": "string"}, ["n", "x"])

@@ -2,53 +2,28 @@
 
 import asyncio
 import logging
-import random
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-import anyio
-import anyio.to_thread
-
 from raft.configuration import Peer
-from raft.host import HostDependencies
 from raft.interfaces import NodeId
-from raft.settings import RaftSettings
-from raft.storage.disk import LocalDisk
 from sharding.api.partitions import PartitionApi
 from sharding.api.streams import SplitDescription
 from sharding.api.topics import NewTopic, Topic
-from sharding.cluster.core import NodeSettings
 from sharding.errors import NotLeaderError
-from sharding.maintenance.disk_budget import DiskSettings
-from sharding.packs.packer import PackingSettings
-from sharding.remote.storage import RemoteSettings
-from sharding.streams.runs.sealer import SealingSettings
 from store.index.tick_emission import ViewKind
-from store.jobs import run_merge_job as run_merging
-from store.jobs import seal_job as merge_job
-from store.jobs.run_merge_job import RunMergeJob
-from store.jobs.seal_job import MergeJob
 from store.model.events import Record
 from store.model.schema import Schema
 from store.model.ticks import Tick
-from store.runs.manifest import SplitManifest
 from tests.support.emissions import Event, emitted_ticks
 from tests.support.fake_clock import FakeClock
-from tests.support.node_cluster import NodeInstance
+from tests.support.node_cluster import COMPONENTS, NodeInstance
 from tests.support.partitions import append_with_retry, read_view_records
 from tests.support.polling import until_true
 
 LOG = logging.getLogger("test")
 DEADLINE_S = 120.0  # generous for a busy machine, but below the test timeout
-
-
-async def merge_in_thread(job: MergeJob) -> SplitManifest:
-    return await anyio.to_thread.run_sync(merge_job.run, job)
-
-
-async def merge_runs_in_thread(job: RunMergeJob) -> SplitManifest:
-    return await anyio.to_thread.run_sync(run_merging.run, job)
 
 
 class TimeNode:
@@ -156,37 +131,22 @@ async def time_node(
     *,
     is_merged_in_process: bool = False,
     segment_bytes: int = 4 << 20,
-    packing: PackingSettings | None = None,
-    budget: DiskSettings | None = None,
-    schemas: Mapping[str, object] | None = None,
-    remote: RemoteSettings | None = None,
-    **sealing: object,
+    **options: object,
 ) -> AsyncIterator[TimeNode]:
-    settings = SealingSettings(
-        topics_folder=folder / "topics",
-        check_ms=10,
-        retry_ms=20,
-        **{
-            "run_merge": None if is_merged_in_process else merge_in_thread,
-            "merge_runs": None if is_merged_in_process else merge_runs_in_thread,
-            "monotonic_ms": clock.now_ms,
-            **sealing,
-        },
-    )
+    """`options` are components of a `NodeInstance`, or else fields of `SealingSettings`."""
+    components = {name: options.pop(name) for name in options.keys() & COMPONENTS.keys()}
+    runners = {"run_merge": None, "merge_runs": None} if is_merged_in_process else {}
     instance = NodeInstance(
         Peer(NodeId(1), "disk"),
-        LocalDisk(),
-        HostDependencies(),
-        NodeSettings(node_id=1, cluster_id="c", auto_create_topics=False),
-        raft=RaftSettings(segment_bytes=segment_bytes),
+        folder,
+        seed=clock.now_ms(),
         now_ms=clock.now_ms,
-        random=random.Random(clock.now_ms()),
-        sealing=settings,
-        packing=packing,
-        budget=budget,
-        schemas=schemas,
-        remote=remote,
-        directory=str(folder / "shards"),
+        server={"auto_create_topics": False, "segment_bytes": segment_bytes},
+        node={"drain_timeout_ms": 5_000},
+        sealing={"check_ms": 10, "retry_ms": 20, "monotonic_ms": clock.now_ms, **runners, **options},
+        # A recovery hold would take each jump of the clock for a stall.
+        is_embedded=True,
+        **components,
     )
     try:
         await instance.start()

@@ -1,4 +1,4 @@
-"""A cluster of complete nodes with time services, which uses real threads, files and time."""
+"""A cluster of complete nodes with real threads, files and time, and helpers for streams."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
@@ -16,9 +16,7 @@ from gateway.kafka.settings import KafkaSettings
 from sharding.api.streams import EventsResult, SplitDescription
 from sharding.api.topics import NewTopic, Topic
 from sharding.errors import NotLeaderError, OffsetNotAvailableError, SealingError, ShardingError, TimedOutError
-from sharding.groups.values import GroupLimits
 from sharding.services.inserts import Inserts
-from sharding.streams.runs.sealer import SealingSettings
 from sharding.topics.batch_builder import NewRecord
 from store.index.tick_emission import ViewKind
 from store.model.events import Record
@@ -26,7 +24,6 @@ from store.model.queries import EventsQuery
 from store.model.schema import Schema
 from tests.support.node_cluster import NodeCluster, NodeInstance, wall_ms
 from tests.support.partitions import read_view_records
-from tests.support.time_node import merge_in_thread
 from timesplit.observability.prometheus import Exposition
 
 T = TypeVar("T")
@@ -42,15 +39,11 @@ class TimeNodes(NodeCluster):
         self.has_listeners = has_listeners
         self.listeners: dict[int, tuple[KafkaServer, HttpServer]] = {}
         self.addresses: dict[int, tuple[str, str]] = {}
-
-    def _node_options(self, node_id: int) -> dict[str, object]:
-        topics_folder = self.folder / f"node{node_id}" / "topics"
-        return {
-            **super()._node_options(node_id),
-            "limits": GroupLimits(initial_rebalance_delay_ms=0),
-            "sealing": SealingSettings(
-                topics_folder=topics_folder, check_ms=20, retry_ms=50, run_merge=merge_in_thread
-            ),
+        self.components = {
+            "limits": {"initial_rebalance_delay_ms": 0},
+            "sealing": {"check_ms": 20, "retry_ms": 50},
+            "packing": {"check_ms": 50, "retry_ms": 50},
+            **self.components,
         }
 
     async def _register(self, member: NodeInstance) -> None:

@@ -5,11 +5,13 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Self, TypeVar
 
+from raft.settings import RaftSettings
 from sharding.api.cluster import NodeAddress
 from sharding.errors import ShardingError
 from sharding.node import Node
+from timesplit.assembly.environment import Environment
 from timesplit.assembly.peering import open_peering
-from timesplit.assembly.wiring import NodeAssembly, open_member_directory, raft_settings, wire_node
+from timesplit.assembly.wiring import NodeAssembly, open_directory, wire_node
 from timesplit.config.settings import Settings
 
 from .polling import until_true
@@ -20,7 +22,7 @@ DEADLINE_S = 90.0
 
 
 class WiredNodes:
-    """Nodes whose data directories are `folder / "node<id>"`. `settings` apply to all of them."""
+    """Nodes whose data directories are `folder / "node<id>"`. `settings` and `environment` apply to all of them."""
 
     def __init__(self, folder: Path, **settings: object) -> None:
         self.folder = folder
@@ -34,6 +36,7 @@ class WiredNodes:
             "shards_per_node": 1,
             **settings,
         }
+        self.environment: dict[str, object] = {}
         self._failures: list[Exception] = []
 
     def __getitem__(self, node_id: int) -> Node:
@@ -46,21 +49,22 @@ class WiredNodes:
         settings = Settings(
             data=str(self.data(node_id)), node_id=node_id, peer=self.peers[node_id], **self._settings, **options
         )
-        directory = open_member_directory(settings)
-        peering = await open_peering(settings, directory, raft_settings(settings), is_peer_given=True)
+        directory = open_directory(settings, may_bootstrap=False)
+        peering = await open_peering(settings, directory, RaftSettings(), is_peer_given=True)
         try:
             await peering.find_cluster()
         except BaseException:
             await peering.close()
             directory.close()
             raise
-        assembly = self.running[node_id] = wire_node(
-            settings,
-            peering.directory,
-            lambda _, error: self._failures.append(error),
-            peering,
+        environment = Environment(
+            directory=peering.directory,
+            on_failure=lambda _, error: self._failures.append(error),
+            peering=peering,
             is_read_only=is_read_only,
+            **self.environment,
         )
+        assembly = self.running[node_id] = wire_node(settings, environment)
         return assembly
 
     async def start(self, node_id: int, *, is_read_only: bool = False, **options: object) -> Node:

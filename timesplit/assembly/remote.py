@@ -5,13 +5,13 @@ from pathlib import Path
 from typing import Final
 
 from sharding.errors import InvalidRequestError
-from sharding.maintenance.disk_usage import measure_space
 from sharding.remote.s3_bucket import S3Bucket
 from sharding.remote.s3_location import S3Location
 from sharding.remote.storage import RemoteSettings
 
 from ..config.settings import Settings
 from ..errors import SettingsError
+from .environment import Environment
 from .table_builder import find_table_builder
 
 CACHE_NAME: Final = "remote-cache"
@@ -32,15 +32,16 @@ def open_bucket(settings: Settings) -> S3Bucket | None:
         raise SettingsError(f"Cannot use the object store: {error}") from None
 
 
-def make_remote_settings(settings: Settings, folder: Path) -> RemoteSettings:
-    """Return the settings for the node with this data directory. Raises: SettingsError."""
-    cache_bytes = settings.remote_cache_bytes
+def make_remote_settings(settings: Settings, environment: Environment) -> RemoteSettings:
+    """Return the settings of a node's remote storage. Raises: SettingsError."""
+    folder, cache_bytes = Path(environment.directory.path), settings.remote_cache_bytes
     if cache_bytes < 0:
         # `disk_bytes_max` is already divided among the workers, but the file system is shared.
-        share_bytes = measure_space(folder).total_bytes // settings.workers
+        share_bytes = environment.measure_space(folder).total_bytes // settings.workers
         own_bytes = min(share_bytes, settings.disk_bytes_max or share_bytes)
         cache_bytes = min(DEFAULT_CACHE_BYTES_MAX, own_bytes // DEFAULT_CACHE_SHARE)
-    return RemoteSettings(
+    return environment.configure(
+        RemoteSettings,
         bucket=open_bucket(settings),
         cache_folder=folder / CACHE_NAME,
         cache_bytes=cache_bytes,

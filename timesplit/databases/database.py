@@ -21,8 +21,8 @@ from store.model.declarations import DECLARED_TYPES, Declaration
 from store.model.identifiers import quote_name, split_at_commas, unquote_name
 from store.model.schema import Schema
 
+from ..assembly.environment import wall_ms
 from ..assembly.uplink.login import UplinkLogin
-from ..assembly.wiring import wall_ms
 from ..clients.errors import end_sentence
 from ..errors import InsertError, InvalidArgumentError, RecordsLostError, TimesplitError
 from .parameters import Parameters, normalize_parameters

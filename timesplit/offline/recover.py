@@ -35,8 +35,8 @@ from sharding.recovery.report import RecoveryReport
 from sharding.recovery.writer import link_or_copy, write_recovery
 from store.errors import StoreError
 
+from ..assembly.environment import wall_ms
 from ..assembly.peering import PEERS_FILE_NAME
-from ..assembly.wiring import wall_ms
 from ..config.release import RELEASE
 from ..config.worker_directories import find_worker_folders
 from ..errors import DataDirectoryError

@@ -13,7 +13,8 @@ from gateway.flight.settings import FlightSettings
 from gateway.sql.service import SqlService
 from gateway.throttle import Throttle
 
-from ..assembly.wiring import NodeAssembly, wall_ms
+from ..assembly.environment import wall_ms
+from ..assembly.wiring import NodeAssembly
 from ..config.settings import Settings
 from ..errors import SettingsError
 from ..version import __version__

@@ -17,8 +17,9 @@ from gateway.sql.service import SqlService
 from sharding.services.consumer_lag import ConsumerLagTracker
 from sharding.services.remote_groups import GroupRpcs
 
+from ..assembly.environment import wall_ms
 from ..assembly.foreign_clusters import foreign_cluster_reasons
-from ..assembly.wiring import NodeAssembly, wall_ms
+from ..assembly.wiring import NodeAssembly
 from ..config.kafka_listeners import is_loopback
 from ..config.settings import Settings, parse_address
 from ..observability.balancing_metrics import collect_balancing_metrics

@@ -27,6 +27,7 @@ from gateway.http.health_reason import Reason
 from raft.errors import DataDirectoryError as RaftDirectoryError
 from raft.errors import FormatRefusedError, UnknownFormatError
 from raft.interfaces import GroupId
+from raft.settings import RaftSettings
 from raft.storage.data_directory import DataDirectory
 from raft.tasks import CriticalTaskError, on_critical_failure, start_periodic
 from raft.transport.bootstrap import log_bootstrap
@@ -36,9 +37,10 @@ from sharding.cluster.replicas.quorum_diagnostics import explain_lost_shard
 from sharding.node import Node
 from store.limits.open_files import raise_open_files_limit
 
+from ..assembly.environment import Environment
 from ..assembly.foreign_clusters import foreign_cluster_reasons, probe_missing_nodes
 from ..assembly.peering import PeerAddresses, Peering, needs_peer_listener, open_peering
-from ..assembly.wiring import NodeAssembly, open_directory, open_member_directory, raft_settings, wire_node
+from ..assembly.wiring import NodeAssembly, open_directory, wire_node
 from ..config.advertised_addresses import format_address, resolve_endpoints
 from ..config.settings import Settings
 from ..errors import DataDirectoryError, NodeFailedError
@@ -142,7 +144,7 @@ async def _start_and_run(
         assembly = await resources.open()
         if assembly.node.is_read_only:
             await _serve_read_only(settings, assembly, listeners, watch)
-        elif await _run_unless(partial(watch.wait_until_isolated, assembly), assembly.start):
+        elif await run_unless(partial(watch.wait_until_isolated, assembly), assembly.start):
             await _open_listeners(settings, assembly, listeners)
             await _wait_for_leaders(assembly.node)
             await listeners.wait_until_serving()
@@ -153,7 +155,7 @@ async def _start_and_run(
             await listeners.close()
 
     try:
-        if await _run_unless(must_stop.wait, start) and is_ready:
+        if await run_unless(must_stop.wait, start) and is_ready:
             await _run(listeners, must_stop)
         if listeners.are_open:
             listeners.is_ready, listeners.is_stopping = False, True
@@ -209,7 +211,7 @@ async def _serve_read_only(
     log.info("Other nodes are reachable, so this node leaves read-only mode and starts again.")
 
 
-async def _run_unless(interruption: Callable[[], Awaitable[None]], work: Callable[[], Awaitable[None]]) -> bool:
+async def run_unless(interruption: Callable[[], Awaitable[None]], work: Callable[[], Awaitable[None]]) -> bool:
     """Run `work`, but cancel it and return False if `interruption` returns first. Exceptions of `work` propagate."""
     errors: list[Exception] = []
     is_done = False
@@ -268,7 +270,7 @@ class _NodeResources:
         settings, on_failure, is_peer_given = self._settings, self._on_failure, self._is_peer_given
         is_member = bool(settings.members or settings.join)
         may_bootstrap = not is_member and not self._has_running_workers
-        directory = self._directory = (open_directory if may_bootstrap else open_member_directory)(settings)
+        directory = self._directory = open_directory(settings, may_bootstrap=may_bootstrap)
         if not is_member and not directory.cluster_id:
             raise DataDirectoryError(
                 f"{directory.path} is empty while the other workers are still running, so no new cluster is created."
@@ -277,9 +279,7 @@ class _NodeResources:
         if directory.is_new_cluster:
             log_bootstrap(log, directory)
         if needs_peer_listener(settings, directory, is_peer_given=is_peer_given):
-            self._peering = await open_peering(
-                settings, directory, raft_settings(settings), is_peer_given=is_peer_given
-            )
+            self._peering = await open_peering(settings, directory, RaftSettings(), is_peer_given=is_peer_given)
             self._peering.links.on_outdated = lambda error: on_failure(None, error)
             try:
                 await self._peering.find_cluster()
@@ -287,7 +287,10 @@ class _NodeResources:
                 raise DataDirectoryError(str(error)) from error
             self._peering.known |= self._learned_addresses
             directory = self._directory = self._peering.directory
-        self._assembly = wire_node(settings, directory, on_failure, self._peering, is_read_only=self._is_read_only)
+        environment = Environment(
+            directory=directory, on_failure=on_failure, peering=self._peering, is_read_only=self._is_read_only
+        )
+        self._assembly = wire_node(settings, environment)
         if (peering := self._peering) is not None:
             catalog = self._assembly.node.catalog
             self._prober = start_periodic("probe missing nodes", lambda: probe_missing_nodes(peering, catalog.nodes))

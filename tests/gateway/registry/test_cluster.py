@@ -20,7 +20,7 @@ pytestmark = pytest.mark.virtual_time
 
 
 def connect(cluster):
-    return {node_id: RegistryClient(cluster.node(node_id)) for node_id in cluster.members}
+    return {node_id: RegistryClient(cluster[node_id].assembly) for node_id in cluster.members}
 
 
 async def test_any_node_takes_writes_and_reads_what_another_has_acknowledged():
@@ -118,7 +118,7 @@ async def test_no_id_is_given_twice_while_leaders_are_cut_off_and_crash(seed, mo
                 tasks[leader_id].cancel()
                 await cluster.crash(leader_id)
                 await cluster.start(leader_id)
-                clients[leader_id] = RegistryClient(cluster.node(leader_id))
+                clients[leader_id] = RegistryClient(cluster[leader_id].assembly)
                 tasks[leader_id] = asyncio.create_task(keep_registering(leader_id))
         is_done = True
         await asyncio.gather(*tasks.values())
@@ -145,7 +145,6 @@ async def test_a_node_without_a_replica_registers_and_decodes_and_calls_no_id_fo
         with pytest.raises(RegistryAwayError):
             await schemas.make_foreign_test()
         await cluster.start(1)
-        RegistryClient(cluster.node(1))
         await cluster.wait_for_leader("_schemas")
         assert [*map(await schemas.make_foreign_test(), (first, second, 1))] == [False, False, True]
 

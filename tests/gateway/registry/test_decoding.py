@@ -18,6 +18,7 @@ from cep.kafka.writer_schemas import WriterSchemas
 from gateway.kafka.server import KafkaServer
 from gateway.kafka.settings import KafkaSettings
 from gateway.registry.writer_schemas import BuiltInSchemas
+from raft.configuration import Peer
 from sharding.access.interfaces import CLUSTER_NAME, Operation, ResourceType
 from sharding.api.cluster import NodeAddress
 from sharding.api.consistency import FULLY_FRESH, Finality
@@ -28,14 +29,14 @@ from store.errors import RegistryAwayError, UnreadableSchemaError
 from store.model.events import ALL_TIME, Record
 from store.model.queries import AggregateQuery, Complete, Function, Measure
 from tests.sharding.access.samples import acl
-from tests.support.built_in_registry import InlineChecker, RegistryClient, record_schema
+from tests.support.built_in_registry import RegistryClient, record_schema
+from tests.support.node_cluster import NodeInstance
 from tests.support.partitions import append_with_retry
 from tests.support.polling import until_true
 from tests.support.registry_fixtures import avro, prefix
-from timesplit.assembly import wiring
+from timesplit.assembly.environment import wall_ms
 from timesplit.clients.kafka import KafkaCluster
 from timesplit.clients.listener_selection import Servers
-from timesplit.config.settings import Settings
 from timesplit.copies.writer_schemas import BuiltInRegistryClient
 
 T0 = 1_700_000_000_000
@@ -44,13 +45,11 @@ SCHEMA = record_schema(n="long")
 
 @asynccontextmanager
 async def open_node(folder, monkeypatch, *, is_new=True):
-    monkeypatch.setattr(wiring, "SchemaChecker", InlineChecker)
     monkeypatch.setattr(schema_lookup, "NOTIFY_DELAY_S", 0.01)
-    settings = Settings(data=str(folder))
-    assembly = wiring.wire_node(settings, wiring.open_directory(settings), lambda *_: None, is_embedded=True)
+    assembly = NodeInstance(Peer(1, "disk"), folder, seed=is_new, now_ms=wall_ms, is_embedded=True).assembly
     await assembly.start()
     try:
-        client = RegistryClient(assembly.node, assembly.registry)
+        client = RegistryClient(assembly)
         configs = {"lateness.ms": "600000", "idle.ms": "600000"}
         body = {"name": "t", "partitions": 1, "schema": {"n": "long"}, "configs": configs}
         if is_new:

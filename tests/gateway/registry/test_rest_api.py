@@ -27,9 +27,9 @@ ADOPT = "/api/v1/schema-registry/adopt"
 
 
 @asynccontextmanager
-async def open_registry(**options):
-    async with node_cluster(1) as cluster:
-        yield RegistryClient(cluster.node(1), **options)
+async def open_registry(*, tokens=None, **server):
+    async with node_cluster(1, components={"server": server}) as cluster:
+        yield RegistryClient(cluster[1].assembly, tokens=tokens)
 
 
 async def mirror(client, *records):
@@ -210,7 +210,7 @@ async def test_a_topic_with_contexts_is_not_adopted():
 
 
 async def test_an_external_registry_turns_it_off():
-    async with open_registry(is_enabled=False) as client:
+    async with open_registry(schema_registry_url="http://registry.invalid") as client:
         assert await client.fail("GET", "/subjects") == 42299
         assert await client.fail("POST", "/subjects/a/versions", {"schema": V1}) == 42299
         assert (await client.get("/api/v1/schema-registry"))["state"] == "external"

@@ -17,10 +17,10 @@ from store.model.events import Record
 from store.model.queries import EventsQuery
 from tests.sharding.buffers.test_service import depose, insert
 from tests.sharding.maintenance.test_erasures import KEY, read_keys
-from tests.sharding.packs.test_packer import pack_in_thread
 from tests.sharding.packs.test_packer_on_nodes import PackingCluster
 from tests.support import partitions
 from tests.support.disk_bytes import files_with
+from tests.support.environments import pack_in_thread
 from tests.support.node_cluster import NodeCluster, wall_ms
 from tests.support.time_nodes import TimeNodes
 

@@ -19,7 +19,6 @@ from sharding.errors import OffsetOutOfRangeError, SealingError
 from sharding.packs.packer import Packer, PackingSettings, PackRunner, find_new_log_start
 from sharding.shards.shard import Shard
 from store.errors import DamagedPackError, MergeError, PackError
-from store.jobs import pack_job
 from store.jobs.pack_job import PackJob, WrittenPack
 from store.jobs.seal_job import MergeJob
 from store.model.events import Record
@@ -30,11 +29,12 @@ from store.packs.format import DEFAULT_LEVEL, FAST_LEVEL
 from store.packs.names import PackName
 from store.runs.manifest import SplitManifest
 from tests.sharding.streams.test_streams import CONFIGS, Workload, check_views, query_events
+from tests.support.environments import merge_in_thread, pack_in_thread
 from tests.support.fake_clock import FakeClock
 from tests.support.live_files import list_files, read_files
 from tests.support.partitions import all_records, append
 from tests.support.tiers import sampled
-from tests.support.time_node import TimeNode, merge_in_thread, time_node
+from tests.support.time_node import TimeNode, time_node
 from timesplit.offline.check import check_directory
 
 SETTINGS = PackingSettings(folder=Path(), log_bytes_max=100, log_keep_bytes=40, job_bytes_max=30)
@@ -53,10 +53,6 @@ def test_log_is_truncated_only_as_far_as_allowed(sizes: list[int], applied: int)
     assert sum(sizes) - sum(packed) >= SETTINGS.log_keep_bytes
     assert begins <= applied + 1
     assert len(packed) == 1 or sum(packed) <= SETTINGS.job_bytes_max
-
-
-async def pack_in_thread(job: PackJob) -> list[WrittenPack]:
-    return await anyio.to_thread.run_sync(pack_job.run, PackJob.unpack(job.pack()))
 
 
 @asynccontextmanager

@@ -14,8 +14,8 @@ from sharding.packs.packer import PackingSettings
 from sharding.shards.partition_log import DecodedBatchCache, PartitionLog
 from store.model.events import Record
 from store.records.batches import Producer, decode_records
-from tests.sharding.packs.test_packer import pack_in_thread
 from tests.support import partitions
+from tests.support.environments import pack_in_thread
 from tests.support.fake_clock import FakeClock
 from tests.support.node_cluster import NodeCluster, NodeInstance
 

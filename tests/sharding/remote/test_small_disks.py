@@ -10,7 +10,7 @@ from sharding.maintenance.disk_budget import DiskSettings
 from sharding.maintenance.disk_rules import GIB, MIB, DiskSpace, DiskState
 from sharding.remote import pack_uploader
 from store.worker import NICE
-from tests.sharding.packs.test_packer import fill_log, pack_in_thread, packing_node, recording_runner, write
+from tests.sharding.packs.test_packer import fill_log, packing_node, recording_runner, write
 from tests.sharding.remote.pack_sites import (  # noqa: F401 - one is a fixture
     EVICTED,
     TIERED,
@@ -20,9 +20,9 @@ from tests.sharding.remote.pack_sites import (  # noqa: F401 - one is a fixture
     short_pauses,
 )
 from tests.sharding.remote.test_packs import measured_disks
+from tests.support.environments import merge_in_thread, pack_in_thread
 from tests.support.fake_clock import FakeClock
 from tests.support.memory_bucket import MemoryBucket
-from tests.support.time_node import merge_in_thread
 
 
 def watch_jobs(site, before_job):

@@ -15,9 +15,10 @@ from store.model.queries import AggregateQuery, Function, Measure
 from store.runs.manifest import SplitManifest
 from tests.sharding.streams.runs.test_merger import append_and_seal, files, published_files
 from tests.sharding.streams.test_streams import CONFIGS, Workload, check_views
+from tests.support.environments import merge_runs_in_thread
 from tests.support.fake_clock import FakeClock
 from tests.support.node_cluster import node_cluster
-from tests.support.time_node import TimeNode, merge_runs_in_thread, time_node
+from tests.support.time_node import TimeNode, time_node
 
 CHANGES = TopicChanges(schema={"word": "as name", "n": "double", "x": None})
 

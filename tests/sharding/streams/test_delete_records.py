@@ -19,8 +19,9 @@ from store.runs.manifest import SplitManifest
 from tests.sharding.packs.test_packer import is_log_truncated, packing_node
 from tests.sharding.streams.test_streams import CONFIGS, KINDS, Workload, check_views, query_events
 from tests.support.emissions import Event
+from tests.support.environments import merge_in_thread
 from tests.support.fake_clock import FakeClock
-from tests.support.time_node import TimeNode, merge_in_thread, origin_of, time_node
+from tests.support.time_node import TimeNode, origin_of, time_node
 
 EventsByRank = dict[int, tuple[Event, bool]]
 

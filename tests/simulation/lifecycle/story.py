@@ -59,7 +59,7 @@ def simulate_lifecycle(
 
 class LifecycleScenario(PhasedScenario):
     def __init__(self, plan: Plan, world: World, options: Options, history: History, folder: Path) -> None:
-        super().__init__(world, options, history, folder, has_recovery=True, pack_check_ms=200)
+        super().__init__(world, options, history, folder, pack_check_ms=200)
         self.partitions = [(topic, index) for topic in TOPICS for index in range(plan.partitions)]
         self._plan = plan
         self._folder = folder

@@ -48,7 +48,7 @@ class Device(NodeProcess):
             cloud.world,
             peer,
             [peer],
-            options=NodeOptions(raft=raft, has_time=True, log_keep_bytes=keep_bytes, pack_check_ms=400),
+            options=NodeOptions(raft=raft, log_keep_bytes=keep_bytes, pack_check_ms=400),
             network=fleet.network,
             sockets=cloud.sockets,
             monitor=InvariantMonitor(cloud.world),

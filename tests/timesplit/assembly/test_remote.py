@@ -6,8 +6,10 @@ import pytest
 
 import timesplit
 from sharding.maintenance.disk_rules import DiskSpace
+from tests.support.environments import FakeDataDirectory
 from tests.support.polling import wait_until
 from timesplit.assembly import remote
+from timesplit.assembly.environment import Environment
 from timesplit.config.loader import load_settings
 from timesplit.config.settings import Settings
 from timesplit.errors import SettingsError
@@ -27,9 +29,10 @@ GIB = 1 << 30
         (Settings(workers=2, remote_cache_bytes=8 * GIB), 4 * GIB),
     ],
 )
-def test_the_cache_fits_each_worker_s_share_of_the_disk(tmp_path, monkeypatch, settings, cache_bytes):
-    monkeypatch.setattr(remote, "measure_space", lambda _: DiskSpace(32 * GIB, GIB))
-    assert remote.make_remote_settings(make_worker_settings(settings)[-1], tmp_path).cache_bytes == cache_bytes
+async def test_the_cache_fits_each_worker_s_share_of_the_disk(tmp_path, settings, cache_bytes):
+    directory = FakeDataDirectory(str(tmp_path), 1, "disk")
+    environment = Environment(directory=directory, on_failure=print, measure_space=lambda _: DiskSpace(32 * GIB, GIB))
+    assert remote.make_remote_settings(make_worker_settings(settings)[-1], environment).cache_bytes == cache_bytes
 
 
 @pytest.mark.parametrize("options", [{"remote_url": "history"}, {"remote_endpoint": "http://127.0.0.1:1"}])

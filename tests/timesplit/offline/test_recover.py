@@ -44,13 +44,14 @@ from store.model.events import Record, TimeRange
 from store.model.queries import EventsQuery
 from store.model.schema import Schema
 from tests.support.async_tests import run_test
+from tests.support.environments import merge_in_thread
 from tests.support.partitions import read_view_records
 from tests.support.polling import until_true
 from tests.support.ports import free_ports
-from tests.support.time_node import merge_in_thread
 from tests.support.transactions import TransactionalProducer, committed_records
 from tests.support.wired_nodes import WiredNodes
-from timesplit.assembly.wiring import open_directory, wall_ms
+from timesplit.assembly.environment import wall_ms
+from timesplit.assembly.wiring import open_directory
 from timesplit.commands.recover import command
 from timesplit.config.settings import Settings
 from timesplit.errors import DataDirectoryError

@@ -16,7 +16,7 @@ from tests.support.polling import until_true
 from tests.support.transactions import TransactionalProducer
 from tests.support.wired_nodes import WiredNodes
 from timesplit.assembly import remote
-from timesplit.assembly.wiring import wall_ms
+from timesplit.assembly.environment import wall_ms
 from timesplit.offline.recover import Recovery
 
 from .test_recover import copy_running, insert, read_topic

@@ -11,10 +11,10 @@ from sharding.remote import janitor
 from sharding.streams.runs import seal_runner, uploader
 from tests.sharding.iceberg.test_tables import hold_uploads
 from tests.support.backup_nodes import backup_nodes
+from tests.support.environments import merge_in_thread
 from tests.support.iceberg_nodes import build_in_thread, list_data_files, load_table, read_appended, read_rows
 from tests.support.memory_bucket import MemoryBucket
 from tests.support.polling import until_true
-from tests.support.time_node import merge_in_thread
 from tests.support.wired_nodes import WiredNodes
 from timesplit.assembly import remote
 

@@ -16,9 +16,9 @@ from sharding.recovery.topics import SurvivingTopic
 from sharding.remote import janitor, pack_service
 from sharding.streams.runs import evictor, seal_runner, uploader
 from tests.support.async_tests import run_test
+from tests.support.environments import merge_in_thread
 from tests.support.memory_bucket import MemoryBucket
 from tests.support.polling import until_true
-from tests.support.time_node import merge_in_thread
 from tests.support.wired_nodes import WiredNodes
 from timesplit.assembly import remote
 from timesplit.offline.check import check_directory

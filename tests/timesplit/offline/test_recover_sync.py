@@ -12,12 +12,11 @@ from sharding.api.topics import NewTopic
 from sharding.services.inserts import Inserts
 from sharding.streams.runs import seal_runner
 from sharding.topics.batch_builder import NewRecord
+from tests.support.environments import merge_in_thread
 from tests.support.sync_link import SyncLink
 from tests.support.synced_nodes import SCHEMA, Cloud, Edge, make_destination, numbered
-from tests.support.time_node import merge_in_thread
 from tests.support.wired_nodes import WiredNodes
 from tests.timesplit.offline.test_recover import get_topic, read_topic, recover, settle
-from timesplit.assembly import wiring
 
 STREAM = {"lateness.ms": "0", "idle.ms": "10", "tick.ms": "10", "sync.hold.ms": "0"}
 
@@ -73,8 +72,9 @@ def _seal_in_threads(monkeypatch):
 
 
 @asynccontextmanager
-async def survivor_with(folder, other):
+async def survivor_with(folder, other, **environment):
     async with Survivor(folder) as survivor:
+        survivor.environment = environment
         try:
             await other.start(1)
             await other.create()
@@ -94,15 +94,14 @@ async def cloud_survivor(folder):
 
 
 @asynccontextmanager
-async def edge_survivor(folder, monkeypatch):
+async def edge_survivor(folder):
     cloud = Cloud(1, shards_per_node=1, balance_ms=0)
-    monkeypatch.setattr(wiring, "NodeUplink", lambda *_, **__: SyncLink(lambda: cloud.running[0].node))
-    async with survivor_with(folder, cloud) as edge:
+    async with survivor_with(folder, cloud, uplink=SyncLink(lambda: cloud.running[0].node)) as edge:
         yield edge, cloud
 
 
 async def insert(node, first, end):
-    inserts = Inserts(node, now_ms=wiring.wall_ms, limiter=anyio.CapacityLimiter(1))
+    inserts = Inserts(node, now_ms=node.now_ms, limiter=anyio.CapacityLimiter(1))
     rows = [NewRecord(value, timestamp_ms=1_000 + number) for number, value in enumerate(numbered(first, end), first)]
     for result in await inserts.insert(node.topics.get("t"), rows):
         assert not isinstance(result, Exception), result
@@ -173,8 +172,8 @@ async def test_a_loss_before_the_end_offset_names_the_source_and_repeats_no_reco
         assert await cloud.values() == numbered(4, 5)
 
 
-async def test_an_edge_survivor_that_has_everything_continues(tmp_path, monkeypatch):
-    async with edge_survivor(tmp_path, monkeypatch) as (edge, cloud):
+async def test_an_edge_survivor_that_has_everything_continues(tmp_path):
+    async with edge_survivor(tmp_path) as (edge, cloud):
         await edge[1].sync.add("t", make_destination())
         await deliver(edge[1], 0, 2)
         assert "timesplit sync status t" in "".join((await edge.recover()).notes)
@@ -183,8 +182,8 @@ async def test_an_edge_survivor_that_has_everything_continues(tmp_path, monkeypa
 
 
 @pytest.mark.parametrize("damage", ["older", "lost"])
-async def test_an_edge_survivor_diverges_instead_of_skipping_reused_offsets(tmp_path, monkeypatch, damage):
-    async with edge_survivor(tmp_path, monkeypatch) as (edge, cloud):
+async def test_an_edge_survivor_diverges_instead_of_skipping_reused_offsets(tmp_path, damage):
+    async with edge_survivor(tmp_path) as (edge, cloud):
         await insert(edge[1], 100, 102)
         await edge[1].sync.add("t", make_destination(), start="latest")
         await deliver(edge[1], 0, 2)
@@ -196,8 +195,8 @@ async def test_an_edge_survivor_diverges_instead_of_skipping_reused_offsets(tmp_
         assert cloud.values() == numbered(0, 9)
 
 
-async def test_unsent_records_that_only_the_runs_of_an_edge_survivor_have_become_a_gap(tmp_path, monkeypatch):
-    async with edge_survivor(tmp_path, monkeypatch) as (edge, cloud):
+async def test_unsent_records_that_only_the_runs_of_an_edge_survivor_have_become_a_gap(tmp_path):
+    async with edge_survivor(tmp_path) as (edge, cloud):
         await edge[1].sync.add("t", make_destination())
         await deliver(edge[1], 0, 2)
         await edge[1].sync.pause("t")
@@ -210,8 +209,8 @@ async def test_unsent_records_that_only_the_runs_of_an_edge_survivor_have_become
         assert cloud.values() == numbered(0, 2) + numbered(4, 5)
 
 
-async def test_a_destination_that_the_surviving_catalog_lacks_is_reported(tmp_path, monkeypatch):
-    async with edge_survivor(tmp_path, monkeypatch) as (edge, _):
+async def test_a_destination_that_the_surviving_catalog_lacks_is_reported(tmp_path):
+    async with edge_survivor(tmp_path) as (edge, _):
         await edge.keep_copy()
         await edge[1].sync.add("t", make_destination())
         await deliver(edge[1], 0, 1)

@@ -24,6 +24,7 @@ from sharding.api.cluster import NodeAddress
 from sharding.api.topics import NewTopic
 from store.model.queries import AggregateQuery, EventsQuery, Function, Measure
 from store.model.schema import Schema
+from timesplit.assembly.environment import Environment
 from timesplit.assembly.wiring import open_directory, wire_node
 from timesplit.config.settings import Settings
 from timesplit.server.kafka import wire_kafka
@@ -92,7 +93,9 @@ def _burn() -> None:
 def test_no_callback_holds_the_loop_for_long(tmp_path: Path, callbacks: list[tuple[float, str]]) -> None:
     async def run() -> None:
         settings = Settings(data=str(tmp_path / "data"))
-        wired = wire_node(settings, open_directory(settings), lambda group, error: None)
+        wired = wire_node(
+            settings, Environment(directory=open_directory(settings), on_failure=lambda group, error: None)
+        )
         await wired.start()
         kafka = wire_kafka(settings, wired, load_listener_security(settings))
         host, port = await kafka.start("127.0.0.1", 0)

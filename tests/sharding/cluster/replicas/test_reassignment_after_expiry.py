@@ -12,8 +12,8 @@ from sharding.packs.packer import PackingSettings
 from sharding.streams.runs.exported_files import ExportedName, exports_folder
 from store.index.tick_emission import ViewKind
 from store.model.queries import EventsQuery
-from tests.sharding.packs.test_packer import pack_in_thread
 from tests.sharding.streams.test_streams import collect_events
+from tests.support.environments import pack_in_thread
 from tests.support.node_cluster import NodeInstance, wall_ms
 from tests.support.time_node import origin_of
 from tests.support.time_nodes import SCHEMA, TimeNodes

@@ -35,10 +35,11 @@ from tests.sharding.streams.test_streams import (
     read_view,
 )
 from tests.store.runs.test_ledger_pages import limit_pages
+from tests.support.environments import merge_runs_in_thread
 from tests.support.fake_clock import FakeClock
 from tests.support.live_files import list_files
 from tests.support.tiers import sampled
-from tests.support.time_node import TimeNode, merge_runs_in_thread, time_node
+from tests.support.time_node import TimeNode, time_node
 
 HOUR_MS = 3_600_000
 UNLIMITED_RETENTION = HistoryBounds(-1, -1)

@@ -11,9 +11,9 @@ from store.jobs.run_merge_job import RunMergeJob
 from store.runs.manifest import SplitManifest
 from tests.sharding.streams.runs.test_transfer import find_manifest
 from tests.sharding.streams.test_time_on_cluster import CONFIGS, Workload, check_queries, check_views
+from tests.support.environments import merge_runs_in_thread
 from tests.support.live_files import list_files
 from tests.support.time_cluster import TimeCluster, time_cluster
-from tests.support.time_node import merge_runs_in_thread
 
 NODES = (1, 2, 3)
 

@@ -21,9 +21,10 @@ from store.model.queries import AggregateQuery, EventsQuery
 from store.model.ticks import Tick
 from store.runs.manifest import SplitManifest, TickValue, TotalsValue
 from tests.sharding.streams.test_streams import CONFIGS, Workload, check_views, query_events
+from tests.support.environments import merge_in_thread
 from tests.support.fake_clock import FakeClock
 from tests.support.tiers import sampled
-from tests.support.time_node import merge_in_thread, time_node
+from tests.support.time_node import time_node
 
 
 class Merges:

@@ -6,8 +6,9 @@ from unittest.mock import Mock
 from sharding.api.topics import NewTopic
 from store.index.tick_emission import ViewKind
 from tests.support.backup_nodes import backup_nodes
+from tests.support.environments import merge_in_thread
 from tests.support.fake_clock import FakeClock
-from tests.support.time_node import merge_in_thread, time_node
+from tests.support.time_node import time_node
 
 
 async def seal(node, at_least_ms=None):

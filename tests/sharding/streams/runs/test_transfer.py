@@ -21,8 +21,8 @@ from store.model.queries import AggregateQuery, EventsQuery, Function, Measure
 from store.runs.manifest import SplitManifest
 from tests.sharding.streams.test_time_on_cluster import CONFIGS, Workload, check_queries, check_views, collect_events
 from tests.support.checksums import checksums
+from tests.support.environments import merge_in_thread
 from tests.support.time_cluster import TimeCluster, time_cluster
-from tests.support.time_node import merge_in_thread
 
 
 def folder_of(cluster: TimeCluster, node_id: int, topic: Topic, number: int) -> Path:
