@@ -210,7 +210,7 @@ class Scenario:
             )
         self._start_workloads()
         nemesis = Nemesis(self.cluster, self.options)
-        await nemesis.run(self.options.seconds)
+        await self._run_nemesis(nemesis)
         is_torn = await nemesis.maybe_final_power_cut()
         nemesis.heal()
         self.world.trace("healed")
@@ -259,6 +259,9 @@ class Scenario:
             "events in views": sum(map(len, self.history.views.values())),
             "logs compared": self.cluster.monitor.checked_logs,
         }
+
+    async def _run_nemesis(self, nemesis: Nemesis) -> None:
+        await nemesis.run(self.options.seconds)
 
     def _make_client(self, name: str) -> Client:
         return Client(self.world, self.cluster.sockets, name, self.cluster.addresses)
