@@ -87,7 +87,8 @@ def measure_sealing(count, with_header):
 
 
 def make_check(configs, lookup=None):
-    retimer = Retimer(EventTimeRule.from_configs(configs), RegistrySchemas(lookup), lambda: NOW_MS)
+    schemas = RegistrySchemas(lookup or SimpleNamespace(registered=None))
+    retimer = Retimer(EventTimeRule.from_configs(configs), schemas, lambda: NOW_MS)
     split = WriteSplit(bytes(16), 0, 0, SplitState())
     return partial(retimer.check_records, TopicPolicy.from_configs(configs), split=split, leader_epoch=0)
 
