@@ -95,7 +95,7 @@ class Workload:
             await self.query_last_hour()
             if hour % 240 == 0:
                 print(f"{hour} of {seal_count} seals", file=sys.stderr)
-        await self._time.removals.remove_unused()
+        await self._time.collector.collect()
         for topic in self._topics:
             table = (await self._node.streams.get(topic.name).aggregate(AggregateQuery())).table
             hours = table["count"][0].as_py() / self._hourly_count

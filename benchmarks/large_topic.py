@@ -26,11 +26,11 @@ from benchmarks.workloads.synthetic_trades import SCHEMA, TickEvents, Trades
 from raft.interfaces import GroupId
 from sharding.api.topics import NewTopic, Topic
 from sharding.cluster.catalog_commands import Cut
+from sharding.files.registry import split_folder
 from sharding.node import Node
 from sharding.services.inserts import Inserts, Stored
 from sharding.shards.commands.ticks import CommitTick as TickCommand
 from sharding.shards.commands.ticks import Fence, ForgetTicks
-from sharding.streams.runs.historic_splits import split_folder
 from sharding.streams.runs.seal_job import FIRST_VERSION
 from sharding.topics.batch_builder import NewRecord
 from store.decoding.attributes import DECODER_VERSION

@@ -29,7 +29,7 @@ from .execution import EventSelection, HistoryExecutor
 from .plan import QueryPlan
 from .planner import plan_query
 from .query_specs import CepQuery, PatternSpec, WindowAggregateSpec
-from .snapshots import take_snapshots
+from .snapshots import release_snapshots, take_snapshots
 from .syntax_tree import NUMBERS
 from .worker_pool import HistoryWorkerPool
 
@@ -65,17 +65,21 @@ class CepQueryService:
         finality = Finality.ALWAYS if selection.complete is Complete.WATERMARK else Finality.NEVER
         by_topic = await take_snapshots(self._node, dict.fromkeys(topics, selection.span), finality, consistency)
         snapshots = [by_topic[topic] for topic in topics]
-        query = CepQuery(
-            topics=[*topics],
-            attributes=merge_attributes([one.scan_plan.schema for one in snapshots]),
-            asked=spec,
-            by=[*by],
-            name=name,
-        )
-        plan = await anyio.to_thread.run_sync(plan_query, query, limiter=self._planning)
-        executor = HistoryExecutor(query, plan, selection, [one.scan_plan for one in snapshots], self._pool)
-        used = list_used_columns(plan, selection)
-        warnings = [one for snapshot in by_topic.values() for one in await snapshot.find_warnings(used)]
+        try:
+            query = CepQuery(
+                topics=[*topics],
+                attributes=merge_attributes([one.scan_plan.schema for one in snapshots]),
+                asked=spec,
+                by=[*by],
+                name=name,
+            )
+            plan = await anyio.to_thread.run_sync(plan_query, query, limiter=self._planning)
+            executor = HistoryExecutor(query, plan, selection, [one.scan_plan for one in snapshots], self._pool)
+            used = list_used_columns(plan, selection)
+            warnings = [one for snapshot in by_topic.values() for one in await snapshot.find_warnings(used)]
+        except BaseException:
+            release_snapshots(snapshots)
+            raise
         rows = _ResultStream(executor, snapshots, self._limiter, self._pool.settings.seconds_max)
         return BatchedResult(
             schema=executor.schema,
@@ -135,6 +139,7 @@ class _ResultStream(AsyncGenerator["pa.RecordBatch", None]):
         if self._is_closed:
             return
         self._is_closed = True
+        release_snapshots(self._snapshots)
         self._executor.cancel()
         with anyio.CancelScope(shield=True):
             await anyio.to_thread.run_sync(self._batches.close, limiter=self._thread_limiter)

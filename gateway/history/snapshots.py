@@ -4,7 +4,7 @@ Any node takes a snapshot of any topic. The exception is a cluster that does not
 is redirected to a node that has replicas of all its topics.
 """
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from collections.abc import Set as AbstractSet
 from typing import TypeVar
 
@@ -22,7 +22,7 @@ T = TypeVar("T")
 async def take_snapshots(
     node: NodeApi, spans: Mapping[str, TimeRange], finality: Finality, consistency: Consistency = LINEARIZABLE
 ) -> dict[str, StreamSnapshot]:
-    """Take a snapshot of each topic for its time range, and return the snapshots by topic.
+    """Take a snapshot of each topic for its time range, and return them by topic. The caller releases them.
 
     Raises: the errors of an event query, and before data format 7 those of `make_redirect_error`.
     """
@@ -30,10 +30,19 @@ async def take_snapshots(
         streams = {topic: await open_stream(node, topic) for topic in spans}
     except NotReplicatedHereError as error:
         raise make_redirect_error(error, {name: _find_hosts(node, name) for name in spans}, node.node_id) from error
-    return {
-        topic: await streams[topic].take_snapshot(span, consistency=consistency, finality=finality)
-        for topic, span in spans.items()
-    }
+    found: dict[str, StreamSnapshot] = {}
+    try:
+        for topic, span in spans.items():
+            found[topic] = await streams[topic].take_snapshot(span, consistency=consistency, finality=finality)
+    except BaseException:
+        release_snapshots(found.values())
+        raise
+    return found
+
+
+def release_snapshots(snapshots: Iterable[StreamSnapshot]) -> None:
+    for one in snapshots:
+        one.release()
 
 
 async def retry_after_damage(start_query: Callable[[], Awaitable[T]]) -> T:

@@ -23,6 +23,7 @@ from sharding.errors import TimedOutError
 from store.errors import DamagedPackError, DamagedRunError, InvalidQueryError, QueryTooLargeError
 from store.limits.nonblocking import cancellable
 
+from ..history.snapshots import release_snapshots
 from .column_hints import find_column_hint
 from .engine import SqlEngine
 from .error_hints import find_error_hint
@@ -54,7 +55,7 @@ class StatementExecutor:
 
     def __init__(self, engine: SqlEngine, limiter: anyio.CapacityLimiter) -> None:
         self.tables: Sequence[Table | PushedTable] = ()
-        self.snapshots: Sequence[StreamSnapshot] = ()
+        self._snapshots: Sequence[StreamSnapshot] = ()
         self.matches: Mapping[str, MatchTable] = {}
         self._connection = SqlConnection(engine.ensure_process)
         self._limiter = limiter
@@ -68,6 +69,11 @@ class StatementExecutor:
     def use_sandbox(self, sandbox: Sandbox) -> None:
         """Run the following steps in this sandbox. Without one, they can open no file."""
         self._connection.use_sandbox(sandbox)
+
+    def use_snapshots(self, snapshots: Sequence[StreamSnapshot]) -> None:
+        """Read these snapshots from now on, and release the earlier ones."""
+        release_snapshots(self._snapshots)
+        self._snapshots = snapshots
 
     async def run(self, step: Callable[[SqlConnection], T]) -> T:
         """Run one step of the statement in a thread, once the concurrency limit allows it.
@@ -93,7 +99,7 @@ class StatementExecutor:
         try:
             return await asyncio.shield(task)
         except (DamagedRunError, DamagedPackError) as error:
-            for specific in [one.report_damage(error) for one in self.snapshots]:
+            for specific in [one.report_damage(error) for one in self._snapshots]:
                 if specific is not None:
                     raise specific from error
             raise
@@ -112,6 +118,7 @@ class StatementExecutor:
             raise
 
     def close(self) -> None:
+        release_snapshots(self._snapshots)
         self._connection.close()
         self._cancel_matches()
 
@@ -139,7 +146,7 @@ class StatementExecutor:
                 if error.fault is SqlFault.STATEMENT:
                     if (hint := find_error_hint(message)) is not None:
                         raise InvalidQueryError(f"{_strip_advice(message).rstrip()}\n{hint}") from error
-                    hint = find_column_hint(message, [one.scan_plan.schema for one in self.snapshots])
+                    hint = find_column_hint(message, [one.scan_plan.schema for one in self._snapshots])
                     raise InvalidQueryError(_strip_advice(message) + ("" if hint is None else f"; {hint}")) from error
                 if error.fault is SqlFault.OWN:
                     self._connection.kill_worker()  # DuckDB is unusable after an internal error.

@@ -228,10 +228,10 @@ class SqlService:
         check_access()
         finality = Finality.IF_PASSED if plan.reads_attributes else Finality.NO_ATTRIBUTES
         snapshot = (await take_snapshots(self._node, {plan.topic: bound.query.span}, finality))[plan.topic]
+        executor.use_snapshots([snapshot])
         if not plan.has_schema((scan := snapshot.scan_plan).schema):
             return None
         warnings = await snapshot.find_warnings(plan.attributes)
-        executor.snapshots = [snapshot]
 
         def start(_: SqlConnection) -> _StartedQuery:
             batches = stream_rows(plan, bound, scan)
@@ -260,6 +260,7 @@ class SqlService:
         reads_attributes = matches or statement.columns is None or not statement.columns <= RECORD_COLUMNS
         finality = Finality.IF_PASSED if reads_attributes else Finality.NO_ATTRIBUTES
         by_topic = await take_snapshots(self._node, self._merge_spans(statement, spans, matches), finality)
+        executor.use_snapshots([*by_topic.values()])
         topics = _list_topics(statement, matches)
         executor.use_sandbox(self._sandboxes.authorize(requester, topics))
         snapshots = {name: by_topic[one] for name, one in statement.tables.items() if one in by_topic}
@@ -282,7 +283,7 @@ class SqlService:
         scans = {name: one.scan_plan for name, one in snapshots.items()}
         warnings = await _find_warnings(statement, matches, by_topic)
 
-        executor.tables, executor.snapshots = [*tables.values()], [*by_topic.values()]
+        executor.tables = [*tables.values()]
         parameters = _keep_nanoseconds(parameters, topics, self._node.topics)
         bound = _BoundStatement(statement, parameters, scans, tables, listings, inputs, may_push_down)
         started = await executor.run(lambda connection: _start_query(bound, connection, self._parser, executor))

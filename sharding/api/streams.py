@@ -164,7 +164,7 @@ class EventsResult:
 
     The columns are `_ts`, `_partition`, `_offset`, `_key`, `_value` and `_headers`, followed by the attributes.
     `cursor` returns a token for continuing after the last batch yielded, or None if the limit did not truncate the
-    result.
+    result. The runs are pinned until `batches` is exhausted or closed.
     """
 
     meta: ResultMetadata
@@ -195,7 +195,7 @@ class TickDescription(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class StreamSnapshot:
-    """A snapshot of a topic for callers that run their own queries. Its run files are kept while it is referenced."""
+    """A snapshot of a topic for callers that run their own queries. Its runs are pinned until `release`."""
 
     scan_plan: ScanPlan
     meta: Callable[[], ResultMetadata]
@@ -203,6 +203,7 @@ class StreamSnapshot:
     """Reports a damaged file. Returns the error to raise instead if other replicas may have an intact copy."""
     find_warnings: Callable[[Collection[str] | None], Awaitable[Sequence[TopicWarning]]]
     """Returns the warnings for a query that uses these columns, or all of them for None."""
+    release: Callable[[], None] = lambda: None
 
 
 class StreamApi(Protocol):

@@ -17,9 +17,9 @@ from uuid import UUID
 
 from store.jobs.base import INPUT_SUFFIX
 
+from ..files.registry import EXPORTS_NAME
 from ..shards.shard import Shard
 from ..shards.shard_state import Chain
-from ..streams.runs.exported_files import EXPORTS_NAME
 from .disk_messages import NODE_LABEL, OTHERS_LABEL
 from .disk_rules import DiskSpace
 

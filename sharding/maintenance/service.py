@@ -186,7 +186,7 @@ class Maintenance:
         """Return whether packing would take a running seal's space, because its links keep the log's files on disk."""
         if not self._disk_status.is_reserved_for_seals:
             return False
-        return any(shard.shard_id in shard_ids for shard_ids in self._time.sealer.input_folders.values())
+        return self._time.files.links_shard(shard.shard_id)
 
     def _find_unsent_offset(self, chain: Chain) -> int | None:
         """Return the offset from which a partition's records must be kept for sync, or None if it is not synced."""
@@ -208,17 +208,16 @@ class Maintenance:
         return not self._catalog.get_manifests(topic_id) or self._time.has_held_runs(topic_id)
 
     async def _report_load(self, _request: None) -> NodeReport:
-        topic_count = await self._release_runs() if self._node_id in self._catalog.draining else None
+        topic_count = await self._count_topics_with_runs() if self._node_id in self._catalog.draining else None
         return self._meter.make_report(
             self._read_disk(), self._time.measure_run_moves(), topic_count, self._has_history
         )
 
-    async def _release_runs(self) -> int:
-        """Start handing over the runs of moved topics, and return the number of topics that still have runs here."""
+    async def _count_topics_with_runs(self) -> int:
+        """Return the number of topics that still have runs here."""
         topic_ids = [one for one, manifests in self._catalog.manifests.items() if manifests]
         if not topic_ids or not (time := self._time).is_started:
             return len(topic_ids)
-        time.moved_runs.check_now()
         # Any node may have temporary files of a topic whose splits are placed individually.
         placed = [time.topics.by_id.get(one) for one in topic_ids if one in self._catalog.holders]
         others = [one for one in topic_ids if one not in self._catalog.holders]

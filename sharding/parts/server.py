@@ -20,6 +20,7 @@ from store.runs.manifest import TickValue
 from ..api.consistency import ConsistencyLevel
 from ..cluster.topics import TopicCache
 from ..errors import NotLeaderError, OffsetNotAvailableError, RemoteStorageError, ShardingError, TimedOutError
+from ..files.registry import Pin
 from ..runtime.expiring_cache import ExpiringCache
 from ..runtime.replica_calls import FINAL_ERRORS, Cause, NodeFailedError, ReplicaCalls
 from ..shards.read_barriers import try_skip_barriers, wait_for_barriers
@@ -71,8 +72,10 @@ class PartServer:
         self._placement = placement
         self._calls = calls
         self._parts = PartSnapshots(node, streams)
-        self._scans = ExpiringCache[EventPages](OPEN_SCANS_MAX, KEPT_S, OPEN_SCAN_BYTES_MAX)
-        self._snapshots = ExpiringCache[ReadableSnapshot](SNAPSHOTS_MAX, KEPT_S)
+        self._scans = ExpiringCache[tuple[Pin, EventPages]](
+            OPEN_SCANS_MAX, KEPT_S, OPEN_SCAN_BYTES_MAX, on_removed=_unpin
+        )
+        self._snapshots = ExpiringCache[tuple[Pin, ReadableSnapshot]](SNAPSHOTS_MAX, KEPT_S, on_removed=_unpin)
         calls.serve(READ_PART, self._serve_part)
         calls.serve(READ_POSITIONS, self._serve_positions)
         calls.serve(READ_STATUS, self._serve_status)
@@ -135,9 +138,10 @@ class PartServer:
 
     async def _open(self, request: OpenRequest, local: LocalTopic) -> PartResponse:
         options, stream = request.options, self._open_stream(local)
-        found = await stream.take_readable(options.span, options.consistency, options.after, options.finality)
-        point = self._parts.make_read_point(local, found, options, self._calls.make_query_id())
-        response = await self._execute(local, point, WHOLE_TOPIC, found, request.operation)
+        with local.history.pin() as pin:
+            found = await stream.take_readable(pin, options.span, options.consistency, options.after, options.finality)
+            point = self._parts.make_read_point(local, found, options, self._calls.make_query_id())
+            response = await self._execute(local, pin, point, WHOLE_TOPIC, found, request.operation)
         meta = stream.make_metadata(found, options.span)
         opened = OpenedRead(
             point=point,
@@ -152,33 +156,38 @@ class PartServer:
     async def _read(self, request: PartRequest, local: LocalTopic) -> PartResponse:
         point, part, operation = request.point, request.part, request.operation
         key = _make_key(point, part)
-        if isinstance(operation, ReadEvents):
-            pages = self._scans.pop((key, operation.query, operation.last_key))
-            if pages is not None:
-                return await self._read_page(local, key, pages, operation)
-        found = self._snapshots.pop(key) or await self._parts.take(local, point, part)
-        return await self._execute(local, point, part, found, operation)
+        # Nothing is awaited between the release of a cached pin and its renewal.
+        if isinstance(operation, ReadEvents) and (scan := self._scans.pop((key, operation.query, operation.last_key))):
+            with scan[0].share() as pin:
+                return await self._read_page(local, pin, key, scan[1], operation)
+        cached = self._snapshots.pop(key)
+        with cached[0].share() if cached else local.history.pin() as pin:
+            found = cached[1] if cached else await self._parts.take(local, point, part)
+            pin.narrow()
+            return await self._execute(local, pin, point, part, found, operation)
 
     async def _execute(
-        self, local: LocalTopic, point: ReadPoint, part: Part, found: ReadableSnapshot, operation: Operation
+        self, local: LocalTopic, pin: Pin, point: ReadPoint, part: Part, found: ReadableSnapshot, operation: Operation
     ) -> PartResponse:
         key, span = _make_key(point, part), point.span
         if point.is_reused:
-            self._snapshots.put(key, found)
+            self._snapshots.put(key, (pin.share(), found))
         try:
             if not isinstance(operation, ReadEvents):
                 return await self._run_in_thread(local, partial(execute, found, span, operation))
             pages = await self._run_in_thread(local, partial(EventPages, found, operation))
-            return await self._read_page(local, key, pages, operation)
+            return await self._read_page(local, pin, key, pages, operation)
         except BaseException:
             # A damaged file may have been replaced before the next request.
             self._snapshots.pop(key)
             raise
 
-    async def _read_page(self, local: LocalTopic, key: bytes, pages: EventPages, request: ReadEvents) -> PartResponse:
+    async def _read_page(
+        self, local: LocalTopic, pin: Pin, key: bytes, pages: EventPages, request: ReadEvents
+    ) -> PartResponse:
         response = await self._run_in_thread(local, partial(pages.read, request.bytes_max))
         if response.has_more:
-            self._scans.put((key, request.query, pages.last_key), pages, pages.size_bytes)
+            self._scans.put((key, request.query, pages.last_key), (pin.share(), pages), pages.size_bytes)
         return response
 
     async def _run_in_thread(self, local: LocalTopic, work: Callable[[], T]) -> T:
@@ -292,6 +301,10 @@ async def _find_topic_status(request: StatusRequest, stream: TopicStream) -> obj
         StatusKind.TICKS: partial(stream.ticks, request.number),
     }
     return await methods[request.kind]()
+
+
+def _unpin(cached: tuple[Pin, object]) -> None:
+    cached[0].release()
 
 
 def _make_key(point: ReadPoint, part: Part) -> bytes:

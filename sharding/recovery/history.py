@@ -20,7 +20,7 @@ from store.runs.manifest import RunDescription, SplitManifest
 from store.runs.writer import compute_sha256
 
 from ..cluster.remote_catalog import RemoteCatalog
-from ..streams.runs.historic_splits import split_folder
+from ..files.registry import split_folder
 
 IsStored = Callable[[int, int, int], bool]
 """Returns whether the log and the packs have all of a partition's offsets from a first one up to an end."""

@@ -24,10 +24,10 @@ from store.packs.names import PackName
 
 from ..backups.batches import fill_gap
 from ..cluster.metadata_changes import CATALOG_SHARD
+from ..files.registry import split_folder
 from ..shards.arrival_times import ArrivalTimes
 from ..shards.pack_reads import find_unpacked
 from ..shards.shard_state import ShardState
-from ..streams.runs.historic_splits import split_folder
 from .plan import RecoveryPlan
 from .surviving_shard import PartitionKey, SurvivingShard
 

@@ -1,7 +1,7 @@
 """A small cache whose entries are dropped after a while, so that they do not keep files and memory for long."""
 
 import asyncio
-from collections.abc import Hashable
+from collections.abc import Callable, Hashable
 from typing import Generic, TypeVar
 
 V = TypeVar("V")
@@ -10,10 +10,14 @@ V = TypeVar("V")
 class ExpiringCache(Generic[V]):
     """Keeps up to `count_max` values for `lifetime_s` after they were put. The oldest makes room for a new one.
 
-    The sizes of the values add up to at most `bytes_max`, unless the newest alone is larger.
+    The sizes of the values add up to at most `bytes_max`, unless the newest alone is larger. `on_removed` is
+    called with each value that leaves the cache.
     """
 
-    def __init__(self, count_max: int, lifetime_s: float, bytes_max: int = 0) -> None:
+    def __init__(
+        self, count_max: int, lifetime_s: float, bytes_max: int = 0, *, on_removed: Callable[[V], None] = lambda _: None
+    ) -> None:
+        self._on_removed = on_removed
         self._bytes_max = bytes_max
         self._size_bytes = 0
         self._count_max = count_max
@@ -36,6 +40,7 @@ class ExpiringCache(Generic[V]):
             return None
         entry[1].cancel()
         self._size_bytes -= entry[2]
+        self._on_removed(entry[0])
         return entry[0]
 
     def clear(self) -> None:

@@ -564,6 +564,16 @@ class LocalTopics:
         is_served = any(shard_id in self._node.shards for shard_id in shard_ids)
         return not is_served and len(replica_sets) == 1 and self.node_id not in next(iter(replica_sets))
 
+    def may_race(self, topic: StreamTopic) -> bool:
+        """Return whether another attempt to seal the same split may still be published.
+
+        It may come from a replica, or from the node that the topic has moved from. If the catalog has other members, it
+        may also come from this node's previous process, whose command can commit after the restart.
+        """
+        catalog = self._node.catalog
+        record = catalog.shards.get(topic.shards[0])
+        return record is not None and (len(record.replicas) > 1 or record.version > 0 or len(catalog.nodes) > 1)
+
     def has_majority(self, topic: StreamTopic) -> bool:
         """Return whether a majority of the topic's replicas is reachable, so that it has or can elect a leader."""
         replicas = self.list_replicas(topic)

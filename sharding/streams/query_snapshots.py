@@ -1,8 +1,8 @@
 """Query snapshots: a topic's runs, its unsealed data and its last tick, captured at one point in time.
 
 The three are captured without an `await` in between, so they are consistent. A snapshot stays valid while the topic is
-written, sealed or deleted. As for read_committed consumers, each partition ends where its oldest open transaction
-begins.
+written, sealed or deleted, provided that the caller has pinned its runs (`TopicHistory.pin`). As for read_committed
+consumers, each partition ends where its oldest open transaction begins.
 
 `take_fresh` includes all acknowledged writes, `take_applied` all that this replica has applied, and `take_local`
 whatever is readable immediately, which may omit entire splits. `consistency_levels` chooses among them.
@@ -139,12 +139,14 @@ class QuerySnapshots:
         return await take()
 
     async def run_in_thread(self, local: LocalTopic, work: Callable[[], T]) -> T:
-        """Run `work`, which reads a topic's files, in a query thread.
+        """Run `work`, which reads a topic's files, in a query thread. The runs that are open now stay pinned.
 
         Raises NotReplicatedHereError if a file is damaged and the topic has other replicas.
         """
         try:
-            return await anyio.to_thread.run_sync(work, limiter=self.get_limiter(local))
+            with local.history.pin() as pin:
+                pin.narrow()
+                return await anyio.to_thread.run_sync(work, limiter=self.get_limiter(local))
         except (DamagedRunError, DamagedPackError) as error:
             if (redirect := self.report_damage(local, error)) is not None:
                 raise redirect from error
@@ -311,10 +313,11 @@ class QuerySnapshots:
             splits = [split for split in overlapping if not split.is_searched_for(erased)]
             if not splits and all(one.erased_offsets is not None for one in live):
                 return
-            for partition in live:
-                await partition.find_erased()
-            for split in splits:
-                await self.run_in_thread(local, partial(split.find_erased, erased))
+            with local.history.pin():
+                for partition in live:
+                    await partition.find_erased()
+                for split in splits:
+                    await self.run_in_thread(local, partial(split.find_erased, erased))
 
     def _find_covered_tick(self, local: LocalTopic, ends: Sequence[int], known: Tick) -> Tick:
         """Return the newest tick whose cut is within `ends`, falling back to `known`.

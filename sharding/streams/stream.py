@@ -6,10 +6,10 @@ watermark are reported as this replica knows them. `parts.cluster_stream` extend
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Iterator, Sequence
-from contextlib import suppress
+from contextlib import aclosing, suppress
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, TypeVar, cast
 
 import numpy as np
 
@@ -46,6 +46,7 @@ from ..api.streams import (
 )
 from ..api.topics import Topic
 from ..errors import NotLeaderError, NotReplicatedHereError, TimedOutError, UnknownTopicError
+from ..files.registry import Pin
 from ..shards.event_time_rules import EventTimeRule
 from ..shards.shard_state import Chain
 from ..shards.write_split import WriteSplit
@@ -126,17 +127,22 @@ class TopicStream:
         await self._demand_watermark(consistency, is_final=query.complete is Complete.WATERMARK)
         named = list_named_columns(query)
         finality = choose_finality(query.complete, named)
-        found = await self.take_readable(query.span, consistency, after, finality)
-        try:
-            with without_waiting():
-                stream = EventsStream(found.view.reading, query)
-                batches = _iterate(list(stream))
-        except (WouldWaitError, DamagedRunError):
-            stream = await self._run_in_thread(lambda: EventsStream(found.view.reading, query))
-            batches = self._stream_batches(stream, found, query)
-        warnings = await self.warnings(named)
+        with self._local.history.pin() as pin:
+            found = await self.take_readable(pin, query.span, consistency, after, finality)
+            try:
+                with without_waiting():
+                    stream = EventsStream(found.view.reading, query)
+                    ready = list(stream)
+            except (WouldWaitError, DamagedRunError):
+                stream = await self._run_in_thread(lambda: EventsStream(found.view.reading, query))
+                ready = None
+            meta = self.make_metadata(found, query.span, await self.warnings(named))
+            if ready is None:
+                batches = await _keep_pinned(pin.share(), self._stream_batches(stream, found, query))
+            else:
+                batches = _iterate(ready)
         return EventsResult(
-            self.make_metadata(found, query.span, warnings),
+            meta,
             stream.schema,
             batches,
             cursor=lambda: stream.cursor if stream.is_truncated else None,
@@ -161,9 +167,10 @@ class TopicStream:
         self, span: TimeRange, *, consistency: Consistency = LINEARIZABLE, finality: Finality = Finality.NEVER
     ) -> StreamSnapshot:
         await self._demand_for_snapshot(consistency, finality)
-        found = await self.take_readable(span, consistency, None, finality)
-        meta = partial(self.make_metadata, found, span)
-        return StreamSnapshot(found.view.reading, meta, self.report_damage, self.warnings)
+        with self._local.history.pin() as pin:
+            found = await self.take_readable(pin, span, consistency, None, finality)
+            meta = partial(self.make_metadata, found, span)
+            return StreamSnapshot(found.view.reading, meta, self.report_damage, self.warnings, pin.share().release)
 
     def report_damage(self, error: Exception) -> Exception | None:
         return self._snapshots.report_damage(self._local, error)
@@ -173,19 +180,23 @@ class TopicStream:
     ) -> AggregateResult:
         await self._demand_watermark(consistency, is_final=query.complete is Complete.WATERMARK)
         named = list_named_columns(query)
-        found = await self.take_readable(query.span, consistency, after, choose_finality(query.complete, named))
-        try:
-            with without_waiting():
-                table = aggregate_table(found.view.reading, query)
-        # The retry in a thread also reports the damage.
-        except (WouldWaitError, DamagedRunError):
-            table = await self._run_in_thread(lambda: aggregate_table(found.view.reading, query))
+        with self._local.history.pin() as pin:
+            found = await self.take_readable(
+                pin, query.span, consistency, after, choose_finality(query.complete, named)
+            )
+            try:
+                with without_waiting():
+                    table = aggregate_table(found.view.reading, query)
+            # The retry in a thread also reports the damage.
+            except (WouldWaitError, DamagedRunError):
+                table = await self._run_in_thread(lambda: aggregate_table(found.view.reading, query))
         return AggregateResult(self.make_metadata(found, query.span, await self.warnings(named)), table)
 
     async def offsets(self, span: TimeRange, *, consistency: Consistency = LINEARIZABLE) -> OffsetsResult:
         await self._demand_watermark(consistency, is_final=False)
-        found = await self.take_readable(span, consistency, None, Finality.NO_ATTRIBUTES)
-        spans = await self._run_in_thread(lambda: compute_offset_spans(found.view, span))
+        with self._local.history.pin() as pin:
+            found = await self.take_readable(pin, span, consistency, None, Finality.NO_ATTRIBUTES)
+            spans = await self._run_in_thread(lambda: compute_offset_spans(found.view, span))
         return OffsetsResult(self.make_metadata(found, span), spans)
 
     async def describe_splits(self) -> list[SplitDescription]:
@@ -321,13 +332,16 @@ class TopicStream:
         return next(split for split in await self.describe_splits() if split.first_number <= number <= split.number)
 
     async def take_readable(
-        self, span: TimeRange, consistency: Consistency, after: str | None, finality: Finality
+        self, pin: Pin, span: TimeRange, consistency: Consistency, after: str | None, finality: Finality
     ) -> ReadableSnapshot:
+        """Take a snapshot, which stays readable until the caller releases its new `pin`."""
         offsets = None if after is None else self._parse_offsets(after)
         take = partial(
             self._streams.levels.take_snapshot, self._local, span, consistency, offsets, parse_sealed_ticks(after)
         )
-        return await self._streams.missing_schemas.take_snapshot(self._local, span, finality, take)
+        found = await self._streams.missing_schemas.take_snapshot(self._local, span, finality, take)
+        pin.narrow()
+        return found
 
     async def _demand_watermark(self, consistency: Consistency, *, is_final: bool) -> None:
         """Count a query as a reader. At a level that avoids round trips, only a final query waits for a tick."""
@@ -413,6 +427,20 @@ class TopicStream:
 
     async def _run_in_thread(self, work: Callable[[], T]) -> T:
         return await self._snapshots.run_in_thread(self._local, work)
+
+
+async def _keep_pinned(pin: Pin, items: AsyncGenerator[T]) -> AsyncGenerator[T]:
+    """Return a generator of the items that releases the pin when it ends or is closed, even before its first item."""
+
+    async def generate() -> AsyncGenerator[T | None]:
+        with pin:
+            yield None
+            async with aclosing(items):
+                async for item in items:
+                    yield item
+
+    await anext(started := generate())
+    return cast("AsyncGenerator[T]", started)
 
 
 async def _iterate(items: Sequence[T]) -> AsyncIterator[T]:

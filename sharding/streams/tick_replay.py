@@ -47,7 +47,10 @@ class TickReplay:
                 name = f"a run of topic {local.topic.name!r}"
                 raise NotReplicatedHereError(name, self.topics.other_holders(manifest))
             main = split.opened.main
-            ledger = await anyio.to_thread.run_sync(lambda: main.ledger_pages.read_after(after), limiter=self.limiter)
+            with local.history.pin():
+                ledger = await anyio.to_thread.run_sync(
+                    lambda: main.ledger_pages.read_after(after), limiter=self.limiter
+                )
             return select_needed_ticks(ledger.ticks, _late_counts(ledger), after)
         topic, history = local.topic, local.history
         live_ledger = local.ledger

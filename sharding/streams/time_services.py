@@ -15,7 +15,6 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from uuid import UUID
 
 import anyio
 import anyio.to_thread
@@ -25,15 +24,16 @@ from raft.interfaces import Role, RoleChange
 from raft.tasks import start_periodic, start_service
 from store.decoding.schema_cache import NO_SCHEMAS, SchemaCache
 from store.runs.columns import CACHE_BYTES_MAX, DecodedCache
-from store.runs.manifest import ManifestKey, SplitManifest
+from store.runs.manifest import SplitManifest
 
 from ..api.partitions import PartitionApi
 from ..api.streams import StreamApi
 from ..api.topics import Topic
 from ..cluster.catalog import ManifestRecord
 from ..errors import NotLeaderError, UnknownTopicIdError
+from ..files.collector import FileCollector
+from ..files.registry import FileRegistry, exports_folder
 from ..remote.service import RemoteService
-from ..runtime.orphan_files import OrphanFileSweeper
 from ..runtime.replica_calls import ReplicaCalls
 from ..shards.commands.append import Append
 from ..shards.commands.command import CommandPosition
@@ -55,20 +55,16 @@ from .missing_schemas import MissingSchemas
 from .outages import POLL_MS, OutageMonitor
 from .query_snapshots import QuerySnapshots
 from .record_samples import RecordSampler
-from .runs.cleanup import MovedRunCleaner
 from .runs.evictor import RunEvictor
 from .runs.expiry import RunExpiry
-from .runs.exported_files import exports_folder, files_to_search, make_export_filter
-from .runs.file_removal import FileRemover
-from .runs.historic_splits import HistoricSplit, TopicHistory, split_folder
-from .runs.leftover_runs import LeftoverRuns
+from .runs.exported_files import files_to_search
+from .runs.historic_splits import TopicHistory
+from .runs.local_runs import LocalRuns
 from .runs.merger import RunMerger
-from .runs.referenced_files import make_reference_filter
 from .runs.remote_runs import RemoteRuns
 from .runs.seal_runner import SealRunner
 from .runs.sealer import Sealer, SealingSettings
 from .runs.transfer import RunReplicator
-from .runs.unpublished_runs import UnpublishedRuns
 from .runs.uploader import RunUploader
 from .runs.write_split_cleanup import WriteSplitCleaner
 from .schema_lookup import BuiltInRegistry, SchemaLookup, SchemaRegistry
@@ -120,14 +116,14 @@ class TimeServices:
         self, node: TimeNode, settings: TimeSettings, remote: RemoteService, *, logger: logging.Logger
     ) -> None:
         self.is_started = False
-        self.exports_folder = exports_folder(settings.sealing.topics_folder)
         self._node = node
         self._is_read_only = settings.is_read_only
         self._cache = DecodedCache(settings.cache_bytes)
         self.column_cache = self._cache.columns
         decoded = DecodedBatchCache(settings.decoded_bytes)
         self.caches = self._cache, decoded.cache
-        self._topics_folder = settings.sealing.topics_folder
+        self.files = files = FileRegistry(settings.sealing.topics_folder)
+        self.exports_folder = exports_folder(files.topics_folder)
         queries = anyio.CapacityLimiter(settings.threads)
         # These threads spend much of their time waiting for the bucket.
         tiered_queries = anyio.CapacityLimiter(2 * settings.threads)
@@ -162,7 +158,7 @@ class TimeServices:
         self.copies = RunReplicator(
             node,
             topics,
-            self._topics_folder,
+            files,
             remote=self.remote_runs,
             on_copied=self._follow,
             limiter=anyio.CapacityLimiter(2),
@@ -174,7 +170,7 @@ class TimeServices:
             calls,
             self.copies,
             SealInputFetcher(topics, calls, decoded),
-            topics_folder=self._topics_folder,
+            files=files,
             run_merge=settings.sealing.run_merge,
             timeout_ms=settings.sealing.merge_timeout_ms,
             limiter=background,
@@ -193,47 +189,15 @@ class TimeServices:
         self.notifier = TimekeeperNotifier(node, topics, calls, self.timekeeper, self.sealer, logger=logger)
         self.expiry = RunExpiry(node, topics, progress, logger=logger)
         self._write_splits = WriteSplitCleaner(node, topics, logger=logger)
-        self.uploads = RunUploader(node, topics, self.copies, self.remote_runs, self._topics_folder, logger=logger)
-        self.removals = FileRemover(monotonic=time.monotonic, limiter=background, logger=logger)
+        self.uploads = RunUploader(node, topics, self.copies, self.remote_runs, self.files.topics_folder, logger=logger)
         self.run_merges = RunMerger(
-            node, topics, self.copies, self.sealer, self.removals, settings.sealing, progress=progress, logger=logger
+            node, topics, self.copies, self.sealer, files, settings.sealing, progress=progress, logger=logger
         )
         self.evictions = RunEvictor(
             node, topics, self.remote_runs, needs_space=lambda: self.run_merges.is_waiting_for_space, logger=logger
         )
-        self.moved_runs = MovedRunCleaner(
-            node,
-            topics,
-            self.copies,
-            self.removals,
-            self._topics_folder,
-            is_sealing=self.sealer.is_sealing,
-            logger=logger,
-        )
-        self.unpublished = UnpublishedRuns(node, topics, self.copies, self.removals, self._topics_folder, logger=logger)
-        self.leftovers = LeftoverRuns(
-            node,
-            topics,
-            self._topics_folder,
-            copies=self.copies,
-            sealer=self.sealer,
-            merges=self.run_merges,
-            removals=self.removals,
-        )
-        self.sweep = OrphanFileSweeper(
-            self._topics_folder,
-            lambda: make_reference_filter(topics.by_id.values(), self._is_arriving),
-            barrier=node.catalog_barrier,
-            limiter=background,
-            logger=logger,
-        )
-        self.exports_sweep = OrphanFileSweeper(
-            exports_folder(self._topics_folder),
-            lambda: make_export_filter(node.catalog.topics),
-            barrier=node.catalog_barrier,
-            limiter=background,
-            logger=logger,
-        )
+        self.local_runs = LocalRuns(node, topics, files, self.copies)
+        self.collector = FileCollector(files, self.local_runs, logger=logger)
         self.heap_trimmer = HeapTrimmer(background)
         self.snapshots = snapshots = QuerySnapshots(
             topics=topics,
@@ -310,19 +274,14 @@ class TimeServices:
         surplus = (split.manifest for one in histories for split in one.stored if not is_holder(split.manifest))
         return _sum_sizes(missing), _sum_sizes(unavailable), _sum_sizes(surplus)
 
-    def _is_arriving(self, manifest: SplitManifest) -> bool:
-        is_placed = manifest.topic_id in self._node.catalog.holders
-        is_wanted = self.topics.is_holder(manifest) if is_placed else not self.topics.is_evicted(manifest)
-        return is_wanted and not self.copies.is_local(manifest)
-
     def run_paths(self, topic_id: bytes) -> Sequence[Path]:
         """List a topic's run files, including those of Iceberg exports. Blocks. Raises: OSError."""
-        runs = find_paths(self._topics_folder / str(UUID(bytes=topic_id)), "*/*.parquet")
-        return [*runs, *files_to_search(exports_folder(self._topics_folder, topic_id), runs)]
+        runs = find_paths(self.files.get_folder(topic_id), "*/*.parquet")
+        return [*runs, *files_to_search(exports_folder(self.files.topics_folder, topic_id), runs)]
 
     def has_files(self, topic_id: bytes) -> bool:
         """Return whether this node stores any run of a topic, or a partial copy of one. Blocks. Raises: OSError."""
-        return bool(find_paths(self._topics_folder / str(UUID(bytes=topic_id)), "*/*") or self.run_paths(topic_id))
+        return bool(find_paths(self.files.get_folder(topic_id), "*/*") or self.run_paths(topic_id))
 
     def rebuild_index(self, topic_id: bytes) -> None:
         """Rebuild a topic's live index, after records were compacted or erased, or a missing schema has arrived."""
@@ -336,7 +295,8 @@ class TimeServices:
     async def start(self) -> None:
         """Start the background tasks that index local topics, and that tick and seal the topics this node leads."""
         self._outages.start()
-        await self.sealer.delete_stale_inputs()
+        if not self._is_read_only:
+            await self.collector.delete_stale_inputs()
         await self.copies.scan_local(
             SplitManifest.unpack(record.manifest)
             for topic_id in list(self._node.catalog.topics)
@@ -358,18 +318,16 @@ class TimeServices:
             ("sealing", self.sealer.run),
             ("expiry", self.expiry.run),
             ("write split cleanup", self._write_splits.run),
-            ("removals", self.removals.run),
             ("run merges", self.run_merges.run),
-            ("moved run cleanup", self.moved_runs.run),
-            ("unpublished runs", self.unpublished.run),
-            ("sweep", self.sweep.run),
-            ("export sweep", self.exports_sweep.run),
             ("heap trim", self.heap_trimmer.run),
             ("schemas", self.schemas.run),
             ("missing schemas", self._missing_schemas.run),
             ("staleness checks", self.levels.run),
         ):
             self._tasks.append(start_service(name, work))
+        if not self._is_read_only:
+            self._tasks.append(start_service("file collection", self.collector.run))
+            self._tasks.append(start_service("run hand-overs", self.collector.run_hand_overs))
         if (remote := self.remote_runs.service).storage.client is not None and not self._is_read_only:
             remote.lag_sources.append(self.uploads.measure_lag)
             self._tasks.append(start_periodic("run uploads", self.uploads.step))
@@ -435,6 +393,7 @@ class TimeServices:
         if removed := self._observed - self._node.shards.keys():
             self._observed -= removed
             for local in self.topics.by_id.values():
+                local.placement = None
                 indexed = () if local.live_index is None else local.live.local_partitions
                 if any(local.topic.shards[one.partition] in removed for one in indexed):
                     self.indexes.drop(local, self.topics.make_not_local_error(local.topic))
@@ -451,7 +410,8 @@ class TimeServices:
             return
         catalog = self._node.catalog
         manifests, uploaded = catalog.get_manifests(topic_id), catalog.remote.get_topic(topic_id).splits
-        placement = self.topics.list_remote_shards(topic), catalog.holders.get(topic_id), uploaded
+        holders = catalog.list_home_nodes(topic_id), catalog.holders.get(topic_id)
+        placement = self.topics.list_remote_shards(topic), holders, uploaded
         is_due = local is None or local.topic is not topic or not local.history.has_all(manifests)
         if is_due or local is None or local.placement != placement or (topic.is_live and local.live_index is None):
             self._update_topic(topic, manifests)
@@ -462,18 +422,16 @@ class TimeServices:
         topic = local.topic
         self.indexes.drop(local, UnknownTopicIdError(f"Topic {topic.name!r} was deleted."))
         self._views.forget(local)
-        self.copies.forget(topic.topic_id)
         self.sealer.forget(topic.topic_id)
         self._silences.forget(topic.topic_id)
-        runs = [run for split in local.history.forget() for run in split.opened.runs]
-        folder = self._topics_folder / str(UUID(bytes=topic.topic_id))
-        self.removals.add([folder, exports_folder(self._topics_folder, topic.topic_id)], runs)
+        local.history.forget()
+        self.files.rescan(topic.topic_id)
 
     def _update_topic(self, topic: StreamTopic, manifests: Mapping[int, ManifestRecord]) -> None:
         local = self.topics.by_id.get(topic.topic_id)
         if local is None:
             history = TopicHistory(
-                self._topics_folder,
+                self.files,
                 topic.topic_id,
                 self._cache,
                 self.schemas.registered,
@@ -486,16 +444,13 @@ class TimeServices:
             self.timekeeper.recheck(topic.topic_id)
         local.topic = topic
         self._silences.on_topic_changed(topic)
-        before, splits = local.history.known_manifests(), local.history.splits
         is_changed = local.history.follow(
             manifests,
             self.copies.is_local,
             uploaded=self._node.catalog.remote.get_topic(topic.topic_id).splits,
             is_assigned_whole=self.topics.is_assigned_whole(topic),
         )
-        replaced = self._remove_replaced(local.history, before, splits)
         if is_changed:
-            self._remove_evicted(local.history, splits)
             # A query that began before the newest split was published may still need its ticks.
             last = local.history.last_published
             local.copied_ticks = [
@@ -512,9 +467,6 @@ class TimeServices:
                             message="The live index disagrees with the runs and is being rebuilt. Retry."
                         ),
                     )
-            for split in {*local.history.splits}.difference(splits):
-                if split.manifest.number not in replaced and not (self._is_read_only or split.is_evicted):
-                    self.copies.request_cleanup(split.manifest)
         for manifest in local.history.published:
             self.schemas.request(manifest.missing_schemas)
         self._follow_holders(local)
@@ -529,49 +481,14 @@ class TimeServices:
         self.indexes.follow(local)
 
     def _follow_holders(self, local: LocalTopic) -> None:
-        """Fetch the runs that belong on this node, and hand over the individually placed ones that do not."""
+        """Fetch the runs that belong on this node, and report those that do not to the collector."""
         topic_id, is_holder = local.topic.topic_id, self.topics.is_holder
-        is_placed = topic_id in self._node.catalog.holders
-        if is_placed or self.topics.is_home(topic_id):
+        is_placed, is_home = topic_id in self._node.catalog.holders, self.topics.is_home(topic_id)
+        if is_placed or is_home:
             for manifest in filter(is_holder, local.history.missing):
                 self.copies.request_fetch(manifest)
-        if is_placed and not all(is_holder(one.manifest) for one in local.history.stored):
-            self.moved_runs.check_now()
-
-    def _remove_replaced(
-        self, history: TopicHistory, before: Mapping[ManifestKey, SplitManifest], splits: Sequence[HistoricSplit]
-    ) -> set[int]:
-        """Schedule the removal of the files of replaced or expired manifests, and return their split numbers.
-
-        `before` holds the previously known manifests, and `splits` those of them that were open on this node.
-        """
-        known = history.known_manifests()
-        numbers = {number for number, _ in known}
-        opened = {split.manifest.key: split.opened.runs for split in splits}
-        removed = [manifest for key, manifest in before.items() if key not in known]
-        for manifest in removed:
-            folder = split_folder(self._topics_folder, manifest.topic_id, manifest.number)
-            is_shared = manifest.number in numbers
-            # Replacement runs are stored in the folder of the last split that they replace, so that folder must stay.
-            paths = [folder / run.name for run in manifest.runs] if is_shared else [folder]
-            self.removals.add(paths, opened.get(manifest.key, ()))
-            if not is_shared:
-                self.copies.forget_split(manifest.topic_id, manifest.number)
-        return {manifest.number for manifest in removed}
-
-    def _remove_evicted(self, history: TopicHistory, before: Sequence[HistoricSplit]) -> None:
-        """Schedule the removal of the local runs of the splits that were not open as evicted ones `before`."""
-        opened = {split.manifest.key: split for split in before}
-        unopened: list[SplitManifest] = []
-        for manifest in () if self._is_read_only else (one.manifest for one in history.splits if one.is_evicted):
-            if (split := opened.get(manifest.key)) is None:
-                unopened.append(manifest)
-            elif not split.is_evicted:
-                self.copies.release(manifest)
-                delete = partial(self.copies.delete_evicted, [manifest])
-                self.removals.when_unused(split.opened.runs, delete, is_urgent=True)
-        if unopened:
-            self.removals.when_unused((), partial(self.copies.delete_evicted, unopened))
+        stored = self.files.get_open(topic_id).values() if is_placed or not is_home else ()
+        self.files.recheck(topic_id, [one.number for one in stored if not is_holder(one)])
 
     def _observe(self, shard: Shard) -> None:
         self._observed.add(shard.shard_id)

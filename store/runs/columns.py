@@ -307,6 +307,9 @@ class RunColumns:
         """Close the file and remove its entries from the cache."""
         self._cache.release(self._id)
         self._cache.remove_released()
+        self.release_descriptors()
+
+    def release_descriptors(self) -> None:
         self._reader.release()
         self._local.release()
 

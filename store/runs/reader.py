@@ -447,6 +447,10 @@ class RunFile:
         """Close the file and drop its cache entries. Only the owner may call this, when no query uses the run."""
         self._columns.close()
 
+    def release_descriptors(self) -> None:
+        """Close the file until it is read again. This is safe while queries use the run."""
+        self._columns.release_descriptors()
+
     @lazy_property
     def _footer(self) -> RunFooter:
         before_long_work()

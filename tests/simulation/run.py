@@ -32,6 +32,7 @@ from .admin_operations import ShardMover, TopicRecreator
 from .checkers import check
 from .client import Client, TransientError
 from .cluster import Cluster
+from .deletions import DeletionMonitor
 from .engines import ENGINES, SimulationStuckError
 from .faults import Nemesis
 from .history import History, PartitionKey
@@ -147,6 +148,7 @@ def _run_scenario(
         scenario = new_scenario(world, options, history, folder)
         stack.enter_context(scenario.cluster.files.patched())
         stack.enter_context(scenario.cluster.run_files.patched())
+        stack.enter_context(DeletionMonitor(scenario.cluster, folder).patched())
         stack.enter_context(scenario.patches())
         operator = world.new_loop("operator")
         task = operator.start(scenario.run())

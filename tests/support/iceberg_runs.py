@@ -12,7 +12,7 @@ from pyiceberg.catalog import Catalog
 from pyiceberg.manifest import DataFile
 from pyiceberg.table import Table
 
-from sharding.streams.runs.exported_files import exports_folder
+from sharding.files.registry import exports_folder
 from store.model.schema import Schema
 from store.runs.format import LATE_COLUMNS, record_schema
 from store.runs.manifest import RunKind

@@ -11,8 +11,7 @@ from uuid import UUID
 
 import click
 
-from sharding.streams.runs.exported_files import exports_folder
-from sharding.streams.runs.historic_splits import split_folder
+from sharding.files.registry import exports_folder, split_folder
 from sharding.topics.configs import is_compacted, makes_runs
 from store.extras import describe_extra
 

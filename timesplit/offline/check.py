@@ -21,9 +21,9 @@ from raft.storage.directory_swap import is_swap_unfinished
 from raft.storage.disk import LocalDisk
 from sharding.cluster.catalog import Catalog
 from sharding.cluster.offline_reader import find_pack_gaps, load_catalog
+from sharding.files.registry import split_folder
 from sharding.recovery.uploaded_packs import list_covered
 from sharding.shards.commands.command import CommandPosition, UnknownCommandError
-from sharding.streams.runs.historic_splits import split_folder
 from store.errors import DamagedPackError, DamagedRunError
 from store.jobs.verification import check_footers, check_pack, check_split, find_run_files
 from store.packs.directory import PackHistory

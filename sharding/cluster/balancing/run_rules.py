@@ -1,7 +1,7 @@
 """Places the sealed splits of topics with `history.replication=N` on nodes. Does no I/O.
 
 A move only changes a split's holders in the catalog. A new holder then copies the runs, and a former one deletes them
-once all holders have confirmed their copies (`streams.runs.cleanup`), so no plan can lose a run. In order of priority,
+once all holders have confirmed their copies (`files.rule`), so no plan can lose a run. In order of priority,
 the rules give each split N holders that are neither lost nor draining, and even out the use of the disks.
 """
 

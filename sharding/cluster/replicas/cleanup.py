@@ -12,7 +12,7 @@ replicas, without this node, as its committed configuration. Closing keeps the f
 A lost shard has no leader to confirm that. Its files are deleted once it has no topics (`Catalog.is_retired`).
 
 At startup every shard that is not assigned here is checked, because a crash may have left some of its files. Runs are
-deleted separately (`sharding.streams.runs.cleanup`).
+deleted separately (`sharding.files.collector`).
 """
 
 import asyncio

@@ -1,7 +1,7 @@
 """The nodes that still store data of a shard although they are no longer among its replicas.
 
 A node that a shard has left deletes its log, packs and runs only after the new replicas have everything
-(`cluster.replicas.cleanup`, `streams.runs.cleanup`), and a node that was replaced while it was down still has all of
+(`cluster.replicas.cleanup`, `files.collector`), and a node that was replaced while it was down still has all of
 them when it returns. No record says which nodes these are, so every other node is asked once a shard has moved.
 """
 
@@ -85,7 +85,7 @@ class FormerReplicas:
         if not (time := self._context.time).is_started:
             raise ClosingError("The node is still starting.")
         if not request.may_hold_runs and await anyio.to_thread.run_sync(time.has_files, request.topic_id):
-            time.moved_runs.check_now()
+            time.files.rescan(request.topic_id)
             return True
         for shard_id in request.shard_ids:
             # The log is deleted before the packs, so this order misses neither.
@@ -94,6 +94,6 @@ class FormerReplicas:
             if await self._context.packer.has_files(shard_id):
                 return True
             # A running seal of any topic may still link segments of the deleted log.
-            if any(shard_id in one for one in time.sealer.input_folders.values()):
+            if time.files.links_shard(shard_id):
                 return True
         return any(self._context.is_buffered(request.topic_id, *one) for one in request.erasures)

@@ -175,14 +175,14 @@ class HeldRuns:
         self._searches.put(key, search := self._searches.get(key) or _Search())
         search.requested_s = asyncio.get_running_loop().time()
         # Listed first, so that a file which gets its final name meanwhile is in one of the two listings.
-        temporary = await time.leftovers.list_doubtful_files(topic_id)
+        temporary = await time.local_runs.list_doubtful_files(topic_id)
         paths = await anyio.to_thread.run_sync(time.run_paths, topic_id)
         if unseen := [path for path in paths if path not in search.has_hits]:
             work = partial(self._search_files, search, request.erased, unseen)
             await self._work.poll("search runs for erased records", search, work, SEARCH_WAIT_S)
         searched = {path: search.has_hits[path] for path in paths if path in search.has_hits}
         await context.delete_exports(topic_id, dirty := [path for path in searched if searched[path]])
-        await time.leftovers.delete(topic_id, temporary, searched, is_history_clean=request.is_history_clean)
+        time.local_runs.discard(topic_id, temporary, searched, is_history_clean=request.is_history_clean)
         clean = context.name_runs(path for path in searched if not searched[path])
         return RunReport(clean, context.name_runs(dirty), bool(temporary or dirty) or len(searched) < len(paths))
 

@@ -31,7 +31,7 @@ class LocalFiles:
 
     async def _list_unsearchable(self, job: ErasureJob) -> set[Path]:
         packs = await self._packer.unlisted_files(job.shard, job.topic_id)
-        return packs | await self._time.leftovers.temporary_files(job.topic_id, job.shard.shard_id)
+        return packs | await self._time.files.list_temporary(job.topic_id, job.shard.shard_id)
 
     async def clean_packs(self, job: ErasureJob) -> Report:
         await self._search_packs(job)
@@ -91,7 +91,7 @@ class LocalFiles:
         job.unsearchable = job.temporary | await self._list_unsearchable(job) if job.had_hits else remaining
         job.had_hits = bool(job.state.residue or job.unsealed)
         await self._packer.delete_leftovers(shard, remaining & await self._packer.unlisted_files(shard, topic_id))
-        await self._time.leftovers.delete(topic_id, remaining, {path: bool(hits) for path, hits in job.runs.items()})
+        self._time.local_runs.discard(topic_id, remaining, {path: bool(hits) for path, hits in job.runs.items()})
         return Report(job.list_all_if(job.unsearchable))
 
     async def check_seals(self, job: ErasureJob) -> Report:

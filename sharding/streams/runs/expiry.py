@@ -1,7 +1,7 @@
 """Applies history retention (see `retention`) once a minute, on the leader of each topic's partition 0.
 
 Expired manifests are removed from the catalog. From then on, no query or view on any node includes their runs, and each
-node deletes its files (`file_removal`). View offsets do not change; only the log start of the views advances.
+node deletes its files (`sharding.files`). View offsets do not change; only the log start of the views advances.
 """
 
 import logging

@@ -9,15 +9,13 @@ run or the copy, and never ends between the two.
 """
 
 import re
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from pathlib import Path, PurePath
 from typing import Final, NamedTuple
 from uuid import UUID
 
 from oscompat.folders import find_paths
 
-EXPORTS_NAME: Final = "exports"
-"""The folder in a data directory that holds the data files of Iceberg tables."""
 UNFINISHED_SUFFIX: Final = ".tmp"
 _NAME: Final = re.compile(r"(\d+)-([^.]+)\.(part-)?(?:without-(\d+)-)?[0-9a-f]{32}\.parquet(\.tmp)?")
 
@@ -49,12 +47,6 @@ class ExportedName(NamedTuple):
         return f"{self.split}-{self.run_stem}.{'part-' if self.is_part else ''}{without}{token.hex}.parquet"
 
 
-def exports_folder(topics_folder: Path, topic_id: bytes | None = None) -> Path:
-    """Return the folder of one topic's exports, or of all."""
-    folder = topics_folder.parent / EXPORTS_NAME
-    return folder if topic_id is None else folder / str(UUID(bytes=topic_id))
-
-
 def files_to_search(folder: Path, runs: Sequence[Path]) -> list[Path]:
     """List a topic's exported files for an erasure, after its `runs` were listed. Blocks. Raises: OSError.
 
@@ -79,12 +71,6 @@ def delete_files(paths: Iterable[Path]) -> None:
     """Delete these files, ignoring missing ones. Blocks. Raises: OSError."""
     for path in paths:
         path.unlink(missing_ok=True)
-
-
-def make_export_filter(topic_ids: Iterable[bytes]) -> Callable[[PurePath], bool]:
-    """Return a test for paths under `exports/`: whether they belong to one of these topics."""
-    names = {str(UUID(bytes=topic_id)) for topic_id in topic_ids}
-    return lambda path: path.parts[0] in names
 
 
 def _is_same_file(path: Path, run: Path) -> bool:

@@ -13,7 +13,6 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from uuid import UUID
 
 import numpy as np
 
@@ -34,19 +33,16 @@ from store.query.undecoded_events import missing_in_run
 from store.runs.columns import DecodedCache
 from store.runs.erased_lookup import ErasuresByPartition, erased_offsets
 from store.runs.ledger_pages import PageFilter
-from store.runs.manifest import ManifestKey, SplitManifest
+from store.runs.manifest import SplitManifest
 from store.runs.reader import OpenSplit, open_split
 from store.runs.schema_evolution import EvolvedRun, adapt_run
 
 from ...api.backups import Origin
 from ...cluster.catalog import ManifestRecord
 from ...cluster.remote_catalog import RemoteObject, RemoteSplit
+from ...files.registry import FileRegistry, Pin
 from ..views.rank_ranges import RankRange
 from ..views.sealed_late_events import FIRST_LATE_SOURCE, SealedLateEvents
-
-
-def split_folder(topics_folder: Path, topic_id: bytes, number: int) -> Path:
-    return topics_folder / str(UUID(bytes=topic_id)) / str(number)
 
 
 def is_decoded_differently(manifest: SplitManifest, schema: Schema, registered: SchemaCache) -> bool:
@@ -268,7 +264,7 @@ class TopicHistory:
 
     def __init__(
         self,
-        topics_folder: Path,
+        files: FileRegistry,
         topic_id: bytes,
         cache: DecodedCache,
         registered: SchemaCache = NO_SCHEMAS,
@@ -281,7 +277,7 @@ class TopicHistory:
         self._uploaded: Mapping[int, RemoteSplit] = {}
         self._origin = (no_tick(0), no_totals(0)) if origin is None else (origin.last_tick.to_tick(), origin.totals())
         self._registered = registered
-        self._topics_folder = topics_folder
+        self._files = files
         self._topic_id = topic_id
         self._cache = cache
         self._known: Mapping[int, ManifestRecord] = {}
@@ -388,8 +384,7 @@ class TopicHistory:
         self._is_complete = [id(split.manifest) for split in splits] == [id(manifest) for manifest in self.published]
         if [id(split) for split in splits] == [id(split) for split in self.splits]:
             return self.sealed.number != sealed_before
-        # A query that still reads a replaced run keeps it open. The file is closed with the last reference.
-        self.splits = splits
+        self._set_splits(splits)
         self.last_evicted = next((split.manifest for split in reversed(splits) if split.is_evicted), None)
         self.damaged &= {split.manifest.number for split in splits}
         return True
@@ -429,21 +424,27 @@ class TopicHistory:
         is_here = row < len(self.splits) and self.splits[row].manifest.key == manifest.key
         return self.splits[row] if is_here and manifest.number not in self.damaged else None
 
-    def forget(self) -> Sequence[HistoricSplit]:
-        """Clear the history of a deleted topic and return its splits, which running queries may still be reading."""
-        splits, self.splits, self.published = self.splits, (), ()
-        return splits
+    def pin(self) -> Pin:
+        """Pin the local runs that are open now, and those that are opened until `Pin.narrow` is called."""
+        return self._files.pin(self._topic_id)
 
-    def release(self) -> Sequence[HistoricSplit]:
-        """Release and return the local splits of a topic that has moved away. The manifests remain known."""
-        stored, self.splits = self.stored, [split for split in self.splits if split.is_evicted]
-        self._is_complete &= not stored
-        return stored
+    def forget(self) -> None:
+        """Clear the history of a deleted topic."""
+        self.published = ()
+        self._set_splits(())
 
-    def release_split(self, split: HistoricSplit) -> None:
-        """Close a split that this node no longer holds."""
-        self.splits, self._is_complete = [one for one in self.splits if one is not split], False
-        self.damaged.discard(split.manifest.number)
+    def close_split(self, number: int) -> None:
+        """Close a split that this node no longer holds. Its manifest remains known."""
+        self._set_splits([one for one in self.splits if one.manifest.number != number])
+        self._is_complete = False
+        self.damaged.discard(number)
+
+    def _set_splits(self, splits: Sequence[HistoricSplit]) -> None:
+        # The traceback of a failed query may refer to a run for long, and an open file keeps its disk space.
+        for run in (run for split in {*self.splits}.difference(splits) for run in split.opened.runs):
+            run.release_descriptors()
+        self.splits = splits
+        self._files.set_open(self._topic_id, {one.manifest.number: one.manifest for one in self.stored})
 
     def find_sealed_end(self, partition: int) -> int | None:
         """Return the offset below which a partition is historic, or None if no historic split includes it."""
@@ -462,10 +463,6 @@ class TopicHistory:
                 part = manifest.parts[partition]
                 return min([part.carried_first, *(first for first, _ in part.intervals[:1])])
         return None
-
-    def known_manifests(self) -> dict[ManifestKey, SplitManifest]:
-        """Return the published manifests, and the replaced ones whose runs still serve queries on this node."""
-        return {one.key: one for one in (*self.published, *(split.manifest for split in self.splits))}
 
     def find_published(self, number: int) -> SplitManifest | None:
         row = bisect_left(self.published, number, key=lambda manifest: manifest.number)
@@ -487,7 +484,7 @@ class TopicHistory:
 
     def open_split(self, manifest: SplitManifest) -> HistoricSplit:
         """Return a new reader of a split's runs, which shares no search for erasures with others."""
-        folder = split_folder(self._topics_folder, self._topic_id, manifest.number)
+        folder = self._files.get_folder(self._topic_id, manifest.number)
         objects = self._list_evicted_objects(manifest)
         remote = [self._open_object(manifest, one) for one in objects]
         return HistoricSplit(folder, manifest, self._cache, self._registered, objects=objects, remote=remote)

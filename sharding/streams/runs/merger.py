@@ -8,7 +8,7 @@ Without merging, one split per hour would give 8,760 runs a year, each with a ma
 every start and query. A merge runs in its own process (`store.jobs.run_merge_job`) and starts only while nothing is
 being sealed. The replicas copy the result, and then the catalog replaces the inputs atomically. A merge whose input was
 dropped, deleted or merged by another node in the meantime therefore has no effect. Running queries keep the old files
-(`file_removal`).
+(`sharding.files`).
 
 Inputs that this node does not hold are fetched into a temporary folder first. A split that no node can supply is left
 out for a while, so that the others are still merged.
@@ -21,8 +21,8 @@ most a tenth longer.
 """
 
 import logging
-import shutil
 from collections.abc import Collection, Container, Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from itertools import groupby
 from math import ceil, inf
@@ -47,18 +47,20 @@ from store.runs.writer import make_folder
 
 from ...cluster.catalog_commands import ReplaceRuns
 from ...errors import SealingError, ShardingError
+from ...files.collector import reserve_for_job
+from ...files.names import make_run_names
+from ...files.registry import FileRegistry, Reservation
 from ...packs.compactor import FOREVER_MS, MERGED_COUNT, choose_merge_range
 from ...runtime.subprocess_jobs import run_in_subprocess
 from ...topics.configs import is_uploaded
 from ..local_topics import LocalTopics, StreamTopic, TimeNode
 from ..spread.progress import ProgressReader
 from .expiry import list_sealed_splits
-from .file_removal import FileRemover
-from .historic_splits import HistoricSplit, is_decoded_differently, split_folder
+from .historic_splits import HistoricSplit, is_decoded_differently
 from .retention import HistoryBounds, SealedSplit
-from .seal_job import FIRST_VERSION, AttemptNumbers
+from .seal_job import FIRST_VERSION
 from .sealer import Sealer, SealingSettings
-from .transfer import RUN_NAME, RunReplicator
+from .transfer import RunReplicator
 
 CHECK_S: Final = 60.0
 RUN_BYTES_MAX: Final = 1 << 30
@@ -107,7 +109,7 @@ class RunMerger:
         topics: LocalTopics,
         copies: RunReplicator,
         sealer: Sealer,
-        removals: FileRemover,
+        files: FileRegistry,
         settings: SealingSettings,
         *,
         progress: ProgressReader,
@@ -118,9 +120,8 @@ class RunMerger:
         self._copies = copies
         self._progress = progress
         self._sealer = sealer
-        self._removals = removals
+        self._files = files
         self._settings = settings
-        self._topics_folder = settings.topics_folder.absolute()
         self._logger = logger
         # Each topic's settings, manifests and known schemas at the last check that found nothing to do.
         self._checked: dict[bytes, tuple[StreamTopic, Sequence[SplitManifest], Mapping[SchemaId, SchemaKind]]] = {}
@@ -129,13 +130,9 @@ class RunMerger:
         self._backoffs: dict[bytes, _Backoff] = {}
         # The monotonic time until which a split is left out because its download failed, by topic id and key.
         self._unavailable_until_ms: dict[tuple[bytes, ManifestKey], int] = {}
-        # The temporary folders of the merges that are running, with their input.
-        self.scratch_folders: dict[Path, Sequence[SplitManifest]] = {}
         self._erasing = anyio.Lock()
         self._space_waiter_count = 0
         self._evicted_skipped_until_ms: dict[bytes, int] = {}
-        # The time in the file names of the last merge.
-        self._attempts = AttemptNumbers(node)
 
     @property
     def is_waiting_for_space(self) -> bool:
@@ -204,17 +201,14 @@ class RunMerger:
         if history.damaged or history.awaited or any(map(self._topics.is_holder, remote)):
             return False
         published, schema = history.published, topic.schema
-        if schema is not None and (
-            outdated := await anyio.to_thread.run_sync(
-                _find_newest_outdated,
-                [one for one in history.splits if one.manifest.key not in skipped],
-                remote,
-                schema,
-                self._topics.schemas.registered,
-            )
-        ):
-            await self._merge(topic, [outdated], schema=schema)
-            return True
+        if schema is not None:
+            splits = [one for one in history.splits if one.manifest.key not in skipped]
+            registered = self._topics.schemas.registered
+            with history.pin():
+                outdated = await anyio.to_thread.run_sync(_find_newest_outdated, splits, remote, schema, registered)
+            if outdated is not None:
+                await self._merge(topic, [outdated], schema=schema)
+                return True
         indexes = () if schema is None else schema.indexes
         available = [one for one in published if one.key not in skipped]
         if inputs := await self._choose_inputs(topic, published, skipped) or _find_newest_unindexed(available, indexes):
@@ -261,7 +255,7 @@ class RunMerger:
 
         `erased` has the erasures of remote partitions. Raises: ShardingError, StoreError, OSError, TimeoutError.
         """
-        if not self._sealer.has_removed_leftovers or (topic := self._topics.find_led(topic_id)) is None:
+        if not self._sealer.is_running or (topic := self._topics.find_led(topic_id)) is None:
             return
         chains = self._topics.find_local_chains(topic)
         local = {index: chain.erasures for index, chain in chains.items() if chain.erasures}
@@ -293,44 +287,29 @@ class RunMerger:
             reads_header_ids=schema is not None and schema.reads_header_ids,
             reads_lines=schema is not None and schema.reads_lines,
         )
-        manifest, lost = await self._write_runs(job)
-        assert manifest.numbers == range(inputs[0].numbers.start, inputs[-1].number + 1), (
-            "The merged split does not cover its inputs."
+        output = Reservation(
+            (topic.topic_id, inputs[-1].number), inputs[-1].version + 1, [job.main_name, job.late_name]
         )
-        files = [Path(job.folder) / one.name for one in manifest.runs]
-        if lost:
-            self._removals.add(files, ())
-            raise SealingError(
-                f"Values would lose their attributes, because the registry schemas {lost} are not available on this"
-                " node."
-            )
-        if not {one.key for one in inputs} <= {one.key for one in self._topics.get_history(topic).published}:
-            # An erasure may have replaced the input, and a copy would bring its records back to the replicas.
-            self._removals.add(files, ())
-            self._logger.info(
-                "Discarded a merge for topic %s, because its input runs were replaced in the meantime.", topic.name
-            )
-            return
-        self._copies.on_merged(manifest)
+        may_be_listed = False
+        # An input may be evicted during the merge.
+        pin = self._files.pin(topic.topic_id, {one.number: one for one in inputs})
         try:
-            current = self._topics.list_holders(inputs[-1])
-            holders = await self._copies.distribute(topic, manifest, current=current, to_all=not erased)
-        except SealingError:
-            self._removals.add(files, ())
-            raise
-        # If this call fails, the catalog may still have committed the change. If not, the sweep deletes the files.
-        is_replaced = await self._node.replace_runs(
-            ReplaceRuns(
-                topic.topic_id,
-                manifest.numbers.start,
-                manifest.number,
-                tuple(one.version for one in inputs),
-                manifest.pack(),
-                holders,
-            )
-        )
-        if not is_replaced:
-            self._removals.add(files, ())
+            async with self._files.reserve(output):
+                manifest = await self._write_runs(job, output)
+                # An erasure may have replaced the input, and a copy would bring its records back to the replicas.
+                if {one.key for one in inputs} <= {one.key for one in self._topics.get_history(topic).published}:
+                    self._files.add(manifest)
+                    current = self._topics.list_holders(inputs[-1])
+                    holders = await self._copies.distribute(topic, manifest, current=current, to_all=not erased)
+                    first, versions = manifest.numbers.start, tuple(one.version for one in inputs)
+                    command = ReplaceRuns(topic.topic_id, first, manifest.number, versions, manifest.pack(), holders)
+                    may_be_listed = True  # If the call fails, the catalog may still have committed the change.
+                    may_be_listed = await self._node.replace_runs(command)
+        finally:
+            pin.release()
+            if not may_be_listed:
+                self._files.discard(output.split, output.run_names)
+        if not may_be_listed:
             self._logger.info(
                 "Discarded a merge for topic %s, because the catalog no longer lists its input runs.", topic.name
             )
@@ -346,32 +325,29 @@ class RunMerger:
         log_args = len(inputs), manifest.numbers.start, manifest.number, topic.name, manifest.size_bytes
         self._logger.info("Merged %d runs (splits %d to %d) of topic %s into one of %d bytes.", *log_args)
 
-    async def _write_runs(self, job: RunMergeJob) -> tuple[SplitManifest, Sequence[SchemaId]]:
-        """Run a merge job, and return its manifest and the result of `_find_lost_schemas`."""
+    async def _write_runs(self, job: RunMergeJob, output: Reservation) -> SplitManifest:
         inputs = job.inputs
-        temporary = [job.scratch_name, f".{job.main_name}{INPUT_SUFFIX}"]
-        self._copies.expect(inputs[-1].topic_id, inputs[-1].number, [job.main_name, job.late_name, *temporary])
-        scratch, downloads = (Path(job.folder) / name for name in temporary)
+        scratch, downloads = (Path(job.folder) / one for one in (job.scratch_name, f".{job.main_name}{INPUT_SUFFIX}"))
         remote = [one for one in inputs if not self._topics.is_holder(one)]
-        # These references keep the files of an input that is evicted during the merge.
-        history = self._topics.get_history(self._topics.get(inputs[0].topic_id))
-        readers = [*map(history.find_split, inputs)]
-        self.scratch_folders |= dict.fromkeys((scratch, downloads), inputs)
         try:
-            job = await self._fetch_inputs(job, remote, downloads)
-            manifest = await self._run_job(job)
-            lost = () if job.schema_text is None else await self._find_lost_schemas(job, manifest)
+            async with reserve_for_job(self._files, replace(output, temporary=[scratch, downloads], inputs=inputs)):
+                job = await self._fetch_inputs(job, remote, downloads)
+                manifest = await self._run_job(job)
+                lost = () if job.schema_text is None else await self._find_lost_schemas(job, manifest)
         except StoreError:
             # An input may be damaged. If so, it is replaced with another replica's copy.
             for one in inputs:
                 self._copies.request_check(one)
             raise
-        finally:
-            if remote:
-                with anyio.CancelScope(shield=True):
-                    await anyio.to_thread.run_sync(partial(shutil.rmtree, downloads, ignore_errors=True))
-            del self.scratch_folders[scratch], self.scratch_folders[downloads], readers
-        return manifest, lost
+        assert manifest.numbers == range(inputs[0].numbers.start, inputs[-1].number + 1), (
+            "The merged split does not cover its inputs."
+        )
+        if lost:
+            raise SealingError(
+                f"Values would lose their attributes, because the registry schemas {lost} are not available on this"
+                " node."
+            )
+        return manifest
 
     async def _fetch_inputs(self, job: RunMergeJob, remote: Sequence[SplitManifest], downloads: Path) -> RunMergeJob:
         """Fetch the `remote` inputs, and return the job that reads them there. Raises: SealingError, OSError."""
@@ -442,15 +418,15 @@ class RunMerger:
         return sort_schema_ids(lost)
 
     def _make_job(self, inputs: Sequence[SplitManifest]) -> RunMergeJob:
-        folders = [str(split_folder(self._topics_folder, one.topic_id, one.number)) for one in inputs]
+        folders = [str(self._files.get_folder(one.topic_id, one.number)) for one in inputs]
         # A run with the name of its input would be deleted along with it.
-        attempt = self._attempts.take(after=_find_last_attempt(inputs))
+        main_name, late_name = make_run_names(self._files.take_attempt(self._node.node_id, self._node.now_ms(), inputs))
         return RunMergeJob(
             inputs=list(inputs),
             folders=folders,
             folder=folders[-1],
-            main_name=f"main-{attempt}.parquet",
-            late_name=f"late-1-{attempt}.parquet",
+            main_name=main_name,
+            late_name=late_name,
             schemas_folder=None
             if (schemas := self._topics.schemas.registered.folder) is None
             else str(schemas.absolute()),
@@ -468,12 +444,6 @@ class RunMerger:
         if (peers := self._node.peers) is None:
             return True
         return {*self._topics.list_home_nodes(topic)} <= {self._node.node_id, *map(int, peers.live_nodes())}
-
-
-def _find_last_attempt(manifests: Sequence[SplitManifest]) -> int:
-    """Return the highest attempt number in the names of the splits' runs, or 0."""
-    names = (RUN_NAME.fullmatch(run.name) for manifest in manifests for run in manifest.runs)
-    return max((int(name[2].removeprefix("-")) for name in names if name and name[2]), default=0)
 
 
 def _find_newest_outdated(

@@ -27,7 +27,7 @@ from store.runs.manifest import SplitManifest
 from ...errors import ShardingError
 from ...runtime.expiring_cache import ExpiringCache
 from ..local_topics import LocalTopics, StreamTopic, TimeNode
-from .seal_job import AttemptNumbers, SealPlan, SplitStart
+from .seal_job import SealPlan, SplitStart
 from .seal_runner import SealRunner
 
 # The number of a stream's splits whose runs may be in progress or wait for publication.
@@ -89,7 +89,6 @@ class ParallelSealer:
         self._backlogs: dict[bytes, _Backlog] = {}
         self._busy_nodes: set[int] = set()
         self._avoided = ExpiringCache[bool](AVOIDED_MAX, AVOID_S)
-        self._attempts = AttemptNumbers(node)
         self._tasks = TaskSet()
 
     async def stop(self) -> None:
@@ -183,7 +182,7 @@ class ParallelSealer:
 
     async def _run_job(self, topic: StreamTopic, job: _Job, node_id: int) -> SplitManifest | None:
         # An abandoned attempt may still deliver its runs, so no other attempt may use their names.
-        plan = job.plan.with_attempt(self._attempts.take())
+        plan = job.plan.with_attempt(self._runner.files.take_attempt(self._node.node_id, self._node.now_ms()))
         try:
             manifest = await self._runner.seal(topic, plan, node_id)
         except _EXPECTED_ERRORS as error:

@@ -1,15 +1,14 @@
-"""Prepares, runs and verifies the merge job that seals a split, and deletes the files that it leaves behind."""
+"""Prepares, runs and verifies the merge job that seals a split."""
 
 import shutil
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Final, NamedTuple, Self
+from typing import NamedTuple, Self
 
 import msgspec
 
-from oscompat.folders import find_paths
 from store.index.tick_emission import Totals
 from store.jobs.base import INPUT_SUFFIX
 from store.jobs.seal_job import AbortedTransaction, LogSlice, MergeJob
@@ -19,28 +18,15 @@ from store.runs.manifest import SplitManifest, TickValue, TotalsValue
 from store.worker import NICE
 
 from ...errors import SealingError
+from ...files.names import make_run_names
+from ...files.registry import split_folder
 from ...runtime.subprocess_jobs import run_in_subprocess
 from ...shards.history_reads import HistoryReader
 from ...shards.shard import Shard
 from ...shards.shard_state import Chain
-from ..local_topics import StreamTopic, TimeNode
-from .historic_splits import split_folder
+from ..local_topics import StreamTopic
 
 FIRST_VERSION = 1
-NODES_MAX: Final = 1 << 10
-
-
-class AttemptNumbers:
-    """Numbers for run names that are unique to this node, and higher than the Raft terms that other names contain."""
-
-    def __init__(self, node: TimeNode) -> None:
-        self._node = node
-        self._last_ms = 0
-
-    def take(self, after: int = 0) -> int:
-        """Return a number above all earlier ones and above `after`, even if the clock stands still or steps back."""
-        self._last_ms = max(self._node.now_ms(), self._last_ms + 1, after // NODES_MAX + 1)
-        return self._last_ms * NODES_MAX + self._node.node_id % NODES_MAX
 
 
 class SplitStart(NamedTuple):
@@ -84,11 +70,8 @@ class SealPlan(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
             and all(first <= carried for first, carried in zip(self.firsts, start.carried_firsts, strict=False))
         )
 
-    def name_run(self, stem: str) -> str:
-        return f"{stem}.parquet" if self.attempt is None else f"{stem}-{self.attempt}.parquet"
-
     def list_run_paths(self, topics_folder: Path, topic_id: bytes) -> list[Path]:
-        return [split_folder(topics_folder, topic_id, self.number) / self.name_run(one) for one in ("main", "late-1")]
+        return [split_folder(topics_folder, topic_id, self.number) / name for name in make_run_names(self.attempt)]
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,7 +83,7 @@ class SplitToSeal:
     chains: Mapping[int, tuple[Shard, Chain]]
 
     def make_job(self, topics_folder: Path, schemas_folder: Path | None = None) -> MergeJob:
-        """Build the merge job, and pin its input files with hard links until `release_input` is called.
+        """Build the merge job, and pin its input files with hard links in `input_folder`.
 
         A split may have many batches, so this belongs in a worker thread.
 
@@ -188,9 +171,8 @@ class _InputLinks:
     """Hard links to a merge's input, because under heavy load the log and packs may delete it before the merge ends."""
 
     def __init__(self, folder: Path) -> None:
-        # A node seals one split at a time, so existing links belong to a killed attempt, possibly of an earlier term.
-        for stale in find_paths(folder.parent, f".*{INPUT_SUFFIX}"):
-            shutil.rmtree(stale, ignore_errors=True)
+        # An earlier attempt of the same job may have left links.
+        shutil.rmtree(folder, ignore_errors=True)
         folder.mkdir(parents=True)
         self._folder = folder
         self._links: dict[Path, str] = {}
@@ -215,17 +197,6 @@ class _InputLinks:
             position = file.tell()
             file.write(body)
         return frame._replace(path=path, position=position)
-
-
-def delete_input_folders(topics_folder: Path) -> None:
-    """Delete the input links that killed seals have left. No seal may be running. Blocks. Raises: OSError."""
-    for folder in find_paths(topics_folder, f"*/*/.*{INPUT_SUFFIX}"):
-        shutil.rmtree(folder)
-
-
-def release_input(folder: Path) -> None:
-    """Delete a job's input folder. Blocks."""
-    shutil.rmtree(folder, ignore_errors=True)
 
 
 def _measure_evicted(shard: Shard, key: tuple[bytes, int], packs: PackIndex, first_offset: int, end_offset: int) -> int:
@@ -278,45 +249,3 @@ def verify(job: MergeJob, manifest: SplitManifest) -> None:
         size = (Path(job.folder) / run.name).stat().st_size
         if size != run.size_bytes:
             raise SealingError(f"Run {run.name} has {size} bytes, but its manifest says {run.size_bytes}.")
-
-
-@dataclass(frozen=True, slots=True)
-class PublishedFiles:
-    """The files of one topic that a cleanup must keep. `named` has the run names of each published split, by folder.
-
-    `is_shared` means that another attempt may be about to publish a split after `newest`, the last published one.
-    """
-
-    named: Mapping[str, set[str]]
-    newest: int
-    is_shared: bool
-
-    def may_be_published(self, folder: str) -> bool:
-        return self.is_shared and folder.isdecimal() and int(folder) > self.newest
-
-
-def remove_leftovers(topic_folders: Sequence[Path], listed: Mapping[str, PublishedFiles]) -> None:
-    """Delete the files of deleted topics and unpublished attempts. No merge or copy may be running.
-
-    `listed` has every topic in the catalog, by folder name. It must be newer than `topic_folders`, or the runs of a
-    new topic would be mistaken for those of a deleted one.
-    """
-    for topic_folder in topic_folders:
-        if (topic := listed.get(topic_folder.name)) is None:
-            shutil.rmtree(topic_folder)
-            continue
-        for folder in topic_folder.iterdir():
-            files = topic.named.get(folder.name)
-            if topic.is_shared and (files is not None or topic.may_be_published(folder.name)):
-                # `RunReplicator` cleans up published splits, because it knows which files are being copied into them.
-                continue
-            remove_unlisted(folder, files or ())
-            if not files:
-                folder.rmdir()
-
-
-def remove_unlisted(folder: Path, names: Container[str]) -> None:
-    """Delete every entry of a split's folder that is not in `names`, such as the files of failed attempts."""
-    for path in folder.iterdir():
-        if path.name not in names:
-            shutil.rmtree(path) if path.is_dir() else path.unlink()

@@ -12,14 +12,14 @@ and the holders copy the runs before the manifest is published (`transfer`). Oth
 (`parallel_sealer`). A deposed leader and its successor may seal the same split concurrently. Their runs have different
 names, and the compare-and-set picks the winner.
 
-No state survives a restart: a closed split without a manifest is sealed again from the start. Files that no manifest
-lists are deleted once their split is published, or at startup if no other node could be about to publish them.
+No state survives a restart: a closed split without a manifest is sealed again from the start.
 """
 
 import asyncio
 import logging
 from collections import Counter, deque
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -43,6 +43,7 @@ from ...errors import (
     TimedOutError,
     UnknownTopicIdError,
 )
+from ...files.registry import Reservation
 from ...shards.commands.ticks import ForgetTicks
 from ...shards.write_split import WriteSplit
 from ..blocking_transaction import find_blocking_transaction
@@ -50,7 +51,7 @@ from ..local_topics import LocalTopics, StreamTopic, TimeNode
 from ..spread.progress import PartitionProgress, ProgressReader, TopicProgress
 from ..watermark_timekeeper import TickRequest, Timekeeper
 from .parallel_sealer import ParallelSealer
-from .seal_job import FIRST_VERSION, PublishedFiles, SealPlan, SplitStart, delete_input_folders, remove_leftovers
+from .seal_job import FIRST_VERSION, SealPlan, SplitStart
 from .seal_runner import MergeRunner, SealRunner
 from .tiered_space import TieredSpace
 from .transfer import RunReplicator
@@ -125,7 +126,7 @@ class Sealer:
         self._settings = settings
         self._limiter = limiter
         self._logger = logger
-        self._topics_folder = settings.topics_folder.absolute()
+        self._files = runner.files
         self._parallel = ParallelSealer(
             node, topics, runner, self._plan_ahead, check_ms=settings.check_ms, limiter=limiter, logger=logger
         )
@@ -150,7 +151,6 @@ class Sealer:
         self._merged: dict[tuple[bytes, int], SplitManifest] = {}
         self._changed = anyio.Event()
         self._is_running = False
-        self.input_folders = runner.input_folders
         self.space = TieredSpace(node, topics)
 
     @property
@@ -159,8 +159,8 @@ class Sealer:
         return self._failures
 
     @property
-    def has_removed_leftovers(self) -> bool:
-        """Whether the startup cleanup is done. Until then, it may delete any new file that no manifest lists."""
+    def is_running(self) -> bool:
+        """False until the catalog has caught up after a start. Before that, a new run could get a published name."""
         return self._is_running
 
     def set_urgency(self, *, is_urgent: bool) -> None:
@@ -182,7 +182,7 @@ class Sealer:
         return topic_id == self._runner.topic_id and last is not None and self._runner.split_number <= last.number
 
     def is_busy(self, topic_id: bytes) -> bool:
-        """Return whether any seal is merging, the topic has splits to seal, or the startup cleanup is not done."""
+        """Return whether any seal is merging, the topic has splits to seal, or the sealer is not running yet."""
         return not self._is_running or self._runner.is_busy or topic_id in self._sealing
 
     def on_append(self, split: WriteSplit) -> None:
@@ -203,16 +203,9 @@ class Sealer:
     def on_tick(self, topic_id: bytes) -> None:
         self._ticked.add(topic_id)
 
-    async def delete_stale_inputs(self) -> None:
-        """Delete the input links of earlier processes, before this node seals or reports on erasures.
-
-        They link whole log segments, which also hold other topics' records. Raises: OSError.
-        """
-        await anyio.to_thread.run_sync(delete_input_folders, self._topics_folder, limiter=self._limiter)
-
     async def run(self) -> None:
-        """Clean up leftover files, then cut and seal splits until cancelled."""
-        await self._clean_up()
+        """Cut and seal splits until cancelled."""
+        await self._wait_for_catalog()
         try:
             async with anyio.create_task_group() as tasks:
                 self._is_running = self._runner.is_serving = True
@@ -372,7 +365,7 @@ class Sealer:
         self._notify()
 
     def forget(self, topic_id: bytes) -> None:
-        """Drop the state of a deleted topic. A running merge is not published, and the next sweep deletes its files."""
+        """Drop the state of a deleted topic. A running merge is not published."""
         self._since_ms.pop(topic_id, None)
         self._grown_ms.pop(topic_id, None)
         self._too_small.pop(topic_id, None)
@@ -564,10 +557,15 @@ class Sealer:
             del self._merged[other]
         if (manifest := self._merged.get(key)) is None:
             manifest = self._merged[key] = await self._merge_split(topic, number)
-        holders = await self._copies.distribute(topic, manifest)
-        if not await self._node.publish_run(
-            UUID(bytes=topic.topic_id), number, FIRST_VERSION, manifest.pack(), holders
-        ):
+        async with self._files.reserve(Reservation.from_manifest(manifest)):
+            if not self._files.has_runs(manifest):
+                del self._merged[key]
+                return  # The runs could not be published for a while, and were deleted. The caller starts again.
+            holders = await self._copies.distribute(topic, manifest)
+            is_published = await self._node.publish_run(
+                UUID(bytes=topic.topic_id), number, FIRST_VERSION, manifest.pack(), holders
+            )
+        if not is_published:
             # Another node published the split, or the topic was deleted. The caller checks the catalog again.
             self._logger.info(
                 "Skipped split %d of topic %s: another node has published it, or the topic was deleted.",
@@ -608,7 +606,6 @@ class Sealer:
             self._parallel.follow(topic := self._topics.get(topic.topic_id), plan)
             manifest = await self._runner.seal(topic, plan, self._node.node_id)
         await self._compare_with_live(manifest)
-        self._copies.on_merged(manifest)
         return manifest
 
     async def _plan_ahead(self, topic: StreamTopic, number: int, start: SplitStart) -> SealPlan | None:
@@ -643,19 +640,9 @@ class Sealer:
             ticks=[*map(TickValue.of, ticks)],
             firsts=firsts,
             ends=_get_split_ends(partitions, number),
-            attempt=self._topics.get_local_partition(topic, 0)[0].term if self._may_race(topic) else None,
+            attempt=self._topics.get_local_partition(topic, 0)[0].term if self._topics.may_race(topic) else None,
             use_microseconds=self._node.may_use(MICROSECONDS_FROM),
         )
-
-    def _may_race(self, topic: StreamTopic) -> bool:
-        """Return whether another attempt to seal the same split may still be published.
-
-        It may come from a replica, or from the node that the topic has moved from. If the catalog has other members, it
-        may also come from this node's previous process, whose command can commit after the restart.
-        """
-        catalog = self._node.catalog
-        record = catalog.shards.get(topic.shards[0])
-        return record is not None and (len(record.replicas) > 1 or record.version > 0 or len(catalog.nodes) > 1)
 
     async def _compare_with_live(self, manifest: SplitManifest) -> None:
         """Check that the new runs have the same event counts that the views have served. Raises: SealingError."""
@@ -681,37 +668,11 @@ class Sealer:
         self._changed.set()
         self._changed = anyio.Event()
 
-    async def _clean_up(self) -> None:
-        """Delete the files that earlier processes left behind, once this node's catalog is up to date."""
-        folders = await anyio.to_thread.run_sync(lambda: list(self._topics_folder.glob("*")), limiter=self._limiter)
+    async def _wait_for_catalog(self) -> None:
         while True:
-            try:
-                await self._node.catalog_barrier()
-            except ShardingError as error:
-                self._logger.debug("Leftover files are kept until the catalog is reachable: %s", error)
-                await anyio.sleep(self._settings.retry_ms / 1000)
-            else:
-                break
-        await anyio.to_thread.run_sync(remove_leftovers, folders, self._list_published(), limiter=self._limiter)
-
-    def _list_published(self) -> dict[str, PublishedFiles]:
-        """Return the published files of every topic, by topic folder name."""
-        return {
-            str(UUID(bytes=topic.topic_id)): PublishedFiles(
-                _run_names(self._topics.get_history(topic).known_manifests().values()),
-                newest=-1 if (last := self._topics.get_history(topic).last_published) is None else last.number,
-                is_shared=self._may_race(topic),
-            )
-            for topic in self._topics.all()
-        }
-
-
-def _run_names(manifests: Iterable[SplitManifest]) -> dict[str, set[str]]:
-    """Group by split folder. Replaced runs serve queries until their successors are here, and may share a folder."""
-    names: dict[str, set[str]] = {}
-    for manifest in manifests:
-        names.setdefault(str(manifest.number), set()).update(run.name for run in manifest.runs)
-    return names
+            with suppress(ShardingError):
+                return await self._node.catalog_barrier()
+            await anyio.sleep(self._settings.retry_ms / 1000)
 
 
 def _get_split_ends(partitions: Sequence[PartitionProgress], number: int) -> list[int]:

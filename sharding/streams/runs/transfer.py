@@ -10,17 +10,12 @@ can supply an uploaded run, it comes from the bucket.
 """
 
 import logging
-import os
-import re
-import shutil
 from collections import OrderedDict, deque
 from collections.abc import Callable, Iterable, Sequence
-from contextlib import suppress
 from functools import partial
 from itertools import filterfalse
 from pathlib import Path
 from typing import Final
-from uuid import UUID
 
 import anyio
 import anyio.to_thread
@@ -35,24 +30,18 @@ from store.runs.writer import compute_sha256, make_folder, sync_folder
 
 from ...cluster.catalog import HolderRecord
 from ...errors import RemoteStorageError, SealingError
+from ...files.names import RUN_NAME, make_part_name
+from ...files.registry import FileRegistry, Reservation
 from ...runtime.download import RemoteFile, read_chunk
 from ...runtime.rpc import Call, CallFailedError
 from ...runtime.rpc_codecs import EMPTY, RAW
 from ..local_topics import LocalTopics, StreamTopic, TimeNode
-from .exported_files import exports_folder
-from .historic_splits import split_folder
 from .remote_runs import RemoteRuns
-from .seal_job import FIRST_VERSION, remove_unlisted
 
 # The deadline of a copy is the timeout of its call, plus the time that it takes at 10 MB/s.
 COPY_BYTES_PER_MS = 10_000
 RETRY_S = 1.0
 RETRY_MAX_S = 30.0
-PART_SUFFIX = ".part"
-
-RUN_NAME = re.compile(r"(main|late-\d{1,9})(-\d{1,18})?\.parquet")
-
-SplitKey = tuple[bytes, int]
 
 
 class FetchRun(msgspec.Struct, array_like=True, frozen=True):
@@ -81,13 +70,13 @@ COPY_SPLIT: Final = Call(49, CopySplit, EMPTY, timeout_ms=30_000, is_idempotent=
 
 
 class RunReplicator:
-    """Copies runs between replicas, tracks which runs are on this node, and fetches missing or damaged ones."""
+    """Copies runs between replicas, and fetches missing or damaged ones."""
 
     def __init__(  # noqa: PLR0913 - one parameter per dependency
         self,
         node: TimeNode,
         topics: LocalTopics,
-        topics_folder: Path,
+        files: FileRegistry,
         *,
         remote: RemoteRuns,
         on_copied: Callable[[], None],
@@ -99,24 +88,14 @@ class RunReplicator:
         self._node = node
         self._remote = remote
         self._rpc = node.rpc
-        self._topics_folder = topics_folder
+        self._files = files
         self._on_copied = on_copied
         self._limiter = limiter
         self._logger = logger
-        # The names of the complete runs on this node, by (topic id, split number).
-        self._local_runs: dict[SplitKey, frozenset[str]] = {}
         self._to_fetch: deque[SplitManifest] = deque()
         self._to_verify: OrderedDict[tuple[bytes, ManifestKey], SplitManifest] = OrderedDict()
-        self._to_clean: deque[SplitManifest] = deque()
-        self._locks: dict[SplitKey, anyio.Lock] = {}
-        # The names of files that will replace the runs of a published split.
-        self._expected: dict[SplitKey, set[str]] = {}
-        # Topics whose files are being removed.
-        self._deleting: set[bytes] = set()
         self._wake = anyio.Event()
         self.repaired_count = 0
-        # The part files of the copies that are in progress, which may not exist yet.
-        self.part_files: set[Path] = set()
         # The topic ids and keys of the manifests whose last fetch failed.
         self.unavailable: set[tuple[bytes, ManifestKey]] = set()
 
@@ -126,10 +105,7 @@ class RunReplicator:
 
     def is_local(self, manifest: SplitManifest) -> bool:
         """Return whether all runs of a split are on this node. A standalone node always assumes that they are."""
-        if self._rpc.is_standalone:
-            return True
-        names = self._local_runs.get((manifest.topic_id, manifest.number), frozenset())
-        return names.issuperset(run.name for run in manifest.runs)
+        return self._rpc.is_standalone or self._files.has_runs(manifest)
 
     async def scan_local(self, manifests: Iterable[SplitManifest]) -> None:
         """Register the runs that exist with the right name and size, and queue them for a SHA-256 check."""
@@ -144,26 +120,8 @@ class RunReplicator:
             return [one for one in unknown if all(_has_size(self._path(one, run), run) for run in one.runs)]
 
         for manifest in await anyio.to_thread.run_sync(find_present, limiter=self._limiter):
-            self._mark_local(manifest)
+            self._files.add(manifest)
             self.request_check(manifest)
-
-    def on_merged(self, manifest: SplitManifest) -> None:
-        """Register runs that this node has just written and verified."""
-        self._mark_local(manifest)
-        published = self._find_published(manifest)
-        if published is not None and published.version >= manifest.version and published != manifest:
-            # Another node published first, and the cleanup for that has already run, so repeat it.
-            self.request_cleanup(published)
-
-    def on_merge_failed(self, topic_id: bytes, number: int) -> None:
-        """Clean up after a failed merge, which may have failed because another node published the split first."""
-        local = self._topics.find_local(topic_id)
-        if local is not None and (published := local.history.find_published(number)) is not None:
-            self.request_cleanup(published)
-
-    def expect(self, topic_id: bytes, number: int, names: Iterable[str]) -> None:
-        """Protect files that are being created for a published split from being deleted as leftovers."""
-        self._expected.setdefault((topic_id, number), set()).update(names)
 
     def request_fetch(self, manifest: SplitManifest) -> None:
         """Queue a published split so that its missing runs are fetched."""
@@ -207,92 +165,6 @@ class RunReplicator:
         for split in local.history.stored if local is not None else ():
             has_others |= self.request_check(split.manifest)
         return has_others
-
-    def request_cleanup(self, manifest: SplitManifest) -> None:
-        """Queue the deletion of the files that other attempts left in a published split's folder."""
-        if not self._rpc.is_standalone:
-            self._to_clean.append(manifest)
-            self._wake.set()
-
-    def forget(self, topic_id: bytes) -> None:
-        """Drop all state about a topic that was deleted or has moved away."""
-        for table in (self._local_runs, self._locks, self._expected):
-            for key in [key for key in table if key[0] == topic_id]:
-                del table[key]
-
-    def forget_split(self, topic_id: bytes, number: int) -> None:
-        """Drop all state about a split whose runs are no longer kept."""
-        self._local_runs.pop((topic_id, number), None)
-        self._locks.pop((topic_id, number), None)
-        self._expected.pop((topic_id, number), None)
-
-    async def discard(self, topic_id: bytes, path: Path) -> None:
-        """Delete an unpublished entry of a split's folder, unless that split is being copied. Raises: OSError."""
-        key = topic_id, int(path.parent.name)
-        lock = self._locks.setdefault(key, anyio.Lock())
-        if lock.locked():
-            return
-        async with lock:
-            if key in self._local_runs:
-                self._local_runs[key] -= {path.name}
-            await anyio.to_thread.run_sync(_delete, path, limiter=self._limiter)
-        self._logger.info("Deleted the leftover file %s, which may have held erased records.", path)
-
-    async def delete_moved_topic(self, topic_id: bytes) -> bool:
-        """Delete all files of a topic that has moved to other nodes, and return whether they were deleted.
-
-        Nothing is deleted if the topic has come back in the meantime. The local files may then be the only copy, even
-        if it has moved away again.
-        """
-        if self._topics.is_home(topic_id) or any(key[0] == topic_id for key in self._local_runs):
-            return False
-        # A split may have been placed here, or be arriving.
-        is_copying = any(key[0] == topic_id and lock.locked() for key, lock in self._locks.items())
-        if is_copying or topic_id in self._node.catalog.holders:
-            return False
-        self.forget(topic_id)
-        self._deleting.add(topic_id)
-        remove = partial(shutil.rmtree, ignore_errors=True)
-        try:
-            # Exported files go too, because later erasures are not applied on this node.
-            for folder in (
-                self._topics_folder / str(UUID(bytes=topic_id)),
-                exports_folder(self._topics_folder, topic_id),
-            ):
-                await anyio.to_thread.run_sync(remove, folder, limiter=self._limiter)
-        finally:
-            self._deleting.discard(topic_id)
-        return True
-
-    def release(self, manifest: SplitManifest) -> None:
-        """Stop counting a split's runs as local. `delete_released` deletes them unless they are needed again."""
-        key = manifest.topic_id, manifest.number
-        if remaining := self._local_runs.pop(key, frozenset()).difference(manifest.sha256):
-            self._local_runs[key] = remaining
-
-    async def delete_released(self, manifest: SplitManifest) -> None:
-        async with self._locks.setdefault((manifest.topic_id, manifest.number), anyio.Lock()):
-            if not self.is_local(manifest):
-                await anyio.to_thread.run_sync(_delete_runs, self._list_paths(manifest), limiter=self._limiter)
-
-    async def delete_evicted(self, manifests: Sequence[SplitManifest]) -> None:
-        """Delete this node's copies of evicted splits, including those that are still being fetched."""
-        locks = ((one, self._locks.get((one.topic_id, one.number))) for one in manifests)
-        busy = [one for one, lock in locks if lock is not None and lock.locked()]
-        stored = await anyio.to_thread.run_sync(self.select_stored, manifests, limiter=self._limiter)
-        for manifest in [*stored, *busy]:
-            async with self._locks.setdefault((manifest.topic_id, manifest.number), anyio.Lock()):
-                self.release(manifest)
-                await anyio.to_thread.run_sync(_delete_runs, self._list_paths(manifest), limiter=self._limiter)
-
-    def select_stored(self, manifests: Iterable[SplitManifest]) -> list[SplitManifest]:
-        """Return the manifests of which this node has any run or part file. This blocks."""
-        return [one for one in manifests if any(map(os.path.exists, self._list_paths(one)))]
-
-    def _list_paths(self, manifest: SplitManifest) -> list[Path]:
-        """Return the paths of a split's runs and of their part files."""
-        folder = split_folder(self._topics_folder, manifest.topic_id, manifest.number)
-        return [folder / name for run in manifest.runs for name in (run.name, make_part_name(run))]
 
     async def download(self, manifest: SplitManifest, folder: Path) -> None:
         """Fetch a temporary copy of a split's runs into `folder`. Raises: SealingError, OSError."""
@@ -351,14 +223,12 @@ class RunReplicator:
             )
 
     async def run(self) -> None:
-        """Verify, clean up and fetch the queued splits until cancelled."""
+        """Verify and fetch the queued splits until cancelled."""
         delay_s = RETRY_S
         while True:
             self._wake = anyio.Event()
             while self._to_verify:
                 await self._check(self._to_verify.popitem(last=False)[1])
-            while self._to_clean:
-                await self._remove_others(self._to_clean.popleft())
             failed: list[SplitManifest] = []
             while self._to_fetch:
                 manifest = self._to_fetch.popleft()
@@ -408,49 +278,33 @@ class RunReplicator:
         self._logger.error(
             "Run %s of split %d is damaged and will be fetched again from another copy.", name, manifest.number
         )
-        self._local_runs.pop((manifest.topic_id, manifest.number), None)
+        self._files.invalidate(manifest)
         if (local := self._topics.by_id.get(manifest.topic_id)) is not None:
             local.history.on_damaged(manifest.number)
         self.request_fetch(manifest)
 
-    async def _remove_others(self, manifest: SplitManifest) -> None:
-        if not self._is_needed(manifest):
-            return
-        lock = self._locks.setdefault((manifest.topic_id, manifest.number), anyio.Lock())
-        async with lock:
-            folder = split_folder(self._topics_folder, manifest.topic_id, manifest.number)
-            expected = self._expected.get((manifest.topic_id, manifest.number), set[str]())
-            names = expected.union(run.name for run in manifest.runs)
-            try:
-                await anyio.to_thread.run_sync(remove_unlisted, folder, names, limiter=self._limiter)
-            except OSError as error:
-                self._logger.debug("Cannot delete leftover files in %s: %s", folder, error)
-
     async def _fetch(self, manifest: SplitManifest, sources: Sequence[int]) -> None:
         """Fetch every run of a split that is missing or damaged on this node. Raises: SealingError, OSError."""
-        lock = self._locks.setdefault((manifest.topic_id, manifest.number), anyio.Lock())
-        async with lock:
-            if manifest.topic_id in self._deleting:
-                raise SealingError("The topic's old files are still being deleted on this node.")
-            folder = split_folder(self._topics_folder, manifest.topic_id, manifest.number)
+        folder = self._files.get_folder(manifest.topic_id, manifest.number)
+        parts = [folder / make_part_name(run.name, run.sha256) for run in manifest.runs]
+        async with self._files.reserve(Reservation.from_manifest(manifest, parts)):
             await anyio.to_thread.run_sync(make_folder, folder, limiter=self._limiter)
             for run in manifest.runs:
                 path = folder / run.name
                 if not await anyio.to_thread.run_sync(_is_intact, path, run, limiter=self._limiter):
                     await self._fetch_run(manifest, run, path, sources)
-            self._mark_local(manifest)
+            self._files.add(manifest)
 
     async def _fetch_run(
         self, manifest: SplitManifest, run: RunDescription, path: Path, sources: Sequence[int]
     ) -> None:
-        part = path.with_name(make_part_name(run))
+        part = path.with_name(make_part_name(run.name, run.sha256))
         problem: Exception | str = "no other node has the topic"
         pulls = [partial(self._pull, one, manifest, run) for one in sources if one != self._rpc.node_id]
         if (uploaded := self._topics.find_uploaded(manifest)) is not None:
             download = partial(self._remote.download, uploaded.objects[manifest.runs.index(run)])
             pulls = [download] if uploaded.is_evicted else [*pulls, download]
         for pull in pulls:
-            self.part_files.add(part.absolute())
             try:
                 await pull(part)
                 await anyio.to_thread.run_sync(_commit_part, part, path, run, limiter=self._limiter)
@@ -458,8 +312,6 @@ class RunReplicator:
                 problem = error
             else:
                 return
-            finally:
-                self.part_files.discard(part.absolute())
         raise SealingError(f"Cannot copy run {run.name} of split {manifest.number}: {problem}")
 
     async def _pull(self, source: int, manifest: SplitManifest, run: RunDescription, part: Path) -> None:
@@ -471,7 +323,7 @@ class RunReplicator:
         # Accept only run names, so that a peer cannot read other files on this node.
         if not RUN_NAME.fullmatch(request.name) or len(request.topic_id) != 16 or request.number < 0:
             raise CallRefusedError("InvalidRequestError", f"{request.name!r} is not the name of a run.")
-        path = split_folder(self._topics_folder, request.topic_id, request.number) / request.name
+        path = self._files.get_folder(request.topic_id, request.number) / request.name
         return await read_chunk("run", path, request.position, request.length, self._limiter)
 
     async def _on_copy(self, caller: int, request: CopySplit) -> None:
@@ -492,8 +344,6 @@ class RunReplicator:
             raise CallRefusedError("SealingError", f"Split {manifest.number} is already published with other runs.")
         if any(not RUN_NAME.fullmatch(run.name) for run in manifest.runs):
             raise CallRefusedError("InvalidRequestError", "The manifest contains an invalid run name.")
-        if manifest.version > FIRST_VERSION:
-            self.expect(manifest.topic_id, manifest.number, [run.name for run in manifest.runs])
         try:
             await self._fetch(manifest, [caller])
         except (SealingError, OSError) as error:
@@ -501,31 +351,8 @@ class RunReplicator:
         if self._find_published(manifest) == manifest:
             self._on_copied()
 
-    def _mark_local(self, manifest: SplitManifest) -> None:
-        key = manifest.topic_id, manifest.number
-        self._local_runs[key] = self._local_runs.get(key, frozenset()) | {run.name for run in manifest.runs}
-
     def _path(self, manifest: SplitManifest, run: RunDescription) -> Path:
-        return split_folder(self._topics_folder, manifest.topic_id, manifest.number) / run.name
-
-
-def make_part_name(run: RunDescription) -> str:
-    return f".{run.name}.{run.sha256[:16]}{PART_SUFFIX}"
-
-
-def _delete(path: Path) -> None:
-    if path.is_dir():
-        shutil.rmtree(path)
-    else:
-        path.unlink(missing_ok=True)
-
-
-def _delete_runs(paths: Sequence[Path]) -> None:
-    """Delete a split's runs, and their folder if nothing else is in it."""
-    with suppress(OSError):
-        for path in paths:
-            path.unlink(missing_ok=True)
-        paths[0].parent.rmdir()
+        return self._files.get_folder(manifest.topic_id, manifest.number) / run.name
 
 
 def _has_size(path: Path, run: RunDescription) -> bool:
@@ -551,10 +378,7 @@ def _part_size(part: Path, run: RunDescription) -> int:
         size = part.stat().st_size
     except OSError:
         return 0
-    if size > run.size_bytes:
-        part.unlink()
-        return 0
-    return size
+    return 0 if size > run.size_bytes else size
 
 
 def _commit_part(part: Path, path: Path, run: RunDescription) -> None:

@@ -18,10 +18,10 @@ from store.runs.manifest import ManifestKey, SplitManifest
 from ...api.remote import UploadLag
 from ...cluster.remote_commands import ListSplit
 from ...errors import ShardingError
+from ...files.registry import split_folder
 from ...remote.uploads import UploadRejectedError
 from ...topics.configs import is_uploaded
 from ..local_topics import LocalTopics, StreamTopic, TimeNode
-from .historic_splits import split_folder
 from .remote_runs import RemoteRuns
 from .seal_job import FIRST_VERSION
 from .transfer import RunReplicator

@@ -238,7 +238,8 @@ class ViewPartition:
             if loaders or remote is None:
                 fetch = partial(self._reader.fetch, loaders, (offset, end), bytes_max, after, hidden)
                 limiter = self._views.remote_limiter if self._live.remote else self._get_limiter(offset)
-                batches, cursor = await anyio.to_thread.run_sync(fetch, limiter=limiter)
+                with self.viewed.history.pin():
+                    batches, cursor = await anyio.to_thread.run_sync(fetch, limiter=limiter)
             else:
                 deleted_ends = None if hidden.deleted_ends is None else [*hidden.deleted_ends]
                 erased = {number: [*erasures] for number, erasures in hidden.erased.items()}
@@ -284,19 +285,23 @@ class ViewPartition:
         splits, live = self._capture()
         # Every event of a split is at or below the watermark of its last tick.
         first = bisect_left(splits, timestamp_ms, key=lambda one: one[0].last_tick.watermark_ms)
-        for manifest, load in splits[first:]:
-            if (found := await self._find(manifest, load, timestamp_ms)) is not None:
-                return self._to_result(found)
+        with self.viewed.history.pin():
+            for manifest, load in splits[first:]:
+                if (found := await self._find(manifest, load, timestamp_ms)) is not None:
+                    return self._to_result(found)
         return self._to_result(await self._find_locally(live, timestamp_ms))
 
     async def find_max_timestamp(self) -> OffsetAndTimestamp | None:
         splits, live = self._capture()
-        best = await self._find_locally(live, None)
-        for manifest, load in reversed(splits):
-            if best is not None and best[1] > manifest.last_tick.watermark_ms:
-                break
-            if (found := await self._find(manifest, load, None)) is not None and (best is None or found[1] >= best[1]):
-                best = found
+        with self.viewed.history.pin():
+            best = await self._find_locally(live, None)
+            for manifest, load in reversed(splits):
+                if best is not None and best[1] > manifest.last_tick.watermark_ms:
+                    break
+                if (found := await self._find(manifest, load, None)) is not None and (
+                    best is None or found[1] >= best[1]
+                ):
+                    best = found
         return self._to_result(best)
 
     async def _find(self, manifest: SplitManifest, load: RangeLoader | None, time_ms: int | None) -> RankAndTime | None:

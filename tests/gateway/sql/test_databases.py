@@ -8,7 +8,7 @@ import pytest
 from gateway.sql import databases as databases_module
 from gateway.sql.databases import Databases
 from gateway.sql.worker_messages import Sandbox
-from sharding.streams.runs.exported_files import exports_folder
+from sharding.files.registry import exports_folder
 
 
 @pytest.fixture

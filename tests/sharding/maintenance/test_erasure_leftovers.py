@@ -10,6 +10,7 @@ from oscompat.folders import find_paths
 from sharding.api.topics import NewTopic
 from sharding.erasure.status import ResidueLocation
 from sharding.errors import InvalidReplicasError
+from sharding.files.registry import FileRegistry
 from sharding.streams.runs import seal_runner
 from store.packs.names import PackName
 from tests.sharding.maintenance.test_erasures import KEY
@@ -28,7 +29,6 @@ def short_intervals(monkeypatch):
     for name in (
         "erasure.eraser.POLL_S",
         "erasure.eraser.POLL_MAX_S",
-        "streams.runs.file_removal.CHECK_S",
         "cluster.replicas.cleanup.CHECK_INTERVAL_S",
     ):
         monkeypatch.setattr(f"sharding.{name}", 0.05)
@@ -56,8 +56,7 @@ async def test_partial_and_unpublished_copies_of_runs_are_deleted(tmp_path: Path
         key = b"k%d" % events[3][0]
         for node_id in (1, 2):
             (run,) = find_paths(tmp_path / f"node{node_id}" / "topics", "*/0/main*.parquet")
-            names = "main-77.parquet", ".main-78.parquet.0123.part", ".main-79.parquet.scratch"
-            nodes.node(node_id).time.copies.expect(topic.topic_id.bytes, 0, names)
+            names = "main-7777.parquet", ".main-7778.parquet.0123.part", ".main-79.parquet.scratch"
             shutil.copy(run, run.with_name(names[0]))
             run.with_name(names[1]).write_bytes(key)
             run.with_name(names[2]).mkdir()
@@ -93,7 +92,7 @@ async def test_an_erasure_waits_for_the_seal_of_another_topic_that_links_its_log
         may_merge.clear()
         await nodes.insert(1, other, [wall_ms() - 5_000])
         await node.time.sealer.end_split(other.topic_id.bytes)
-        await nodes.until(lambda: node.time.sealer.input_folders)
+        await nodes.until(lambda: node.time.files.reservations)
         key = b"k%d" % events[0][0]
         await node.erasures.erase("t", key)
         await until_only_unsearchable_files_are_left(node, topic)
@@ -147,7 +146,7 @@ async def test_the_links_of_a_killed_seal_of_another_topic_do_not_outlive_an_era
         key = next(b"k%d" % ts for ts, index, _ in events if shards[index] == shard_of(nodes, other).shard_id)
         # A killed process does not delete its links.
         monkeypatch.setattr(seal_runner.SealRunner, "_merge", never_merge)
-        monkeypatch.setattr(seal_runner, "release_input", lambda folder: None)
+        monkeypatch.setattr(seal_runner, "reserve_for_job", FileRegistry.reserve)
         await leader.services.sealer.end_split(other.topic_id.bytes)
         await nodes.until(lambda: any(".input" in path for path in files_with(tmp_path, key)))
         # The split is not sealed again, as on a full disk.

@@ -272,9 +272,9 @@ async def test_erasure_covers_an_event_carried_over_by_the_last_seal(tmp_path, h
     assert files_with(tmp_path, KEY) == []
 
 
-async def test_erasure_writes_no_runs_until_the_startup_cleanup_has_finished(tmp_path, monkeypatch):
-    """The new runs would be deleted as leftovers, and then published in place of the only other copy."""
-    clock, may_clean_up, tidy = FakeClock(), anyio.Event(), Sealer._clean_up
+async def test_erasure_writes_no_runs_until_the_catalog_has_caught_up_after_a_start(tmp_path, monkeypatch):
+    """With an outdated catalog, the new runs could get the names of published ones."""
+    clock, may_clean_up, tidy = FakeClock(), anyio.Event(), Sealer._wait_for_catalog
 
     async def clean_up_late(sealer):
         await may_clean_up.wait()
@@ -284,7 +284,7 @@ async def test_erasure_writes_no_runs_until_the_startup_cleanup_has_finished(tmp
         topic = await node.node.topic_admin.create_topic(NewTopic(name="t"))
         await write(node, node.node.partitions.get(topic, 0), 10)
         await node.node.streams.get("t").seal()
-    monkeypatch.setattr(Sealer, "_clean_up", clean_up_late)
+    monkeypatch.setattr(Sealer, "_wait_for_catalog", clean_up_late)
     async with packing_node(tmp_path, clock) as node:
         time, topic_id = node.node.time, topic.topic_id.bytes
         runs = time.run_paths(topic_id)

@@ -11,6 +11,7 @@ from sharding.cluster.shard_access import ShardAccess
 from sharding.erasure.locations.former_replicas import StaleDataRequest
 from sharding.erasure.status import ErasureStatus, describe
 from sharding.errors import NotLeaderError, TimedOutError
+from sharding.files.registry import Reservation
 from store.model.queries import EventsQuery
 from store.records.erasures import SALT_BYTES, Erasure
 from store.runs.manifest import SplitManifest
@@ -92,7 +93,7 @@ async def test_a_former_replica_has_stale_data_while_a_seal_links_the_shards_log
         former = nodes.node(3 - shard.replicas[0])
         request = StaleDataRequest(bytes(16), (shard.shard_id,), ())
         assert not await former.erasures.eraser.former_replicas._has_stale_data(request)
-        former.time.sealer.input_folders[tmp_path / ".main.parquet.input"] = {shard.shard_id}
+        former.time.files.reservations.append(Reservation((b"u" * 16, 0), 1, [], shard_ids=[shard.shard_id]))
         assert await former.erasures.eraser.former_replicas._has_stale_data(request)
     finally:
         await nodes.close()

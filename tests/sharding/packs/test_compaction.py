@@ -22,6 +22,7 @@ from store.records.batches import NO_PRODUCER, Producer, build_marker, encode_ba
 from tests.sharding.packs.test_packer import packing_node, read_records
 from tests.sharding.streams.test_streams import CONFIGS, query_events
 from tests.support.fake_clock import FakeClock
+from tests.support.file_collection import collect_files
 from tests.support.live_files import list_files
 from tests.support.node_cluster import NodeInstance
 from tests.support.partitions import append
@@ -255,7 +256,7 @@ async def test_queries_ignore_the_runs_of_a_topic_that_became_compacted_before_f
         await node.node.maintenance.packer.rewriter.rewrite_due()
         result = await node.node.streams.get("t").events(EventsQuery())
         assert [row["_value"] async for rows in result.batches for row in rows.to_pylist()] == [b"stays", b"new"]
-        await node.node.time.unpublished.remove()
+        await collect_files(node.node.time)
         assert run_files(tmp_path), "The catalog still lists these runs."
 
 
@@ -282,6 +283,7 @@ async def test_a_seal_that_loses_the_race_fails_and_its_runs_are_deleted(tmp_pat
 
         async def compact_first(*arguments):
             await node.node.topic_admin.set_topic_configs("t", SOON)
+            assert run_files(tmp_path)
             return await publish_run(*arguments)
 
         with (
@@ -289,8 +291,7 @@ async def test_a_seal_that_loses_the_race_fails_and_its_runs_are_deleted(tmp_pat
             pytest.raises(PolicyViolationError, match="'t'"),
         ):
             await node.node.streams.get("t").seal()
-        assert run_files(tmp_path)
-        await node.node.time.unpublished.remove()
+        await collect_files(node.node.time)
         assert not run_files(tmp_path)
 
 

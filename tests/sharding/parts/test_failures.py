@@ -140,7 +140,7 @@ async def test_a_coordinator_with_old_manifests_does_not_count_erased_events(tmp
 
         await nodes.erase("s", b"k3")
         (manifest,) = nodes.history(leader.node_id, "s").published
-        await nodes.until(lambda: leader.services.sealer.has_removed_leftovers)
+        await nodes.until(lambda: leader.services.sealer.is_running)
         await leader.services.run_merges.erase(manifest.topic_id, {(0, run.name) for run in manifest.runs})
         await nodes.erase("s", b"k3", is_over=True)
         await nodes.until_equal(leader.node.catalog.find_topic("s").shards[0])

@@ -103,7 +103,7 @@ async def test_a_seal_keeps_its_space_from_new_records_and_from_packing(tmp_path
         topic = await node.node.topic_admin.create_topic(NewTopic(name="t", configs={**TIERED, "runs.enabled": "true"}))
         await write(node, partition := node.node.partitions.get(topic, 0), clock, 180)
         sealing = asyncio.ensure_future(node.seal(topic))
-        await node.until(lambda: node.services.sealer.input_folders)
+        await node.until(lambda: node.services.files.reservations)
         free_bytes[0] = partition.chain.index.size_bytes
         await disk.check()
         assert disk.state is DiskState.FULL

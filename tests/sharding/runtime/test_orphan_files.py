@@ -9,11 +9,13 @@ import pytest
 
 from oscompat.folders import find_paths
 from sharding.errors import NotLeaderError
+from sharding.files.registry import Reservation
 from sharding.packs.referenced_files import make_pack_filter
 from sharding.runtime.orphan_files import OrphanFileSweeper
 from store.model.queries import EventsQuery
 from tests.sharding.streams.test_streams import CONFIGS, Workload, query_events
 from tests.support.fake_clock import FakeClock
+from tests.support.file_collection import collect_files
 from tests.support.time_node import time_node
 
 
@@ -73,9 +75,8 @@ async def test_a_running_node_deletes_run_files_that_no_manifest_references(tmp_
         orphans += create_files(tmp_path / "topics" / str(uuid4()), "0/main.parquet")
         in_progress = create_files(folder, "2/main-3.parquet")
         before = [path for path in find_paths(folder, "**/*.parquet") if path not in orphans]
-        await node.services.sweep.sweep()
-        assert all(path.exists() for path in orphans)
-        await node.services.sweep.sweep()
+        node.services.files.reservations.append(Reservation((topic.topic_id.bytes, 2), 1, ["main-3.parquet"]))
+        await collect_files(node.services)
         assert not any(path.exists() for path in orphans)
         assert {*before, *in_progress} == {*find_paths(folder, "**/*.parquet")}
         assert await query_events(node, topic, EventsQuery()) == sorted(model.events)

@@ -56,7 +56,7 @@ async def test_a_schema_change_also_applies_to_historic_splits(tmp_path: Path) -
         assert await aggregate(node, *measures) | {"_unsettled": None} == expected
         await node.settle(topic)
         assert await check_views(node, topic, model, views) == views
-        await node.services.removals.remove_unused()
+        await node.services.collector.collect()
         assert files(tmp_path, topic) == published_files(node)
         # A second merge has nothing to do.
         await node.merge_runs()

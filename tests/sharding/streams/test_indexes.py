@@ -59,7 +59,7 @@ async def test_runs_get_an_index_while_events_arrive(tmp_path: Path) -> None:
         assert all(split.has_schema for split in node.node.streams.get("t").splits())
         read, skipped = await count_row_groups(node)
         assert (read, skipped >= 4) == (0, True)
-        await node.services.removals.remove_unused()
+        await node.services.collector.collect()
         assert files(tmp_path, topic) == (names := published_files(node))
         # Removing an index needs no rewrite.
         await alter_topic(node.node, "t", TopicChanges(indexes=["word"]))

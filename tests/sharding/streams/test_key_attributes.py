@@ -8,8 +8,8 @@ import pyarrow.parquet as pq
 import pytest
 
 from sharding.errors import SchemaUnavailableError
+from sharding.files.registry import split_folder
 from sharding.services.alter_topic import TopicChanges, alter_topic
-from sharding.streams.runs.historic_splits import split_folder
 from store.decoding.schema_cache import SchemaKind, SchemaText
 from store.model.events import Record
 from store.model.queries import EventsQuery

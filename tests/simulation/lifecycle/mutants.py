@@ -8,11 +8,10 @@ import msgspec
 from gateway.http import parameters
 from sharding.cluster.catalog import Catalog
 from sharding.erasure.locations.former_replicas import FormerReplicas
+from sharding.files.collector import FileCollector
 from sharding.shards.partition import Partition
 from sharding.shards.shard import Shard
 from sharding.shards.write_split import WriteSplit
-from sharding.streams.runs.cleanup import MovedRunCleaner
-from sharding.streams.runs.unpublished_runs import UnpublishedRuns
 from sharding.streams.time_services import TimeServices
 from sharding.streams.watermark_timekeeper import Timekeeper
 from store.runs.reader import RunFile
@@ -97,7 +96,7 @@ def erasure_skips_former_replicas() -> BugPatch:
 
 
 def replaced_node_keeps_its_runs() -> BugPatch:
-    return patch.object(MovedRunCleaner, "check", AsyncMock())
+    return patch.object(FileCollector, "hand_over", AsyncMock())
 
 
 def catalog_allows_compaction_with_runs() -> BugPatch:
@@ -105,7 +104,7 @@ def catalog_allows_compaction_with_runs() -> BugPatch:
 
 
 def unpublished_runs_stay() -> BugPatch:
-    return patch.object(UnpublishedRuns, "remove", AsyncMock())
+    return patch("sharding.streams.runs.local_runs.NO_COMPACTED_RUNS_MIN_FORMAT", 99)
 
 
 def late_events_count_as_on_time() -> BugPatch:

@@ -17,8 +17,7 @@ from ..disk import SimDisk
 from ..process import DIRECTORY, NodeProcess
 from ..worker_threads import get_process_loop
 
-# Background work that runs once a minute or less would make a history hundreds of times as expensive. The
-# interval of `runs.cleanup` stays, so that the runs of a former replica leave in time only if the erasure sees to it.
+# Background work that runs once a minute or less would make a history hundreds of times as expensive.
 INTERVALS = {
     "sharding.cluster.replicas.cleanup.CHECK_INTERVAL_S": 1.0,
     "sharding.erasure.eraser.POLL_MAX_S": 0.5,
@@ -32,7 +31,6 @@ INTERVALS = {
     "sharding.streams.runs.expiry.CHECK_S": 1.0,
     "sharding.streams.runs.merger.CHECK_S": 2.0,
     "sharding.streams.runs.merger.RETRY_MS": 2_000,
-    "sharding.streams.runs.unpublished_runs.CHECK_S": 1.0,
     "timesplit.commands.erase.POLL_INTERVAL_S": 0.2,
 }
 

@@ -15,9 +15,9 @@ from uuid import UUID
 
 from sharding.cluster.catalog import Catalog, TopicRecord
 from sharding.cluster.remote_catalog import ObjectState
+from sharding.files.registry import split_folder
 from sharding.shards.shard import Shard
 from sharding.shards.shard_state import Chain
-from sharding.streams.runs.historic_splits import split_folder
 from sharding.topics.configs import is_tiered
 from store.errors import DamagedPackError
 from store.packs.directory import make_spans

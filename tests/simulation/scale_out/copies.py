@@ -5,7 +5,7 @@ from hashlib import sha256
 from pathlib import Path
 
 from sharding.cluster.catalog import Catalog
-from sharding.streams.runs.historic_splits import split_folder
+from sharding.files.registry import split_folder
 from store.runs.manifest import SplitManifest
 
 from ..bootstrap import host_of

@@ -160,7 +160,10 @@ class Queries:
         if request.uses_snapshot:
             snapshot = await stream.take_snapshot(query.span, consistency=request.consistency)
             execute = events_table if isinstance(query, EventsQuery) else aggregate_table
-            rows = (await anyio.to_thread.run_sync(execute, snapshot.scan_plan, query)).to_pylist()
+            try:
+                rows = (await anyio.to_thread.run_sync(execute, snapshot.scan_plan, query)).to_pylist()
+            finally:
+                snapshot.release()
             meta = snapshot.meta()
         elif isinstance(query, EventsQuery):
             result = await stream.events(query, after=request.after, consistency=request.consistency)

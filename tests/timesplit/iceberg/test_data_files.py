@@ -13,7 +13,8 @@ import pytest
 from pyiceberg.manifest import ManifestContent, ManifestEntryStatus
 
 from oscompat.folders import find_paths
-from sharding.streams.runs.exported_files import ExportedName, exports_folder, files_to_search
+from sharding.files.registry import exports_folder
+from sharding.streams.runs.exported_files import ExportedName, files_to_search
 from store.model.schema import Schema
 from store.runs.timestamp_units import microsecond_columns
 from tests.sharding.maintenance.test_erasures import KEY, wait_for_erasure, write_person
@@ -22,6 +23,7 @@ from tests.sharding.streams.test_streams import CONFIGS, Workload
 from tests.store.history import SCHEMA
 from tests.support.disk_bytes import files_with
 from tests.support.fake_clock import FakeClock
+from tests.support.file_collection import collect_files
 from tests.support.iceberg_runs import EVENTS, NAME, Runs, export_as_format_6
 from tests.timesplit.iceberg.test_tables import catalog, matches_runs, on_both_catalogs, server
 from timesplit.iceberg import data_files, snapshots
@@ -358,8 +360,7 @@ async def test_an_erasure_and_a_deletion_reach_the_files_of_exports(catalog, tmp
         stale = exports.with_name(str(uuid4())) / "table" / ExportedName("0", "main").file_name(uuid4())
         stale.parent.mkdir(parents=True)
         stale.touch()
-        for _ in range(2):
-            await node.services.exports_sweep.sweep()
+        await collect_files(node.services)
         assert not stale.exists()
         assert all(path.exists() for path in untouched)
         await node.node.topic_admin.delete_topic("t")

@@ -530,7 +530,7 @@ async def test_a_read_only_survivor_serves_weak_queries_and_changes_no_file(stag
         with pytest.raises(NotLeaderError, match=r"recovery\.md"):
             await query(node)
         copies = node.time.copies
-        await until_true(lambda: not (copies._to_verify or copies._to_clean), what="the runs are checked")
+        await until_true(lambda: not copies._to_verify, what="the runs are checked")
         # Other nodes must not choose a replica by a log that may be incomplete, or count an erasure as done here.
         assert node._follower.view._describe_local().with_leader is None
         assert not node.erasures.eraser._work._is_running

@@ -1,6 +1,7 @@
 """Reassignment of a stream whose older records have expired: all history moves, and the old node deletes its copy."""
 
 from pathlib import Path
+from unittest.mock import AsyncMock
 from uuid import uuid4
 
 import pytest
@@ -8,12 +9,15 @@ import pytest
 from oscompat.folders import find_paths
 from raft.settings import RaftSettings
 from sharding.api.topics import NewTopic, Topic
+from sharding.errors import SealingError
+from sharding.files.registry import exports_folder
 from sharding.packs.packer import PackingSettings
-from sharding.streams.runs.exported_files import ExportedName, exports_folder
+from sharding.streams.runs.exported_files import ExportedName
 from store.index.tick_emission import ViewKind
 from store.model.queries import EventsQuery
 from tests.sharding.streams.test_streams import collect_events
 from tests.support.environments import pack_in_thread
+from tests.support.file_collection import collect_files
 from tests.support.node_cluster import NodeInstance, wall_ms
 from tests.support.time_node import origin_of
 from tests.support.time_nodes import SCHEMA, TimeNodes
@@ -43,7 +47,7 @@ def files(nodes: TimeNodes, node_id: int, shard_id: int) -> set[str]:
     return {path.name for kind in ("shards", "packs") for path in find_paths(folder / kind / str(shard_id))}
 
 
-async def check_run_cleanup(nodes: TimeNodes, topic: Topic, old: int, new: int) -> None:
+async def check_run_cleanup(nodes: TimeNodes, topic: Topic, old: int, new: int, replicate) -> None:
     """Check that the old node keeps its runs until all replicas confirm their copies and no reader uses them."""
     services = nodes[old].services
     before = services.run_paths(topic.topic_id.bytes)
@@ -51,27 +55,24 @@ async def check_run_cleanup(nodes: TimeNodes, topic: Topic, old: int, new: int) 
     table = exports_folder(nodes.folder / f"node{old}" / "topics", topic.topic_id.bytes) / "table"
     table.mkdir(parents=True)
     (table / ExportedName.from_run(before[0]).file_name(uuid4())).hardlink_to(before[0])
-    # A delayed removal must not delete runs that the replicas have not been queried about.
-    assert not await services.copies.delete_moved_topic(topic.topic_id.bytes)
-    assert services.run_paths(topic.topic_id.bytes) == before
     await nodes.stop(new)
     await nodes.until(lambda: new not in services.topics._node.peers.live_nodes(), what="the new replica is down")
-    await services.moved_runs.check()
-    await services.removals.remove_unused()
+    services.copies.replicate = replicate
+    await collect_files(services)
     assert services.run_paths(topic.topic_id.bytes) == before
+    pin = services.files.pin(topic.topic_id.bytes)
     await nodes.start(new)
-    reader = services.topics.by_id[topic.topic_id.bytes].historic[0].opened.main
 
     async def has_released_runs() -> bool:
-        await services.moved_runs.check()
+        await collect_files(services)
         return not services.topics.by_id[topic.topic_id.bytes].historic
 
     while not await has_released_runs():
         await nodes.until(lambda: new in services.topics._node.peers.live_nodes(), what="the new replica is back")
-    await services.removals.remove_unused()
-    assert reader.path.exists()
-    del reader
-    await services.removals.remove_unused()
+    await services.collector.collect()
+    assert all(path.exists() for path in before)
+    pin.release()
+    await services.collector.collect()
     assert not (nodes.folder / f"node{old}" / "topics" / str(topic.topic_id)).exists()
     assert not table.exists(), "later erasures would not reach an export's links on this node"
 
@@ -114,6 +115,9 @@ async def test_the_new_replica_gets_all_history_and_the_old_one_deletes_everythi
 
         (new,) = {1, 2, 3, 4} - {*before}
         old = before[-1]
+        # The hand-over waits for `check_run_cleanup`.
+        copies = nodes[old].services.copies
+        replicate, copies.replicate = copies.replicate, AsyncMock(side_effect=SealingError("not yet"))
         await nodes.node(1).cluster_admin.move_shard(shard_id, [*before[:-1], new])
         await nodes.until(lambda: shard_id in nodes.node(new).shards, what="the new replica is open")
         await nodes.until(lambda: shard_id not in nodes.node(old).shards, what="the old replica is closed")
@@ -132,7 +136,7 @@ async def test_the_new_replica_gets_all_history_and_the_old_one_deletes_everythi
                 break
             await nodes.until(lambda: nodes.node(1).shard_access.find_shard_leader(shard_id) is not None)
         assert files(nodes, old, shard_id) == {"hard_state", "left"}
-        await check_run_cleanup(nodes, topic, old, new)
+        await check_run_cleanup(nodes, topic, old, new, replicate)
         # After a move back, the old node receives everything again.
         await nodes.node(1).cluster_admin.move_shard(shard_id, before)
         await nodes.until(lambda: shard_id in nodes.node(old).shards, what="the shard has moved back")

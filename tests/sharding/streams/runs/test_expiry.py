@@ -94,11 +94,10 @@ async def test_expired_splits_are_gone_and_the_rest_keep_their_ranks(tmp_path: P
             await node.view(topic, ViewKind.TIME).read(starts[ViewKind.TIME, 0] - 1, 100)
 
         # An open reader keeps the files, which are deleted once it has finished.
-        await node.services.removals.remove_unused()
+        await node.services.collector.collect()
         assert folders(tmp_path, topic) == {"0", "1", "2"}
         assert len(await collect_events(begun)) == len(before[ViewKind.TIME, 0])
-        del begun
-        await node.services.removals.remove_unused()
+        await node.services.collector.collect()
         assert folders(tmp_path, topic) == {"2"}
         await node.seal(topic)
         await node.settle(topic)

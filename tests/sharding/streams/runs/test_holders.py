@@ -7,13 +7,15 @@ import pytest
 from sharding.cluster.catalog import HolderRecord
 from sharding.cluster.catalog_commands import SetHolders
 from sharding.errors import InvalidRequestError, NotLeaderError
+from sharding.files.names import make_part_name
+from sharding.files.registry import split_folder
 from sharding.packs import compactor
 from sharding.shards.disk_status import DiskStatus
 from sharding.streams.runs import merger
-from sharding.streams.runs.historic_splits import split_folder
-from sharding.streams.runs.transfer import RunReplicator, make_part_name
+from sharding.streams.runs.transfer import RunReplicator
 from store.model.events import TimeRange
 from store.model.queries import EventsQuery
+from tests.support.file_collection import collect_files
 from tests.support.query_cluster import SCHEMA
 from tests.support.spread_cluster import COLUMNS, spread_cluster
 
@@ -87,8 +89,7 @@ async def test_a_holder_keeps_its_copy_until_its_successor_has_one_and_cannot_be
             patch.setattr(RunReplicator, "_fetch_run", fail)
             command = SetHolders(topic_id, number, manifest.version, (3,), HolderRecord((2,), manifest.size_bytes))
             assert await nodes.node(1).shard_access.submit(0, command)
-            await nodes[3].services.moved_runs.check()
-            await nodes[3].services.removals.remove_unused()
+            await collect_files(nodes[3].services)
             assert nodes.list_stored_splits(3) == {number}
             await nodes.check_queries("s")
             # The new holder has no copy yet, so a backup gets the split's ticks from the former one.
@@ -100,13 +101,12 @@ async def test_a_holder_keeps_its_copy_until_its_successor_has_one_and_cannot_be
         # The files of an interrupted copy are deleted too.
         folder = split_folder(tmp_path / "node3" / "topics", topic_id, number)
         await nodes.until(lambda: not folder.exists())
-        folder.mkdir()
-        for name in (manifest.runs[0].name, make_part_name(manifest.runs[0])):
+        folder.mkdir(parents=True)
+        for name in (manifest.runs[0].name, make_part_name(manifest.runs[0].name, manifest.runs[0].sha256)):
             (folder / name).write_bytes(b"partial")
 
         async def is_deleted():
-            await nodes[3].services.moved_runs.check()
-            await nodes[3].services.removals.remove_unused()
+            await collect_files(nodes[3].services)
             return not folder.exists()
 
         await nodes.wait_for(is_deleted, "the interrupted copy is deleted")

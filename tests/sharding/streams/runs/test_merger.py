@@ -178,11 +178,10 @@ async def test_results_views_and_cursors_are_unchanged_by_a_merge(tmp_path: Path
         assert len(page) + len(rest) == len(events)
 
         # An open reader keeps the old files, which are deleted once it has finished.
-        await node.services.removals.remove_unused()
+        await node.services.collector.collect()
         assert files(tmp_path, topic) >= old
         assert len(await collect_events(begun)) == len(events)
-        del begun, first
-        await node.services.removals.remove_unused()
+        await node.services.collector.collect()
         assert files(tmp_path, topic) == published_files(node)
         await append_and_seal(node, topic, workload, 1)
         await node.settle(topic)
@@ -334,12 +333,12 @@ async def test_rewrites_get_new_names_although_the_clock_stands_still(tmp_path: 
             if is_first_start:
                 await append_and_seal(node, await node.create(**CONFIGS), workload, 1)
             await node.settle(topic := node.node.topics.get("t"))
-            await node.until(lambda: node.services.sealer.has_removed_leftovers)
+            await node.until(lambda: node.services.sealer.is_running)
             for _ in range(2):
                 seen |= (before := published_files(node))
                 runs = {(0, name.removeprefix("0/")) for name in before}
                 await node.services.run_merges.erase(topic.topic_id.bytes, runs)
-                await node.services.removals.remove_unused()
+                await node.services.collector.collect()
                 assert not published_files(node) & seen
                 assert files(tmp_path, topic) >= published_files(node)
                 assert await query_events(node, topic, EventsQuery()) == sorted(workload.events)

@@ -12,6 +12,7 @@ from store.runs.manifest import SplitManifest
 from tests.sharding.streams.runs.test_transfer import find_manifest
 from tests.sharding.streams.test_time_on_cluster import CONFIGS, Workload, check_queries, check_views
 from tests.support.environments import merge_runs_in_thread
+from tests.support.file_collection import collect_files
 from tests.support.live_files import list_files
 from tests.support.time_cluster import TimeCluster, time_cluster
 
@@ -117,9 +118,8 @@ async def test_replica_serves_the_old_runs_until_it_has_the_new_ones(tmp_path: P
         )
         assert numbers(cluster, 3, topic) == [*range(9)]
         await check_queries(cluster, topic, workload)
-        await cluster.services[3].removals.remove_unused()
-        for _ in range(2):
-            await cluster.services[3].sweep.sweep()
+        await cluster.services[3].collector.collect()
+        await collect_files(cluster.services[3])
         await check_queries(cluster, topic, workload)
         is_open.set()
         await cluster.until(lambda: numbers(cluster, 3, topic) == [7, 8], what="node 3 has copied them")

@@ -9,6 +9,7 @@ import pytest
 from oscompat.folders import find_paths
 from sharding.streams.runs import parallel_sealer, seal_runner
 from store.errors import JobError
+from tests.support.file_collection import collect_files
 from tests.support.query_cluster import SCHEMA
 from tests.support.spread_cluster import spread_cluster
 
@@ -146,5 +147,5 @@ async def test_the_runs_of_a_node_that_crashed_while_sealing_are_deleted_without
         folder.mkdir(parents=True)
         (folder / "main-12345.parquet").touch()
         monkeypatch.setattr(nodes[2].services.copies, "replicate", lambda *_, **__: pytest.fail("runs were copied"))
-        await nodes[2].services.moved_runs.check()
+        await collect_files(nodes[2].services)
         await nodes.until(lambda: not list_files(tmp_path, 2), what="the leftover is deleted")

@@ -11,11 +11,12 @@ from sharding.cluster.remote_catalog import ObjectState
 from sharding.errors import RemoteStorageError
 from sharding.remote import guarded_bucket, janitor
 from sharding.shards.disk_status import DiskStatus
-from sharding.streams.runs import evictor, file_removal, merger, tiered_space, transfer, uploader
+from sharding.streams.runs import evictor, merger, tiered_space, transfer, uploader
 from store.model.events import TimeRange
 from store.model.queries import AggregateQuery, EventsQuery
 from store.model.schema import Schema
 from tests.support.fake_clock import FakeClock
+from tests.support.file_collection import collect_files
 from tests.support.memory_bucket import KINDS, MemoryBucket
 from tests.support.query_cluster import SCHEMA, collect
 from tests.support.spread_cluster import COLUMNS, SUM, spread_cluster
@@ -31,9 +32,6 @@ def short_pauses(monkeypatch):
     for module in (janitor, uploader, evictor, transfer):
         monkeypatch.setattr(module, "RETRY_S", 0.02)
     monkeypatch.setattr(janitor, "IDLE_POLL_S", 0.02)
-    monkeypatch.setattr(file_removal, "CHECK_S", 0.02)
-    monkeypatch.setattr(file_removal, "COLLECT_AFTER_S", 0.2)
-    monkeypatch.setattr(file_removal, "COLLECT_PAUSE_S", 0.5)
     monkeypatch.setattr(guarded_bucket, "TRIAL_S", 0)
 
 
@@ -82,9 +80,8 @@ async def test_evicted_splits_give_the_same_results_also_after_a_restart_and_fai
         running = await nodes.stream(1, "s").events(EVENTS)
         await configure(nodes, local_retention_ms="0")
         await nodes.until(lambda: list_storage(nodes) == ["remote", "remote", "uploaded"])
-        await nodes[1].services.removals.remove_unused()
+        await nodes[1].services.collector.collect()
         assert await collect(running) == nodes.expect("s", EVENTS)
-        del running
         await wait_for_storage(nodes, "remote", "remote", "uploaded")
         oldest = nodes.stream(1, "s").describe_sealed_splits()[0]
         assert not oldest.holders
@@ -242,7 +239,7 @@ async def test_a_new_home_node_does_not_copy_evicted_splits_and_other_nodes_repo
         await nodes.node(1).cluster_admin.move_shard(shard_id, [2])
 
         async def has_moved():
-            await nodes[1].services.moved_runs.check()
+            await collect_files(nodes[1].services)
             return (nodes.list_stored_splits(1), nodes.list_stored_splits(2)) == (set(), {2})
 
         await nodes.wait_for(has_moved, "the topic has moved")

@@ -22,6 +22,7 @@ from store.runs.manifest import SplitManifest
 from tests.sharding.streams.test_time_on_cluster import CONFIGS, Workload, check_queries, check_views, collect_events
 from tests.support.checksums import checksums
 from tests.support.environments import merge_in_thread
+from tests.support.file_collection import collect_files
 from tests.support.time_cluster import TimeCluster, time_cluster
 
 
@@ -264,7 +265,7 @@ async def test_two_leaders_that_merge_the_same_split_publish_one_of_them(
             await gate.wait()
             (Path(job.folder) / job.late_name).write_bytes(b"what a merge has written")
             has_failed.set()
-            raise FileNotFoundError("its input was removed since another's runs are published")
+            raise FileNotFoundError("its input is gone")
         manifest = await merge_in_thread(job)
         await gate.wait()
         return manifest
@@ -282,10 +283,8 @@ async def test_two_leaders_that_merge_the_same_split_publish_one_of_them(
             await sealing
         assert moved.value.leader_id == 2
         await cluster.until(lambda: find_manifest(cluster, 3, topic, 0) is not None)
-        if does_the_other_fail:
-            await cluster.until(
-                lambda: not Path(jobs[1].slices[0].path).exists(), what="node 2 has finished its cleanup"
-            )
+        await collect_files(cluster.services[2])
+        assert await anyio.Path(jobs[1].slices[0].path).exists(), "A running job keeps its input."
         gates[1].set()
         await cluster.until(lambda: has_failed.is_set() or not does_the_other_fail)
         await cluster.settle(topic)

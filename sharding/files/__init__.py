@@ -1,0 +1,1 @@
+"""The owner of local data files: a registry of their uses, the rule for deleting them, and the collector."""
