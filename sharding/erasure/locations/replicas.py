@@ -77,10 +77,8 @@ class Replicas:
         # A report without an erasure means that it has ended, which a replica that lags must not claim.
         shards = [cluster.shards[one] for one in sorted(assigned)]
         await wait_for_barriers([one for one in shards if topic_id not in find_erased_topics(one)])
-        return [
-            *self.list_statuses(topic_id, has_verdicts=True),
-            *(one for key, one in self._ended.items() if key[0] == topic_id),
-        ]
+        ended = [one for key, one in self._ended.items() if key[0] == topic_id]
+        return self.list_statuses(topic_id, has_verdicts=True) + ended
 
     def list_statuses(self, topic_id: bytes, *, has_verdicts: bool = False) -> list[ErasureStatus]:
         """Return the status of each open erasure on this node. With `has_verdicts`, add what it knows as a leader."""
@@ -90,9 +88,8 @@ class Replicas:
                 continue
             job = self._jobs.get((shard, topic_id)) or ErasureJob(shard, topic_id, Counter())
             searched, residue = {*job.state.erasures}, job.state.progress.residue
-            if not job.reported_packs.issuperset(list_packs(shard, topic_id)) or self._context.packer.is_fetching(
-                shard
-            ):
+            is_fetching = self._context.packer.is_fetching(shard)
+            if is_fetching or not job.reported_packs.issuperset(list_packs(shard, topic_id)):
                 # Packs were merged since, or are arriving from a replica that may have erased the records meanwhile.
                 residue = None
             # A former leader's wait would keep the erasure open on its successor.
