@@ -16,6 +16,8 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
+from .api_route import OPEN, ApiRoute
+
 PRELOADED: Final = ("app.js", "stream.js")
 """The modules that the first chart needs. They and their imports are preloaded in parallel."""
 _IMPORTED: Final = re.compile(rb'^import .*"\./([\w.]+)";', re.MULTILINE)
@@ -39,7 +41,9 @@ class ConsoleFiles:
         self._folder = folder
         self._cached: _FileSnapshot | None = None
 
+    @ApiRoute("GET /", OPEN, media=("text/html",))
     async def index(self, _: Request) -> Response:
+        """Open the web console."""
         return _file_response("index.html", self._load_files().index, CACHE_REVALIDATE)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:

@@ -16,7 +16,9 @@ from sharding.access.interfaces import ANONYMOUS, AccessApi, Principal
 
 from ..authentication.sessions import SESSION_MS
 from .admission import Admission
+from .api_route import OPEN, ApiRoute
 from .authentication import HttpAuthenticator
+from .response_models import LoginAnswer
 
 
 class LoginWanted(msgspec.Struct, forbid_unknown_fields=True):
@@ -35,10 +37,14 @@ class ConsoleLogin:
     access: AccessApi
     admission: Admission
 
+    @ApiRoute("GET /login", OPEN, LoginAnswer, other_statuses=(401, 429))
     async def get_user(self, request: Request) -> Response:
+        """Get the current user."""
         return self._user_response((await self.login.authenticate(request)).requester.principal)
 
+    @ApiRoute("POST /login", OPEN, LoginAnswer, body=LoginWanted, other_statuses=(401,))
     async def log_in(self, request: Request) -> Response:
+        """Log in and receive a session cookie."""
         body = await self.admission.read_json(request, LoginWanted)
         host = "" if request.client is None else request.client.host
         principal, session = await self.login.new_session(body.user, body.password, host)
@@ -53,7 +59,9 @@ class ConsoleLogin:
         )
         return response
 
+    @ApiRoute("DELETE /login", OPEN, status=204)
     async def log_out(self, request: Request) -> Response:
+        """Log out."""
         del request
         response = Response(status_code=204)
         response.delete_cookie(self.login.cookie, httponly=True, samesite="strict")

@@ -4,7 +4,8 @@ Trino and DuckDB cannot send a password with each request. So `oauth/tokens` exc
 OAuth's client credentials grant, and that token is valid only for these routes.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Iterable, Mapping
+from functools import partial
 from typing import Final
 from urllib.parse import parse_qsl
 
@@ -22,8 +23,9 @@ from ..authentication.errors import AuthenticationError
 from ..authentication.request_auth import parse_basic_credentials
 from ..authentication.sessions import ICEBERG_PURPOSE, SESSION_MS
 from .admission import Admission
+from .api_route import OPEN, ApiRoute, Handler
 from .authentication import ICEBERG_PREFIX, HttpAuthenticator
-from .authorization import Handler, get_requester
+from .authorization import get_requester
 from .problems import RETRY_AFTER_S, HttpError, classify_error
 from .response_models import Problem
 
@@ -73,46 +75,54 @@ class _NoSuchNamespaceError(Exception):
     """The path names another namespace than `NAMESPACE`."""
 
 
+_catalog_route: Final = partial(
+    ApiRoute, media=("application/json",), other_statuses=(401, 403, 404, 429, 504), error_type=IcebergProblem
+)
+
+
+def adapt_catalog_routes(routes: Iterable[Route]) -> list[BaseRoute]:
+    """Adapt the errors of the guarded routes, except for the POST of OAuth, and reject all other requests."""
+    return [*(one if one.methods == {"POST"} else _adapt(one) for one in routes), _OtherRequests()]
+
+
 class IcebergCatalog:
     def __init__(self, node: NodeApi, login: HttpAuthenticator, admission: Admission) -> None:
         self._node = node
         self._login = login
         self._admission = admission
 
-    def make_routes(self, guard: Callable[[str, str, Handler], Route]) -> list[BaseRoute]:
-        """Create the routes. `guard` is `RouteGuard.route`."""
-        handlers: Mapping[str, Handler] = {
-            "config": self._get_config,
-            "namespaces": self._list_namespaces,
-            "namespaces/{namespace}": self._load_namespace,
-            "namespaces/{namespace}/tables": self._list_tables,
-            "namespaces/{namespace}/tables/{topic}": self._load_table,
-        }
-        routes = [_adapt(guard("GET", f"{ICEBERG_PREFIX}v1/{path}", handler)) for path, handler in handlers.items()]
-        return [*routes, guard("POST", f"{ICEBERG_PREFIX}v1/oauth/tokens", self._create_token), _OtherRequests()]
-
+    @_catalog_route("GET /iceberg/v1/config", "`Read` on at least one topic")
     async def _get_config(self, request: Request) -> Response:
+        """Get the configuration of the Iceberg REST catalog."""
         self._check(request)
         return JSONResponse({"defaults": {}, "overrides": {}, "endpoints": ENDPOINTS})
 
+    @_catalog_route("GET /iceberg/v1/namespaces", "`Read` on at least one topic")
     async def _list_namespaces(self, request: Request) -> Response:
+        """List the Iceberg namespaces."""
         parent = request.query_params.get("parent")
         self._check(request, parent)
         return JSONResponse({"namespaces": [] if parent else [[NAMESPACE]]})
 
+    @_catalog_route("GET /iceberg/v1/namespaces/{namespace}", "`Read` on at least one topic")
     async def _load_namespace(self, request: Request) -> Response:
+        """Describe an Iceberg namespace."""
         self._check(request, request.path_params["namespace"])
         if request.method == "HEAD":
             return Response(status_code=204)
         return JSONResponse({"namespace": [NAMESPACE], "properties": {}})
 
+    @_catalog_route("GET /iceberg/v1/namespaces/{namespace}/tables", "`Read` topic")
     async def _list_tables(self, request: Request) -> Response:
+        """List the Iceberg tables that the user may read."""
         self._check(request, request.path_params["namespace"])
         access, requester, names = self._node.access, get_requester(request), await self._node.iceberg.list_tables()
         readable = (name for name in names if access.is_allowed(requester, Operation.READ, ResourceType.TOPIC, name))
         return JSONResponse({"identifiers": [{"namespace": [NAMESPACE], "name": name} for name in readable]})
 
+    @_catalog_route("GET /iceberg/v1/namespaces/{namespace}/tables/{topic}", "`Read` topic")
     async def _load_table(self, request: Request) -> Response:
+        """Load a topic's Iceberg table."""
         # Spark finds `t.snapshots` only after a 404 for the table `snapshots` in the namespace `timesplit.t`.
         if (namespace := request.path_params["namespace"]) != NAMESPACE:
             self._check(request)
@@ -133,7 +143,16 @@ class IcebergCatalog:
         if namespace and namespace != NAMESPACE:
             raise _NoSuchNamespaceError(f"There is no namespace {namespace!r}. All tables are in {NAMESPACE!r}.")
 
+    @ApiRoute(
+        "POST /iceberg/v1/oauth/tokens",
+        OPEN,
+        media=("application/json",),
+        other_statuses=(400, 401, 408, 413, 429),
+        files=("application/x-www-form-urlencoded",),
+        error_type=OAuthProblem,
+    )
     async def _create_token(self, request: Request) -> Response:
+        """Exchange a user name and password for a token of the Iceberg REST catalog."""
         try:
             async with self._admission.read_body(request, FORM_BYTES_MAX) as body:
                 form = dict(parse_qsl(body.decode(errors="replace")))

@@ -1,30 +1,20 @@
-"""Generates the OpenAPI 3.1 document from the table of operations, the route permissions and the body types."""
+"""Generates the OpenAPI 3.1 document from the declared routes and their body types."""
 
 import re
-from collections.abc import Iterable, Iterator
-from functools import cache
+from collections.abc import Iterable, Iterator, Sequence
 from http import HTTPStatus
 from typing import Final
 
 import msgspec
-import orjson
-from starlette.requests import Request
-from starlette.responses import Response
 
-from .authorization import OPEN, ROUTE_PERMISSIONS
-from .operations import FOLLOW_MEDIA_TYPES, OPERATIONS, ROW_MEDIA_TYPES, ApiOperation
-from .parameter_docs import BOOLEAN_PARAMETERS, CHOICES, DESCRIPTION_OVERRIDES, INTEGER_PARAMETERS, PARAMETERS
+from .api_route import API, FOLLOW_MEDIA_TYPES, OPEN, ROW_MEDIA_TYPES, ApiRoute
+from .parameter_docs import BOOLEAN_PARAMETERS, CHOICES, PARAMETERS
 from .record_bodies import FILE_MEDIA_TYPES
-from .registry_operations import MEDIA_TYPE, REGISTRY_OPERATIONS, REGISTRY_PARAMETERS, RegistryProblem
+from .registry_operations import MEDIA_TYPE, REGISTRY_PARAMETERS, RegistryProblem, RegistryRoute
 from .response_models import Problem
 
-API: Final = "/api/v1"
 PROBLEM: Final = "application/problem+json"
 JSON: Final = "application/json"
-UNPREFIXED_PATHS: Final = frozenset(("/", "/openapi.json", "/health", "/health/live", "/health/ready", "/metrics"))
-"""Paths that are not under the API prefix."""
-REDIRECTED_PATHS: Final = frozenset(("/topics/{topic}/splits/seal", "/topics/{topic}/ticks", "/groups/{group}"))
-"""Paths that may redirect to a leader or coordinator with 307."""
 REGISTRY_STATUSES: Final = (400, 401, 403, 404, 408, 409, 413, 421, 422, 429, 500, 503)
 
 RESULT_HEADERS: Final = ("X-As-Of", "X-Watermark", "X-Splits", "X-Served-By", "X-Consistency", "X-Cursor", "X-Warnings")
@@ -45,29 +35,19 @@ OPTIONAL_HEADERS: Final = frozenset(("X-Cursor", "X-Warnings"))
 Json = dict[str, object]
 
 
-async def serve_openapi(_: Request) -> Response:
-    return Response(_encode_document(), media_type=JSON)
-
-
-@cache
-def _encode_document() -> bytes:
-    return orjson.dumps(build_document())
-
-
-def build_document() -> Json:
-    body_types = sorted({Problem, RegistryProblem, *_body_types()}, key=lambda kind: kind.__name__)
+def build_document(routes: Sequence[tuple[str, ApiRoute]]) -> Json:
+    """Describe the routes, each of which comes with the prefix of its path."""
+    used = {kind for _, one in routes for kind in (one.response, one.body, one.error_type) if kind is not None}
+    body_types = sorted({Problem, RegistryProblem, *used}, key=lambda kind: kind.__name__)
     _, components = msgspec.json.schema_components(
         body_types, schema_hook=_any_schema, ref_template="#/components/schemas/{name}"
     )
     paths: dict[str, Json] = {}
-    for name, operation in OPERATIONS.items():
+    for prefix, route in routes:
+        name = re.sub(r":\w+", "", route.name)  # OpenAPI has no path convertors.
         method, path = name.split(" ")
-        is_prefixed = path not in UNPREFIXED_PATHS and operation.error_type is None
-        found = paths.setdefault(API + path if is_prefixed else path, {})
-        found[method.lower()] = _operation(name, operation)
-    for name in REGISTRY_OPERATIONS:
-        method, path = name.split(" ")
-        paths.setdefault(path, {})[method.lower()] = _registry_operation(name)
+        describe = _registry_operation if isinstance(route, RegistryRoute) else _operation
+        paths.setdefault(prefix + path, {})[method.lower()] = describe(name, route)
     return {
         "openapi": "3.1.0",
         "info": {
@@ -95,15 +75,15 @@ def build_document() -> Json:
     }
 
 
-def list_statuses(name: str) -> set[int]:
+def _list_statuses(operation: ApiRoute) -> set[int]:
     """Return all HTTP statuses that an operation can respond with."""
-    operation, path = OPERATIONS[name], name.split(" ")[1]
+    method, path = operation.name.split(" ")
     found = {operation.status, *operation.other_statuses, 421, 500, 503}
     if operation.error_type is not None:
         return found
-    if ROUTE_PERMISSIONS[name] != OPEN:
+    if operation.permission != OPEN:
         found |= {401, 403, 429}
-    if not name.startswith("GET "):
+    if method != "GET":
         found.add(403)
     if operation.parameters or operation.body is not None or "{" in path:
         found.add(400)
@@ -113,15 +93,7 @@ def list_statuses(name: str) -> set[int]:
         found.add(404)
     if "{topic}" in path:
         found |= {307, 504}
-    if path in REDIRECTED_PATHS:
-        found.add(307)
     return found
-
-
-def _body_types() -> Iterator[type[msgspec.Struct]]:
-    for one in OPERATIONS.values():
-        yield from (kind for kind in (one.response, one.body, one.error_type) if kind is not None)
-    yield from (one.body for one in REGISTRY_OPERATIONS.values() if one.body is not None)
 
 
 def _any_schema(kind: type[object]) -> Json:
@@ -130,7 +102,7 @@ def _any_schema(kind: type[object]) -> Json:
     return {"description": "Any JSON value."}
 
 
-def _operation(name: str, operation: ApiOperation) -> Json:
+def _operation(name: str, operation: ApiRoute) -> Json:
     method, path = name.split(" ")
     segments = re.findall(r"\w+", path)
     found: Json = {
@@ -142,13 +114,13 @@ def _operation(name: str, operation: ApiOperation) -> Json:
                 {"name": one, "in": "path", "required": True, "schema": _path_parameter_schema(one)}
                 for one in _path_parameters(path)
             ),
-            *(_parameter(name, one, operation) for one in sorted(operation.parameters)),
+            *(_parameter(one, operation) for one in sorted(operation.parameters)),
             *_header_parameters(operation),
         ],
-        "responses": {str(status): _response(status, operation) for status in sorted(list_statuses(name))},
-        "x-right": str(ROUTE_PERMISSIONS[name]) or "nothing",
+        "responses": {str(status): _response(status, operation) for status in sorted(_list_statuses(operation))},
+        "x-right": str(operation.permission) or "nothing",
     }
-    if ROUTE_PERMISSIONS[name] == OPEN and name != "GET /login":
+    if operation.permission == OPEN and name != "GET /login":
         found["security"] = [{}]
     content: Json = {} if operation.body is None else {JSON: {"schema": _schema(operation.body)}}
     content |= {media: {} for media in operation.files}
@@ -157,9 +129,9 @@ def _operation(name: str, operation: ApiOperation) -> Json:
     return found
 
 
-def _registry_operation(name: str) -> Json:
+def _registry_operation(name: str, operation: ApiRoute) -> Json:
     """Describe a route of Confluent's Schema Registry API, whose own documentation defines the responses."""
-    operation, (method, path) = REGISTRY_OPERATIONS[name], name.split(" ")
+    method, path = name.split(" ")
     parameters: list[Json] = [
         {"name": one, "in": "path", "required": True, "schema": {"type": "string"}} for one in _path_parameters(path)
     ]
@@ -192,17 +164,18 @@ def _path_parameter_schema(name: str) -> Json:
     return {"type": "integer"} if name in {"shard", "node"} else {"type": "string"}
 
 
-def _parameter(operation_name: str, name: str, operation: ApiOperation) -> Json:
+def _parameter(name: str, operation: ApiRoute) -> Json:
     schema: Json = {"type": "boolean" if name in BOOLEAN_PARAMETERS else "string"}
     if name in CHOICES:
         schema["enum"] = list(CHOICES[name])
-    schema |= INTEGER_PARAMETERS.get((operation_name, name), {})
-    description = DESCRIPTION_OVERRIDES.get(operation_name, {}).get(name) or PARAMETERS[name]
+    if name in operation.integers:
+        schema |= {"type": "integer", **operation.integers[name]}
+    description = operation.descriptions.get(name) or PARAMETERS[name]
     found: Json = {"name": name, "in": "query", "description": description, "schema": schema}
     return found | ({"required": True} if name in operation.required else {})
 
 
-def _header_parameters(operation: ApiOperation) -> Iterator[Json]:
+def _header_parameters(operation: ApiRoute) -> Iterator[Json]:
     """Yield the header parameters of an operation."""
     if operation.media == FOLLOW_MEDIA_TYPES:
         text = "With follow=true, the id of the last event received. The stream resumes after it."
@@ -217,7 +190,7 @@ def _header_parameters(operation: ApiOperation) -> Iterator[Json]:
         }
 
 
-def _response(status: int, operation: ApiOperation) -> Json:
+def _response(status: int, operation: ApiRoute) -> Json:
     found: Json = {"description": HTTPStatus(status).phrase}
     has_result_body = status in {operation.status, 201, 202} or (status == 503 and status in operation.other_statuses)
     content: dict[str, Json] = {}
@@ -239,7 +212,7 @@ def _response(status: int, operation: ApiOperation) -> Json:
     return found
 
 
-def _headers(status: int, operation: ApiOperation) -> Iterable[str]:
+def _headers(status: int, operation: ApiRoute) -> Iterable[str]:
     match status:
         case 200 if operation.media in {ROW_MEDIA_TYPES, FOLLOW_MEDIA_TYPES}:
             return RESULT_HEADERS

@@ -6,7 +6,6 @@ from typing import Final
 from sharding.api.buffers import ACKS
 from store.model.queries import Complete, Fill, Order
 
-from .parameters import LIMIT_MAX
 from .record_bodies import FILE_CHOICES
 from .result_formats import FORMULAS, ResultFormat
 
@@ -82,29 +81,6 @@ PARAMETERS: Final[Mapping[str, str]] = {
         " or `not in`, and are combined with `and`, `or` and parentheses."
     ),
 }
-DESCRIPTION_OVERRIDES: Final[Mapping[str, Mapping[str, str]]] = {
-    # Descriptions for operations in which a parameter has a different meaning.
-    "GET /topics/{topic}/ticks": {"after": "Return the ticks after this tick number."},
-    "GET /topics/{topic}/backup/ticks": {"after": "The tick number after which the page begins."},
-    "GET /topics/{topic}/groups": {"from": "The start of the lag history.", "to": "The end of the lag history."},
-    "GET /cluster/disk/times": {"every": "The window size, such as 1m or 1d."},
-    "POST /topics/{topic}/records": {"key": "The field, column or path that contains the key."},
-    "POST /preview": {"key": "The field, column or path that contains the key.", "name": "The file name."},
-    "POST /write": {"db": "The topic.", "rp": "A retention policy other than the default selects the topic DB.RP."},
-    "POST /api/v2/write": {"bucket": "The topic, or DB/RP for the topic DB.RP."},
-    "GET /ping": {"verbose": "With true, respond with 200 and the version."},
-    "POST /query": {"q": "The CREATE DATABASE statement, unless the body has it as a form field."},
-    "GET /acls": {"name": "The resource name."},
-    "DELETE /acls": {"name": "The resource name."},
-}
-INTEGER_PARAMETERS: Final[Mapping[tuple[str, str], Mapping[str, object]]] = {
-    **{
-        (f"GET /topics/{{topic}}/{endpoint}", "limit"): {"type": "integer", "minimum": 1, "maximum": LIMIT_MAX}
-        for endpoint in ("events", "latest")
-    },
-    ("GET /topics/{topic}/ticks", "after"): {"type": "integer", "minimum": 0},
-}
-"""The schemas of integer parameters, by operation and parameter name."""
 BOOLEAN_PARAMETERS: Final = frozenset(("discard_unsent", "follow", "part", "positions", "redirect", "sealed"))
 CHOICES: Final[Mapping[str, tuple[str, ...]]] = {
     **FILE_CHOICES,

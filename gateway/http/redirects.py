@@ -1,6 +1,6 @@
 """Redirects a request to a node that can serve it, with status 307, which preserves the method and body."""
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 
 from starlette.requests import Request
 from starlette.responses import Response
@@ -9,9 +9,8 @@ from sharding.api.cluster import NodeAddress
 from sharding.api.node import NodeApi
 from sharding.errors import NotCoordinatorError, NotLeaderError, NotReplicatedHereError, ShardingError
 
+from .api_route import Handler
 from .problems import error_response, problem_response
-
-Handler = Callable[[Request], Awaitable[Response]]
 
 _LOCAL_NAMES = frozenset({"localhost", "127.0.0.1", "::1"})
 """Different names of the client's own machine."""

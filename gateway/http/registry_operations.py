@@ -1,14 +1,14 @@
-"""The table of the routes of Confluent's Schema Registry REST API, with their permissions and parameters.
+"""The body types and parameters of the routes of Confluent's Schema Registry REST API.
 
 These routes are not under the API prefix, and their errors have Confluent's body instead of problem+json.
 """
 
 from collections.abc import Mapping
-from typing import Final, NamedTuple
+from typing import Final
 
 import msgspec
 
-from ..registry.commands import NewSchema
+from .api_route import ApiRoute
 
 MEDIA_TYPE: Final = "application/vnd.schemaregistry.v1+json"
 
@@ -54,14 +54,8 @@ class RegistryStatus(msgspec.Struct):
     schemas: int
 
 
-class RegistryOperation(NamedTuple):
-    """One route. `handler` names a method of `RegistryEndpoints`, which checks `permission` itself."""
-
-    handler: str
-    summary: str
-    permission: str
-    parameters: tuple[str, ...] = ()
-    body: type[msgspec.Struct] | None = None
+class RegistryRoute(ApiRoute):
+    """A route of Confluent's API."""
 
 
 REGISTRY_PARAMETERS: Final[Mapping[str, tuple[str, str]]] = {
@@ -83,72 +77,3 @@ REGISTRY_PARAMETERS: Final[Mapping[str, tuple[str, str]]] = {
     "verbose": ("boolean", "Also return the reasons."),
 }
 """The JSON type and the description of each query parameter."""
-
-_ANY: Final = "`Describe` on at least one topic"
-_ONE: Final = "`Describe` on one of its subjects"
-_DESCRIBE: Final = "`Describe` subject"
-_ALTER: Final = "`Alter` subject"
-_DEFAULTS: Final = "`Alter` topic `_schemas`"
-_PAGE: Final = ("offset", "limit")
-_TEXT: Final = ("deleted", "format")
-_VERSIONS: Final = "/subjects/{subject}/versions"
-_Op = RegistryOperation
-
-REGISTRY_OPERATIONS: Final[Mapping[str, RegistryOperation]] = {
-    "GET /subjects": _Op(
-        "list_subjects", "List subjects", _DESCRIBE, ("subjectPrefix", "deleted", "deletedOnly", *_PAGE)
-    ),
-    "POST /subjects/{subject}": _Op(
-        "look_up", "Find the version that has a schema", _DESCRIBE, ("normalize", *_TEXT), NewSchema
-    ),
-    "DELETE /subjects/{subject}": _Op("delete", "Delete a subject", _ALTER, ("permanent",)),
-    "GET /subjects/{subject}/metadata": _Op(
-        "find_by_metadata", "Get the latest version with given metadata", _DESCRIBE, ("key", "value", *_TEXT)
-    ),
-    f"GET {_VERSIONS}": _Op(
-        "list_versions", "List a subject's versions", _DESCRIBE, ("deleted", "deletedOnly", *_PAGE)
-    ),
-    f"POST {_VERSIONS}": _Op("register", "Register a schema", "`Write` subject", ("normalize",), NewSchema),
-    f"GET {_VERSIONS}/{{version}}": _Op("get_version", "Get a version", _DESCRIBE, _TEXT),
-    f"DELETE {_VERSIONS}/{{version}}": _Op("delete", "Delete a version", _ALTER, ("permanent",)),
-    f"GET {_VERSIONS}/{{version}}/schema": _Op("get_version_text", "Get the text of a version", _DESCRIBE, _TEXT),
-    f"GET {_VERSIONS}/{{version}}/referencedby": _Op(
-        "list_referrers", "List the ids that reference a version", _DESCRIBE, ("deleted", *_PAGE)
-    ),
-    f"POST /compatibility{_VERSIONS}": _Op(
-        "check_compatibility", "Check whether a schema can be registered", _DESCRIBE, ("verbose",), NewSchema
-    ),
-    f"POST /compatibility{_VERSIONS}/{{version}}": _Op(
-        "check_compatibility", "Check a schema against one version", _DESCRIBE, ("verbose",), NewSchema
-    ),
-    "GET /schemas": _Op(
-        "list_schemas", "List all versions", _DESCRIBE, ("subjectPrefix", "deleted", "latestOnly", *_PAGE)
-    ),
-    "GET /schemas/types": _Op("list_types", "List the schema types", _ANY),
-    "GET /schemas/ids/{id}": _Op("get_schema", "Get a schema by its id", _ONE, ("subject", "fetchMaxId", *_TEXT)),
-    "GET /schemas/ids/{id}/schema": _Op("get_schema_text", "Get the text of a schema", _ONE, _TEXT),
-    "GET /schemas/ids/{id}/subjects": _Op(
-        "list_schema_subjects", "List the subjects that have a schema", _ONE, ("deleted", *_PAGE)
-    ),
-    "GET /schemas/ids/{id}/versions": _Op(
-        "list_schema_versions", "List the versions that have a schema", _ONE, ("deleted", *_PAGE)
-    ),
-    "GET /schemas/guids/{guid}": _Op("get_schema", "Get a schema by its GUID", _ONE, _TEXT),
-    "GET /schemas/guids/{guid}/ids": _Op("list_guid_ids", "Get the id of a GUID", _ONE),
-    "GET /config": _Op("get_config", "Get the default compatibility level", _ANY),
-    "PUT /config": _Op("set_config", "Set the default compatibility level", _DEFAULTS, body=ConfigChange),
-    "DELETE /config": _Op("delete_config", "Reset the default compatibility level", _DEFAULTS),
-    "GET /config/{subject}": _Op("get_config", "Get a subject's compatibility level", _DESCRIBE, ("defaultToGlobal",)),
-    "PUT /config/{subject}": _Op("set_config", "Set a subject's compatibility level", _ALTER, body=ConfigChange),
-    "DELETE /config/{subject}": _Op("delete_config", "Reset a subject's compatibility level", _ALTER),
-    "GET /mode": _Op("get_mode", "Get the default mode", _ANY),
-    "PUT /mode": _Op("set_mode", "Set the default mode", _DEFAULTS, ("force",), ModeChange),
-    "DELETE /mode": _Op("delete_mode", "Reset the default mode", _DEFAULTS),
-    "GET /mode/{subject}": _Op("get_mode", "Get a subject's mode", _DESCRIBE, ("defaultToGlobal",)),
-    "PUT /mode/{subject}": _Op("set_mode", "Set a subject's mode", _ALTER, ("force",), ModeChange),
-    "DELETE /mode/{subject}": _Op("delete_mode", "Reset a subject's mode", _ALTER),
-    "GET /contexts": _Op("list_contexts", "List contexts: only the default one", _ANY, _PAGE),
-    "GET /associations/resources/{namespace}/{name}": _Op(
-        "list_associations", "List a topic's associated subjects: none", _ANY
-    ),
-}

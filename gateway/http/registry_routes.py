@@ -3,8 +3,6 @@
 Paths are matched before they are percent-decoded, because a subject may contain a slash.
 """
 
-from collections.abc import Callable
-from typing import Final
 from urllib.parse import unquote
 
 import msgspec
@@ -14,38 +12,25 @@ from starlette.routing import Match, Route
 from starlette.types import Scope
 
 from ..registry.errors import RegistryCode, RegistryError
-from .authorization import Handler
+from .api_route import Handler
 from .problems import RETRY_AFTER_S, HttpError
-from .registry_operations import MEDIA_TYPE, REGISTRY_OPERATIONS, RegistryProblem
-from .routes.registry import RegistryEndpoints
-
-_PREFIXES: Final = tuple({"/" + name.split("/")[1] for name in REGISTRY_OPERATIONS})
+from .registry_operations import MEDIA_TYPE, RegistryProblem
 
 
 class _ProblemDetail(msgspec.Struct):
     detail: str
 
 
-class _EncodedPathRoute(Route):
+class EncodedPathRoute(Route):
+    def __init__(self, guarded: Route) -> None:
+        super().__init__(guarded.path, _adapt(guarded.endpoint), methods=guarded.methods)
+        self._prefix = guarded.path.partition("{")[0]
+
     def matches(self, scope: Scope) -> tuple[Match, Scope]:
-        if scope["type"] != "http" or not is_registry_path(scope["path"]):
+        if scope["type"] != "http" or not scope["path"].startswith(self._prefix):
             return Match.NONE, {}
         # Some clients end paths with a slash, and would not follow Starlette's redirect.
         return super().matches({**scope, "path": scope["raw_path"].decode("latin-1").removesuffix("/")})
-
-
-def is_registry_path(path: str) -> bool:
-    return path.startswith(_PREFIXES)
-
-
-def make_registry_routes(endpoints: RegistryEndpoints, guard: Callable[[str, str, Handler], Route]) -> list[Route]:
-    """Create the routes. `guard` is `RouteGuard.route`."""
-    routes: list[Route] = []
-    for name, operation in REGISTRY_OPERATIONS.items():
-        method, path = name.split(" ")
-        guarded = guard(method, path, getattr(endpoints, operation.handler))
-        routes.append(_EncodedPathRoute(path, _adapt(guarded.endpoint), methods=[method]))
-    return routes
 
 
 def _adapt(handler: Handler) -> Handler:

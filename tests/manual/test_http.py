@@ -12,10 +12,10 @@ from starlette.applications import Starlette
 from starlette.routing import BaseRoute, Mount, Route
 
 from gateway.http.app import NOT_IMPLEMENTED_PATHS, build_app
-from gateway.http.authorization import ROUTE_PERMISSIONS
 from gateway.http.middleware import RequestMiddleware
 from tests.support.fake_stream import FakeStreamNode
 from tests.support.markdown import DOCS
+from tests.support.openapi_validator import index_routes
 from tests.support.server_process import NodeProcess
 
 PAGES = DOCS / "http"
@@ -77,7 +77,7 @@ def test_every_endpoint_is_documented_with_its_required_permission() -> None:
     rows = re.findall(r"^\| `([A-Z]+ /\S*)` \|.*\| (.*) \|$", ENDPOINTS.read_text(), re.MULTILINE)
     listed = dict(rows)
     assert listed.keys() == set(list_endpoints(app.app.routes))
-    needed = {name: str(ROUTE_PERMISSIONS[name.replace("/api/v1", "", 1)]) or "nothing" for name in listed}
+    needed = {name: str(index_routes()[name.replace("/api/v1", "", 1)].permission) or "nothing" for name in listed}
     assert listed == needed
 
 

@@ -8,15 +8,29 @@ from functools import cache
 from jsonschema import Draft202012Validator
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
+from gateway.http.app import build_app
 from gateway.http.openapi import build_document
+from tests.support.fake_stream import FakeStreamNode
 
 NOT_BUILT = re.compile(r"/api/v1/topics/[^/]+/lateness")
 
 
 @cache
+def list_declared() -> list:
+    """Return the prefix and the declaration of every route."""
+    return build_app(FakeStreamNode(), is_ready=bool, render_metrics=bytes, now_ms=int).app.state.declared
+
+
+@cache
+def index_routes() -> dict:
+    """Return the declarations by their method and path, without prefix and convertors."""
+    return {re.sub(r":\w+", "", route.name): route for _, route in list_declared()}
+
+
+@cache
 def strict_document() -> dict:
     """Return the OpenAPI document, changed so that objects allow no undocumented properties."""
-    found = deepcopy(build_document())
+    found = deepcopy(build_document(list_declared()))
     for schema in found["components"]["schemas"].values():
         if "properties" in schema and schema["title"] != "Problem":
             schema["additionalProperties"] = False

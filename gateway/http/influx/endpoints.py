@@ -13,7 +13,7 @@ from starlette.datastructures import QueryParams
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
-from sharding.access.interfaces import Operation, ResourceType
+from sharding.access.interfaces import Operation, QuotaKey, ResourceType
 from sharding.api.node import NodeApi
 from sharding.api.topics import Topic
 from sharding.errors import NotLeaderError, UnknownPartitionError, UnknownTopicError, UnknownTopicIdError
@@ -21,6 +21,7 @@ from sharding.services.inserts import InsertResult, Inserts
 
 from ...audit import AuditLog
 from ..admission import Admission
+from ..api_route import OPEN, ApiRoute
 from ..authorization import check_topic_or_cluster
 from ..metrics import HttpMetrics
 from ..problems import HttpError, classify_error, problem_response
@@ -29,17 +30,21 @@ from ..routes.topic_limits import known_limits
 from ..settings import HttpSettings
 from .databases import Databases, TopicNotCreatedError
 from .parameters import (
+    CREATE_NAMES,
     STATEMENT_BYTES_MAX,
     UNSUPPORTED_STATEMENT,
+    WRITE_V1_NAMES,
+    WRITE_V2_NAMES,
     parse_bucket,
     parse_create_database,
     parse_database,
     parse_precision,
 )
 from .points import ParsedWrite, parse_write, try_parse_briefly
-from .protocol import DATABASE_NOT_FOUND, VERSION
+from .protocol import DATABASE_NOT_FOUND, VERSION, InfluxV1Problem, InfluxV2Problem
 
 CONTENT_ENCODINGS: Final = frozenset(("", "identity", "gzip", "x-gzip", "zstd"))
+INFLUX_WRITE_STATUSES: Final = (400, 401, 403, 404, 413, 415, 500, 503)
 PERMANENT_STATUSES: Final = frozenset((400, 413))
 """The statuses of the errors with which a leader would reject the same points again."""
 
@@ -68,19 +73,49 @@ class InfluxEndpoints:
         self._limiter = anyio.CapacityLimiter(1)
         self._inserts = Inserts(node, now_ms=now_ms, limiter=self._limiter)
 
+    @ApiRoute(
+        "GET /ping",
+        OPEN,
+        status=204,
+        parameters=["verbose"],
+        media=("application/json",),
+        other_statuses=(200, 503),
+        error_type=InfluxV1Problem,
+        descriptions={"verbose": "With true, respond with 200 and the version."},
+    )
     async def ping(self, request: Request) -> Response:
+        """Check readiness, as in InfluxDB."""
         if not self._is_ready():
             raise HttpError(503, "The node is not ready. See /health for the cause.")
         if request.query_params.get("verbose", "") in {"", "0", "false"}:
             return Response(status_code=204)
         return JSONResponse({"version": VERSION})
 
+    @ApiRoute(
+        "GET /query",
+        OPEN,
+        status=400,
+        error_type=InfluxV1Problem,
+        summary="Report that InfluxQL queries are not supported",
+    )
     async def reject_query(self, request: Request) -> Response:
         """Reject GET /query. It never creates a database, because any web page can make a browser send a GET."""
         del request
         raise HttpError(400, UNSUPPORTED_STATEMENT)
 
+    @ApiRoute(
+        "POST /query",
+        "`Create` cluster or `Create` topic; for an existing topic `Describe` topic is enough",
+        parameters=CREATE_NAMES,
+        media=("application/json",),
+        other_statuses=(400, 401, 403, 413, 500, 503),
+        files=("application/x-www-form-urlencoded",),
+        error_type=InfluxV1Problem,
+        is_audited=False,
+        descriptions={"q": "The CREATE DATABASE statement, unless the body has it as a form field."},
+    )
     async def create_database(self, request: Request) -> Response:
+        """Create a topic for line protocol with InfluxQL's CREATE DATABASE."""
         async with self._admission.read_body(request, STATEMENT_BYTES_MAX) as body:
             name = parse_create_database(QueryParams(body).get("q") or request.query_params.get("q", ""))
         access = get_request_access(request)
@@ -94,10 +129,38 @@ class InfluxEndpoints:
             raise HttpError(403, str(error)) from error
         return JSONResponse({"results": [{"statement_id": 0}]})
 
+    @ApiRoute(
+        "POST /write",
+        "`Write` topic; for a new topic also `Create` cluster or `Create` topic",
+        status=204,
+        parameters=WRITE_V1_NAMES,
+        other_statuses=INFLUX_WRITE_STATUSES,
+        required=["db"],
+        files=("text/plain",),
+        error_type=InfluxV1Problem,
+        quota=QuotaKey.PRODUCER_BYTE_RATE,
+        is_audited=False,
+        descriptions={"db": "The topic.", "rp": "A retention policy other than the default selects the topic DB.RP."},
+    )
     async def write_v1(self, request: Request) -> Response:
+        """Write points in line protocol, as in InfluxDB 1."""
         return await self._write(request, parse_database(request.query_params))
 
+    @ApiRoute(
+        "POST /api/v2/write",
+        "`Write` topic; for a new topic also `Create` cluster or `Create` topic",
+        status=204,
+        parameters=WRITE_V2_NAMES,
+        other_statuses=INFLUX_WRITE_STATUSES,
+        required=["bucket"],
+        files=("text/plain",),
+        error_type=InfluxV2Problem,
+        quota=QuotaKey.PRODUCER_BYTE_RATE,
+        is_audited=False,
+        descriptions={"bucket": "The topic, or DB/RP for the topic DB.RP."},
+    )
     async def write_v2(self, request: Request) -> Response:
+        """Write points in line protocol, as in InfluxDB 2."""
         return await self._write(request, parse_bucket(request.query_params))
 
     async def _write(self, request: Request, name: str) -> Response:

@@ -15,7 +15,7 @@ from starlette.routing import Route
 from sharding.errors import ShardingError
 from store.errors import StoreError
 
-from ..authorization import Handler
+from ..api_route import Handler
 from ..problems import RETRY_AFTER_S, HttpError, classify_error
 from ..response_models import Problem
 from .parameters import translate_credentials

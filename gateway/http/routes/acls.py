@@ -34,9 +34,11 @@ from sharding.cluster.access import ACLS_PER_CHANGE_MAX
 
 from ...audit_messages import format_acl
 from ..admission import Admission
+from ..api_route import WRITE_STATUSES, ApiRoute, Needs
 from ..authorization import audit_success
 from ..parameters import read_parameters
 from ..problems import HttpError, problem_response
+from ..response_models import AclsAnswer, RemovedAcls
 
 Kind = TypeVar("Kind", bound=IntEnum)
 FILTER_NAMES: Final = frozenset(("resource_type", "name", "pattern", "principal", "host", "operation", "permission"))
@@ -66,10 +68,20 @@ class AclEndpoints:
     access: AccessApi
     admission: Admission
 
+    @ApiRoute(
+        "GET /acls",
+        Needs.DESCRIBE_CLUSTER,
+        AclsAnswer,
+        parameters=FILTER_NAMES,
+        descriptions={"name": "The resource name."},
+    )
     async def list_acls(self, request: Request) -> Response:
+        """List the ACLs that match the parameters."""
         return JSONResponse({"acls": list(map(_acl_json, self.access.acls(_parse_filter(request))))})
 
+    @ApiRoute("POST /acls", Needs.ALTER_CLUSTER, AclsAnswer, 201, body=AclsWanted, other_statuses=WRITE_STATUSES)
     async def add(self, request: Request) -> Response:
+        """Add ACLs."""
         body = await self.admission.read_json(request, AclsWanted)
         acls = list(map(_to_acl, body.acls))
         if not body.force and (reason := self.access.find_lockout_error(acls)) is not None:
@@ -78,7 +90,16 @@ class AclEndpoints:
         audit_success(request, *(f"add ACL: {format_acl(acl)}" for acl in acls))
         return JSONResponse({"acls": list(map(_acl_json, acls))}, 201)
 
+    @ApiRoute(
+        "DELETE /acls",
+        Needs.ALTER_CLUSTER,
+        RemovedAcls,
+        parameters=FILTER_NAMES,
+        other_statuses=WRITE_STATUSES,
+        descriptions={"name": "The resource name."},
+    )
     async def remove(self, request: Request) -> Response:
+        """Remove the ACLs that match the parameters."""
         if not request.query_params:
             raise HttpError(
                 400, "Specify which ACLs to remove with at least one filter, such as principal, resource_type or name."

@@ -15,7 +15,9 @@ from sharding.api.node import NodeApi
 from sharding.services import alter_topic as altering
 
 from ..admission import Admission
+from ..api_route import WRITE_STATUSES, ApiRoute
 from ..authorization import audit_success, get_requester
+from ..response_models import TopicAnswer
 from .topics import Setting, describe_topic, setting_text
 
 
@@ -36,6 +38,14 @@ class AlterTopicEndpoint:
     node: NodeApi
     admission: Admission
 
+    @ApiRoute(
+        "PATCH /topics/{topic}",
+        "`AlterConfigs` topic; for partitions `Alter` topic",
+        TopicAnswer,
+        body=TopicChanges,
+        other_statuses=WRITE_STATUSES,
+        summary="Change a topic's settings, schema or partition count",
+    )
     async def alter(self, request: Request) -> Response:
         """Apply the requested changes and respond with the updated topic."""
         changes = await self.admission.read_json(request, TopicChanges)

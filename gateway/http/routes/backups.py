@@ -8,13 +8,22 @@ import msgspec
 from starlette.requests import Request
 from starlette.responses import Response
 
-from sharding.access.interfaces import Operation, ResourceType
-from sharding.api.backups import Count, SavedSource, TickRecord
+from sharding.access.interfaces import Operation, QuotaKey, ResourceType
+from sharding.api.backups import (
+    Count,
+    HiddenEvents,
+    HistoryState,
+    PartitionSources,
+    PartitionState,
+    SavedSource,
+    TickRecord,
+)
 from sharding.api.node import NodeApi
 
 from ..admission import Admission
+from ..api_route import ApiRoute, Needs
 from ..authorization import get_requester
-from ..parameters import parse_after_tick, read_parameters
+from ..parameters import TICKS_NAMES, parse_after_tick, read_parameters
 from ..problems import HttpError
 
 PARTITION_NAMES: Final = frozenset(("partition",))
@@ -62,26 +71,75 @@ class BackupEndpoints:
     node: NodeApi
     admission: Admission
 
+    @ApiRoute(
+        "GET /topics/{topic}/backup/partition",
+        Needs.DESCRIBE_TOPIC,
+        PartitionState,
+        parameters=PARTITION_NAMES,
+        required=PARTITION_NAMES,
+        redirect="leader",
+    )
     async def read_partition_state(self, request: Request) -> Response:
+        """Get the deletions and erasures of a partition."""
         index = _parse_numbers(request, PARTITION_NAMES)["partition"]
         return _respond(await self.node.backups.read_partition_state(request.path_params["topic"], index))
 
+    @ApiRoute(
+        "GET /topics/{topic}/backup/sources",
+        Needs.READ_TOPIC,
+        PartitionSources,
+        parameters=PARTITION_NAMES,
+        required=PARTITION_NAMES,
+        redirect="leader",
+    )
     async def read_sources(self, request: Request) -> Response:
+        """Get the sources of a partition and their positions."""
         index = _parse_numbers(request, PARTITION_NAMES)["partition"]
         return _respond(await self.node.backups.read_sources(request.path_params["topic"], index))
 
+    @ApiRoute("GET /topics/{topic}/backup/history", Needs.READ_TOPIC, HistoryState)
     async def read_history(self, request: Request) -> Response:
+        """Get the extent of a topic's sealed history."""
         return _respond(await self.node.backups.read_history(request.path_params["topic"]))
 
+    @ApiRoute(
+        "GET /topics/{topic}/backup/ticks",
+        Needs.DESCRIBE_TOPIC,
+        TickPage,
+        parameters=TICKS_NAMES,
+        descriptions={"after": "The tick number after which the page begins."},
+    )
     async def read_ticks(self, request: Request) -> Response:
+        """Get one page of all ticks of a topic."""
         after = parse_after_tick(request.query_params)
         return _respond(TickPage(await self.node.backups.read_ticks(request.path_params["topic"], after)))
 
+    @ApiRoute(
+        "GET /topics/{topic}/backup/hidden",
+        Needs.READ_TOPIC,
+        HiddenEvents,
+        parameters=HIDDEN_NAMES,
+        required=HIDDEN_NAMES,
+    )
     async def read_hidden_events(self, request: Request) -> Response:
+        """Get the positions of deleted and erased events."""
         name, numbers = request.path_params["topic"], _parse_numbers(request, HIDDEN_NAMES)
         return _respond(await self.node.backups.read_hidden_events(name, numbers["partition"], numbers["offset"]))
 
+    @ApiRoute(
+        "POST /topics/{topic}/restore/batches",
+        "`Alter` topic, `Write` topic",
+        status=204,
+        parameters=BATCHES_NAMES | BATCHES_OPTIONAL_NAMES,
+        required=BATCHES_NAMES,
+        other_statuses=(408, 413, 507),
+        files=("application/octet-stream",),
+        redirect="leader",
+        quota=QuotaKey.PRODUCER_BYTE_RATE,
+        is_audited=False,
+    )
     async def load_batches(self, request: Request) -> Response:
+        """Load record batches at their own offsets."""
         name = request.path_params["topic"]
         for operation in (Operation.ALTER, Operation.WRITE):
             self.node.access.require_allowed(get_requester(request), operation, ResourceType.TOPIC, name)
@@ -93,21 +151,48 @@ class BackupEndpoints:
             await self.node.backups.load_batches(name, numbers["partition"], offsets, body, restore_id)
         return Response(status_code=204)
 
+    @ApiRoute(
+        "POST /topics/{topic}/restore/ticks",
+        Needs.ALTER_TOPIC,
+        status=204,
+        body=LoadTicksRequest,
+        other_statuses=(507,),
+        redirect="leader",
+    )
     async def load_ticks(self, request: Request) -> Response:
+        """Load ticks."""
         body = await self.admission.read_json(request, LoadTicksRequest)
         await self.node.backups.load_ticks(
             request.path_params["topic"], body.ticks, ends_split=body.ends_split, restore_id=body.restore_id
         )
         return Response(status_code=204)
 
+    @ApiRoute(
+        "POST /topics/{topic}/restore/start",
+        Needs.DELETE_TOPIC,
+        LogStartResponse,
+        body=LogStartRequest,
+        other_statuses=(507,),
+        redirect="leader",
+    )
     async def load_log_start(self, request: Request) -> Response:
+        """Set the log start of a partition."""
         name, body = request.path_params["topic"], await self.admission.read_json(request, LogStartRequest)
         log_start = await self.node.backups.load_log_start(
             name, body.partition, body.log_start, body.deleted_end, body.restore_id
         )
         return _respond(LogStartResponse(log_start))
 
+    @ApiRoute(
+        "POST /topics/{topic}/restore/sources",
+        Needs.ALTER_TOPIC,
+        status=204,
+        body=LoadSourcesRequest,
+        other_statuses=(507,),
+        redirect="leader",
+    )
     async def load_sources(self, request: Request) -> Response:
+        """Load sources and their positions."""
         name, body = request.path_params["topic"], await self.admission.read_json(request, LoadSourcesRequest)
         await self.node.backups.load_sources(name, body.partition, body.sources, body.restore_id)
         return Response(status_code=204)

@@ -21,10 +21,12 @@ from sharding.api.balancing import MoveDescription, NodeLoad
 from sharding.api.node import NodeApi
 
 from ..admission import Admission
+from ..api_route import WRITE_STATUSES, ApiRoute, Needs
 from ..authorization import audit_success
 from ..parameters import read_parameters
 from ..problems import HttpError
 from ..request_access import get_request_access
+from ..response_models import BalanceResponse, ChangedShards, DrainResponse
 
 BALANCE_NAMES: Final = frozenset(("drain",))
 _NODE_IDS: Final = re.compile(r"[0-9]{1,10}(?:,[0-9]{1,10}){0,999}")
@@ -49,7 +51,11 @@ class BalancingEndpoints:
     node: NodeApi
     admission: Admission
 
+    @ApiRoute(
+        "GET /cluster/balance", Needs.DESCRIBE_CLUSTER, BalanceResponse, parameters=BALANCE_NAMES, other_statuses=(404,)
+    )
     async def describe(self, request: Request) -> Response:
+        """Get each node's load, and the running and planned moves."""
         text = read_parameters(request.query_params, BALANCE_NAMES).get("drain")
         status = await self.node.balancer.describe(drain=() if text is None else _parse_node_ids(text))
         may_describe = get_request_access(request).may_describe
@@ -64,33 +70,53 @@ class BalancingEndpoints:
             }
         )
 
+    @ApiRoute(
+        "PUT /cluster/balance", Needs.ALTER_CLUSTER, BalanceSetting, body=BalanceSetting, other_statuses=WRITE_STATUSES
+    )
     async def configure(self, request: Request) -> Response:
+        """Turn automatic balancing on or off."""
         body = await self.admission.read_json(request, BalanceSetting)
         await self.node.balancer.set_enabled(is_enabled=body.is_enabled)
         audit_success(request, f"turn balancing {'on' if body.is_enabled else 'off'}")
         return JSONResponse({"is_enabled": body.is_enabled})
 
+    @ApiRoute(
+        "PUT /cluster/nodes/{node:id}/drain", Needs.ALTER_CLUSTER, DrainResponse, 202, other_statuses=WRITE_STATUSES
+    )
     async def drain(self, request: Request) -> Response:
+        """Start draining a node."""
         node_id: int = request.path_params["node"]
         await self.node.balancer.drain(node_id)
         return JSONResponse({"node_id": node_id, "is_draining": True}, 202)
 
+    @ApiRoute(
+        "DELETE /cluster/nodes/{node:id}/drain", Needs.ALTER_CLUSTER, DrainResponse, other_statuses=WRITE_STATUSES
+    )
     async def cancel_drain(self, request: Request) -> Response:
+        """Cancel the drain of a node."""
         node_id: int = request.path_params["node"]
         await self.node.balancer.cancel_drain(node_id)
         return JSONResponse({"node_id": node_id, "is_draining": False})
 
+    @ApiRoute("DELETE /cluster/nodes/{node:id}", Needs.ALTER_CLUSTER, status=204, other_statuses=WRITE_STATUSES)
     async def unregister(self, request: Request) -> Response:
+        """Unregister a drained and stopped node."""
         await self.node.cluster_admin.remove_node(request.path_params["node"])
         return Response(status_code=204)
 
+    @ApiRoute(
+        "POST /cluster/unpin", Needs.ALTER_CLUSTER, ChangedShards, body=UnpinRequest, other_statuses=WRITE_STATUSES
+    )
     async def unpin(self, request: Request) -> Response:
+        """Let balancing move shards that were placed by hand."""
         body = await self.admission.read_json(request, UnpinRequest)
         shard_ids = await self.node.balancer.unpin(body.shards)
         audit_success(request, f"unpin shards {shard_ids}")
         return JSONResponse({"shards": shard_ids})
 
+    @ApiRoute("POST /cluster/prune", Needs.ALTER_CLUSTER, ChangedShards, other_statuses=(400, *WRITE_STATUSES))
     async def prune(self, request: Request) -> Response:
+        """Remove empty shards."""
         shard_ids = await self.node.balancer.remove_empty_shards()
         audit_success(request, f"remove the empty shards {shard_ids}")
         return JSONResponse({"shards": shard_ids})

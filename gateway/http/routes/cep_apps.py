@@ -16,7 +16,9 @@ from store.model.events import TIMESTAMP_MS_MAX, TimeRange
 from store.model.queries import EventsQuery, Order
 
 from ..admission import Admission
+from ..api_route import ApiRoute
 from ..authorization import get_requester
+from ..response_models import AppsAnswer
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -49,7 +51,9 @@ class AppEndpoints:
         self._now_ms = now_ms
         self._cache = _ReportCache()
 
+    @ApiRoute("GET /apps", "`Read` topic `timesplit.apps`", AppsAnswer)
     async def list_apps(self, request: Request) -> Response:
+        """List cep apps with their latest status reports."""
         self._node.access.require_allowed(get_requester(request), Operation.READ, ResourceType.TOPIC, TOPIC)
         now_ms = self._now_ms()
         try:

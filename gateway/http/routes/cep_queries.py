@@ -11,13 +11,14 @@ from starlette.datastructures import QueryParams
 from starlette.requests import Request
 from starlette.responses import Response
 
-from sharding.access.interfaces import WILDCARD, AccessApi, Operation, ResourceType
+from sharding.access.interfaces import WILDCARD, AccessApi, Operation, QuotaKey, ResourceType
 
 from ...history.execution import EventSelection
 from ...history.query_specs import PatternSpec, StepWanted, WindowAggregateSpec, WindowsWanted
 from ...history.service import TOPICS_MAX, CepQueryService
 from ...history.snapshots import retry_after_damage
 from ..admission import Admission
+from ..api_route import ROW_MEDIA_TYPES, ApiRoute
 from ..authorization import get_requester
 from ..consistency import parse_consistency
 from ..metrics import HttpMetrics
@@ -32,6 +33,7 @@ from ..parameters import (
 )
 from ..problems import HttpError, problem_response
 from ..request_access import get_request_access
+from ..response_models import RowsAnswer
 from ..result_formats import ResultFormat, Rows, negotiate_format
 from ..settings import HttpSettings
 from ..streaming_response import ResponseResources, cancel_on_disconnect, start_response
@@ -86,6 +88,18 @@ class CepQueryEndpoint:
         self._now_ms = now_ms
         self._limiter = anyio.CapacityLimiter(settings.query_threads)
 
+    @ApiRoute(
+        "POST /queries",
+        "`Read` on each queried topic",
+        RowsAnswer,
+        parameters=QUERIES_NAMES,
+        body=QueryWanted,
+        media=ROW_MEDIA_TYPES,
+        other_statuses=(307, 404, 410, 501, 504),
+        quota=QuotaKey.CONSUMER_BYTE_RATE,
+        is_audited=False,
+        summary="Run a pattern or window query over stored events",
+    )
     async def run_query(self, request: Request) -> Response:
         """Run a pattern or window query and stream its result.
 

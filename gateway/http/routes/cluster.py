@@ -27,9 +27,11 @@ from sharding.api.storage import DiskDescription, TopicDiskUsage
 from sharding.maintenance.disk_messages import NODE_LABEL, OTHERS_LABEL
 
 from ..admission import Admission
+from ..api_route import WRITE_STATUSES, ApiRoute, Needs
 from ..authorization import audit_success, get_requester
-from ..parameters import parse_windows_query
+from ..parameters import WINDOWS_NAMES, parse_windows_query
 from ..request_access import get_request_access
+from ..response_models import ChronicleAnswer, ClusterAnswer, DisksAnswer, DiskTimesAnswer, MovedShards
 from .partitions import term_json
 
 WINDOWS_MAX = 500
@@ -72,13 +74,26 @@ class ClusterEndpoints:
     admission: Admission
     now_ms: Callable[[], int]
 
+    @ApiRoute(
+        "POST /cluster/grow", Needs.ALTER_CLUSTER, MovedShards, 202, body=GrowthWanted, other_statuses=WRITE_STATUSES
+    )
     async def grow(self, request: Request) -> Response:
+        """Increase the replication factor of shards."""
         body = await self.admission.read_json(request, GrowthWanted)
         return JSONResponse(
             {"shards": await self.node.cluster_admin.raise_replication_factor(body.replication_factor)}, 202
         )
 
+    @ApiRoute(
+        "PUT /cluster/shards/{shard:id}",
+        Needs.ALTER_CLUSTER,
+        MovedShards,
+        202,
+        body=ReplicasWanted,
+        other_statuses=WRITE_STATUSES,
+    )
     async def move(self, request: Request) -> Response:
+        """Move a shard to other nodes."""
         body = await self.admission.read_json(request, ReplicasWanted)
         shard_id: int = request.path_params["shard"]
         moved = await self.node.cluster_admin.move_shard(shard_id, body.replicas)
@@ -89,6 +104,12 @@ class ClusterEndpoints:
             {"shards": list(moved.shard_ids), "topics": [name for name in moved.topics if may_describe(name)]}, 202
         )
 
+    @ApiRoute(
+        "GET /cluster",
+        "nothing, or `Describe` cluster to list shards",
+        ClusterAnswer,
+        summary="Describe the cluster's nodes and shards",
+    )
     async def describe(self, request: Request) -> Response:
         """Describe the cluster. As in Kafka's Metadata, everyone sees the nodes; the rest requires Describe."""
         found = await self.node.cluster.describe()
@@ -112,7 +133,9 @@ class ClusterEndpoints:
             }
         )
 
+    @ApiRoute("GET /cluster/disk", Needs.DESCRIBE_CLUSTER, DisksAnswer)
     async def disk(self, request: Request) -> Response:
+        """Get each node's disk usage by topic."""
         may_describe = get_request_access(request).may_describe
         disks = [
             replace(one, held=_merge_hidden_topics(one.held, may_describe))
@@ -120,7 +143,16 @@ class ClusterEndpoints:
         ]
         return JSONResponse({"nodes": [_disk_json(one) for one in disks]})
 
+    @ApiRoute(
+        "GET /cluster/disk/times",
+        Needs.DESCRIBE_CLUSTER,
+        DiskTimesAnswer,
+        parameters=WINDOWS_NAMES,
+        required=["from", "every"],
+        descriptions={"every": "The window size, such as 1m or 1d."},
+    )
     async def disk_times(self, request: Request) -> Response:
+        """Get this node's disk usage by event time."""
         span, every_ms = parse_windows_query(request.query_params, self.now_ms(), WINDOWS_MAX)
         windows = await self.node.storage.disk_by_time(span, every_ms)
         return JSONResponse(
@@ -130,7 +162,9 @@ class ClusterEndpoints:
             }
         )
 
+    @ApiRoute("GET /cluster/chronicle", Needs.DESCRIBE_CLUSTER, ChronicleAnswer)
     async def event_history(self, request: Request) -> Response:
+        """Get the cluster event history."""
         found, may_describe = self.node.cluster.event_history(), get_request_access(request).may_describe
         notes = [
             note for note in found.notes if all(may_describe(str(one)) for key, one in note.about if key == "topic")

@@ -16,8 +16,10 @@ from sharding.services.partition_lag import ConsumerLag
 from sharding.services.remote_lag import LagSelection
 from store.model.events import TimeRange
 
+from ..api_route import ApiRoute, Needs
 from ..authorization import get_requester
-from ..parameters import parse_group_and_range
+from ..parameters import GROUP_SPAN_NAMES, parse_group_and_range
+from ..response_models import StandingsAnswer
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,6 +30,14 @@ class ConsumerLagEndpoint:
     lag_tracker: ConsumerLagTracker | None
     now_ms: Callable[[], int]
 
+    @ApiRoute(
+        "GET /topics/{topic}/groups",
+        Needs.DESCRIBE_TOPIC,
+        StandingsAnswer,
+        parameters=GROUP_SPAN_NAMES,
+        descriptions={"from": "The start of the lag history.", "to": "The end of the lag history."},
+        summary="Get the consumer lag of a topic's groups, in records and in event time",
+    )
     async def list_lag(self, request: Request) -> Response:
         """List the lag of the groups that the requester may describe. `group=` selects one and adds its history."""
         group_id, span = parse_group_and_range(request.query_params, self.now_ms())

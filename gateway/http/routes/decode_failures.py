@@ -10,9 +10,14 @@ from sharding.api.node import NodeApi
 from sharding.api.streams import DecodeFailureDescription
 from sharding.services.stream_access import open_stream
 
+from ..api_route import ApiRoute, Needs
+from ..response_models import UnreadAnswer
+
 
 def decode_failures_handler(node: NodeApi) -> Callable[[Request], Awaitable[Response]]:
+    @ApiRoute("GET /topics/{topic}/unread", Needs.READ_TOPIC, UnreadAnswer)
     async def list_decode_failures(request: Request) -> Response:
+        """List undecodable records, and warnings about attributes."""
         stream = await open_stream(node, request.path_params["topic"])
         inspection = await stream.inspect()
         return JSONResponse(

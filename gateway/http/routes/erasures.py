@@ -15,7 +15,9 @@ from starlette.responses import JSONResponse, Response
 from sharding.api.erasures import ErasureDescription, ErasuresApi
 
 from ..admission import Admission
+from ..api_route import WRITE_STATUSES, ApiRoute, Needs
 from ..problems import HttpError
+from ..response_models import ErasuresAnswer, StartedErasure
 
 
 class ErasureWanted(msgspec.Struct, forbid_unknown_fields=True):
@@ -30,7 +32,16 @@ class ErasureEndpoints:
     erasures: ErasuresApi
     admission: Admission
 
+    @ApiRoute(
+        "POST /topics/{topic}/erasures",
+        Needs.DELETE_TOPIC,
+        StartedErasure,
+        202,
+        body=ErasureWanted,
+        other_statuses=WRITE_STATUSES,
+    )
     async def start_erasure(self, request: Request) -> Response:
+        """Erase the records of a key."""
         body = await self.admission.read_json(request, ErasureWanted)
         found = await self.erasures.erase(request.path_params["topic"], _parse_key(body))
         sources = [
@@ -39,7 +50,9 @@ class ErasureEndpoints:
         ]
         return JSONResponse({**_erasure_json(found), "lagging_sources": sources}, 202)
 
+    @ApiRoute("GET /topics/{topic}/erasures", Needs.DESCRIBE_TOPIC, ErasuresAnswer)
     async def list_erasures(self, request: Request) -> Response:
+        """Get the progress of a topic's erasures."""
         found = await self.erasures.list_erasures(request.path_params["topic"])
         return JSONResponse({"erasures": [_erasure_json(one) for one in found]})
 

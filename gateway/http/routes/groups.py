@@ -30,7 +30,9 @@ from sharding.services.partition_lag import ConsumerLag
 from sharding.services.remote_groups import GroupRpcs, PartitionKey
 from sharding.services.remote_lag import LagSelection
 
+from ..api_route import WRITE_STATUSES, ApiRoute, Needs
 from ..authorization import filter_describable, get_requester
+from ..response_models import GroupAnswer, GroupsAnswer
 from .consumer_lag import lag_by_topic_json
 
 TopicVisibility = Callable[[str], bool]
@@ -58,6 +60,7 @@ class GroupEndpoints:
     calls: GroupRpcs
     lag_tracker: ConsumerLagTracker | None = None
 
+    @ApiRoute("GET /groups", "`Describe` cluster or `Describe` group", GroupsAnswer, summary="List consumer groups")
     async def list_groups(self, request: Request) -> Response:
         """List the groups that the requester may describe, or all groups if it may describe the cluster."""
         requester, access = get_requester(request), self.node.access
@@ -79,6 +82,14 @@ class GroupEndpoints:
         ]
         return JSONResponse({"groups": rows, "is_partial": True} if is_partial else {"groups": rows})
 
+    @ApiRoute(
+        "GET /groups/{group:group}",
+        Needs.DESCRIBE_GROUP,
+        GroupAnswer,
+        redirect="coordinator",
+        other_statuses=(307,),
+        summary="Describe a consumer group's members, assignments, committed offsets and lag",
+    )
     async def describe(self, request: Request) -> Response:
         """Describe a group's members, offsets and lag, omitting topics that the requester may not describe."""
         group_id = request.path_params["group"]
@@ -111,7 +122,15 @@ class GroupEndpoints:
             }
         )
 
+    @ApiRoute(
+        "DELETE /groups/{group:group}",
+        Needs.DELETE_GROUP,
+        status=204,
+        other_statuses=(307, *WRITE_STATUSES),
+        redirect="coordinator",
+    )
     async def delete(self, request: Request) -> Response:
+        """Delete a consumer group."""
         await self.node.groups.delete(request.path_params["group"])
         return Response(status_code=204)
 

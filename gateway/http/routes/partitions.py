@@ -15,15 +15,19 @@ from sharding.api.topics import Topic
 from sharding.errors import NotLeaderError, NotReplicatedHereError, TimedOutError
 from sharding.services.stream_access import open_stream
 
+from ..api_route import ApiRoute, Needs
 from ..authorization import get_requester
 from ..problems import HttpError
+from ..response_models import PartitionsAnswer
 
 
 @dataclass(frozen=True, slots=True)
 class PartitionEndpoints:
     node: NodeApi
 
+    @ApiRoute("GET /topics/{topic}/partitions", Needs.DESCRIBE_TOPIC, PartitionsAnswer, parameters=["redirect"])
     async def list_partitions(self, request: Request) -> Response:
+        """List a topic's partitions with their leaders and replicas."""
         topic = self.node.topics.get(request.path_params["topic"])
         ends, held_by = await self._read_ends(request, topic)
         shards = {shard.shard_id: shard for shard in (await self.node.cluster.describe()).shards}

@@ -22,9 +22,11 @@ from ...files.errors import FileError
 from ...files.options import required_types
 from ...files.topic_limits import TopicLimits, make_topic_limits
 from ..admission import Admission
+from ..api_route import ApiRoute
 from ..authorization import get_requester
 from ..problems import HttpError
 from ..record_bodies import FILE_PARAMETERS, RECORDS_MAX, file_error_to_http, file_options, read_file_parameters
+from ..response_models import PreviewAnswer
 from ..settings import HttpSettings
 from .topic_limits import known_limits
 from .topics import Setting, setting_text
@@ -42,6 +44,17 @@ def preview_handler(
 ) -> Callable[[Request], Awaitable[Response]]:
     limiter = anyio.CapacityLimiter(1)
 
+    @ApiRoute(
+        "POST /preview",
+        "`Write` on at least one topic",
+        PreviewAnswer,
+        parameters=PREVIEW_NAMES,
+        other_statuses=(408, 413, 415),
+        files=("application/octet-stream",),
+        is_audited=False,
+        descriptions={"key": "The field, column or path that contains the key.", "name": "The file name."},
+        summary="Preview how a file would be loaded, without storing it",
+    )
     async def preview(request: Request) -> Response:
         """Preview the uploaded file. This requires Write on the target topic or, without one, on any topic."""
         requester, access = get_requester(request), node.access

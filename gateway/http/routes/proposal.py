@@ -8,12 +8,16 @@ from starlette.responses import JSONResponse, Response
 
 from sharding.api.node import NodeApi
 from sharding.services.stream_access import open_stream
+from store.inspection.proposal import Proposal
 
 from ..admission import Admission
+from ..api_route import ApiRoute, Needs
 
 
 def proposal_handler(node: NodeApi, admission: Admission) -> Callable[[Request], Awaitable[Response]]:
+    @ApiRoute("GET /topics/{topic}/proposal", Needs.READ_TOPIC, Proposal)
     async def propose(request: Request) -> Response:
+        """Propose attributes and a time field from the records."""
         stream = await open_stream(node, request.path_params["topic"])
         ticket = admission.admit_query()
         try:

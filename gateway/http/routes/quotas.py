@@ -20,9 +20,11 @@ from sharding.access.interfaces import AccessApi, QuotaEntity, QuotaKey
 
 from ...audit_messages import format_quotas
 from ..admission import Admission
+from ..api_route import WRITE_STATUSES, ApiRoute, Needs
 from ..authorization import audit_success
 from ..parameters import read_parameters
 from ..problems import HttpError
+from ..response_models import QuotaAnswer, QuotasAnswer
 
 ENTITY_NAMES: Final = frozenset(("user", "client_id", "ip"))
 
@@ -41,17 +43,29 @@ class QuotaEndpoints:
     access: AccessApi
     admission: Admission
 
+    @ApiRoute("GET /quotas", Needs.DESCRIBE_CONFIGS_CLUSTER, QuotasAnswer)
     async def list_quotas(self, request: Request) -> Response:
+        """List quotas."""
         del request
         return JSONResponse({"quotas": [_quota_json(*one) for one in self.access.quotas().items()]})
 
+    @ApiRoute("PUT /quotas", Needs.ALTER_CONFIGS_CLUSTER, QuotaAnswer, body=QuotaWanted, other_statuses=WRITE_STATUSES)
     async def put(self, request: Request) -> Response:
+        """Set or remove quotas."""
         body = await self.admission.read_json(request, QuotaWanted)
         entity = QuotaEntity(body.user, body.client_id, body.ip)
         await self._change(request, entity, {_parse_quota_key(name): limit for name, limit in body.limits.items()})
         return JSONResponse(_quota_json(entity, self.access.quotas().get(entity, {})))
 
+    @ApiRoute(
+        "DELETE /quotas",
+        Needs.ALTER_CONFIGS_CLUSTER,
+        status=204,
+        parameters=ENTITY_NAMES,
+        other_statuses=(404, *WRITE_STATUSES),
+    )
     async def delete(self, request: Request) -> Response:
+        """Remove all quotas of a user, client id or IP address."""
         entity = QuotaEntity(**read_parameters(request.query_params, ENTITY_NAMES))
         limits = self.access.quotas().get(entity)
         if limits is None:

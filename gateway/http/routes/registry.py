@@ -1,6 +1,6 @@
 """The handlers of Confluent's Schema Registry REST API, and the status and adoption of the built-in registry.
 
-`registry_operations` lists the routes. Each handler checks its permission before it reads anything.
+Each handler checks its permission before it reads anything.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -24,9 +24,10 @@ from ...registry.records import SCHEMA_TYPES, SubjectConfig, SubjectVersion
 from ...registry.service import Ownership, RegistryService
 from ...registry.state import LATEST, MODES, READONLY, RegistryState, is_hidden
 from ..admission import Admission
+from ..api_route import WRITE_STATUSES, ApiRoute
 from ..authorization import filter_describable, get_requester
 from ..problems import HttpError
-from ..registry_operations import MEDIA_TYPE, ConfigChange, ModeChange, RegistryStatus
+from ..registry_operations import MEDIA_TYPE, ConfigChange, ModeChange, RegistryRoute, RegistryStatus
 
 # Encoding a response blocks the event loop.
 LISTED_BYTES_MAX: Final = 16 << 20
@@ -43,6 +44,13 @@ UNSUPPORTED_SETTINGS: Final = (
 
 T = TypeVar("T")
 Json = dict[str, object]
+_ANY: Final = "`Describe` on at least one topic"
+_ONE: Final = "`Describe` on one of its subjects"
+_DESCRIBE: Final = "`Describe` subject"
+_ALTER: Final = "`Alter` subject"
+_DEFAULTS: Final = "`Alter` topic `_schemas`"
+_PAGE: Final = ("offset", "limit")
+_TEXT: Final = ("deleted", "format")
 
 
 class RegistryEndpoints:
@@ -55,7 +63,9 @@ class RegistryEndpoints:
 
     # Subjects
 
+    @RegistryRoute("GET /subjects", _DESCRIBE, parameters=("subjectPrefix", "deleted", "deletedOnly", *_PAGE))
     async def list_subjects(self, request: Request) -> Response:
+        """List subjects."""
         access, prefix = self._require_any(request), _parse_prefix(request)
 
         async def query(state: RegistryState) -> list[str]:
@@ -66,7 +76,9 @@ class RegistryEndpoints:
 
         return _respond(_paginate(request, await self._read(query)))
 
+    @RegistryRoute("GET /subjects/{subject}/versions", _DESCRIBE, parameters=("deleted", "deletedOnly", *_PAGE))
     async def list_versions(self, request: Request) -> Response:
+        """List a subject's versions."""
         subject = self._require_subject(request, Operation.DESCRIBE)
 
         async def query(state: RegistryState) -> list[int]:
@@ -75,13 +87,19 @@ class RegistryEndpoints:
 
         return _respond(_paginate(request, await self._read(query)))
 
+    @RegistryRoute("GET /subjects/{subject}/versions/{version}", _DESCRIBE, parameters=_TEXT)
     async def get_version(self, request: Request) -> Response:
+        """Get a version."""
         return _respond(await self._read_version(request))
 
+    @RegistryRoute("GET /subjects/{subject}/versions/{version}/schema", _DESCRIBE, parameters=_TEXT)
     async def get_version_text(self, request: Request) -> Response:
+        """Get the text of a version."""
         return Response(str((await self._read_version(request))["schema"]), media_type=MEDIA_TYPE)
 
+    @RegistryRoute("GET /subjects/{subject}/versions/{version}/referencedby", _DESCRIBE, parameters=("deleted", *_PAGE))
     async def list_referrers(self, request: Request) -> Response:
+        """List the ids that reference a version."""
         subject, number = self._require_subject(request, Operation.DESCRIBE), _parse_version(request)
         access = self._get_access(request)
 
@@ -92,7 +110,9 @@ class RegistryEndpoints:
 
         return _respond(_paginate(request, await self._read(query)))
 
+    @RegistryRoute("GET /subjects/{subject}/metadata", _DESCRIBE, parameters=("key", "value", *_TEXT))
     async def find_by_metadata(self, request: Request) -> Response:
+        """Get the latest version with given metadata."""
         subject = self._require_subject(request, Operation.DESCRIBE)
         wanted = dict(zip(request.query_params.getlist("key"), request.query_params.getlist("value"), strict=False))
 
@@ -105,7 +125,9 @@ class RegistryEndpoints:
 
         return _respond(await self._read(query))
 
+    @RegistryRoute("POST /subjects/{subject}/versions", "`Write` subject", parameters=("normalize",), body=NewSchema)
     async def register(self, request: Request) -> Response:
+        """Register a schema."""
         subject = self._require_subject(request, Operation.WRITE)
         if _parse_flag(request, "force"):
             message = "force=true is not supported. To skip the compatibility check, set the subject's level to NONE."
@@ -115,7 +137,11 @@ class RegistryEndpoints:
         version = msgspec.json.decode(await self._enabled.execute(command), type=SubjectVersion)
         return _respond(_to_json(version))
 
+    @RegistryRoute(
+        "POST /subjects/{subject}", _DESCRIBE, parameters=("normalize", *_TEXT), body=NewSchema, is_audited=False
+    )
     async def look_up(self, request: Request) -> Response:
+        """Find the version that has a schema."""
         subject, schema = self._require_subject(request, Operation.DESCRIBE), await self._read_schema(request)
 
         async def query(state: RegistryState) -> Json:
@@ -130,12 +156,32 @@ class RegistryEndpoints:
 
         return _respond(await self._read(query))
 
+    @RegistryRoute("DELETE /subjects/{subject}", _ALTER, parameters=("permanent",), summary="Delete a subject")
+    @RegistryRoute(
+        "DELETE /subjects/{subject}/versions/{version}", _ALTER, parameters=("permanent",), summary="Delete a version"
+    )
     async def delete(self, request: Request) -> Response:
         subject = self._require_subject(request, Operation.ALTER)
         number = _parse_version(request) if "version" in request.path_params else None
         result = await self._enabled.execute(Delete(subject, number, _parse_flag(request, "permanent")))
         return Response(result, media_type=MEDIA_TYPE)
 
+    @RegistryRoute(
+        "POST /compatibility/subjects/{subject}/versions",
+        _DESCRIBE,
+        parameters=("verbose",),
+        body=NewSchema,
+        is_audited=False,
+        summary="Check whether a schema can be registered",
+    )
+    @RegistryRoute(
+        "POST /compatibility/subjects/{subject}/versions/{version}",
+        _DESCRIBE,
+        parameters=("verbose",),
+        body=NewSchema,
+        is_audited=False,
+        summary="Check a schema against one version",
+    )
     async def check_compatibility(self, request: Request) -> Response:
         subject, schema = self._require_subject(request, Operation.DESCRIBE), await self._read_schema(request)
         number = _parse_version(request) if "version" in request.path_params else None
@@ -160,7 +206,9 @@ class RegistryEndpoints:
 
     # Schemas
 
+    @RegistryRoute("GET /schemas", _DESCRIBE, parameters=("subjectPrefix", "deleted", "latestOnly", *_PAGE))
     async def list_schemas(self, request: Request) -> Response:
+        """List all versions."""
         access, prefix = self._require_any(request), _parse_prefix(request)
 
         async def query(state: RegistryState) -> Sequence[SubjectVersion]:
@@ -176,32 +224,51 @@ class RegistryEndpoints:
             )
         return _respond([_to_json(one) for one in versions])
 
+    @RegistryRoute("GET /schemas/types", _ANY)
     async def list_types(self, request: Request) -> Response:
+        """List the schema types."""
         self._require_any(request)
         self._enabled.check_enabled()
         return _respond(SCHEMA_TYPES)
 
+    @RegistryRoute(
+        "GET /schemas/ids/{id}", _ONE, parameters=("subject", "fetchMaxId", *_TEXT), summary="Get a schema by its id"
+    )
+    @RegistryRoute("GET /schemas/guids/{guid}", _ONE, parameters=_TEXT, summary="Get a schema by its GUID")
     async def get_schema(self, request: Request) -> Response:
         return _respond(await self._read_by_id(request))
 
+    @RegistryRoute("GET /schemas/ids/{id}/schema", _ONE, parameters=_TEXT)
     async def get_schema_text(self, request: Request) -> Response:
+        """Get the text of a schema."""
         return Response(str((await self._read_by_id(request))["schema"]), media_type=MEDIA_TYPE)
 
+    @RegistryRoute("GET /schemas/ids/{id}/subjects", _ONE, parameters=("deleted", *_PAGE))
     async def list_schema_subjects(self, request: Request) -> Response:
+        """List the subjects that have a schema."""
         return _respond(_paginate(request, sorted({one.subject for one in await self._read_uses(request)})))
 
+    @RegistryRoute("GET /schemas/ids/{id}/versions", _ONE, parameters=("deleted", *_PAGE))
     async def list_schema_versions(self, request: Request) -> Response:
+        """List the versions that have a schema."""
         versions = _paginate(request, await self._read_uses(request))
         return _respond([{"subject": one.subject, "version": one.version} for one in versions])
 
+    @RegistryRoute("GET /schemas/guids/{guid}/ids", _ONE)
     async def list_guid_ids(self, request: Request) -> Response:
+        """Get the id of a GUID."""
         return _respond([{"context": ".", "id": (await self._read_by_id(request))["id"]}])
 
+    @RegistryRoute("GET /contexts", _ANY, parameters=_PAGE)
     async def list_contexts(self, request: Request) -> Response:
+        """List contexts: only the default one."""
         self._require_any(request)
         self._enabled.check_enabled()
         return _respond(_paginate(request, ["."]))
 
+    @RegistryRoute(
+        "GET /associations/resources/{namespace}/{name}", _ANY, summary="List a topic's associated subjects: none"
+    )
     async def list_associations(self, request: Request) -> Response:
         """Respond that a topic has no associated subjects, so that serializers derive the subject from its name."""
         self._require_any(request)
@@ -210,6 +277,13 @@ class RegistryEndpoints:
 
     # Settings
 
+    @RegistryRoute("GET /config", _ANY, summary="Get the default compatibility level")
+    @RegistryRoute(
+        "GET /config/{subject}",
+        _DESCRIBE,
+        parameters=("defaultToGlobal",),
+        summary="Get a subject's compatibility level",
+    )
     async def get_config(self, request: Request) -> Response:
         subject = self._require_settings(request, Operation.DESCRIBE)
 
@@ -221,6 +295,8 @@ class RegistryEndpoints:
 
         return _respond(await self._read(query))
 
+    @RegistryRoute("PUT /config", _DEFAULTS, body=ConfigChange, summary="Set the default compatibility level")
+    @RegistryRoute("PUT /config/{subject}", _ALTER, body=ConfigChange, summary="Set a subject's compatibility level")
     async def set_config(self, request: Request) -> Response:
         subject = self._require_settings(request, Operation.ALTER)
         body = await self._admission.read_json(request, ConfigChange)
@@ -237,10 +313,14 @@ class RegistryEndpoints:
         await self._enabled.execute(SetConfig(subject, config))
         return _respond(ConfigChange(compatibility=level, compatibility_policy=policy, normalize=body.normalize))
 
+    @RegistryRoute("DELETE /config", _DEFAULTS, summary="Reset the default compatibility level")
+    @RegistryRoute("DELETE /config/{subject}", _ALTER, summary="Reset a subject's compatibility level")
     async def delete_config(self, request: Request) -> Response:
         subject = self._require_settings(request, Operation.ALTER)
         return Response(await self._enabled.execute(SetConfig(subject, None)), media_type=MEDIA_TYPE)
 
+    @RegistryRoute("GET /mode", _ANY, summary="Get the default mode")
+    @RegistryRoute("GET /mode/{subject}", _DESCRIBE, parameters=("defaultToGlobal",), summary="Get a subject's mode")
     async def get_mode(self, request: Request) -> Response:
         subject = self._require_settings(request, Operation.DESCRIBE)
 
@@ -252,6 +332,10 @@ class RegistryEndpoints:
 
         return _respond({"mode": await self._read(query)})
 
+    @RegistryRoute("PUT /mode", _DEFAULTS, parameters=("force",), body=ModeChange, summary="Set the default mode")
+    @RegistryRoute(
+        "PUT /mode/{subject}", _ALTER, parameters=("force",), body=ModeChange, summary="Set a subject's mode"
+    )
     async def set_mode(self, request: Request) -> Response:
         subject = self._require_settings(request, Operation.ALTER)
         body = await self._admission.read_json(request, ModeChange)
@@ -259,13 +343,17 @@ class RegistryEndpoints:
         result = await self._enabled.execute(SetMode(subject, mode, _parse_flag(request, "force")))
         return Response(result, media_type=MEDIA_TYPE)
 
+    @RegistryRoute("DELETE /mode", _DEFAULTS, summary="Reset the default mode")
+    @RegistryRoute("DELETE /mode/{subject}", _ALTER, summary="Reset a subject's mode")
     async def delete_mode(self, request: Request) -> Response:
         subject = self._require_settings(request, Operation.ALTER)
         return Response(await self._enabled.execute(SetMode(subject, None)), media_type=MEDIA_TYPE)
 
     # Timesplit's own routes
 
+    @ApiRoute("GET /schema-registry", "`Describe` on at least one topic", RegistryStatus)
     async def get_status(self, request: Request) -> Response:
+        """Get the state of the built-in schema registry."""
         access, service = self._require_any(request), self._present
         try:
             if service.ownership is not Ownership.EXTERNAL:
@@ -278,7 +366,14 @@ class RegistryEndpoints:
         status = RegistryStatus(service.ownership.value, subject_count, id_count)
         return Response(msgspec.json.encode(status), media_type="application/json")
 
+    @ApiRoute(
+        "POST /schema-registry/adopt",
+        "`Alter` and `AlterConfigs` topic `_schemas`",
+        RegistryStatus,
+        other_statuses=(400, *WRITE_STATUSES),
+    )
     async def adopt(self, request: Request) -> Response:
+        """Manage a _schemas topic that another registry wrote."""
         for operation in (Operation.ALTER, Operation.ALTER_CONFIGS):
             self._access.require_allowed(get_requester(request), operation, ResourceType.TOPIC, SCHEMAS_TOPIC)
         try:

@@ -12,7 +12,9 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from sharding.api.node import NodeApi
+from sharding.api.remote import RemoteCheck, RemoteStatus
 
+from ..api_route import WRITE_STATUSES, ApiRoute, Needs
 from ..authorization import audit_success
 from ..request_access import get_request_access
 from ..sync_models import render_model
@@ -30,22 +32,30 @@ class AdoptionResponse(msgspec.Struct):
 class RemoteEndpoints:
     node: NodeApi
 
+    @ApiRoute("GET /cluster/remote", Needs.DESCRIBE_CLUSTER, RemoteStatus)
     async def describe(self, request: Request) -> Response:
+        """Get the upload lag, contents and problems of the object store."""
         status = await self.node.remote.describe()
         may_describe = get_request_access(request).may_describe
         status.topics = [one for one in status.topics if may_describe(one.topic)]
         status.tables = [one for one in status.tables if may_describe(one.topic)]
         return render_model(status)
 
+    @ApiRoute("POST /cluster/remote/check", Needs.ALTER_CLUSTER, RemoteCheck)
     async def check(self, request: Request) -> Response:
+        """Test every node's access to the object store."""
         del request
         return render_model(await self.node.remote.check())
 
+    @ApiRoute("GET /cluster/remote/adoption", Needs.ALTER_CLUSTER, AdoptionResponse, other_statuses=(400,))
     async def preview_adoption(self, request: Request) -> Response:
+        """Compare the object store with the catalog."""
         del request
         return render_model(AdoptionResponse(*await self.node.remote.preview_adoption()))
 
+    @ApiRoute("POST /cluster/remote/adoption", Needs.ALTER_CLUSTER, status=204, other_statuses=(400, *WRITE_STATUSES))
     async def adopt(self, request: Request) -> Response:
+        """Take over the objects from another copy of this cluster."""
         await self.node.remote.adopt()
         audit_success(request, "adopt the objects in the object store")
         return Response(status_code=204)

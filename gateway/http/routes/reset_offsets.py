@@ -33,10 +33,12 @@ from sharding.services.consumer_lag import ConsumerLagTracker
 from sharding.services.remote_groups import GroupRpcs, PartitionKey
 
 from ..admission import Admission
+from ..api_route import WRITE_STATUSES, ApiRoute
 from ..authorization import audit_success, get_requester
 from ..parameters import parse_time_ms
 from ..problems import HttpError
 from ..request_access import get_request_access
+from ..response_models import MovedGroup
 
 EARLIEST: Final = "earliest"
 LATEST: Final = "latest"
@@ -82,6 +84,15 @@ class ResetOffsetsEndpoint:
     admission: Admission
     now_ms: Callable[[], int]
 
+    @ApiRoute(
+        "POST /groups/{group:group}/offsets",
+        "`Read` group, `Read` topic",
+        MovedGroup,
+        body=Move,
+        other_statuses=(501, *WRITE_STATUSES),
+        redirect="coordinator",
+        summary="Reset the offsets of an inactive consumer group, or preview a reset",
+    )
     async def reset_offsets(self, request: Request) -> Response:
         """Reset a group's offsets, or preview the reset, and respond with each partition's old and new offset."""
         reset, group_id = await self.admission.read_json(request, Move), request.path_params["group"]

@@ -15,12 +15,14 @@ import msgspec
 from starlette.requests import Request
 from starlette.responses import Response
 
-from sharding.access.interfaces import ResourceType
+from sharding.access.interfaces import QuotaKey, ResourceType
 from sharding.api.node import NodeApi
 from sharding.errors import NotLeaderError, OverloadedError, SourceAheadError, TimedOutError, UnknownTopicError
 from sharding.sync.messages import BODY_BYTES_MAX, CONTENT_TYPE, check_source_name
+from sharding.sync.messages import CONTENT_TYPE as DELIVERY_MEDIA_TYPE
 
 from ..admission import Admission
+from ..api_route import ApiRoute, Needs
 from ..authorization import audit_success, filter_describable, get_requester
 from ..metrics import HttpMetrics
 from ..problems import HttpError
@@ -40,7 +42,17 @@ class SourceEndpoints:
     admission: Admission
     metrics: HttpMetrics
 
+    @ApiRoute(
+        "POST /topics/{topic}/sources/{source}",
+        Needs.WRITE_TOPIC,
+        media=(DELIVERY_MEDIA_TYPE,),
+        other_statuses=(408, 413, 507),
+        files=(DELIVERY_MEDIA_TYPE,),
+        quota=QuotaKey.PRODUCER_BYTE_RATE,
+        is_audited=False,
+    )
     async def deliver(self, request: Request) -> Response:
+        """Commit a delivery from an edge."""
         topic, source = _parse_names(request)
         access = get_request_access(request)
         async with self.admission.read_slow_body(request, BODY_BYTES_MAX) as body:
@@ -52,10 +64,14 @@ class SourceEndpoints:
         request.state.body_bytes = max(len(body), result.size_bytes)
         return Response(result.response, media_type=CONTENT_TYPE)
 
+    @ApiRoute("GET /topics/{topic}/sources", Needs.DESCRIBE_TOPIC, SourcesResponse)
     async def list_sources(self, request: Request) -> Response:
+        """List the edges that deliver to a topic."""
         return render_model(SourcesResponse(await self._list(request.path_params["topic"])))
 
+    @ApiRoute("GET /sources", "`Describe` topic", TopicSourcesResponse)
     async def list_all_sources(self, request: Request) -> Response:
+        """List the sources of all topics that the user may describe."""
         names = self.node.sources.list_topics()
         topics: list[TopicSources] = []
         for name in sorted(filter_describable(self.node.access, get_requester(request), ResourceType.TOPIC, names)):
@@ -67,7 +83,9 @@ class SourceEndpoints:
                 topics.append(TopicSources(name, [], str(error)))
         return render_model(TopicSourcesResponse(topics))
 
+    @ApiRoute("PUT /topics/{topic}/sources/{source}", Needs.ALTER_TOPIC, status=204, body=SourceRequest)
     async def add(self, request: Request) -> Response:
+        """Register or reactivate a source, or change its owner."""
         topic, source = _parse_names(request)
         owner = _parse_owner((await self.admission.read_json(request, SourceRequest)).owner)
         with _report_overload_as_unavailable():
@@ -75,7 +93,9 @@ class SourceEndpoints:
         audit_success(request, f"add source {source!r} of topic {topic!r}" + (f" for {owner}" if owner else ""))
         return Response(status_code=204)
 
+    @ApiRoute("DELETE /topics/{topic}/sources/{source}", Needs.ALTER_TOPIC, status=204)
     async def retire(self, request: Request) -> Response:
+        """Retire a source."""
         topic, source = _parse_names(request)
         with _report_overload_as_unavailable():
             await self.node.sources.retire(topic, source)

@@ -10,15 +10,17 @@ import msgspec
 from starlette.requests import Request
 from starlette.responses import Response
 
-from sharding.access.interfaces import WILDCARD, AccessApi, Operation, ResourceType
+from sharding.access.interfaces import WILDCARD, AccessApi, Operation, QuotaKey, ResourceType
 
 from ...sql.errors import SqlMissingError
 from ...sql.service import Parameters, SqlService
 from ..admission import Admission
+from ..api_route import ROW_MEDIA_TYPES, ApiRoute
 from ..authorization import get_requester
 from ..metrics import HttpMetrics
 from ..parameters import read_parameters
 from ..problems import HttpError, problem_response
+from ..response_models import RowsAnswer
 from ..result_formats import ResultFormat, Rows, negotiate_format
 from ..settings import HttpSettings
 from ..streaming_response import ResponseResources, cancel_on_disconnect, start_response
@@ -53,6 +55,30 @@ class SqlEndpoint:
         self._metrics = metrics
         self._limiter = anyio.CapacityLimiter(settings.query_threads)
 
+    @ApiRoute(
+        "GET /sql",
+        "`Read` on each queried topic",
+        RowsAnswer,
+        parameters=SQL_NAMES,
+        media=ROW_MEDIA_TYPES,
+        other_statuses=(413, 501, 504),
+        required=["q"],
+        quota=QuotaKey.CONSUMER_BYTE_RATE,
+        summary="Run the SQL query in the q parameter",
+    )
+    @ApiRoute(
+        "POST /sql",
+        "`Read` on each queried topic",
+        RowsAnswer,
+        parameters=SQL_NAMES,
+        body=Asked,
+        media=ROW_MEDIA_TYPES,
+        other_statuses=(501, 504),
+        files=("text/plain",),
+        quota=QuotaKey.CONSUMER_BYTE_RATE,
+        is_audited=False,
+        summary="Run the SQL query in the request body",
+    )
     async def run_query(self, request: Request) -> Response:
         """Run a SQL statement and stream its result.
 

@@ -9,15 +9,24 @@ import msgspec
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
+from sharding.access.interfaces import QuotaKey
 from sharding.api.node import NodeApi
 from sharding.api.streams import BlockingTransaction, PartitionEnd, SplitDescription, StreamApi
 from sharding.services.stream_access import open_stream
 
 from ..admission import Admission
+from ..api_route import FOLLOW_MEDIA_TYPES, ROW_MEDIA_TYPES, WRITE_STATUSES, ApiRoute, Needs
 from ..consistency import parse_consistency
 from ..follow import FollowResponder, is_following, make_event_feed, make_window_feed
 from ..metrics import HttpMetrics
 from ..parameters import (
+    AGGREGATE_NAMES,
+    EVENTS_NAMES,
+    LATEST_NAMES,
+    LIMIT_MAX,
+    SEAL_NAMES,
+    SPAN_NAMES,
+    SPLITS_NAMES,
     parse_after_and_wait,
     parse_aggregate_query,
     parse_events_query,
@@ -28,6 +37,7 @@ from ..parameters import (
 )
 from ..problems import HttpError
 from ..request_access import get_request_access
+from ..response_models import OffsetsAnswer, RowsAnswer, SplitAnswer, SplitsAnswer, WatermarkAnswer
 from ..result_formats import ResultFormat, Rows, meta_json, negotiate_format, result_headers
 from ..settings import HttpSettings
 from ..streaming_response import ResponseResources, start_response
@@ -61,7 +71,18 @@ class StreamEndpoints:
         self._limiter = anyio.CapacityLimiter(settings.query_threads)
         self._follow_responder = FollowResponder(admission, metrics, is_ready, self._in_thread)
 
+    @ApiRoute(
+        "GET /topics/{topic}/events",
+        Needs.READ_TOPIC,
+        RowsAnswer,
+        parameters=EVENTS_NAMES,
+        media=FOLLOW_MEDIA_TYPES,
+        other_statuses=(410, 413),
+        quota=QuotaKey.CONSUMER_BYTE_RATE,
+        integers={"limit": {"minimum": 1, "maximum": LIMIT_MAX}},
+    )
     async def events(self, request: Request) -> Response:
+        """Read the events in a time range."""
         stream = await self._stream(request)
         query = parse_events_query(request.query_params, self._now_ms())
         consistency = parse_consistency(request.query_params)
@@ -94,7 +115,17 @@ class StreamEndpoints:
             get_request_access(request).recheck()
             wait_s -= POLL_S
 
+    @ApiRoute(
+        "GET /topics/{topic}/aggregate",
+        Needs.READ_TOPIC,
+        RowsAnswer,
+        parameters=AGGREGATE_NAMES,
+        media=FOLLOW_MEDIA_TYPES,
+        other_statuses=(410, 413),
+        quota=QuotaKey.CONSUMER_BYTE_RATE,
+    )
     async def aggregate(self, request: Request) -> Response:
+        """Aggregate events by time window and group."""
         stream = await self._stream(request)
         query = parse_aggregate_query(request.query_params, self._now_ms())
         consistency = parse_consistency(request.query_params)
@@ -110,7 +141,19 @@ class StreamEndpoints:
 
         return await self._respond(request, ResultFormat.JSON, run_query)
 
+    @ApiRoute(
+        "GET /topics/{topic}/latest",
+        Needs.READ_TOPIC,
+        RowsAnswer,
+        parameters=LATEST_NAMES,
+        media=ROW_MEDIA_TYPES,
+        other_statuses=(410, 413),
+        required=["by"],
+        quota=QuotaKey.CONSUMER_BYTE_RATE,
+        integers={"limit": {"minimum": 1, "maximum": LIMIT_MAX}},
+    )
     async def latest(self, request: Request) -> Response:
+        """Get the newest event for each key or attribute value."""
         stream = await self._stream(request)
         query = parse_latest_query(request.query_params, self._now_ms())
         consistency = parse_consistency(request.query_params)
@@ -121,7 +164,11 @@ class StreamEndpoints:
 
         return await self._respond(request, ResultFormat.JSONL, run_query)
 
+    @ApiRoute(
+        "GET /topics/{topic}/offsets", Needs.DESCRIBE_TOPIC, OffsetsAnswer, parameters=SPAN_NAMES, other_statuses=(410,)
+    )
     async def offsets(self, request: Request) -> Response:
+        """Get the offsets for a time range."""
         stream = await self._stream(request)
         span = parse_range_query(request.query_params, self._now_ms())
         consistency = parse_consistency(request.query_params)
@@ -146,19 +193,32 @@ class StreamEndpoints:
             headers=result_headers(found.meta),
         )
 
+    @ApiRoute("GET /topics/{topic}/splits", Needs.DESCRIBE_TOPIC, SplitsAnswer, parameters=SPLITS_NAMES)
     async def splits(self, request: Request) -> Response:
+        """List a topic's time splits."""
         stream = await self._stream(request, is_status_only=True)
         is_sealed_only = parse_sealed_only(request.query_params)
         splits = stream.describe_sealed_splits() if is_sealed_only else await stream.describe_splits()
         return JSONResponse({"splits": [split_json(split) for split in splits]})
 
+    @ApiRoute(
+        "POST /topics/{topic}/splits/seal",
+        Needs.ALTER_TOPIC,
+        SplitAnswer,
+        parameters=SEAL_NAMES,
+        other_statuses=(204, *WRITE_STATUSES),
+        redirect="leader",
+    )
     async def seal(self, request: Request) -> Response:
+        """Seal the open split now (204 if it is empty)."""
         stream = await self._stream(request)
         at_least_ms = parse_seal_watermark_ms(request.query_params, self._now_ms())
         split = await stream.seal(at_least_ms=at_least_ms)
         return Response(status_code=204) if split is None else JSONResponse(split_json(split))
 
+    @ApiRoute("GET /topics/{topic}/watermark", Needs.DESCRIBE_TOPIC, WatermarkAnswer)
     async def watermark(self, request: Request) -> Response:
+        """Get a topic's event-time watermark."""
         found = await (await self._stream(request, is_status_only=True)).describe_watermark()
         return JSONResponse(
             {

@@ -19,6 +19,7 @@ from sharding.api.sync import LINGER_MS, Destination, Start, SyncStatus
 from sharding.errors import NotSyncedError, UnknownTopicError
 
 from ..admission import Admission
+from ..api_route import ApiRoute, Needs
 from ..authorization import audit_success, filter_describable, get_requester
 from ..parameters import WAIT_MS_MAX, read_parameters
 from ..problems import HttpError
@@ -60,7 +61,9 @@ class SyncEndpoints:
     node: NodeApi
     admission: Admission
 
+    @ApiRoute("GET /sync", "`Describe` topic", SyncedTopicsResponse, other_statuses=(504,))
     async def list_statuses(self, request: Request) -> Response:
+        """List the synced topics that the user may describe."""
         names = self.node.sync.list_topics()
         topics: list[SyncResponse] = []
         for name in sorted(filter_describable(self.node.access, get_requester(request), ResourceType.TOPIC, names)):
@@ -68,10 +71,20 @@ class SyncEndpoints:
                 topics.append(_to_model(await self.node.sync.get_status(name)))
         return render_model(SyncedTopicsResponse(topics))
 
+    @ApiRoute("GET /topics/{topic}/sync", Needs.DESCRIBE_TOPIC, SyncResponse)
     async def get_status(self, request: Request) -> Response:
+        """Get the destination and status of a synced topic."""
         return render_model(_to_model(await self.node.sync.get_status(request.path_params["topic"])))
 
+    @ApiRoute(
+        "PUT /topics/{topic}/sync",
+        "`Alter` cluster, `Read` topic",
+        SyncResponse,
+        body=SyncRequest,
+        other_statuses=(507,),
+    )
     async def add(self, request: Request) -> Response:
+        """Start syncing a topic, or change its destination."""
         topic, access = request.path_params["topic"], get_request_access(request)
         # The node sends its own credentials and the topic's records to the URL.
         access.require(Operation.ALTER, ResourceType.CLUSTER, CLUSTER_NAME)
@@ -91,19 +104,29 @@ class SyncEndpoints:
         )
         return render_model(_to_model(status))
 
+    @ApiRoute(
+        "POST /topics/{topic}/sync/wait", Needs.DESCRIBE_TOPIC, SyncWaitResponse, body=SyncWaitRequest, is_audited=False
+    )
     async def wait(self, request: Request) -> Response:
+        """Deliver now, and wait until the cloud has all records."""
         body = await self.admission.read_json(request, SyncWaitRequest)
         is_delivered, status = await self.node.sync.wait(request.path_params["topic"], body.timeout_ms / 1_000)
         get_request_access(request).recheck()
         return render_model(SyncWaitResponse(is_delivered, _to_model(status)))
 
+    @ApiRoute("POST /topics/{topic}/sync/pause", Needs.ALTER_TOPIC, SyncResponse)
     async def pause(self, request: Request) -> Response:
+        """Pause the delivery of a topic."""
         return render_model(_to_model(await self.node.sync.pause(request.path_params["topic"])))
 
+    @ApiRoute("POST /topics/{topic}/sync/resume", Needs.ALTER_TOPIC, SyncResponse)
     async def resume(self, request: Request) -> Response:
+        """Resume the delivery of a paused, blocked or diverged topic."""
         return render_model(_to_model(await self.node.sync.resume(request.path_params["topic"])))
 
+    @ApiRoute("POST /topics/{topic}/sync/skip", Needs.DELETE_TOPIC, SyncResponse, body=SyncSkipRequest)
     async def skip(self, request: Request) -> Response:
+        """Skip unsent records, which become a gap."""
         topic, body = request.path_params["topic"], await self.admission.read_json(request, SyncSkipRequest)
         status = await self.node.sync.skip(topic, partition=body.partition, to_offset=body.to_offset)
         scope = "" if body.partition is None else f" in partition {body.partition}"
@@ -111,7 +134,9 @@ class SyncEndpoints:
         audit_success(request, f"skip unsent records of topic {topic!r}{scope}")
         return render_model(_to_model(status))
 
+    @ApiRoute("DELETE /topics/{topic}/sync", Needs.DELETE_TOPIC, status=204, parameters=REMOVE_NAMES)
     async def remove(self, request: Request) -> Response:
+        """Stop syncing a topic."""
         topic = request.path_params["topic"]
         choice = read_parameters(request.query_params, REMOVE_NAMES).get("discard_unsent", "false")
         if choice not in {"true", "false"}:

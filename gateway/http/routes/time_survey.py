@@ -11,15 +11,21 @@ from sharding.api.node import NodeApi
 from sharding.errors import InvalidRequestError
 from sharding.services.stream_access import open_stream
 from sharding.topics.configs import AUTO_TIME_FORMAT
+from store.inspection.time_survey import TimeSurvey
 
 from ..admission import Admission
+from ..api_route import ApiRoute, Needs
 from ..parameters import read_parameters
 
 SURVEY_NAMES: Final = frozenset(("time", "time_format"))
 
 
 def time_survey_handler(node: NodeApi, admission: Admission) -> Callable[[Request], Awaitable[Response]]:
+    @ApiRoute(
+        "GET /topics/{topic}/time-survey", Needs.READ_TOPIC, TimeSurvey, parameters=SURVEY_NAMES, required=["time"]
+    )
     async def survey_time(request: Request) -> Response:
+        """Examine a field of the records as event time."""
         given = read_parameters(request.query_params, SURVEY_NAMES)
         if not (path := given.get("time", "").strip()):
             raise InvalidRequestError("The parameter time is required. Name the time field, such as time=ts.")

@@ -10,6 +10,8 @@ from sharding.api.configs import ConfigEntry
 from sharding.api.node import NodeApi
 from sharding.topics.configs import TOPIC_SETTINGS
 
+from ..api_route import ApiRoute, Needs
+
 
 class TopicConfig(msgspec.Struct):
     """A topic setting. `default` applies after a reset, and is null if there is none or it depends on other settings.
@@ -32,7 +34,9 @@ class TopicConfigsAnswer(msgspec.Struct):
 
 
 def topic_configs_handler(node: NodeApi) -> Callable[[Request], Awaitable[Response]]:
+    @ApiRoute("GET /topics/{topic}/configs", Needs.DESCRIBE_CONFIGS_TOPIC, TopicConfigsAnswer)
     async def list_configs(request: Request) -> Response:
+        """List a topic's settings and defaults."""
         entries = node.topic_admin.topic_configs(node.topics.get(request.path_params["topic"]))
         body = TopicConfigsAnswer([_describe(entry) for entry in entries])
         return Response(msgspec.json.encode(body), media_type="application/json")

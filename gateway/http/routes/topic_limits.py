@@ -13,10 +13,13 @@ from sharding.api.topics import Topic
 from sharding.errors import ShardingError
 
 from ...files.topic_limits import TopicLimits, make_topic_limits
+from ..api_route import ApiRoute, Needs
 
 
 def limits_handler(node: NodeApi, now_ms: Callable[[], int]) -> Callable[[Request], Awaitable[Response]]:
+    @ApiRoute("GET /topics/{topic}/limits", Needs.WRITE_TOPIC, TopicLimits)
     async def get_limits(request: Request) -> Response:
+        """Get the limits that a topic's records must meet."""
         await node.leaders.wait_until_created(request.path_params["topic"])
         topic = node.topics.get(request.path_params["topic"])
         limits = make_topic_limits(topic.configs, now_ms())

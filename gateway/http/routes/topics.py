@@ -11,8 +11,9 @@ import orjson
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
-from sharding.access.interfaces import Operation, Requester, ResourceType
+from sharding.access.interfaces import Operation, QuotaKey, Requester, ResourceType
 from sharding.api.backups import Origin
+from sharding.api.buffers import Flushed
 from sharding.api.node import NodeApi
 from sharding.api.topics import NewTopic, Topic
 from sharding.services.inserts import BatchOutcome, InsertResult, Inserts, Outcome, Stored
@@ -20,12 +21,24 @@ from sharding.topics.configs import reads_lines
 from store.limits.traceback_cleanup import release_locals_on_error
 from store.model.schema import Schema
 
+from ...files.envelopes import RecordEnvelope
 from ...files.topic_limits import TopicLimits
 from ..admission import Admission
+from ..api_route import WRITE_STATUSES, ApiRoute, Needs
 from ..authorization import audit_success, check_topic_or_cluster, filter_describable, get_requester
 from ..metrics import HttpMetrics
 from ..problems import HttpError, error_response
-from ..record_bodies import BodySpec, FileRejectedError, is_compressed, parse_body_spec, parse_records, records_bytes
+from ..record_bodies import (
+    FILE_MEDIA_TYPES,
+    RECORDS_NAMES,
+    BodySpec,
+    FileRejectedError,
+    is_compressed,
+    parse_body_spec,
+    parse_records,
+    records_bytes,
+)
+from ..response_models import RecordsAnswer, TopicAnswer, TopicsAnswer
 from ..settings import HttpSettings
 from .topic_limits import known_limits
 
@@ -36,6 +49,18 @@ INLINE_RECORDS_MAX = 1_000
 T = TypeVar("T")
 Offset = Annotated[int, msgspec.Meta(ge=0, lt=1 << 62)]
 Setting = str | int | float | bool
+
+
+class Record(RecordEnvelope):
+    """A record to append.
+
+    `value` is any JSON value, or null for no value. `timestamp` is RFC 3339 or epoch milliseconds and defaults to now.
+    `partition` is derived from the key by default.
+    """
+
+
+class RecordsWanted(msgspec.Struct):
+    records: list[Record]
 
 
 class TopicWanted(msgspec.Struct, forbid_unknown_fields=True):
@@ -110,6 +135,7 @@ class TopicEndpoints:
         self._limiter = anyio.CapacityLimiter(1)
         self._inserts = Inserts(node, now_ms=now_ms, limiter=self._limiter)
 
+    @ApiRoute("GET /topics", "`Describe` topic", TopicsAnswer, summary="List the topics that the user may describe")
     async def list_topics(self, request: Request) -> Response:
         """List the topics that the requester may describe."""
         requester, topics = get_requester(request), list(self._node.topics.all())
@@ -117,10 +143,21 @@ class TopicEndpoints:
         listed = [one for one in topics if one.name in visible]
         return JSONResponse({"topics": await describe_topics(self._node, listed, requester)})
 
+    @ApiRoute("GET /topics/{topic}", Needs.DESCRIBE_TOPIC, TopicAnswer)
     async def describe(self, request: Request) -> Response:
+        """Describe a topic."""
         return JSONResponse(await describe_topic(self._node, self._topic(request), get_requester(request)))
 
+    @ApiRoute(
+        "POST /topics",
+        "`Create` cluster or `Create` topic",
+        TopicAnswer,
+        201,
+        body=TopicWanted,
+        other_statuses=WRITE_STATUSES,
+    )
     async def create(self, request: Request) -> Response:
+        """Create a topic."""
         body = await self._admission.read_json(request, TopicWanted)
         requester = get_requester(request)
         check_topic_or_cluster(self._node.access, requester, Operation.CREATE, body.name)
@@ -142,12 +179,27 @@ class TopicEndpoints:
         audit_success(request, f"create topic {topic.name!r}")
         return JSONResponse(await describe_topic(self._node, topic, requester), 201)
 
+    @ApiRoute("DELETE /topics/{topic}", "`Delete` cluster or `Delete` topic", status=204, other_statuses=WRITE_STATUSES)
     async def delete(self, request: Request) -> Response:
+        """Delete a topic."""
         name = request.path_params["topic"]
         check_topic_or_cluster(self._node.access, get_requester(request), Operation.DELETE, name)
         await self._node.topic_admin.delete_topic(name)
         return Response(status_code=204)
 
+    @ApiRoute(
+        "POST /topics/{topic}/records",
+        Needs.WRITE_TOPIC,
+        RecordsAnswer,
+        parameters=RECORDS_NAMES,
+        body=RecordsWanted,
+        other_statuses=(415, 504, 507),
+        files=FILE_MEDIA_TYPES,
+        quota=QuotaKey.PRODUCER_BYTE_RATE,
+        is_audited=False,
+        descriptions={"key": "The field, column or path that contains the key."},
+        summary="Append records, which are durable when the response arrives unless ack=buffer is set",
+    )
     async def append_records(self, request: Request) -> Response:
         """Append records, and respond with the partition and offset of each in request order, or their count.
 
@@ -180,6 +232,13 @@ class TopicEndpoints:
         with self._admission.reserve_decoded(0 if is_small else records_bytes(records) - len(body)):
             return await self._inserts.insert_batches(topic, records, spec.ack)
 
+    @ApiRoute(
+        "POST /topics/{topic}/flush",
+        "`Write` topic or `Read` topic",
+        Flushed,
+        is_audited=False,
+        summary="Wait until records written with ack=buffer are committed",
+    )
     async def flush(self, request: Request) -> Response:
         """Respond once all records that were previously acknowledged with `ack=buffer` are committed.
 

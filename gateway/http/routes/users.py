@@ -20,6 +20,8 @@ from sharding.access.users import SALT_BYTES, derive_credential
 from sharding.errors import UnknownUserError
 
 from ..admission import Admission
+from ..api_route import WRITE_STATUSES, ApiRoute, Needs
+from ..response_models import UserAnswer, UsersAnswer
 
 
 class PasswordWanted(msgspec.Struct, forbid_unknown_fields=True):
@@ -43,12 +45,22 @@ class UserEndpoints:
     admission: Admission
     limiter: anyio.CapacityLimiter = field(default_factory=_one_thread)
 
+    @ApiRoute("GET /users", Needs.DESCRIBE_CLUSTER, UsersAnswer)
     async def list_users(self, request: Request) -> Response:
+        """List the users that have a password."""
         del request
         rows = [self._user_json(user.name, user.mechanisms) for user in self.access.users()]
         return JSONResponse({"users": rows})
 
+    @ApiRoute(
+        "PUT /users/{user:group}",
+        Needs.ALTER_CLUSTER,
+        UserAnswer,
+        body=PasswordWanted,
+        other_statuses=(201, *WRITE_STATUSES),
+    )
     async def put(self, request: Request) -> Response:
+        """Create a user (201) or change a user's password."""
         password = (await self.admission.read_json(request, PasswordWanted)).password
         name, access = request.path_params["user"], self.access
         is_new = not any(access.find_credential(name, mechanism) for mechanism in Mechanism)
@@ -58,7 +70,9 @@ class UserEndpoints:
         body = self._user_json(name, {mechanism: one.iterations for mechanism, one in credentials.items()})
         return JSONResponse(body, 201 if is_new else 200)
 
+    @ApiRoute("DELETE /users/{user:group}", Needs.ALTER_CLUSTER, status=204, other_statuses=WRITE_STATUSES)
     async def delete(self, request: Request) -> Response:
+        """Remove a user."""
         name, access = request.path_params["user"], self.access
         known = [mechanism for mechanism in Mechanism if access.find_credential(name, mechanism) is not None]
         if not known:

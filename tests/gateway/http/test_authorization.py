@@ -11,11 +11,10 @@ from starlette.routing import Mount, Route
 from gateway.audit import AuditLog
 from gateway.authentication.login_throttle import LoginThrottle
 from gateway.authentication.request_auth import AuthServices
+from gateway.http.api_route import OPEN
 from gateway.http.app import NOT_IMPLEMENTED_PATHS
-from gateway.http.authorization import OPEN, ROUTE_PERMISSIONS
 from gateway.http.middleware import RequestMiddleware
-from gateway.http.operations import OPERATIONS
-from gateway.http.registry_operations import REGISTRY_OPERATIONS
+from gateway.http.registry_operations import RegistryRoute
 from sharding.access.interfaces import (
     ANONYMOUS,
     CLUSTER_NAME,
@@ -32,7 +31,7 @@ from tests.gateway.http.test_app import API, ApiHarness, assert_problem, get, po
 from tests.sharding.access.samples import acl
 from tests.support.asgi import AsgiResponse
 from tests.support.memory_access import memory_access
-from tests.support.openapi_validator import OpenApiValidator
+from tests.support.openapi_validator import OpenApiValidator, index_routes, list_declared
 
 READING = {"principal": "alice", "operation": "Read", "resource_type": "topic", "name": "orders"}
 SHOWN = {
@@ -162,10 +161,10 @@ def test_quotas_are_set_lifted_and_removed() -> None:
 
 NAMED = {"{topic}": "t", "{group}": "g", "{user}": "u", "{shard}": "1", "{node}": "7"}
 BODIES = {"POST /topics": {"name": "new"}, "PATCH /topics/{topic}": {"partitions": 9}}
-OPEN_TO_ALL = {name for name, need in ROUTE_PERMISSIONS.items() if need == OPEN} | {"GET /cluster"}
+OPEN_TO_ALL = {name for name, route in index_routes().items() if route.permission == OPEN} | {"GET /cluster"}
 
 # These have other error bodies, and their own tests of authorization.
-OTHER_APIS = {name for name, operation in OPERATIONS.items() if operation.error_type is not None}
+OTHER_APIS = {name for name, operation in index_routes().items() if operation.error_type is not None}
 
 
 def list_routes(app: Starlette) -> list[Route]:
@@ -173,7 +172,7 @@ def list_routes(app: Starlette) -> list[Route]:
     return [one for one in [*app.routes, *mounted] if isinstance(one, Route)]
 
 
-def test_every_route_has_an_entry_in_the_permission_table() -> None:
+def test_every_route_is_declared_exactly_once() -> None:
     documented = ApiHarness().client().app
     assert isinstance(documented, OpenApiValidator)
     around = documented.app
@@ -185,17 +184,18 @@ def test_every_route_has_an_entry_in_the_permission_table() -> None:
         for method in route.methods or ()
         if method != "HEAD" and route.path[1:] not in NOT_IMPLEMENTED_PATHS
     }
-    assert served == ROUTE_PERMISSIONS.keys()
+    assert len(served) == len(list_declared())
+    assert served == index_routes().keys()
 
 
-@pytest.mark.parametrize("name", sorted(ROUTE_PERMISSIONS.keys() - OPEN_TO_ALL - OTHER_APIS))
+@pytest.mark.parametrize("name", sorted(index_routes().keys() - OPEN_TO_ALL - OTHER_APIS))
 async def test_a_request_without_a_matching_acl_is_denied(name: str) -> None:
     """Check for 401 without a login and 403 with the missing permission. Neither reveals whether a topic exists."""
     api = await make_secured_api()
     client, (method, path) = api.client(), name.split()
     for template, text in NAMED.items():
         path = path.replace(template, text)
-    is_registry = name in REGISTRY_OPERATIONS
+    is_registry = isinstance(index_routes()[name], RegistryRoute)
     path = path if name == "GET /metrics" or is_registry else API + path
     body = [json.dumps(BODIES.get(name, {})).encode()]
     for who, status in [({}, 401), ({"authorization": BOB}, 403)]:

@@ -8,13 +8,13 @@ from starlette.datastructures import Headers, QueryParams
 
 from gateway.files.reader import FileFormat
 from gateway.http.app import build_app
-from gateway.http.authorization import ROUTE_PERMISSIONS
 from gateway.http.middleware import RequestMiddleware
 from gateway.http.openapi import API, build_document
 from gateway.http.record_bodies import FILE_MEDIA_TYPES, parse_body_spec
 from tests.gateway.http.test_app import ApiHarness, assert_problem, get, run
 from tests.manual.test_http import list_endpoints
 from tests.support.fake_stream import FakeStreamNode
+from tests.support.openapi_validator import index_routes, list_declared
 from timesplit.observability.prometheus import Exposition
 
 
@@ -24,7 +24,7 @@ def operations() -> dict[str, dict]:
 
 
 def test_the_document_is_valid_openapi() -> None:
-    OpenAPIV31SpecValidator(json.loads(json.dumps(build_document()))).validate()
+    OpenAPIV31SpecValidator(json.loads(json.dumps(build_document(list_declared())))).validate()
 
 
 def test_the_document_lists_every_route_with_its_required_permission() -> None:
@@ -32,8 +32,9 @@ def test_the_document_lists_every_route_with_its_required_permission() -> None:
     assert isinstance(api, RequestMiddleware)
     assert isinstance(api.app, Starlette)
     found = operations()
+    assert all(one["summary"] for one in found.values())
     assert found.keys() == set(list_endpoints(api.app.routes))
-    needed = {name: str(ROUTE_PERMISSIONS[name.replace(API, "", 1)]) or "nothing" for name in found}
+    needed = {name: str(index_routes()[name.replace(API, "", 1)].permission) or "nothing" for name in found}
     assert {name: one["x-right"] for name, one in found.items()} == needed
 
 

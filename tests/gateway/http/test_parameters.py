@@ -100,7 +100,7 @@ def test_python_and_sql_spellings_of_operators_and_counts_are_accepted() -> None
 
 @pytest.mark.parametrize("text", ["symbol=ACME", 'symbol = "ACME"', "qty>1 and symbol=ACME"])
 def test_unquoted_text_is_rejected_with_the_quoted_form(text: str) -> None:
-    with pytest.raises(HttpError, match="need quotes, as in symbol='ACME'"):
+    with pytest.raises(HttpError, match=r"need quotes, as in symbol ?= ?'ACME'"):
         parse_conditions(QueryParams({"where": text}))
 
 
