@@ -51,6 +51,8 @@ class Cluster:
             replace_after_ms=options.replace_after_ms,
             balance_ms=options.balance_ms,
             log_keep_bytes=options.log_keep_bytes,
+            # The budget acts only on topics that hold a notable share of the limit.
+            memory_bytes_max=256 << 10 if "low memory" in options.faults else 4 << 30,
             has_upgrades=options.has_upgrades,
             **node_overrides,
         )

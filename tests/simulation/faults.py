@@ -5,6 +5,9 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
 from raft.interfaces import NodeId
+from sharding.maintenance.disk_rules import GIB
+from sharding.maintenance.scrub import ScrubProgress
+from tests.support.environments import ROOMY_DISK
 from tests.support.faulty_disk import FATES, TORN
 
 from .options import Options
@@ -18,6 +21,7 @@ ACCEPT_S = 4.0
 UP_S = 5.0
 CUT_S = 3.0  # Long enough that waiting for all nodes to learn of a new topic times out.
 WRITING_S = 0.5  # How long a crash waits for nodes to be between a write and its sync.
+SHORT_DISK, FULL_DISK = (ROOMY_DISK._replace(free_bytes=count * GIB) for count in (7, 1))  # The reserve is 5 GiB.
 
 
 class Nemesis:
@@ -82,6 +86,7 @@ class Nemesis:
             process.restarts_automatically = True  # This also restarts a node that is still shutting down.
             process.disk.no_space.clear()
             process.disk.cut_at = None
+            process.space, process.used_memory_share = ROOMY_DISK, 0.0
             process.wall_skew_ms = 0  # A watermark never stays ahead of its leader's clock for long.
             process.resume()
             if process.incarnation is not None:
@@ -173,6 +178,33 @@ class Nemesis:
         disk = process.disk
         disk.no_space |= set(self.random.choice([["create"], ["write"], ["create", "write"]]))
         self._later(self._draw_duration_s(), disk.no_space.clear)
+        return True
+
+    def _low_disk_space(self) -> bool:
+        """Let another program fill the disk, for longer than the disk budget needs to notice it."""
+        process = self.random.choice(self.cluster.processes)
+        process.space = self.random.choice([SHORT_DISK, FULL_DISK])
+        self._later(self._draw_duration_s() + 1.0, setattr, process, "space", ROOMY_DISK)
+        return True
+
+    def _low_memory(self) -> bool:
+        process = self.random.choice(self.cluster.processes)
+        process.used_memory_share = self.random.choice([0.5, 0.6, 0.78, 0.9])
+        self._later(self._draw_duration_s(), setattr, process, "used_memory_share", 0.0)
+        return True
+
+    def _scrub(self) -> bool:
+        """Run a scrub pass, which must not take a file that is being replaced or deleted for a corrupt one."""
+        if (process := self._pick_victim()) is None or not process.is_up:
+            return False
+        scrubber = process.live_node.maintenance.scrubber
+
+        async def scrub() -> None:
+            await scrubber.run_pass(ScrubProgress(process.wall_ms()))
+            if process.is_up and not process.is_damaged and (damage := scrubber.list_damage()):
+                self.world.report_problem(f"the scrubber of {process.host_name} reports damage: {damage}")
+
+        scrubber._tasks.append(process.incarnation.loop.start(scrub()))
         return True
 
     def _failed_sync(self) -> bool:

@@ -594,30 +594,20 @@ class NodeProcess:
             return pack_job.run(msgspec.structs.replace(job, segments=copies))
 
     async def _merge(self, job: MergeJob | RunMergeJob, incarnation: Incarnation) -> SplitManifest:
-        """Run a merge job inline, on real copies of the log segments."""
+        """Run a merge job inline. `log_paths` has made real copies of its log segments."""
         files = self.run_files
         assert files is not None, "runs need a folder"
         await asyncio.sleep(incarnation.threads.delay_s())
         self.world.counts["merges"] += 1
         syncs = files.begin(self.host_name)
         try:
-            manifest = run_merging.run(job) if isinstance(job, RunMergeJob) else self._run_merge_job(job, files.folder)
+            manifest = run_merging.run(job) if isinstance(job, RunMergeJob) else merge_job.run(job)
             files.pause(self.host_name)
             await asyncio.sleep(MERGE_SYNCS * incarnation.threads.delay_s())
         finally:
             if self.incarnation is incarnation:  # Otherwise a power cut may have interrupted the merge.
                 files.end(self.host_name, syncs)
         return manifest
-
-    def _run_merge_job(self, job: MergeJob, folder: Path) -> SplitManifest:
-        with tempfile.TemporaryDirectory(dir=folder) as log:
-            # Packs are real files already.
-            paths = sorted({part.path for part in job.slices if part.path.startswith(DIRECTORY)})
-            copies = {path: f"{log}/{i}" for i, path in enumerate(paths)}
-            for path, copy in copies.items():
-                Path(copy).write_bytes(self.disk.read(path))
-            slices = [msgspec.structs.replace(part, path=copies.get(part.path, part.path)) for part in job.slices]
-            return merge_job.run(msgspec.structs.replace(job, slices=slices))
 
 
 def find_group(process: NodeProcess, group_id: int) -> Group | None:

@@ -445,7 +445,7 @@ class Scenario:
 
 @contextmanager
 def simulated_environment(world: World) -> Iterator[None]:
-    """Patch the global facilities that the product uses: worker threads, clocks, listings of logs and logging."""
+    """Patch the global facilities that the product uses: worker threads, clocks, paths of logs and logging."""
 
     def monotonic() -> float:
         return world.now

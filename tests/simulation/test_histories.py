@@ -34,6 +34,7 @@ def test_a_history_is_clean(seed: int, engine: str) -> None:
     outcome = simulate(seed, engine, seconds=2.0, has_streams=seed == STREAM_SEED)
     assert outcome.problems == []
     assert outcome.metrics["records acknowledged"] > 0, "the history acknowledged no records"
+    assert seed != STREAM_SEED or outcome.counts["merges"], "the stream was never sealed"
 
 
 @pytest.mark.timeout(240)

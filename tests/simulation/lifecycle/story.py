@@ -25,7 +25,7 @@ from .checkers import buffered_batches, check
 from .disk_scan import find_key, find_key_in_folder, find_runs
 from .model import NEVER, BatchStatus, Model, Outage, Read
 from .operations import RECORD_COLUMNS, Operations, Repeater
-from .patches import logs_on_simulated_disks, short_intervals
+from .patches import short_intervals
 from .plan import STREAM, TABLE, Plan, draw_plan
 from .producers import AbortingProducer, BufferingProducer, Keys
 from .snapshots import read_topic, take_snapshot, to_rows, view_suffixes
@@ -83,7 +83,6 @@ class LifecycleScenario(PhasedScenario):
             self._backups,
             short_intervals(),
             simulated_blocking_calls(self.cluster.sockets),
-            logs_on_simulated_disks(self.cluster.processes, self._folder),
         ):
             yield
 

@@ -24,7 +24,7 @@ from ..lifecycle.admin import LATEST
 from ..lifecycle.disk_scan import find_key
 from ..lifecycle.model import NEVER, BatchStatus, Read
 from ..lifecycle.operations import Removals, Repeater
-from ..lifecycle.patches import logs_on_simulated_disks, short_intervals
+from ..lifecycle.patches import short_intervals
 from ..lifecycle.plan import STREAM, TABLE
 from ..lifecycle.producers import AbortingProducer, BufferingProducer, Keys
 from ..lifecycle.snapshots import read_topic, to_rows
@@ -119,7 +119,6 @@ class ScaleOutScenario(PhasedScenario):
             ExitStack() as stack,
             short_intervals(),
             simulated_blocking_calls(self.cluster.sockets),
-            logs_on_simulated_disks(self._all_processes, self._folder),
         ):
             for name, value in INTERVALS.items():
                 stack.enter_context(patch(name, value))

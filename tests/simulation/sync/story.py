@@ -13,7 +13,7 @@ from ..blocking_clients import simulated_blocking_calls
 from ..faults import Nemesis
 from ..history import History
 from ..http_listener import listen_for_http
-from ..lifecycle.patches import logs_on_simulated_disks, short_intervals
+from ..lifecycle.patches import short_intervals
 from ..options import Options
 from ..phases import DeadlineError, PhasedScenario
 from ..run import BOOT_S, Outcome, run_scenario
@@ -78,7 +78,6 @@ class SyncScenario(PhasedScenario):
             short_intervals(),
             fast_sender(self._plan),
             simulated_blocking_calls(self.cluster.sockets),
-            logs_on_simulated_disks(self._all_processes, self._folder),
         ):
             yield
 
