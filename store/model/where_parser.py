@@ -91,7 +91,7 @@ class _WhereParser(Parser[_Term]):
         if isinstance(name := operands[0], str):
             values = cast("tuple[Constant, ...]", operands[1:]) or (None,)
             if operator == "between":
-                return [Condition(name, ">=", values[0]), Condition(name, "<=", values[1])]
+                return [Condition(name, ">=", values[0]), Condition(name, "<=", values[-1])]
             return [Condition(name, operator.replace("is null", "="), values if operator == "in" else values[0])]
         parts = cast("list[list[Filter]]", [*operands])
         if operator == "not":
