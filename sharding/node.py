@@ -235,7 +235,7 @@ class Node:
             self.iceberg.start,
             maintenance.memory.start,
             *if_writable(maintenance.retention.start, maintenance.id_expiry.start, self.erasures.eraser.start),
-            *if_writable(maintenance.sweep.start, maintenance.scrubber.start, self.remote_packs.start),
+            *if_writable(maintenance.scrubber.start, self.remote_packs.start),
             self._transactions.start,
             *if_writable(self.sync.start),
         ]
@@ -257,7 +257,6 @@ class Node:
             self.erasures.eraser.close,
             *(() if self.part_service is None else (self.part_service.close,)),
             self.time.close,
-            maintenance.sweep.close,
             maintenance.scrubber.close,
             maintenance.packer.close,
             self.remote.close,

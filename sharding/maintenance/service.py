@@ -16,12 +16,10 @@ from ..cluster.catalog_follower import CatalogFollower
 from ..cluster.core import ClusterCore
 from ..cluster.local_shards import GroupHost
 from ..packs.packer import Packer, PackingSettings
-from ..packs.referenced_files import make_pack_filter
 from ..packs.retention import UNLIMITED, Retention, RetentionBounds
 from ..remote.pack_reader import RemotePackReader
 from ..remote.pack_service import RemotePackService
 from ..remote.service import RemoteService
-from ..runtime.orphan_files import OrphanFileSweeper
 from ..shards.history_reads import HistoryReader
 from ..shards.shard import Shard
 from ..shards.shard_state import Chain
@@ -89,13 +87,6 @@ class Maintenance:
             on_compacted=time.rebuild_index,
             must_wait=self._must_wait_for_seal,
             now_ms=self.common_time,
-            limiter=limiter,
-            logger=logger,
-        )
-        self.sweep = OrphanFileSweeper(
-            settings.packing.folder,
-            lambda: make_pack_filter(self._shards, self._catalog.topics),
-            barrier=barrier,
             limiter=limiter,
             logger=logger,
         )

@@ -34,6 +34,7 @@ from store.packs.rewrite import PackRewrite
 from store.packs.writer import FRAME_SPAN_MS
 from store.records.erasures import Erasure
 
+from ..files.temporary_packs import ROWS_SUFFIX, TemporaryPacks
 from ..shards.disk_allowance import UNBOUNDED
 from ..shards.pack_reads import find_unpacked
 from ..shards.shard import CLOCK_MS, Shard
@@ -52,8 +53,6 @@ LAG_MS_MIN: Final = 60_000
 # A segment number above all real ones, which selects all index rows.
 END_OF_LOG: Final = (1 << 63) - 1
 FOREVER_MS: Final = (1 << 62) - 1
-# The suffix of a temporary file with the log's records, which only the job that wrote it reads.
-ROWS_SUFFIX: Final = ".rows"
 
 
 class RewriteRules(NamedTuple):
@@ -131,7 +130,7 @@ class PackRewriter:
     """Runs the task that compacts and merges packs.
 
     `shards` returns the shards whose packs are loaded. `get_configs` returns a topic's settings, or None if it was
-    deleted. The lock `swap_lock` is held while packs are added or removed. `kept_from` returns the offset below which a
+    deleted. `temporary` protects the files of a job until they are packs. `kept_from` returns the offset below which a
     partition's records are no longer needed, and `find_unsent_offset` the one from which edge sync still needs them.
     `on_compacted` is called with the topic's id after a compaction.
     """
@@ -143,7 +142,7 @@ class PackRewriter:
         run_job: Callable[[PackJob], Awaitable[list[WrittenPack]]],
         get_folder: Callable[[int], Path],
         *,
-        swap_lock: anyio.Lock,
+        temporary: TemporaryPacks,
         kept_from: Callable[[tuple[bytes, int], Chain], int],
         find_unsent_offset: Callable[[Chain], int | None],
         on_compacted: Callable[[bytes], None],
@@ -155,7 +154,7 @@ class PackRewriter:
         self._get_configs = get_configs
         self._run_job = run_job
         self._get_folder = get_folder
-        self._swap_lock = swap_lock
+        self._temporary = temporary
         self._kept_from = kept_from
         self._find_unsent_offset = find_unsent_offset
         self._on_compacted = on_compacted
@@ -257,19 +256,20 @@ class PackRewriter:
 
     async def _rewrite(self, shard: Shard, job: PackJob, kind: str) -> None:
         (rewrite,) = job.rewrites
-        try:
-            written = await self._run_job(job)
-        except JobError:
-            if job.topics or {*rewrite.inputs} <= {path.name for path, _ in shard.history.files()}:
+        async with self._temporary.reserve(Path(job.folder), [one.name for one in (*job.topics, rewrite)]):
+            try:
+                written = await self._run_job(job)
+            except JobError:
+                if job.topics or {*rewrite.inputs} <= {path.name for path, _ in shard.history.files()}:
+                    raise
+                return  # An input was evicted, expired or replaced before the job had read it.
+            swapping = start_awaited("swap packs", self._swap_locked(shard, rewrite))
+            try:
+                await asyncio.shield(swapping)
+            except asyncio.CancelledError:
+                # A started swap must finish before the folder can be reopened.
+                await swapping
                 raise
-            return  # An input was evicted, expired or replaced before the job had read it.
-        swapping = start_awaited("swap packs", self._swap_locked(shard, rewrite))
-        try:
-            await asyncio.shield(swapping)
-        except asyncio.CancelledError:
-            # A started swap must finish before the folder can be reopened.
-            await swapping
-            raise
         log_args = shard.shard_id, kind, rewrite.name.removesuffix(READY_SUFFIX), written[-1].size_bytes
         self._logger.info("Packs of shard %d were %s; the result is %s (%d bytes).", *log_args)
 
@@ -302,7 +302,7 @@ class PackRewriter:
         )
 
     async def _swap_locked(self, shard: Shard, rewrite: PackRewrite) -> None:
-        async with self._swap_lock:
+        async with self._temporary.swap_lock:
             await anyio.to_thread.run_sync(self._swap, shard, rewrite, limiter=self._limiter)
 
     def _swap(self, shard: Shard, rewrite: PackRewrite) -> None:

@@ -14,7 +14,6 @@ import logging
 import shutil
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import partial
 from itertools import pairwise, takewhile
 from pathlib import Path
 from typing import Final
@@ -41,14 +40,15 @@ from store.runs.writer import sync_folder
 from store.worker import NICE
 
 from ..errors import ShardingError
+from ..files.temporary_packs import TemporaryPacks
 from ..runtime.rpc import Rpc
 from ..runtime.subprocess_jobs import run_in_subprocess
 from ..shards.pack_reads import find_unpacked
 from ..shards.shard import Shard
 from ..shards.shard_state import Chain
 from ..topics.configs import is_compacted
-from .compactor import ROWS_SUFFIX, PackRewriter
-from .transfer import PART_SUFFIX, PackTransfer
+from .compactor import PackRewriter
+from .transfer import PackTransfer
 from .upload_files import UploadFiles
 
 MIB: Final = 1 << 20
@@ -65,7 +65,6 @@ OLD_AFTER_MS: Final = 86_400_000
 OLD_AFTER_CLOCKS: Final = 24
 # A search of up to this size runs in a thread, because it finishes before a process would have started.
 SHORT_SEARCH_BYTES: Final = 4 * MIB
-JOB_SUFFIXES: Final = (READY_SUFFIX, ROWS_SUFFIX, f"{READY_SUFFIX}.new", f"{ROWS_SUFFIX}.new")
 
 PackRunner = Callable[[PackJob], Awaitable[list[WrittenPack]]]
 Key = tuple[bytes, int]
@@ -122,8 +121,7 @@ class Packer:
         """
         self._shards = shards
         self._catalog = catalog
-        # Held while packs are added, deleted or replaced.
-        self._swap_lock = anyio.Lock()
+        self._temporary = TemporaryPacks()
         self._transfer = (
             None
             if rpc.is_standalone
@@ -134,7 +132,7 @@ class Packer:
                 is_compacted=lambda topic_id: is_compacted(get_configs(topic_id) or {}),
                 is_loaded=self.is_loaded,
                 list_evicted=self._list_evicted,
-                swap_lock=self._swap_lock,
+                temporary=self._temporary,
                 limiter=limiter,
                 logger=logger,
             )
@@ -153,7 +151,7 @@ class Packer:
             get_configs,
             self._run_job,
             self._get_folder,
-            swap_lock=self._swap_lock,
+            temporary=self._temporary,
             kept_from=self._kept_from,
             find_unsent_offset=find_unsent_offset,
             on_compacted=on_compacted,
@@ -161,14 +159,13 @@ class Packer:
             limiter=anyio.CapacityLimiter(1),
             logger=logger,
         )
-        self.upload_files = UploadFiles(self._run_job, self._get_folder)
+        self.upload_files = UploadFiles(self._run_job, self._get_folder, self._temporary)
         # Shards whose logs contain erased records, which must be removed from disk soon.
         self.urgent: set[Shard] = set()
         self.cache = cache
         self.caches = self.cache.packs, self.cache.frames
         self._pending_deletion: set[Path] = set()
         self._pending_eviction: set[Path] = set()
-        self._jobs: list[PackJob] = []
         self._normal_settings = settings
         self._swept_s = -SWEEP_S
         self._task: asyncio.Task[None] | None = None
@@ -287,23 +284,9 @@ class Packer:
             path for path, _ in shard.history.files()
         }
 
-    async def delete_leftovers(self, shard: Shard, paths: Collection[Path]) -> None:
-        """Delete those of the `unlisted_files` that a failed job or copy has left. Raises: OSError.
-
-        An unreadable pack stays, because it may be the only copy of its records.
-        """
-        for path in paths:
-            # A swap holds the lock, and must not lose its new packs.
-            async with self._swap_lock:
-                if self._is_leftover(shard, path):
-                    await anyio.to_thread.run_sync(partial(path.unlink, missing_ok=True), limiter=self._limiter)
-                    self._logger.info("Deleted the leftover file %s, which may have contained erased records.", path)
-
-    def _is_leftover(self, shard: Shard, path: Path) -> bool:
-        if self.is_fetching(shard):
-            return False
-        is_written = any(path.name.startswith(one.name) for job in self._jobs for one in (*job.topics, *job.rewrites))
-        return not is_written and path.name.endswith((PART_SUFFIX, *JOB_SUFFIXES))
+    async def delete_leftovers(self, shard: Shard) -> None:
+        """Delete those of the `unlisted_files` that a failed job or copy has left. Raises: OSError."""
+        await self._temporary.collect(self._get_folder(shard.shard_id))
 
     def _get_folder(self, shard_id: int) -> Path:
         return self._settings.folder / str(shard_id)
@@ -338,9 +321,10 @@ class Packer:
             self._make_job, shard, chains, new_start, self._now_ms(), level, limiter=self._limiter
         )
         if job.topics:
-            written = await self._run_job(job, is_urgent=shard.disk_allowance.remaining_bytes < 0)
-            async with self._swap_lock:
-                await anyio.to_thread.run_sync(self._publish, shard, written, limiter=self._limiter)
+            async with self._temporary.reserve(Path(job.folder), [one.name for one in job.topics]):
+                written = await self._run_job(job, is_urgent=shard.disk_allowance.remaining_bytes < 0)
+                async with self._temporary.swap_lock:
+                    await anyio.to_thread.run_sync(self._publish, shard, written, limiter=self._limiter)
         await self._truncate_log(shard, chains, indexes, new_start)
         return True
 
@@ -395,15 +379,11 @@ class Packer:
         )
 
     async def _run_job(self, job: PackJob, *, is_urgent: bool = False) -> list[WrittenPack]:
-        self._jobs.append(job)
-        try:
-            if self._settings.run_pack is not None:
-                return await self._settings.run_pack(job)
-            # An urgent job runs at normal CPU priority.
-            nice = 0 if is_urgent or job.level == FAST_LEVEL else NICE
-            return await run_in_subprocess(job, list[WrittenPack], self._settings.timeout_ms, nice=nice)
-        finally:
-            self._jobs.remove(job)
+        if self._settings.run_pack is not None:
+            return await self._settings.run_pack(job)
+        # An urgent job runs at normal CPU priority.
+        nice = 0 if is_urgent or job.level == FAST_LEVEL else NICE
+        return await run_in_subprocess(job, list[WrittenPack], self._settings.timeout_ms, nice=nice)
 
     async def search(self, job: SearchJob, size_bytes: int) -> list[ErasureHit]:
         """Run a search for erased records, in a thread if `size_bytes` is small and otherwise in a process.
@@ -468,13 +448,15 @@ class Packer:
     # Deleting unneeded packs.
 
     async def _sweep(self) -> None:
-        """Delete the packs of deleted topics, and packs that are entirely below the retained offsets.
+        """Delete leftovers, the packs of deleted topics, and packs that are entirely below the retained offsets.
 
         A pack is deleted one sweep after it is found, so that no checkpoint depends on it any more.
         """
+        for folder in sorted(self._temporary.changed):
+            await self._temporary.collect(folder)
         pending, self._pending_deletion = self._pending_deletion, set[Path]()
         for shard in tuple(self._shards.values()):
-            async with self._swap_lock:
+            async with self._temporary.swap_lock:
                 present = {topic_id for topic_id, _ in shard.state.chains}
                 dead = {path for path, _ in shard.history.files() if self._is_dead(shard, present, path)}
                 for path in dead & pending:
@@ -493,7 +475,7 @@ class Packer:
         for shard in [one for one in self._shards.values() if one in self._ready]:
             if not self._list_evicted(shard):
                 continue
-            async with self._swap_lock:
+            async with self._temporary.swap_lock:
                 evicted = self._list_evicted(shard)
                 for path in sorted(evicted & pending):
                     shard.history.remove(path)

@@ -14,7 +14,8 @@ Replicas need no agreement on packs. A pack's footer is fetched first, and its o
 
 import logging
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import asynccontextmanager
 from functools import partial
 from itertools import groupby
 from pathlib import Path
@@ -35,6 +36,8 @@ from store.packs.names import PackName
 from store.packs.reader import PackFile
 from store.runs.writer import make_folder
 
+from ..files.names import PART_SUFFIX
+from ..files.temporary_packs import TemporaryPacks
 from ..runtime.download import RemoteFile, read_chunk
 from ..runtime.rpc import Call, CallFailedError, Rpc
 from ..runtime.rpc_codecs import RAW
@@ -42,7 +45,6 @@ from ..shards.pack_reads import find_missing_ranges
 from ..shards.shard import Shard
 
 NAMES_MAX: Final = 10_000
-PART_SUFFIX: Final = ".part"
 COPY_ERRORS: Final = (CallFailedError, StoreError, ValueError, OSError)
 
 
@@ -78,7 +80,7 @@ class PackTransfer:
         is_compacted: Callable[[bytes], bool],
         is_loaded: Callable[[Shard], bool],
         list_evicted: Callable[[Shard], Collection[Path]],
-        swap_lock: anyio.Lock,
+        temporary: TemporaryPacks,
         limiter: anyio.CapacityLimiter,
         logger: logging.Logger,
     ) -> None:
@@ -95,7 +97,7 @@ class PackTransfer:
         self._shards = shards
         self._rpc = rpc
         self._get_folder = get_folder
-        self._swap_lock = swap_lock
+        self._temporary = temporary
         self._limiter = limiter
         self._logger = logger
         rpc.serve(LIST_PACKS, self._on_list)
@@ -106,11 +108,17 @@ class PackTransfer:
 
         Raises: InstallFailedError. Packs that were already copied are kept and not copied again.
         """
-        self.incoming[shard.shard_id] += 1
-        try:
+        async with self._receive(shard, source):
             listed = await self._list_remote(shard, source)
             for topic_id, packs in groupby(listed, lambda one: PackName.parse(one[0]).topic_id):
                 await self._fetch_topic(shard, source, topic_id, list(packs))
+
+    @asynccontextmanager
+    async def _receive(self, shard: Shard, source: NodeId) -> AsyncGenerator[None]:
+        self.incoming[shard.shard_id] += 1
+        try:
+            async with self._temporary.reserve(self._get_folder(shard.shard_id)):
+                yield
         except COPY_ERRORS as error:
             raise InstallFailedError(
                 f"Cannot copy the packs of shard {shard.shard_id} from node {source}: {error}"
@@ -136,7 +144,7 @@ class PackTransfer:
         is_compacted = is_compacted or any(shard.history.compacted_end(topic_id, partition) for partition in ends)
         for group in [packs] if is_compacted else [[one] for one in needed]:
             parts = [await self._copy(shard, source, *one) for one in group]
-            async with self._swap_lock:
+            async with self._temporary.swap_lock:
                 install = partial(_install, shard.history, topic_id, parts, ends if is_compacted else {})
                 names = await anyio.to_thread.run_sync(install, limiter=self._limiter)
             self._logger.info("Shard %d: copied %s from node %d.", shard.shard_id, ", ".join(names), source)
@@ -151,8 +159,7 @@ class PackTransfer:
         ranges = shard.history.ranges(damaged)
         if not ranges or not self._is_compacted(topic_id):
             return False
-        self.incoming[shard.shard_id] += 1
-        try:
+        async with self._receive(shard, source):
             packs = [
                 one for one in await self._list_remote(shard, source) if PackName.parse(one[0]).topic_id == topic_id
             ]
@@ -163,17 +170,11 @@ class PackTransfer:
             if any(end > ends.get(partition, 0) for (_, partition), _, end in ranges):
                 return False
             parts = [await self._copy(shard, source, *one) for one in packs]
-            async with self._swap_lock:
+            async with self._temporary.swap_lock:
                 if not shard.history.ranges(damaged):
                     return False
                 install = partial(_install, shard.history, topic_id, parts, ends)
                 names = await anyio.to_thread.run_sync(install, limiter=self._limiter)
-        except COPY_ERRORS as error:
-            raise InstallFailedError(
-                f"Cannot copy the packs of shard {shard.shard_id} from node {source}: {error}"
-            ) from error
-        finally:
-            self.incoming[shard.shard_id] -= 1
         self._logger.warning("Replaced the corrupt pack %s with %s from node %d.", damaged, ", ".join(names), source)
         return True
 

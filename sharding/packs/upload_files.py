@@ -25,9 +25,11 @@ from store.records.erasures import Erasure
 from store.runs.writer import make_folder
 
 from ..errors import OffsetNotAvailableError
+from ..files.collector import delete_paths
+from ..files.temporary_packs import ROWS_SUFFIX, TemporaryPacks
 from ..shards.shard import Shard
 from ..shards.shard_state import Chain
-from .compactor import END_OF_LOG, ROWS_SUFFIX, EligibleBatches
+from .compactor import END_OF_LOG, EligibleBatches
 
 # A pack with this fraction of the target size is uploaded alone, because joining it would write it again.
 LARGE_SHARE: Final = 4
@@ -139,8 +141,12 @@ class UploadFiles:
     """Turns plans into verified files. One upload at a time may use it."""
 
     def __init__(
-        self, run_job: Callable[[PackJob], Awaitable[list[WrittenPack]]], get_folder: Callable[[int], Path]
+        self,
+        run_job: Callable[[PackJob], Awaitable[list[WrittenPack]]],
+        get_folder: Callable[[int], Path],
+        temporary: TemporaryPacks,
     ) -> None:
+        self._temporary = temporary
         self._run_job = run_job
         self._get_folder = get_folder
         self._limiter = anyio.CapacityLimiter(1)
@@ -160,13 +166,14 @@ class UploadFiles:
         job = self._make_job(shard, plan, erased)
         paths = [Path(job.folder) / one.name for one in (*job.topics, *job.rewrites)]
         try:
-            if damaged := [one for written in await self._run_job(job) for one in written.damaged]:
-                partition, offset = damaged[0]
-                raise DamagedPackError(f"The log's batch at offset {offset} of partition {partition} is damaged.")
-            yield await anyio.to_thread.run_sync(PackFile, paths[-1], limiter=self._limiter)
+            async with self._temporary.reserve(Path(job.folder), [one.name for one in paths]):
+                if damaged := [one for written in await self._run_job(job) for one in written.damaged]:
+                    partition, offset = damaged[0]
+                    raise DamagedPackError(f"The log's batch at offset {offset} of partition {partition} is damaged.")
+                yield await anyio.to_thread.run_sync(PackFile, paths[-1], limiter=self._limiter)
         finally:
             with anyio.CancelScope(shield=True):
-                await anyio.to_thread.run_sync(_delete, paths, limiter=self._limiter)
+                await anyio.to_thread.run_sync(delete_paths, paths, limiter=self._limiter)
 
     @asynccontextmanager
     async def reserve_download(self, shard: Shard) -> AsyncGenerator[Path]:
@@ -178,7 +185,7 @@ class UploadFiles:
         finally:
             paths = [folder / name for name in (DOWNLOAD_NAME, REWRITE_NAME, f"{REWRITE_NAME}.new")]
             with anyio.CancelScope(shield=True):
-                await anyio.to_thread.run_sync(_delete, paths)
+                await anyio.to_thread.run_sync(delete_paths, paths)
 
     async def erase(self, topic_id: bytes, download: Path, erased: dict[int, list[Erasure]]) -> PackFile:
         """Copy a downloaded pack without erased records. Raises: JobError, DamagedPackError, OSError, TimeoutError."""
@@ -215,8 +222,3 @@ def _verify(shard: Shard, path: Path) -> PackFile:
         shard.history.suspects.add(path)
         raise DamagedPackError(f"The footer of pack {path.name} is damaged, and must be repaired first.")
     return pack
-
-
-def _delete(paths: Sequence[Path]) -> None:
-    for path in paths:
-        path.unlink(missing_ok=True)

@@ -90,7 +90,8 @@ class LocalFiles:
         # After a pass without hits, newer files have clean input. Waiting for them might never end on a busy topic.
         job.unsearchable = job.temporary | await self._list_unsearchable(job) if job.had_hits else remaining
         job.had_hits = bool(job.state.residue or job.unsealed)
-        await self._packer.delete_leftovers(shard, remaining & await self._packer.unlisted_files(shard, topic_id))
+        if remaining:
+            await self._packer.delete_leftovers(shard)
         self._time.local_runs.discard(topic_id, remaining, {path: bool(hits) for path, hits in job.runs.items()})
         return Report(job.list_all_if(job.unsearchable))
 
