@@ -47,6 +47,7 @@ def simulated_log_folders() -> Iterator[None]:
         patch.object(erasure_search_job, "run", search),
         patch.object(_InputLinks, "pin", pin),
         patch.object(Path, "iterdir", iterdir),
+        patch("sharding.erasure.locations.log.find_paths", iterdir),
         patch("timesplit.server.isolation._has_data_shards", has_data_shards),
     ):
         yield
