@@ -1,15 +1,22 @@
 """A running cluster of the last release is upgraded node by node, with the real program of that release."""
 
+import json
+import shutil
 from pathlib import Path
 
 import httpx
 import pytest
+from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient, NewTopic
 
 from raft.formats import CURRENT_RELEASE
+from tests.support import traced_node
 from tests.support.disk_bytes import files_with
 from tests.support.last_release import LAST_FORMAT, ROOT, export_last_release, use_source
 from tests.support.polling import wait_until
+from tests.support.rpcs import list_declarations
 from tests.support.server_cluster import ProcessCluster
+from tests.support.server_process import NodeProcess
 from tests.support.steady_clients import PARTITIONS, Reader, Writer
 from tests.timesplit.test_rolling_upgrade import is_healthy, persisted_format, reported_format
 
@@ -17,6 +24,13 @@ pytestmark = [pytest.mark.evidence, pytest.mark.timeout(900)]
 
 START_MS = 1_767_605_400_000
 ROWS_PER_STEP = 20
+# These calls need damage, a backlog, a bucket, workers, a leader change or the new format. For them, only
+# `tests/sharding/runtime/test_declared_calls.py` compares the bytes.
+NOT_PROVOKED = {
+    *("FETCH_ENTRY", "FETCH_BATCHES", "LIST_PACKS", "FETCH_PACK", "SEAL_SPLIT", "READ_CHUNK", "CANCEL_READ"),
+    *("SEARCH_UPLOADED_RUNS", "DROP_CACHED_OBJECTS", "FETCH_METRICS", "RESEND_FLUSH", "ELECT_PREFERRED"),
+    *("ABORT_TRANSACTION", "DEMAND_TICKS"),
+}
 
 
 def call(node, method, path, body=None, **query):
@@ -116,6 +130,149 @@ def test_a_cluster_of_the_last_release_is_upgraded_node_by_node(tmp_path: Path) 
     for node in nodes.values():
         assert persisted_format(node) == CURRENT_RELEASE.highest
         assert [files_with(node.data, key) for key in erased] == [[], []]
+
+
+def test_the_two_releases_serve_each_others_calls_and_edges(tmp_path):
+    """Node 1 has the coordinators and node 2 has none. They run different releases, and then swap them."""
+    released = export_last_release(tmp_path / "released")
+    (tools := tmp_path / "tools").mkdir()
+    shutil.copy(traced_node.__file__, tools)
+    traces = {released: tmp_path / "old.trace", ROOT: tmp_path / "new.trace"}
+    with ProcessCluster(tmp_path, count=1) as cluster:
+        first, second = cluster.nodes[1], cluster.add(2)
+        for name, old, new in (("a", first, second), ("b", second, first)):
+            for node, source in ((old, released), (new, ROOT)):
+                assert node.stop() == 0
+                use_source(node, source)
+                node.program = "traced_node"
+                node.environment |= {"PYTHONPATH": f"{source}:{tools}", "RPC_TRACE": str(traces[source])}
+                node.start()
+                fetch(node, "PUT", "cluster/balance", {"is_enabled": False})
+                # The first registration precedes the start of node 2, so only node 1 gets `_schemas`.
+                first.post_json("/subjects/first/versions", {"schema": '"int"'})
+            use_remote_stream(first, second, name)
+            use_spread_stream(first, second, f"{name}-spread")
+            use_coordinators(first, second, name)
+            # The edge runs the release that the node with the topic does not.
+            edge = NodeProcess(tmp_path / f"edge-{name}")
+            use_source(edge, ROOT if first is old else released)
+            try:
+                use_sync(first, second, edge.start(), f"{name}-synced")
+            finally:
+                edge.kill()
+            assert {reported_format(first), reported_format(second)} == {LAST_FORMAT}
+        assert cluster.stop() == [0, 0]
+    assert [node.log for node in (first, second) if "Traceback" in node.log.read_text()] == []
+    for path in traces.values():
+        kinds = {json.loads(line)[0] for line in path.read_text().splitlines()}
+        assert {name for name, one in list_declarations() if one.kind not in kinds} - NOT_PROVOKED == set(), path.name
+
+
+def fetch(node, method, path, body=None, **query):
+    response = call(node, method, path, body, **query)
+    assert response.is_success, response.text
+    return response.json()
+
+
+def create_stream(node, name, replicas):
+    admin = AdminClient({"bootstrap.servers": node.kafka, "log_level": 0})
+    topic = NewTopic(name, len(replicas), replica_assignment=replicas, config={"schema": json.dumps({"n": "long"})})
+    admin.create_topics([topic])[name].result(60)
+
+
+def insert(node, topic, numbers, partition_count=1, **query):
+    records = [
+        {"key": f"k{n}", "partition": n % partition_count, "timestamp": START_MS + n, "value": {"n": n}}
+        for n in numbers
+    ]
+    fetch(node, "POST", f"topics/{topic}/records", {"records": records}, **query)
+
+
+def read_numbers(node, topic):
+    return [row["n"] for row in fetch(node, "GET", f"topics/{topic}/events", format="json")["rows"]]
+
+
+def consume(node, topic, partition, count):
+    consumer = Consumer({"bootstrap.servers": node.kafka, "group.id": "unused", "enable.auto.commit": False})
+    try:
+        consumer.assign([TopicPartition(topic, partition, 0)])
+        return [json.loads(one.value())["n"] for one in consumer.consume(count, 60)]
+    finally:
+        consumer.close()
+
+
+def use_remote_stream(first, second, topic):
+    """Use a topic through the node that does not have it, and seal one that both have."""
+    create_stream(second, topic, [[1]])
+    insert(second, topic, range(3))
+    insert(second, topic, range(3, 6), ack="buffer")
+    fetch(second, "POST", f"topics/{topic}/flush")
+    assert read_numbers(second, topic) == consume(second, topic, 0, 6) == [*range(6)]
+    for path in (f"topics/{topic}/partitions", "cluster", "cluster/disk", "cluster/balance", "cluster/remote"):
+        fetch(second, "GET", path)
+    fetch(second, "POST", "cluster/remote/check")
+    for replicas in ([1, 2], [2, 1]):
+        create_stream(first, copied := f"{topic}-copied-{replicas[0]}", [replicas])
+        insert(first, copied, range(3))
+        fetch(first, "POST", f"topics/{copied}/splits/seal")
+        assert read_numbers(first, copied) == read_numbers(second, copied) == [0, 1, 2]
+
+
+def use_spread_stream(first, second, topic):
+    create_stream(first, topic, [[1], [2]])
+    for numbers in (range(4), range(4, 8)):
+        insert(first, topic, numbers, 2)
+        fetch(first, "POST", f"topics/{topic}/splits/seal")
+    insert(first, topic, range(8, 12), 2)
+    fetch(first, "POST", f"topics/{topic}/ticks", {"watermark": START_MS + 11})
+    assert consume(first, f"{topic}.__time", 0, 12) == read_numbers(second, topic) == [*range(12)]
+    assert consume(second, f"{topic}.__time.keyed", 1, 6) == [*range(1, 12, 2)]
+    assert fetch(second, "GET", f"topics/{topic}/watermark")["watermark"] >= START_MS + 11
+    fetch(first, "POST", f"topics/{topic}/erasures", {"key": "k1"})
+    wait_until(
+        lambda: all(one["is_over"] for one in fetch(first, "GET", f"topics/{topic}/erasures")["erasures"]),
+        what="the erasure has ended",
+        deadline_s=240,
+    )
+    assert read_numbers(first, topic) == [0, *range(2, 12)]
+    assert fetch(second, "GET", f"topics/{topic}/backup/hidden", partition=1, offset=0)["offsets"] == [0]
+    assert fetch(second, "GET", f"topics/{topic}/backup/ticks", after=0)["ticks"]
+
+
+def use_coordinators(first, second, name):
+    """Use a group, a transaction and the schema registry, each from the node that does not lead it."""
+    fetch(second, "POST", f"groups/{name}/offsets", {"offsets": [{"topic": name, "partition": 0, "offset": 2}]})
+    for path in ("groups", f"groups/{name}", f"topics/{name}/groups"):
+        fetch(second, "GET", path)
+    create_stream(first, topic := f"{name}-transactional", [[2]])
+    producer = Producer({"bootstrap.servers": first.kafka, "transactional.id": name, "log_level": 0})
+    producer.init_transactions(60)
+    for number, end in enumerate((producer.abort_transaction, producer.commit_transaction)):
+        producer.begin_transaction()
+        producer.produce(topic, json.dumps({"n": number}))
+        producer.flush(60)
+        end(60)
+    assert consume(first, topic, 0, 1) == [1]
+    second.post_json(path := f"/subjects/{name}/versions", {"schema": '"long"'})
+    assert first.get_json(path) == second.get_json(path) == [1]
+
+
+def use_sync(first, second, edge, topic):
+    """Deliver from an edge to each node, and from the cluster back to the edge."""
+    for node, name in ((first, topic), (edge, topic), (first, f"{topic}-back"), (edge, f"{topic}-back")):
+        create_stream(node, name, [[1]])
+
+    def deliver(source, target, name, numbers):
+        fetch(source, "PUT", f"topics/{name}/sync", {"url": f"http://{target.http}", "source": "plant"})
+        insert(source, name, numbers)
+        assert fetch(source, "POST", f"topics/{name}/sync/wait", {"timeout_ms": 60_000})["is_delivered"]
+        assert read_numbers(target, name) == [*range(numbers.stop)]
+
+    deliver(edge, first, topic, range(3))
+    deliver(edge, second, topic, range(3, 6))
+    assert [one["name"] for one in fetch(second, "GET", f"topics/{topic}/sources")["sources"]] == ["plant"]
+    deliver(second, edge, f"{topic}-back", range(3))
+    second.delete(f"/api/v1/topics/{topic}-back/sync")
 
 
 def test_an_aged_directory_of_the_last_release_shrinks_after_the_upgrade(tmp_path):
