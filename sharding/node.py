@@ -88,7 +88,7 @@ class NodeParts(MaintenanceSettings):
 
 
 class Node:
-    """The services of one node. Create and use them in one event loop. `peers` is None on a standalone node."""
+    """The services of one node. Create and use them in one event loop."""
 
     def __init__(  # noqa: PLR0915 - one statement per service
         self,
@@ -104,7 +104,6 @@ class Node:
         settings, cluster = core.settings, core.cluster
         self.node_id = settings.node_id
         self.cluster_id = settings.cluster_id
-        self.peers = cluster.peers
         self.now_ms = now_ms = core.now_ms
         self.catalog = core.catalog
         self.shards = cluster.shards

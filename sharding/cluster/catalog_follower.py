@@ -67,7 +67,7 @@ class CatalogFollower:
 
     def __init__(self, core: ClusterCore, host: GroupHost, resources: ShardResources, groups: GroupService) -> None:
         self._settings = settings = core.settings
-        self._peers = peers = core.cluster.peers
+        self._is_standalone = core.cluster.rpc.is_standalone
         self._groups = groups
         self._logger = logger = core.cluster.logger
         self.resources = resources
@@ -94,7 +94,7 @@ class CatalogFollower:
             host,
             self.catalog,
             core.shards,
-            peer=None if peers is None else core.cluster.me.peer,
+            peer=None if self._is_standalone else core.cluster.me.peer,
             new_shard=self._new_shard,
             on_opened=self._on_opened,
             logger=logger,
@@ -151,7 +151,7 @@ class CatalogFollower:
         if self.is_read_only:
             await self._start_read_only()
             return
-        if self._peers is None:
+        if self._is_standalone:
             await self.catalog_shard.wait_until_leader()
         else:
             await self._wait_for_catalog()
@@ -164,7 +164,7 @@ class CatalogFollower:
             await self._wait_until_leading_all()
         self.formats.follow()
         self._controller.start()
-        if self._peers is not None:
+        if not self._is_standalone:
             self.membership.start()
             self.manager.start()
             self._recovery.start()
@@ -246,7 +246,7 @@ class CatalogFollower:
         A joining node is registered in the catalog before it becomes a member of group 0. In between, shards may
         already need it to elect a leader.
         """
-        if self._peers is None:
+        if self._is_standalone:
             return True
         members = {int(one.node_id) for one in self.catalog_shard.group.configuration.peers}
         return members | self.catalog.nodes.keys() == {self._settings.node_id}

@@ -9,7 +9,7 @@ from uuid import UUID
 from raft.errors import NotLeaderError as RaftNotLeaderError
 
 from ..errors import NotLeaderError, UnknownTopicIdError
-from ..runtime.rpc import NodePeers, Rpc
+from ..runtime.rpc import Rpc
 from ..shards.shard import Shard
 from ..shards.shard_state import Chain
 from .catalog import Catalog, TopicRecord
@@ -64,7 +64,7 @@ def _resolve(notified: "asyncio.Future[None]") -> None:
 class Cluster:
     """The cluster as this node knows it.
 
-    `me` is this node, and `shards` are the data shards with a replica here. `peers` is None for a standalone node.
+    `me` is this node, and `shards` are the data shards with a replica here.
     `notifier` fires whenever the catalog, a partition's splits or a leader changed. `full_nodes` are the nodes that are
     reported to have no disk space for records (`maintenance.disk_budget`), and `short_nodes` those whose uploaded files
     should be evicted.
@@ -75,7 +75,6 @@ class Cluster:
     catalog_shard: Shard
     shards: Mapping[int, Shard]
     router: Router
-    peers: NodePeers | None
     rpc: Rpc
     notifier: ChangeNotifier
     logger: logging.Logger
@@ -92,7 +91,7 @@ class Cluster:
         A removed node is left out, although it stays in group 0 until the membership change commits.
         """
         members: dict[int, Member] = {}
-        if self.peers is None:
+        if self.rpc.is_standalone:
             members[self.node_id] = self.me
         else:
             peers = self.catalog_shard.group.configuration.peers

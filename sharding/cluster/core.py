@@ -122,7 +122,6 @@ class ClusterCore:
             catalog_shard=self.catalog_shard,
             shards=self.shards,
             router=self.router,
-            peers=peers,
             rpc=rpc,
             notifier=ChangeNotifier(),
             logger=logger,

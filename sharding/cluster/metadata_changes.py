@@ -359,7 +359,7 @@ class MetadataChanges:
             count = self._cluster.get_topic(topic_id).partition_count
             if len(led) == count:
                 return [led[index] for index in range(count)]
-            if self._cluster.peers is None and any(shard.group.is_stopped for shard in self._shards.values()):
+            if self._cluster.rpc.is_standalone and any(shard.group.is_stopped for shard in self._shards.values()):
                 raise NotLeaderError(message="A shard of this node has stopped. See the node's log for the cause.")
             if loop.time() >= deadline:
                 missing = next(index for index in range(count) if index not in led)

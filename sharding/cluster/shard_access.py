@@ -23,14 +23,13 @@ class ShardAccess:
     """The catalog, the local shards, and the commands that change them.
 
     `catalog` is read-only. `shards` holds the data shards with a replica on this node, by id, whichever node leads
-    them. `peers` is None on a standalone node. `common_time` is the clock for retention, in milliseconds.
+    them. `common_time` is the clock for retention, in milliseconds.
     """
 
     def __init__(self, core: ClusterCore, follower: CatalogFollower, producer_ids: ProducerIdAllocator) -> None:
         self._cluster = follower.cluster
         self._changes = follower.changes
         self.node_id = follower.cluster.node_id
-        self.peers = follower.cluster.peers
         self.rpc = follower.cluster.rpc
         self.catalog = follower.catalog
         self.shards: Mapping[int, Shard] = follower.shards

@@ -87,8 +87,7 @@ class Placement:
         return all(2 * len(live.intersection(one)) > len(one) for one in map(self._get_replicas, shard_ids))
 
     def list_live_nodes(self) -> set[int]:
-        peers = self._node.peers
-        return {self._node.node_id, *(() if peers is None else map(int, peers.live_nodes()))}
+        return {self._node.node_id, *self._node.rpc.list_peers()}
 
     def _get_replicas(self, shard_id: int) -> Sequence[int]:
         catalog = self._node.catalog

@@ -27,7 +27,7 @@ class NodeRegistration:
         self._endpoints = endpoints
         self._logger = logger
         self._node_id = settings.node_id
-        self._peers = follower.cluster.peers
+        self._is_standalone = follower.cluster.rpc.is_standalone
         self._catalog = follower.catalog
         self._changes = follower.changes
         self._formats = follower.formats
@@ -57,7 +57,7 @@ class NodeRegistration:
             try:
                 await self._register(record, timeout_ms=SUBMIT_TIMEOUT_MS)
             except NotLeaderError as error:
-                if self._peers is None:
+                if self._is_standalone:
                     raise
                 self._logger.warning("This node could not register in the catalog yet and will retry: %s", error)
             else:

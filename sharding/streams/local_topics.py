@@ -31,7 +31,7 @@ from ..errors import (
     SpreadTopicError,
     UnknownTopicIdError,
 )
-from ..runtime.rpc import NodePeers, Rpc
+from ..runtime.rpc import Rpc
 from ..shards.commands.command import Command
 from ..shards.disk_status import DiskStatus
 from ..shards.event_time_rules import EventTimeRule
@@ -77,10 +77,6 @@ class TimeNode(Protocol):
 
     @property
     def rpc(self) -> Rpc: ...
-    @property
-    def peers(self) -> NodePeers | None:
-        """The RPC connections to other nodes, or None on a standalone node."""
-        ...
 
     @property
     def shards(self) -> Mapping[int, Shard]:
@@ -316,7 +312,7 @@ class LocalTopics:
     def update_remote_shards(self) -> bool:
         """Determine which shards are remote now, and return whether that has changed."""
         catalog, before = self._node.catalog, self._remote_shards
-        if catalog.allows_spread_streams and self._node.peers is not None:
+        if catalog.allows_spread_streams and not self._node.rpc.is_standalone:
             self._remote_shards = frozenset(filter(self._is_remote, catalog.shards))
         return self._remote_shards != before
 
@@ -577,7 +573,7 @@ class LocalTopics:
     def has_majority(self, topic: StreamTopic) -> bool:
         """Return whether a majority of the topic's replicas is reachable, so that it has or can elect a leader."""
         replicas = self.list_replicas(topic)
-        live = {self.node_id} if self._node.peers is None else {self.node_id, *map(int, self._node.peers.live_nodes())}
+        live = {self.node_id, *self._node.rpc.list_peers()}
         return 2 * len(live.intersection(replicas)) > len(replicas)
 
     def other_replicas(self, topic_id: bytes) -> Sequence[int]:
@@ -588,7 +584,7 @@ class LocalTopics:
 
     def sort_others(self, node_ids: Iterable[int], first: int | None = None) -> list[int]:
         """Return these nodes without this one. Reachable nodes come first, and among them `first`."""
-        live = set[int]() if self._node.peers is None else set(map(int, self._node.peers.live_nodes()))
+        live = {*self._node.rpc.list_peers()}
         others = [node_id for node_id in node_ids if node_id != self.node_id]
         return sorted(others, key=lambda node_id: (node_id not in live, node_id != first))
 

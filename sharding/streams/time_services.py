@@ -338,8 +338,7 @@ class TimeServices:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
         for part in (self._monitor, self.notifier, self.demand, self.mirror, self.remote_runs, self.replica_calls):
-            if part is not None:
-                await part.close()
+            await part.close()
         for unsubscribe in self._unsubscribers:
             unsubscribe()
         self.indexes.close()
@@ -362,7 +361,7 @@ class TimeServices:
 
     async def _watch_shards(self) -> None:
         """Poll for outages, also while no topic is active, and for replicas that have finished copying their logs."""
-        while self.holds is not None or self._node.peers is not None:
+        while self.holds is not None or not self._node.rpc.is_standalone:
             (self.holds or self._outages).poll()
             if self.topics.update_remote_shards():
                 self._follow()

@@ -36,7 +36,6 @@ class StreamNode:
             1, resources=ShardResources.make_unshared(), call_soon=asyncio.get_running_loop().call_soon, logger=logger
         )
         self.node_id = 1
-        self.peers = None
         self.rpc = make_rpc()
         self.shards = {1: self.shard}
         self.topics = LocalTopics(self, lambda: None, SchemaLookup())

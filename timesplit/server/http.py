@@ -154,7 +154,7 @@ def wire_http(  # noqa: PLR0913 - all but two are keyword-only
         group_calls=GroupRpcs(node, node.shard_access.rpc),
         registry=assembly.registry,
     )
-    if siblings and node.peers is not None:
+    if siblings and not node.shard_access.rpc.is_standalone:
         app = WorkerMetricsMiddleware(app, exposition.render, node.shard_access.rpc, siblings=siblings)
     if middleware is not None:
         app = middleware(app)

@@ -140,7 +140,7 @@ class PartitionManager:
         """
         topic = self._catalog.topics.get(topic_id)
         count = None if topic is None else get_history_replication(topic.configs)
-        if count is None or self._cluster.peers is None or not self._formats.may_use(SPREAD_MIN_FORMAT):
+        if count is None or self._cluster.rpc.is_standalone or not self._formats.may_use(SPREAD_MIN_FORMAT):
             return None
         reports = await self._collect_reports()
         layout = Layout(self._catalog, reports, self._now_ms(), self._get_policy(), self._catalog.draining)

@@ -28,7 +28,7 @@ class LocalRuns:
         if (topic := topics.find(topic_id)) is None:
             return SplitListing()
         is_placed = topic_id in catalog.holders
-        has_left = not is_placed and self._node.peers is not None and topics.has_left(topic)
+        has_left = not is_placed and not self._node.rpc.is_standalone and topics.has_left(topic)
         listing = SplitListing(is_shared=topics.may_race(topic), is_placed=is_placed, has_left=has_left)
         if (manifest := self._find_manifest(split)) is None:
             forbids_runs = topic.is_compacted and self._node.may_use(NO_COMPACTED_RUNS_MIN_FORMAT)
@@ -39,7 +39,7 @@ class LocalRuns:
             version=manifest.version,
             run_names=frozenset(manifest.sha256),
             assignment=(holders, catalog.find_holder_record(*split) or catalog.shards.get(topic.shards[0])),
-            is_holder=self._node.peers is None or topics.node_id in holders,
+            is_holder=self._node.rpc.is_standalone or topics.node_id in holders,
             is_evicted=topics.is_evicted(manifest),
         )
 

@@ -441,9 +441,9 @@ class RunMerger:
 
     def _are_replicas_live(self, topic: StreamTopic) -> bool:
         """Return whether all home nodes are reachable, so that each can copy the result."""
-        if (peers := self._node.peers) is None:
+        if self._node.rpc.is_standalone:
             return True
-        return {*self._topics.list_home_nodes(topic)} <= {self._node.node_id, *map(int, peers.live_nodes())}
+        return {*self._topics.list_home_nodes(topic)} <= {self._node.node_id, *self._node.rpc.list_peers()}
 
 
 def _find_newest_outdated(

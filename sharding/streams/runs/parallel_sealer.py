@@ -101,7 +101,7 @@ class ParallelSealer:
 
     def follow(self, topic: StreamTopic, plan: SealPlan) -> None:
         """Begin to seal the successors of the split that the caller is about to seal with this plan."""
-        if self._node.peers is None or not self._node.catalog.allows_spread_streams or not topic.has_views:
+        if self._node.rpc.is_standalone or not self._node.catalog.allows_spread_streams or not topic.has_views:
             return
         if (backlog := self._backlogs.get(topic.topic_id)) is None:
             self._backlogs[topic.topic_id] = backlog = _Backlog(plan)
@@ -167,10 +167,9 @@ class ParallelSealer:
 
     def _find_free_node(self, topic: StreamTopic) -> int | None:
         """Choose among the nodes that replicate the topic. Those without partition 0 have the least other work."""
-        catalog, own_id, peers = self._node.catalog, self._node.node_id, self._node.peers
-        assert peers is not None, "A standalone node seals one split at a time."
+        catalog, own_id = self._node.catalog, self._node.node_id
         nodes = {one for shard_id in topic.partitions_by_shard for one in catalog.list_serving_replicas(shard_id)}
-        nodes &= {*map(int, peers.live_nodes()), *(() if self._runner.is_busy else (own_id,))}
+        nodes &= {*self._node.rpc.list_peers(), *(() if self._runner.is_busy else (own_id,))}
         free = [one for one in nodes.difference(self._busy_nodes, catalog.draining) if not self._avoided.get(one)]
         homes = self._topics.list_home_nodes(topic)
         return min(free, key=lambda one: (one == own_id, one in homes, one), default=None)

@@ -120,8 +120,8 @@ class RunUploader:
 
     def choose_node(self, manifest: SplitManifest) -> int | None:
         """Return the node that uploads a split, or None if no holder is live."""
-        holders, peers = self._topics.list_holders(manifest), self._node.peers
-        live = {self._node.node_id, *(() if peers is None else map(int, peers.live_nodes()))}
+        holders = self._topics.list_holders(manifest)
+        live = {self._node.node_id, *self._node.rpc.list_peers()}
         leader = self._topics.find_leader(manifest.topic_id)
         return next((one for one in (leader, *holders) if one in holders and one in live), None)
 

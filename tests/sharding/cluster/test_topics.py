@@ -306,7 +306,7 @@ async def test_a_stale_report_of_a_deposed_leader_does_not_make_a_cut_skip_a_spl
             return AwaitTopicResponse(True, (LedPartition(0, 0, 0, 0),))
 
         for one in (first, last):
-            del one.node.peers._served[AWAIT_TOPIC.kind]
+            del one.node.shard_access.rpc._peers._served[AWAIT_TOPIC.kind]
             one.node.shard_access.rpc.serve(AWAIT_TOPIC, stale)
         assert await leader.node.shard_access.cut(topic.topic_id) == (0, (1,))
 

@@ -11,6 +11,7 @@ from sharding.cluster.catalog import Catalog
 from sharding.cluster.cluster import Cluster
 from sharding.cluster.replicas.placement import Member
 from tests.support.node_cluster import node_cluster
+from tests.support.rpcs import make_rpc
 
 
 @pytest.mark.parametrize(
@@ -34,7 +35,9 @@ def test_a_bootstrap_node_knows_its_own_host_before_it_has_registered() -> None:
     """Otherwise its workers would be counted as another machine."""
     peers = [Peer(NodeId(1), "d1"), Peer(NodeId(11), "d11")]
     shard = SimpleNamespace(group=SimpleNamespace(configuration=SimpleNamespace(peers=peers)))
-    cluster = SimpleNamespace(node_id=1, me=Member(peers[0], "a"), peers=(), catalog=Catalog(), catalog_shard=shard)
+    cluster = SimpleNamespace(
+        node_id=1, me=Member(peers[0], "a"), rpc=make_rpc(1, ()), catalog=Catalog(), catalog_shard=shard
+    )
     assert {node_id: one.host for node_id, one in Cluster.members(cluster).items()} == {1: "a", 11: ""}
 
 

@@ -56,7 +56,7 @@ async def check_run_cleanup(nodes: TimeNodes, topic: Topic, old: int, new: int, 
     table.mkdir(parents=True)
     (table / ExportedName.from_run(before[0]).file_name(uuid4())).hardlink_to(before[0])
     await nodes.stop(new)
-    await nodes.until(lambda: new not in services.topics._node.peers.live_nodes(), what="the new replica is down")
+    await nodes.until(lambda: new not in services.topics._node.rpc.list_peers(), what="the new replica is down")
     services.copies.replicate = replicate
     await collect_files(services)
     assert services.run_paths(topic.topic_id.bytes) == before
@@ -68,7 +68,7 @@ async def check_run_cleanup(nodes: TimeNodes, topic: Topic, old: int, new: int, 
         return not services.topics.by_id[topic.topic_id.bytes].historic
 
     while not await has_released_runs():
-        await nodes.until(lambda: new in services.topics._node.peers.live_nodes(), what="the new replica is back")
+        await nodes.until(lambda: new in services.topics._node.rpc.list_peers(), what="the new replica is back")
     await services.collector.collect()
     assert all(path.exists() for path in before)
     pin.release()

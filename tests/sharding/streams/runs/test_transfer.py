@@ -12,7 +12,7 @@ from raft.errors import PeerUnreachableError
 from sharding.api.topics import Topic
 from sharding.cluster.catalog import ShardRecord
 from sharding.errors import NotLeaderError, NotReplicatedHereError, SealingError
-from sharding.runtime.rpc import CallFailedError, encode_body
+from sharding.runtime.rpc import CallFailedError
 from sharding.streams.runs.transfer import COPY_SPLIT, FETCH_RUN, FetchRun, RunReplicator
 from store.encoding.compression import ZSTD_MAGIC
 from store.jobs.seal_job import MergeJob
@@ -441,7 +441,7 @@ async def test_aggregates_over_a_whole_split_need_no_file(tmp_path: Path) -> Non
 
 def test_run_request_is_small_and_simple() -> None:
     wanted = FetchRun(b"t" * 16, 3, "main-7.parquet", 1 << 40, 1 << 20)
-    (body,) = encode_body(wanted)
+    (body,) = FETCH_RUN.request_codec.encode(wanted)
     assert msgspec.msgpack.decode(body, type=FetchRun) == wanted
     assert len(body) < 64
 
