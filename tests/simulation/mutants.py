@@ -45,10 +45,13 @@ from store.packs.format import PackFooter
 from store.packs.writer import PackWriter
 from store.runs import writer as run_writer
 
+from . import schedules
 from .process import NodeProcess
 from .run import Outcome, simulate
 
 BugPatch = AbstractContextManager[object]
+# A schedule finds its bug with nearly every seed. The other seeds allow for an unusual delay in the first.
+DIRECTED_SEEDS_MAX = 3
 POWER_CUTS = {"power cut": 1.0, "power cut of all": 1.0, "power cut inside a disk call": 1.0}
 UNRELIABLE_NETWORK = {"wild network": 3.0, "slow network": 1.0}
 DISCONNECTS = {"break client connections": 3.0}
@@ -86,6 +89,10 @@ def _mutant(
             **fixed,
         },
     )
+
+
+def make_directed(plant: Callable[[], BugPatch], rule: str, schedule: type, **fixed: object) -> Mutant:
+    return Mutant(plant.__name__.replace("_", " "), plant, DIRECTED_SEEDS_MAX, fixed, schedule.simulate, rule)
 
 
 def search_for_bug(
@@ -455,6 +462,8 @@ def watermark_follows_aborted_records() -> BugPatch:
     return patch.object(WriteSplit, "commit", commit)
 
 
+# The producer is the first to notice that its acknowledged batch is gone.
+LOST_BATCH = "the next expected sequence"
 FREQUENT_FAULTS = {"fault_s": 0.2, "seconds": 5.0}
 TRANSACTIONS = {"nodes": 3, "transactors": 2, "producers": 1, "produce_s": 0.04, "seconds": 4.0}
 SHORT_LOGS = {"log_keep_bytes": 1 << 10, "segment_bytes": 8 << 10, "checkpoint_bytes": 2 << 10, "produce_s": 0.04}
@@ -462,59 +471,18 @@ SHORT_LOGS = {"log_keep_bytes": 1 << 10, "segment_bytes": 8 << 10, "checkpoint_b
 MUTANTS: Sequence[Mutant] = (
     _mutant("acknowledged before it is durable", acknowledged_before_it_is_durable, 10, POWER_CUTS, nodes=3),
     _mutant("vote not persisted", vote_not_persisted, 10, POWER_CUTS, nodes=3, fault_s=0.2),
-    _mutant(
-        "acknowledged entries truncated",
-        acknowledged_entries_truncated,
-        150,
-        UNRELIABLE_NETWORK | {"slow disk": 1.0, "kill": 1.0, "pause": 1.0},
-        nodes=3,
-        **FREQUENT_FAULTS,
-    ),
-    # A new coordinator must accept a commit while the old one is isolated, so faults are rare and groups are many.
-    _mutant(
-        "stale read",
-        stale_read,
-        60,
-        {"isolate": 1.0},
-        nodes=3,
-        committers=24,
-        producers=1,
-        produce_s=1.0,
-        consumers=0,
-        partitions=1,
-        topics_created=0,
-        fault_s=1.2,
-        seconds=12.0,
-    ),
+    make_directed(acknowledged_entries_truncated, LOST_BATCH, schedules.RepeatedAppend),
+    make_directed(stale_read, "register group", schedules.IsolatedCoordinator),
     _mutant("votes for anybody", votes_for_anybody, 10, FAILOVERS | {"slow disk": 1.0}, nodes=3, **FREQUENT_FAULTS),
-    _mutant("elected by a minority", elected_by_a_minority, 120, FAILOVERS, nodes=3, fault_s=0.2),
-    _mutant(
-        "doubtful vote counted fully",
-        doubtful_vote_counted_fully,
-        120,
-        {"bit flip": 3.0, "kill": 1.0, "isolate": 2.0},
-        nodes=3,
-        producers=3,
-        produce_s=0.04,
-        **FREQUENT_FAULTS,
-    ),
+    make_directed(elected_by_a_minority, "", schedules.LaggingCandidate),
+    make_directed(doubtful_vote_counted_fully, LOST_BATCH, schedules.CorruptTail),
     _mutant("admission not rebuilt", admission_not_rebuilt, 10, FAILOVERS, nodes=3),
     _mutant("producers lost at a failover", producers_lost_at_failover, 10, FAILOVERS | DISCONNECTS, nodes=3),
-    _mutant(
-        "producers not in the checkpoint",
-        producers_not_in_the_checkpoint,
-        20,
-        {"kill": 3.0, "stop": 2.0} | DISCONNECTS,
-        nodes=1,
-        checkpoint_bytes=2048,
-        produce_s=0.04,
-        inflight=5,
-        **FREQUENT_FAULTS,
-    ),
+    make_directed(producers_not_in_the_checkpoint, "duplicate", schedules.RetryAfterRestart),
     _mutant("leader epoch decreases", leader_epoch_decreases, 10, FAILOVERS, nodes=3),
     _mutant("responses reordered", responses_reordered, 5, FAILOVERS, nodes=3, inflight=5, partitions=3),
     _mutant("acknowledged before commit", acknowledged_before_commit, 10, FAILOVERS, nodes=3),
-    _mutant("wiped voter accepted", wiped_voter_accepted, 100, FAILOVERS | {"wipe": 2.0}, nodes=3, **FREQUENT_FAULTS),
+    make_directed(wiped_voter_accepted, LOST_BATCH, schedules.WipedFollower),
     _mutant(
         "packs not durable",
         packs_not_durable,

@@ -1,4 +1,4 @@
-"""The whole-node simulator finds planted bugs. One runs here, and all of them in `tests/evidence`."""
+"""The whole-node simulator finds planted bugs. One runs here, and all of them in `test_mutants_at_length.py`."""
 
 import pytest
 

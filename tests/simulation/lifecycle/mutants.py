@@ -21,7 +21,8 @@ from timesplit.backups.topic_loader import TopicLoader
 from timesplit.backups.topic_saver import TopicSaver
 from timesplit.clients import kafka
 
-from ..mutants import BugPatch, Mutant
+from ..mutants import BugPatch, Mutant, make_directed
+from .schedules import ErasureAfterMove
 from .story import simulate_lifecycle
 
 # A mutant switches on only what it needs, which keeps its search short.
@@ -131,11 +132,9 @@ def new_attributes_come_from_other_rows() -> BugPatch:
     return patch.object(RunFile, "record_parts", lambda run, rows: record_parts(run, rows[::-1]))
 
 
-def _mutant(
-    plant: Callable[[], BugPatch], rule: str, *operations: str, seeds_max: int = SEEDS_MAX, **fixed: object
-) -> Mutant:
+def _mutant(plant: Callable[[], BugPatch], rule: str, *operations: str, **fixed: object) -> Mutant:
     plan = {**MINIMAL_PLAN, "operations": operations, **fixed}
-    return Mutant(plant.__name__.replace("_", " "), plant, seeds_max, plan, simulate_lifecycle, rule)
+    return Mutant(plant.__name__.replace("_", " "), plant, SEEDS_MAX, plan, simulate_lifecycle, rule)
 
 
 LIFECYCLE_MUTANTS = (
@@ -150,8 +149,7 @@ LIFECYCLE_MUTANTS = (
     _mutant(backup_misses_erasures, "erased key is read", "backup", "erase"),
     _mutant(backup_misses_erasures, "erased key in backup", "backup", "erase"),
     _mutant(erasure_skips_runs, "erased key on disk", "erase"),
-    # Only about one history in four erases a key soon enough after a move.
-    _mutant(erasure_skips_former_replicas, "erased key on disk", "erase", "move", nodes=2, seeds_max=30),
+    make_directed(erasure_skips_former_replicas, "erased key on disk", ErasureAfterMove, **MINIMAL_PLAN),
     _mutant(
         replaced_node_keeps_its_runs, "erased key stays on disk", nodes=4, replication_factor=3, replaces_node=True
     ),

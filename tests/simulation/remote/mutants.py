@@ -15,11 +15,11 @@ from sharding.remote.pack_uploader import PackUploader
 from sharding.remote.storage import RemoteStorage
 from sharding.shards.commands.splits import RaiseLocalStart
 
-from ..mutants import BugPatch, Mutant
+from ..mutants import BugPatch, Mutant, make_directed
 from ..scale_out.mutants import combine
 from .bucket import Fate
 from .plan import MINIMAL_PLAN
-from .schedules import ErasureWhileExportFails, FailoverAfterDisabling, FrozenUploader, OverdueDeletion, Schedule
+from .schedules import ErasureWhileExportFails, FailoverAfterDisabling, FrozenUploader, OverdueDeletion
 from .story import RemoteScenario
 from .tables import parse_run_keys
 
@@ -115,16 +115,12 @@ def _mutant(plant: Callable[[], BugPatch], rule: str, **fixed: object) -> Mutant
     return Mutant(name, plant, SEEDS_MAX, MINIMAL_PLAN | fixed, RemoteScenario.simulate, rule)
 
 
-def _directed(plant: Callable[[], BugPatch], rule: str, schedule: type[Schedule]) -> Mutant:
-    return Mutant(plant.__name__.replace("_", " "), plant, 1, {}, schedule.simulate, rule)
-
-
 REMOTE_MUTANTS = (
     _mutant(eviction_precedes_verification, "listed object has another hash", bucket_faults=(Fate.IS_CORRUPTED,)),
-    _directed(retry_reuses_the_key_of_a_run, "listed object is missing", OverdueDeletion),
-    _directed(upload_opens_its_pack_before_committing_the_key, "erased key is listed", FrozenUploader),
-    _directed(followers_evict_without_their_leader, "evicted offset is not in the bucket", FailoverAfterDisabling),
+    make_directed(retry_reuses_the_key_of_a_run, "listed object is missing", OverdueDeletion),
+    make_directed(upload_opens_its_pack_before_committing_the_key, "erased key is listed", FrozenUploader),
+    make_directed(followers_evict_without_their_leader, "evicted offset is not in the bucket", FailoverAfterDisabling),
     _mutant(sweep_covers_the_table_metadata, "table metadata is missing", has_table=True),
     _mutant(foreign_markers_are_ignored, "listed object is missing", copy="stale"),
-    _directed(deletion_waits_for_the_table, "the erasure does not end", ErasureWhileExportFails),
+    make_directed(deletion_waits_for_the_table, "the erasure does not end", ErasureWhileExportFails),
 )

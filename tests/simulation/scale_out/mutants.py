@@ -17,8 +17,8 @@ from sharding.streams.runs.sealer import Sealer
 from sharding.streams.spread.mirror import StreamMirror
 from sharding.streams.spread.seal_input import SealInputFetcher
 
-from ..mutants import BugPatch, Mutant
-from .schedules import MINIMAL_PLAN, RetiredOnlyReplica, Schedule, SurvivorWithoutLastTick
+from ..mutants import BugPatch, Mutant, make_directed
+from .schedules import MINIMAL_PLAN, ErasureOfDistantRun, RetiredOnlyReplica, SurvivorWithoutLastTick
 from .story import simulate_scale_out
 
 SEEDS_MAX = 5
@@ -94,27 +94,21 @@ def moves_need_not_improve_anything() -> BugPatch:
     )
 
 
-def _mutant(plant: Callable[[], BugPatch], rule: str, seeds_max: int = SEEDS_MAX, **fixed: object) -> Mutant:
-    return Mutant(plant.__name__.replace("_", " "), plant, seeds_max, MINIMAL_PLAN | fixed, simulate_scale_out, rule)
-
-
-def _directed(plant: Callable[[], BugPatch], rule: str, schedule: type[Schedule], **fixed: object) -> Mutant:
-    return Mutant(plant.__name__.replace("_", " "), plant, 1, fixed, schedule.simulate, rule)
+def _mutant(plant: Callable[[], BugPatch], rule: str, **fixed: object) -> Mutant:
+    return Mutant(plant.__name__.replace("_", " "), plant, SEEDS_MAX, MINIMAL_PLAN | fixed, simulate_scale_out, rule)
 
 
 SCALE_OUT_MUTANTS = (
-    _directed(drain_leaves_runs_behind, "lacks the runs", RetiredOnlyReplica),
-    _directed(sealed_history_waits_for_the_leader, "sealed history is not served", SurvivorWithoutLastTick),
-    _directed(
+    make_directed(drain_leaves_runs_behind, "lacks the runs", RetiredOnlyReplica),
+    make_directed(sealed_history_waits_for_the_leader, "sealed history is not served", SurvivorWithoutLastTick),
+    make_directed(
         parts_of_sealed_history_wait_for_the_leader,
         "sealed history is not served",
         SurvivorWithoutLastTick,
         divides_queries=True,
     ),
     _mutant(parts_ignore_the_end_offsets, "wrong result", divides_queries=True),
-    _mutant(
-        erasure_skips_runs_on_other_nodes, "erased key", 30, history_replication=1, removals=("erase",), seconds=4.0
-    ),
+    make_directed(erasure_skips_runs_on_other_nodes, "erased key", ErasureOfDistantRun),
     _mutant(seal_ignores_remote_aborts, "wrong result", partitions=3, has_transactions=True),
     _mutant(parallel_seal_omits_carried_over_events, "wrong result", seal_delay_s=3.5, seconds=5.0),
     _mutant(views_show_ticks_before_remote_events_are_counted, "view", partitions=3),

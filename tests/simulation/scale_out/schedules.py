@@ -15,6 +15,7 @@ from store.model.events import TIMESTAMP_MS_MIN, TimeRange
 from store.model.queries import EventsQuery
 from store.runs.manifest import SplitManifest
 
+from ..lifecycle.disk_scan import find_key
 from ..lifecycle.plan import STREAM
 from ..process import NodeProcess, find_group
 from ..run import Outcome
@@ -125,6 +126,21 @@ class RetiredOnlyReplica(Schedule):
         (source,), target = self._list_replicas(), self._list_others()[0]
         await self._call("the move", lambda node: node.cluster_admin.move_shard(self._shard_id, [target.node_id]))
         await self._run(lambda: self._describe_stuck_change("drain"), lambda: self._changes.drain(source))
+
+
+class ErasureOfDistantRun(Schedule):
+    """A key is erased once a node without a replica of the stream holds a run that has it."""
+
+    PLAN: ClassVar = {"nodes": 4, "partitions": 1, "replication_factor": 1, "history_replication": 1}
+
+    async def _arrange(self) -> None:
+        def find_distant_key() -> bytes | None:
+            keys = dict.fromkeys(key for one in self._model.batches if one.tp[0] == STREAM for key, _ in one.records)
+            return next((key for key in keys for one in self._list_others() if find_key(one, self._folder, key)), None)
+
+        await self._wait_for("no run reaches another node", find_distant_key, pause_s=1.0)
+        key = find_distant_key()
+        await self._run("the erasure does not end", lambda: self._removals.erase_key((STREAM, 0), key))
 
 
 class SurvivorWithoutLastTick(Schedule):

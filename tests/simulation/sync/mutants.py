@@ -21,11 +21,12 @@ from sharding.sync.messages import ID_BYTES, Receipt
 from sharding.sync.origin import build_batch
 from sharding.sync.receiver import Receiver
 
-from ..mutants import BugPatch, Mutant
+from ..mutants import BugPatch, Mutant, make_directed
+from . import schedules
 from .plan import SHORT_HOLD_MS, WEEK_MS, EdgePlan, Plan
 from .story import simulate_sync
 
-SEEDS_MAX = 20
+SEEDS_MAX = 5
 SECOND_ENTRY_S = 0.005
 
 
@@ -160,41 +161,28 @@ def backup_derives_positions_from_headers() -> Iterator[None]:
         yield
 
 
-def _mutant(plant: Callable[[], BugPatch], rule: str, plan: Plan, first_seed: int = 0) -> Mutant:
-    """`first_seed` is known to find the bug. The following ones are tried if a change has altered its history."""
-
-    def run(seed: int, engine: str, **fixed: object):
-        return simulate_sync(first_seed + seed, engine, **fixed)
-
-    return Mutant(plant.__name__.replace("_", " "), plant, SEEDS_MAX, plan.to_fields(), run, rule)
+def _mutant(plant: Callable[[], BugPatch], rule: str, plan: Plan) -> Mutant:
+    return Mutant(plant.__name__.replace("_", " "), plant, SEEDS_MAX, plan.to_fields(), simulate_sync, rule)
 
 
 TWO_EDGES = (EdgePlan(), EdgePlan())
 SYNC_MUTANTS = (
-    _mutant(
-        positions_have_no_token, "lost record", Plan(edges=(EdgePlan(copy="clone"),) * 2, delivery_bytes_max=1), 49
-    ),
-    _mutant(position_in_a_second_log_entry, "duplicate record", Plan(edges=TWO_EDGES, aimed_power_cuts="cloud")),
-    _mutant(response_before_the_commit, "needless divergence", Plan(edges=TWO_EDGES, aimed_power_cuts="cloud"), 48),
-    _mutant(
+    make_directed(positions_have_no_token, "lost record", schedules.TwinDeliveries),
+    make_directed(position_in_a_second_log_entry, "duplicate record", schedules.FailoverDuringDelivery),
+    make_directed(response_before_the_commit, "needless divergence", schedules.UnreplicatedDelivery),
+    make_directed(
         retention_ignores_unsent_records,
         "gap without a cause",
-        Plan(edges=(EdgePlan(cleanup="retention"),), has_link_outages=True),
+        schedules.LongOutage,
+        edges=(EdgePlan(cleanup="retention"),),
     ),
-    _mutant(
-        compaction_ignores_unsent_records,
-        "lost record",
-        Plan(edges=(EdgePlan(cleanup="compaction"), EdgePlan()), hold_ms=SHORT_HOLD_MS, has_dead_source=True),
+    make_directed(
+        compaction_ignores_unsent_records, "lost record", schedules.LongOutage, edges=(EdgePlan(cleanup="compaction"),)
     ),
-    _mutant(offer_replaced_without_a_fence, "needless divergence", Plan(edges=TWO_EDGES, link_unreliability=0.15)),
-    _mutant(offer_sent_before_it_is_committed, "needless divergence", Plan(edges=TWO_EDGES, aimed_power_cuts="edge")),
-    _mutant(sources_hold_nothing, "late within the hold", Plan(edges=TWO_EDGES, has_link_outages=True)),
-    _mutant(
-        channel_watermark_falls,
-        "late within the hold",
-        Plan(edges=(EdgePlan(odd_records=("backdated",)),) * 3, has_link_outages=True, delivery_bytes_max=1),
-        1,
-    ),
+    make_directed(offer_replaced_without_a_fence, "needless divergence", schedules.EdgeFailsDuringDelivery),
+    make_directed(offer_sent_before_it_is_committed, "needless divergence", schedules.EdgeFailsDuringDelivery),
+    make_directed(sources_hold_nothing, "late within the hold", schedules.LongOutage, edges=TWO_EDGES),
+    make_directed(channel_watermark_falls, "late within the hold", schedules.OutageBeforeBackdatedRecord),
     _mutant(
         deliveries_end_idleness,
         "holds the watermark too long",

@@ -67,7 +67,7 @@ def test_a_random_history_is_clean(seed):
 def test_a_planted_bug_is_found_in_a_history_that_is_clean_without_it(mutant):
     found = search_for_bug(mutant)
     assert found is not None, f"not found in {mutant.seeds_max} seeds"
-    assert simulate_sync(found[1].seed, **mutant.fixed).problems == []
+    assert mutant.run(found[1].seed, **mutant.fixed).problems == []
 
 
 @pytest.mark.evidence

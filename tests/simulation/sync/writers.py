@@ -52,10 +52,12 @@ class Sensors:
             if device.is_up and device.timeline.source not in self.silent:
                 await self.write(device, node)
 
-    async def write(self, device: Device, node: Node) -> None:
+    async def write(self, device: Device, node: Node, record_count: int = 0, odd: str | None = None) -> None:
         """Write one batch. After a failure it is not retried, and its outcome stays unknown."""
         partition = self._random.randrange(device.timeline.plan.partitions)
-        written = [self._make_record(device, partition) for _ in range(self._random.choice([1, 2, 4]))]
+        written = [
+            self._make_record(device, partition, odd) for _ in range(record_count or self._random.choice([1, 2, 4]))
+        ]
         device.timeline.records += written
         rows = [Record(index, one.timestamp_ms, one.key, one.value) for index, one in enumerate(written)]
         batch = encode_batch(rows, base_offset=0)
@@ -67,9 +69,9 @@ class Sensors:
         for one in written:
             one.is_committed = True
 
-    def _make_record(self, device: Device, partition: int) -> Written:
+    def _make_record(self, device: Device, partition: int, odd: str | None) -> Written:
         plan, random = device.timeline.plan, self._random
-        odd = next((kind for kind in plan.odd_records if random.random() < ODD_SHARE), None)
+        odd = odd or next((kind for kind in plan.odd_records if random.random() < ODD_SHARE), None)
         now_ms = device.wall_ms()
         timestamp_ms = {"backdated": 1, "future": now_ms + 10 * AHEAD_MS_MAX}.get(odd, now_ms - random.randrange(100))
         key, level = random.choice(self._keys[device.host_name, partition]), random.randrange(10)
