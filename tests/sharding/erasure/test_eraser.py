@@ -10,9 +10,9 @@ from sharding.erasure.job import list_packs
 from sharding.erasure.locations.replicas import Replicas
 from sharding.erasure.phases import Phase, Report
 from sharding.erasure.status import ResidueLocation
-from tests.sharding.maintenance.test_erasures import KEY
-from tests.sharding.maintenance.test_erasures_on_nodes import write
-from tests.sharding.maintenance.test_former_replicas import move, shard_of
+from tests.sharding.erasure.test_erasures import KEY
+from tests.sharding.erasure.test_erasures_on_nodes import write
+from tests.sharding.erasure.test_former_replicas import move, shard_of
 from tests.sharding.packs.test_packer_on_nodes import PackingCluster
 
 

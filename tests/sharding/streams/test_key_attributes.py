@@ -13,7 +13,7 @@ from sharding.services.alter_topic import TopicChanges, alter_topic
 from store.decoding.schema_cache import SchemaKind, SchemaText
 from store.model.events import Record
 from store.model.queries import EventsQuery
-from tests.sharding.maintenance.test_erasures import wait_for_erasure
+from tests.sharding.erasure.test_erasures import wait_for_erasure
 from tests.sharding.packs.test_packer import packing_node
 from tests.sharding.streams.test_final_results import (
     SETTINGS,

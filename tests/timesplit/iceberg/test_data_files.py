@@ -17,7 +17,7 @@ from sharding.files.registry import exports_folder
 from sharding.streams.runs.exported_files import ExportedName, files_to_search
 from store.model.schema import Schema
 from store.runs.timestamp_units import microsecond_columns
-from tests.sharding.maintenance.test_erasures import KEY, wait_for_erasure, write_person
+from tests.sharding.erasure.test_erasures import KEY, wait_for_erasure, write_person
 from tests.sharding.packs.test_packer import packing_node
 from tests.sharding.streams.test_streams import CONFIGS, Workload
 from tests.store.history import SCHEMA

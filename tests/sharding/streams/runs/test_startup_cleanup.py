@@ -6,7 +6,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from sharding.api.topics import NewTopic
-from tests.sharding.maintenance.test_former_replicas import move, shard_of
+from tests.sharding.erasure.test_former_replicas import move, shard_of
 from tests.support.file_collection import collect_files
 from tests.support.node_cluster import wall_ms
 from tests.support.time_nodes import SCHEMA, time_nodes

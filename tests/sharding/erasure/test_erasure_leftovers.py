@@ -13,9 +13,9 @@ from sharding.errors import InvalidReplicasError
 from sharding.files.registry import FileRegistry
 from sharding.streams.runs import seal_runner
 from store.packs.names import PackName
-from tests.sharding.maintenance.test_erasures import KEY
-from tests.sharding.maintenance.test_erasures_on_nodes import ErasingNodes, wait_until_true, write
-from tests.sharding.maintenance.test_former_replicas import shard_of, wait_for_erasure
+from tests.sharding.erasure.test_erasures import KEY
+from tests.sharding.erasure.test_erasures_on_nodes import ErasingNodes, wait_until_true, write
+from tests.sharding.erasure.test_former_replicas import shard_of, wait_for_erasure
 from tests.sharding.packs.test_packer_on_nodes import PackingCluster
 from tests.support.disk_bytes import files_with
 from tests.support.node_cluster import FORMAT_6, wall_ms

@@ -16,7 +16,7 @@ from store.index.tick_emission import ViewKind
 from store.model.events import Record
 from store.model.queries import EventsQuery
 from tests.sharding.buffers.test_service import depose, insert
-from tests.sharding.maintenance.test_erasures import KEY, read_keys
+from tests.sharding.erasure.test_erasures import KEY, read_keys
 from tests.sharding.packs.test_packer_on_nodes import PackingCluster
 from tests.support import partitions
 from tests.support.disk_bytes import files_with

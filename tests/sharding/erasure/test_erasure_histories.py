@@ -7,7 +7,7 @@ import pytest
 
 from sharding.api.topics import NewTopic, Topic
 from store.model.events import Record
-from tests.sharding.maintenance.test_erasures import read_keys, wait_for_erasure
+from tests.sharding.erasure.test_erasures import read_keys, wait_for_erasure
 from tests.sharding.packs.test_compaction import MINUTE, SOON, table_of
 from tests.sharding.packs.test_packer import packing_node
 from tests.support.disk_bytes import files_with

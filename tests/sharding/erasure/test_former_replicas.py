@@ -15,8 +15,8 @@ from sharding.files.registry import Reservation
 from store.model.queries import EventsQuery
 from store.records.erasures import SALT_BYTES, Erasure
 from store.runs.manifest import SplitManifest
-from tests.sharding.maintenance.test_erasures import KEY, read_keys
-from tests.sharding.maintenance.test_erasures_on_nodes import ErasingNodes, describe_erasure, wait_until_true, write
+from tests.sharding.erasure.test_erasures import KEY, read_keys
+from tests.sharding.erasure.test_erasures_on_nodes import ErasingNodes, describe_erasure, wait_until_true, write
 from tests.sharding.packs.test_packer_on_nodes import PackingCluster
 from tests.sharding.streams.test_streams import collect_events
 from tests.support.checksums import checksums

@@ -12,8 +12,8 @@ from sharding.erasure.locations.old_objects import OldObjects
 from sharding.errors import NotLeaderError
 from sharding.shards.commands.splits import RaiseLogStart
 from store.model.events import Record
-from tests.sharding.maintenance.test_erasures import KEY, read_keys
-from tests.sharding.maintenance.test_erasures_on_nodes import wait_until_true
+from tests.sharding.erasure.test_erasures import KEY, read_keys
+from tests.sharding.erasure.test_erasures_on_nodes import wait_until_true
 from tests.sharding.remote.pack_sites import EVICTED, make_value, pack_site
 from tests.sharding.remote.pack_sites import short_pauses as short_pack_pauses  # noqa: F401 - a fixture
 from tests.sharding.streams.runs.test_tiering import configure, create_history, seal_splits, wait_for_storage

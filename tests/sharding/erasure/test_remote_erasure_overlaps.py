@@ -6,8 +6,8 @@ from contextlib import asynccontextmanager
 import pytest
 
 from sharding.cluster.remote_catalog import ObjectState
-from tests.sharding.maintenance.test_erasures import KEY, read_keys
-from tests.sharding.maintenance.test_remote_erasures import (
+from tests.sharding.erasure.test_erasures import KEY, read_keys
+from tests.sharding.erasure.test_remote_erasures import (
     append,
     list_dirty,
     short_erasure_pauses,  # noqa: F401 - a fixture
