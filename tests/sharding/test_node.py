@@ -1,6 +1,7 @@
 """A standalone node: topics, restarts, cuts, and recovery from a crash between two commands."""
 
 import asyncio
+from unittest.mock import patch
 from uuid import UUID
 
 import pytest
@@ -11,7 +12,6 @@ from sharding.cluster.catalog import TopicRecord
 from sharding.cluster.catalog_commands import CreateTopic, Cut, DeleteTopic
 from sharding.errors import (
     ClosingError,
-    CoordinatorNotAvailableError,
     InvalidConfigError,
     InvalidPartitionsError,
     InvalidReplicationFactorError,
@@ -206,18 +206,6 @@ async def test_views_are_read_only_topics_with_a_name_and_an_id() -> None:
             node.topics.get("t.__time")
 
 
-async def test_a_node_without_stream_and_group_services_rejects_their_requests() -> None:
-    async with opened_node(FaultyDisk()) as member:
-        topic = await member.node.topic_admin.create_topic(NewTopic(name="t", schema=SCHEMA))
-        with pytest.raises(InvalidRequestError):
-            member.node.streams.get("t")
-        with pytest.raises(InvalidRequestError):
-            member.node.partitions.get(member.node.topics.get("t.__time"), 0)
-        with pytest.raises(CoordinatorNotAvailableError):
-            _ = member.node.groups
-        assert topic.schema == SCHEMA
-
-
 async def test_producer_ids_are_unique_across_restarts() -> None:
     disk = FaultyDisk()
     found: list[int] = []
@@ -334,7 +322,9 @@ async def test_observers_are_notified_of_every_topic_change() -> None:
         )
         topic = await member.node.topic_admin.create_topic(NewTopic(name="t"))
         assert notifications == [["t"]]
-        assert await member.node.shard_access.publish_run(topic.topic_id, 0, 1, b"manifest")
+        # The time services would try to read the manifest.
+        with patch.object(member.services, "_update_topic"):
+            assert await member.node.shard_access.publish_run(topic.topic_id, 0, 1, b"manifest")
         await member.node.topic_admin.delete_topic("t")
         assert notifications == [["t"], ["t"], []]
         unsubscribe()

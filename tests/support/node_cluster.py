@@ -125,6 +125,7 @@ class NodeInstance:
         network: Network | None = None,
         founders: tuple[Peer, ...] = (),
         now_ms: Callable[[], int] = wall_ms,
+        has_own_clock: bool = False,
         uplink: Uplink | None = None,
         is_embedded: bool = False,
         server: Mapping[str, object] | None = None,
@@ -162,6 +163,9 @@ class NodeInstance:
         self.assembly = wire_node(replace(settings, **(server or {})), environment)
         self.node, self.host, self.registry = self.assembly.node, self.assembly.host, self.assembly.registry
         self.services, self.groups = self.node.time, self.node.groups
+        if not has_own_clock:
+            # A test moves the shared clock of all nodes at once, which none may take for a jump of its own.
+            self.node.shard_access.common_time.record = lambda *_: None
 
     async def start(self) -> None:
         if self.peers is not None:
@@ -334,10 +338,12 @@ class NodeCluster:
     # Inspection.
 
     async def until(self, condition: Callable[[], object], *, limit_s: float = 90, what: str = "the condition") -> None:
-        deadline = asyncio.get_running_loop().time() + limit_s
+        now_s = asyncio.get_running_loop().time
+        began_s = now_s()
         while not condition():
-            assert asyncio.get_running_loop().time() < deadline, f"{what} did not come true in {limit_s} s"
-            await asyncio.sleep(0.01)
+            assert now_s() - began_s < limit_s, f"{what} did not come true in {limit_s} s"
+            # In virtual time, polling every 10 ms costs half as much as running three nodes.
+            await asyncio.sleep(0.05 if self.is_in_memory and now_s() - began_s > 2 else 0.01)
 
     def leader(self, topic: Topic | str, index: int = 0) -> NodeInstance:
         """Return the running node that leads the partition, or raise `LookupError`."""

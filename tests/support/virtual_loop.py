@@ -6,7 +6,7 @@ Code that runs in it must not wait for a socket or a process. With `virtual_thre
 import asyncio
 import selectors
 from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager
 from unittest.mock import patch
 
 from raft.clock import LoopClock
@@ -45,10 +45,9 @@ class VirtualClock(LoopClock):
 def virtual_threads() -> Iterator[None]:
     """Run the work of `anyio.to_thread` in the loop, because virtual time would race ahead of a real thread."""
 
-    async def run_sync(work, *arguments, limiter=None, **_):
-        async with limiter or nullcontext():
-            await asyncio.sleep(0)
-            return work(*arguments)
+    async def run_sync(work, *arguments, **_):
+        await asyncio.sleep(0)
+        return work(*arguments)
 
     with patch("anyio.to_thread.run_sync", run_sync):
         yield

@@ -16,7 +16,6 @@ import pytest
 from gateway.sql.service import SqlService
 from gateway.sql.tables import deduplicate_names
 from sharding.api.topics import NewTopic
-from sharding.packs.packer import PackingSettings
 from store.errors import InvalidQueryError
 from store.model.events import Record
 from store.model.schema import Schema
@@ -216,8 +215,7 @@ async def test_random_statements_give_the_same_results_as_duckdb(
     tmp_path: Path, seed: int, event_count: int, shape_count: int
 ) -> None:
     clock = FakeClock(START_MS + SPAN_MS + 3_600_000)
-    packing = PackingSettings(folder=tmp_path / "packs")  # A node without packing cannot erase.
-    async with time_node(tmp_path, clock, packing=packing) as node, run_sql_service(node, tmp_path) as sql:
+    async with time_node(tmp_path, clock) as node, run_sql_service(node, tmp_path) as sql:
         both = Comparison(node, sql, seed)
         await both.create()
         await both.produce(event_count, 0, 0.6)

@@ -10,7 +10,6 @@ from raft.interfaces import GroupId, NodeId
 from sharding.api.erasures import ErasureDescription
 from sharding.api.topics import NewTopic, Topic
 from sharding.errors import NotLeaderError, NotReplicatedHereError
-from sharding.packs.packer import PackingSettings
 from sharding.topics.batch_builder import NewRecord
 from store.index.tick_emission import ViewKind
 from store.model.events import Record
@@ -20,19 +19,13 @@ from tests.sharding.erasure.test_erasures import KEY, read_keys
 from tests.sharding.packs.test_packer_on_nodes import PackingCluster
 from tests.support import partitions
 from tests.support.disk_bytes import files_with
-from tests.support.environments import pack_in_thread
 from tests.support.node_cluster import NodeCluster, wall_ms
 from tests.support.time_nodes import TimeNodes
 
 
 class ErasingNodes(TimeNodes):
-    """Nodes with packing enabled."""
-
     def _node_options(self, node_id: int) -> dict[str, object]:
-        packing = PackingSettings(
-            folder=self.folder / f"node{node_id}" / "packs", check_ms=5, retry_ms=20, run_pack=pack_in_thread
-        )
-        return {**super()._node_options(node_id), "packing": packing}
+        return {**super()._node_options(node_id), "packing": {"check_ms": 5, "retry_ms": 20}}
 
 
 async def write(cluster: NodeCluster, topic: Topic, first: int, end: int) -> None:

@@ -40,6 +40,7 @@ class MeasuredCluster(NodeCluster):
         return {
             **super()._node_options(node_id),
             "budget": budget,
+            "has_own_clock": True,
             "now_ms": lambda: wall_ms() + self.ahead_ms[node_id],
         }
 

@@ -4,27 +4,20 @@ from pathlib import Path
 
 from oscompat.folders import find_paths
 from sharding.maintenance.repair import FileKind
-from sharding.maintenance.scrub import ScrubProgress, ScrubSettings
+from sharding.maintenance.scrub import ScrubProgress
 from store.model.queries import EventsQuery
 from tests.support.node_cluster import wall_ms
 from tests.support.time_nodes import TimeNodes
 
 
-class ScrubbedNodes(TimeNodes):
-    def _node_options(self, node_id: int) -> dict[str, object]:
-        folder = Path(f"{self.folder}/node{node_id}")
-        scrub = ScrubSettings(packs=folder / "packs", progress=folder / "scrub.json", days=0, bytes_per_s=0, check_ms=5)
-        return {**super()._node_options(node_id), "scrub": scrub}
-
-
-async def count(nodes: ScrubbedNodes, node_id: int) -> int:
+async def count(nodes: TimeNodes, node_id: int) -> int:
     result = await nodes.query_events(node_id, nodes.node(node_id).topics.get("t"), EventsQuery())
     return sum([batch.num_rows async for batch in result.batches])
 
 
 async def test_corrupted_run_is_copied_again(tmp_path: Path) -> None:
     for size in (2, 1):
-        nodes = ScrubbedNodes(tmp_path / str(size), size)
+        nodes = TimeNodes(tmp_path / str(size), size)
         try:
             await nodes.start(*range(1, size + 1))
             topic = await nodes.create(partitions=1)

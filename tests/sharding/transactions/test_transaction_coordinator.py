@@ -268,7 +268,7 @@ async def test_a_coordinator_error_reaches_a_producing_client_as_not_leader() ->
         transactions = scenario.coordinator.node.transactions
         await scenario.writer.end(is_commit=True)
         with (
-            patch.object(transactions, "verify", side_effect=CoordinatorNotAvailableError),
+            patch.object(transactions, "_get_led_shard", side_effect=CoordinatorNotAvailableError),
             pytest.raises(NotLeaderError),
         ):
             await scenario.writer._append(scenario.coordinator, scenario.topic, 0, scenario.coordinator.rows(b"2"), 1)

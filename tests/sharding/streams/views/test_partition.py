@@ -12,7 +12,7 @@ from store.records.batches import read_header
 from store.runs import reader as runs
 from tests.support.fake_clock import FakeClock
 from tests.support.partitions import append_with_retry
-from tests.support.time_node import PackingSettings, time_node
+from tests.support.time_node import time_node
 
 T0 = 1_700_000_000_000
 BOUND = 20_000
@@ -85,7 +85,7 @@ async def test_small_records_are_read_many_at_once_and_none_twice(
 
 
 async def test_large_erased_records_do_not_crowd_out_the_small_ones_between_them(tmp_path: Path) -> None:
-    async with time_node(tmp_path, FakeClock(T0), packing=PackingSettings(folder=tmp_path / "packs")) as node:
+    async with time_node(tmp_path, FakeClock(T0)) as node:
         topic = await node.create(partitions=1, lateness_ms="10000", idle_ms="100", tick_ms="20")
         rows = [Record(n, T0 - 400 + n, b"%d" % (n % 2), b"x" * (800 if n % 2 else SMALL)) for n in range(400)]
         await append_with_retry(lambda: node.node.partitions.get(topic, 0), rows, node.clock.now_ms)
