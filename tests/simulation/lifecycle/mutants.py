@@ -8,7 +8,7 @@ import msgspec
 from gateway.http import parameters
 from sharding.cluster.catalog import Catalog
 from sharding.erasure.locations.former_replicas import FormerReplicas
-from sharding.files.collector import FileCollector
+from sharding.files.rule import FileAction, decide
 from sharding.shards.partition import Partition
 from sharding.shards.shard import Shard
 from sharding.shards.write_split import WriteSplit
@@ -97,7 +97,11 @@ def erasure_skips_former_replicas() -> BugPatch:
 
 
 def replaced_node_keeps_its_runs() -> BugPatch:
-    return patch.object(FileCollector, "hand_over", AsyncMock())
+    """A node never deletes the files that it had before its restart."""
+    return patch(
+        "sharding.files.collector.decide",
+        lambda file, split: FileAction.KEEP if file.version is None else decide(file, split),
+    )
 
 
 def catalog_allows_compaction_with_runs() -> BugPatch:
