@@ -17,7 +17,6 @@ from functools import partial
 from pathlib import Path
 
 import anyio
-import anyio.to_thread
 
 from oscompat.folders import find_paths
 from raft.interfaces import Role, RoleChange

@@ -221,7 +221,8 @@ async def test_a_replica_without_the_run_does_not_count_views_from_erased_packs(
         held = services.topics.by_id[topic.topic_id.bytes]
         await nodes.until(lambda: held.history.removed_count and not held.history.missing, what="it has the new run")
         services.indexes.drop(held, NotLeaderError())
-        held.history.release()
+        for split in held.history.stored:
+            held.history.close_split(split.manifest.number)
         with pytest.raises(NotReplicatedHereError):
             services.indexes.get(topic.topic_id.bytes)
         services._follow()

@@ -32,7 +32,7 @@ def combine(*patches: BugPatch) -> BugPatch:
 
 
 def drain_leaves_runs_behind() -> BugPatch:
-    return patch.object(Maintenance, "_release_runs", AsyncMock(return_value=0))
+    return patch.object(Maintenance, "_count_topics_with_runs", AsyncMock(return_value=0))
 
 
 def sealed_history_waits_for_the_leader() -> BugPatch:

@@ -250,6 +250,7 @@ async def test_a_new_home_node_does_not_copy_evicted_splits_and_other_nodes_repo
 
 async def test_a_short_disk_seals_an_uploaded_stream_early_but_only_while_its_runs_are_evicted(tmp_path, monkeypatch):
     monkeypatch.setattr(tiered_space, "SHORT_DISK_SPLIT_BYTES", 1)
+    monkeypatch.setattr(tiered_space, "WAITING_RESERVE_SHARE", 0)
     async with spread_cluster(tmp_path, 1, (bucket := MemoryBucket()).settings()) as nodes:
         topic = await create_history(nodes, 1)
         await wait_for_storage(nodes, "uploaded")
