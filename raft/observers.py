@@ -11,6 +11,9 @@ class _Subscriptions(Generic[P, R]):
     def __init__(self) -> None:
         self._observers: tuple[Callable[P, R], ...] = ()
 
+    def __bool__(self) -> bool:
+        return bool(self._observers)
+
     def subscribe(self, observer: Callable[P, R]) -> Callable[[], None]:
         """Add an observer, and return the function that removes it. Neither affects a notification in progress."""
         self._observers += (observer,)

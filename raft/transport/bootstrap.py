@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import IntEnum
 from itertools import cycle
@@ -21,13 +21,14 @@ import msgspec
 from ..clock import pause
 from ..errors import CallRefusedError, FormatRefusedError, FoundingRefusedError, MalformedFrameError, RaftError
 from ..interfaces import NodeId
+from ..observers import AsyncObservers
 from ..storage.data_directory import DataDirectory, save_cluster, save_promise
 from .bootstrap_rules import BootstrapStatus, Join, PromiseStep, RecordClusterStep, RejectStep, WaitStep, next_step
+from .handshake import Handshake
 from .interfaces import PeerAddress
 
 if TYPE_CHECKING:
     from ..clock import Clock
-    from .handshake import Handshake
 
 STATUS_TIMEOUT_MS: Final = 1_000
 JOIN_TIMEOUT_MS: Final = 12_000
@@ -71,10 +72,6 @@ class JoinResponse(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
     nodes: tuple[KnownNode, ...]
 
 
-JoinHandler = Callable[["Handshake", JoinRequest], Awaitable[JoinResponse]]
-"""Handles a join request. The sender's handshake has either no cluster id or this cluster's."""
-
-
 class BootstrapClient(Protocol):
     """Sends bootstrap RPCs. `tcp.TcpLinks` implements this."""
 
@@ -90,7 +87,8 @@ class BootstrapClient(Protocol):
 class Bootstrapper:
     """Bootstraps or joins a cluster, records the result in the data directory, and serves bootstrap RPCs.
 
-    `members` is the `--members` list, or empty. `on_join` is set once this node is serving in a cluster.
+    `members` is the `--members` list, or empty. `on_join` has one subscriber while this node is in a cluster. The
+    handshake that it gets has either no cluster id or this cluster's.
     """
 
     directory: DataDirectory
@@ -98,7 +96,9 @@ class Bootstrapper:
     client: BootstrapClient
     clock: Clock
     logger: logging.Logger
-    on_join: JoinHandler | None = None
+    on_join: AsyncObservers[[Handshake, JoinRequest], JoinResponse] = field(
+        default_factory=AsyncObservers[[Handshake, JoinRequest], JoinResponse]
+    )
     _logged_ms: int | None = field(default=None, init=False)
     _last_logged: str = field(default="", init=False)
 
@@ -119,7 +119,7 @@ class Bootstrapper:
             return msgspec.msgpack.encode(self.status)
         if bytes(kind) != bytes((BootstrapRpcKind.JOIN,)):
             raise CallRefusedError("NotServed", "This node does not support that kind of bootstrap request.")
-        if self.on_join is None:
+        if not self.on_join:
             raise CallRefusedError(
                 NOT_READY, f"Node {self.directory.node_id} is not serving in a cluster at the moment."
             )
@@ -129,7 +129,8 @@ class Bootstrapper:
                 f" {self.directory.cluster_id}."
             )
             raise CallRefusedError(FOREIGN_CLUSTER, text)
-        return msgspec.msgpack.encode(await self.on_join(handshake, _decode(body, JoinRequest)))
+        (response,) = await self.on_join(handshake, _decode(body, JoinRequest))
+        return msgspec.msgpack.encode(response)
 
     async def bootstrap(self) -> DataDirectory | Join:
         """Bootstrap the cluster of the members list, or discover that it exists.

@@ -14,7 +14,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import resource
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from random import Random
 from typing import TYPE_CHECKING, Final
@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Final
 from ..clock import Clock, Timer, pause, run_with_timeout
 from ..errors import FormatRefusedError, GreetingRefusedError, MalformedFrameError
 from ..formats import CURRENT_RELEASE, Release
+from ..observers import Observers
 from ..repeat_limiter import RepeatLimiter
 from ..settings import RaftSettings
 from ..tasks import start_service
@@ -88,7 +89,7 @@ class TcpLinks:
     ) -> None:
         self.cluster_id = cluster_id
         self.format_in_use = 0
-        self.on_outdated: Callable[[FormatRefusedError], None] = lambda _: None
+        self.on_outdated: Observers[[FormatRefusedError]] = Observers()
         self.on_bootstrap_request: BootstrapHandler | None = None
         self._own = peer
         self._listen = listen
@@ -112,9 +113,10 @@ class TcpLinks:
 
     # Listening and bootstrap RPCs
 
-    async def listen(self) -> PeerAddress:
-        """Open the peer listener and return its address. Raises: OSError."""
+    async def listen(self, on_bootstrap_request: BootstrapHandler | None = None) -> PeerAddress:
+        """Open the peer listener and return its address. Without a handler, it accepts only links. Raises: OSError."""
         assert self._server is None, "The listener is already open."
+        self.on_bootstrap_request = on_bootstrap_request
         loop = asyncio.get_running_loop()
         self._server = await loop.create_server(self._new_incoming, self._listen.host, self._listen.port)
         host, port = self._server.sockets[0].getsockname()[:2]

@@ -95,6 +95,7 @@ class Peering:
     foreign_clusters: dict[int, str] = field(default_factory=dict[int, str])
     """By node id, the id of another cluster that responds at that node's address (`foreign_clusters`)."""
     _tasks: list[asyncio.Task[None]] = field(default_factory=list["asyncio.Task[None]"])
+    _join_subscription: contextlib.ExitStack = field(default_factory=contextlib.ExitStack)
     _has_catalog: bool = False
 
     @property
@@ -134,7 +135,7 @@ class Peering:
         self.known |= {one.node_id: PeerAddress(one.host, one.port, one.disk_id) for one in response.nodes}
 
     async def start(self) -> None:
-        self.bootstrapper.on_join = self._reject_early_join
+        self._join_subscription.callback(self.bootstrapper.on_join.subscribe(self._reject_early_join))
         self.links.set_peers(self.known)
         await self.peers.start()
         self._tasks.append(start_service("discover peers", self._discover_peers))
@@ -160,16 +161,14 @@ class Peering:
             _write_peers_file(self.directory, updated, self.listen_address)
             self.links.format_in_use = node.catalog.format
 
-        async def on_join(handshake: Handshake, request: JoinRequest) -> JoinResponse:
-            return await self._accept_join(node, handshake, request)
-
         self._has_catalog = True
         node.shard_access.observe_nodes(on_nodes)
         on_nodes()
-        self.bootstrapper.on_join = on_join
+        self._join_subscription.close()
+        self._join_subscription.callback(self.bootstrapper.on_join.subscribe(partial(self._accept_join, node)))
 
     async def close(self) -> None:
-        self.bootstrapper.on_join = None
+        self._join_subscription.close()
         for task in self._tasks:
             task.cancel()
             with contextlib.suppress(asyncio.CancelledError):
@@ -323,9 +322,8 @@ async def open_peering(
     links = TcpLinks(directory.peer, listen, raft, dependencies, directory.cluster_id)
     links.format_in_use = directory.format
     bootstrapper = Bootstrapper(directory, members, links, clock, logging.getLogger("timesplit.cluster"))
-    links.on_bootstrap_request = bootstrapper.handle_request
     with translate_bind_errors("peer", format_address(listen.host, listen.port)):
-        bound = await links.listen()
+        bound = await links.listen(bootstrapper.handle_request)
     if exposure := describe_peer_exposure(security, bound.host):
         dependencies.logger.warning("%s", exposure)
     peers = Peers(links, raft.rpcs_max, clock, logger=logging.getLogger("timesplit.peers"), liveness=liveness)

@@ -280,7 +280,7 @@ class _NodeResources:
             log_bootstrap(log, directory)
         if needs_peer_listener(settings, directory, is_peer_given=is_peer_given):
             self._peering = await open_peering(settings, directory, RaftSettings(), is_peer_given=is_peer_given)
-            self._peering.links.on_outdated = lambda error: on_failure(None, error)
+            self._peering.links.on_outdated.subscribe(lambda error: on_failure(None, error))
             try:
                 await self._peering.find_cluster()
             except (RaftDirectoryError, OSError) as error:

@@ -55,7 +55,7 @@ async def test_a_change_that_was_planned_before_another_one_is_not_appended():
         offset, record = schemas.offset, schemas.state.make_record(schemas.state.get_version("a", 1).key, None)
         await client.register("b", '"long"')
         with pytest.raises(NotLeaderError) as caught:
-            await schemas.append(schemas.topic, offset, [record])
+            await schemas.append(client.node.partitions, schemas.topic, offset, [record])
         assert caught.value.is_rejected
         assert await client.get("/subjects") == ["a", "b"]
 

@@ -98,7 +98,7 @@ class LinkedNode:
 async def linked(*nodes: LinkedNode, known: Sequence[LinkedNode] | None = None) -> AsyncGenerator[None]:
     """Start the nodes with each other's addresses. Their links may not be up yet when this yields."""
     for node in nodes:
-        node.address = await node.links.listen()
+        node.address = await node.links.listen(node.links.on_bootstrap_request)
     try:
         addresses = {node.id: node.address for node in (known or nodes)}
         for node in nodes:

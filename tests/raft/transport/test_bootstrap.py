@@ -155,7 +155,7 @@ async def start_serving(machine: Machine, *, taken: bool = False) -> Bootstrappe
         known = KnownNode(machine.node, bootstrapper.directory.disk_id, machine.address.host, machine.address.port)
         return JoinResponse(cluster_id="ours", nodes=(known,))
 
-    bootstrapper.on_join = on_join
+    bootstrapper.on_join.subscribe(on_join)
     return bootstrapper
 
 
@@ -186,7 +186,7 @@ async def test_a_join_of_a_known_cluster_skips_nodes_of_other_clusters(tmp_path:
         async def accept(_handshake, _request):
             return JoinResponse(cluster_id="stray", nodes=())
 
-        other.on_join = accept
+        other.on_join.subscribe(accept)
         await start_serving(member)
         joining = new.make_bootstrapper()
         await asyncio.wait_for(joining.join([stray.address, member.address], REQUEST, "ours"), 20)

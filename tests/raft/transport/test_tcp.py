@@ -263,8 +263,8 @@ async def test_only_nodes_of_adjacent_releases_can_link() -> None:
 async def test_a_node_that_lacks_the_format_in_use_is_notified_that_it_is_outdated(old_id: int, next_id: int) -> None:
     old, next_one = LinkedNode(old_id), LinkedNode(next_id, release=NEXT)
     errors: list[Exception] = []
-    old.links.on_outdated = errors.append
-    next_one.links.on_outdated = lambda _: pytest.fail("this node supports the format")
+    old.links.on_outdated.subscribe(errors.append)
+    next_one.links.on_outdated.subscribe(lambda _: pytest.fail("this node supports the format"))
     next_one.links.format_in_use = NEXT.highest
     async with linked(old, next_one):
         await until(lambda: errors)
@@ -273,7 +273,7 @@ async def test_a_node_that_lacks_the_format_in_use_is_notified_that_it_is_outdat
 
 async def test_a_node_of_another_cluster_cannot_mark_a_node_as_outdated() -> None:
     two = LinkedNode(2)
-    two.links.on_outdated = lambda _: pytest.fail("the handshake came from another cluster")
+    two.links.on_outdated.subscribe(lambda _: pytest.fail("the handshake came from another cluster"))
     async with linked(two):
         two.links.set_peers({NodeId(3): ANYWHERE})
         with pytest.raises(GreetingRefusedError, match="cluster theirs, not to cluster ours"):
@@ -436,8 +436,7 @@ async def test_bootstrap_requests_are_served_before_the_links_start() -> None:
     async def respond(_handshake: Handshake, request: memoryview) -> bytes:
         return bytes(request)
 
-    bootstrapping.links.on_bootstrap_request = respond
-    bootstrapping.address = await bootstrapping.links.listen()
+    bootstrapping.address = await bootstrapping.links.listen(respond)
     client = LinkedNode(2)
     assert bytes(await client.links.send_request(bootstrapping.address, b"who?", 20_000)) == b"who?"
     with pytest.raises(GreetingRefusedError, match="belongs to no cluster yet"):

@@ -273,7 +273,7 @@ class LaggingBuiltIn:
 
 async def test_event_times_wait_for_the_first_built_in_schema_although_the_catalog_lags(tmp_path):
     found = SchemaLookup(SchemaCache(tmp_path), built_in=LaggingBuiltIn())
-    schemas, task = RegistrySchemas(lambda: found), asyncio.ensure_future(found.run())
+    schemas, task = RegistrySchemas(found), asyncio.ensure_future(found.run())
     try:
         assert not schemas.may_arrive(7)
         assert schemas.may_arrive(200_000_000)
