@@ -26,6 +26,8 @@ settings.load_profile("repeatable")
 # A shell starts background jobs with SIGINT ignored, and the processes that tests interrupt would inherit that.
 signal.signal(signal.SIGINT, signal.default_int_handler)
 
+# With Python's default of 700, collections take a twelfth of the tests' CPU.
+GC_THRESHOLD = 20_000
 POSITION = pytest.StashKey[int]()
 
 fork_server = ForkServer()
@@ -43,6 +45,7 @@ def pytest_collection_finish(session: pytest.Session) -> None:
     # A full garbage collection of all modules and tests would take as long as an in-process node's election timeout.
     gc.collect()
     gc.freeze()
+    gc.set_threshold(GC_THRESHOLD)
     gc.enable()
 
 

@@ -1,15 +1,19 @@
 """Style rules that the linters do not check: module names, TODOs, pyright ignores, imports, pickle and eval."""
 
-import ast
 import re
 from collections.abc import Iterator
 from pathlib import Path
 
-import pytest
-
 ROOT = Path(__file__).parent.parent
 LAYERS = ("timesplit", "gateway", "cep", "sharding", "raft", "store", "oscompat")
 GENERIC_NAMES = {"utils", "util", "common", "helper", "helpers", "manager", "misc", "info"}
+FORBIDDEN = {
+    r"timesplit\[": "Timesplit is not on PyPI; use `describe_extra` for installation advice",
+    r"\b(TODO|FIXME|XXX)\b(?!\(#\d+\))": "a note about open work needs an issue number",
+    r"pyright: ignore(?!\[\w+(, ?\w+)*\] ?-? ?\S)": "an ignored type error needs a rule and a reason",
+    r"\n *(from|import) (pickle|marshal|shelve)\b": "these modules can execute code from data",
+    r"(?<![\w.])(eval|exec)\(": "these functions execute code from data",
+}
 
 
 def sources() -> Iterator[Path]:
@@ -17,28 +21,22 @@ def sources() -> Iterator[Path]:
         yield from sorted(path for path in (ROOT / layer).rglob("*.py") if "messages" not in path.parts)
 
 
-@pytest.mark.parametrize("path", list(sources()), ids=lambda path: str(path.relative_to(ROOT)))
-def test_a_module_follows_the_style_rules(path: Path) -> None:
-    text = path.read_text()
-    layer = path.relative_to(ROOT).parts[0]
-    assert path.stem not in GENERIC_NAMES, "the module name is too generic"
-    assert "timesplit[" not in text, "Timesplit is not on PyPI; use `describe_extra` for installation advice"
-    if layer != "oscompat":
-        assert not re.search(r"os\.(fsync|fdatasync|posix_fallocate)\b", text), "use oscompat.files, for macOS"
-    for line in text.splitlines():
-        assert not re.search(r"\b(TODO|FIXME|XXX)\b(?!\(#\d+\))", line), f"an issue number is missing: {line}"
-        if "pyright: ignore" in line:
-            assert re.search(r"pyright: ignore\[\w+(, ?\w+)*\] ?-? ?\S+", line), f"needs a rule and a reason: {line}"
-    for node in ast.walk(ast.parse(text)):
-        if isinstance(node, ast.ImportFrom) and node.level == 0 and node.module and layer != "timesplit":
-            assert node.module.split(".")[0] != layer, f"use a relative import within a layer: {node.module}"
-        if isinstance(node, ast.ImportFrom) and node.level > 1:
-            assert len(path.relative_to(ROOT / layer).parts) >= node.level, "a relative import leaves its layer"
-        if isinstance(node, ast.Import | ast.ImportFrom):
-            names = [alias.name for alias in node.names] + [getattr(node, "module", None) or ""]
-            assert not {"pickle", "marshal", "shelve"} & set(names), "these modules can execute code from data"
-        if isinstance(node, ast.Call) and isinstance(node.func, ast.Name):
-            assert node.func.id not in {"eval", "exec"}, "these functions execute code from data"
+def iter_violations(path: Path) -> Iterator[str]:
+    """Match lines instead of parsing, which is much slower. The formatter guarantees their form."""
+    text, (layer, *inside) = path.read_text(), path.relative_to(ROOT).parts
+    if path.stem in GENERIC_NAMES:
+        yield "the module name is too generic"
+    yield from (advice for pattern, advice in FORBIDDEN.items() if re.search(pattern, text))
+    if layer != "oscompat" and re.search(r"os\.(fsync|fdatasync|posix_fallocate)\b", text):
+        yield "use oscompat.files, for macOS"
+    if layer != "timesplit" and re.search(rf"\n *from {layer}[. ][\w. ]*import ", text):
+        yield "use a relative import within a layer"
+    if any(len(dots) > len(inside) for dots in re.findall(r"\n *from (\.+)", text)):
+        yield "a relative import leaves its layer"
+
+
+def test_every_module_follows_the_style_rules() -> None:
+    assert [f"{path}: {advice}" for path in sources() for advice in iter_violations(path)] == []
 
 
 def find_possessive_groups(line: str) -> Iterator[str]:

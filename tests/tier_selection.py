@@ -10,7 +10,7 @@ from functools import cache
 from pathlib import Path
 
 TESTS = Path(__file__).parent
-SYSTEM_PATHS = [TESTS / name for name in ("browser", "docker", "manual", "test_packaging.py")]
+SYSTEM_PATHS = [TESTS / name for name in ("browser", "docker", "examples", "manual", "test_packaging.py")]
 SYSTEM_PROGRAMS = ("chromium", "curl", "ip", "java", "kcat", "mvn", "nft", "promtool", "sudo", "systemd-analyze")
 
 

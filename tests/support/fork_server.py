@@ -1,4 +1,4 @@
-"""Starts nodes, commands and workers by forking a *template*, a process that has already imported their modules.
+"""Starts nodes, commands, apps and workers by forking a *template*, a process that has imported their modules.
 
 Imports are most of a process's cost. `ForkServer.install` makes `subprocess.Popen` fork the `PROGRAMS`, in the tests
 and in the nodes that they start. The result is a real child of the caller, with the requested files, environment and
@@ -26,29 +26,49 @@ from importlib import import_module
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-PROGRAMS = (
-    "timesplit",
-    "store.worker",
-    "gateway.sql.worker",
-    "gateway.history.worker",
-    "gateway.registry.formats.worker",
-    "timesplit.iceberg.worker",
-)
-PRELOADED = (
-    "timesplit.cli",
-    "timesplit.commands.serve",
-    "timesplit.server.lifecycle",
-    "timesplit.server.kafka",
-    "timesplit.server.http",
-    "timesplit.server.security",
-    "timesplit.assembly.sql",
-    "timesplit.assembly.cep_queries",
-    "anyio._backends._asyncio",
-    "store.jobs.seal_job",
-    "store.jobs.run_merge_job",
-    "store.jobs.pack_job",
-    "store.jobs.erasure_search_job",
-)
+# The template for each prefix of the arguments after `python -m`. The first match counts.
+PROGRAMS = {
+    "timesplit serve ": "node",
+    "store.worker ": "node",
+    "gateway.sql.worker ": "node",
+    "gateway.history.worker ": "node",
+    "gateway.registry.formats.worker ": "node",
+    "timesplit.iceberg.worker ": "client",
+    "timesplit ": "client",
+    "tests.cep.apps.": "client",
+    "examples.": "client",
+}
+PRELOADED = {
+    "node": (
+        "timesplit.cli",
+        "timesplit.commands.serve",
+        "timesplit.server.lifecycle",
+        "timesplit.server.kafka",
+        "timesplit.server.http",
+        "timesplit.server.security",
+        "timesplit.assembly.sql",
+        "timesplit.assembly.cep_queries",
+        "anyio._backends._asyncio",
+        "gateway.sql.worker",
+        "gateway.history.worker",
+        "pyarrow.dataset",
+        "store.jobs.seal_job",
+        "store.jobs.run_merge_job",
+        "store.jobs.pack_job",
+        "store.jobs.erasure_search_job",
+    ),
+    "client": (
+        "timesplit.cli",
+        "timesplit.commands.backup",
+        "timesplit.commands.load",
+        "timesplit.iceberg.catalogs",
+        "cep.runtime.runner",
+        "faust.app",
+        "faust.cli.worker",
+        "faust.transport.drivers.aiokafka",
+        "pyarrow.dataset",
+    ),
+}
 # Prefixes of the variables that take effect when the interpreter starts or a module is imported.
 STARTUP_VARIABLES = ("PYTHON", "LD_", "LANG", "LC_", "TZ", "TIMESPLIT_PURE", "COVERAGE_")
 HARMLESS_VARIABLES = ("PYTHONPATH", "PYTHONFAULTHANDLER", "PYTHONDONTWRITEBYTECODE")
@@ -61,11 +81,12 @@ _prctl = getattr(ctypes.CDLL(None), "prctl", None)
 
 
 class ForkServer:
-    """One process's connection to its template, which starts on first use and exits with that process."""
+    """One process's connections to its templates, which start on first use and exit with that process."""
 
-    def __init__(self, connection: socket.socket | None = None) -> None:
+    def __init__(self, connections: dict[str, socket.socket] | None = None) -> None:
         self.is_enabled = True
-        self._connection = connection
+        self._connections = connections or {}
+        self._templates = {*(connections or PRELOADED)}
         self._environment = dict(os.environ)
         self._lock = threading.Lock()
         self._owner = os.getpid()
@@ -73,8 +94,8 @@ class ForkServer:
     def install(self) -> None:
         def execute_child(process, *arguments):
             options = inspect.signature(_execute_child).bind(process, *arguments).arguments
-            if self._can_fork(options):
-                self._fork(process, options)
+            if (template := _find_template(options["args"])) in self._templates and self._can_fork(options):
+                self._fork(process, options, template)
             else:
                 _execute_child(process, *arguments)
 
@@ -82,9 +103,7 @@ class ForkServer:
             subprocess.Popen._execute_child = execute_child
 
     def _can_fork(self, options: dict) -> bool:
-        argv, environment = options["args"], os.environ if options["env"] is None else options["env"]
-        if not isinstance(argv, list | tuple) or [*argv[:3]] not in [[sys.executable, "-m", one] for one in PROGRAMS]:
-            return False
+        environment = os.environ if options["env"] is None else options["env"]
         folder = Path(options["cwd"] or ".").resolve()
         return (
             self.is_enabled
@@ -100,7 +119,7 @@ class ForkServer:
             )
         )
 
-    def _fork(self, process: subprocess.Popen, options: dict) -> None:
+    def _fork(self, process: subprocess.Popen, options: dict, template: str) -> None:
         standard = [options[name] for name in ("p2cread", "c2pwrite", "errwrite")]
         descriptors = {number: number if given < 0 else given for number, given in enumerate(standard)}
         descriptors |= {number: number for number in options["pass_fds"]}
@@ -113,7 +132,7 @@ class ForkServer:
         }
         with self._lock:
             # An interrupted exchange must not leave its response for the next one.
-            connection, self._connection = self._connection or self._start_template(), None
+            connection = self._connections.pop(template, None) or self._start_template(template)
             # The template forks twice, and this process adopts the orphan.
             _prctl(PR_SET_CHILD_SUBREAPER, 1)
             try:
@@ -121,23 +140,30 @@ class ForkServer:
                 process.pid = int(connection.recv(32))
             finally:
                 _prctl(PR_SET_CHILD_SUBREAPER, 0)
-            self._connection = connection
+            self._connections[template] = connection
         process._child_created = True
         pipes = ("p2cread", "p2cwrite", "c2pread", "c2pwrite", "errread", "errwrite")
         process._close_pipe_fds(*(options[name] for name in pipes))
 
-    def _start_template(self) -> socket.socket:
+    def _start_template(self, template: str) -> socket.socket:
         ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         # A fork has only the calling thread, so no library may start threads when it is imported.
         single_threaded = {"OPENBLAS_NUM_THREADS": "1", "JE_ARROW_MALLOC_CONF": "background_thread:false"}
         with theirs:
             os.posix_spawn(
                 sys.executable,
-                [sys.executable, "-P", __file__],
+                [sys.executable, "-P", __file__, template],
                 self._environment | single_threaded | {"PYTHONPATH": str(ROOT)},
                 file_actions=[(os.POSIX_SPAWN_DUP2, theirs.fileno(), 0)],
             )
         return ours
+
+
+def _find_template(argv: object) -> str | None:
+    if not isinstance(argv, list | tuple) or [*argv[:2]] != [sys.executable, "-m"]:
+        return None
+    command = "".join(f"{word} " for word in argv[2:4])
+    return next((template for prefix, template in PROGRAMS.items() if command.startswith(prefix)), None)
 
 
 def _serve(connection: socket.socket) -> tuple[dict, list[int]]:
@@ -198,7 +224,7 @@ def _run(connection: socket.socket) -> None:
             _run(theirs)
             return
         theirs.close()
-        ForkServer(ours).install()
+        ForkServer({"node": ours}).install()
     _adopt(request, descriptors)
     if (program := sys.argv[0]) != "timesplit":
         sys.modules.pop(program, None)  # runpy warns about a module that is already imported.
@@ -207,7 +233,7 @@ def _run(connection: socket.socket) -> None:
 
 def main() -> None:
     gc.disable()
-    for name in PRELOADED:
+    for name in PRELOADED[sys.argv[1]]:
         import_module(name)
     gc.freeze()
     gc.enable()

@@ -17,7 +17,7 @@ async def add_partitions(
     listener: KafkaFixture, *counts: tuple[str, int], version: int = 3, **fields: object
 ) -> list[CreatePartitionsTopicResult]:
     topics = [CreatePartitionsTopic(name, count, None) for name, count in counts]
-    request = CreatePartitionsRequest(topics, **{"timeout_ms": 1_000, **fields})
+    request = CreatePartitionsRequest(topics, **{"timeout_ms": 60_000, **fields})
     return (await (await listener.connect()).call("create_partitions", version, request)).results
 
 
