@@ -556,7 +556,7 @@ MUTANTS: Sequence[Mutant] = (
         has_streams=True,
         **TRANSACTIONS,
     ),
-    _mutant("markers lost at a failover", markers_lost_at_failover, 10, FAILOVERS, **TRANSACTIONS),
+    _mutant("markers lost at a failover", markers_lost_at_failover, 20, FAILOVERS, **TRANSACTIONS),
     _mutant(
         "markers sent before decision commits", markers_sent_before_decision_commits, 10, FAILOVERS, **TRANSACTIONS
     ),

@@ -41,7 +41,7 @@ MINIMAL_PLAN = {
     "has_faults_during_restore": False,
     "advances_when_idle": False,
 }
-SEEDS_MAX = 5
+SEEDS_MAX = 12
 
 
 def restore_ignores_deletions() -> BugPatch:

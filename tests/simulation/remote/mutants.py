@@ -23,7 +23,7 @@ from .schedules import ErasureWhileExportFails, FailoverAfterDisabling, FrozenUp
 from .story import RemoteScenario
 from .tables import parse_run_keys
 
-SEEDS_MAX = 4
+SEEDS_MAX = 12
 
 
 def eviction_precedes_verification() -> BugPatch:

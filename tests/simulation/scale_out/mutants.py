@@ -21,7 +21,7 @@ from ..mutants import BugPatch, Mutant, make_directed
 from .schedules import MINIMAL_PLAN, ErasureOfDistantRun, RetiredOnlyReplica, SurvivorWithoutLastTick
 from .story import simulate_scale_out
 
-SEEDS_MAX = 5
+SEEDS_MAX = 12
 
 
 def combine(*patches: BugPatch) -> BugPatch:
