@@ -50,10 +50,9 @@ class LeaderLookup:
         shards = {shard for record in records for shard in record.shards}
         leaders = {self._router.find_leader(shard) for shard in shards}
         others = [one for one in self._cluster.rpc.list_peers() if one in leaders]
-        # The call is empty. If a leader is dead, its connection breaks and it stops counting as the leader.
-        probe = self._cluster.rpc.call_all(
-            others, ANNOUNCE_LEADERS, LeaderAnnouncement(()), timeout_ms=PROBE_TIMEOUT_MS
-        )
+        # If a leader is dead, this call breaks its connection, and it stops counting as the leader.
+        empty = LeaderAnnouncement((), is_worker=self._node_id in self._router.workers)
+        probe = self._cluster.rpc.call_all(others, ANNOUNCE_LEADERS, empty, timeout_ms=PROBE_TIMEOUT_MS)
         await asyncio.gather(self._epochs.fetch(records), probe)
         for _ in range(ELECTION_POLLS_MAX):
             if not any(map(self._is_electing, shards)):

@@ -137,3 +137,11 @@ async def test_a_node_without_a_replica_tracks_the_leader_of_a_shard() -> None:
         await cluster.until(lambda: cluster.node(3).shard_access.find_shard_leader(shard_id) is None)
         await cluster.start(other)
         await cluster.until(lambda: cluster.node(3).shard_access.find_shard_leader(shard_id) in {1, 2})
+
+
+async def test_a_node_that_probes_a_leader_still_counts_as_a_worker() -> None:
+    async with node_cluster(workers={2}) as cluster:
+        topic = await cluster.node(2).topic_admin.create_topic(NewTopic(name="t", replicas=[[1]]))
+        await cluster.until(lambda: router(cluster, 1).workers == {2})
+        await cluster.node(2).leaders.wait_for_leaders([topic])
+        assert router(cluster, 1).workers == {2}
