@@ -292,7 +292,8 @@ class RunMerger:
         )
         may_be_listed = False
         # An input may be evicted during the merge.
-        pin = self._files.pin(topic.topic_id, {one.number: one for one in inputs})
+        opened = self._files.get_open(topic.topic_id)
+        pin = self._files.pin(topic.topic_id, {one.number: one for one in inputs if opened.get(one.number) == one})
         try:
             async with self._files.reserve(output):
                 manifest = await self._write_runs(job, output)
