@@ -236,15 +236,19 @@ def test_records_are_filtered_and_found_by_their_text(page: Page) -> None:
     page.fill(field, "symbol not in ('ACME')")
     page.press(field, "Enter")
     wait_until(lambda: len({row[1] for row in rows(page)} - {"ACME"}) > 1, what="the other symbols are in the table")
+    page.fill(field, "symbol between 'ACME' and 'ACME'")
+    page.press(field, "Enter")
+    wait_until(lambda: {row[1] for row in rows(page)} == {"ACME"}, what="only the range is in the table")
+    tests = ["a is null", 'not ("a" IS NOT NULL)', "_offset not between 1 and 2"]
     restricted = page.evaluate(
         """async (filters) => {
           const { onlyLate, isCondition } = await import("/static/filter.js");
-          return filters.map((where) => (isCondition(where) ? onlyLate({ where }).where : "text"));
+          return filters.map((where) => (isCondition(where, { a: "long" }) ? onlyLate({ where }).where : "text"));
         }""",
-        ["a=1 OR b=2", "(a=1 or b=2)", "a='x or y'", "a in (1,2)", "logged in (3 times)"],
+        ["a=1 OR b=2", "(a=1 or b=2)", "a='x or y'", "a in (1,2)", *tests, "logged in (3 times)", "user is null"],
     )
-    kept = ["(a=1 OR b=2)", "(a=1 or b=2)", "a='x or y'", "a in (1,2)"]
-    assert restricted == [*(f"{one} and _late=true" for one in kept), "text"]
+    kept = ["(a=1 OR b=2)", "(a=1 or b=2)", "a='x or y'", "a in (1,2)", *tests]
+    assert restricted == [*(f"{one} and _late=true" for one in kept), "text", "text"]
     page.fill(field, "umbr")
     page.press(field, "Enter")
     page.wait_for_function("() => document.querySelector('#below .quiet').textContent.startsWith('1,500 records')")

@@ -29,6 +29,11 @@ export const onlyLate = ({ where, ...params }) => ({ ...params, where: restrict(
 
 // A list must begin with a complete value, so that a phrase such as "logged in (admin)" is searched for as text.
 const CONDITION = /[<>=]|\S\s+in\s*\(\s*(?:''|[+-]?[\d.]+(?:e[+-]?\d+)?|true|false|null)\s*[,)]/i;
+// A phrase such as "user is null" is a condition only if it begins with a column.
+const COLUMN_TEST = /^(?:[(\s]|not\b)*(?:_(?:ts|partition|offset|key|late)|"((?:[^"]|"")+)"|([^\s(]+))\s+(?:is\s+(?:not\s+)?null|(?:not\s+)?between)\b/i;
 
 /** Return whether the user's input is a condition rather than text to search for. */
-export const isCondition = (text) => CONDITION.test(text.replace(/'(?:[^']|'')*'/g, "''"));
+export function isCondition(text, columns) {
+  const test = COLUMN_TEST.exec(text), attribute = test?.[1]?.replaceAll('""', '"') ?? test?.[2];
+  return (test !== null && (!attribute || Object.hasOwn(columns ?? {}, attribute))) || CONDITION.test(text.replace(/'(?:[^']|'')*'/g, "''"));
+}

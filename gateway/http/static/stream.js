@@ -49,7 +49,7 @@ export function open({ own, tracks, below }, onFail) {
       event.preventDefault();
       const text = find.value.trim();
       find.blur();
-      updateView(isCondition(text) ? { where: text, find: "", rec: "" } : { where: "", find: text, rec: "" });
+      updateView(isCondition(text, topic.columns) ? { where: text, find: "", rec: "" } : { where: "", find: text, rec: "" });
     };
     render(own, make("form.controls", { onsubmit: submit }, find, make("p.refusal", { id: "refusal-find", role: "alert" }),
       make("div.options", {}, numbers.length > 0 && [
