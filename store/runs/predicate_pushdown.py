@@ -65,7 +65,9 @@ class Conditions:
                 terms += _compile_filter(one, schema, 0)
             elif one.operator not in {"~", "="}:
                 raise InvalidQueryError(f"{TEXT} cannot be compared by {one.operator}. Search for a text with `find`.")
-            elif self.search is None:
+            elif one.value is None or self.search is not None:
+                raise InvalidQueryError(f"{TEXT} cannot be null or be searched twice. Search for one text with `find`.")
+            else:
                 self.search = TextSearch(str(one.value))
         self._set_terms(terms)
 

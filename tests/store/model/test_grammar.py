@@ -80,6 +80,12 @@ def test_syntax_that_earlier_releases_reject_is_detected(text):
     assert has_extended_syntax(text)
 
 
+@pytest.mark.parametrize("text", ["_text is null", "_text = 'a' and _text = 'b'", "not _text = 'a'"])
+def test_a_text_condition_that_is_not_one_search_is_rejected(text):
+    with pytest.raises(StoreError, match="find"):
+        Conditions(parse_where(text), SCHEMA)
+
+
 def test_a_filter_and_a_step_select_the_same_events():
     rng, rows = random.Random(1), [*product((None, 0, 1, 2, 3), repeat=2)]
     tests = ["= 1", "<> 1", "< 2", "<= 2", "> 1", ">= 1", "is null", "is not null", "in (0, 2)", "not in (0, 2)"]
