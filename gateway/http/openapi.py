@@ -93,6 +93,8 @@ def _list_statuses(operation: ApiRoute) -> set[int]:
         found.add(404)
     if "{topic}" in path:
         found |= {307, 504}
+    if operation.redirect:
+        found.add(307)
     return found
 
 

@@ -87,7 +87,6 @@ class GroupEndpoints:
         Needs.DESCRIBE_GROUP,
         GroupAnswer,
         redirect="coordinator",
-        other_statuses=(307,),
         summary="Describe a consumer group's members, assignments, committed offsets and lag",
     )
     async def describe(self, request: Request) -> Response:
@@ -126,7 +125,7 @@ class GroupEndpoints:
         "DELETE /groups/{group:group}",
         Needs.DELETE_GROUP,
         status=204,
-        other_statuses=(307, *WRITE_STATUSES),
+        other_statuses=WRITE_STATUSES,
         redirect="coordinator",
     )
     async def delete(self, request: Request) -> Response:
