@@ -5,7 +5,7 @@ the log are joined in a temporary pack that starts where the last upload ended. 
 do not depend on how often the shard is packed or how its packs are merged.
 """
 
-from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -147,6 +147,7 @@ class UploadFiles:
         temporary: TemporaryPacks,
     ) -> None:
         self._temporary = temporary
+        self._uploading: set[Path] = set()
         self._run_job = run_job
         self._get_folder = get_folder
         self._limiter = anyio.CapacityLimiter(1)
@@ -170,10 +171,17 @@ class UploadFiles:
                 if damaged := [one for written in await self._run_job(job) for one in written.damaged]:
                     partition, offset = damaged[0]
                     raise DamagedPackError(f"The log's batch at offset {offset} of partition {partition} is damaged.")
+                self._uploading.update(paths)
                 yield await anyio.to_thread.run_sync(PackFile, paths[-1], limiter=self._limiter)
         finally:
+            self._uploading.difference_update(paths)
             with anyio.CancelScope(shield=True):
                 await anyio.to_thread.run_sync(delete_paths, paths, limiter=self._limiter)
+
+    async def discard(self, paths: Iterable[Path]) -> None:
+        """Delete the temporary packs among `paths` that are being uploaded, so that a stalled PUT delays no erasure."""
+        if found := sorted(self._uploading.intersection(one.absolute() for one in paths)):
+            await anyio.to_thread.run_sync(delete_paths, found, limiter=self._limiter)
 
     @asynccontextmanager
     async def reserve_download(self, shard: Shard) -> AsyncGenerator[Path]:

@@ -92,6 +92,7 @@ class LocalFiles:
         job.had_hits = bool(job.state.residue or job.unsealed)
         if remaining:
             await self._packer.delete_leftovers(shard)
+            await self._packer.upload_files.discard(remaining)
         self._time.local_runs.discard(topic_id, remaining, {path: bool(hits) for path, hits in job.runs.items()})
         return Report(job.list_all_if(job.unsearchable))
 
