@@ -110,7 +110,7 @@ def open_directory(settings: Settings, *, may_bootstrap: bool = True) -> DataDir
 
 
 def wire_node(settings: Settings, environment: Environment) -> NodeAssembly:
-    """Assemble a node without starting it. Call this inside the event loop that will run it. Raises: SettingsError."""
+    """Assemble a node without starting it, in the loop that will run it. Raises: SettingsError, DataDirectoryError."""
     peering, logger, random = environment.peering, environment.logger, environment.random
     peers = None if peering is None else peering.peers
     node_settings = _make_node_settings(settings, environment)
@@ -241,6 +241,10 @@ def _make_time_settings(settings: Settings, environment: Environment, built_in: 
 
         registry = HttpSchemaRegistry(settings.schema_registry_url)
         folder = registry.folder(folder.parent)
+    try:
+        registered = SchemaCache(folder)
+    except OSError as error:
+        raise DataDirectoryError(str(error)) from error
     # The caches of decoded run data get the part of the budget that the others leave.
     left_bytes = compute_cache_budget(settings.memory_bytes_max) - DECODED_BYTES_MAX - PACK_CACHE_BYTES_MAX
     return environment.configure(
@@ -250,7 +254,7 @@ def _make_time_settings(settings: Settings, environment: Environment, built_in: 
         cache_bytes=max(RUN_CACHE_BYTES_MIN, left_bytes),
         registry=registry,
         built_in=built_in,
-        registered=SchemaCache(folder),
+        registered=registered,
         has_remote_producers=not environment.is_embedded,
         is_read_only=environment.is_read_only,
     )

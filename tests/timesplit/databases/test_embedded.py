@@ -41,6 +41,16 @@ def sums(database: timesplit.Database) -> dict[str, tuple[int, int]]:
     return {row["symbol"]: (row["count"], row["sum(qty)"]) for row in table.to_pylist()}
 
 
+def test_an_unreadable_schema_cache_is_an_error_of_the_data_directory(tmp_path, monkeypatch):
+    def deny(folder):
+        raise PermissionError(13, "Permission denied", str(folder))
+
+    monkeypatch.setattr("timesplit.assembly.wiring.SchemaCache", deny)
+    for _ in range(2):  # The first failure must release the lock.
+        with pytest.raises(DataDirectoryError, match="schemas/built-in"):
+            timesplit.open(tmp_path / "data", settings=SMALL)
+
+
 def test_a_directory_is_locked_until_its_database_is_closed(tmp_path: Path) -> None:
     database = timesplit.open(tmp_path / "data", settings=SMALL)
     with pytest.raises(DataDirectoryError, match="another process"):
