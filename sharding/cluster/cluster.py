@@ -167,11 +167,16 @@ class Cluster:
         outcome = "" if error.is_rejected else ". The request may still take effect"
         return NotLeaderError(is_rejected=error.is_rejected, message=cause + outcome)
 
+    def check_catalog_open(self) -> None:
+        if not self.catalog_shard.is_attached:
+            raise NotLeaderError(message="This node is still reading the catalog's log. Retry.")
+
     async def barrier(self) -> None:
         """Wait until this node has applied everything that the catalog committed before this call.
 
         Raises: NotLeaderError.
         """
+        self.check_catalog_open()
         loop = asyncio.get_running_loop()
         deadline = loop.time() + BARRIER_TIMEOUT_S
         while True:

@@ -135,10 +135,13 @@ class ClusterCore:
 
     async def catalog_barrier(self) -> None:
         """Wait until this node has applied all earlier catalog commits. Raises: ShardingError."""
+        self.cluster.check_catalog_open()
         await wait_for_barrier(self.catalog_shard)
 
     def _find_shard(self, shard_id: int) -> Shard | None:
-        return self.catalog_shard if shard_id == CATALOG_GROUP else self.shards.get(shard_id)
+        if shard_id == CATALOG_GROUP and self.catalog_shard.is_attached:
+            return self.catalog_shard
+        return self.shards.get(shard_id)
 
     def _get_members(self, shard_id: int) -> Sequence[int]:
         record = self.catalog.shards.get(shard_id)

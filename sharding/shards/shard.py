@@ -243,6 +243,11 @@ class Shard:
         self._group = group
 
     @property
+    def is_attached(self) -> bool:
+        """Whether the log is open. Other nodes already call this one while it opens the catalog's."""
+        return self._group is not None
+
+    @property
     def group(self) -> RaftGroup:
         assert self._group is not None, f"Shard {self.shard_id} is not attached to a Raft group."
         return self._group

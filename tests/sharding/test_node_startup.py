@@ -1,20 +1,24 @@
 """The order in which a node starts and stops its services, and what it serves in between."""
 
 import asyncio
+import re
 
 import pytest
 
 from raft.configuration import Peer
+from raft.errors import RaftError
 from raft.interfaces import NodeId
-from raft.transport.rpc import NOT_SERVED
+from raft.transport.rpc import FAULT, NOT_SERVED
 from sharding.api.topics import NewTopic
 from sharding.cluster.balancing.load_meter import FETCH_LOAD
 from sharding.errors import NotLeaderError
+from sharding.node import run_steps
 from sharding.runtime.rpc import CallFailedError
 from sharding.streams.runs.transfer import COPY_SPLIT, FETCH_RUN
 from sharding.streams.spread.progress import READ_PROGRESS
 from sharding.streams.time_services import TimeServices
 from store.model.schema import Schema
+from tests.sharding.runtime.test_declared_calls import RECORDED
 from tests.support.faulty_disk import FaultyDisk
 from tests.support.memory_transport import Network
 from tests.support.node_cluster import NodeInstance, node_cluster
@@ -90,3 +94,35 @@ async def test_a_node_reports_nothing_about_runs_or_event_time_until_it_has_look
         may_continue.set()
         await starting
         await cluster.until(lambda: node.time.topics.by_id[topic_id].live_index is not None, what="it is indexed")
+
+
+async def test_no_call_faults_between_the_steps_of_a_start_or_a_stop(monkeypatch):
+    async with node_cluster(3) as cluster:
+        spec = NewTopic(name="t", partitions=4, schema=Schema.of({"n": "long"}, []))
+        topic = await cluster.node(1).topic_admin.create_topic(spec)
+        faults, served = [], set()
+
+        async def send(name):
+            # The last PROPOSE is for the catalog. The first 16-byte string of a request is a topic id.
+            text = RECORDED[name]["exchanges"][-1][0]
+            body = bytes.fromhex(re.sub(r"(?<=c410).{32}", topic.topic_id.hex, text, count=1))
+            try:
+                await cluster[1].peers.call(NodeId(3), RECORDED[name]["kind"], [body], 200)
+                served.add(name)
+            except (RaftError, TimeoutError) as error:
+                if getattr(error, "code", "") == FAULT:
+                    faults.append((name, str(error)))
+
+        async def call_between(steps):
+            await cluster.until(lambda: 3 in cluster[1].peers.live_nodes(), what="node 3 is connected")
+            for step in steps:
+                # The recorded terms would mislead this cluster.
+                await asyncio.gather(*(send(one) for one in RECORDED if one != "ANNOUNCE_LEADERS"))
+                await run_steps([step])
+
+        with monkeypatch.context() as patch:
+            patch.setattr("sharding.node.run_steps", call_between)
+            await cluster.stop(3)
+            await cluster.start(3)
+        assert sorted({*faults}) == []
+        assert len(served) > len(RECORDED) / 2
