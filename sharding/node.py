@@ -189,7 +189,7 @@ class Node:
         self.streams = StreamService(self.topics, time, self.part_service)
         self.storage = StorageService(settings.folder, self.maintenance.disk, time)
         self.forwarding = InsertForwarder(self, cluster.rpc)
-        self.partition_reads = PartitionReads(self, cluster.rpc)
+        self.partition_reads = PartitionReads(self, cluster.rpc, self.maintenance.packer.is_loaded)
         self.iceberg = IcebergService(self.shard_access, self.remote, time)
         self.backups = BackupService(self, core.changes)
         self.sources = SourceService(self, core.changes, core.formats, time)

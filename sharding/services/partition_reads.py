@@ -34,6 +34,7 @@ from ..runtime.rpc import Call, CallFailedError, Rpc
 from ..runtime.rpc_codecs import Flagged, Msgpack
 from ..shards.event_times import find_by_offset, find_by_timestamp
 from ..shards.read_barriers import wait_for_barriers
+from ..shards.shard import Shard
 from .partition_lag import EventLookup, LagMeter, LagQuery, PartitionLag
 
 LISTING_TIMEOUT_MS: Final = 500
@@ -125,8 +126,9 @@ class PartitionReadsNode(Protocol):
 class PartitionReads:
     """Sends reads to a node that has the partition, which may be this one, and serves such reads for other nodes."""
 
-    def __init__(self, node: PartitionReadsNode, rpc: Rpc) -> None:
+    def __init__(self, node: PartitionReadsNode, rpc: Rpc, are_packs_loaded: Callable[[Shard], bool]) -> None:
         self._node = node
+        self._are_packs_loaded = are_packs_loaded
         self._rpc = rpc
         rpc.serve_with_caller(READ_PARTITION, self._on_read, expected=(StoreError,))
 
@@ -247,6 +249,9 @@ class PartitionReads:
         if isinstance(request, _FindByTime) and topic.is_view:
             return await self._node.partitions.get(topic, request.index).find_offset_by_time(request.timestamp_ms)
         shard, chain = self._node.shard_access.get_shard_and_chain(topic.topic_id.bytes, request.index)
+        if not self._are_packs_loaded(shard) and chain.newest.log_start < shard.first_log_offset(chain):
+            # A search by time would skip the packed records.
+            raise NotLeaderError(message=f"The packs of shard {shard.shard_id} are not loaded yet. Retry.")
         if isinstance(request, _FindByTime):
             return await find_by_timestamp(shard, chain, request.timestamp_ms)
         return await find_by_offset(shard, chain, request.offset)

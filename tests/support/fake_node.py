@@ -770,7 +770,7 @@ class FakeNode:
         self.topic_admin = FakeTopicAdmin(self)
         self.configs = FakeConfigs(self)
         self.partitions = FakePartitions(self)
-        self.partition_reads = PartitionReads(self, make_rpc(self.node_id))
+        self.partition_reads = PartitionReads(self, make_rpc(self.node_id), lambda _shard: True)
         self.rack_reads = FakeRackReads(self)
         self.streams = FakeStreams(self)
         self.erasures = FakeErasures(self)

@@ -10,7 +10,9 @@ from raft.errors import InstallFailedError
 from raft.interfaces import GroupId, NodeId
 from raft.settings import RaftSettings
 from sharding.api.topics import NewTopic, Topic
-from sharding.packs.packer import PackingSettings
+from sharding.errors import NotLeaderError
+from sharding.packs.packer import Packer, PackingSettings
+from sharding.services.partition_reads import _FOUND, _FindByOffset, _FindByTime
 from sharding.shards.partition_log import DecodedBatchCache, PartitionLog
 from store.model.events import Record
 from store.records.batches import Producer, decode_records
@@ -180,6 +182,43 @@ async def test_node_lists_no_packs_until_it_has_loaded_them(tmp_path: Path) -> N
         cluster.node(1).maintenance.packer._ready.clear()
         with pytest.raises(InstallFailedError, match="not loaded yet"):
             await packer.on_installing(GroupId(shard_id), NodeId(1))
+    finally:
+        await cluster.close()
+
+
+async def test_a_starting_replica_finds_no_offsets_until_it_has_loaded_its_packs(tmp_path, monkeypatch):
+    """A search by time would skip the packed records, and so would a consumer group that is reset to that time."""
+    cluster, has_shards, may_load, load = PackingCluster(folder=tmp_path), asyncio.Event(), asyncio.Event(), Packer.load
+
+    async def load_later(packer):
+        has_shards.set()
+        await may_load.wait()
+        await load(packer)
+
+    try:
+        await cluster.start(1, 2, 3)
+        topic = await cluster.node(1).topic_admin.create_topic(NewTopic(name="t", partitions=2, replication_factor=3))
+        await write(cluster, topic, 0, 200)
+        await cluster.until(lambda: first_log_offset(cluster[3], topic) > 0, what="the log of node 3 is truncated")
+        await cluster.until(
+            lambda: all(
+                len({shard.group.applied for shard in cluster.replicas(one)}) == 1 for one in cluster.node(3).shards
+            ),
+            what="node 3 needs no snapshot, for which it would load its packs",
+        )
+        await cluster.stop(3)
+        monkeypatch.setattr(Packer, "load", load_later)
+        starting = asyncio.ensure_future(cluster.start(3))
+        await has_shards.wait()
+        rpc = cluster.node(1).shard_access.rpc
+        shards = cluster.node(3).shards.values()
+        await cluster.until(lambda: all(one.group.leader_id for one in shards), what="node 3 knows its leaders")
+        requests = [kind(topic.topic_id, 0, 0) for kind in (_FindByTime, _FindByOffset)]
+        early = await asyncio.gather(*(rpc.call_node(3, _FOUND, one) for one in requests), return_exceptions=True)
+        may_load.set()
+        await starting
+        assert all(isinstance(one, NotLeaderError) for one in early), early
+        assert (await cluster.node(3).partition_reads.find_by_time(topic, 0, 0)).offset == 0
     finally:
         await cluster.close()
 
