@@ -38,7 +38,7 @@ from store.runs.writer import make_folder
 
 from ..files.names import PART_SUFFIX
 from ..files.temporary_packs import TemporaryPacks
-from ..runtime.download import RemoteFile, read_chunk
+from ..runtime.download import PeerFile, read_chunk
 from ..runtime.rpc import Call, CallFailedError, Rpc
 from ..runtime.rpc_codecs import RAW
 from ..shards.pack_reads import find_missing_ranges
@@ -186,8 +186,8 @@ class PackTransfer:
                 return found
             found += more
 
-    def _open(self, shard: Shard, source: NodeId, name: str) -> RemoteFile[FetchPack]:
-        return RemoteFile(self._rpc, source, FETCH_PACK, partial(FetchPack, shard.shard_id, name))
+    def _open(self, shard: Shard, source: NodeId, name: str) -> PeerFile[FetchPack]:
+        return PeerFile(self._rpc, source, FETCH_PACK, partial(FetchPack, shard.shard_id, name))
 
     async def _copy(self, shard: Shard, source: NodeId, name: str, size_bytes: int) -> Path:
         """Download a pack to a temporary file, sync and verify the file, and return its path."""
@@ -223,7 +223,7 @@ class PackTransfer:
         return await read_chunk("pack", path, request.position, request.length, self._limiter)
 
 
-async def _fetch_footer(file: RemoteFile[FetchPack], size_bytes: int) -> PackFooter:
+async def _fetch_footer(file: PeerFile[FetchPack], size_bytes: int) -> PackFooter:
     """Raises: DamagedPackError, CallFailedError."""
     end = max(0, size_bytes - TAIL.size)
     tail = await file.read(end, size_bytes)

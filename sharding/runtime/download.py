@@ -18,7 +18,7 @@ Q = TypeVar("Q")
 
 
 @dataclass(frozen=True, slots=True)
-class RemoteFile(Generic[Q]):
+class PeerFile(Generic[Q]):
     """An immutable file on another node. `make_request` takes a position and a length. Reads raise CallFailedError."""
 
     rpc: Rpc

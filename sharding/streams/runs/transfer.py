@@ -32,7 +32,7 @@ from ...cluster.catalog import HolderRecord
 from ...errors import RemoteStorageError, SealingError
 from ...files.names import RUN_NAME, make_part_name
 from ...files.registry import FileRegistry, Reservation
-from ...runtime.download import RemoteFile, read_chunk
+from ...runtime.download import PeerFile, read_chunk
 from ...runtime.rpc import Call, CallFailedError
 from ...runtime.rpc_codecs import EMPTY, RAW
 from ..local_topics import LocalTopics, StreamTopic, TimeNode
@@ -316,7 +316,7 @@ class RunReplicator:
 
     async def _pull(self, source: int, manifest: SplitManifest, run: RunDescription, part: Path) -> None:
         position = await anyio.to_thread.run_sync(_part_size, part, run, limiter=self._limiter)
-        file = RemoteFile(self._rpc, source, FETCH_RUN, partial(FetchRun, manifest.topic_id, manifest.number, run.name))
+        file = PeerFile(self._rpc, source, FETCH_RUN, partial(FetchRun, manifest.topic_id, manifest.number, run.name))
         await file.download(part, position, run.size_bytes, self._limiter)
 
     async def _on_fetch(self, request: FetchRun) -> memoryview:

@@ -9,7 +9,7 @@ import pytest
 from raft.errors import CallRefusedError
 from raft.transport.rpc import CALL_HEADER, FAULT, TOO_MANY_CALLS, RpcFrameKind
 from sharding.errors import ClosingError, HandingOverError, NotLeaderError, ShardingError, UnknownTopicIdError
-from sharding.runtime.download import RemoteFile, read_chunk
+from sharding.runtime.download import PeerFile, read_chunk
 from sharding.runtime.leader_calls import LeaderCall, call_leader, serve_leader, to_partition
 from sharding.runtime.rpc import Call, CallFailedError
 from sharding.runtime.rpc_codecs import EMPTY, RAW, Flagged
@@ -84,7 +84,7 @@ async def test_a_download_resumes_and_fails_on_a_short_or_missing_file(tmp_path,
     part.write_bytes(b"a longer leftover")
     async with RpcNetwork() as nodes:
         nodes.make_rpc(2).serve(FETCH, lambda request: read_chunk("run", source, *request, limiter))
-        file = RemoteFile(nodes.make_rpc(1), 2, FETCH, lambda *request: request)
+        file = PeerFile(nodes.make_rpc(1), 2, FETCH, lambda *request: request)
         await file.download(part, 0, 3, limiter)
         await file.download(part, 3, 10, limiter)
         assert part.read_bytes() == await file.read(0, 10) == b"0123456789"
