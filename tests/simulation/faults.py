@@ -305,6 +305,15 @@ class Nemesis:
         others = [one for one in self._node_ids() if one != victim]
         return self._cut({(victim, one) for one in others} | {(one, victim) for one in others})
 
+    def _lone_restart(self) -> bool:
+        """Restart a node while it is cut off, for long enough that it starts read-only."""
+        if len(ids := self._node_ids()) < 2 or (process := self._pick_victim()) is None:
+            return False
+        victim = process.peer.node_id
+        # Until its crash, a leader appends entries that will never commit.
+        self._later(0.2, lambda: process.crash_and_boot(0))
+        return self._cut({(a, b) for a in ids for b in ids if (a == victim) != (b == victim)}, extra_s=1.3)
+
     def _split(self) -> bool:
         ids = self._node_ids()
         side = set(self.random.sample(ids, self.random.randint(1, max(1, len(ids) - 1))))
@@ -369,12 +378,12 @@ class Nemesis:
         process = self.random.choice(self.cluster.processes)
         return self.cluster.sockets.reset_some(process.host_name, self.random.choice([0.3, 1.0])) > 0
 
-    def _cut(self, directions: set[tuple[NodeId, NodeId]]) -> bool:
+    def _cut(self, directions: set[tuple[NodeId, NodeId]], extra_s: float = 0) -> bool:
         if not directions:
             return False
         for direction in sorted(directions):
             self.cluster.network.cut(*direction)
-        self._later(self._draw_duration_s() * 2, self.cluster.network.heal_some, directions)
+        self._later(self._draw_duration_s() * 2 + extra_s, self.cluster.network.heal_some, directions)
         return True
 
     # Helpers

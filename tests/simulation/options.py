@@ -28,7 +28,7 @@ FAULTS = (
     "wipe",
     "crowded election",
 )
-MAINTENANCE_FAULTS = ("low disk space", "low memory", "scrub")
+COMPONENT_FAULTS = ("low disk space", "low memory", "scrub", "lone restart")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -90,7 +90,7 @@ def draw_options(seed: int, **fixed: object) -> Options:
     # A separate random stream leaves the other draws of each seed unchanged.
     if Random(f"old catalog {seed}").random() < 0.3:
         faults["old catalog"] = 1.0
-    faults |= draw_maintenance_faults(seed)
+    faults |= draw_component_faults(seed)
     drawn: dict[str, object] = {
         "nodes": nodes,
         "seconds": random.uniform(2.0, 5.0),
@@ -123,10 +123,10 @@ def draw_options(seed: int, **fixed: object) -> Options:
     return Options(**{**drawn, **fixed})  # pyright: ignore[reportArgumentType] - the values are passed by name
 
 
-def draw_maintenance_faults(seed: int) -> dict[str, float]:
+def draw_component_faults(seed: int) -> dict[str, float]:
     """Draw these faults from a separate random stream, so that the other draws stay unchanged."""
     random = Random(f"maintenance {seed}")
-    return {kind: 1.0 for kind in MAINTENANCE_FAULTS if random.random() < 0.25}
+    return {kind: 1.0 for kind in COMPONENT_FAULTS if random.random() < 0.25}
 
 
 def _draw_changes(seed: int, fixed: Mapping[str, object]) -> dict[str, object]:

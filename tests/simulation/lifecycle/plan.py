@@ -3,7 +3,7 @@
 from dataclasses import dataclass, fields
 from random import Random
 
-from ..options import FAULTS, Options
+from ..options import FAULTS, Options, draw_component_faults
 
 STREAM = "events"
 TABLE = "table"
@@ -79,7 +79,8 @@ def draw_plan(seed: int, **fixed: object) -> Plan:
         "replication_factor": replication_factor,
         "partitions": random.choice([1, 2, 2]),
         "seconds": random.uniform(2.0, 3.5),
-        "faults": {kind: 1.0 for kind in FAULTS if random.random() < 0.25 and kind not in EXCLUDED_FAULTS},
+        "faults": {kind: 1.0 for kind in FAULTS if random.random() < 0.25 and kind not in EXCLUDED_FAULTS}
+        | draw_component_faults(seed),
         "operations": tuple(name for name in operations if name != "move" or nodes > replication_factor),
         "late_policy": random.choice(["accept", "side", "reject"]),
         "log_keep_bytes": random.choice([4 << 10, 16 << 10, 1 << 20]),

@@ -3,7 +3,7 @@
 from dataclasses import dataclass, fields, replace
 from random import Random
 
-from ..options import FAULTS, Options
+from ..options import FAULTS, Options, draw_component_faults
 from ..scale_out import plan as scale_out
 from ..scale_out.schedules import MINIMAL_PLAN as MINIMAL_SCALE_OUT_PLAN
 from .bucket import FAULTS as BUCKET_FAULTS
@@ -66,7 +66,8 @@ def draw_plan(seed: int, **fixed: object) -> Plan:
         "partitions": random.choice([1, 2]),
         "changes": tuple(changes),
         "seconds": random.uniform(4.0, 8.0),
-        "faults": {kind: 1.0 for kind in FAULTS if random.random() < fault_share and kind not in excluded},
+        "faults": {kind: 1.0 for kind in FAULTS if random.random() < fault_share and kind not in excluded}
+        | (draw_component_faults(seed) if fault_share else {}),
         "removals": tuple(name for name in ("erase", "delete_records") if random.random() < 0.45),
         "split_ms": random.choice([1_000, 1_000, 2_000]),
         "log_keep_bytes": random.choice([2 << 10, 2 << 10, 1 << 20]),

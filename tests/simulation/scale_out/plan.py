@@ -3,7 +3,7 @@
 from dataclasses import dataclass, fields
 from random import Random
 
-from ..options import FAULTS, Options
+from ..options import FAULTS, Options, draw_component_faults
 
 # A clock that jumps makes events late by design. Disks are lost as planned changes instead, one at a time.
 EXCLUDED_FAULTS = ("wall clock jump", "bit flip", "wipe")
@@ -92,7 +92,8 @@ def draw_plan(seed: int, **fixed: object) -> Plan:
         "partitions": random.choice([1, 2, 3]),
         "changes": tuple(changes),
         "seconds": random.uniform(2.5, 5.0),
-        "faults": {kind: 1.0 for kind in FAULTS if random.random() < fault_share and kind not in excluded},
+        "faults": {kind: 1.0 for kind in FAULTS if random.random() < fault_share and kind not in excluded}
+        | (draw_component_faults(seed) if fault_share else {}),
         "removals": tuple(name for name in ("erase", "delete_records") if random.random() < 0.45),
         "split_ms": random.choice([1_000, 2_000]),
         "log_keep_bytes": random.choice([4 << 10, 1 << 20]),

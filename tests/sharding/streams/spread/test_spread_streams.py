@@ -1,5 +1,7 @@
 """Streams whose partitions are on different nodes have the ticks, views and runs of a stream on one node."""
 
+import logging
+
 import pytest
 
 from sharding.api.topics import NewTopic
@@ -151,7 +153,7 @@ async def test_an_idle_watermark_advances_and_a_node_without_memory_has_the_spli
         await nodes.write("s", 200, 1_000, 2_000)
         await wait_for_watermark(nodes, 2_100)
         time = nodes[2].services
-        budget = MemoryBudget(MemorySettings(bytes_max=1, measure=None), {}, time, (), logger=time._logger)
+        budget = MemoryBudget(MemorySettings(bytes_max=1, measure=None), {}, time, (), logger=logging.getLogger("test"))
         budget.check()
         await budget._seal_early()
         time.indexes.pause(())
