@@ -7,7 +7,6 @@ directory and the host.
 """
 
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
 
 import anyio.to_thread
@@ -154,6 +153,10 @@ def _fit_to_disk(size_bytes: int, settings: Settings, environment: Environment) 
 
 def _make_node_settings(settings: Settings, environment: Environment) -> NodeSettings:
     directory, peering, is_read_only = environment.directory, environment.peering, environment.is_read_only
+
+    async def persist_format(number: int) -> None:
+        await anyio.to_thread.run_sync(save_format, directory.path, number)
+
     return environment.configure(
         NodeSettings,
         node_id=directory.node_id,
@@ -188,7 +191,7 @@ def _make_node_settings(settings: Settings, environment: Environment) -> NodeSet
         release=environment.release,
         is_worker=settings.workers > 1,
         is_read_only=is_read_only,
-        persist_format=None if is_read_only else partial(anyio.to_thread.run_sync, save_format, directory.path),
+        persist_format=None if is_read_only else persist_format,
     )
 
 

@@ -7,7 +7,7 @@ import msgspec
 
 from gateway.registry.commands import NewSchema, Register
 from sharding.api.consistency import LINEARIZABLE, Consistency, ConsistencyLevel
-from sharding.errors import ShardingError
+from sharding.errors import NotLeaderError, ShardingError
 from sharding.maintenance.scrub import ScrubProgress
 from store.model.events import Record
 from tests.support import partitions
@@ -75,13 +75,15 @@ class Schedule(Scenario):
         await self.expect(lambda: any(map(leads, self.cluster.processes)), f"{name} has no leader")
         return sorted(self.cluster.processes, key=leads, reverse=True)
 
-    async def write(self, count: int = 10) -> bool:
+    async def write(self, count: int = 10, attempts: int = 50) -> bool:
         """Append one batch, and return whether it was accepted."""
         leader, *_ = await self.find_replicas()
         try:
             await self.call(leader, lambda one: _append(one.node, count))
-        except ShardingError:
-            return False
+        except ShardingError as error:
+            # A leader rejects writes while it hands over to the preferred one.
+            is_moving = isinstance(error, NotLeaderError) and error.is_rejected
+            return is_moving and attempts > 1 and await self.write(count, attempts - 1)
         self.acked_count += count
         return True
 
