@@ -8,6 +8,7 @@ reported. A read-only node runs no collector, because its catalog may be uncommi
 
 import asyncio
 import logging
+import os
 import shutil
 from collections.abc import AsyncGenerator, Iterable, Sequence
 from contextlib import asynccontextmanager, suppress
@@ -53,8 +54,8 @@ class FileCollector:
         self._logger = logger
         self._limiter = anyio.CapacityLimiter(1)
         self._lock = anyio.Lock()
-        # The listing at the last visit, by topic id and split number.
-        self._unsettled: dict[bytes, dict[int, SplitListing]] = {}
+        # The listing at the last visit, by topic id and split number, or None if the folder was unreadable.
+        self._unsettled: dict[bytes, dict[int, SplitListing | None]] = {}
         self._to_hand_over: set[SplitKey] = set()
         self._wake_hand_overs = asyncio.Event()
 
@@ -75,23 +76,22 @@ class FileCollector:
             if (now_s := anyio.current_time()) >= revisit_s:
                 files.changed_splits.update((at, one) for at, splits in self._unsettled.items() for one in splits)
                 revisit_s = now_s + REVISIT_S
+            if now_s >= scan_s:
+                await self.scan()
+                scan_s = now_s + SCAN_S
             try:
-                if now_s >= scan_s:
-                    await self.scan()
-                    scan_s = now_s + SCAN_S
                 await self.collect()
-            except (ShardingError, OSError) as error:
-                level = logging.DEBUG if isinstance(error, ShardingError) else logging.WARNING
-                self._logger.log(level, "Cannot check for unused files yet; will retry: %s", error)
-                await anyio.sleep(RETRY_S if isinstance(error, ShardingError) else RETRY_MAX_S)
+            except ShardingError as error:
+                self._logger.debug("Cannot check for unused files yet; will retry: %s", error)
+                await anyio.sleep(RETRY_S)
                 continue
             with anyio.CancelScope(deadline=revisit_s):
                 await files.wake.wait()
 
     async def scan(self) -> None:
-        """Have the next `collect` examine all files. Raises: OSError."""
+        """Have the next `collect` examine all files."""
         for folder in (self._files.topics_folder, exports_folder(self._files.topics_folder)):
-            for path in await anyio.to_thread.run_sync(find_paths, folder, limiter=self._limiter):
+            for path in await anyio.to_thread.run_sync(self._list, folder, limiter=self._limiter) or ():
                 with suppress(ValueError):  # Not a topic's folder.
                     self._files.rescan(UUID(path.name).bytes)
 
@@ -123,8 +123,10 @@ class FileCollector:
     async def _collect_batch(self, batch: Sequence[SplitKey]) -> None:
         found = await anyio.to_thread.run_sync(lambda: [*map(self._list_split, batch)], limiter=self._limiter)
         is_fresh = False
+        self._files.released_splits.clear()
         for split, paths in zip(batch, found, strict=True):
             if paths is None:
+                self._unsettled.setdefault(split[0], {})[split[1]] = None
                 continue
             actions = self._decide(split, paths)
             if not is_fresh and {*actions} - {FileAction.KEEP}:
@@ -133,6 +135,8 @@ class FileCollector:
             if FileAction.CLOSE in actions:
                 self._catalog.close_split(split)
                 actions = self._decide(split, paths)
+            if FileAction.DELETE in actions and split in self._files.released_splits:
+                continue  # The barrier may precede a publication. The release has already queued another visit.
             if FileAction.HAND_OVER not in actions:
                 self._to_hand_over.discard(split)
             elif split not in self._to_hand_over:
@@ -177,13 +181,14 @@ class FileCollector:
         if (paths := self._list(self._files.get_folder(*split))) is None or split[1] != NO_SPLIT:
             return paths
         exports = exports_folder(self._files.topics_folder, split[0])
-        return [one for one in (*paths, exports) if not one.name.isdecimal() and one.exists()]
+        # An export by another user may have left an unreadable folder, for which `Path.exists` raises.
+        return [one for one in (*paths, exports) if not one.name.isdecimal() and os.path.lexists(one)]
 
     def _list(self, folder: Path) -> list[Path] | None:
         try:
             return find_paths(folder)
         except OSError as error:
-            self._logger.warning("Cannot check %s for unused files until the next daily scan: %s", folder, error)
+            self._logger.warning("Cannot check %s for unused files; will retry: %s", folder, error)
             return None
 
     async def run_hand_overs(self) -> None:

@@ -74,12 +74,13 @@ class Pin:
     later. `held` has the deadline of each covered run that has been closed, by split number and name.
     """
 
-    __slots__ = ("_files", "held", "splits", "topic_id")
+    __slots__ = ("_files", "first_split", "held", "splits", "topic_id")
 
     def __init__(self, files: "FileRegistry", topic_id: bytes, splits: Mapping[int, SplitManifest] | None) -> None:
         self._files = files
         self.topic_id = topic_id
         self.splits = splits
+        self.first_split = 0
         self.held: dict[tuple[int, str], float] = {}
 
     def __enter__(self) -> Self:
@@ -88,15 +89,15 @@ class Pin:
     def __exit__(self, *_: object) -> None:
         self.release()
 
-    def narrow(self) -> None:
-        """Leave out the splits that are opened from now on, so that a long query does not keep them from eviction."""
+    def narrow(self, first_split: int = 0) -> None:
+        """Leave out earlier splits and those opened from now on, so that a long query does not delay their deletion."""
         if self.splits is None:
-            self.splits = self._files.get_open(self.topic_id)
+            self.splits, self.first_split = self._files.get_open(self.topic_id), first_split
 
     def share(self) -> "Pin":
         """Return another pin of the same runs, for a reader that outlives this one."""
         other = self._files.pin(self.topic_id, self.splits)
-        other.held.update(self.held)
+        other.held, other.first_split = {**self.held}, self.first_split
         return other
 
     def release(self) -> None:
@@ -127,6 +128,8 @@ class FileRegistry:
         self.changed_splits: set[SplitKey] = set()
         self.changed_topics: dict[bytes, set[int]] = {}
         self.unscanned_topics: set[bytes] = set()
+        # The splits in which a reservation has ended since the collector last listed folders.
+        self.released_splits: set[SplitKey] = set()
         self.wake = asyncio.Event()
         self._records: dict[SplitKey, dict[str, _FileRecord]] = {}
         # The inner mappings are replaced on each change, so that a pin can refer to one.
@@ -163,6 +166,7 @@ class FileRegistry:
                 is_complete = self._get_record(reservation.split, name).is_complete
                 self._records[reservation.split][name] = _FileRecord(reservation.version, is_complete)
             self.reservations.remove(reservation)
+            self.released_splits.add(reservation.split)
             self._on_released()
             self._on_changed(reservation.split)
 
@@ -197,7 +201,7 @@ class FileRegistry:
             if splits.get(number) is not manifest:
                 held = {(number, run.name): _now_s() + PINNED_MAX_S for run in manifest.runs}
                 for pin in self._pins.get(topic_id, ()):
-                    if pin.splits is None or pin.splits.get(number) == manifest:
+                    if pin.splits is None or (number >= pin.first_split and pin.splits.get(number) == manifest):
                         pin.held |= held
                 self._on_changed((topic_id, number))
                 if not splits:

@@ -7,7 +7,7 @@ a listed one that belongs elsewhere, but only once all its holders have confirme
 Two nodes cannot both delete in reliance on each other. A node confirms only while its catalog lists it as a holder,
 which voids the confirmations that it has received, and so does any change of the holders.
 
-Every action but KEEP is valid only after a catalog barrier that began when the file already existed.
+Every action but KEEP is valid only after a catalog barrier that began when the file existed and was not reserved.
 """
 
 from enum import Enum, auto

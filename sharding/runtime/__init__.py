@@ -1,1 +1,1 @@
-"""Runtime utilities of a node: RPC kinds, the cluster clock, histograms, orphan file cleanup and subprocess jobs."""
+"""Runtime utilities of a node: RPC, the cluster clock, histograms and subprocess jobs."""

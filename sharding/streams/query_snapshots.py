@@ -50,7 +50,7 @@ class QuerySnapshot:
     """The data that one query reads: historic splits, and `live` sources for the unsealed records.
 
     Each partition ends at its entry in `offsets`, and its records below `deleted_ends` are hidden. `lacks` lists the
-    numbers of the splits that are missing or incomplete.
+    numbers of the splits that are missing or incomplete. No source reads a split below `first_split`.
     """
 
     historic: Sequence[HistoricSplit]
@@ -61,6 +61,7 @@ class QuerySnapshot:
     live_split_count: int
     reading: ScanPlan
     lacks: Sequence[int] = ()
+    first_split: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -293,6 +294,7 @@ class QuerySnapshots:
                 sources=[*runs, *live], schema=schema, tick=tick if tick.number else None, lateness=lateness
             ),
             lacks=damaged if live else [*damaged, *unsealed],
+            first_split=historic[0].manifest.number if historic else 0,
         )
 
     async def _find_erased(

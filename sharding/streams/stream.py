@@ -340,7 +340,7 @@ class TopicStream:
             self._streams.levels.take_snapshot, self._local, span, consistency, offsets, parse_sealed_ticks(after)
         )
         found = await self._streams.missing_schemas.take_snapshot(self._local, span, finality, take)
-        pin.narrow()
+        pin.narrow(found.view.first_split)
         return found
 
     async def _demand_watermark(self, consistency: Consistency, *, is_final: bool) -> None:

@@ -97,7 +97,8 @@ class DeletionMonitor:
         if host in nodes:
             time = nodes[host].time
             stored = () if (local := time.topics.by_id.get(topic_id)) is None else local.history.stored
-            pinned = [one for pin in time.files._pins.get(topic_id, ()) for one in (pin.splits or {}).values()]
+            pins = [one for one in time.files._pins.get(topic_id, ()) if one.first_split <= number]
+            pinned = [one for pin in pins for one in (pin.splits or {}).values()]
             if any(one.number == number and name in one.sha256 for one in (*pinned, *(at.manifest for at in stored))):
                 self._report(f"run deleted while in use: {relative}")
         run = topic_id, number, name, _hash(path)

@@ -2,7 +2,10 @@
 
 import asyncio
 import logging
+from contextlib import AsyncExitStack
+from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -192,3 +195,48 @@ async def test_a_file_that_cannot_be_deleted_delays_no_other(disk, monkeypatch, 
     await disk.collect()
     assert not other.exists()
     assert str(stuck) in caplog.text
+
+
+async def test_a_barrier_from_before_the_end_of_a_publication_does_not_delete_its_run(disk):
+    disk.listings[0] = left = DROPPED._replace(has_left=True)
+    publisher = AsyncExitStack()
+    await publisher.enter_async_context(disk.files.reserve(Reservation.from_manifest(make_manifest(0))))
+    only_copy, orphan = disk.write(0), disk.write(1)
+    await disk.collector.scan()
+    # The publisher's call fails during the barrier, although the catalog has committed the manifest.
+    disk.barrier = publisher.aclose
+    await disk.collect()
+    del disk.barrier
+    disk.on_barrier = lambda: disk.listings.update({0: left._replace(version=1, run_names=HELD.run_names)})
+    await disk.collect()
+    assert (only_copy.exists(), orphan.exists()) == (True, False)
+
+
+async def test_an_unreadable_exports_folder_delays_no_deletion(disk, monkeypatch):
+    exports = registry.exports_folder(disk.files.topics_folder)
+
+    def deny(function):
+        def call(path, *arguments):
+            if path.is_relative_to(exports):
+                raise PermissionError(path)
+            return function(path, *arguments)
+
+        return call
+
+    monkeypatch.setattr(collector, "find_paths", deny(collector.find_paths))
+    monkeypatch.setattr(Path, "exists", deny(Path.exists))
+    orphan = disk.write(0)
+    await disk.collector.scan()
+    await disk.collect()
+    assert not orphan.exists()
+
+
+async def test_a_folder_that_could_not_be_listed_is_visited_again(disk, monkeypatch):
+    path = disk.publish(0)
+    disk.drop(0)
+    with monkeypatch.context() as patch:
+        patch.setattr(collector, "find_paths", Mock(side_effect=OSError("Too many open files")))
+        await disk.collect()
+    disk.files.recheck(TOPIC)
+    await disk.collect()
+    assert not path.exists()

@@ -7,7 +7,7 @@ from sharding.api.consistency import Finality
 from sharding.errors import TimedOutError
 from sharding.streams.stream import TopicStream
 from store.errors import InvalidQueryError
-from store.model.events import ALL_TIME
+from store.model.events import ALL_TIME, TimeRange
 from store.model.queries import AggregateQuery, EventsQuery
 from tests.gateway.history.test_service import (
     ALL_EVENTS,
@@ -18,6 +18,7 @@ from tests.gateway.history.test_service import (
     run_query_service,
 )
 from tests.gateway.sql.test_service import run_query, run_sql_service
+from tests.sharding.streams.test_streams import CONFIGS, Workload
 from tests.support.fake_clock import FakeClock
 from tests.support.time_node import time_node
 
@@ -66,3 +67,19 @@ async def test_finished_and_failed_queries_leave_no_pin(tmp_path, monkeypatch):
             with pytest.raises((InvalidQueryError, TimedOutError)):
                 await failing
         assert not node.services.files._pins
+
+
+async def test_a_query_of_recent_events_does_not_keep_earlier_runs(tmp_path):
+    model = Workload(8)
+    async with time_node(tmp_path, FakeClock()) as node:
+        topic = await node.create(**CONFIGS)
+        for _ in range(3):
+            await model.append(node, topic)
+            await node.seal(topic)
+        oldest = node.services.topics.by_id[topic_id := topic.topic_id.bytes].history.published[0]
+        span = TimeRange(first_ms=oldest.last_tick.watermark_ms + 1)
+        snapshot = await node.node.streams.get(topic.name).take_snapshot(span)
+        await node.node.topic_admin.delete_topic(topic.name)
+        await node.services.collector.collect()
+        assert {path.parent.name for path in node.services.run_paths(topic_id)} == {"1", "2"}
+        snapshot.release()
