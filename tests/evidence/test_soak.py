@@ -22,9 +22,9 @@ OPTIONS = {
 
 @pytest.mark.evidence
 @pytest.mark.timeout(60 * MINUTES + OPTIONS["age-seconds"] + 1_200)
-@pytest.mark.parametrize("options", [" ".join(f"--{name}={value}" for name, value in OPTIONS.items())])
+@pytest.mark.parametrize("options", [OPTIONS], ids=["-".join(f"{value:g}" for value in OPTIONS.values())])
 def test_aged_nodes_keep_every_record_and_result_under_load_and_kills(options):
-    command = [sys.executable, "-m", "benchmarks", "soak", *options.split()]
+    command = [sys.executable, "-m", "benchmarks", "soak", *(f"--{name}={value}" for name, value in options.items())]
     with subprocess.Popen(command) as process:
         try:
             assert process.wait() == 0
