@@ -174,10 +174,13 @@ OPTIONS = [
 
 
 def run(args: argparse.Namespace) -> None:
-    with tempfile.TemporaryDirectory() as folder, sync_playwright() as playwright:
+    with tempfile.TemporaryDirectory() as folder:
         data = args.data or Path(folder) / "data"
         if args.data is None:
             generate_topic(data, Trades(count=args.events))
-        browser = playwright.chromium.launch(executable_path="/usr/bin/chromium", args=list(FLAGS))
-        with start_node(data) as node, browser:
+        with (
+            start_node(data) as node,
+            sync_playwright() as playwright,
+            playwright.chromium.launch(executable_path="/usr/bin/chromium", args=list(FLAGS)) as browser,
+        ):
             measure(browser, node, args.rounds)

@@ -1,6 +1,6 @@
 """Produce throughput of three nodes, relative to the last release: `python -m benchmarks release_throughput`.
 
-The rows and the client are those of `benchmarks.against_kafka --rf 3`. Three clusters alternate: this version, the
+The rows and the client are those of `against_kafka --rf 3`. Three clusters alternate: this version, the
 release, and the release again, which shows the noise. Each cell has the median and the range over the rounds of a
 cluster's MB/s divided by the release's, and then the median ratio of their CPU times.
 """
