@@ -9,6 +9,7 @@ processes interleave after each iteration instead.
 """
 
 import random
+import sys
 from asyncio import Task
 from collections.abc import Callable
 from heapq import heappop, heappush
@@ -119,6 +120,8 @@ class TrioEngine:
         trio.run(self._run, operator, task, clock=self._clock)
 
     async def _run(self, operator: ProcessLoop, task: "Task[None]") -> None:
+        # Trio would close the async generators of killed processes, outside their loops. It restores the hooks itself.
+        sys.set_asyncgen_hooks(firstiter=None, finalizer=None)
         async with trio.open_nursery() as self._nursery:
             self._finished = trio.Event()
             task.add_done_callback(lambda _: self._finished.set())

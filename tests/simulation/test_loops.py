@@ -3,6 +3,7 @@
 import asyncio
 import gc
 from collections.abc import Awaitable, Callable
+from contextlib import asynccontextmanager
 
 import pytest
 
@@ -153,3 +154,27 @@ def test_different_events_give_different_digests() -> None:
     first.trace("frame", 1, 2)
     second.trace("frame", 2, 1)
     assert first.digest() != second.digest()
+
+
+@pytest.mark.parametrize("name", ENGINE_NAMES)
+def test_an_engine_does_not_close_the_async_generators_of_a_killed_process(name, caplog):
+    victim = ProcessLoop(engine := ENGINES[name](1), "victim")
+
+    @asynccontextmanager
+    async def reserve():
+        try:
+            yield
+        finally:
+            asyncio.get_running_loop()
+
+    async def work():
+        async with reserve():
+            await asyncio.sleep(60)
+
+    async def scenario():
+        victim.start(work())
+        await asyncio.sleep(1)
+        victim.kill()
+
+    run(engine, scenario, victim)
+    assert not caplog.records
