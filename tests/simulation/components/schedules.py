@@ -68,9 +68,9 @@ class Schedule(Scenario):
         """Return all nodes, starting with the leader of the topic."""
 
         def leads(process: NodeProcess) -> bool:
-            with suppress(ShardingError):
-                return (node := process.live_node) is not None and bool(node.partitions.get(node.topics.get(name), 0))
-            return False
+            record = (node := process.live_node) and node.catalog.find_topic(name)
+            shard = record and node.shards.get(record.shards[0])
+            return shard is not None and shard.is_leader
 
         await self.expect(lambda: any(map(leads, self.cluster.processes)), f"{name} has no leader")
         return sorted(self.cluster.processes, key=leads, reverse=True)
