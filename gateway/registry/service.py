@@ -11,7 +11,7 @@ earlier state of this one (docs/decisions/0041).
 import asyncio
 from collections.abc import Awaitable, Callable
 from enum import StrEnum
-from random import Random, SystemRandom
+from random import Random
 from typing import Final, TypeVar
 from uuid import UUID
 
@@ -88,12 +88,12 @@ class RegistryService:
         checks: SchemaChecks,
         *,
         is_enabled: bool = True,
-        random: Random | None = None,
+        random: Random,
     ) -> None:
         self.log: Final = log
         self.checks: Final = checks
         self._node = node
-        self._random = random or SystemRandom()
+        self._random = random
         self.is_enabled: Final = is_enabled
         self._lock = asyncio.Lock()
         self._waiting_count = 0

@@ -32,9 +32,8 @@ class DirtyMarker:
     """
 
     def __init__(self, folder: str, has_records: Callable[[], bool], logger: logging.Logger) -> None:
-        """Create the marker. If `folder` is empty, the node has no data directory and nothing is written."""
         self.interrupted_topics = frozenset[UUID]()
-        self._path = Path(folder, NAME) if folder else None
+        self._path = Path(folder, NAME)
         self._has_records = has_records
         self._logger = logger
         self._listed: set[UUID] = set()
@@ -45,8 +44,7 @@ class DirtyMarker:
 
     async def read(self) -> None:
         """Read and delete the file that the previous run left, and log the possible loss. Raises: OSError."""
-        if self._path is not None:
-            self.interrupted_topics = await anyio.to_thread.run_sync(_read_and_delete, self._path)
+        self.interrupted_topics = await anyio.to_thread.run_sync(_read_and_delete, self._path)
         if self.interrupted_topics:
             self._logger.error(
                 "The node's previous run ended while it was buffering. Records that it acknowledged with ack=buffer"
@@ -60,12 +58,12 @@ class DirtyMarker:
         Call this before each batch: it also postpones the file's removal.
         """
         self._is_used = True
-        return self._path is None or topic_id in self._listed
+        return topic_id in self._listed
 
     async def add(self, topic_id: UUID) -> None:
         """Add a topic to the marker file durably. Raises: StorageFullError."""
         async with self._lock:
-            if self._path is None or topic_id in self._listed:
+            if topic_id in self._listed:
                 return
             try:
                 await anyio.to_thread.run_sync(_append, self._path, topic_id)
@@ -85,7 +83,7 @@ class DirtyMarker:
         async with self._lock:
             if not has_lost:
                 self._remove()
-            if self.is_kept and self._path is not None:
+            if self.is_kept:
                 for topic_id in self.interrupted_topics:
                     await anyio.to_thread.run_sync(_append, self._path, topic_id)
 
@@ -99,7 +97,7 @@ class DirtyMarker:
                 return
 
     def _remove(self) -> None:
-        if self._path is not None and self._listed:
+        if self._listed:
             self._listed.clear()
             # If the file stays, the next start only logs a needless warning.
             with suppress(OSError):

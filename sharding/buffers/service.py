@@ -102,7 +102,7 @@ class BufferService:
     """Implements `api.buffers.BuffersApi`. All buffers together use at most `bytes_max` plus one batch."""
 
     def __init__(self, node: BufferingNode, *, bytes_max: int, folder: str, logger: logging.Logger) -> None:
-        """Create the service. `folder` is the node's data directory, or empty if it has none."""
+        """Create the service. `folder` is the node's data directory."""
         self._node = node
         self._bytes_max = bytes_max
         self._logger = logger
