@@ -45,7 +45,7 @@ class LinkedNode:
     ) -> None:
         """With `keys`, use TLS. The node's certificate is in a subdirectory of `keys`, and is created if missing."""
         self.peer = Peer(NodeId(node_id), disk_id or f"disk {node_id}")
-        self.logger = logging.getLogger(f"test.node{node_id}")
+        self.logger = logging.getLogger(f"transport.test.node{node_id}")
         self.logger.setLevel(logging.NOTSET)  # another test may have silenced it
         security = None
         if keys is not None:
