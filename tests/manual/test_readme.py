@@ -17,7 +17,7 @@ from tests.support.ports import free_ports
 README = (ROOT / "README.md").read_text()
 
 
-# This installs the package from scratch. tests/test_packaging.py checks an installed wheel in `make test`.
+# This installs the package from scratch. tests/test_packaging.py checks an installed wheel in `make test-system`.
 @pytest.mark.evidence
 @pytest.mark.clients
 @pytest.mark.timeout(600)
