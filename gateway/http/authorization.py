@@ -49,7 +49,7 @@ class RouteGuard:
     def route(self, declared: ApiRoute, handler: Handler) -> Route:
         """Create a route that enforces its declared permission and quota."""
         (method, path), quota_key = declared.name.split(" "), declared.quota
-        needed = declared.permission.value if isinstance(declared.permission, Needs) else None
+        needed = None if isinstance(declared.permission, str) else Needs(declared.permission).value
         parameter = "" if needed is None or needed[1] is ResourceType.CLUSTER else needed[1].name.lower()
         is_audited = method != "GET" and declared.is_audited
 
