@@ -12,7 +12,7 @@ from pathlib import Path
 
 from tests.support.tiers import get_size
 
-from .runner.execution import GroupRunner, format_summary
+from .runner.execution import GroupResult, GroupRunner, format_summary
 from .runner.groups import EVIDENCE, Group, list_searches
 
 ROOT = Path(__file__).parents[2]
@@ -50,9 +50,9 @@ def run_groups(runner: GroupRunner, groups: Sequence[Group]) -> int:
     try:
         results.extend(map(runner.run, groups))
     except KeyboardInterrupt:
-        print(f"\nThe run was interrupted after {len(results)} of {len(groups)} groups.")
+        results += [GroupResult(group.name, 0.0, [], "The run was interrupted.") for group in groups[len(results) :]]
     print("", *format_summary(results), sep="\n")
-    return int(len(results) < len(groups) or any(result.error for result in results))
+    return int(any(result.error for result in results))
 
 
 if __name__ == "__main__":

@@ -86,6 +86,16 @@ def test_a_run_continues_after_failures_and_installs_only_the_programs_of_its_gr
     assert run_groups(runner, groups[2:]) == 0
 
 
+def test_an_interrupted_run_reports_no_success(capsys):
+    class InterruptedRunner:
+        def run(self, _group):
+            raise KeyboardInterrupt
+
+    assert run_groups(InterruptedRunner(), [Group("slow", "")]) == 1
+    rows = [line.split()[:2] for line in capsys.readouterr().out.partition("minutes\n")[2].splitlines()]
+    assert rows[:2] == [["slow", "FAILED"], ["total", "FAILED"]]
+
+
 def test_an_unknown_group_is_rejected_with_the_names_of_the_others(capsys):
     with pytest.raises(SystemExit):
         main(["--only", "soak,absent"])
