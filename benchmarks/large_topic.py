@@ -25,7 +25,7 @@ from benchmarks.runner.options import option
 from benchmarks.workloads.synthetic_trades import SCHEMA, TickEvents, Trades
 from raft.interfaces import GroupId
 from sharding.api.topics import NewTopic, Topic
-from sharding.cluster.catalog_commands import Cut
+from sharding.cluster.catalog_commands import Cut, PublishRun
 from sharding.files.registry import split_folder
 from sharding.node import Node
 from sharding.services.inserts import Inserts, Stored
@@ -128,9 +128,9 @@ async def _publish(node: Node, topic: Topic, folder: Path, trades: Trades, split
         directory, own = split_folder(folder, topic_id, number), islice(ticked, per_split)
         manifest, of_split = await anyio.to_thread.run_sync(write_split, directory, topic_id, number, before, own)
         ticks += of_split
-        assert await node.shard_access.publish_run(topic.topic_id, number, FIRST_VERSION, manifest.pack()), (
-            "The split was already sealed."
-        )
+        assert await node.shard_access.publish_run(
+            PublishRun(topic.topic_id.bytes, number, FIRST_VERSION, manifest.pack())
+        ), "The split was already sealed."
         assert await node.shard_access.submit(CATALOG, Cut(topic_id, number + 1, shards)), "The split was already cut."
         before = manifest.last_tick.tick(), manifest.totals.totals()
         manifests.append(manifest)

@@ -48,6 +48,7 @@ REMOVED_NODES_MAX: Final = 1_000
 RECENT_CHANGES_MAX: Final = 256
 NO_COMPACTED_RUNS_MIN_FORMAT: Final = 7
 """From this data format on, the first of a concurrent seal and a change to compaction wins, and the other fails."""
+HOME_VERSION_MIN_FORMAT: Final = 8
 REASSIGNMENT_MIN_FORMAT: Final = 6
 RECOVERY_MIN_FORMAT: Final = 7
 """The data format that records which replicas are complete, and which shards with several replicas are lost."""
@@ -343,6 +344,18 @@ class Catalog:
         topic = self.topics.get(topic_id)
         shard = None if topic is None else self.shards.get(topic.shards[0])
         return () if shard is None else shard.replicas
+
+    def find_home_version(self, topic_id: bytes) -> int | None:
+        topic = self.topics.get(topic_id)
+        shard = None if topic is None else self.shards.get(topic.shards[0])
+        return None if shard is None else shard.version
+
+    def has_home_changed(self, topic_id: bytes, home_version: int | None) -> bool:
+        """Return whether runs that were copied at `home_version` must not be published. Data format 8.
+
+        A command can commit long after its caller gave up, and a former home node deletes the runs that are not listed.
+        """
+        return self.format >= HOME_VERSION_MIN_FORMAT and home_version not in (None, self.find_home_version(topic_id))
 
     def find_holder_record(self, topic_id: bytes, number: int) -> HolderRecord | None:
         return self.holders.get(topic_id, {}).get(number)

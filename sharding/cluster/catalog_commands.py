@@ -118,7 +118,8 @@ class AllocateProducerIds(StructCommand, frozen=True):
 class PublishRun(StructCommand, frozen=True):
     """Publish the manifest of a sealed split, by compare-and-set on its version. The result is True on success.
 
-    `holders` (data format 7) places the runs. Without it they are on the topic's home nodes.
+    `holders` (data format 7) places the runs. Without it they are on the topic's home nodes. For `home_version`, see
+    `Catalog.has_home_changed`.
     """
 
     TYPE: ClassVar[int] = 135
@@ -128,10 +129,13 @@ class PublishRun(StructCommand, frozen=True):
     version: int
     manifest: bytes
     holders: HolderRecord | None = None
+    home_version: int | None = None
 
     def execute(self, state: "ShardState", at: CommandPosition) -> bool:
-        record = ManifestRecord(self.version, self.manifest)
-        return state.section(Catalog).publish(self.topic_id, self.number, record, self.holders)
+        catalog = state.section(Catalog)
+        if catalog.has_home_changed(self.topic_id, self.home_version):
+            return False
+        return catalog.publish(self.topic_id, self.number, ManifestRecord(self.version, self.manifest), self.holders)
 
 
 class AssignSlots(StructCommand, frozen=True):
@@ -167,7 +171,7 @@ class ReplaceRuns(StructCommand, frozen=True):
     number `last`, with that manifest's next version. If `first` equals `last`, the runs of a single manifest are
     rewritten.
 
-    The result is True on success, and False if any of the manifests was replaced or dropped in the meantime.
+    The result is False if any of the manifests was replaced or dropped in the meantime, or the home nodes changed.
     """
 
     TYPE: ClassVar[int] = 138
@@ -178,9 +182,12 @@ class ReplaceRuns(StructCommand, frozen=True):
     versions: tuple[int, ...]
     manifest: bytes
     holders: HolderRecord | None = None
+    home_version: int | None = None
 
     def execute(self, state: "ShardState", at: CommandPosition) -> bool:
         catalog = state.section(Catalog)
+        if catalog.has_home_changed(self.topic_id, self.home_version):
+            return False
         return catalog.replace_runs(self.topic_id, self.first, self.last, self.versions, self.manifest, self.holders)
 
 

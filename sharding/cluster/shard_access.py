@@ -12,7 +12,7 @@ from ..groups.coordinator_state import compute_slot
 from ..shards.shard import Shard
 from ..shards.shard_state import Chain
 from ..topics.configs import get_int_config, makes_runs
-from .catalog import SLOT_KINDS, HolderRecord
+from .catalog import SLOT_KINDS
 from .catalog_commands import DropRuns, PublishRun, ReplaceRuns
 from .catalog_follower import CatalogFollower
 from .core import ClusterCore
@@ -107,19 +107,16 @@ class ShardAccess:
         """
         return await self._changes.cut(topic_id.bytes, allow_empty=allow_empty)
 
-    async def publish_run(
-        self, topic_id: UUID, number: int, version: int, manifest: bytes, holders: HolderRecord | None = None
-    ) -> bool:
-        """Publish a sealed split's manifest. Return False if another has that version, or the topic was deleted."""
-        command = PublishRun(topic_id.bytes, number, version, manifest, holders)
+    async def publish_run(self, command: PublishRun) -> bool:
+        """Publish a split's manifest. Return False if another has that version, or the topic was moved or deleted."""
         if await self._changes.submit(command, may_repeat=True) is True:
             return True
         # The first attempt may have committed, in which case the retry found its own manifest.
-        current = self.catalog.get_manifests(topic_id.bytes).get(number)
-        return current is not None and (current.version, current.manifest) == (version, manifest)
+        current = self.catalog.get_manifests(command.topic_id).get(command.number)
+        return current is not None and (current.version, current.manifest) == (command.version, command.manifest)
 
     async def replace_runs(self, command: ReplaceRuns) -> bool:
-        """Replace manifests with a new one. Return False if any of them has changed, or the topic was deleted."""
+        """Replace manifests with a new one. Return False if any has changed, or the topic was moved or deleted."""
         if await self._changes.submit(command, may_repeat=True) is True:
             return True
         current = self.catalog.get_manifests(command.topic_id).get(command.last)

@@ -104,7 +104,7 @@ def _decide_run(file: LocalFile, split: SplitListing) -> FileAction:
 
 
 def _is_proposed(file: LocalFile, split: SplitListing) -> bool:
-    # A publisher reserves its own copy until the catalog has responded, so none relies on a node that was left.
+    # The catalog rejects a publication that relies on a node that the topic has left (`Catalog.has_home_changed`).
     if file.is_discarded or split.has_left or (file.version is None and not split.is_shared):
         return False
     if not split.version:

@@ -21,7 +21,7 @@ from store.runs.manifest import SplitManifest
 
 from ..api.backups import Origin
 from ..cluster.catalog import Catalog, HolderRecord, TopicRecord
-from ..cluster.catalog_commands import ReplaceRuns
+from ..cluster.catalog_commands import PublishRun, ReplaceRuns
 from ..cluster.remote_catalog import RemoteSplit
 from ..errors import (
     NotLeaderError,
@@ -115,9 +115,7 @@ class TimeNode(Protocol):
         """Choose the nodes for new runs, or return None if they belong on the topic's home nodes."""
         ...
 
-    async def publish_run(
-        self, topic_id: UUID, number: int, version: int, manifest: bytes, holders: HolderRecord | None = None
-    ) -> bool: ...
+    async def publish_run(self, command: PublishRun) -> bool: ...
     async def replace_runs(self, command: ReplaceRuns) -> bool: ...
     async def drop_runs(self, topic_id: UUID, end: int) -> int: ...
 

@@ -9,7 +9,7 @@ import pytest
 from sharding.api.cluster import NodeAddress
 from sharding.api.topics import OFFSETS_TOPIC, NewTopic
 from sharding.cluster.catalog import TopicRecord
-from sharding.cluster.catalog_commands import CreateTopic, Cut, DeleteTopic
+from sharding.cluster.catalog_commands import CreateTopic, Cut, DeleteTopic, PublishRun
 from sharding.errors import (
     ClosingError,
     InvalidConfigError,
@@ -324,7 +324,7 @@ async def test_observers_are_notified_of_every_topic_change() -> None:
         assert notifications == [["t"]]
         # The time services would try to read the manifest.
         with patch.object(member.services, "_update_topic"):
-            assert await member.node.shard_access.publish_run(topic.topic_id, 0, 1, b"manifest")
+            assert await member.node.shard_access.publish_run(PublishRun(topic.topic_id.bytes, 0, 1, b"manifest"))
         await member.node.topic_admin.delete_topic("t")
         assert notifications == [["t"], ["t"], []]
         unsubscribe()

@@ -274,8 +274,8 @@ class MemoryNode:
                 await self.submit(shard_id, Open(topic_id.bytes, p, number, self.now_ms(), inherited))
         return number - 1, tuple(chain.newest.first_offset for chain in chains)
 
-    async def publish_run(self, topic_id: UUID, number: int, version: int, manifest: bytes, holders=None) -> bool:
-        return await self.submit(0, PublishRun(topic_id.bytes, number, version, manifest, holders)) is True
+    async def publish_run(self, command: PublishRun) -> bool:
+        return await self.submit(0, command) is True
 
     def may_use(self, number: int) -> bool:
         return number <= self.data_format

@@ -301,9 +301,12 @@ class RunMerger:
                 if {one.key for one in inputs} <= {one.key for one in self._topics.get_history(topic).published}:
                     self._files.add(manifest)
                     current = self._topics.list_holders(inputs[-1])
+                    home_version = self._node.catalog.find_home_version(topic.topic_id)
                     holders = await self._copies.distribute(topic, manifest, current=current, to_all=not erased)
                     first, versions = manifest.numbers.start, tuple(one.version for one in inputs)
-                    command = ReplaceRuns(topic.topic_id, first, manifest.number, versions, manifest.pack(), holders)
+                    command = ReplaceRuns(
+                        topic.topic_id, first, manifest.number, versions, manifest.pack(), holders, home_version
+                    )
                     may_be_listed = True  # If the call fails, the catalog may still have committed the change.
                     may_be_listed = await self._node.replace_runs(command)
         finally:
@@ -312,7 +315,7 @@ class RunMerger:
                 self._files.discard(output.split, output.run_names)
         if not may_be_listed:
             self._logger.info(
-                "Discarded a merge for topic %s, because the catalog no longer lists its input runs.", topic.name
+                "Discarded a merge for topic %s, because its input runs or its nodes have changed.", topic.name
             )
             return
         if schema is not None:

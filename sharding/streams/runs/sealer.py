@@ -34,6 +34,7 @@ from store.model.ticks import Tick
 from store.runs.manifest import SplitManifest, TickValue, TotalsValue
 from store.runs.timestamp_units import MICROSECONDS_FROM
 
+from ...cluster.catalog_commands import PublishRun
 from ...errors import (
     NotLeaderError,
     NotReplicatedHereError,
@@ -561,10 +562,13 @@ class Sealer:
             if not self._files.has_runs(manifest):
                 del self._merged[key]
                 return  # The runs could not be published for a while, and were deleted. The caller starts again.
+            home_version = self._node.catalog.find_home_version(topic.topic_id)
             holders = await self._copies.distribute(topic, manifest)
             is_published = await self._node.publish_run(
-                UUID(bytes=topic.topic_id), number, FIRST_VERSION, manifest.pack(), holders
+                PublishRun(topic.topic_id, number, FIRST_VERSION, manifest.pack(), holders, home_version)
             )
+        if not is_published and self._node.catalog.find_home_version(topic.topic_id) not in (None, home_version):
+            return  # The caller has the same runs copied to the new home nodes.
         if not is_published:
             # Another node published the split, or the topic was deleted. The caller checks the catalog again.
             self._logger.info(

@@ -197,6 +197,19 @@ def test_a_manifest_version_is_published_once_and_in_order() -> None:
     assert catalog.get_manifests(topic_id) == {}
 
 
+@pytest.mark.parametrize(
+    ("data_format", "home_version", "is_accepted"), [(8, 1, True), (8, 0, False), (8, None, True), (7, 0, True)]
+)
+def test_runs_are_published_only_on_the_nodes_that_they_were_copied_for(data_format, home_version, is_accepted):
+    first = [CreateShard(ShardRecord(1, 1, (1,), version=1)), CreateTopic(make_topic("a"))]
+    for command in (PublishRun(bytes(16), 0, 2, b"new"), ReplaceRuns(bytes(16), 0, 0, (1,), b"new")):
+        catalog = apply_commands([*first, PublishRun(bytes(16), 0, 1, b"old")])
+        catalog.format = data_format
+        guarded = msgspec.structs.replace(command, home_version=home_version)
+        assert guarded.execute(ShardState([catalog]), CommandPosition(1, 1, 0, 0)) is is_accepted
+        assert catalog.get_manifests(bytes(16))[0].manifest == (b"new" if is_accepted else b"old")
+
+
 @given(counts=st.lists(st.integers(1, 1000), max_size=20))
 def test_no_producer_id_is_allocated_twice(counts: list[int]) -> None:
     catalog = Catalog()

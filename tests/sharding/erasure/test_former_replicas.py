@@ -192,7 +192,7 @@ async def test_open_erasure_stays_listed_until_the_new_replica_has_learned_of_it
 async def test_runs_stay_intact_if_their_manifest_commits_after_a_restart_of_the_only_replica(tmp_path, monkeypatch):
     publish, delayed = ShardAccess.publish_run, []
 
-    async def delay(_self, *command):
+    async def delay(_self, command):
         delayed.append(command)
         raise TimedOutError("The command is still in flight.")
 
@@ -211,14 +211,41 @@ async def test_runs_stay_intact_if_their_manifest_commits_after_a_restart_of_the
         first, count = delayed[0], len(delayed)
         await nodes.start(replica)
         await nodes.until(lambda: len(delayed) > count)
-        before, after = (SplitManifest.unpack(command[3]) for command in (first, delayed[-1]))
+        before, after = (SplitManifest.unpack(command.manifest) for command in (first, delayed[-1]))
         assert before.sha256.keys().isdisjoint(after.sha256)
-        assert await publish(nodes[3 - replica].node.shard_access, *first)
+        assert await publish(nodes[3 - replica].node.shard_access, first)
         monkeypatch.setattr(ShardAccess, "publish_run", publish)
         await nodes.until(lambda: nodes[replica].services.run_paths(topic.topic_id.bytes))
         paths = nodes[replica].services.run_paths(topic.topic_id.bytes)
         assert before.sha256.items() <= checksums(paths[0].parent).items()
         assert await collect_events(await nodes.query_events(replica, topic, EventsQuery())) == events
+    finally:
+        await nodes.close()
+
+
+async def test_a_manifest_is_rejected_after_the_node_with_its_only_copy_has_been_left(tmp_path, monkeypatch):
+    publish, delayed = ShardAccess.publish_run, []
+
+    async def delay(_self, command):
+        delayed.append(command)
+        raise TimedOutError("The command is still in flight.")
+
+    nodes = ErasingNodes(tmp_path, 2)
+    try:
+        await nodes.start(1, 2)
+        topic = await nodes.node(1).topic_admin.create_topic(NewTopic(name="t", schema=SCHEMA, replication_factor=1))
+        events = await nodes.insert(1, topic, [wall_ms() - 100])
+        new = 3 - shard_of(nodes, topic).replicas[0]
+        monkeypatch.setattr(ShardAccess, "publish_run", delay)
+        sealing = asyncio.create_task(nodes.seal(topic))
+        await nodes.until(lambda: delayed)
+        sealing.cancel()
+        await asyncio.gather(sealing, return_exceptions=True)
+        await move(nodes, topic, [new])
+        assert not await publish(nodes.node(new).shard_access, delayed[0])
+        monkeypatch.setattr(ShardAccess, "publish_run", publish)
+        await nodes.until(lambda: nodes[new].services.run_paths(topic.topic_id.bytes))
+        assert await collect_events(await nodes.query_events(new, topic, EventsQuery())) == events
     finally:
         await nodes.close()
 
