@@ -9,11 +9,11 @@ from collections.abc import Callable, Iterator
 from typing import Final, TypeVar
 
 from store.model.events import TIMESTAMP_MS_MIN
-from store.packs.directory import PackIndex, PackSpan
+from store.packs.directory import OFFSET_END, PackIndex, PackSpan
 
 from ..api.partitions import OffsetAndTimestamp
 from ..errors import OffsetNotAvailableError, RemoteStorageError
-from .pack_reads import PartitionPackReader, retry_if_replaced
+from .pack_reads import PartitionPackReader, find_missing_ranges, retry_if_replaced
 from .shard import Shard
 from .shard_state import Chain
 from .timestamp_search import pick_latest
@@ -74,7 +74,10 @@ class HistoryReader:
         def search(index: PackIndex, first: int, end: int) -> OffsetAndTimestamp | None:
             return PartitionPackReader(index, *self._key).find_by_timestamp(timestamp_ms, first, end)
 
-        return next((one for one in self.visit(search, first_offset, end_offset) if one is not None), None)
+        gap = self._find_gap(first_offset)
+        found = next((one for one in self.visit(search, first_offset, end_offset) if one is not None), None)
+        self._check_before_gap(end_offset if found is None else found.offset, gap)
+        return found
 
     def find_latest(
         self, first_offset: int, end_offset: int, least_ms: int = TIMESTAMP_MS_MIN
@@ -87,6 +90,7 @@ class HistoryReader:
                 return None
             return PartitionPackReader(index, *self._key).find_latest(first, end)
 
+        self._check_before_gap(end_offset, self._find_gap(first_offset))
         return pick_latest(self.visit(search, first_offset, end_offset))
 
     def visit(self, work: Callable[[PackIndex, int, int], T], first_offset: int, end_offset: int) -> Iterator[T]:
@@ -136,6 +140,17 @@ class HistoryReader:
     def find_uploaded_end(self) -> int:
         """Return the first retained offset that is not in the object store, without any I/O."""
         return self._get_remote().find_covered_end(*self._key, self._chain.first_local_offset)
+
+    def _find_gap(self, offset: int) -> int:
+        """Return the first offset from `offset` on whose pack is lost or not loaded, which a search would skip."""
+        missing = find_missing_ranges({self._key: self._chain}, self._shard.history)
+        return next((max(first, offset) for _, _, first, end in missing if end > offset), OFFSET_END)
+
+    def _check_before_gap(self, end_offset: int, gap: int) -> None:
+        if gap < end_offset:
+            raise OffsetNotAvailableError(
+                f"This node has no pack with offset {gap} of partition {self._key[1]}. Retry."
+            )
 
     def _get_remote(self) -> PackIndex:
         return self._shard.remote_packs.get_index(self._key[0])

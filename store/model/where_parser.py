@@ -61,7 +61,7 @@ class _WhereParser(Parser[_Term]):
         self.is_extended |= word in {"is", "between"}
         if LEVELS.get(word) == COMPARISON:
             return unquote_name(name)
-        advice = "Put a name that contains spaces in double quotes."
+        advice = "Check the operator's spelling, and put a name that contains spaces in double quotes."
         if word in {")", "and", "or"} or self._next.start == len(self._text):
             advice = f"To test a boolean, write {name} = true."
         elif word in {"like", "ilike", "(", *LEVELS}:

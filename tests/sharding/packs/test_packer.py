@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from oscompat.folders import find_paths
 from sharding.api.partitions import FetchResult, PartitionApi
 from sharding.api.topics import NewTopic, Topic
-from sharding.errors import OffsetOutOfRangeError, SealingError
+from sharding.errors import OffsetNotAvailableError, OffsetOutOfRangeError, SealingError
 from sharding.packs.packer import Packer, PackingSettings, PackRunner, find_new_log_start
 from sharding.shards.shard import Shard
 from store.errors import DamagedPackError, MergeError, PackError
@@ -103,6 +103,19 @@ async def check_partitions(node: TimeNode, topic: Topic, workload: Workload) -> 
         latest = await partition.find_max_timestamp()
         greatest_ms = max(ts for _, ts in wanted)
         assert (latest.offset, latest.timestamp_ms) == next(row for row in wanted if row[1] == greatest_ms)
+
+
+async def test_a_search_by_time_fails_instead_of_skipping_packs_that_are_not_loaded(tmp_path, monkeypatch):
+    async with packing_node(tmp_path, FakeClock()) as node:
+        topic = await node.create(**CONFIGS)
+        await Workload(0).append(node, topic, 90)
+        await node.until(lambda: is_log_truncated(node), what="the log is truncated")
+        partition = node.node.partitions.get(topic, 0)
+        assert (await partition.find_offset_by_time(0)).offset == 0
+        monkeypatch.setattr("store.packs.directory.PackHistory.spans", lambda *_: ())
+        for search in (lambda: partition.find_offset_by_time(0), partition.find_max_timestamp):
+            with pytest.raises(OffsetNotAvailableError, match="no pack with offset 0"):
+                await search()
 
 
 @pytest.mark.parametrize("seed", sampled(range(3), quick_count=1))
