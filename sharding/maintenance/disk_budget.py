@@ -208,7 +208,7 @@ class DiskBudget:
         self.space = await anyio.to_thread.run_sync(self._measure, limiter=self._check_limiter)
         self.reserve_bytes = reserve = self._compute_reserve(self.space)
         started_s = time.thread_time()
-        is_near = needs_eviction(self.space.free_bytes - SEAL_BYTES_MAX, reserve)
+        is_near = needs_eviction(self.space.free_bytes - compute_seal_bytes(SEAL_BYTES_MAX, 0), reserve)
         self.seal_bytes = compute_seal_bytes(self._measure_unsealed(), reserve) if is_near else 0
         self._check_s += time.thread_time() - started_s
         free, status, allowance = self.usable_bytes, self._status, self._status.allowance

@@ -32,6 +32,8 @@ JOB_SHARE: Final = 4
 # A longer backlog is sealed in several splits, each of which frees space for the next.
 SEAL_BYTES_MAX: Final = 512 * MIB
 SEAL_RESERVE_SHARE: Final = 4
+# A seal sorts at least this much in memory. It may spill the rest, which stays on the disk until the runs are complete.
+SEAL_UNSPILLED_BYTES: Final = 32 * MIB
 
 # The assumed maximum fill rate. The check intervals aim to let at most a quarter of the reserve fill between two
 # checks.
@@ -100,7 +102,9 @@ def compute_job_bytes(free_bytes: int, reserve_bytes: int) -> int:
 
 def compute_seal_bytes(unsealed_bytes: int, reserve_bytes: int) -> int:
     """Return the space beyond the reserve that is set aside for sealing the records of uploaded streams."""
-    return max(0, min(unsealed_bytes, SEAL_BYTES_MAX) - reserve_bytes // SEAL_RESERVE_SHARE)
+    run_bytes = min(unsealed_bytes, SEAL_BYTES_MAX)
+    spilled_bytes = max(0, run_bytes - SEAL_UNSPILLED_BYTES)
+    return max(0, run_bytes + spilled_bytes - reserve_bytes // SEAL_RESERVE_SHARE)
 
 
 def compute_cache_limit(free_bytes: int, reserve_bytes: int, cached_bytes: int) -> int:

@@ -7,8 +7,9 @@ import pytest
 
 from sharding.api.topics import NewTopic
 from sharding.maintenance.disk_budget import DiskSettings
-from sharding.maintenance.disk_rules import GIB, MIB, DiskSpace, DiskState
+from sharding.maintenance.disk_rules import GIB, MIB, DiskSpace, DiskState, compute_seal_bytes
 from sharding.remote import pack_uploader
+from store.jobs.seal_job import BUFFERED_BYTES_MAX, CHUNK_BYTES_MAX
 from store.worker import NICE
 from tests.sharding.packs.test_packer import fill_log, packing_node, recording_runner, write
 from tests.sharding.remote.pack_sites import (  # noqa: F401 - one is a fixture
@@ -114,6 +115,12 @@ async def test_a_seal_keeps_its_space_from_new_records_and_from_packing(tmp_path
         await sealing
         await node.until(lambda: disk.state is DiskState.ROOMY and not disk.seal_bytes)
         assert await packer.pack_if_due(partition.shard)
+
+
+@pytest.mark.parametrize("size_mib", [1, 60, 120, 512])
+def test_the_space_for_a_seal_includes_what_its_sort_may_spill(size_mib):
+    spilled_bytes = max(0, size_mib * MIB - (BUFFERED_BYTES_MAX - CHUNK_BYTES_MAX))
+    assert compute_seal_bytes(size_mib * MIB, 0) == size_mib * MIB + spilled_bytes
 
 
 async def test_a_full_disk_is_packed_at_normal_priority(tmp_path, monkeypatch):
