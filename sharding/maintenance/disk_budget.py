@@ -41,6 +41,7 @@ from .disk_by_event_time import SizedRange, compute_bytes_by_time
 from .disk_messages import RetentionLimits
 from .disk_rules import (
     SEAL_BYTES_MAX,
+    SEAL_RECORD_COST,
     DiskSpace,
     DiskState,
     compute_cache_limit,
@@ -220,6 +221,7 @@ class DiskBudget:
         status.is_reserved_for_seals = self.seal_bytes > 0 and 2 * free < reserve
         # Limit the bytes written until the next check, so that the reserve stays free even if that check is late.
         allowance.remaining_bytes = -1 if self.state is DiskState.FULL else free - reserve - allowance.claimed_bytes
+        allowance.record_cost = 1 if self._remote.storage.client is None else SEAL_RECORD_COST
         allowance.job_bytes_max = compute_job_bytes(free, status.working_bytes)
         # Packing needs space itself: a pack is written before its part of the log is deleted.
         self._reclaimers.hurry(None if self.state is DiskState.ROOMY else max(1, min(free, reserve) // 2))

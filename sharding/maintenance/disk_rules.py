@@ -34,6 +34,8 @@ SEAL_BYTES_MAX: Final = 512 * MIB
 SEAL_RESERVE_SHARE: Final = 4
 # A seal sorts at least this much in memory. It may spill the rest, which stays on the disk until the runs are complete.
 SEAL_UNSPILLED_BYTES: Final = 32 * MIB
+# Until the next check, any record may be one that needs space in the log, in a spill file and in a run.
+SEAL_RECORD_COST: Final = 3
 
 # The assumed maximum fill rate. The check intervals aim to let at most a quarter of the reserve fill between two
 # checks.

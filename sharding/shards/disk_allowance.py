@@ -11,14 +11,16 @@ class DiskAllowance:
     """Records are rejected with `rejection_reason` while `remaining_bytes` is negative. A batch may overdraw it.
 
     A job that frees space may write `job_bytes_max` even into the reserve. Other jobs `claim` remaining bytes.
+    Each byte of a record uses `record_cost` of them.
     """
 
-    __slots__ = ("claimed_bytes", "job_bytes_max", "rejection_reason", "remaining_bytes")
+    __slots__ = ("claimed_bytes", "job_bytes_max", "record_cost", "rejection_reason", "remaining_bytes")
 
     def __init__(self) -> None:
         self.remaining_bytes = UNBOUNDED
         self.job_bytes_max = UNBOUNDED
         self.claimed_bytes = 0
+        self.record_cost = 1
         self.rejection_reason = ""
 
     @property

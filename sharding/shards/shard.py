@@ -434,7 +434,7 @@ class Shard:
             header,
         )
         split.admit(append)
-        self.disk_allowance.remaining_bytes -= len(batch)
+        self.disk_allowance.remaining_bytes -= len(batch) * self.disk_allowance.record_cost
         parts = append.encode_head(), batch
         self._enqueue(_PendingCommand(append, acks, on_done, parts, len(parts[0]) + len(batch)))
 
