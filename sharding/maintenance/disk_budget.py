@@ -209,7 +209,9 @@ class DiskBudget:
         self.space = await anyio.to_thread.run_sync(self._measure, limiter=self._check_limiter)
         self.reserve_bytes = reserve = self._compute_reserve(self.space)
         started_s = time.thread_time()
-        is_near = needs_eviction(self.space.free_bytes - compute_seal_bytes(SEAL_BYTES_MAX, 0), reserve)
+        # The catalog records the bucket only after a first stream may have filled the disk.
+        has_bucket = self._remote.storage.client is not None or bool(self._cluster.catalog.remote.url)
+        is_near = has_bucket and needs_eviction(self.space.free_bytes - compute_seal_bytes(SEAL_BYTES_MAX, 0), reserve)
         self.seal_bytes = compute_seal_bytes(self._measure_unsealed(), reserve) if is_near else 0
         self._check_s += time.thread_time() - started_s
         free, status, allowance = self.usable_bytes, self._status, self._status.allowance
@@ -221,7 +223,7 @@ class DiskBudget:
         status.is_reserved_for_seals = self.seal_bytes > 0 and 2 * free < reserve
         # Limit the bytes written until the next check, so that the reserve stays free even if that check is late.
         allowance.remaining_bytes = -1 if self.state is DiskState.FULL else free - reserve - allowance.claimed_bytes
-        allowance.record_cost = 1 if self._remote.storage.client is None else SEAL_RECORD_COST
+        allowance.record_cost = SEAL_RECORD_COST if has_bucket else 1
         allowance.job_bytes_max = compute_job_bytes(free, status.working_bytes)
         # Packing needs space itself: a pack is written before its part of the log is deleted.
         self._reclaimers.hurry(None if self.state is DiskState.ROOMY else max(1, min(free, reserve) // 2))

@@ -155,7 +155,7 @@ class Maintenance:
 
     def _measure_unsealed(self) -> int:
         """Return the size, as produced, of this node's records that must be sealed before they can be evicted."""
-        if not (time := self._time).is_started or not self._catalog.remote.url:
+        if not (time := self._time).is_started:
             return 0
         size_bytes = 0
         for topic in (one for one in time.topics.all() if one.is_tiered and one.makes_runs):

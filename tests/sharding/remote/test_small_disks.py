@@ -6,6 +6,7 @@ from dataclasses import replace
 import pytest
 
 from sharding.api.topics import NewTopic
+from sharding.cluster.remote_catalog import RemoteCatalog
 from sharding.maintenance.disk_budget import DiskSettings
 from sharding.maintenance.disk_rules import GIB, MIB, DiskSpace, DiskState, compute_seal_bytes
 from sharding.remote import pack_uploader
@@ -132,6 +133,16 @@ async def test_records_between_two_checks_leave_the_space_for_their_seal(tmp_pat
         before = partition.shard.disk_allowance.remaining_bytes
         await write(node, partition, clock, 2)
         assert before - partition.shard.disk_allowance.remaining_bytes == 3 * partition.chain.index.size_bytes > 0
+
+
+async def test_space_is_set_aside_before_the_catalog_knows_the_bucket(tmp_path, monkeypatch):
+    monkeypatch.setattr(RemoteCatalog, "url", property(lambda _: "", lambda *_: None), raising=False)
+    clock, budget = FakeClock(), DiskSettings(folder=tmp_path, reserve_bytes=1, measure=lambda _: DiskSpace(GIB, MIB))
+    async with packing_node(tmp_path, clock, budget=budget, remote=MemoryBucket().settings()) as node:
+        topic = await node.node.topic_admin.create_topic(NewTopic(name="t", configs={**TIERED, "runs.enabled": "true"}))
+        await write(node, partition := node.node.partitions.get(topic, 0), clock, 2)
+        await node.node.maintenance.disk.check()
+        assert node.node.maintenance.disk.seal_bytes == partition.chain.index.size_bytes > 0
 
 
 async def test_a_full_disk_is_packed_at_normal_priority(tmp_path, monkeypatch):
