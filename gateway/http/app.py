@@ -44,10 +44,8 @@ from .middleware import RequestMiddleware
 from .problems import (
     RETRY_AFTER_S,
     HttpError,
-    on_http_error,
-    on_layer_error,
+    on_error,
     on_route_error,
-    on_unhandled_error,
     problem_response,
 )
 from .registry_operations import RegistryRoute
@@ -248,15 +246,15 @@ def build_app(  # noqa: PLR0913 - all but one are keyword-only
             *adapt_catalog_routes(bind(iceberg)),
         ],
         exception_handlers={
-            HttpError: on_http_error,
+            HttpError: on_error,
             NotReplicatedHereError: forwarder.on_error,
             ForwardedError: forwarder.on_error,
-            ShardingError: on_layer_error,
-            StoreError: on_layer_error,
-            SqlEndedError: on_layer_error,
-            HistoryEndedError: on_layer_error,
+            ShardingError: on_error,
+            StoreError: on_error,
+            SqlEndedError: on_error,
+            HistoryEndedError: on_error,
             HTTPException: on_route_error,
-            Exception: on_unhandled_error,
+            Exception: on_error,
         },
     )
     sections = ("", root + influxdb + iceberg), (API, prefixed), ("", confluent)

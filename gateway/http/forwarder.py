@@ -34,7 +34,7 @@ from ..authentication.request_auth import RequestIdentity
 from .admission import Admission
 from .api_route import FOLLOW_MEDIA_TYPES, OPEN, ROW_MEDIA_TYPES, ApiRoute, Handler
 from .metrics import HttpMetrics
-from .problems import PROBLEMS, HttpError, error_response, on_http_error
+from .problems import PROBLEMS, HttpError, error_response, find_error_response
 from .redirects import redirect
 from .request_access import RequestAccess, get_request_access
 from .response_models import Problem
@@ -244,10 +244,8 @@ class RequestForwarder:
         try:
             with closing(self._admission.admit_query()) if route.takes_query_slot else nullcontext():
                 response = await handler(request)
-        except HttpError as error:
-            response = await on_http_error(request, error)
-        except StoreError as error:
-            response = error_response(error)
+        except (HttpError, StoreError) as error:
+            response = find_error_response(error)
         except ShardingError as error:
             response, failure = error_response(error), str(error)
             next_nodes = self._list_next_nodes(route, request, error)

@@ -13,11 +13,10 @@ from collections.abc import Callable
 from typing import Final
 
 import anyio
-from starlette.requests import Request
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from .admission import Admission
-from .problems import HttpError, on_http_error
+from .problems import HttpError, find_error_response
 
 LONG_QUERY_HEADER: Final = b"x-long-query"
 QUERY_BYTES_MAX: Final = 256 << 10
@@ -44,7 +43,7 @@ async def serve_long_query(
         try:
             scope, receive = await _restore_query(scope, receive, header, reserve)
         except HttpError as error:
-            app = await on_http_error(Request(scope), error)
+            app = find_error_response(error)
         await app(scope, receive, release_and_send)
     finally:
         admission.release_body(reserved_bytes)

@@ -135,15 +135,18 @@ def error_response(error: Exception, *, status: int | None = None, **extensions:
     return problem_response(status or problem.status, problem.title, str(error) or problem.title, **extensions)
 
 
-async def on_http_error(request: Request, error: Exception) -> Response:
-    del request
-    assert isinstance(error, HttpError)
-    return problem_response(error.status, _TITLES[error.status], error.detail)
+def find_error_response(error: Exception) -> Response:
+    """Build the response for any exception. The details of an unexpected one go only to the log."""
+    if isinstance(error, HttpError):
+        return problem_response(error.status, _TITLES[error.status], error.detail)
+    if any(isinstance(error, kind) for kind, _ in PROBLEMS):
+        return error_response(error)
+    return problem_response(500, "UNKNOWN_SERVER_ERROR", "Internal server error. See the node's log for details.")
 
 
-async def on_layer_error(request: Request, error: Exception) -> Response:
+async def on_error(request: Request, error: Exception) -> Response:
     del request
-    return error_response(error)
+    return find_error_response(error)
 
 
 async def on_route_error(request: Request, error: Exception) -> Response:
@@ -160,9 +163,3 @@ async def on_route_error(request: Request, error: Exception) -> Response:
         methods = find_allowed_methods(cast("Starlette", request.app).routes, path) or {"GET", "HEAD"}
         response.headers["Allow"] = ", ".join(sorted(methods))
     return response
-
-
-async def on_unhandled_error(request: Request, error: Exception) -> Response:
-    """Respond to an unhandled exception with 500. The details go only to the log."""
-    del request, error
-    return problem_response(500, "UNKNOWN_SERVER_ERROR", "Internal server error. See the node's log for details.")

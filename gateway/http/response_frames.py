@@ -4,6 +4,9 @@ A client offers to read them with `X-Accept-Frames`. If its request came through
 streamed or has large headers, the node responds with status 200 and `MEDIA_TYPE`. The body is then a series of frames,
 each a big-endian u32 length and that many bytes. An empty frame is a heartbeat. The first other frame has the real
 status and headers as JSON, and the rest have the real body.
+
+A SQL result is framed without a proxy too. If it fails after its status, the body ends with `ERROR_MARK` in place of a
+length, and a frame with the problem. It ends normally, because browsers and proxies may drop the end of an aborted one.
 """
 
 import asyncio
@@ -18,6 +21,7 @@ from .api_route import API
 from .middleware import BROWSER_HEADERS
 
 MEDIA_TYPE: Final = b"application/vnd.timesplit.frames"
+ERROR_MARK: Final = b"\xff\xff\xff\xff"
 HEARTBEAT_S: Final = 15.0
 HEADERS_BYTES_MAX: Final = 3_500
 """nginx allows 4 KiB, and `X-As-Of` grows with the number of partitions."""
@@ -35,7 +39,7 @@ class FrameMiddleware:
         self._app = app
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        if not may_frame(scope):
+        if not (_accepts_frames(scope) and (scope["path"] == f"{API}/sql" or may_frame(scope))):
             await self._app(scope, receive, send)
             return
         writer = _FrameWriter(send)
@@ -48,11 +52,12 @@ class FrameMiddleware:
 
 def may_frame(scope: Scope) -> bool:
     """Return whether a request came through a proxy, from a client that reads frames."""
-    headers: dict[bytes, bytes] = dict(scope["headers"])
     # In a frame, the session cookie would not be set, and scripts could read it.
-    if b"x-accept-frames" not in headers or scope["method"] == "HEAD" or scope["path"] == f"{API}/login":
-        return False
-    return is_proxied(scope)
+    return _accepts_frames(scope) and scope["path"] != f"{API}/login" and is_proxied(scope)
+
+
+def _accepts_frames(scope: Scope) -> bool:
+    return scope["method"] != "HEAD" and any(name == b"x-accept-frames" for name, _ in scope["headers"])
 
 
 def is_proxied(scope: Scope) -> bool:
@@ -74,6 +79,10 @@ class _FrameWriter:
             if message["type"] == "http.response.start" and (self._is_framed or _needs_frames(message)):
                 headers = {name.decode("latin-1"): value.decode("latin-1") for name, value in message["headers"]}
                 await self._send_frame(orjson.dumps({"status": message["status"], "headers": headers}))
+            elif self._is_framed and "problem" in message:
+                self._needs_heartbeats = False
+                await self._send({"type": "http.response.body", "body": ERROR_MARK, "more_body": True})
+                await self._send_frame(message["problem"], has_more=False)
             elif self._is_framed:
                 self._needs_heartbeats = message.get("more_body", False)
                 await self._send_frame(message.get("body", b""), has_more=self._needs_heartbeats)

@@ -3,8 +3,9 @@
 A small result, such as that of most aggregate queries, is sent in one piece with a Content-Length.
 
 The first batch is read before the status is sent, so an error in it becomes a problem+json response. A later error
-aborts the connection, so a client that sees the end of the body has the complete result. The query is cancelled if the
-client disconnects or reads nothing for too long.
+aborts the connection, so a client that sees the end of the body has the complete result. A SQL result first reports
+that error, in a last line or in a frame (`response_frames.py`). The query is cancelled if the client disconnects or
+reads nothing for too long.
 """
 
 import asyncio
@@ -24,6 +25,7 @@ from raft.tasks import start_task
 from .admission import AdmissionTicket
 from .metrics import HttpMetrics
 from .non_finite import NonFiniteCounter
+from .problems import find_error_response
 from .request_access import get_request_access
 from .result_formats import MEDIA_TYPES, Encoder, ResultFormat, Rows, encode, result_headers, wants_escaped_formulas
 
@@ -46,6 +48,8 @@ TINY_BYTES_MAX = 4_096
 FULL_BATCH_ROWS = 8_192
 # This status appears only in logs and metrics, because the client has already disconnected.
 CLIENT_CLOSED_STATUS = 499
+# The line of an error is not JSON, so that no parser takes it for a row.
+ERROR_PREFIX = b"\nERROR: "
 T = TypeVar("T")
 
 
@@ -147,12 +151,16 @@ def _stop_on_disconnect(receive: Receive) -> Generator[None]:
 
 @dataclass(slots=True)
 class ResponseResources:
-    """The resources to release when a response ends, whether it succeeds or fails."""
+    """The resources to release when a response ends, whether it succeeds or fails.
+
+    With `reports_errors`, an error after the status is written to the body before the connection is aborted.
+    """
 
     ticket: AdmissionTicket
     metrics: HttpMetrics
     stall_deadline_s: float
     batches: AsyncIterator["pa.RecordBatch"] | None = None
+    reports_errors: bool = False
 
     async def close(self) -> None:
         self.ticket.close()
@@ -200,7 +208,7 @@ class StreamedResponse(Response):
 
     async def _send(self, send: Send) -> None:
         await send({"type": "http.response.start", "status": self.status_code, "headers": self.raw_headers})
-        async for chunk in self._chunks:
+        while (chunk := await self._read_chunk(send)) is not None:
             if chunk:
                 with anyio.fail_after(self._resources.stall_deadline_s):
                     await send({"type": "http.response.body", "body": chunk, "more_body": True})
@@ -209,6 +217,17 @@ class StreamedResponse(Response):
         with anyio.fail_after(self._resources.stall_deadline_s):
             await send({"type": "http.response.body", "body": b"", "more_body": False})
         self._is_complete = True
+
+    async def _read_chunk(self, send: Send) -> bytes | None:
+        try:
+            return await anext(self._chunks, None)
+        except Exception as error:
+            if self._resources.reports_errors:
+                problem = bytes(find_error_response(error).body)
+                line = ERROR_PREFIX + problem + b"\n"
+                with anyio.move_on_after(self._resources.stall_deadline_s):
+                    await send({"type": "http.response.body", "body": line, "more_body": True, "problem": problem})
+            raise
 
 
 class MeteredResponse(Response):

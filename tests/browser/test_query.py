@@ -53,6 +53,15 @@ def test_mistakes_are_explained_and_columns_proposed(page: Page) -> None:
     assert page.input_value("textarea") == "SELECT symbol"
 
 
+def test_an_error_after_the_first_rows_has_its_cause(page: Page) -> None:
+    query = """async (q) => {
+      const { fetchRows } = await import("/static/api.js");
+      return fetchRows("/sql", { body: { q }, maxRows: Infinity }).catch((error) => [error.status, error.message]);
+    }"""
+    status, message = page.evaluate(query, "SELECT if(range < 1000000, true, error('late')) AS a FROM range(1000001)")
+    assert (status, "late" in message) == (400, True)
+
+
 def test_a_large_result_is_truncated(page: Page) -> None:
     write(page, "SELECT range AS n FROM range(1000000)")
     page.click("button:text-is('Run')")

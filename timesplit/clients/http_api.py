@@ -37,6 +37,7 @@ CHUNK_BYTES: Final = 1 << 16
 PROXY_ATTEMPTS_MAX: Final = 30
 URL_QUERY_BYTES_MAX: Final = 32 << 10  # a node's own limit on the head of a request
 FRAMES_MEDIA_TYPE: Final = "application/vnd.timesplit.frames"
+FRAMES_ERROR_MARK: Final = b"\xff\xff\xff\xff"
 _PROXY_ADVICE: Final = {
     413: "Raise its limit on request bodies (client_max_body_size in nginx).",
     414: "Raise its limit on URLs (large_client_header_buffers in nginx).",
@@ -72,7 +73,11 @@ class BufferedResponse(NamedTuple):
 
 
 class StreamingResponse:
-    """A streaming HTTP response. `read` and `iter_chunks` raise NodeUnreachableError if it is cut short."""
+    """A streaming HTTP response.
+
+    `read` and `iter_chunks` raise ProblemError if the node reports an error in it, and NodeUnreachableError if it is
+    cut short.
+    """
 
     def __init__(self, response: HTTPResponse, url: SplitResult, timeout_s: float) -> None:
         """If the response is framed, wait for its real status and headers, and put them into `response`."""
@@ -121,6 +126,9 @@ class StreamingResponse:
         while (prefix := self._response.read(4)) == bytes(4):
             if time.monotonic() > deadline_s:
                 raise TimeoutError("timed out")
+        if prefix == FRAMES_ERROR_MARK:
+            problem = self._response.read()[4:]
+            raise ProblemError(cast("int", _parse_problem(problem).get("status", 500)), problem)
         frame = self._response.read(size_bytes := int.from_bytes(prefix))
         if 0 < len(prefix) < 4 or len(frame) < size_bytes:
             raise IncompleteRead(frame)

@@ -91,7 +91,8 @@ class SqlEndpoint:
             return problem_response(501, "NOT_IMPLEMENTED", "SQL is not available on this node.")
         form = negotiate_format(request, ResultFormat.JSON)
         text, parameters = await self._read_statement(request)
-        resources = ResponseResources(self._admission.admit_query(), self._metrics, self._settings.stall_deadline_s)
+        ticket = self._admission.admit_query()
+        resources = ResponseResources(ticket, self._metrics, self._settings.stall_deadline_s, reports_errors=True)
 
         async def respond() -> Response:
             found = await sql_service.query(text, parameters, requester)

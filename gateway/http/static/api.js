@@ -1,6 +1,6 @@
 // HTTP client for the console. Everything that the console shows comes from the public HTTP API.
 
-import { sendRequest } from "./transport.js";
+import { ApiError, sendRequest } from "./transport.js";
 
 const API = "/api/v1";
 const CALLS_MAX = 12;
@@ -10,19 +10,13 @@ const REQUEST_HEADERS = { Accept: "application/json", "X-Requested-With": "page"
 
 export class LoginRequiredError extends Error {}
 export class NetworkError extends Error {}
-/** An error response. `title` is the Kafka error name, if there is one, and `problem` is the complete response body. */
-export class ApiError extends Error {
-  constructor(problem, status) {
-    super(problem.detail || problem.message || problem.title);
-    Object.assign(this, { title: problem.title, status, problem });
-  }
-}
+export { ApiError };
 
 /** Nodes redirect during an upgrade. The console cannot follow, because another node is another origin. */
 const isRedirect = (response) => response.type === "opaqueredirect";
 
 export function throwNetworkError(error) {
-  throw error.name === "AbortError" ? error : new NetworkError("The node is not responding.");
+  throw error.name === "AbortError" || error instanceof ApiError ? error : new NetworkError("The node is not responding.");
 }
 
 /** Log an error that is a bug in the console, and not an error of the user or the node, as if it had not been caught. */

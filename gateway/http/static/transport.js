@@ -1,7 +1,16 @@
 // A `fetch` that stays within the limits of a proxy. body_parts.py, long_queries.py and response_frames.py define the formats.
 
 const PART_BYTES_MAX = 1 << 20, PART_BYTES_MIN = 64 << 10;
+const ERROR_MARK = 0xffffffff;
 let bodyBytesMax = Infinity;
+
+/** An error response. `title` is the Kafka error name, if there is one, and `problem` is the complete response body. */
+export class ApiError extends Error {
+  constructor(problem, status) {
+    super(problem.detail || problem.message || problem.title);
+    Object.assign(this, { title: problem.title, status, problem });
+  }
+}
 
 const isProxyError = (response) => response.status >= 400 && !response.headers.get("Content-Type")?.includes("json");
 
@@ -45,9 +54,9 @@ async function sendOnce(url, options) {
   return new Response(head.status === 204 ? null : frames.pipeThrough(new TransformStream()), head);
 }
 
-/** Return a stream that converts bytes into the contents of their frames, without the heartbeats. */
+/** Return a stream that converts bytes into the contents of their frames, without the heartbeats. An error frame fails it. */
 function splitFrames() {
-  let buffer = new Uint8Array(4), filled = 0, isLength = true;
+  let buffer = new Uint8Array(4), filled = 0, isLength = true, isError = false;
   return new TransformStream({
     transform(chunk, output) {
       for (let at = 0; at < chunk.length;) {
@@ -57,12 +66,20 @@ function splitFrames() {
         filled += piece.length;
         if (filled < buffer.length) return;
         const length = isLength ? new DataView(buffer.buffer).getUint32(0) : 0;
+        if (length === ERROR_MARK) {
+          [filled, isError] = [0, true];
+          continue;
+        }
+        if (isError && !isLength) {
+          const problem = JSON.parse(new TextDecoder().decode(buffer));
+          throw new ApiError(problem, problem.status);
+        }
         if (!isLength) output.enqueue(buffer);
         [buffer, filled, isLength] = [new Uint8Array(length || 4), 0, length === 0];
       }
     },
     flush() {
-      if (filled || !isLength) throw new Error("The response is incomplete.");
+      if (filled || !isLength || isError) throw new Error("The response is incomplete.");
     },
   });
 }

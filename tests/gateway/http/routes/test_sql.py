@@ -1,31 +1,43 @@
-"""SQL over HTTP: small results in one piece, and cancellation if the client disconnects before the first row."""
+"""SQL over HTTP: small results in one piece, errors after the first rows, and cancellation before them."""
 
 import asyncio
+import json
 from functools import partial
+from http.client import IncompleteRead
 from pathlib import Path
+from urllib.request import urlopen
 
+import adbc_driver_flightsql.dbapi as adbc
 import anyio
 import httpx
 import pyarrow as pa
 import pytest
+from click.testing import CliRunner
 from starlette.requests import Request
 
+import timesplit
 from gateway.authentication.request_auth import RequestIdentity
 from gateway.batched_result import BatchedResult
 from gateway.http.admission import Admission
 from gateway.http.app import build_app
+from gateway.http.listen_socket import listen
 from gateway.http.metrics import HttpMetrics
 from gateway.http.request_access import RequestAccess
+from gateway.http.result_formats import ResultFormat
 from gateway.http.routes.sql import SqlEndpoint
+from gateway.http.server import HttpServer
 from gateway.http.settings import HttpSettings
-from gateway.http.streaming_response import CLIENT_CLOSED_STATUS
+from gateway.http.streaming_response import CLIENT_CLOSED_STATUS, FULL_BATCH_ROWS
 from sharding.api.streams import ResultMetadata
+from store.errors import InvalidQueryError
 from tests.gateway.sql.test_service import REQUESTER, START_MS, run_query, run_sql_service
 from tests.support.asgi import Client
 from tests.support.fake_clock import FakeClock
 from tests.support.fake_node import FakeNode
+from tests.support.flight_listener import flight_listener
 from tests.support.polling import until_true
 from tests.support.time_node import time_node
+from timesplit.commands.query import command as query_command
 
 FOREVER = b"SELECT count(*) FROM range(1000000000) a, range(1000000) b"
 
@@ -139,3 +151,58 @@ async def test_a_small_result_with_a_large_body_keeps_its_query_slot_until_it_is
     assert response.json()["rows"] == [{"a" * 2_000: 7}] * 605
     assert set(running) == {1}
     assert (counted.queries_running, counted.responses_aborted) == (0, 0)
+
+
+class FailingSqlService:
+    """A fake SQL service whose results fail after a full batch."""
+
+    def __init__(self, error) -> None:
+        self.error = error
+
+    async def query(self, *_, **__):
+        batch = pa.record_batch({"a": [1] * FULL_BATCH_ROWS})
+
+        async def batches():
+            yield batch
+            raise self.error
+
+        meta = ResultMetadata(as_of="", watermark_ms=None, live_splits=0, historic_splits=0, served_by=1, plan={})
+        return BatchedResult(schema=batch.schema, batches=batches(), meta=meta)
+
+
+async def test_an_error_after_the_first_rows_reaches_every_client() -> None:
+    service, listening = FailingSqlService(InvalidQueryError("a late cause")), listen("127.0.0.1", 0)
+    address = f"127.0.0.1:{listening.getsockname()[1]}"
+
+    def read_problem(form):
+        with (
+            urlopen(f"http://{address}/api/v1/sql?q=x&format={form}") as response,
+            pytest.raises(IncompleteRead) as aborted,
+        ):
+            response.read()
+        return json.loads(aborted.value.partial.rpartition(b"\nERROR: ")[2])
+
+    def use_clients():
+        assert {read_problem(form)["detail"] for form in ResultFormat} == {"a late cause"}
+        with pytest.raises(InvalidQueryError, match="a late cause"):
+            timesplit.connect(f"http://{address}").sql("x")
+        found = CliRunner().invoke(query_command, ["x", "--json", "--http", address])
+        assert (found.exit_code, found.stdout) == (1, '{"a":1}\n' * FULL_BATCH_ROWS)
+        assert "a late cause" in f"{found.stderr}{found.exception}"
+        service.error = KeyError("secret")
+        problem = read_problem("csv")
+        assert (problem["status"], "secret" in problem["detail"]) == (500, False)
+
+    server = HttpServer(build_app(FakeNode(), is_ready=bool, render_metrics=bytes, now_ms=int, sql_service=service))
+    await server.start(listening)
+    try:
+        await asyncio.to_thread(use_clients)
+    finally:
+        await server.close()
+
+
+async def test_an_error_after_the_first_rows_is_the_status_of_a_flight(tmp_path, monkeypatch) -> None:
+    async with flight_listener(tmp_path) as flight:
+        monkeypatch.setattr(flight.sql, "query", FailingSqlService(InvalidQueryError("a late cause")).query)
+        with pytest.raises(adbc.Error, match="a late cause"):
+            await flight.rows("SELECT 1::BIGINT AS a")
