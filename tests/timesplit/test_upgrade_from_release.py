@@ -154,6 +154,7 @@ def test_the_two_releases_serve_each_others_calls_and_edges(tmp_path):
                 first.post_json("/subjects/first/versions", {"schema": '"int"'})
             use_remote_stream(first, second, name)
             use_spread_stream(first, second, f"{name}-spread")
+            use_fields(old, new, f"{name}-fields")
             use_coordinators(first, second, name)
             # The edge runs the release that the node with the topic does not.
             edge = NodeProcess(tmp_path / f"edge-{name}")
@@ -239,6 +240,24 @@ def use_spread_stream(first, second, topic):
     assert read_numbers(first, topic) == [0, *range(2, 12)]
     assert fetch(second, "GET", f"topics/{topic}/backup/hidden", partition=1, offset=0)["offsets"] == [0]
     assert fetch(second, "GET", f"topics/{topic}/backup/ticks", after=0)["ticks"]
+
+
+def use_fields(old, node, prefix):
+    """Query undeclared fields and `__latest`, in sealed and live records of either node and of both."""
+    changes = [(0, "a", 1), (1, "b", 2), (0, "c", 4), (1, "d", 8), (0, "a", 16.5), (1, "b", None)]
+    records = [
+        {"partition": partition, "key": key, "timestamp": START_MS - at, "value": price and {"geo": {"price": price}}}
+        for at, (partition, key, price) in enumerate(changes)
+    ]
+    for number, replicas in enumerate(([[1], [1]], [[2], [2]], [[1], [2]])):
+        create_stream(node, topic := f"{prefix}-{number}", replicas)
+        fetch(node, "POST", f"topics/{topic}/records", {"records": records[:3]})
+        fetch(node, "POST", f"topics/{topic}/splits/seal")
+        fetch(node, "POST", f"topics/{topic}/records", {"records": records[3:]})
+        for table, count, total in ((topic, 6, 31.5), (f"{topic}.__latest", 3, 28.5)):
+            text = f'SELECT count(*) AS count, sum(geo.price) AS total FROM "{table}"'
+            assert fetch(node, "GET", "sql", q=text)["rows"] == [{"count": count, "total": total}], table
+            assert call(old, "GET", "sql", q=text).status_code == httpx.codes.BAD_REQUEST
 
 
 def use_coordinators(first, second, name):
