@@ -13,13 +13,14 @@ _UNKNOWN_NAME: Final = re.compile(
     r'Binder Error: (?:Referenced (?P<kind>table|column)|.* does not have a column named) "(?P<name>[^"]*)"'
 )
 _UNKNOWN_IN_JOIN: Final = re.compile(r'Binder Error: Column "(?P<name>[^"]*)" does not exist on')
+_UNKNOWN_MEMBER: Final = re.compile(r"Binder Error: Cannot extract field '(?P<name>[^']*)' from expression")
 TIME_NAMES: Final = frozenset(("time", "timestamp", "ts"))
 TIME_HINT: Final = "The event time is in the column _ts."
 
 
 def find_unknown_name(message: str) -> str | None:
     """Return the lower-case name of the column or table that DuckDB could not find, or None for other errors."""
-    found = _UNKNOWN_NAME.match(message) or _UNKNOWN_IN_JOIN.match(message)
+    found = _UNKNOWN_NAME.match(message) or _UNKNOWN_IN_JOIN.match(message) or _UNKNOWN_MEMBER.match(message)
     return found and found["name"].lower()
 
 

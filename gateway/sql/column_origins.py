@@ -5,9 +5,11 @@ every valid statement. Sources whose columns are unknown here, such as table fun
 """
 
 from collections.abc import Container, Iterator, Mapping, Sequence
+from functools import cached_property
 from typing import Final, NamedTuple
 
 from .cte_scopes import fold_name, table_references
+from .parser import make_select
 from .pushdown.expressions import iter_expressions
 from .syntax_tree import Json, get_node, get_nodes, get_strings, get_text, walk
 from .tables import COLUMNS
@@ -40,6 +42,16 @@ class ColumnTracer:
         self._aliases: dict[int, dict[str, Json]] = {}
         self._origins: dict[tuple[int, str], tuple[Json, Origin | None]] = {}
         """Each entry keeps its source, so that the id is not reused."""
+
+    @cached_property
+    def outer(self) -> Mapping[int, Json]:
+        """The SELECT in whose expressions each subquery is, by the id of the subquery's node."""
+        return {
+            id(get_node(get_node(one, "subquery"), "node")): select
+            for select in self.selects
+            for one in list_all_expressions(select)
+            if one["class"] == "SUBQUERY"
+        }
 
     def get_query(self, source: Json) -> Json:
         """Return the query of a subquery or a CTE, or an empty node for any other source."""
@@ -149,6 +161,18 @@ def list_expressions(select: Json, clauses: Sequence[str] = CLAUSES) -> list[Jso
     return [*iter_expressions([select.get(name) for name in clauses], lambda _: False)]
 
 
+def list_all_expressions(select: Json) -> list[Json]:
+    """Return the expressions of a SELECT, including those in the conditions of its joins."""
+    return [*list_expressions(select), *iter_expressions([join.get("condition") for join in iter_joins(select)])]
+
+
+def list_lambda_parameters(expression: Json) -> set[str]:
+    """Return the folded names that an expression binds if it is a lambda. JSON's arrow parses as one too."""
+    if expression.get("class") != "LAMBDA" or expression.get("syntax_type") == "SINGLE_ARROW":
+        return set()
+    return {fold_name(name) for one in walk(expression["lhs"]) for name in get_strings(one, "column_names")}
+
+
 def has_star(item: Json) -> bool:
     return any(one["class"] == "STAR" for one in iter_expressions(item, lambda _: False))
 
@@ -159,6 +183,15 @@ def get_alias(source: Json) -> str:
 
 def make_reference(qualifier: str, name: str) -> Json:
     return {"class": "COLUMN_REF", "type": "COLUMN_REF", "column_names": [qualifier, name] if qualifier else [name]}
+
+
+def select_all(source: Json) -> Json:
+    (statement,) = get_nodes(make_select({"class": "STAR", "type": "STAR"}), "statements")
+    return get_node(statement, "node") | {"from_table": source}
+
+
+def make_subquery(query: Json) -> Json:
+    return {"type": "SUBQUERY", "subquery": {"node": query}}
 
 
 def _get_name(item: Json) -> str:

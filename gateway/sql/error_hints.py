@@ -5,6 +5,11 @@ from typing import Final
 
 _TIME: Final = r"TIMESTAMP(?: WITH TIME ZONE|_NS)?"
 _NUMBER: Final = r"(?:INTEGER_LITERAL|INTEGER|U?BIGINT|HUGEINT|DOUBLE|DECIMAL\(\d+,\d+\))"
+_TIME_AND_NUMBER: Final = (
+    r"Binder Error: Cannot (?:compare|mix) values of type"
+    r" (?:{time} and (?:type )?{number}|{number} and (?:type )?{time}) "
+    r"|Conversion Error: Unimplemented type for cast \({number} -> {time}\)"
+)
 _BLOB_HINT: Final = "_key and _value are BLOBs. To use one as text, write decode(_key), as in "
 _HINTS: Final = (
     (
@@ -16,11 +21,11 @@ _HINTS: Final = (
         _BLOB_HINT + "decode(_key) LIKE 'dev%'.",
     ),
     (
-        re.compile(
-            rf"Binder Error: Cannot (?:compare|mix) values of type"
-            rf" (?:{_TIME} and (?:type )?{_NUMBER}|{_NUMBER} and (?:type )?{_TIME}) "
-            rf"|Conversion Error: Unimplemented type for cast \({_NUMBER} -> {_TIME}\)"
-        ),
+        re.compile(_TIME_AND_NUMBER.format(time="TIMESTAMP_NS", number=_NUMBER)),
+        "To compare a timestamp(ns) column t with epoch nanoseconds, write epoch_ns(t) > 1792800000000000000.",
+    ),
+    (
+        re.compile(_TIME_AND_NUMBER.format(time=_TIME, number=_NUMBER)),
         "To compare a timestamp with epoch milliseconds, write epoch_ms(_ts) > 1792800000000.",
     ),
     (

@@ -12,12 +12,12 @@ from typing import Final
 
 from store.model.schema import AttributeType
 
-from .column_origins import CLAUSES, ColumnTracer, iter_joins, list_expressions
+from .column_origins import ColumnTracer, list_all_expressions, list_expressions, list_lambda_parameters
 from .constant_times import get_arguments, get_cast_type
 from .cte_scopes import fold_name
 from .pushdown.expressions import get_string, iter_expressions, make_call, make_cast
 from .pushdown.measures import BY_TIME_FUNCTIONS
-from .syntax_tree import Json, get_node, get_nodes, get_strings, get_text, walk
+from .syntax_tree import Json, get_node, get_nodes, get_strings, get_text
 from .time_macros import TO_NANOSECONDS
 
 _PICKING: Final = frozenset({
@@ -65,20 +65,13 @@ class _Converter:
         self._parameters = parameters
         self._units: dict[int, tuple[Json, _Unit | None]] = {}
         """The unit of each expression by its id. The expression is kept, so that the id is not reused."""
-        self._outer = {
-            id(get_node(get_node(one, "subquery"), "node")): select
-            for select in tracer.selects
-            for one in list_expressions(select)
-            if one["class"] == "SUBQUERY"
-        }
 
     def rewrite(self) -> bool:
         changes: list[tuple[Json, str]] = []
         for select in self._tracer.selects:
             self._note_group_aliases(select)
             self._note_lambda_parameters(select)
-            conditions = iter_expressions([join.get("condition") for join in iter_joins(select)])
-            for one in (*list_expressions(select, CLAUSES), *conditions):
+            for one in list_all_expressions(select):
                 changes += self._list_changes(select, one)
         for expression, conversion in changes:
             inner = {**expression}
@@ -96,8 +89,7 @@ class _Converter:
     def _note_lambda_parameters(self, select: Json) -> None:
         """Note that the parameters of lambdas are not times, even if a column has the same name."""
         for function in list_expressions(select):
-            if function["class"] == "LAMBDA" and function.get("syntax_type") != "SINGLE_ARROW":
-                names = {fold_name(name) for one in walk(function["lhs"]) for name in get_strings(one, "column_names")}
+            if names := list_lambda_parameters(function):
                 for one in iter_expressions(function):
                     if not names.isdisjoint(map(fold_name, get_strings(one, "column_names")[:1])):
                         self._units[id(one)] = one, None
@@ -156,8 +148,8 @@ class _Converter:
     def _find_column_unit(self, select: Json, column: Json) -> _Unit | None:
         tracer = self._tracer
         origin = tracer.trace(select, column)
-        while origin is None and len(get_strings(column, "column_names")) > 1 and id(select) in self._outer:
-            origin = tracer.trace(select := self._outer[id(select)], column)
+        while origin is None and len(get_strings(column, "column_names")) > 1 and id(select) in tracer.outer:
+            origin = tracer.trace(select := tracer.outer[id(select)], column)
         if origin is None:
             return self._find_unit(select, tracer.find_aliased(select, column) or {})
         if origin.items:

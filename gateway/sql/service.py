@@ -22,7 +22,7 @@ from sharding.access.interfaces import Operation, Requester, ResourceType
 from sharding.api.consistency import Finality
 from sharding.api.node import NodeApi
 from sharding.api.streams import ResultMetadata, StreamSnapshot
-from sharding.api.topics import Topic, TopicsApi
+from sharding.api.topics import Topic
 from store.errors import InvalidQueryError
 from store.inspection.topic_warnings import TopicWarning
 from store.model.events import ALL_TIME, TimeRange
@@ -46,6 +46,7 @@ from .fields.scopes import StatementNames, find_names
 from .fields.source import MisfitError
 from .information_schema import build_listing, list_readable_topics
 from .json_arguments import decode_json_arguments
+from .json_subscripts import check_subscripts
 from .latest_tables import open_latest_tables
 from .match_recognize_parser import MatchClause, extract_match_clauses
 from .match_recognize_table import MatchTable, PlannedMatch, plan_match
@@ -172,21 +173,19 @@ class SqlService:
                 executor.use_snapshots([*snapshots.values()])
                 statement, _ = await fields.resolve(snapshots, merged, inputs, executor)
                 extended = fields.extend_topics()
-            if parameters is not None:
-                read = [*map(self._node.topics.get, topics), *extended.values()]
-                parameters = _keep_nanoseconds(parameters, [one.schema for one in read])
-            tables = {
-                name: matches[name].schema.empty_table()
-                if name in matches
-                else table_schema(extended[name]).empty_table()
-                if name in extended
-                else _make_empty_table(one, self._node.topics)
-                for name, one in statement.tables.items()
-            }
-            schemas = {
-                name: (extended.get(name) or self._node.topics.get(one)).schema
+            read = {
+                name: extended.get(name) or self._node.topics.get(one)
                 for name, one in statement.tables.items()
                 if one not in LISTINGS and name not in matches
+            }
+            schemas = {name: one.schema for name, one in read.items()}
+            if parameters is not None:
+                matched = [self._node.topics.get(one.topic).schema for one in matches.values()]
+                parameters = _keep_nanoseconds(parameters, [*schemas.values(), *matched])
+            tables = {name: build_listing(one, {}) for name, one in statement.tables.items() if one in LISTINGS}
+            tables |= {name: one.schema.empty_table() for name, one in matches.items()}
+            tables |= {
+                name: (view_schema() if one.is_view else table_schema(one)).empty_table() for name, one in read.items()
             }
             rewrite = partial(rewrite_times, statement.tree, schemas, known.parameters, parser=self._parser)
             await executor.run(
@@ -355,8 +354,18 @@ class SqlService:
             parameters, [one.schema for one in (*scans.values(), *map(self._node.topics.get, topics))]
         )
         bound = _BoundStatement(statement, parameters, scans, tables, listings, inputs, may_push_down)
+        declared = {
+            name: (one, by_topic[one].scan_plan.schema) for name, one in statement.tables.items() if name in scans
+        }
+
+        def start(connection: SqlConnection) -> _StartedQuery:
+            warnings.extend(
+                check_subscripts(statement.tree, {name: one.schema for name, one in scans.items()}, declared)
+            )
+            return _start_query(bound, connection, self._parser, executor)
+
         with nullcontext() if fields is None else fields.explain_errors():
-            started = await executor.run(lambda connection: _start_query(bound, connection, self._parser, executor))
+            started = await executor.run(start)
         if fields is not None:
             warnings += await executor.run(lambda _: fields.finish_start(is_complete=started.first.is_last))
         meta = _merge_metadata(self._node, [*by_topic.values()], started.pushed_count + len(latest), warnings)
@@ -599,14 +608,6 @@ def _deduplicate_columns(schema: pa.Schema) -> pa.Schema:
     import pyarrow as pa
 
     return pa.schema([one.with_name(name) for one, name in zip(schema, deduplicate_names(schema.names), strict=True)])
-
-
-def _make_empty_table(name: str, topics: TopicsApi) -> pa.Table:
-    """Return an empty table with the schema of a topic, a view or an `information_schema` table."""
-    if name in LISTINGS:
-        return build_listing(name, {})
-    topic = topics.get(name)
-    return (view_schema() if topic.is_view else table_schema(topic)).empty_table()
 
 
 class ResultStream(AsyncGenerator["pa.RecordBatch", None]):

@@ -7,8 +7,11 @@
 from __future__ import annotations
 
 import asyncio
+import json
+import re
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from decimal import Decimal
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
 
 import numpy as np
@@ -19,7 +22,6 @@ from sharding.errors import SchemaUnavailableError
 from sharding.topics.configs import reads_header_ids, reads_lines, skipped_schemas
 from store.decoding.attributes import AttributeDecoder, DecodedAttributes
 from store.decoding.outlines import Outline, Writer
-from store.decoding.python_json_fields import INT64_MAX, INT64_MIN
 from store.decoding.registry_framing import all_null_mask
 from store.decoding.schema_cache import SchemaId
 from store.errors import RegistryAwayError
@@ -45,6 +47,8 @@ DENIED_SCHEMAS_MAX: Final = 100
 EXAMINED_RECORDS_MAX: Final = 50
 WRITERS_MAX: Final = 200
 _NUMBERS: Final = (AttributeType.LONG, AttributeType.DOUBLE)
+_EXACT_MAX: Final = 2**53
+_INTEGER: Final = re.compile(r"-?[0-9]+")
 _NON_FINITE: Final = frozenset(('"NaN"', '"Infinity"', '"-Infinity"'))
 
 Fault = Literal["unreadable", "multiline", "mistyped"]
@@ -72,6 +76,7 @@ class Misfit(NamedTuple):
     record: SampledRecord
     value: object
     wider: Field | None
+    is_rounded: bool = False
 
 
 class RecordDecoder:
@@ -138,11 +143,11 @@ class RecordDecoder:
         """
         import pyarrow as pa
 
+        yield from self._iter_rounded(batch, fields, decoded)
         for name, is_mistyped in decoded.is_mistyped.items():
             field, misfits = fields[name], batch.filter(pa.array(is_mistyped))
             if len(misfits) and field.kind in _NUMBERS:
-                texts = to_arrow_array(self.decode(misfits, {name: _to_json(field)}).columns[name]).to_pylist()
-                misfits = misfits.filter(pa.array([one not in _NON_FINITE for one in texts]))
+                misfits = misfits.filter(pa.array([one not in _NON_FINITE for one in self._read_json(misfits, field)]))
             if not len(misfits):
                 continue
             sample = self.make_sample([*self.iter_records(misfits, [0])])
@@ -153,10 +158,27 @@ class RecordDecoder:
                     continue
             else:
                 types = _list_wider(field, is_point=is_point)
-                if is_beyond_long(value):
-                    types = [one for one in types if one.kind is not AttributeType.DOUBLE]
                 wider = next((one for one in types if not self._count_misfits(misfits, one)), None)
             yield Misfit(name, sample.records[0], value, wider)
+
+    def _iter_rounded(
+        self, batch: pa.RecordBatch, fields: Mapping[str, Field], decoded: DecodedAttributes
+    ) -> Iterator[Misfit]:
+        """Yield an integer for each double that rounds one. Those of line protocol are counters, and may be rounded."""
+        for name, field in () if self.reads_lines else fields.items():
+            if field.kind is not AttributeType.DOUBLE or field.is_logical:
+                continue
+            numbers = to_arrow_array(decoded.columns[name]).to_numpy(zero_copy_only=False)
+            if not len(rows := np.flatnonzero(np.abs(numbers) >= _EXACT_MAX)):
+                continue
+            for row, text in zip(rows.tolist(), self._read_json(batch.take(rows), field), strict=True):
+                if _is_rounded(text):
+                    wider = replace(field, kind=AttributeType.STRING, is_lenient=True)
+                    yield Misfit(name, next(self.iter_records(batch, [row])), json.loads(text), wider, is_rounded=True)
+                    break
+
+    def _read_json(self, batch: pa.RecordBatch, field: Field) -> list[Any]:
+        return to_arrow_array(self.decode(batch, {"field": _to_json(field)}).columns["field"]).to_pylist()
 
     def count_faults(self, batch: pa.RecordBatch, decoded: DecodedAttributes, counts: FaultCounts) -> None:
         """Add the values of a batch that were not read, or only in part, to the `counts` of its scan."""
@@ -237,9 +259,11 @@ def add_attributes(schema: Schema | None, fields: Mapping[str, Field]) -> Schema
     return replace(schema, attributes={**schema.attributes, **types}, fields={**schema.fields, **fields})
 
 
-def is_beyond_long(value: object) -> bool:
-    """Return whether a value is an integer that only text holds exactly, such as an unsigned 64-bit id."""
-    return isinstance(value, int) and not INT64_MIN <= value <= INT64_MAX
+def _is_rounded(text: str | None) -> bool:
+    """Return whether JSON text is an integer that is neither a double nor the shortest digits of one."""
+    if text is None or _INTEGER.fullmatch(digits := text.strip('"')) is None:
+        return False
+    return Decimal(digits) not in {Decimal(number := float(digits)), Decimal(repr(number))}
 
 
 def _to_json(field: Field) -> Field:

@@ -23,6 +23,11 @@ from .search import FieldSearch
 
 SIMILAR_MAX: Final = 5
 LISTED_MAX: Final = 20
+_CASTS: Final = {
+    AttributeType.BOOLEAN: ("booleans", "BOOLEAN"),
+    AttributeType.DOUBLE: ("numbers", "DOUBLE"),
+    AttributeType.LONG: ("numbers", "DOUBLE"),
+}
 
 
 def make_command(decoder: RecordDecoder, fields: Mapping[str, Field]) -> str | None:
@@ -90,28 +95,24 @@ def describe_misfit(decoder: RecordDecoder, field: Field, misfit: Misfit) -> str
     return f"{message} {advice}{'.' if command is None else f': {command}'}"
 
 
-def describe_subscript(name: str) -> str:
-    return (
-        f"The field {name} is JSON text, so a subscript, IN or len() would apply to its characters. For a member, write"
-        f" {name}.member, and for an element {quote_name(f'{name}[0]')}. For a list, write"
-        f" {quote_name(name)}::JSON::VARCHAR[]."
-    )
-
-
 def warn_mixed(search: FieldSearch, name: str) -> TopicWarning:
-    column, field = search.found[name]
+    (column, field), mixed = search.found[name], search.mixed[name]
     kind = "JSON text" if field.kind is AttributeType.JSON else "text"
-    cause = to_printable(search.mixed[name])
-    message = (
-        f"The field {column} of topic {search.decoder.topic.name!r} is read as {kind}, because {cause}. To compute with"
-        f" its numbers, write TRY_CAST({quote_name(column)} AS DOUBLE)."
-    )
+    cause = to_printable(mixed.cause)
+    message = f"The field {column} of topic {search.decoder.topic.name!r} is read as {kind}, because {cause}."
+    for held, (values, sql_type) in _CASTS.items():
+        if held in mixed.kinds:
+            message += f" To compute with its {values}, write TRY_CAST({quote_name(column)} AS {sql_type})."
+            break
     return _make_warning(search.decoder, "mistyped", [column], FaultCount(cause=cause), message)
 
 
 def warn_shadowed(search: FieldSearch, name: str, table: str) -> TopicWarning:
-    cause = f"{name} refers to a column or alias outside the records of topic {search.decoder.topic.name!r}"
-    message = f"The name {cause}, although they have such a field. For the field, write {quote_name(table)}.{name}."
+    cause = f"{name} refers to an alias or an outer column, and not to the field of topic {search.decoder.topic.name!r}"
+    message = (
+        f"The name {cause}. Once the field is declared, it will refer to that. For the field, write"
+        f" {quote_name(table)}.{name}. Otherwise, rename the alias or qualify the column."
+    )
     return _make_warning(search.decoder, "missing", [name], FaultCount(cause=cause), message)
 
 

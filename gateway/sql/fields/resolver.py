@@ -3,7 +3,6 @@
 from collections.abc import Callable, Generator, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
-from functools import partial
 from typing import Final
 
 from sharding.api.consistency import Finality
@@ -15,7 +14,7 @@ from store.errors import InvalidQueryError
 from store.inspection.evolution_warnings import find_evolution_warnings
 from store.inspection.topic_warnings import TopicWarning
 from store.model.events import ALL_TIME, TimeRange
-from store.model.fields import AttributeType, Field
+from store.model.fields import Field
 from store.query.planner import ScanPlan
 
 from ...history.snapshots import release_snapshots, take_snapshots
@@ -26,7 +25,7 @@ from ..execution import StatementExecutor
 from ..statement import Statement
 from ..time_pruning import find_time_ranges
 from .decoder import RecordDecoder, add_attributes
-from .messages import describe_subscript, describe_unknown, iter_fault_warnings, warn_mixed, warn_shadowed, warn_slow
+from .messages import describe_unknown, iter_fault_warnings, warn_mixed, warn_shadowed, warn_slow
 from .rewriting import NamedField, RewrittenStatement, add_fields, find_providers
 from .scopes import USER, Candidate, Need, Reference, StatementNames
 from .search import SEARCHED, FieldSearch
@@ -95,8 +94,8 @@ class FieldResolver:
     def finish_start(self, *, is_complete: bool) -> list[TopicWarning]:
         """Return the warnings of a statement that has started, or with `is_complete` has read all rows. Blocks.
 
-        Before a longer result is sent, more records are checked, because a later failure cannot restart the statement
-        and reaches an HTTP client without its message. Raises: MisfitError.
+        Before a longer result is sent, more records are checked, because the statement cannot restart with a wider
+        type once it has sent rows. Raises: MisfitError.
         """
         for topic, source in () if is_complete else self._sources:
             if not self._searches[topic].is_verified:
@@ -151,12 +150,6 @@ class FieldResolver:
         for topic, search in self._searches.items():
             if names := self._list_used_names(topic):
                 search.verify(snapshots[topic].scan_plan, spans[topic], names, is_exhaustive=self._is_exhaustive)
-        for one in self._names.references:
-            for _, (name, field) in (
-                self._find_providers(one) if one.is_subscripted and one.need is Need.REQUIRED else ()
-            ):
-                if field.kind is AttributeType.JSON:
-                    raise InvalidQueryError(describe_subscript(name))
 
     def _look_up(self, table: str, name: str) -> NamedField | None:
         search = self._searches.get(self._statement.tables[table])
@@ -204,9 +197,7 @@ class FieldResolver:
 
     def _iter_name_warnings(self) -> Iterator[TopicWarning]:
         for topic, search in self._searches.items():
-            yield from map(
-                partial(warn_mixed, search), [one for one in self._list_used_names(topic) if one in search.mixed]
-            )
+            yield from (warn_mixed(search, one) for one in self._list_used_names(topic) if one in search.mixed)
         shadowed = {
             (self._statement.tables[table], candidate.name): candidate.item.alias
             for one in self._names.references

@@ -13,9 +13,10 @@ from typing import Final, NamedTuple, cast
 from store.errors import InvalidQueryError
 from store.model.schema import Schema
 
+from ..column_origins import list_lambda_parameters
 from ..cte_scopes import fold_name
 from ..pushdown.expressions import is_aggregate, iter_expressions
-from ..syntax_tree import Json, get_node, get_nodes, get_strings, get_text, walk
+from ..syntax_tree import Json, get_node, get_nodes, get_strings, get_text
 from ..tables import COLUMNS, deduplicate_names
 
 SOURCES_MAX: Final = 512
@@ -29,8 +30,6 @@ _SESSION_FUNCTIONS: Final = frozenset(
 )
 _TIME_FUNCTIONS: Final = frozenset(("current_date", "current_time", "current_timestamp", "localtime", "localtimestamp"))
 """Without quotes, these keep their standard meaning, so that a producer cannot change a time filter."""
-_LIST_FUNCTIONS: Final = frozenset(("array_extract", "array_slice", "contains", "len", "length"))
-"""Functions that accept text too. `x IN tags` parses as `contains(tags, x)`."""
 _RESERVED: Final = frozenset(("_late", "_row", "_unsettled"))
 _SCHEMAS: Final = frozenset(("main", "memory", "pg_catalog", "system", "temp"))
 _JSON_COLUMNS: Final = ("atom", "fullkey", "id", "json", "key", "parent", "path", "root", "rowid", "type", "value")
@@ -82,7 +81,7 @@ class Need(Enum):
     OPTIONAL = auto()
     """A function or a whole row, or the field."""
     SHADOWED = auto()
-    """A column of an outer query in both cases."""
+    """An alias or a column of an outer query in both cases."""
 
 
 class Candidate(NamedTuple):
@@ -99,7 +98,6 @@ class Reference(NamedTuple):
     node: Json
     levels: Sequence[Sequence[Candidate]]
     need: Need
-    is_subscripted: bool = False
 
 
 class Star(NamedTuple):
@@ -122,21 +120,27 @@ class StatementNames:
     dotted: set[str] = field(default_factory=set[str])
 
 
+class _Alias(NamedTuple):
+    position: int
+    has_aggregate: bool
+    is_extraction: bool
+
+
 @dataclass(frozen=True, slots=True)
 class _Scope:
-    """The names at one place of a SELECT. `aliases` has each one's position and whether it has an aggregate."""
+    """The names at one place of a SELECT."""
 
     items: Sequence[FromItem]
     outer: "_Scope | None"
     ctes: Mapping[str, Relation]
-    aliases: Mapping[str, tuple[int, bool]] = field(default_factory=dict[str, tuple[int, bool]])
+    aliases: Mapping[str, _Alias] = field(default_factory=dict[str, _Alias])
     visible_count: int = 0
     sees_aggregates: bool = True
 
     def has_alias(self, name: str) -> bool:
-        if (found := self.aliases.get(name)) is None or found[0] >= self.visible_count:
+        if (found := self.aliases.get(name)) is None or found.position >= self.visible_count:
             return False
-        return self.sees_aggregates or not found[1]
+        return self.sees_aggregates or not found.has_aggregate
 
 
 class _TooManySourcesError(Exception): ...
@@ -152,6 +156,9 @@ def find_names(tree: Json, schemas: Mapping[str, Schema | None], others: Mapping
         binder.bind_query(get_node(get_nodes(tree, "statements")[0], "node"), None, {})
     except (RecursionError, _TooManySourcesError):
         return StatementNames(dotted=binder.names.dotted)
+    # A sample would slow down a statement that reads only attributes.
+    if binder.names.references or binder.reads_values:
+        binder.names.references += [*binder.aliased.values()][:NAMES_MAX]
     return binder.names
 
 
@@ -172,6 +179,9 @@ def set_path(node: Json, path: Sequence[str]) -> None:
 class _Binder:
     def __init__(self, schemas: Mapping[str, Schema | None], others: Mapping[str, Sequence[str]]) -> None:
         self.names = StatementNames()
+        self.aliased: dict[tuple[int, str], Reference] = {}
+        """The aliases in WHERE that an attribute of the same name would win over, by their SELECT and name."""
+        self.reads_values = False
         self._schemas = schemas
         self._others = others
         self._source_count = 0
@@ -199,23 +209,33 @@ class _Binder:
 
     def _bind_select(self, node: Json, outer: _Scope | None, ctes: Mapping[str, Relation]) -> Relation:
         items = self._bind_from(get_node(node, "from_table"), _Scope((), outer, ctes))
-        selected, aliases = get_nodes(node, "select_list"), dict[str, tuple[int, bool]]()
+        selected, aliases = get_nodes(node, "select_list"), dict[str, _Alias]()
         result = Relation(node, is_join=len(items) > 1)
         origins: list[FromItem] = []
         for position, one in enumerate(selected):
             self._bind_expressions(one, _Scope(items, outer, ctes, aliases, position), is_result=True)
             if alias := fold_name(get_text(one, "alias")):
-                aliases.setdefault(alias, (position, any(map(is_aggregate, iter_expressions(one)))))
+                has_aggregate = any(map(is_aggregate, iter_expressions(one)))
+                aliases.setdefault(alias, _Alias(position, has_aggregate, _is_extraction(one)))
             origins += _add_result_columns(result, one, items)
         for clause, sees_aggregates in _CLAUSES.items():
             if clause in node:
                 self._bind_expressions(
                     node[clause], _Scope(items, outer, ctes, aliases, len(selected), sees_aggregates)
                 )
+        self._note_aliases(node, _Scope(items, outer, ctes, aliases, len(selected), sees_aggregates=False))
         if origins and not _merges_rows(node):
             result.origins = [*{id(one): one for one in origins}.values()]
             result.tables = frozenset[str]().union(*(one.relation.tables for one in result.origins))
         return result
+
+    def _note_aliases(self, select: Json, scope: _Scope) -> None:
+        for one in iter_expressions(select.get("where_clause")) if scope.aliases else ():
+            name = ".".join(get_strings(one, "column_names"))
+            if scope.has_alias(fold_name(name)) and not scope.aliases[fold_name(name)].is_extraction:
+                candidates = _list_candidates(scope.items, name)
+                if candidates and not self._bind_column(one, (), [name], scope.items):
+                    self.aliased[id(select), name] = Reference(one, [candidates], Need.SHADOWED)
 
     def _bind_from(self, node: Json, left: _Scope) -> list[FromItem]:
         """Return the items of a FROM clause. `left` has those before it, which a lateral subquery can use."""
@@ -287,11 +307,9 @@ class _Binder:
             if kind in {"COLUMN_REF", "FUNCTION"} and (path := get_path(node)) and fold_name(path[0]) not in parameters:
                 # A subquery that returns or aggregates nothing but a column of the outer query is a mistake.
                 is_own = is_result and (node is root or is_aggregate(parent))
-                self._bind_name(node, scope, is_own=is_own, is_subscripted=_is_used_as_list(node, parent))
-            elif kind == "LAMBDA" and node.get("syntax_type") != "SINGLE_ARROW":
-                parameters |= {
-                    fold_name(name) for one in walk(node["lhs"]) for name in get_strings(one, "column_names")
-                }
+                self._bind_name(node, scope, is_own=is_own)
+            elif kind == "LAMBDA":
+                parameters |= list_lambda_parameters(node)
             elif kind in {"STAR", "POSITIONAL_REFERENCE"}:
                 self._add_star(node, scope, is_order=not parent and not is_result)
             if kind == "FUNCTION" and is_aggregate(node):
@@ -308,9 +326,10 @@ class _Binder:
         elif not (is_order and node.get("columns")):  # ORDER BY ALL refers to the result.
             self.names.stars.append(Star(node, _list_star_items(node, scope.items), len(scope.items) > 1))
 
-    def _bind_name(self, node: Json, scope: _Scope, *, is_own: bool = False, is_subscripted: bool = False) -> None:
+    def _bind_name(self, node: Json, scope: _Scope, *, is_own: bool = False) -> None:
         path = get_path(node)
         first, whole = fold_name(path[0]), ".".join(path)
+        self.reads_values |= fold_name(path[-1]) == "_value"
         if first in _RESERVED or _is_qualified_by_schema(node, path, scope):
             return
         levels: list[list[Candidate]] = []
@@ -342,7 +361,7 @@ class _Binder:
             if first in _TIME_FUNCTIONS and node.get("query_location_length") != len(f'"{first}"'):
                 return
             need = Need.OPTIONAL if need is Need.REQUIRED else need
-        self._add_reference(Reference(node, [one for one in levels if one], need, is_subscripted))
+        self._add_reference(Reference(node, [one for one in levels if one], need))
 
     def _bind_column(
         self, node: Json, qualifier: Sequence[str], path: Sequence[str], items: Sequence[FromItem]
@@ -436,8 +455,8 @@ def _merges_rows(select: Json) -> bool:
     return is_distinct or "group_sets" in select or select.get("aggregate_handling") == "FORCE_AGGREGATES"
 
 
-def _is_used_as_list(node: Json, parent: Json) -> bool:
-    if parent.get("type") in {"ARRAY_EXTRACT", "ARRAY_SLICE"}:
-        return get_nodes(parent, "children")[0] is node
-    is_list_function = get_text(parent, "function_name").lower() in _LIST_FUNCTIONS
-    return is_list_function and any(one.get("expression") is node for one in get_nodes(parent, "arguments")[:1])
+def _is_extraction(expression: Json) -> bool:
+    """Return whether an expression only reads a JSON field, as `(_value->>'price')::DOUBLE` does."""
+    while expression.get("class") == "CAST":
+        expression = get_node(expression, "child")
+    return expression.get("function_name") == "->>"

@@ -9,7 +9,7 @@ for the remaining names. It then checks the types, because a sample proves nothi
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 from itertools import pairwise
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -18,6 +18,7 @@ import numpy as np
 
 from store.decoding.connect_types import ENVELOPE_PAYLOAD, find_envelope_type
 from store.decoding.stated_types import NUMBERS
+from store.inspection.causes import infer_field
 from store.inspection.documents import as_number, as_object, is_declarable, show_value
 from store.inspection.field_binder import bind_field
 from store.inspection.field_inference import guess_field
@@ -32,7 +33,7 @@ from store.query.planner import PlanCounts, ScanPlan, data_span, intersect
 from store.runs.predicate_pushdown import EVENT_KEY_COLUMNS
 
 from ..cte_scopes import fold_name
-from .decoder import PAYLOAD, FaultCounts, Misfit, RecordDecoder, is_beyond_long
+from .decoder import PAYLOAD, FaultCounts, Misfit, RecordDecoder
 from .rewriting import NamedField
 
 if TYPE_CHECKING:
@@ -45,6 +46,21 @@ class Limit(NamedTuple):
 
     def is_reached(self, event_count: int, size_bytes: int) -> bool:
         return event_count == self.event_count or size_bytes >= self.size_bytes
+
+    def cut(self, batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
+        """Yield batches until they have reached the size."""
+        size_bytes = 0
+        for batch in batches:
+            yield batch
+            if (size_bytes := size_bytes + batch.nbytes) >= self.size_bytes:
+                return
+
+
+class Mixed(NamedTuple):
+    """Why a field is text, and the types of values that it is known to have."""
+
+    cause: str
+    kinds: Collection[AttributeType]
 
 
 NEWEST: Final = Limit(200, 2 << 20)
@@ -75,7 +91,7 @@ class FieldSearch:
         }
         self.found: Final[dict[str, NamedField]] = {}
         self.seen: Final[dict[str, None]] = {}
-        self.mixed: Final[dict[str, str]] = {}
+        self.mixed: Final[dict[str, Mixed]] = {}
         self.searched_count = 0
         self.is_exhausted = True
         self.is_verified = False
@@ -137,6 +153,7 @@ class FieldSearch:
         They are also bound to the writer schemas, as attributes are when they are declared.
         """
         self._bind(names)
+        widened = set[str]()
         faults: FaultCounts = {}
         limit, count, size_bytes = UNLIMITED if is_exhaustive else VERIFIED, 0, 0
         for batch in _read(scan, span, limit):
@@ -147,21 +164,26 @@ class FieldSearch:
                 self._bind(names)
                 decoded = self.decoder.decode(batch, fields := self._get_fields(names))
             misfits = {one.name: one for one in self.decoder.iter_misfits(batch, fields, decoded)}
+            widened |= {name for name, one in misfits.items() if one.wider is not None}
             for one in misfits.values():
                 self._widen(one)
             accepted = {name: mask for name, mask in decoded.is_mistyped.items() if name not in misfits}
             self.decoder.count_faults(batch, decoded._replace(is_mistyped=accepted), faults)
         self.is_verified = not limit.is_reached(count, size_bytes)
+        # An integer that fitted a long may not fit a double.
+        if doubles := [name for name, one in self._get_fields(widened).items() if one.kind is AttributeType.DOUBLE]:
+            self.verify(scan, span, doubles, is_exhaustive=is_exhaustive)
 
     def _widen(self, misfit: Misfit) -> None:
         """Take the wider type. A value that no type reads fails the statement only if that reads the record."""
         if (wider := misfit.wider) is not None:
+            kinds = {self.found[misfit.name].field.kind, infer_field(wider.path, misfit.value).kind}
             self.found[misfit.name] = self.found[misfit.name]._replace(field=wider)
             self.mixed.pop(misfit.name, None)
             if wider.kind.is_text:
                 place = f"offset {misfit.record.record.offset} of partition {misfit.record.partition}"
-                reason = _TOO_LARGE if is_beyond_long(misfit.value) else _DIFFERENT
-                self.mixed[misfit.name] = f"{reason} {show_value(misfit.value)} at {place}"
+                reason = _TOO_LARGE if misfit.is_rounded else _DIFFERENT
+                self.mixed[misfit.name] = Mixed(f"{reason} {show_value(misfit.value)} at {place}", kinds)
 
     def _get_fields(self, names: Collection[str]) -> dict[str, Field]:
         return {name: self.found[name].field for name in names}
@@ -189,13 +211,8 @@ class FieldSearch:
                 if (leaf is None or leaf.stated is None) and _reads_text_as_numbers(field, values):
                     field = Field(AttributeType.STRING, path)
                 if field.kind.is_text and len(examples := {_classify(one): one for one in values}) > 1:
-                    self.mixed[name] = f"{_DIFFERENT} {' and '.join(map(show_value, examples.values()))}"
-                # Unsigned fields of line protocol are counters, which may be rounded.
-                may_round = self.decoder.reads_lines or any(isinstance(one, float) for one in values)
-                large = next(filter(is_beyond_long, values), None)
-                if field.kind is AttributeType.DOUBLE and large is not None and not may_round:
-                    field = replace(field, kind=AttributeType.STRING, is_lenient=True)
-                    self.mixed[name] = f"{_TOO_LARGE} {show_value(large)}"
+                    cause = f"{_DIFFERENT} {' and '.join(map(show_value, examples.values()))}"
+                    self.mixed[name] = Mixed(cause, {infer_field(path, one).kind for one in examples.values()})
                 self.found[name] = NamedField(_respell(name, path), field)
                 break
             else:
@@ -216,11 +233,7 @@ def _read(
     scan: ScanPlan, span: TimeRange, limit: Limit, order: Order = Order.TIME_DESCENDING
 ) -> Iterator[pa.RecordBatch]:
     query = EventsQuery(span=span, columns=[*EVENT_KEY_COLUMNS, *PAYLOAD], order=order, limit_count=limit.event_count)
-    size_bytes = 0
-    for batch in EventsStream(replace(scan, counts=PlanCounts()), query):
-        yield batch
-        if (size_bytes := size_bytes + batch.nbytes) >= limit.size_bytes:
-            return
+    return limit.cut(EventsStream(replace(scan, counts=PlanCounts()), query))
 
 
 def _list_sampled_parts(scan: ScanPlan, span: TimeRange) -> Iterator[tuple[TimeRange, Limit, Order]]:

@@ -9,6 +9,7 @@ Other nodes get only queries for `_value` and `_headers`.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
@@ -69,12 +70,8 @@ class FieldSource(RemoteSource):
 
     def check_types(self, limit: Limit) -> None:
         """Decode the oldest events up to a limit. Raises: MisfitError."""
-        size_bytes = 0
-        for batch in self.read_events(
-            EventsQuery(span=self._span, columns=[*self.fields], limit_count=limit.event_count)
-        ):
-            if (size_bytes := size_bytes + batch.nbytes) >= limit.size_bytes:
-                return
+        query = EventsQuery(span=self._span, columns=[*self.fields], limit_count=limit.event_count)
+        deque(limit.cut(self.read_events(query)), maxlen=0)
 
     def aggregate(self, query: AggregateQuery, group_bytes_max: int | None) -> pa.Table:
         del query, group_bytes_max

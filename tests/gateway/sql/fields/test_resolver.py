@@ -91,6 +91,7 @@ ERRORS = {
     "SELECT pages FROM clicks": "page",
     "SELECT country FROM clicks": "geo.country",
     "SELECT geo.countri FROM clicks WHERE _ts > '2000-01-01'": "geo.country",
+    "SELECT geo.contry, geo FROM clicks": "geo.country",
     "SELECT user FROM t": "word",
     'SELECT user FROM "t.__time"': "current_user",
     "SELECT user FROM (SELECT page FROM clicks)": "current_user",
@@ -99,6 +100,8 @@ ERRORS = {
     "SELECT tags[1] FROM clicks": '"tags[0]"',
     "SELECT count(*) FROM clicks WHERE 'a' IN tags": '"tags"::JSON::VARCHAR[]',
     "SELECT len(tags) FROM clicks": '"tags"::JSON::VARCHAR[]',
+    "SELECT list.len() FROM (SELECT tags AS list FROM clicks)": '"tags"::JSON::VARCHAR[]',
+    "SELECT (SELECT count(*) FROM users WHERE name IN c.tags) FROM clicks c": '"tags"::JSON::VARCHAR[]',
     "SELECT geo['country'] FROM clicks": "geo.member",
     "SELECT c, page FROM clicks c": "subquery",
     "SELECT COLUMNS('.*') FROM clicks WHERE price > 1": "subquery",
@@ -188,6 +191,12 @@ async def test_names_resolve_as_if_the_fields_were_columns(tmp_path):
         assert await topics.rows("SELECT count(*) FROM t WHERE price + 1 IN (SELECT price FROM clicks)") == [(0,)]
         [warning] = await topics.warnings("SELECT (SELECT count(*) FROM clicks WHERE price > 5) FROM t")
         assert '"clicks".price' in warning.message
+        for text in ("userId * 5", "(_value->>'userId')::INT * 5"):
+            aliased = f"SELECT {text} AS price FROM clicks WHERE price > 5"
+            [warning] = await topics.warnings(aliased)
+            assert (await topics.rows(aliased), '"clicks".price' in warning.message) == ([(10,)], True)
+        for text in ("price * 2 AS price", "(_value->>'price')::DOUBLE AS price", "page, _offset AS x, price"):
+            assert await topics.warnings(f"SELECT {text} FROM clicks WHERE price > 5") == []
         [(_, plan), *_] = await topics.rows("EXPLAIN SELECT sum(price) FROM clicks")
         assert "decodes price" in plan
         assert topics.node.node.topics.get("clicks").schema is None
@@ -229,15 +238,42 @@ async def test_a_value_that_does_not_fit_widens_the_type_or_fails(tmp_path, monk
         assert topics.node.node.topics.get("t").schema.declared() == {"late": "double"}
 
 
-async def test_integers_beyond_long_keep_their_digits(tmp_path, monkeypatch):
+async def test_integers_that_a_double_would_round_keep_their_digits(tmp_path, monkeypatch):
     limit_searches(monkeypatch)
-    values = [{"sampled": 2**64 - 1 - at, "unsampled": 1} for at in range(40)]
-    values[33]["unsampled"] = 2**64 - 1
+    large = {"long": 2**64 - 1, "double": 10**30 + 1, "late": 2**53 + 1, "quoted": str(-(2**64) - 1)}
+    values = [
+        {"sampled": 2**64 - 1 - at, "long": 1, "double": 0.5, "late": 1, "quoted": 0.5, "exact": 0.5, "flag": True}
+        for at in range(40)
+    ]
+    values[33] |= large | {"exact": 12345678901234567000, "flag": "yes"}
+    values[3]["late"] = 0.5
     async with open_topics(tmp_path) as topics:
         await topics.produce("t", values)
-        assert await topics.rows("SELECT count(DISTINCT sampled), max(unsampled) FROM t") == [(40, str(2**64 - 1))]
-        warnings = await topics.warnings("SELECT sampled, unsampled FROM t")
-        assert ["round" in one.cause for one in warnings] == [True, True]
+        text = f"SELECT sampled, {', '.join(large)}, exact FROM t ORDER BY _ts"
+        assert (await topics.rows(text))[33] == (str(2**64 - 34), *map(str, large.values()), 1.2345678901234567e19)
+        assert ["round" in one.cause for one in await topics.warnings(text)] == [True] * 5
+        [warning] = await topics.warnings("SELECT flag FROM t")
+        advice = warning.message.rpartition("write ")[2].rstrip(".")
+        assert ("BOOLEAN" in advice, await topics.rows(f"SELECT count_if({advice}) FROM t")) == (True, [(40,)])
+
+
+async def test_a_json_attribute_that_is_used_as_a_list_gets_a_warning(tmp_path):
+    async with open_topics(tmp_path) as topics:
+        await topics.produce("t", [{"tags": ["a"], "s": "ab"}], schema=Schema.of({"tags": "json", "s": "string"}))
+        for text, expected in {"len(tags) FROM t": 5, "x[1] FROM (SELECT tags AS x FROM t)": "["}.items():
+            [warning] = await topics.warnings(f"SELECT {text}")
+            assert (warning.attribute, await topics.rows(f"SELECT {text}")) == ("tags", [(expected,)])
+        advised = 'SELECT len("tags"::JSON::VARCHAR[]), "tags[0]", len("tags"::VARCHAR), len(s) FROM t'
+        assert (await topics.rows(advised), await topics.warnings(advised)) == ([(1, "a", 5, 2)], [])
+
+
+async def test_a_nanosecond_time_that_is_compared_with_a_number_gets_advice_in_its_unit(tmp_path):
+    async with open_topics(tmp_path) as topics:
+        await topics.produce("t", [{"seen": "2023-11-14T22:13:20.000000001Z"}])
+        for condition in ("seen > {}", "seen = {}", "seen BETWEEN 0 AND {}"):
+            with pytest.raises(InvalidQueryError, match="epoch_ns"):
+                await topics.rows(f"SELECT 1 FROM t WHERE {condition.format(START_MS * 10**6)}")
+        assert await topics.rows(f"SELECT 1 FROM t WHERE epoch_ns(seen) > {START_MS * 10**6}") == [(1,)]
 
 
 async def test_fields_see_the_events_that_attributes_see(tmp_path):
