@@ -1,4 +1,4 @@
-"""Finds the rows that are to blame when the columns of a file cannot be typed or have no valid event time.
+"""Finds the rows that are to blame when a file has malformed values, untypable columns or invalid event times.
 
 Type inference sees one column at a time, so a row of units or a total looks like a fault of each column. The event
 times are examined first, because a row without a time is no event, and its other cells mean nothing.
@@ -23,6 +23,8 @@ from store.model.schema import AttributeType
 
 from .arrow_cells import translate_arrow_errors
 from .errors import BadRow, BadRowsError, FileError
+from .json_values import RawValues
+from .line_protocol import PointBatch
 from .options import NOW, UNITS, ReadOptions, fold_name
 from .timestamp_columns import TIME_NAMES, resolve_time_columns
 from .type_inference import CellRule, FileColumn, RowLocator
@@ -42,6 +44,7 @@ class Cells(NamedTuple):
 
 CellReader = Callable[[Collection[str]], Iterator[Cells]]
 """Reads the named columns from the start of a file."""
+_Piece = RawValues | PointBatch
 
 
 class _Check(NamedTuple):
@@ -66,6 +69,29 @@ def blame_rows(
         if found := found or _blame_types(error, columns, read_cells, locate):
             raise found from error
         raise
+
+
+@contextmanager
+def blame_values(read: Callable[[], Iterator[_Piece]], check: Callable[[_Piece], None]) -> Generator[None]:
+    """Replace a FileError from parsing or converting JSON values with a BadRowsError for all that fail `check`."""
+    try:
+        yield
+    except FileError as error:
+        raise BadRowsError(error.problem, error.location, find_rows=partial(_find_malformed, read, check)) from error
+
+
+def _find_malformed(read: Callable[[], Iterator[_Piece]], check: Callable[[_Piece], None]) -> Iterator[BadRow]:
+    first = 0
+    for piece in read():
+        try:
+            check(piece)
+        except FileError:
+            for at, (line, content) in enumerate(zip(piece.lines, piece.contents, strict=True)):
+                try:
+                    check(RawValues([line], [content]))
+                except FileError as error:
+                    yield BadRow(first + at, None, error.problem)
+        first += len(piece.lines)
 
 
 def _blame_times(

@@ -9,8 +9,8 @@ The result can be inspected before the records are used: it has the columns, the
 
 import re
 import time
-from collections.abc import Callable, Collection, Generator, Iterator, Mapping, Sequence
-from contextlib import contextmanager, nullcontext
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import nullcontext
 from dataclasses import replace
 from enum import StrEnum
 from functools import partial
@@ -30,10 +30,10 @@ from store.model.schema import AttributeType
 from store.model.timestamps import parse_timestamp_ms
 
 from .arrow_cells import translate_arrow_errors
-from .bad_rows import Cells, blame_rows
+from .bad_rows import Cells, blame_rows, blame_values
 from .decompression import HEAD_BYTES, DecompressingReader, Source, detect_encoding
 from .envelopes import FIELDS, parse_envelope, try_make_strict
-from .errors import BadRow, BadRowsError, FileError, FileTooLargeError
+from .errors import BadRowsError, FileError, FileTooLargeError
 from .exports import SYSTEM_COLUMNS, is_export
 from .json_values import RawValues, read_json_values
 from .line_protocol import PointBatch, PointReader, is_line_protocol
@@ -445,7 +445,7 @@ class JsonFile:
         members: JsonColumns | None = None
         self._nested = _NestedColumns(self.locate_row, options)
         for piece in values():
-            with self._blame_values():
+            with blame_values(values, self._check_values):
                 rows, strict = _parse_objects(piece)
             if members is None and rows:
                 self._convert = self._choose_converter(rows)
@@ -463,7 +463,7 @@ class JsonFile:
             if members is None:
                 continue
             if self._convert != self._convert_events:
-                with self._blame_values():
+                with blame_values(values, self._check_values):
                     found = self._convert(rows, strict)
                 self.is_timed &= None not in found.times_ms
                 rows = [try_parse_value(value) for value in found.values]
@@ -490,31 +490,10 @@ class JsonFile:
             self.is_timed = self.time is not None
             _check_time_column(self, columns)
 
-    @contextmanager
-    def _blame_values(self) -> Generator[None]:
-        """Turn an error from parsing or converting a value into a BadRowsError."""
-        try:
-            yield
-        except FileError as error:
-            raise BadRowsError(error.problem, error.location, find_rows=self._find_malformed) from error
-
-    def _find_malformed(self) -> Iterator[BadRow]:
-        first = 0
-        for piece in self._values():
-            if self._find_problem(piece) is not None:
-                for at, (line, content) in enumerate(zip(piece.lines, piece.contents, strict=True)):
-                    if (problem := self._find_problem(RawValues([line], [content]))) is not None:
-                        yield BadRow(first + at, None, problem)
-            first += len(piece.lines)
-
-    def _find_problem(self, piece: RawValues | PointBatch) -> str | None:
-        try:
-            parsed = _parse_objects(piece)
-            if self._convert != self._convert_events:
-                self._convert(*parsed)
-        except FileError as error:
-            return error.problem
-        return None
+    def _check_values(self, piece: RawValues | PointBatch) -> None:
+        parsed = _parse_objects(piece)
+        if self._convert != self._convert_events:
+            self._convert(*parsed)
 
     def _read_cells(self, names: Collection[str]) -> Iterator[Cells]:
         first = 0
