@@ -6,7 +6,7 @@ the flat class of that type parses in turn, so a damaged nested message affects 
 
 Fields keep their names from the schema, and a oneof adds no step to a path. An absent field has its default value, or
 is None if the schema tracks its presence. Timestamps, dates, wrapper types, decimals, `Struct` and `Value` are
-unwrapped. Sources: protobuf.dev, "Encoding"; Confluent's "Wire format".
+unwrapped. Sources: protobuf.dev, "Encoding", "Field Presence" and "Oneof Features"; Confluent's "Wire format".
 """
 
 # protobuf generates its classes at run time and has no type stubs.
@@ -17,7 +17,8 @@ unwrapped. Sources: protobuf.dev, "Encoding"; Confluent's "Wire format".
 from __future__ import annotations
 
 from base64 import b64decode, b64encode
-from collections.abc import Callable, Mapping, Sequence
+from collections import Counter
+from collections.abc import Callable, Container, Mapping, Sequence
 from contextlib import suppress
 from datetime import date
 from functools import cache, cached_property, partial
@@ -90,19 +91,42 @@ class _Conversion(NamedTuple):
     is_merged: bool = False
 
 
+class _Oneofs(NamedTuple):
+    """The members of some oneofs: their layout, each one's oneof, a parser of them, and the selected ones' names.
+
+    Of several members on the wire, only the last counts. A flat class cannot apply that rule, because it parses nested
+    messages as repeated fields.
+    """
+
+    layout: Sequence[tuple[int, int, bool]]
+    indexes: Mapping[int, int]
+    parse: Callable[[bytes], Any]
+    names: Mapping[int, str]
+
+
 class _FlatMessage(NamedTuple):
-    """A parser for only the selected fields, their names and converters by number, and their defaults."""
+    """A parser for the selected fields and their oneofs, their names and converters by number, and their defaults."""
 
     parse: Callable[[bytes], Any]
     fields: Mapping[int, tuple[str, _Convert]]
     defaults: Mapping[str, object]
+    oneofs: _Oneofs | None
 
     def read(self, data: bytes, depth: int) -> dict[str, object]:
         """Decode the selected fields. Raises DecodeError."""
-        found, fields = dict(self.defaults), self.fields
-        for descriptor, content in self.parse(data).ListFields():
-            name, convert = fields[descriptor.number]
+        parse, fields, defaults, oneofs = self
+        found, member_count = dict(defaults), 0
+        for descriptor, content in parse(data).ListFields():
+            number = descriptor.number
+            if oneofs is not None and number in oneofs.indexes:
+                member_count += 1
+                if number not in fields:
+                    continue
+            name, convert = fields[number]
             found[name] = convert(content, depth)
+        if member_count > 1 and oneofs is not None:
+            is_set = oneofs.parse(data).HasField
+            found |= {name: None for number, name in oneofs.names.items() if not is_set(f"f{number}")}
         return found
 
 
@@ -182,7 +206,7 @@ class ProtobufReader:
 
         def read_default() -> object:
             if may_be_unset:
-                return _read_default(field) if field.HasField("default_value") else None
+                return self._read_default(field, message.name) if field.HasField("default_value") else None
             return (self._plan_repeated if is_repeated else self._plan_single)(field, message.name, WHOLE).default
 
         list_types = cache(partial(self._list_types, field, message.name, is_repeated=is_repeated))
@@ -190,6 +214,13 @@ class ProtobufReader:
         if field.type_name:
             encoding = "varint" if self._full_name(field.type_name, message.name) in self._enums else "message"
         return Member(field.name, list_types, read_default, field.number, may_be_unset=may_be_unset, encoding=encoding)
+
+    def _read_default(self, field: FieldDescriptorProto, scope: str) -> object:
+        """Convert the option `default`. That of an enum may be an alias, and gets the name that values have."""
+        if not field.type_name or (enum := self._enums.get(self._full_name(field.type_name, scope))) is None:
+            return _parse_default(field)
+        numbers = [one.number for one in enum.value if one.name == field.default_value]
+        return next((one.name for one in enum.value if one.number in numbers), field.default_value)
 
     def _list_types(self, field: FieldDescriptorProto, scope: str, *, is_repeated: bool = False) -> Sequence[Outline]:
         name = self._full_name(field.type_name, scope) if field.type_name else ""
@@ -257,10 +288,38 @@ class ProtobufReader:
                 defaults[field.name] = UNUSABLE
                 continue
             found = (self._plan_repeated if is_repeated else self._plan_single)(field, message.name, inner)
+            if self._is_delimited(field, message):
+                found = found._replace(kind=field.TYPE_GROUP, convert=partial(_convert_groups, found.convert))
             layout.append((field.number, found.kind, is_repeated or found.is_merged))
             fields[field.number] = field.name, found.convert
             defaults[field.name] = found.default if is_repeated or _has_implicit_presence(field, message.file) else None
-        return _FlatMessage(_make_class(layout).FromString, fields, defaults)
+        if (oneofs := self._plan_oneofs(message, fields)) is not None:
+            layout += [one for one in oneofs.layout if one[0] not in fields]
+        return _FlatMessage(_make_class(layout).FromString, fields, defaults, oneofs)
+
+    def _is_delimited(self, field: FieldDescriptorProto, message: MessageType) -> bool:
+        """Return whether a field is encoded as a group, which an edition can choose for any message but a map."""
+        inner = self._messages.get(self._full_name(field.type_name, message.name)) if field.type_name else None
+        if inner is None or _is_map_entry(inner):
+            return False
+        features = field.options.features
+        encoding = features.message_encoding or message.file.options.features.message_encoding
+        return field.type == field.TYPE_GROUP or encoding == features.DELIMITED
+
+    def _plan_oneofs(self, message: MessageType, selected: Container[int]) -> _Oneofs | None:
+        """Plan how to read the oneofs that have a selected member and another one."""
+        members = [one for one in message.descriptor.field if one.HasField("oneof_index")]
+        sizes = Counter(one.oneof_index for one in members)
+        if not (own := [one for one in members if one.number in selected and sizes[one.oneof_index] > 1]):
+            return None
+        used = sorted({one.oneof_index for one in own})
+        members = sorted((one for one in members if one.oneof_index in used), key=lambda one: one.oneof_index)
+        layout: list[tuple[int, int, bool]] = []
+        for one in members:
+            kind = self._plan_single(one, message.name, WHOLE).kind
+            layout.append((one.number, one.TYPE_GROUP if self._is_delimited(one, message) else kind, False))
+        indexes = {one.number: used.index(one.oneof_index) for one in members}
+        return _Oneofs(layout, indexes, _make_class(layout, indexes).FromString, {one.number: one.name for one in own})
 
     def _plan_single(self, field: FieldDescriptorProto, scope: str, selection: Selection) -> _Conversion:
         """Plan how to read one value of a field.
@@ -283,9 +342,9 @@ class ProtobufReader:
             # Enums are open, so a number without a name is valid.
             return _Conversion(field.TYPE_INT32, lambda number, _: symbols.get(number) or str(number), symbols.get(0))
         if (unwrap := _find_unwrapper(name)) is not None:
-            return _Conversion(field.TYPE_BYTES, unwrap)
+            return _Conversion(field.TYPE_BYTES, lambda parts, depth: unwrap(b"".join(parts), depth), is_merged=True)
         if selection.is_scalar or (message := self._messages.get(name)) is None:
-            return _Conversion(field.TYPE_BYTES, lambda _data, _depth: UNUSABLE)
+            return _Conversion(field.TYPE_BYTES, lambda _parts, _depth: UNUSABLE, is_merged=True)
 
         def read_nested(parts: Sequence[bytes], depth: int) -> object:
             try:
@@ -440,15 +499,28 @@ def _read_date(message: Any) -> Instant:  # noqa: ANN401 - a generated class
     return Instant(days * DAY_NS, TimeUnit.ms, UNUSABLE, is_connect_type=True)
 
 
-def _make_class(layout: Sequence[tuple[int, int, bool]]) -> type[Any]:
-    """Generate a message class from (number, type, is repeated) for each field. Field 1 is called `f1`."""
+def _convert_groups(convert: _Convert, groups: Sequence[Message], depth: int) -> object:
+    return convert([one.SerializeToString() for one in groups], depth)
+
+
+def _make_class(layout: Sequence[tuple[int, int, bool]], oneofs: Mapping[int, int] | None = None) -> type[Any]:
+    """Generate a message class from (number, type, is repeated) for each field. Field 1 is called `f1`.
+
+    `oneofs` has the index of each field's oneof. A group is a message that keeps all its fields as unknown ones.
+    """
     from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
     file = descriptor_pb2.FileDescriptorProto(name="flat.proto", syntax="proto2")
     flat = file.message_type.add(name="Flat")
     for number, kind, is_repeated in layout:
         label = "LABEL_REPEATED" if is_repeated else "LABEL_OPTIONAL"
-        flat.field.add(name=f"f{number}", number=number, type=kind, label=label)
+        field = flat.field.add(name=f"f{number}", number=number, type=kind, label=label)
+        if kind == field.TYPE_GROUP:
+            field.type_name = f".Flat.{flat.nested_type.add(name=f'F{number}').name}"
+        if oneofs:
+            field.oneof_index = oneofs[number]
+    for index in sorted({*(oneofs or {}).values()}):
+        flat.oneof_decl.add(name=f"o{index}")
     pool = descriptor_pool.DescriptorPool()
     pool.AddSerializedFile(file.SerializeToString())
     return message_factory.GetMessageClass(pool.FindMessageTypeByName("Flat"))
@@ -467,7 +539,7 @@ def _load_imports(files: Sequence[FileDescriptorProto]) -> Sequence[FileDescript
     return [*found.values()]
 
 
-def _read_default(field: FieldDescriptorProto) -> object:
+def _parse_default(field: FieldDescriptorProto) -> object:
     """Convert the text of the option `default`, which proto2 and editions have."""
     text = field.default_value
     if field.type_name or field.type == field.TYPE_STRING:
