@@ -14,6 +14,7 @@ from functools import partial
 from typing import NoReturn, Protocol
 from uuid import UUID
 
+from store.decoding.schema_cache import SchemaId
 from store.index.tick_emission import Ledger
 from store.model.field_ids import FieldIds, select_ids
 from store.model.schema import Schema
@@ -28,6 +29,7 @@ from ..errors import (
     NotLeaderError,
     NotReplicatedHereError,
     OffsetNotAvailableError,
+    SchemaUnavailableError,
     ShardingError,
     SpreadTopicError,
     UnknownTopicIdError,
@@ -304,6 +306,30 @@ class LocalTopics:
         if topic_id not in self.by_id and self.find(topic_id) is not None:
             self._follow()
         return self.by_id.get(topic_id)
+
+    def check_missing_schemas(self, topic_id: bytes, ids: Collection[SchemaId]) -> None:
+        """Raise SchemaUnavailableError if a query lacked a schema that the built-in registry may have. Any thread."""
+        if (local := self.by_id.get(topic_id)) is None:
+            return
+        registered = self.schemas.registered
+        for one in filter(self.schemas.may_be_built_in, ids):
+            is_unusable = one in registered.kinds and not registered.can_read(one)
+            if not is_unusable and str(one) not in local.topic.skipped_schemas:
+                raise self.make_schema_error(local.topic, one, is_final=False)
+
+    def make_schema_error(self, topic: StreamTopic, schema_id: SchemaId, *, is_final: bool) -> SchemaUnavailableError:
+        name = topic.name
+        if schema_id in self.schemas.registered.kinds:
+            return SchemaUnavailableError(
+                f"Topic {name!r} is being decoded again with schema {schema_id}. Retry shortly."
+            )
+        skipped = ",".join(sorted({*topic.skipped_schemas, str(schema_id)}))
+        subject, other_way = ("A final result", " query with complete=now,") if is_final else ("A query", "")
+        return SchemaUnavailableError(
+            f"{subject} of topic {name!r} needs schema {schema_id}, which is not available:"
+            f" {self.schemas.explain_missing(schema_id)}. Retry when the registry serves it,{other_way} or"
+            f" accept null attributes with `timesplit topics alter {name} --config schema.ids.skipped={skipped}`."
+        )
 
     def get_history(self, topic: StreamTopic) -> TopicHistory:
         """Raises UnknownTopicIdError if the topic was deleted after the caller looked it up."""

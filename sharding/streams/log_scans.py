@@ -6,6 +6,7 @@ would keep all their records in memory for an occasional query.
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 import numpy as np
@@ -86,6 +87,7 @@ class LogScanner:
             sealed=sealed,
             schema=topic.schema,
             registered=self.topics.schemas.registered,
+            check_missing=partial(self.topics.check_missing_schemas, topic.topic_id),
             buffered_max=max(HELD_EVENTS_MIN, BUFFERED_EVENTS_MAX // topic.partition_count),
         )
 

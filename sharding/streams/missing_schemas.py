@@ -8,6 +8,7 @@ topic setting `schema.ids.skipped` accepts the nulls instead. Other queries succ
 The built-in registry assigns random ids, so it will not assign one that a stored record already has. An id that it
 lacks is *foreign*: its nulls are final, as they are without a registry (docs/decisions/0041). Its own
 schemas are fetched before their records are decoded. Should that fail, no query reads the nulls, final or not.
+Sources that decode while a query runs report that through `LocalTopics.check_missing_schemas`.
 
 When a schema arrives, the live index is rebuilt. Runs are decoded from their values until `runs.merger` rewrites them.
 """
@@ -234,18 +235,7 @@ class MissingSchemas:
             elif not lookup.is_expected(schema_id):
                 break
             await asyncio.sleep(POLL_S)
-        name = local.topic.name
-        if schema_id in lookup.registered.kinds:
-            raise SchemaUnavailableError(
-                f"Topic {name!r} is being decoded again with schema {schema_id}. Retry shortly."
-            )
-        skipped = ",".join(sorted({*local.topic.skipped_schemas, str(schema_id)}))
-        subject, other_way = ("A final result", " query with complete=now,") if is_final else ("A query", "")
-        raise SchemaUnavailableError(
-            f"{subject} of topic {name!r} needs schema {schema_id}, which is not available:"
-            f" {lookup.explain_missing(schema_id)}. Retry when the registry serves it,{other_way} or"
-            f" accept null attributes with `timesplit topics alter {name} --config schema.ids.skipped={skipped}`."
-        )
+        raise self._topics.make_schema_error(local.topic, schema_id, is_final=is_final)
 
     def _make_lister(self, local: LocalTopic, view: QuerySnapshot, span: TimeRange) -> Callable[[], list[SchemaId]]:
         """Return a function that lists the ids that events of the span may lack, including those met while reading."""

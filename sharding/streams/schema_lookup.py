@@ -222,7 +222,9 @@ class SchemaLookup:
             return False
         loop, cached = asyncio.get_running_loop(), self.registered.kinds
         new = [one for one in ids if one not in cached and self.may_have(one) and not self.is_denied(one)]
-        if not self._outage.cause and not all(map(built_in.has_schema, new)):
+        if self._outage.cause and new:
+            self.retry_soon(new[0])
+        elif not all(map(built_in.has_schema, new)):
             try:
                 await built_in.catch_up()
             except RegistryAwayError as error:

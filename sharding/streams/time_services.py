@@ -454,6 +454,7 @@ class TimeServices:
                 topic.origin,
                 open_object=self.remote_runs.open,
                 describe_loss=self.repairs.describe_loss,
+                check_missing=partial(self.topics.check_missing_schemas, topic.topic_id),
             )
             self.topics.by_id[topic.topic_id] = local = LocalTopic(topic, history)
         elif local.topic is not topic:

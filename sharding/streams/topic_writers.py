@@ -1,13 +1,16 @@
 """Finds the writer schemas of a topic, to bind its attributes and to warn where they read only some of them.
 
-Manifests and live indexes list the writers of their events. Other records are sampled at both ends of the log.
+Manifests and live indexes list the writers of their events. Other records are sampled at both ends of the log, and
+runs from before data format 8 at both of theirs.
 """
 
 import asyncio
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
+from itertools import chain
+from math import ceil
 from typing import Final
 from weakref import WeakKeyDictionary
 
@@ -15,7 +18,7 @@ import anyio.to_thread
 
 from store.decoding.attributes import AttributeDecoder
 from store.decoding.outlines import Writer
-from store.decoding.record_parts import ParsedRecords
+from store.decoding.record_parts import ParsedRecords, RecordParts
 from store.decoding.schema_cache import SchemaId
 from store.errors import StoreError
 from store.inspection.evolution_warnings import EvolutionWarning, find_evolution_warnings
@@ -23,17 +26,21 @@ from store.inspection.field_binder import bind_schema, load_roots
 from store.inspection.topic_warnings import TopicWarning, select_warnings
 from store.model.events import ALL_TIME, Record, TimeRange
 from store.model.schema import Schema
-from store.runs.manifest import SplitManifest
+from store.runs.manifest import ManifestKey, SplitManifest
 
-from ..errors import ShardingError
+from ..errors import RemoteStorageError, ShardingError
 from .local_topics import LocalTopic, LocalTopics
 from .query_snapshots import overlaps
 from .record_samples import RecordSampler
+from .runs.historic_splits import HistoricSplit
 
 SAMPLE_RECORDS: Final = 200
 # The number of a topic's writers that are compared, newest first.
 COMPARED_MAX: Final = 200
 REMOTE_SAMPLE_S: Final = 5.0
+# One query samples this many splits that list no writers, spread over the history. Later queries continue.
+SAMPLED_SPLITS_MAX: Final = 8
+SPLIT_RETRY_S: Final = 60.0
 
 
 @dataclass(slots=True)
@@ -43,6 +50,9 @@ class _TopicState:
     sealed: tuple[Sequence[SplitManifest], int, Sequence[Writer]] = (), 0, ()
     sampled: tuple[object, Sequence[Writer]] = None, ()
     compared: tuple[object, Sequence[EvolutionWarning]] = None, ()
+    unlisted: tuple[Sequence[HistoricSplit], Sequence[HistoricSplit]] = (), ()
+    split_samples: dict[ManifestKey, Sequence[Writer]] = field(default_factory=dict[ManifestKey, Sequence[Writer]])
+    split_retry_s: float = 0.0
 
 
 class TopicWriters:
@@ -63,7 +73,8 @@ class TopicWriters:
         used: list[Writer] = []
         if source is not None:
             local, sampler = source
-            used = [*self._list_sealed(local), *_iter_live(local, ALL_TIME)]
+            unlisted = await self._sample_splits(local, sampler, ALL_TIME, None)
+            used = [*chain(*unlisted.values()), *self._list_sealed(local), *_iter_live(local, ALL_TIME)]
             used += await self._sample(local, schema, sampler)
         key_ids, value_ids = await self._lookup.list_versions([f"{topic}-key", f"{topic}-value"])
         subjects = {True: key_ids, False: value_ids}
@@ -98,31 +109,43 @@ class TopicWriters:
         found: list[TopicWarning] = []
         # If the partitions are not open on this node, the result itself reports that.
         with suppress(ShardingError):
-            found = select_warnings(await self._find_warnings(*source, span), columns)
+            found = select_warnings(await self._find_warnings(*source, span, columns), columns)
         explained = {one.attribute for one in found if one.problem == "missing"}
         kept = (one for one in others if one.problem not in {"missing", "sparse"} or one.attribute not in explained)
         return [*kept, *found]
 
-    async def _find_warnings(self, local: LocalTopic, sampler: RecordSampler, span: TimeRange) -> list[TopicWarning]:
+    async def _find_warnings(
+        self, local: LocalTopic, sampler: RecordSampler, span: TimeRange, columns: Collection[str] | None
+    ) -> list[TopicWarning]:
         topic, registered = local.topic, self._lookup.registered
         if (schema := topic.schema) is None or not (registered.kinds or self._lookup.has_registry):
             return []
         state = self._states.setdefault(local, _TopicState())
         sampled = await self._get_sampled(local, schema, sampler, state)
-        writers = [*dict.fromkeys([*self._list_sealed(local), *_iter_live(local, ALL_TIME), *sampled])][-COMPARED_MAX:]
-        if len(writers) < 2:
+        unlisted = await self._sample_splits(local, sampler, span, columns)
+        known = chain(*unlisted.values(), self._list_sealed(local), _iter_live(local, ALL_TIME), sampled)
+        writers = [*dict.fromkeys(known)][-COMPARED_MAX:]
+        # Local runs are rewritten, and those of another schema are decoded again by each query.
+        by_name = {
+            one
+            for split, own in unlisted.items()
+            if split.is_evicted and split.manifest.column_definitions == schema.column_definitions
+            for one in own
+        }
+        if len(writers) < 2 and not by_name:
             return []
-        if state.compared[0] != (schema, writers, len(registered.kinds)):
+        if state.compared[0] != (schema, writers, by_name, len(registered.kinds)):
             await self._fetch([one.schema_id for one in writers])
-            inputs = schema, writers, len(registered.kinds)
+            inputs = schema, writers, by_name, len(registered.kinds)
             found = await anyio.to_thread.run_sync(
-                lambda: [*find_evolution_warnings(topic.name, schema, load_roots(writers, registered))]
+                lambda: [*find_evolution_warnings(topic.name, schema, load_roots(writers, registered), by_name)]
             )
             state.compared = inputs, found
         if not (found := state.compared[1]):
             return []
         splits = (one for one in local.history.published if overlaps(one.span, span))
         read = {*sampled, *_iter_live(local, span), *(Writer(*one) for split in splits for one in split.writers)}
+        read.update(*(own for split, own in unlisted.items() if overlaps(split.span, span)))
         return [one.warning for one in found if not read.isdisjoint(one.affected)]
 
     async def _fetch(self, ids: Sequence[SchemaId]) -> None:
@@ -135,6 +158,36 @@ class TopicWriters:
             writers = dict.fromkeys(one for split in published for one in split.writers)
             state.sealed = published, len(published), [Writer(*one) for one in writers]
         return state.sealed[2]
+
+    async def _sample_splits(
+        self, local: LocalTopic, sampler: RecordSampler, span: TimeRange, columns: Collection[str] | None
+    ) -> dict[HistoricSplit, Sequence[Writer]]:
+        """Return the sampled writers of the splits that list none. Only a query of an evicted one reads the bucket."""
+        state, loop = self._states.setdefault(local, _TopicState()), asyncio.get_running_loop()
+        if state.unlisted[0] is not (splits := local.history.splits):
+            state.unlisted = splits, [one for one in splits if _lacks_writers(one.manifest)]
+            keys = {one.manifest.key for one in state.unlisted[1]}
+            state.split_samples = {key: one for key, one in state.split_samples.items() if key in keys}
+        unlisted, samples = state.unlisted[1], state.split_samples
+        if len(samples) < len(unlisted) and loop.time() >= state.split_retry_s:
+            read = (one for one in unlisted if one.is_evicted and overlaps(one.span, span))
+            reads_bucket = any(_may_have_nulls(one, columns) for one in read)
+            due = [one for one in unlisted if one.manifest.key not in samples and (reads_bucket or not one.is_evicted)]
+            for split in dict.fromkeys([*due[:: ceil(len(due) / (SAMPLED_SPLITS_MAX - 1)) or 1], *due[-1:]]):
+                try:
+                    samples[split.manifest.key] = await self._sample_split(local, sampler, split)
+                except RemoteStorageError:
+                    state.split_retry_s = loop.time() + SPLIT_RETRY_S
+                    break
+                except (ShardingError, StoreError, OSError):
+                    state.split_retry_s = loop.time() + SPLIT_RETRY_S
+        return {one: own for one in unlisted if (own := samples.get(one.manifest.key))}
+
+    async def _sample_split(self, local: LocalTopic, sampler: RecordSampler, split: HistoricSplit) -> list[Writer]:
+        schema = split.manifest.schema
+        assert schema is not None, "A split without attributes has no writers to list."
+        run_in_thread = partial(sampler.snapshots.run_in_thread, local)
+        return await self._find_writers(schema, split.list_end_records, run_in_thread)
 
     async def _get_sampled(
         self, local: LocalTopic, schema: Schema, sampler: RecordSampler, state: _TopicState
@@ -158,13 +211,36 @@ class TopicWriters:
                 records += [one.record for one in await read(local, SAMPLE_RECORDS)]
         if not records:
             return []
+        return await self._find_writers(schema, lambda: [ParsedRecords(records)], anyio.to_thread.run_sync)
+
+    async def _find_writers(
+        self,
+        schema: Schema,
+        read: Callable[[], Sequence[RecordParts]],
+        run_in_thread: Callable[[Callable[[], None]], Awaitable[None]],
+    ) -> list[Writer]:
         decoder = AttributeDecoder(schema, self._lookup.registered)
-        decode = partial(decoder.decode_parts, ParsedRecords(records))
-        await anyio.to_thread.run_sync(decode)
+
+        def decode() -> None:
+            for records in read():
+                decoder.decode_parts(records)
+
+        await run_in_thread(decode)
         if decoder.missing_schemas and await self._lookup.wait_for_any(decoder.missing_schemas):
             decoder.writers.clear()
-            await anyio.to_thread.run_sync(decode)
+            await run_in_thread(decode)
         return [*decoder.writers]
+
+
+def _lacks_writers(manifest: SplitManifest) -> bool:
+    return bool(manifest.attributes) and any(run.row_count and run.writers is None for run in manifest.runs)
+
+
+def _may_have_nulls(split: HistoricSplit, columns: Collection[str] | None) -> bool:
+    """Return whether the manifest leaves open that these attributes have nulls."""
+    names = () if (schema := split.manifest.schema) is None else schema.attributes
+    used = [one for one in names if columns is None or one in columns]
+    return not all(run.is_full(one) for run in split.opened.runs if run.count for one in used)
 
 
 def _iter_live(local: LocalTopic, span: TimeRange) -> Iterator[Writer]:

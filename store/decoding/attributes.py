@@ -21,7 +21,7 @@ from .outlines import Writer
 from .part_readers import DocumentReader, HeaderReader, PartReader, WholeKeyReader
 from .record_parts import ConvertedRecords, EncodedRecords, HeaderlessRecords, RecordParts
 from .registry_framing import MISSING_SCHEMAS_MAX
-from .schema_cache import NO_SCHEMAS, SchemaCache, SchemaId
+from .schema_cache import NO_SCHEMAS, MissingCheck, SchemaCache, SchemaId
 
 # Incremented when decoding changes. Values that an older decoder left null in runs are then decoded again.
 DECODER_VERSION: Final = 2
@@ -47,10 +47,12 @@ class AttributeDecoder:
     time, but any thread may read the returned columns.
 
     `missing_schemas` collects the ids of registry schemas that values or keys needed but that were unavailable, and
-    `writers` the schemas with which they were decoded, in the order in which they appeared.
+    `writers` the schemas with which they were decoded, in the order in which they appeared. `check_missing` gets the
+    missing ids of each call, and may raise an error instead of accepting their nulls.
     """
 
     __slots__ = (
+        "_check_missing",
         "_columns",
         "_is_in_order",
         "_readers",
@@ -61,7 +63,10 @@ class AttributeDecoder:
         "writers",
     )
 
-    def __init__(self, schema: Schema, registered: SchemaCache = NO_SCHEMAS) -> None:
+    def __init__(
+        self, schema: Schema, registered: SchemaCache = NO_SCHEMAS, check_missing: MissingCheck | None = None
+    ) -> None:
+        self._check_missing = check_missing
         self._schema = schema
         self._registered = registered
         self.missing_schemas: set[SchemaId] = set()
@@ -156,6 +161,8 @@ class AttributeDecoder:
             observer(missing)
         if len(self.missing_schemas) < MISSING_SCHEMAS_MAX:
             self.missing_schemas |= missing
+        if self._check_missing is not None:
+            self._check_missing(missing)
 
 
 def _make_reader(fields: Sequence[Field], registered: SchemaCache, writers: dict[Writer, None]) -> PartReader:

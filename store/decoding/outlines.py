@@ -6,11 +6,14 @@ Types may be recursive, so an outline computes what it contains on demand.
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
+from itertools import islice
 from typing import Final, NamedTuple, Protocol
 
 WRITERS_MAX: Final = 100
 """The number of writers that a run or a live partition lists."""
 ROOT_CHARACTERS_MAX: Final = 256
+# The number of pairs of types that `find_inner_renames` compares.
+COMPARED_TYPES_MAX: Final = 10_000
 
 
 class TypeKind(Enum):
@@ -78,6 +81,31 @@ class Writer(NamedTuple):
     is_key: bool
     schema_id: int | str
     root: str
+
+
+def find_inner_renames(old: Sequence[Outline], new: Sequence[Outline]) -> list[tuple[str, str]]:
+    """Return both names of the fields and Protobuf enum values that are renamed inside two versions of a type."""
+    found: list[tuple[str, str]] = []
+    pending, seen = [(one, other, False) for one in old for other in new], set[tuple[object, ...]]()
+    for first, second, is_inner in islice(pending, COMPARED_TYPES_MAX):
+        # Avro's records match by name, and Protobuf's messages by the field that has them.
+        is_other = bool(first.tag) and {*first.names}.isdisjoint(second.names)
+        if is_other or first.kind is not second.kind or (key := (first.tag, *first.names, *second.names)) in seen:
+            continue
+        if first.names:
+            seen.add(key)
+        if is_inner:
+            symbols = dict(second.symbols)
+            found += [(name, symbols.get(number, name)) for number, name in dict(first.symbols).items()]
+        members = second.get_members().values()
+        heirs = {alias: one for one in members for alias in one.aliases} | {
+            one.number or one.name: one for one in members
+        }
+        matched = [(one, heirs[at]) for one in first.get_members().values() if (at := one.number or one.name) in heirs]
+        found += [(one.name, other.name) for one, other in matched]
+        inner = [(first.list_items(), second.list_items()), *((a.list_types(), b.list_types()) for a, b in matched)]
+        pending += [(one, other, True) for ones, others in inner for one in ones for other in others]
+    return [(one, other) for one, other in dict.fromkeys(found) if one != other]
 
 
 def limit_writers(writers: Iterable[Writer]) -> list[Writer]:

@@ -34,7 +34,7 @@ class Resolution(NamedTuple):
     """Where a writer schema has a field. `members` has the field of each step, or None for an index or a map key.
 
     Unless the field `is_found`, the last step is the one that the schema lacks. `default` is the JSON value that
-    replaces a null, and `kinds` are those of the field's types. `parents` has the record in which each step was
+    replaces a null, and `types` are the field's types. `parents` has the record in which each step was
     sought, and `route` the depth and tag of each union branch that a value must have. `symbols` has the number, the
     written name and the attribute's name of each enum value.
     """
@@ -43,11 +43,15 @@ class Resolution(NamedTuple):
     members: Sequence[Member | None]
     is_found: bool
     default: str | None = None
-    kinds: frozenset[TypeKind] = frozenset()
+    types: Sequence[Outline] = ()
     is_utf8: bool = False
     parents: Sequence[Outline | None] = ()
     route: tuple[tuple[int, str], ...] = ()
     symbols: Sequence[tuple[int, str, str]] = ()
+
+    @property
+    def kinds(self) -> frozenset[TypeKind]:
+        return frozenset(one.kind for one in self.types)
 
     @property
     def renames(self) -> dict[str, str]:
@@ -189,7 +193,7 @@ def _finish(binding: Binding, types: Sequence[Outline], done: Resolution) -> Res
     written = dict(pair for one in types for pair in one.symbols)
     names = written | dict(binding.symbols) if written else {}
     symbols = [(number, written.get(number, str(number)), name) for number, name in names.items()]
-    plain = done._replace(default=default, kinds=frozenset(one.kind for one in types), symbols=symbols)
+    plain = done._replace(default=default, types=types, symbols=symbols)
     return plain._replace(is_utf8=True) if binding.is_utf8 and plain.is_base64 else plain
 
 

@@ -27,6 +27,8 @@ from .selection import Selection, Target
 
 SchemaId = int | str
 """The number of a registry schema, or its GUID in the form of `SCHEMA_GUID`."""
+MissingCheck = Callable[[Collection[SchemaId]], None]
+"""Raises an error if a query must not read the nulls of records with these missing schemas. Any thread calls it."""
 
 SCHEMA_GUID: Final = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 # Producers can send any id, but only schemas that exist in the registry are cached.

@@ -4,21 +4,22 @@ Only versions of the same record type are compared, because a topic may have sev
 Protobuf has no aliases, so a message that may be a renamed one is compared too, and the user decides.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
+from itertools import chain
 from typing import Final, NamedTuple
 
-from ..decoding.outlines import Outline, TypeKind, Writer
+from ..decoding.outlines import Outline, TypeKind, Writer, find_inner_renames
 from ..decoding.resolution import Resolution, find_branch, is_bound_to, resolve, resolve_cases
 from ..model.bindings import NULL, OTHER_TYPE, Binding
 from ..model.field_paths import FieldPath
-from ..model.fields import Field
+from ..model.fields import AttributeType, Field
 from ..model.schema import Schema
 from .documents import to_printable
 from .field_binder import bind_field, change_branch, find_renamed_symbols, list_family, select_roots
 from .fix_commands import is_assignable, topics_command
-from .topic_warnings import TopicWarning
+from .topic_warnings import Problem, TopicWarning
 from .value_counts import list_affected
 
 LISTED_IDS_MAX: Final = 5
@@ -31,8 +32,21 @@ class EvolutionWarning(NamedTuple):
     affected: frozenset[Writer]
 
 
-def find_evolution_warnings(topic: str, schema: Schema, roots: Mapping[Writer, Outline]) -> Iterator[EvolutionWarning]:
-    """Compare the writers of a topic's records, which `roots` has oldest first."""
+class _Finding(NamedTuple):
+    problem: Problem
+    state: str
+    cause: str
+    advice: str
+    command: str | None = None
+
+
+def find_evolution_warnings(
+    topic: str, schema: Schema, roots: Mapping[Writer, Outline], by_name: Container[Writer] = ()
+) -> Iterator[EvolutionWarning]:
+    """Compare the writers of a topic's records, which `roots` has oldest first.
+
+    The writers in `by_name` have stored values from before data format 8, for which their own aliases did not count.
+    """
     for column in [one for one in schema.attributes if one not in schema.computed]:
         field = schema.field(column)
         own = select_roots(field, roots)
@@ -48,7 +62,9 @@ def find_evolution_warnings(topic: str, schema: Schema, roots: Mapping[Writer, O
             # An attribute has one binding, so a new one would take it away from the other type.
             bound = [writer for writer, one in own.items() if is_bound_to(field, one)]
             may_bind = not bound or any(one in family for one in bound)
-            if (found := _compare(topic, schema, column, family, may_bind=may_bind)) is not None:
+            if (found := _compare(topic, schema, column, family, by_name, may_bind=may_bind)) is not None:
+                yield found
+            if field.kind is AttributeType.JSON and (found := _compare_contents(topic, schema, column, family)):
                 yield found
 
 
@@ -120,12 +136,20 @@ def _accept_null(binding: Binding, case: Resolution, step_count: int) -> Binding
 
 
 def _compare(
-    topic: str, schema: Schema, column: str, roots: Mapping[Writer, Outline], *, may_bind: bool
+    topic: str,
+    schema: Schema,
+    column: str,
+    roots: Mapping[Writer, Outline],
+    by_name: Container[Writer],
+    *,
+    may_bind: bool,
 ) -> EvolutionWarning | None:
     field = schema.field(column)
     fresh, added = _bind_family(field, [*roots.values()])
     holders = _list_holders(fresh, [*roots.values()])
     now, then = _list_relevant(field, roots, holders), _list_relevant(fresh, roots, holders)
+    for writer in (one for one in roots if one in by_name and field.binding is None):
+        now[writer] = [one._replace(is_found=one.steps == field.path.steps) for one in now[writer]]
     wrong = [
         (writer, old, new)
         for writer, root in roots.items()
@@ -164,19 +188,50 @@ def _compare(
     causes = [_describe(field, then, has_types=is_type_change)] if wrong else []
     causes += [f"enum value {one} is {' or '.join(symbols[one])}" for one in [*symbols][:LISTED_IDS_MAX]]
     cause = to_printable(", and ".join(causes))
+    problem = "mistyped" if is_type_change else "missing"
+    return _make_warning(topic, schema, column, affected, _Finding(problem, state, cause, advice, command), len(roots))
+
+
+def _compare_contents(
+    topic: str, schema: Schema, column: str, roots: Mapping[Writer, Outline]
+) -> EvolutionWarning | None:
+    """Report renames inside a `json` attribute, which keeps the names of each writer schema."""
+    field = schema.field(column)
+    types = {
+        writer: own
+        for writer, root in roots.items()
+        if (own := [kind for one in resolve_cases(field, root) for kind in one.types])
+    }
+    newest = next(reversed(types.values()), ())
+    renames = {writer: found for writer, own in types.items() if (found := find_inner_renames(own, newest))}
+    if not renames:
+        return None
+    pairs = [*dict.fromkeys(chain(*renames.values()))][:LISTED_IDS_MAX]
+    cause = to_printable(", and ".join(f"{old} is now {new}" for old, new in pairs))
+    advice = (
+        "A `json` attribute keeps the names of each writer schema. To have one name in all versions, declare the inner"
+        " field as an attribute of its own."
+    )
+    finding = _Finding("mistyped", "contains earlier names of fields or enum symbols", cause, advice)
+    return _make_warning(topic, schema, column, [*renames], finding, len(roots))
+
+
+def _make_warning(
+    topic: str, schema: Schema, column: str, affected: Sequence[Writer], finding: _Finding, total: int
+) -> EvolutionWarning:
     warning = TopicWarning(
         topic=topic,
-        problem="mistyped" if is_type_change else "missing",
+        problem=finding.problem,
         attribute=column,
         columns=list_affected(schema, [column]),
         count=len(affected),
-        total=len(roots),
+        total=total,
         partition=-1,
         offset=-1,
-        cause=cause,
-        command=command,
-        message=f"Attribute {column!r} {state} in the records of topic {topic} that were written with"
-        f" {_format_schemas(affected)}: {cause}. {advice}",
+        cause=finding.cause,
+        command=finding.command,
+        message=f"Attribute {column!r} {finding.state} in the records of topic {topic} that were written with"
+        f" {_format_schemas(affected)}: {finding.cause}. {finding.advice}",
     )
     return EvolutionWarning(warning, frozenset(affected))
 

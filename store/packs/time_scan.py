@@ -15,7 +15,7 @@ from typing import Final, NamedTuple, Protocol
 import numpy as np
 
 from ..decoding.attributes import AttributeDecoder
-from ..decoding.schema_cache import NO_SCHEMAS, SchemaCache, SchemaId
+from ..decoding.schema_cache import NO_SCHEMAS, MissingCheck, SchemaCache, SchemaId
 from ..errors import BatchError
 from ..index.tail import repeat_partition
 from ..index.time_index import OFFSET_MAX
@@ -103,6 +103,7 @@ class PackSource:
         sealed: Tick,
         schema: Schema | None = None,
         registered: SchemaCache = NO_SCHEMAS,
+        check_missing: MissingCheck | None = None,
         buffered_max: int = BUFFERED_EVENTS_MAX,
     ) -> None:
         self.partition: Final = partition
@@ -112,6 +113,7 @@ class PackSource:
         self._cut, self._sealed_ms = sealed.cut_offset(partition), sealed.watermark_ms
         self._schema = schema
         self._registered = registered
+        self._check_missing = check_missing
         self._buffered_max = buffered_max
         # The writer schemas that were missing while values were decoded.
         self.missing_schemas: set[SchemaId] = set()
@@ -163,7 +165,7 @@ class PackSource:
         """Yield the events in `span` with an offset in [first_offset, end_offset), as blocks in event order."""
         decoder = None
         if attributes and self._schema is not None:
-            decoder = AttributeDecoder(self._schema, self._registered)
+            decoder = AttributeDecoder(self._schema, self._registered, self._check_missing)
             decoder.missing_schemas = self.missing_schemas
         span = TimeRange(
             first_ms=max(span.first_ms, self._requested.first_ms), end_ms=min(span.end_ms, self._requested.end_ms)

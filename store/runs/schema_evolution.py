@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 import numpy as np
 
 from ..decoding.attributes import AttributeDecoder
-from ..decoding.schema_cache import NO_SCHEMAS, SchemaCache, SchemaId
+from ..decoding.schema_cache import NO_SCHEMAS, MissingCheck, SchemaCache, SchemaId
 from ..limits.nonblocking import before_long_work
 from ..model import summaries as aggregates
 from ..model.blocks import Block, Int32Array, Int64Array, StringValues
@@ -35,11 +35,14 @@ class EvolvedRun:
 
     is_historic = True
 
-    def __init__(self, run: RunFile, missing: Schema, registered: SchemaCache) -> None:
+    def __init__(
+        self, run: RunFile, missing: Schema, registered: SchemaCache, check_missing: MissingCheck | None = None
+    ) -> None:
         self._run = run
         self.is_local = run.is_local
         self._missing = missing
         self._registered = registered
+        self._check_missing = check_missing
         # The writer schemas that were missing when values were last decoded.
         self.missing_schemas: frozenset[SchemaId] = frozenset()
 
@@ -95,7 +98,7 @@ class EvolvedRun:
         if missing is None:
             yield from self._run.blocks(span, attributes, groups, conditions)
             return
-        decoder = AttributeDecoder(missing, self._registered)
+        decoder = AttributeDecoder(missing, self._registered, self._check_missing)
         stored = [name for name in attributes if name not in missing.attributes]
         for block in self._run.blocks(span, [*stored, ROW_NUMBER], groups, conditions):
             yield self._add_decoded(block, decoder)
@@ -108,7 +111,7 @@ class EvolvedRun:
         before_long_work()
         stored = [name for name in attributes if name not in missing.attributes]
         block = self._run.read_row_group(group, [*stored, ROW_NUMBER], conditions)
-        return self._add_decoded(block, AttributeDecoder(missing, self._registered))
+        return self._add_decoded(block, AttributeDecoder(missing, self._registered, self._check_missing))
 
     def _add_decoded(self, block: Block, decoder: AttributeDecoder) -> Block:
         if not len(block):
@@ -149,8 +152,12 @@ StoredRun = RunFile | EvolvedRun
 
 
 def adapt_run(
-    run: RunFile, written: Schema | None, target: Schema | None, registered: SchemaCache = NO_SCHEMAS
+    run: RunFile,
+    written: Schema | None,
+    target: Schema | None,
+    registered: SchemaCache = NO_SCHEMAS,
+    check_missing: MissingCheck | None = None,
 ) -> StoredRun:
     """Adapt a run that was written with the schema `written` so that it provides the attributes of `target`."""
     missing = None if target is None else target.lacking_in(written)
-    return run if missing is None else EvolvedRun(run, missing, registered)
+    return run if missing is None else EvolvedRun(run, missing, registered, check_missing)

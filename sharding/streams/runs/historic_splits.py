@@ -19,8 +19,9 @@ import numpy as np
 
 from store.closed_files import ClosedFile
 from store.decoding.attributes import DECODER_VERSION
+from store.decoding.record_parts import RecordParts
 from store.decoding.registry_framing import MISSING_SCHEMAS_MAX
-from store.decoding.schema_cache import NO_SCHEMAS, SchemaCache, SchemaId, SchemaKind
+from store.decoding.schema_cache import NO_SCHEMAS, MissingCheck, SchemaCache, SchemaId, SchemaKind
 from store.decoding.schema_ids import find_schema_ids
 from store.index.filtered_source import FilteredSource
 from store.index.tick_emission import Ledger, Totals, no_totals
@@ -38,7 +39,7 @@ from store.runs.columns import DecodedCache
 from store.runs.erased_lookup import ErasuresByPartition, erased_offsets
 from store.runs.ledger_pages import PageFilter
 from store.runs.manifest import SplitManifest
-from store.runs.reader import OpenSplit, open_split
+from store.runs.reader import OpenSplit, RunFile, open_split
 from store.runs.schema_evolution import EvolvedRun, adapt_run
 
 from ...api.backups import Origin
@@ -66,7 +67,7 @@ class _VisibleRuns:
 class HistoricSplit:
     """One published split whose runs are on this node, or else are the `objects`, which `remote` reads."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - one parameter per dependency
         self,
         folder: Path,
         manifest: SplitManifest,
@@ -75,6 +76,7 @@ class HistoricSplit:
         *,
         objects: Sequence[RemoteObject] = (),
         remote: Sequence[ClosedFile] = (),
+        check_missing: MissingCheck | None = None,
     ) -> None:
         self.manifest = manifest
         self.objects = objects
@@ -82,6 +84,7 @@ class HistoricSplit:
         self.span = manifest.span
         self._cache = cache
         self._registered = registered
+        self._check_missing = check_missing
         self.opened: OpenSplit = open_split(folder, manifest, cache, remote)
         self.totals_before: Totals = manifest.totals_before.totals()
         self.totals: Totals = manifest.totals.totals()
@@ -165,8 +168,12 @@ class HistoricSplit:
         """The schema ids of the first and last record of each run that has nulls and no list of writers."""
         columns = () if self._schema is None else tuple(self._schema.attributes)
         runs = [run for run in self.opened.runs if columns and run.count and run.description.writers is None]
-        ends = (run.record_parts(np.array([0, run.count - 1], np.int64)) for run in runs if run.has_nulls(columns))
+        ends = (_select_ends(run) for run in runs if run.has_nulls(columns))
         return set[SchemaId]().union(*map(find_schema_ids, ends))
+
+    def list_end_records(self) -> list[RecordParts]:
+        """Return the first and last record of each run. Reading them raises DamagedRunError or RemoteStorageError."""
+        return [_select_ends(run) for run in self.opened.runs if run.count]
 
     @property
     def has_erased(self) -> bool:
@@ -203,7 +210,9 @@ class HistoricSplit:
         if self.manifest.is_below(deleted_ends):
             return ()
         written = None if self._has_stale_nulls else self._schema
-        runs: Sequence[Source] = [adapt_run(run, written, schema, self._registered) for run in self.opened.runs]
+        runs: Sequence[Source] = [
+            adapt_run(run, written, schema, self._registered, self._check_missing) for run in self.opened.runs
+        ]
         self._evolved = [run for run in runs if isinstance(run, EvolvedRun)]
         parts = list(zip(deleted_ends, self.manifest.parts, strict=False))
         if self.has_erased or any(part.intervals and part.intervals[0][0] < end for end, part in parts):
@@ -332,10 +341,12 @@ class TopicHistory:
         *,
         open_object: Callable[[SplitManifest, RemoteObject], ClosedFile],
         describe_loss: Callable[[SplitManifest, str], str],
+        check_missing: MissingCheck | None = None,
     ) -> None:
         """For a restored topic, `origin` describes the history that had already expired in the source."""
         self._open_object = open_object
         self._describe_loss = describe_loss
+        self._check_missing = check_missing
         self._uploaded: Mapping[int, RemoteSplit] = {}
         self._origin = (no_tick(0), no_totals(0)) if origin is None else (origin.last_tick.to_tick(), origin.totals())
         self._registered = registered
@@ -592,7 +603,15 @@ class TopicHistory:
     def _open(self, manifest: SplitManifest, objects: Sequence[RemoteObject]) -> HistoricSplit:
         folder = self._files.get_folder(self._topic_id, manifest.number)
         remote = [self._open_object(manifest, one) for one in objects]
-        split = HistoricSplit(folder, manifest, self._cache, self._registered, objects=objects, remote=remote)
+        split = HistoricSplit(
+            folder,
+            manifest,
+            self._cache,
+            self._registered,
+            objects=objects,
+            remote=remote,
+            check_missing=self._check_missing,
+        )
         split.missed = self._missed.get(make_split_name(manifest.key))
         return split
 
@@ -603,6 +622,10 @@ class TopicHistory:
     def _find_uploaded(self, manifest: SplitManifest) -> RemoteSplit | None:
         found = self._uploaded.get(manifest.number)
         return found if found is not None and found.version == manifest.version else None
+
+
+def _select_ends(run: RunFile) -> RecordParts:
+    return run.record_parts(np.array([0, run.count - 1], np.int64))
 
 
 def count_removed(published: Sequence[SplitManifest]) -> int:

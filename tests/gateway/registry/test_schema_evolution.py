@@ -3,6 +3,7 @@
 import asyncio
 import json
 import shlex
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -13,6 +14,7 @@ from sharding.errors import SchemaUnavailableError
 from sharding.streams import missing_schemas, schema_lookup
 from sharding.streams.runs import merger, seal_runner
 from sharding.topics.configs import parse_topic_schema
+from store.errors import RegistryAwayError
 from store.model import source_configs
 from store.model.events import ALL_TIME, Record, TimeRange
 from store.model.queries import AggregateQuery, Function, Measure
@@ -28,10 +30,10 @@ OLD = record_schema(id="long")
 NEW = record_schema(id="long", n={"type": "long", "default": 5})
 
 
-async def total(client, topic="t", span=ALL_TIME):
-    query = AggregateQuery(measures=[Measure(Function.SUM, "n")], span=span)
+async def total(client, topic="t", span=ALL_TIME, attribute="n"):
+    query = AggregateQuery(measures=[Measure(Function.SUM, attribute)], span=span)
     result = await client.node.streams.get(topic).aggregate(query)
-    return result.table["sum(n)"][0].as_py(), [*result.meta.warnings]
+    return result.table[f"sum({attribute})"][0].as_py(), [*result.meta.warnings]
 
 
 async def create(client, name, **members):
@@ -114,6 +116,30 @@ async def test_a_query_fails_instead_of_reading_null_if_the_schema_does_not_arri
         await append(client, "t", prefix(schema_id) + b"\x02\x04")
         with pytest.raises(SchemaUnavailableError, match=str(schema_id)):
             await total(client)
+
+
+@pytest.mark.parametrize("is_compacted", [True, False], ids=["compacted", "new attribute of a run"])
+async def test_a_query_that_decodes_records_fails_while_the_registry_has_no_leader(tmp_path, monkeypatch, is_compacted):
+    monkeypatch.setattr(schema_lookup, "RETRY_S", 0.02)
+    async with open_node(tmp_path, monkeypatch) as client:
+        await create(client, "c", configs={"cleanup.policy": "compact" if is_compacted else "delete"})
+        schema_id = await client.register("R", NEW)
+        with monkeypatch.context() as outage:
+            outage.setattr(BuiltInSchemas, "has_schema", lambda *_: False)
+            outage.setattr(BuiltInSchemas, "catch_up", AsyncMock(side_effect=RegistryAwayError("it has no leader")))
+            await append(client, "c", prefix(schema_id) + b"\x02\x04")
+            if not is_compacted:
+                await client.call("POST", "/api/v1/topics/c/ticks", {"watermark": T0})
+                await client.node.streams.get("c").seal()
+            await client.call("PATCH", "/api/v1/topics/c", {"schema": {"n": "long"}})
+            with pytest.raises(SchemaUnavailableError, match=f"{schema_id}.*no leader"):
+                await total(client, "c")
+            response = await client.send("GET", "/api/v1/topics/c/events?columns=n")
+            assert (response.status, str(schema_id).encode() in response.body) == (503, True)
+            await client.node.topic_admin.set_topic_configs("c", {"schema.ids.skipped": str(schema_id)})
+            assert (await total(client, "c"))[0] is None
+        await until_true(lambda: schema_id in client.node.time.schemas.registered.kinds)
+        assert (await total(client, "c"))[0] == 2
 
 
 async def test_runs_from_before_format_8_are_rewritten_with_their_writers(tmp_path, monkeypatch):

@@ -313,9 +313,10 @@ def test_records_of_one_name_in_different_namespaces_keep_their_own_fields():
 
 
 def repair(declared, cache):
+    """Apply the suggested commands. Only the warnings about names inside `json` attributes have none."""
     for one in warn(declared, cache):
-        declared = apply_command(declared, one)
-    assert warn(declared, cache) == []
+        declared = apply_command(declared, one) if one.command else declared
+    assert [one for one in warn(declared, cache) if not declared[one.attribute].startswith("json")] == []
     return declared
 
 
@@ -342,6 +343,70 @@ def test_a_renamed_protobuf_enum_symbol_has_one_name():
     assert "CANCELED or CANCELLED" in warn(early, cache)[0].cause
     for declared in (repair(early, cache), bind({"state": "string"}, cache)):
         assert decode(declared, cache, *values) == {"state": ["UNKNOWN", "CANCELLED"] * 2}
+
+
+@pytest.mark.parametrize("label", [1, 3], ids=["single", "repeated"])
+def test_a_rename_inside_a_json_attribute_warns_about_the_older_version(label):
+    def make(field, symbol):
+        file = proto(R={"order": (1, "Inner")}, Inner={field: (1, "State", {"label": label}), "next": (2, "Inner")})
+        file.enum_type.add(name="State", value=[{"name": "NONE", "number": 0}, {"name": symbol, "number": 1}])
+        return file
+
+    old, declared = make("state", "CANCELED"), {"order": "json"}
+    assert warn(declared, cache_of(old, old)) == []
+    for new, cause in (("state", "CANCELLED"), "CANCELED is now CANCELLED"), (("s", "CANCELED"), "state is now s"):
+        (warning,) = warn(declared, cache_of(old, make(*new)))
+        assert (warning.cause, "with schema 1:" in warning.message) == (cause, True)
+    schemas = [record(order=[record("Inner", **one)]) for one in ({"a": "long"}, {"b": aliased("a"), "c": "long"})]
+    assert [one.cause for one in warn(declared, cache_of(*schemas))] == ["a is now b"]
+
+
+def test_values_that_were_stored_without_the_writers_aliases_warn():
+    cache, declared = cache_of(record(cents=aliased("amount"))), {"amount": "long"}
+    assert warn(declared, cache) == []
+    (found,) = find_evolution_warnings("t", Schema.of(declared), roots := list_roots(cache), roots)
+    declared = apply_command(declared, found.warning)
+    assert declared == {"amount": "long of R alias cents"}
+    assert [*find_evolution_warnings("t", Schema.of(declared), roots, roots)] == []
+
+
+def test_concatenated_protobuf_messages_are_merged_as_by_the_generated_class():
+    member = {"oneof_index": 0}
+    fields = {"n": (1, "INT64", member), "s": (2, "STRING", member), "inner": (3, "Inner", member)}
+    file = proto(R=fields, Inner={"a": (1, "INT64"), "b": (2, "INT64")})
+    file.message_type[0].oneof_decl.add(name="choice")
+    kind, declared = make_class(file), expand_names({"n": "long", "inner.a": "long"})
+    parts = [
+        kind(**one).SerializeToString() for one in ({"n": 0}, {"s": "x"}, {"inner": {"a": 1}}, {"inner": {"b": 2}})
+    ]
+    payloads = [one + other for one in parts for other in parts]
+    messages = [*map(kind.FromString, payloads)]
+    assert decode(declared, cache_of(file), *(prefix(1) + b"\0" + one for one in payloads)) == {
+        "n": [one.n if one.HasField("n") else None for one in messages],
+        "inner.a": [one.inner.a if one.HasField("inner") else None for one in messages],
+    }
+    cache = cache_of(proto(R={"at": (1, "google.protobuf.Timestamp")}))
+    value = prefix(1) + b"\0\x0a\x02\x08\x01\x0a\x02\x10\x02"
+    assert decode({"at": "timestamp(ns)"}, cache, value) == {"at": [1_000_000_002]}
+
+
+@pytest.mark.parametrize("syntax", ["proto2", "editions"])
+def test_protobuf_groups_and_delimited_messages_are_read(syntax):
+    group = {"type": "TYPE_GROUP" if syntax == "proto2" else "TYPE_MESSAGE"}
+    fields = {"one": (1, "Inner", group), "many": (2, "Inner", {**group, "label": 3})}
+    file = proto(syntax, R=fields, Inner={"n": (1, "INT64")})
+    if syntax == "editions":
+        file.options.features.message_encoding = file.options.features.DELIMITED
+    value = prefix(1) + bytes.fromhex("00 0b08050c 13080614 13080714")
+    declared = {"a": "long from one.n", "b": "long from many[1].n"}
+    assert decode(declared, cache_of(file), value) == {"a": [5], "b": [7]}
+
+
+def test_a_default_that_names_an_enum_alias_has_the_name_of_the_written_values():
+    file = proto("proto2", R={"state": (1, "State", {"default_value": "RUNNING"})})
+    file.enum_type.add(name="State", value=[{"name": one, "number": 1} for one in ("STARTED", "RUNNING")])
+    cache, values = cache_of(file), (prefix(1) + b"\0", prefix(1) + b"\0\x08\x01")
+    assert decode(bind({"state": "string"}, cache), cache, *values) == {"state": ["STARTED"] * 2}
 
 
 def aliased(*names):
