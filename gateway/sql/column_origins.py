@@ -92,7 +92,9 @@ class ColumnTracer:
 
     def _get_aliases(self, select: Json) -> dict[str, Json]:
         if id(select) not in self._aliases:
-            self._aliases[id(select)] = {_get_name(item): item for item in reversed(get_nodes(select, "select_list"))}
+            self._aliases[id(select)] = {
+                get_result_name(item): item for item in reversed(get_nodes(select, "select_list"))
+            }
         return self._aliases[id(select)]
 
     def _find_origin(self, source: Json, name: str) -> Origin | None:
@@ -104,7 +106,7 @@ class ColumnTracer:
             return Origin(source, name) if is_known else None
         operands = [one for one in iter_operands(query) if one.get("type") != "SET_OPERATION_NODE"]
         # The first operand names the columns, and the others follow its positions.
-        names = [*renamed, *map(_get_name, get_nodes(operands[0], "select_list")[len(renamed) :])]
+        names = [*renamed, *map(get_result_name, get_nodes(operands[0], "select_list")[len(renamed) :])]
         position = names.index(name) if name in names and query.get("setop_type") != "UNION_BY_NAME" else None
         items: list[tuple[Json, Json]] = []
         for select in operands:
@@ -194,7 +196,7 @@ def make_subquery(query: Json) -> Json:
     return {"type": "SUBQUERY", "subquery": {"node": query}}
 
 
-def _get_name(item: Json) -> str:
+def get_result_name(item: Json) -> str:
     return fold_name(get_text(item, "alias") or "".join(get_strings(item, "column_names")[-1:]))
 
 

@@ -1,7 +1,8 @@
 """Makes DuckDB break ties in `_ts` by partition and offset, as the store does. Pure.
 
-Every order by a topic's `_ts` gets the two columns as its last keys, in the direction of `_ts`. That only chooses one
-of the results that SQL allows. Rows with the same time remain peers for `rank()` and for RANGE and GROUPS frames.
+Every order by a topic's `_ts`, also converted or shifted, gets the two columns as its last keys, in the direction of
+`_ts`. That only chooses one of the results that SQL allows. Rows with the same time remain peers for `rank()` and for
+RANGE and GROUPS frames.
 
 A subquery or CTE that keeps a topic's rows passes the two columns on under hidden names, which the stars of its
 readers exclude. The push-down planner recognizes all of the rewritten forms.
@@ -17,15 +18,28 @@ from .column_origins import (
     ColumnTracer,
     Origin,
     get_alias,
+    has_star,
     iter_joins,
     iter_operands,
     iter_sources,
     list_expressions,
     make_reference,
+    make_subquery,
+    select_all,
 )
+from .constant_times import get_arguments
 from .cte_scopes import fold_name
-from .parser import make_select
-from .pushdown.expressions import NAMING_FUNCTIONS, get_function, get_integer, iter_expressions, make_call, make_integer
+from .modifier_nesting import list_sort_keys, nest_query
+from .pushdown.expressions import (
+    NAMING_FUNCTIONS,
+    get_function,
+    get_integer,
+    get_string,
+    is_constant,
+    iter_expressions,
+    make_call,
+    make_integer,
+)
 from .pushdown.measures import BY_TIME_FUNCTIONS
 from .pushdown.plans import EVENT_ORDER, TIME
 from .pushdown.rules import is_sorted_by_operand_expression
@@ -44,6 +58,11 @@ _ORDER_SENSITIVE: Final = _BY_ARGUMENT | _ARBITRARY | {
 }  # fmt: skip
 _FRAMELESS: Final = frozenset(("row_number", "ntile", "lag", "lead"))
 _BY_PEERS: Final = frozenset(("rank", "dense_rank", "rank_dense", "percent_rank", "cume_dist", "fill"))
+_EPOCH_FUNCTIONS: Final = frozenset(("epoch", "epoch_ms", "epoch_us", "epoch_ns"))
+_EXACT_TYPES: Final = frozenset((
+    "datetime", "timestamp", "timestamp with time zone", "timestamp_ms", "timestamp_ns", "timestamp_us", "timestamptz",
+    "timestamptz_ns", "text", "varchar",
+))  # fmt: skip
 _DEFAULT_FRAME: Final[Json] = {"start": "UNBOUNDED_PRECEDING", "end": "CURRENT_ROW_RANGE"}
 _LATER_LEFT: Final = {
     "COMPARE_GREATERTHAN": True,
@@ -64,10 +83,7 @@ def break_ties(tree: Json, tables: Mapping[str, Container[str]]) -> bool:
     tracer = ColumnTracer(tree, tables)
     unions = [one for one in tracer.nodes if _is_union_sorted_by_time(one, tracer)]
     for union in unions:  # A union can be sorted only by its result columns.
-        outer = {name: union.pop(name) for name in ("modifiers", "cte_map")}
-        select = _select_all(_make_subquery(union | {"cte_map": Json()}))
-        union.clear()
-        union.update(select | outer)
+        nest_query(union)
     try:
         return _TieBreaker(ColumnTracer(tree, tables) if unions else tracer).rewrite() or bool(unions)
     except RecursionError:  # Hundreds of CTEs read each other. The changes so far are each complete.
@@ -78,10 +94,22 @@ def _is_union_sorted_by_time(query: Json, tracer: ColumnTracer) -> bool:
     """Return whether a query is a UNION ALL whose ORDER BY has `_ts`, and only the names of result columns."""
     if query.get("type") != "SET_OPERATION_NODE" or not _keeps_rows(query):
         return False
-    orders = [order for one in get_nodes(query, "modifiers") for order in get_nodes(one, "orders")]
-    names = [[*map(fold_name, get_strings(get_node(one, "expression"), "column_names"))] for one in orders]
-    source = _make_subquery(query)
-    return [TIME] in names and all(len(one) == 1 and tracer.trace_in(source, one[0]) for one in names)
+    paths = [get_strings(one, "column_names") for one in list_sort_keys(get_nodes(query, "modifiers"))]
+    source = make_subquery(query)
+    origins = [tracer.trace_in(source, fold_name(path[0])) if len(path) == 1 else None for path in paths]
+    return all(origins) and any(_may_be_time(one, tracer) for one in origins)
+
+
+def _may_be_time(origin: Origin | None, tracer: ColumnTracer) -> bool:
+    """Return whether a column is a topic's `_ts`. Of a union, only the first operand is examined."""
+    while origin is not None and origin.items:
+        origin = _trace_time(*origin.items[0], tracer)
+    return origin is not None and origin.column == TIME
+
+
+def _trace_time(select: Json, expression: Json, tracer: ColumnTracer) -> Origin | None:
+    column = _unwrap_time(expression)
+    return tracer.trace(select, column) or tracer.trace(select, _unwrap_time(tracer.find_aliased(select, column) or {}))
 
 
 class _TieBreaker:
@@ -107,8 +135,8 @@ class _TieBreaker:
         for join, condition in [(join, self._find_asof_condition(select, join)) for select, join in joins]:
             if condition:
                 right = get_node(join, "right")
-                qualified = _select_all(right) | {"qualify": condition}
-                join["right"] = _make_subquery(qualified) | {"alias": get_alias(right)}
+                qualified = select_all(right) | {"qualify": condition}
+                join["right"] = make_subquery(qualified) | {"alias": get_alias(right)}
         return self._is_changed
 
     def _rewrite_call(self, select: Json, call: Json) -> None:
@@ -153,8 +181,7 @@ class _TieBreaker:
 
     def _find_keys(self, select: Json, time: Json) -> list[Json]:
         """Return the partition and the offset that belong to an expression, or nothing unless it is a topic's `_ts`."""
-        tracer = self._tracer
-        origin = tracer.trace(select, time) or tracer.trace(select, tracer.find_aliased(select, time) or {})
+        origin = _trace_time(select, time, self._tracer)
         return [] if origin is None else self._list_keys(origin)
 
     def _list_keys(self, origin: Origin) -> list[Json]:
@@ -179,7 +206,7 @@ class _TieBreaker:
         for (select, _), own in zip(origin.items, keys, strict=True):
             get_nodes(select, "select_list").extend(key | {"alias": name} for key, name in zip(own, names, strict=True))
         for star in {id(star): star for found in stars for star in found or ()}.values():
-            star["exclude_list"] = [*get_strings(star, "exclude_list"), *names]
+            _exclude(star, names)
         self._hidden[known] = names
         return names
 
@@ -189,17 +216,30 @@ class _TieBreaker:
         is_value = any(name == alias or name.startswith("unnamed_subquery") for name in self._unqualified_names)
         if not select or (is_value and self._tracer.trace_in(source, alias) is None):
             return None
-        if any(join.get("ref_type") == "NATURAL" for join in iter_joins(select)):
-            return None
+        query = self._tracer.get_query(source)
+        is_repeated = sum(self._tracer.get_query(one) is query for one in iter_sources(select)) > 1
+        if is_repeated and any(join.get("ref_type") == "NATURAL" for join in iter_joins(select)):
+            return None  # The join would compare the hidden columns too.
         if all(one is not source for one in iter_sources(select, is_output=True)):
             return []
         expressions = list_expressions(select, [name for name in CLAUSES if name != "modifiers"])
         ordering = [one for one in list_expressions(select, ["modifiers"]) if "expr" in one]
-        stars = [one for one in (*expressions, *ordering) if one["class"] in {"STAR", "POSITIONAL_REFERENCE"}]
         items = {*map(id, get_nodes(select, "select_list"))}
-        if any(one["class"] != "STAR" or "expr" in one or not (id(one) in items or "columns" in one) for one in stars):
-            return None
-        return [one for one in stars if fold_name(get_text(one, "relation_name")) in {"", alias}]
+        # The alias of a pattern can refer to its groups.
+        has_groups = any("\\" in get_text(one, "alias") for one in expressions)
+        stars: dict[int, Json] = {}
+        for one in (*expressions, *ordering):
+            if one["class"] not in {"STAR", "POSITIONAL_REFERENCE"} or id(one) in stars:
+                continue
+            choice = get_node(one, "expr")
+            is_plain = one["class"] == "STAR" and ("columns" in one or id(one) in items)
+            if get_function(choice) == "list_filter" and has_star(choice):
+                stars |= {id(star): star for star in iter_expressions(choice) if star["class"] == "STAR"}
+            elif (get_string(choice) is not None and not has_groups) if choice else is_plain:
+                stars[id(one)] = one
+            elif get_function(choice) != "list_value":
+                return None
+        return [one for one in stars.values() if fold_name(get_text(one, "relation_name")) in {"", alias}]
 
     @cached_property
     def _unqualified_names(self) -> set[str]:
@@ -234,7 +274,7 @@ class _TieBreaker:
             if (is_later := _LATER_LEFT.get(get_text(one, "type"))) is not None:
                 times += [(get_node(one, "right"), is_later), (get_node(one, "left"), not is_later)]
         for time, looks_back in times if join.get("join_type") in {"INNER", "LEFT"} else ():
-            if (origin := origins.get(id(time))) is not None and (keys := self._list_keys(origin)):
+            if (origin := origins.get(id(_unwrap_time(time)))) is not None and (keys := self._list_keys(origin)):
                 order = {"type": "DESCENDING" if looks_back else "ASCENDING", "null_order": "ORDER_DEFAULT"}
                 rank = make_call("row_number") | _DEFAULT_FRAME | {"class": "WINDOW", "type": "WINDOW_ROW_NUMBER"}
                 del rank["order_bys"]
@@ -250,13 +290,35 @@ def _may_read(expression: Json, source: Json) -> bool:
     return is_column or expression["class"] == "SUBQUERY" or "schema" in expression
 
 
-def _select_all(source: Json) -> Json:
-    (statement,) = get_nodes(make_select({"class": "STAR", "type": "STAR"}), "statements")
-    return get_node(statement, "node") | {"from_table": source}
+def _unwrap_time(expression: Json) -> Json:
+    """Return the operand of the conversions and shifts that keep different times apart, or else the expression."""
+    while True:
+        name, arguments = get_function(expression), get_arguments(expression)
+        if fold_name(get_text(get_node(expression, "type_expr"), "type_name")) in _EXACT_TYPES:
+            expression = get_node(expression, "child")
+        elif name in _EPOCH_FUNCTIONS and len(arguments) == 1:
+            expression = arguments[0]
+        elif len(arguments) != 2:
+            return expression
+        elif name in {"+", "-"} and is_constant(arguments[1]):
+            expression = arguments[0]
+        elif (name in {"+", "timezone"} and is_constant(arguments[0])) or (
+            name == "date_part" and fold_name(get_string(arguments[0]) or "") == "epoch"
+        ):
+            expression = arguments[1]
+        else:
+            return expression
 
 
-def _make_subquery(query: Json) -> Json:
-    return {"type": "SUBQUERY", "subquery": {"node": query}}
+def _exclude(star: Json, names: Sequence[str]) -> None:
+    """Hide columns from a star. `COLUMNS('pattern')` cannot exclude any, so it becomes a filter of a star that can."""
+    if "expr" in star:
+        column, pattern = make_reference("", "name"), get_node(star, "expr")
+        test: Json = {"class": "LAMBDA", "type": "LAMBDA", "syntax_type": "LAMBDA_KEYWORD", "lhs": column}
+        test |= {"expr": make_call("regexp_matches", column, pattern)}
+        star["expr"] = make_call("list_filter", {"class": "STAR", "type": "STAR", "exclude_list": [*names]}, test)
+    else:
+        star["exclude_list"] = [*get_strings(star, "exclude_list"), *names]
 
 
 def _get_name(call: Json) -> str:

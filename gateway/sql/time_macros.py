@@ -7,8 +7,12 @@ EVENT_KEY: Final = "event_key"
 TO_NANOSECONDS: Final = "utc_nanoseconds"
 """Converts any time to TIMESTAMP_NS in UTC. Unlike a cast, it respects the UTC offset of text."""
 _SORT_KEY: Final = "create_sort_key(t, 'asc nulls last', p, 'asc nulls last', o, 'asc nulls last')"
+_ANY_KEY: Final = f"(t, p, o) AS CASE WHEN t IS NOT NULL THEN {_SORT_KEY} END"
+_INFINITE_US: Final = f"CASE WHEN t > 'epoch' THEN {(1 << 63) - 1} WHEN t < 'epoch' THEN {1 - (1 << 63)} END"
+_NUMBER_KEY: Final = f"(coalesce(epoch_us(t), {_INFINITE_US})::HUGEINT * {1 << 64}) | ((p::BIGINT << 49) | o)"
+"""Cheaper than a sort key. A partition has 14 bits, and an offset 49, which last 17 years at a million per second."""
 _FROM_TEXT: Final = "x::VARCHAR::TIMESTAMPTZ_NS::TIMESTAMP_NS"
 TIME_MACROS: Final = (
-    f"CREATE MACRO {EVENT_KEY}(t, p, o) AS CASE WHEN t IS NOT NULL THEN {_SORT_KEY} END",
+    f"CREATE MACRO {EVENT_KEY}(t TIMESTAMPTZ, p, o) AS {_NUMBER_KEY}, (t TIMESTAMP, p, o) AS {_NUMBER_KEY}, {_ANY_KEY}",
     f"CREATE MACRO {TO_NANOSECONDS}(x) AS CASE typeof(x) WHEN 'VARCHAR' THEN {_FROM_TEXT} ELSE x::TIMESTAMP_NS END",
 )

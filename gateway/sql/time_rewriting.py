@@ -11,6 +11,7 @@ from store.model.schema import AttributeType, Schema
 
 from .column_origins import has_star
 from .cte_scopes import fold_name
+from .modifier_nesting import nest_misplaced_modifiers
 from .nanosecond_times import convert_times
 from .parser import ScalarEvaluator, SqlParser, list_misplaced_modifiers, make_select
 from .pushdown.scopes import list_columns
@@ -50,10 +51,12 @@ def rewrite_times(  # noqa: PLR0913 - a statement and its context
     }
     has_nanoseconds = has_nanoseconds or any(measures.values())
     is_ordered = may_break_ties and any(map(may_have_ties, nodes))
-    # A statement with misplaced modifiers cannot be formatted, and so has to run as it was written.
-    if not (has_nanoseconds or is_ordered) or any(map(list_misplaced_modifiers, nodes)):
+    is_nested = any(map(list_misplaced_modifiers, nodes))
+    if not (has_nanoseconds or is_ordered or is_nested):
         return TimeChanges()
     tables = {name: {fold_name(one.name): one.kind for one in list_columns(schema)} for name, schema in schemas.items()}
+    if is_nested and not nest_misplaced_modifiers(tree, tables):
+        return TimeChanges()  # The statement cannot be formatted, and so has to run as it was written.
     items = [item for node in nodes for item in get_nodes(node, "select_list")]
     # An alias would rename every column that a star expands to.
     unnamed = [(item, json.dumps(item)) for item in items if "alias" not in item and not has_star(item)]
@@ -62,4 +65,4 @@ def rewrite_times(  # noqa: PLR0913 - a statement and its context
     for item, original in unnamed if is_converted or breaks_ties else ():
         if json.dumps(item) != original:
             item["alias"] = parser.format_sql(connection, make_select(json.loads(original))).removeprefix("SELECT ")
-    return TimeChanges(is_converted or breaks_ties, breaks_ties)
+    return TimeChanges(is_nested or is_converted or breaks_ties, breaks_ties)

@@ -77,6 +77,20 @@ IF_JOINED = "if(b._ts IS NULL, NULL, (b._ts, b._partition, b._offset))"
 RENAMED = "SELECT _ts AS w, n AS v FROM t ORDER BY _ts DESC, _partition DESC, _offset DESC"
 FLAGGED = "SELECT _ts, n FROM t WHERE flag IS NOT NULL ORDER BY _ts, _partition, _offset"
 BY_EVENT = "ORDER BY a._partition, a._offset"
+BY_TIME = "_ts, _partition, _offset"
+BOTH = "[[|, _partition, _offset]]"
+FLAGGED_AS = FLAGGED.replace("_ts", "_ts AS w", 1)
+NARROW = f"(SELECT flag, _ts, n{BOTH} FROM t)"
+EARLIER = "epoch(b._ts) < epoch(a._ts)"
+SHOWN = "*[[| EXCLUDE (_partition, _offset)]]"
+CONVERTED_TIMES = (
+    "epoch_ms(_ts) - 5",
+    "extract(epoch FROM _ts)",
+    "_ts::TIMESTAMP",
+    "CAST(_ts AT TIME ZONE 'Asia/Tokyo' AS TIMESTAMP_NS)",
+    "INTERVAL 1 hour + _ts",
+    "_ts - INTERVAL 100 years",
+)
 TIES = (
     f"SELECT {', '.join(f'{one} AS w{at}' for at, one in enumerate(SEQUENCES))} FROM t ORDER BY {DESCENDING}",
     "SELECT * FROM t WHERE host LIKE 'h%' ORDER BY 1 DESC[[|, 2 DESC, 3 DESC]]",
@@ -93,9 +107,26 @@ TIES = (
     f"SELECT * FROM u a ASOF LEFT JOIN [[(SELECT _ts, n FROM t)|{FIRST_OF_TIME}]] b ON a._ts <= b._ts {BY_EVENT}",
     "WITH c AS (SELECT _ts, n FROM u) FROM c SEMI JOIN (FROM t SEMI JOIN c USING (_ts)) USING (n) ORDER BY _ts",
     "WITH c AS (SELECT _ts, n FROM u) SELECT *, b.* FROM c AS a JOIN c AS b USING (_ts) ORDER BY b._ts",
+    *(
+        f"SELECT arg_max(n, [[{time}|({BY_TIME})]], 200) AS a, list(n ORDER BY [[{time}|{BY_TIME}]]) AS b FROM t"
+        for time in CONVERTED_TIMES
+    ),
+    f"SELECT n, ms FROM (SELECT n, epoch_ms(_ts) AS ms{BOTH} FROM t) ORDER BY ms{BOTH}",
+    f"SELECT epoch_ms(_ts) AS ms, lag(n) OVER (ORDER BY ms{BOTH}) AS a FROM t ORDER BY 1{BOTH}",
+    f"[[SELECT _ts AS w, n FROM t WHERE flag UNION ALL SELECT _ts, n FROM t WHERE NOT flag ORDER BY w|{FLAGGED_AS}]]",
+    f"SELECT b.n FROM t a ASOF JOIN [[t|{LAST_OF_TIME}]] b ON a.flag = b.flag AND {EARLIER} {BY_EVENT}",
+    f"SELECT {SHOWN} FROM {NARROW} NATURAL JOIN (VALUES (true), (false)) AS v(flag) ORDER BY {DESCENDING}",
+    f"SELECT [[COLUMNS('t')|_ts]], COLUMNS('^n') + 1 FROM {NARROW} ORDER BY {DESCENDING}",
+    f"SELECT [[COLUMNS(lambda c: c <> 'x')|flag, _ts, n]] FROM {NARROW} ORDER BY {DESCENDING}",
+    f"SELECT COLUMNS(['n', '_ts']) FROM {NARROW} ORDER BY {DESCENDING}",
+    f"(SELECT n, n, n + 1 FROM t ORDER BY {DESCENDING} LIMIT 300) OFFSET 2",
+    f"((SELECT * FROM t ORDER BY {DESCENDING} LIMIT 300) ORDER BY {ASCENDING} LIMIT 200) OFFSET 2",
+    "(SELECT n FROM u ORDER BY _ts DESC LIMIT 9) ORDER BY _ts",
+    "(SELECT *, -_offset AS n FROM u WHERE _partition = 0 ORDER BY _ts LIMIT 9) ORDER BY n",
     # No further column can be hidden from these.
+    "WITH c AS (SELECT _ts, _ts AS w FROM t) SELECT * FROM c AS a NATURAL JOIN c AS b ORDER BY _ts",
     "SELECT c FROM (SELECT _ts, n FROM u) AS c ORDER BY _ts",
-    "SELECT COLUMNS('t') FROM (SELECT _ts, n FROM u) ORDER BY _ts",
+    r"SELECT COLUMNS('_(.*)') AS '\1' FROM (SELECT _ts, n FROM u) ORDER BY _ts",
     "SELECT #3 FROM (SELECT _ts, n FROM u) JOIN (SELECT 5 AS five) ON true ORDER BY _ts",
     "SELECT * FROM (SELECT DISTINCT _ts, flag FROM t) ORDER BY _ts, flag",
     "SELECT * FROM (SELECT _ts, flag FROM t UNION SELECT _ts, flag FROM t) ORDER BY _ts, flag",

@@ -237,8 +237,10 @@ async def test_a_rewritten_statement_never_loses_the_parentheses_around_a_limit(
         for item in ("date_bin(INTERVAL 1 hour, _ts) FROM t", "n FROM main.t", "_value->>'n' FROM t"):
             rewritten = f"SELECT _offset, {item} ORDER BY 1"
             for clauses in ("LIMIT 4) OFFSET 2", "LIMIT 4) ORDER BY 1 DESC", "OFFSET 2) LIMIT 50%"):
-                with pytest.raises(InvalidQueryError, match="Use a subquery"):
-                    await read(f"({rewritten} {clauses}")
+                assert await read(f"({rewritten} {clauses}") == await read(f"({plain} {clauses}") != []
+            assert await read(f"({rewritten} LIMIT 3) ORDER BY _offset DESC") == [2, 1, 0]
+            with pytest.raises(InvalidQueryError, match="Use a subquery"):
+                await read(f"({rewritten} LIMIT 4) ORDER BY -_offset")
         assert await read(f"SELECT * FROM ({rewritten} LIMIT 4) OFFSET 2") == [2, 3]
         assert await read(f"({rewritten} OFFSET 2) LIMIT 2") == [2, 3]
 
