@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from itertools import accumulate
 from typing import Final, NamedTuple, TypeVar
 
-from store.model.events import TIMESTAMP_MS_MAX
+from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN
 from store.records import batches
 from store.records.erasures import Erasure
 from store.records.tables import RecordTable
@@ -101,9 +101,29 @@ class PartitionBuffer:
 
         Each batch has at most `bytes_max` bytes, unless it consists of a single record.
         """
-        rows = sorted(range(len(self.timestamps)), key=self.timestamps.__getitem__)
+        return [flush for rows in self._list_rounds() for flush in self._build_sorted(rows, bytes_max)]
+
+    def _list_rounds(self) -> Sequence[Sequence[int]]:
+        """Divide the rows into rounds, so that sorting each by time moves no record past a tombstone of its key."""
+        if None not in self.values:
+            return [range(len(self.values))]
+        rounds: list[list[int]] = [[]]
+        # For each key: its current round, and the highest times of its records and of its tombstones in that round.
+        states: dict[bytes | None, tuple[int, int, int]] = {}
+        for row, (time_ms, key, value) in enumerate(zip(self.timestamps, self.keys, self.values, strict=True)):
+            number, highest_ms, deleted_ms = states.get(key, (0, TIMESTAMP_MS_MIN, TIMESTAMP_MS_MIN))
+            if key is not None and time_ms < (highest_ms if value is None else deleted_ms):
+                number, highest_ms, deleted_ms = number + 1, TIMESTAMP_MS_MIN, TIMESTAMP_MS_MIN
+            states[key] = number, max(highest_ms, time_ms), time_ms if value is None else deleted_ms
+            if number == len(rounds):
+                rounds.append([])
+            rounds[number].append(row)
+        return rounds
+
+    def _build_sorted(self, unsorted: Sequence[int], bytes_max: int) -> list[Flush]:
+        rows = sorted(unsorted, key=self.timestamps.__getitem__)
         is_near = self.timestamps[rows[-1]] - self.timestamps[rows[0]] < SPAN_MS_MAX
-        if is_near and sum(self.sizes) <= bytes_max - batches.HEADER_BYTES:
+        if is_near and sum(map(self.sizes.__getitem__, rows)) <= bytes_max - batches.HEADER_BYTES:
             return [self.build_flush(rows)]
         ends = list(accumulate(_select(self.sizes, rows)))
         found: list[Flush] = []

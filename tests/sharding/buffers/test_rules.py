@@ -1,6 +1,8 @@
 """Buffer rules: the content of a flush, and when a buffer is due or full."""
 
-from hypothesis import given
+from itertools import groupby
+
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from sharding.buffers.rules import (
@@ -30,16 +32,32 @@ def rows_of(batch: bytes) -> list[tuple]:
     return [(one.timestamp_ms, one.key, one.value, list(one.headers)) for one in batches.decode_records(batch)]
 
 
+def split_at_tombstones(rows, key) -> list[list[tuple]]:
+    """Return a key's tombstones in their order, and the values between them by time."""
+    groups = groupby((row for row in rows if row[1] == key), lambda row: row[2] is None)
+    return [[*group] if is_deleted else sort_by_time(group) for is_deleted, group in groups]
+
+
+def sort_by_time(rows) -> list[tuple]:
+    return sorted(rows, key=lambda row: row[0])
+
+
 @given(st.lists(ROWS, min_size=1, max_size=5), st.integers(1, 1_000))
-def test_flushes_have_every_record_stably_sorted_in_batches_that_fit(
+@example([[(5, b"a", b"v", []), (1, b"a", None, []), (0, b"a", b"w", [])]], 1_000)
+def test_flushes_are_stably_sorted_batches_that_fit_and_move_no_record_past_its_tombstone(
     inserts: list[list[tuple]], bytes_max: int
 ) -> None:
     gathered = PartitionBuffer()
     for rows in inserts:
         gathered.add(batch_of(rows))
     flushes = gathered.build_flushes(bytes_max)
-    wanted = sorted((row for rows in inserts for row in rows), key=lambda row: row[0])
-    assert [row for flush in flushes for row in rows_of(flush.content)] == wanted
+    arrived = [row for rows in inserts for row in rows]
+    found, wanted = [row for flush in flushes for row in rows_of(flush.content)], sort_by_time(arrived)
+    deleted = {key for _, key, value, _ in arrived if value is None and key is not None}
+    assert [row for row in found if row[1] not in deleted] == [row for row in wanted if row[1] not in deleted]
+    for key in deleted:
+        assert split_at_tombstones(found, key) == split_at_tombstones(arrived, key)
+    assert all(rows_of(flush.content) == sort_by_time(rows_of(flush.content)) for flush in flushes)
     assert all(len(rows_of(flush.content)) == flush.record_count for flush in flushes)
     assert all(len(flush.content) <= bytes_max or flush.record_count == 1 for flush in flushes)
     assert gathered.least_ms == wanted[0][0]
