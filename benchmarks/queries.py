@@ -4,6 +4,8 @@ The node serves 10,000,000 events from `benchmarks.large_topic`, or the existing
 alternately to the node over HTTP and to an in-process DuckDB, with a new time range in each round, and both must return
 the same rows. A ratio is DuckDB's median over the node's, so above 1 the node is faster.
 
+A second table compares two statements with the same result on one node, such as `__latest` and a window query.
+
 Latency is measured at the client, until the rows are an Arrow table. CPU time covers both processes, and other programs
 on the machine disturb it less.
 """
@@ -27,12 +29,13 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+import timesplit
 from benchmarks.large_topic import TOPIC, generate_topic
 from benchmarks.runner.meters import cpu_s_by_pid
 from benchmarks.runner.nodes import start_node
 from benchmarks.runner.options import option
-from benchmarks.workloads.synthetic_trades import Trades
-from store.model.events import TimeRange
+from benchmarks.workloads.synthetic_trades import SCHEMA, Trades
+from store.model.events import ALL_TIME, TimeRange
 from tests.support.server_process import NodeProcess
 
 AGGREGATES = "count,sum(price),min(price),max(price),mean(price)"
@@ -44,7 +47,7 @@ IDLE_S = 1.0
 ROUNDS_MIN = 5
 WIDTHS = 97
 # DuckDB picks an arbitrary first and last event among those with the same millisecond.
-AMBIGUOUS = ("open(price)", "close(price)")
+AMBIGUOUS = ("open(price)", "close(price)", "change")
 
 
 @dataclass(frozen=True, slots=True)
@@ -187,6 +190,44 @@ QUERIES: Sequence[BenchmarkQuery] = (
         1,
         lambda span: f"SELECT count(*) AS n FROM {TOPIC} WHERE {_within(span)} AND qty = 7",
     ),
+    # The store does not compute these, and only the node's DuckDB breaks ties in `_ts`.
+    sql_query(
+        "arg_max of each symbol in 50%, with ties broken",
+        0.5,
+        lambda span: (
+            f'SELECT symbol, arg_max(price * qty, _ts) AS "close(price)" FROM {TOPIC} WHERE {_within(span)}'
+            " GROUP BY symbol ORDER BY symbol"
+        ),
+    ),
+    sql_query(
+        "lag of each symbol in 10%, with ties broken",
+        0.1,
+        lambda span: (
+            "SELECT count(*) AS n, avg(abs(change)) AS change FROM (SELECT price - lag(price) OVER"
+            f" (PARTITION BY symbol ORDER BY _ts) AS change FROM {TOPIC} WHERE {_within(span)})"
+        ),
+    ),
+)
+
+
+def statement_pair(name: str, text: str, first: str, second: str) -> BenchmarkQuery:
+    """Build a query whose request has the table `first` in its text, and whose statement has `second`."""
+    return BenchmarkQuery(name, 1, lambda _: ("sql", {"q": text.format(first)}), lambda _: text.format(second))
+
+
+PAIRS: Sequence[BenchmarkQuery] = (
+    statement_pair(
+        "declared attributes, then undeclared fields",
+        "SELECT symbol, sum(price) AS price FROM {} GROUP BY symbol ORDER BY symbol",
+        "declared",
+        "undeclared",
+    ),
+    statement_pair(
+        "__latest, then a window query",
+        "SELECT count(*) AS n, sum(price) AS price FROM {} WHERE _value IS NOT NULL",
+        "declared.__latest",
+        "(FROM declared QUALIFY row_number() OVER (PARTITION BY _key ORDER BY _offset DESC) = 1)",
+    ),
 )
 
 
@@ -280,12 +321,41 @@ def measure(data: Path, args: argparse.Namespace) -> None:
             Side(connection.execute, lambda: cpu_s_by_pid([node.pid]) + time.process_time()),
             Side(open_duckdb(data), time.process_time),
         )
-        print("| ms | node: median | p99 | CPU | DuckDB: median | p99 | CPU | ratio | CPU ratio |")
-        print("|---|---|---|---|---|---|---|---|---|")
+        _print_header("node", "DuckDB")
         chosen = [one for one in QUERIES if re.search(args.only, one.name)]
         for query in chosen:
             compare(query, sides, spans, args.rounds, args.seconds)
         measure_first_queries(node, aggregate_query(0.1), spans, args.starts)
+
+
+def measure_pairs(args: argparse.Namespace) -> None:
+    """Compare statements on a node of its own, which has the same keyed events with and without a schema."""
+    if not (chosen := [one for one in PAIRS if re.search(args.only, one.name)]):
+        return
+    events = pa.table(Trades(count=0).newest(args.pair_events)).select(["_ts", *SCHEMA.attributes]).sort_by("_ts")
+    with start_node() as node, timesplit.connect(node.http) as database:
+        for topic, schema in (("declared", SCHEMA.declared()), ("undeclared", None)):
+            database.create_topic(topic, partitions=4, schema=schema)
+            database.insert(topic, events.rename_columns({"_ts": "at"}), time="at", key="symbol")
+            database.seal(topic)
+        connection = Connection(node.http)
+
+        def used_s() -> float:
+            return cpu_s_by_pid([node.pid]) + time.process_time()
+
+        def execute_second(query: BenchmarkQuery, span: TimeRange) -> pa.Table:
+            return connection.execute(sql_query(query.name, query.share, query.statement), span)
+
+        sides = Side(connection.execute, used_s), Side(execute_second, used_s)
+        print(f"\n{args.pair_events:,} events\n")
+        _print_header("first", "second")
+        for query in chosen:
+            compare(query, sides, lambda _: ALL_TIME, args.rounds, args.seconds)
+
+
+def _print_header(first: str, second: str) -> None:
+    print(f"| ms | {first}: median | p99 | CPU | {second}: median | p99 | CPU | ratio | CPU ratio |")
+    print("|---|---|---|---|---|---|---|---|---|")
 
 
 def _length_ms(span: TimeRange) -> int:
@@ -306,6 +376,7 @@ def _within(span: TimeRange) -> str:
 
 OPTIONS = [
     option("--events", type=int, default=10_000_000),
+    option("--pair-events", type=int, default=500_000, help="events for the comparisons of two statements"),
     option("--data", type=Path, default=None, help="a data directory of benchmarks.large_topic; default: generate one"),
     option("--rounds", type=int, default=100, help="maximum rounds per query"),
     option("--seconds", type=float, default=10.0, help="approximate time per query"),
@@ -317,7 +388,8 @@ OPTIONS = [
 def run(args: argparse.Namespace) -> None:
     if args.data is not None:
         measure(args.data, args)
-        return
-    with tempfile.TemporaryDirectory() as folder:
-        generate_topic(Path(folder) / "data", Trades(count=args.events))
-        measure(Path(folder) / "data", args)
+    else:
+        with tempfile.TemporaryDirectory() as folder:
+            generate_topic(Path(folder) / "data", Trades(count=args.events))
+            measure(Path(folder) / "data", args)
+    measure_pairs(args)

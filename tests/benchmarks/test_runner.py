@@ -50,7 +50,7 @@ TINY = [
     "peer_transport --rounds 1",
     "pipelined_requests --rounds 1",
     "produce_rate --rounds 1 --loads 1 --seconds 0.1",
-    "queries --events 1100000 --rounds 2 --starts 1",
+    "queries --events 1100000 --pair-events 2000 --rounds 2 --starts 1",
     "raft_cluster --only 16groups --times 1 --seconds 1",
     "raft_cluster --idle-only --seconds 0.2",
     "registry_values --values 1000 --turns 1",
