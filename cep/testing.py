@@ -16,7 +16,7 @@ from decimal import Decimal
 from functools import partial
 from itertools import accumulate
 from numbers import Real
-from typing import TYPE_CHECKING, Final, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from store.errors import InvalidSchemaError
 from store.model.declarations import expand_names
@@ -34,6 +34,7 @@ from .engine.pipeline import Pipeline
 from .engine.readers import ReadResult
 from .errors import PlanError
 from .model.events import NEVER_MS, Attributes, Event, Row
+from .model.validation import check_topic, to_attribute_name
 
 if TYPE_CHECKING:
     import faust
@@ -53,18 +54,19 @@ log = logging.getLogger(__name__)
 
 def replay(  # noqa: PLR0913 - the app, its events, and what a node would know about its topics
     app: "faust.App",
-    events: Mapping[str, Iterable[Written]],
+    events: Mapping[Any, Iterable[Written]],
     *,
     shuffle: int | None = None,
     until: int = END_MS,
-    schemas: Mapping[str, Mapping[str, str]] | None = None,
+    schemas: Mapping[Any, Mapping[Any, str]] | None = None,
     schema_registry: str = "",
-    value_formats: Mapping[str, str] | None = None,
+    value_formats: Mapping[Any, str] | None = None,
 ) -> dict[str, list[Row]]:
     """Run an app's streams on test events. Return the rows by output topic, or by result name for an agent's rows.
 
     - `events`: each topic's events in write order, as `(timestamp_ms, value)`, optionally followed by the key and a
-      mapping of headers. A value is a mapping, the bytes of a record's value, or None.
+      mapping of headers. A value is a mapping, a `faust.Record`, the bytes of a record's value, or None. Here and
+      below, a topic is its name or its topic object.
     - `shuffle`: a random seed that changes the arrival order and the batching. The results stay the same.
     - `until`: the final watermark, in milliseconds.
     - `schemas`: the declarations of each topic that has a schema, as `timesplit topics create --schema` takes them.
@@ -86,20 +88,35 @@ def replay(  # noqa: PLR0913 - the app, its events, and what a node would know a
         raise PlanError(f"value_formats has the unknown format {unknown.pop()!r}. Write 'json' or 'line'.")
     check_registry_url(schema_registry)
     check_agents(app)
-    events = {topic: list(some) for topic, some in events.items()}
+    events = {check_topic("replay()", topic): list(map(_serialize_records, some)) for topic, some in events.items()}
+    formats = {check_topic("replay()", topic): name for topic, name in formats.items()}
+    schemas = {
+        check_topic("replay()", topic): {to_attribute_name(name): text for name, text in declared.items()}
+        for topic, declared in (schemas or {}).items()
+    }
     merges = get_merge_outputs(app)
-    if unread := {*events, *(schemas or ()), *formats} - {topic for merge in merges for topic in merge.plan.topics}:
+    if unread := {*events, *schemas, *formats} - {topic for merge in merges for topic in merge.plan.topics}:
         raise PlanError(f"The app does not read {', '.join(sorted(unread))}.")
     results: defaultdict[str, list[Row]] = defaultdict(list)
     for merge in merges:
         decoding = InputDecoding(merge._replace(plan=replace(merge.plan, registry_url=schema_registry)), log.warning)
         decoding.update_sources(
-            [_make_source(topic, (schemas or {}).get(topic, {}), formats.get(topic)) for topic in merge.plan.topics]
+            [_make_source(topic, schemas.get(topic, {}), formats.get(topic)) for topic in merge.plan.topics]
         )
         source_events = _decode_events(merge, decoding, events)
         for index, rows in _run_pipeline(merge, source_events, shuffle, until):
             results[_get_result_name(*merge.outputs[index])] += rows
     return dict(results)
+
+
+def _serialize_records(test_event: Written) -> Written:
+    """Replace a value or key that is a `faust.Record` with the JSON that Faust would send."""
+    if not isinstance(cast("object", test_event), tuple | list):
+        return test_event
+    parts = cast("Sequence[Any]", test_event)
+    return cast(
+        "Written", tuple(one.dumps(serializer="json") if hasattr(one, "__is_model__") else one for one in parts)
+    )
 
 
 def _make_source(topic: str, declarations: Mapping[str, str], value_format: str | None) -> TopicSource:

@@ -28,7 +28,7 @@ def ema(attribute: str, n: float, *, start: float | None = 0.0) -> RunningValue:
 
     The average starts at `start`, or at the first value if `start` is None.
     """
-    check_attribute("ema()", attribute)
+    attribute = check_attribute("ema()", attribute)
     if not n >= 1:
         raise PlanError(
             f"ema({attribute!r}, {n!r}) needs a number of events of at least 1, as in ema({attribute!r}, 38)."
@@ -38,7 +38,7 @@ def ema(attribute: str, n: float, *, start: float | None = 0.0) -> RunningValue:
 
 def previous(attribute: str) -> RunningValue:
     """Take the attribute's value in the group's previous event. The result is null for the first event."""
-    check_attribute("previous()", attribute)
+    attribute = check_attribute("previous()", attribute)
     return RunningValue(f"previous({attribute!r})", attribute, folds.previous, None)
 
 

@@ -40,7 +40,7 @@ from ..model.expressions import (
     wrap_user_function,
 )
 from ..model.patterns import MATCH_COLUMNS, Pattern
-from ..model.validation import check_attribute, check_topic, describe_invalid_name
+from ..model.validation import check_attribute, check_topic, describe_invalid_name, list_topic_names, to_attribute_name
 from ..operators.after_match_skip import make_matcher
 from ..operators.asof_join import AsofJoin, AsofPlan, ForwardAsofJoin
 from ..operators.crossover import ATTRIBUTE as CROSSING
@@ -57,6 +57,8 @@ from .running import to_running_value
 from .windows import WindowKind, WindowMethods, WindowOperatorPlan, make_revision_node
 
 if TYPE_CHECKING:
+    import faust
+
     from ..kafka.result_topics import ResultSchema
     from ..kafka.sinks import BatchOutlet, RowOutlet
 
@@ -162,6 +164,7 @@ class ResultPublisher(Protocol):
         exactly_once: bool | None,
         schema: ResultSchema,
     ) -> None: ...
+    def add_topic(self, topic: faust.TopicT) -> None: ...
     def add_row_outlet(self, node: StreamNode) -> RowOutlet: ...
     def add_batch_outlet(self, rows_max: int) -> BatchOutlet: ...
 
@@ -366,9 +369,9 @@ class _StreamOperations(WindowMethods["Windowed"]):
 
         Each gets the attribute `crossing`, which is "up" or "down".
         """
-        check_attribute("crossing()", attribute)
+        attribute = check_attribute("crossing()", attribute)
         if isinstance(other, bool) or not isinstance(other, int | float):
-            check_attribute("crossing()", other)
+            other = check_attribute("crossing()", other)
         stream, by = self.as_grouped.stream, self.as_grouped.by
         self.as_grouped.warn_of_lost_groups("crossing")
         name = stream.merged.numbered("crossing")
@@ -433,15 +436,14 @@ class Stream(_StreamOperations):
 
     def select(self, *names: str) -> Stream:
         """Keep only the named attributes of each event."""
-        _check_names("select()", names)
+        names = _check_names("select()", names)
         by = tuple(name for name in self.node.written.by if name in names)
         written = StreamDescription(format_call("select", *names), by, (names,), make_select_rule(names))
         return self.made("select", names, partial(Select, names), written)
 
     def group_by(self, *attributes: str) -> Grouped:
         """Group the events by attributes for the next window, join or other keyed operation."""
-        _check_names("group_by()", attributes)
-        return Grouped(self, attributes)
+        return Grouped(self, _check_names("group_by()", attributes))
 
     def windowed(self, kind: WindowKind) -> Windowed:
         """Apply a window definition to all events as one group."""
@@ -453,7 +455,7 @@ class Stream(_StreamOperations):
 
     def to(
         self,
-        topic: str,
+        topic: str | faust.TopicT,
         *,
         exactly_once: bool | None = None,
         broker: Address | None = None,
@@ -475,7 +477,7 @@ class Stream(_StreamOperations):
           the plan. `schema={"total": "double"}` adds or overrides declarations, for example for the output of
           functions. `schema=False` creates the topic without a schema.
         """
-        check_topic("to()", topic)
+        topic = _check_result_topic(self.merged, topic)
         if broker is None:
             _check_own_broker(self.merged, topic, broker_credentials)
             self.merged.runner.publish(self.node, topic, exactly_once=exactly_once, schema=schema)
@@ -526,8 +528,11 @@ class Stream(_StreamOperations):
 class EventStream(Stream):
     """Events of one or more topics in total event-time order, with watermarks."""
 
-    def only(self, *topics: str) -> Stream:
+    def only(self, *topics: str | faust.TopicT) -> Stream:
         """Keep the events of some of the merged topics. Raises PlanError."""
+        return self._keep_topics(_list_topics("only()", topics))
+
+    def _keep_topics(self, topics: Sequence[str]) -> Stream:
         known = self.merged.plan.topics
         if missing := sorted({*topics} - {*known}) or (not topics and ["nothing"]):
             raise PlanError(
@@ -632,11 +637,16 @@ class Windowed:
     by: tuple[str, ...]
     kind: WindowKind
 
-    def agg(self, *aggregates: Aggregate, name: str | None = None) -> Results:
+    def agg(self, *aggregates: Aggregate, name: str | Aggregate | None = None, **named: Aggregate) -> Results:
         """Compute one row per window and group, as in `agg(cep.count(), cep.mean("delay"))`. Raises PlanError.
 
-        `name` distinguishes the results of one stream. By default it is derived from the window and the grouping.
+        A keyword names a column: `agg(volume=cep.sum("size"))`. With `price=cep.ohlc(…)`, the columns are `price_open`,
+        `price_high`, `price_low` and `price_close`. A string as `name` distinguishes the results of one stream. By
+        default it is derived from the window and the grouping.
         """
+        if isinstance(name, Aggregate):
+            name, named = None, {"name": name, **named}
+        aggregates += tuple(_add_alias(one, alias) for alias, one in named.items())
         result_name = name or f"{self.kind.label}-{'-'.join(self.by) or 'all'}"
         plan = self.kind.plan(name=result_name, by=self.by, aggregates=aggregates)
         self.stream.merged.claim(result_name)
@@ -695,14 +705,14 @@ class Revisions(_NotFinal):
 
     def to(
         self,
-        topic: str,
+        topic: str | faust.TopicT,
         *,
         broker: Address | None = None,
         broker_credentials: object = None,
         schema: ResultSchema = None,
     ) -> None:
         """Publish each revision at least once to its own topic. See `Stream.to` for the options. Raises PlanError."""
-        check_topic("to()", topic)
+        topic = _check_result_topic(self.merged, topic)
         if broker is None:
             _check_own_broker(self.merged, topic, broker_credentials)
             self.merged.runner.publish(self.node, topic, exactly_once=None, schema=schema)
@@ -729,13 +739,28 @@ def find_agent_advice(channel: object) -> str | None:
     return None
 
 
-def _check_names(method: str, names: Sequence[object]) -> None:
-    """Raise PlanError unless `names` has at least one element and all of them are strings."""
+def _check_names(method: str, names: Sequence[object]) -> tuple[str, ...]:
+    """Return the attributes that one or more strings or fields of Records name. Raises PlanError."""
+    names = tuple(map(to_attribute_name, names))
     if not names:
         raise PlanError(f"{method} needs an attribute.")
     for name in names:
         if not isinstance(name, str):
             raise PlanError(f"{method} takes attribute names as separate arguments, not {describe_invalid_name(name)}.")
+    return cast("tuple[str, ...]", names)
+
+
+def _add_alias(aggregate: Aggregate, alias: str) -> Aggregate:
+    """Name an aggregate's result. Any other value is returned unchanged, for the window's plan to reject."""
+    return replace(aggregate, alias=alias) if isinstance(cast("object", aggregate), Aggregate) else aggregate
+
+
+def _check_result_topic(merged: MergeContext, given: str | faust.TopicT) -> str:
+    """Return the name of an output topic, and pass on the settings of a Faust topic. Raises PlanError."""
+    name = check_topic("to()", given)
+    if not isinstance(given, str):
+        merged.runner.add_topic(given)
+    return name
 
 
 def _check_own_broker(merged: MergeContext, topic: str, credentials: object) -> None:
@@ -749,11 +774,13 @@ def _check_own_broker(merged: MergeContext, topic: str, credentials: object) -> 
         )
 
 
-def check_topics(topics: Sequence[str]) -> tuple[str, ...]:
-    if not topics:
+def _list_topics(method: str, given: Sequence[str | faust.TopicT]) -> tuple[str, ...]:
+    return tuple(check_topic(method, name) for one in given for name in list_topic_names(method, one))
+
+
+def check_topics(given: Sequence[str | faust.TopicT]) -> tuple[str, ...]:
+    if not (topics := _list_topics("merge()", given)):
         raise PlanError("merge() needs a topic.")
-    for topic in topics:
-        check_topic("merge()", topic)
     if len(set(topics)) != len(topics):
         raise PlanError(f"A topic is named twice in {list(topics)}.")
-    return tuple(topics)
+    return topics

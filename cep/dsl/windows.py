@@ -52,7 +52,8 @@ class WindowKind:
     code: str
 
     def make_node(self, plan: WindowOperatorPlan, source: StreamNode) -> StreamNode:
-        words = prefix_group_by(plan.by, f"{self.code}.agg({', '.join(one.words for one in plan.aggregates)})")
+        calls = [f"{one.alias}={one.words}" if one.alias else one.words for one in plan.aggregates]
+        words = prefix_group_by(plan.by, f"{self.code}.agg({', '.join(calls)})")
         attributes = [one.attribute for one in plan.aggregates if one.attribute is not None]
         rule = make_group_rule(_WINDOW_TYPES, plan.by, plan.aggregates)
         has_fold = any(one.fold is not None for one in plan.aggregates)

@@ -9,6 +9,7 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import count
+from types import MappingProxyType
 from typing import Final, Literal, NamedTuple, cast
 
 from store.errors import InvalidSchemaError
@@ -29,10 +30,11 @@ log = logging.getLogger(__name__)
 
 
 class TopicSize(NamedTuple):
-    """The partition count and replication factor for creating a missing topic."""
+    """The partition count, the replication factor and the user's own configs for creating a missing topic."""
 
     partition_count: int
     replication_factor: int
+    configs: Mapping[str, str] = MappingProxyType({})
 
 
 class ResultOutput(NamedTuple):
@@ -95,14 +97,14 @@ async def create_result_topic(topics: Topics, topic: str, size: TopicSize, decla
             continue
         configs = {**INFINITE_RETENTION, "schema": json.dumps(candidate), "view.enabled": "false", **marker}
         try:
-            await topics.create(topic, *size, configs)
+            await topics.create(topic, *size[:2], {**configs, **size.configs})
         except OutputError as error:
             rejection = rejection or error
         else:
             accepted = candidate
             break
     else:
-        await topics.create(topic, *size)
+        await topics.create(topic, *size[:2], {**INFINITE_RETENTION, **size.configs})
     if rejection is not None and accepted != declared:
         log.warning(
             "The topic %r was created without the attributes %s, which its broker does not accept. This does not"

@@ -13,9 +13,10 @@ from typing import TypeVar, cast
 
 from ..errors import PlanError
 from .events import Attributes, Value
-from .validation import check_attribute, get_field_name
+from .validation import check_attribute, to_attribute_name
 
 S = TypeVar("S")
+_OHLC_PARTS = ("open", "high", "low", "close")
 
 
 class Kind(StrEnum):
@@ -51,7 +52,8 @@ class Fold:
 class Aggregate:
     """An aggregate to compute. `attribute` is None for a fold and for `count()`, which counts events.
 
-    Quantiles also have a `rank` in (0, 1) and a function name (`word`) such as "p99".
+    Quantiles also have a `rank` in (0, 1) and a function name (`word`) such as "p99". `alias` is the name that
+    `agg` gave to the result.
     """
 
     kind: Kind
@@ -59,16 +61,27 @@ class Aggregate:
     word: str = field(default="", repr=False)
     rank: float = field(default=0.5, repr=False)
     fold: Fold | None = field(default=None, repr=False)
+    alias: str = field(default="", repr=False)
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "attribute", to_attribute_name(self.attribute))
+
+    @property
+    def settings(self) -> tuple[str, ...]:
+        """The aggregate's part of the plan fingerprint. An alias alone would not show what is computed."""
+        return (*self.columns, self.words) if self.alias else self.columns
 
     @property
     def columns(self) -> tuple[str, ...]:
-        """The names of the aggregate's result columns, as in the HTTP API."""
+        """The names of the aggregate's result columns. Without an alias, they are those of the HTTP API."""
+        if self.alias:
+            return tuple(f"{self.alias}_{part}" for part in _OHLC_PARTS) if self.kind is Kind.OHLC else (self.alias,)
         if self.fold is not None:
             return (self.fold.name,)
         if self.attribute is None:
             return ("count",)
         if self.kind is Kind.OHLC:
-            return tuple(f"{part}({self.attribute})" for part in ("open", "high", "low", "close"))
+            return tuple(f"{part}({self.attribute})" for part in _OHLC_PARTS)
         return (f"{self.word or self.kind}({self.attribute})",)
 
     @property
@@ -226,7 +239,7 @@ def _check_kind(given: object) -> None:
     """
     if isinstance(given, Aggregate):
         attribute = cast("object", given.attribute)
-        if get_field_name(attribute) is not None or callable(attribute):
+        if callable(attribute):
             check_attribute(f"{given.word or given.kind}()", attribute)
         if not isinstance(attribute, str | None):
             raise PlanError(

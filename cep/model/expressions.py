@@ -17,7 +17,7 @@ from typing import Any, NamedTuple, TypeVar, cast
 
 from ..errors import FunctionError, PlanError
 from .events import Attributes, Event, Value
-from .validation import check_attribute
+from .validation import check_attribute, to_attribute_name
 
 Compute = Callable[[Attributes], Value]
 InferType = Callable[[Mapping[str, str]], str | None]
@@ -192,7 +192,7 @@ class Expression:
 
 def col(name: str) -> Expression:
     """Refer to a declared attribute or a top-level field. Lists and objects read as null. Raises PlanError."""
-    check_attribute("col()", name)
+    name = check_attribute("col()", name)
 
     def compute(event: Attributes) -> Value:
         value = event.get(name)
@@ -303,6 +303,8 @@ def _to_expression(value: Expression | Value) -> Expression:
     """Wrap a constant as an expression, or return an expression unchanged. Raises PlanError for other values."""
     if isinstance(value, Expression):
         return value
+    if (name := to_attribute_name(value)) is not value:
+        return col(cast("str", name))
     if not isinstance(cast("object", value), str | Number | None):
         raise PlanError(
             f"{value!r} is not a valid operand. Combine cep.col() with strings, numbers and other expressions, or"

@@ -15,6 +15,7 @@ from ..errors import PlanError, make_attribute_error
 from .durations import format_duration, to_milliseconds
 from .events import Attributes, Value
 from .expressions import Expression, format_expression, list_read_attributes, to_fingerprint_text
+from .validation import check_topic
 
 STEPS_MAX: Final = 100
 MATCH_COLUMNS: Final = ("match_start", "match_end")
@@ -372,6 +373,7 @@ def pattern(step: str | Pattern, condition: Condition | None = None, *, topic: s
 
 def new_step(how: Contiguity, step: str | Pattern, condition: Condition | None, topic: str | None) -> Step:
     if isinstance(step, str):
+        topic = None if topic is None else check_topic(f"Step {step!r}", topic)
         return Step(name=step, how=how, condition=condition, topic=topic)
     if not isinstance(cast("object", step), Pattern):
         raise PlanError(

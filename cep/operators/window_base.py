@@ -28,7 +28,7 @@ class AggregationPlan:
 
     @property
     def columns(self) -> Sequence[Sequence[str]]:
-        return [one.columns for one in self.aggregates]
+        return [one.settings for one in self.aggregates]
 
 
 class RowBuilder:

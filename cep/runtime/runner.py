@@ -54,10 +54,10 @@ from ..kafka.clients import (
     subscribe,
 )
 from ..kafka.delivery import AtLeastOnce, CompositeDelivery, Delivery, ExactlyOnce
+from ..kafka.faust_topics import check_readable, check_writable, get_topic_size
 from ..kafka.result_topics import (
     ResultOutput,
     ResultSchema,
-    TopicSize,
     check_result_schema,
     create_result_topic,
     declare_columns,
@@ -67,7 +67,7 @@ from ..kafka.status_reporter import AppsTopic, StatusReporter
 from ..kafka.topic_sinks import RemoteTopic, RemoteTopicSink, parse_brokers
 from ..kafka.writer_schemas import check_registry_url
 from ..model.durations import to_milliseconds
-from ..model.validation import check_attribute
+from ..model.validation import check_attribute, to_attribute_name
 from .gc_tuning import raise_gc_threshold
 from .input_decoding import InputDecoding, Pins, inherit_pins
 from .status_reports import EVERY_S, AppIdentity, build_report
@@ -97,7 +97,7 @@ _merged: WeakKeyDictionary[faust.App, "WeakValueDictionary[str, Runner]"] = Weak
 
 def merge(  # noqa: PLR0913 - one parameter per stream option
     app: faust.App,
-    *topics: str,
+    *topics: str | faust.TopicT,
     watermarks: str = "committed",
     lateness: Duration | None = None,
     idle: Duration | None = None,
@@ -133,10 +133,12 @@ def merge(  # noqa: PLR0913 - one parameter per stream option
     if isinstance(cast("object", app), str):
         raise PlanError(f"merge() takes the app first. Write cep.merge(app, {app!r}).")
     if key is not None:
-        check_attribute("merge(key=…)", key)
+        key = check_attribute("merge(key=…)", key)
     if watermarks not in {"committed", "guessed"}:
         raise PlanError(f'watermarks must be "committed" or "guessed", not {watermarks!r}.')
     check_registry_url(schema_registry)
+    for topic in topics:
+        check_readable(topic)
     plan = MergePlan(
         topics=check_topics(topics),
         is_committed=watermarks == "committed",
@@ -155,8 +157,8 @@ def merge(  # noqa: PLR0913 - one parameter per stream option
         before_worker(app, check_agents)
     if group in _merged[app]:
         raise PlanError(
-            f"The topics {list(topics)} are merged twice in this app. Derive several results from the first stream"
-            " instead."
+            f"The topics {list(plan.topics)} are merged twice in this app. Derive several results from the first"
+            " stream instead."
         )
     runner = _merged[app][group] = Runner(app, plan)
     app.service(runner)  # pyright: ignore[reportArgumentType] - faust takes an instance as well as a class
@@ -173,10 +175,7 @@ def merge(  # noqa: PLR0913 - one parameter per stream option
 def _check_optional(names: Iterable[str]) -> frozenset[str]:
     if isinstance(names, str) or not isinstance(cast("object", names), Iterable):
         raise PlanError(f"optional= takes a list of attributes, such as optional=['error_code'], not {names!r}.")
-    names = list(names)
-    for name in names:
-        check_attribute("merge(optional=…)", name)
-    return frozenset(names)
+    return frozenset(check_attribute("merge(optional=…)", name) for name in names)
 
 
 def check_agents(app: faust.App) -> None:
@@ -205,6 +204,7 @@ class Runner(Service):
         self.warnings: list[str] = []
         self._outputs: list[tuple[StreamNode, Sink | RemoteTopic]] = []
         self._results: dict[str, list[ResultOutput]] = {}  # By the name of their sink.
+        self._topic_objects: dict[str, faust.TopicT] = {}
         self._source_types: dict[str, ColumnTypes] = {}
         self._batches: list[BatchOutlet] = []
         self._sources = plan.sources
@@ -252,6 +252,11 @@ class Runner(Service):
         remote = RemoteTopic(topic, parse_brokers(broker, credentials), exactly_once)
         self._add_result(ResultOutput(node, schema), remote)
 
+    def add_topic(self, topic: faust.TopicT) -> None:
+        """Use the settings of a topic object if its topic must be created. Raises PlanError."""
+        check_writable(topic)
+        self._topic_objects[topic.get_topic_name()] = topic
+
     def add_row_outlet(self, node: StreamNode) -> RowOutlet:
         outlet = RowOutlet(self._app)
         self._add(node, outlet)
@@ -263,6 +268,8 @@ class Runner(Service):
         return outlet
 
     def _add_result(self, output: ResultOutput, sink: TopicSink | RemoteTopic) -> None:
+        if isinstance(output.schema, Mapping):
+            output = output._replace(schema={to_attribute_name(name): text for name, text in output.schema.items()})
         check_result_schema(sink.topic, output)
         self._results.setdefault(sink.name, []).append(output)
         self._add(output.node, sink)
@@ -476,7 +483,7 @@ class Runner(Service):
     def _make_sink(self, node: StreamNode, given: Sink | RemoteTopic, task: str) -> Sink:
         """Return the sink that a task uses for an output. Topic sinks are per task, and agent channels are shared."""
         if isinstance(given, RemoteTopic):
-            size = TopicSize(self._app.conf.topic_partitions, self._app.conf.topic_replication_factor)
+            size = get_topic_size(self._app, self._topic_objects.get(given.topic))
             is_transactional = is_exactly_once(self._app) if given.exactly_once is None else given.exactly_once
             name, declared = f"{task}/{node.name}/{given.topic}", self._declare_columns(given)
             return RemoteTopicSink(given, name, size, is_exactly_once=is_transactional, declared=declared)
@@ -521,8 +528,8 @@ class Runner(Service):
                 source = await topics.fetch_source(topic)
                 schema = None if source is None else source.schema
                 self._source_types[topic] = get_source_types(schema, is_strict=self._plan.is_strict)
-        size = TopicSize(self._app.conf.topic_partitions, self._app.conf.topic_replication_factor)
         for topic in missing:
+            size = get_topic_size(self._app, self._topic_objects.get(topic))
             await create_result_topic(topics, topic, size, self._declare_columns(sinks[topic]))
 
     async def _prepare_changelog(self, topics: Topics) -> None:

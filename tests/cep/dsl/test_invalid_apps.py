@@ -21,11 +21,6 @@ from tests.cep.engine.test_graph import PLAN
 X = cep.col("x")
 
 
-class Trade(faust.Record):
-    symbol: str
-    price: float
-
-
 def app() -> Any:
     return faust.App("mistaken", broker="kafka://127.0.0.1:1")
 
@@ -80,19 +75,19 @@ def aggregate_twice(one: Any) -> None:
         ("agg(…, name=", lambda: aggregate_twice(stream())),
         ("not a duration", lambda: stream().tumbling(True)),
         ("not a whole number", lambda: to_milliseconds(timedelta(microseconds=5))),
-        ("Write 'symbol'", lambda: stream().group_by(Trade.symbol)),
         ("not a function. Use assign(", lambda: stream().group_by(lambda event: event["x"])),
-        ("Write 'price'", lambda: stream().tumbling("1s").agg(cep.sum(Trade.price))),
-        ("Write 'price'", lambda: stream().running(total=cep.sum(Trade.price))),
-        ("Write 'price'", lambda: cep.col(Trade.price)),
-        ("Write 'symbol'", lambda: cep.merge(app(), "t", key=Trade.symbol)),
+        ("Write cep.sum('size')", lambda: stream().tumbling("1s").agg(volume="sum(size)")),
+        ("duplicate columns: ['g']", lambda: stream().group_by("g").tumbling("1s").agg(g=cep.count())),
         ("takes the app first", lambda: cep.merge("t", "u")),
-        ("as a string, such as 'trades', not a Topic", lambda: cep.merge(one := app(), one.topic("t"))),
+        ("not a Channel", lambda: cep.merge(one := app(), one.channel())),
+        ("pattern 't.*'", lambda: cep.merge(one := app(), one.topic(pattern="t.*"))),
+        ("serializer is 'yaml'", lambda: cep.merge(one := app(), one.topic("t", value_serializer="yaml"))),
+        ("serializer 'binary'", lambda: cep.merge(one := app(), "t").to(one.topic("u", value_serializer="binary"))),
         ("not a list", lambda: cep.merge(app(), ["t", "u"])),
         ("'t,u' is not a valid topic name", lambda: cep.merge(app(), "t,u")),
         ("'my topic' is not a valid topic name", lambda: stream().to("my topic")),
         ("'' is not a valid topic name", lambda: stream().tumbling("1s").agg(cep.count()).revised("1h").to("")),
-        ("not a Topic", lambda: stream().to(app().topic("t"))),
+        ("takes one topic", lambda: stream().to(app().topic("t", "u"))),
         ("final() needs rows", lambda: stream().tumbling("1s").final()),
         ("count() is not a window method", lambda: stream().tumbling("1s").count()),
         ("before group_by()", lambda: stream().group_by("g").filter(X > 1)),

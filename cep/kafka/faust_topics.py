@@ -1,0 +1,43 @@
+"""The settings of Faust's topic objects, as they apply to the inputs and outputs of a stream."""
+
+from typing import Any, Final, cast
+
+import faust
+from mode import want_seconds
+
+from ..errors import PlanError
+from .result_topics import TopicSize
+
+# Other codecs may be the user's own for Avro or Protobuf, which `cep` decodes with the registry.
+UNREADABLE_CODECS: Final = frozenset(("binary", "pickle", "yaml"))
+
+
+def check_readable(topic: object) -> None:
+    """Raise PlanError if a topic object has a serializer whose values would have no attributes."""
+    serializer = getattr(topic, "value_serializer", None)
+    if isinstance(serializer, str) and UNREADABLE_CODECS & {*serializer.split("|")}:
+        raise PlanError(
+            f"merge() cannot read the topic {str(topic)!r}, whose serializer is {serializer!r}. Let an agent copy its"
+            " values to a topic with JSON, and merge that."
+        )
+
+
+def check_writable(topic: faust.TopicT) -> None:
+    """Raise PlanError if the readers of a topic object would not decode JSON."""
+    if (serializer := cast("Any", topic).value_serializer) not in {None, "json", "raw"}:
+        raise PlanError(
+            f"to() writes JSON, but the topic {str(topic)!r} has the serializer {serializer!r}. Send the rows from an"
+            " agent on .rows() instead."
+        )
+
+
+def get_topic_size(app: faust.App, topic: faust.TopicT | None) -> TopicSize:
+    """Return the settings with which Faust would create the topic of a topic object, or any other topic."""
+    default = TopicSize(app.conf.topic_partitions, app.conf.topic_replication_factor)
+    if topic is None:
+        return default
+    policy = ",".join(name for name, is_set in (("compact", topic.compacting), ("delete", topic.deleting)) if is_set)
+    retention_ms = topic.retention and int(want_seconds(topic.retention) * 1000)
+    own = {name: value for name, value in (("cleanup.policy", policy), ("retention.ms", retention_ms)) if value}
+    configs = {name: str(value) for name, value in {**own, **(topic.config or {})}.items()}
+    return TopicSize(topic.partitions or default.partition_count, topic.replicas or default.replication_factor, configs)
