@@ -175,7 +175,7 @@ class Brokers(NamedTuple):
     login: Mapping[str, Any] = MappingProxyType({})
 
 
-def new_consumer(brokers: Brokers, group: str | None, *, shares: bool = False) -> Consumer:
+def new_consumer(brokers: Brokers, group: str | None, *, shares: bool = False, fetch_wait_ms: int = 500) -> Consumer:
     """Create a read_committed consumer. With `shares`, group members share the partitions; otherwise one has all.
 
     A consumer with a group reads events and returns them as `Columns`. It raises OffsetOutOfRangeError if its position
@@ -190,6 +190,7 @@ def new_consumer(brokers: Brokers, group: str | None, *, shares: bool = False) -
         isolation_level="read_committed",
         partition_assignment_strategy=(_StickyAssignor() if shares else _ActiveStandbyAssignor(),),
         metadata_max_age_ms=METADATA_MAX_AGE_MS,
+        fetch_max_wait_ms=fetch_wait_ms,
     )
     return cast("Consumer", consumer)
 

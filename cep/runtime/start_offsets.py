@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from ..dsl.start_position import format_time
 from ..engine.readers import ResumePosition, get_end_rank
-from ..engine.records import TICKS_VIEW, TickMessage, decode_tick
+from ..engine.records import TICKS_VIEW, TickMessage, ViewEnds, decode_tick
 from ..errors import SourceError
 from ..kafka.clients import Consumer, TopicPartition
 from ..model.events import NEVER_MS
@@ -47,14 +47,16 @@ async def fetch_first_watermark_ms(ticks: Consumer, topic: str) -> int:
     ).watermark
 
 
-async def fetch_last_watermark_ms(ticks: Consumer, topic: str) -> int:
-    """Return the topic's latest committed watermark, or NEVER_MS if it has no ticks."""
+async def fetch_last_tick(ticks: Consumer, topic: str) -> TickMessage:
+    """Return the topic's latest tick. Without any, that is tick 0, whose watermark is NEVER_MS."""
     tick_partition = TopicPartition(topic + TICKS_VIEW, 0)
     first, end = (
         (await ticks.beginning_offsets([tick_partition]))[tick_partition],
         (await ticks.end_offsets([tick_partition]))[tick_partition],
     )
-    return NEVER_MS if end <= first else (await _fetch_tick(ticks, tick_partition, end - 1)).watermark
+    if end <= first:
+        return TickMessage(0, NEVER_MS, ViewEnds(0, [], 0))
+    return await _fetch_tick(ticks, tick_partition, end - 1)
 
 
 async def find_topic_start(consumer: Consumer, partitions: Sequence[TopicPartition], from_ms: int) -> ResumePosition:

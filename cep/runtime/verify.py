@@ -6,13 +6,14 @@ from contextlib import aclosing
 from hashlib import blake2s
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from store.model.events import Record
+
 from ..dsl.streams import MergeOutputs
 from ..engine.commit_metadata import decode_metadata
+from ..engine.graph import StreamNode
 from ..engine.records import KEYED_VIEW, ROW_HEADER, TICKS_VIEW, TIME_VIEW, encode_row
 from ..errors import BufferFullError, SourceError, make_no_watermarks_error
 from ..kafka.clients import (
-    Brokers,
-    OffsetCommit,
     TopicPartition,
     Topics,
     committed,
@@ -20,11 +21,11 @@ from ..kafka.clients import (
     get_brokers,
     get_group_id,
     is_exactly_once,
-    new_consumer,
 )
+from ..kafka.range_reader import open_consumer, read_span
 from ..model.events import Row
-from .recompute import POLL_MS, RECORDS_MAX, RowTimeRange, check_committed, make_replays
-from .start_offsets import fetch_last_watermark_ms
+from .recompute import RowTimeRange, check_committed, fetch_final_tick, find_input_span, make_replay, read_late_events
+from .start_offsets import fetch_last_tick
 
 if TYPE_CHECKING:
     import faust
@@ -40,6 +41,15 @@ class RecomputedRow(NamedTuple):
 
     result: str
     row: Row
+
+
+class LateEventCount(NamedTuple):
+    """A topic's late events that may affect the rows of a time range: those in it, and those that it looks back on."""
+
+    topic: str
+    within_count: int
+    earlier_count: int
+    first_ms: int
 
 
 class RowDigest(NamedTuple):
@@ -68,29 +78,65 @@ class TopicComparison(NamedTuple):
         return not (self.different or self.missing or self.surplus or (self.repeated_count and self.is_exactly_once))
 
 
+def get_result_name(node: StreamNode, sink: str) -> str:
+    return sink.removeprefix(TOPIC_SINK_PREFIX) if sink.startswith(TOPIC_SINK_PREFIX) else node.name
+
+
+def select_outputs(
+    merges: Sequence[MergeOutputs], is_selected: Callable[[StreamNode, str], bool]
+) -> list[MergeOutputs]:
+    """Return the merges with only the selected final outputs, and without those that have none."""
+    selected = [
+        one._replace(outputs=[(node, sink) for node, sink in one.outputs if node.is_final and is_selected(node, sink)])
+        for one in merges
+    ]
+    return [one for one in selected if one.outputs]
+
+
+def select_published(merges: Sequence[MergeOutputs]) -> list[MergeOutputs]:
+    """Select the outputs that can be verified, which are those to topics on the app's own broker."""
+    return select_outputs(merges, lambda _, sink: sink.startswith(TOPIC_SINK_PREFIX))
+
+
 async def recompute_rows(
     app: "faust.App",
     merges: Sequence[MergeOutputs],
     span: RowTimeRange,
     on_warning: Callable[[str], None] = log.warning,
+    *,
+    includes_late: bool = False,
 ) -> AsyncGenerator[RecomputedRow, None]:
     """Recompute and yield an app's final rows in a time range, one merged stream at a time. Raises CepError."""
-    for one in merges:
-        outputs = [(node, sink) for node, sink in one.outputs if node.is_final]
-        nodes = [node for node, _ in outputs]
-        for history in (
-            await make_replays(get_brokers(app), get_group_id(app, one.plan.topics), one, on_warning) if nodes else ()
-        ):
-            async with aclosing(history.rows(nodes, span)) as steps:
-                async for step in steps:
-                    for (node, sink), rows in zip(outputs, step, strict=True):
-                        for row in rows:
-                            yield RecomputedRow(
-                                sink.removeprefix(TOPIC_SINK_PREFIX)
-                                if sink.startswith(TOPIC_SINK_PREFIX)
-                                else node.name,
-                                row,
-                            )
+    for one in select_outputs(merges, lambda *_: True):
+        nodes, names = [node for node, _ in one.outputs], [get_result_name(*output) for output in one.outputs]
+        history = await make_replay(get_brokers(app), get_group_id(app, one.plan.topics), one, on_warning)
+        async with aclosing(history.rows(nodes, span, includes_late=includes_late)) as steps:
+            async for step in steps:
+                for name, rows in zip(names, step, strict=True):
+                    for row in rows:
+                        yield RecomputedRow(name, row)
+
+
+async def count_late_events(
+    app: "faust.App", merges: Sequence[MergeOutputs], span: RowTimeRange
+) -> list[LateEventCount]:
+    """Count the late events that the rows of a time range omit, for each topic that has any. Raises SourceError."""
+    brokers, counts = get_brokers(app), list[LateEventCount]()
+    for topic in dict.fromkeys(topic for one in merges for topic in one.plan.topics):
+        readers = [one for one in merges if topic in one.plan.topics]
+        needed = find_input_span([node for one in readers for node, _ in one.outputs], span)
+        async with open_consumer(brokers, None) as ticks:
+            tick = await fetch_final_tick(ticks, topic, span)
+        count, earlier_count, first_ms = 0, 0, span.end_ms
+        async with open_consumer(brokers, get_group_id(app, readers[0].plan.topics)) as consumer:
+            async for records, _, rows in read_late_events(brokers, consumer, topic, tick, needed):
+                times = [records.timestamps[row] for row in rows]
+                count += len(times)
+                earlier_count += sum(ms < span.since_ms for ms in times)
+                first_ms = min(first_ms, *times)
+        if count:
+            counts.append(LateEventCount(topic, count - earlier_count, earlier_count, first_ms))
+    return counts
 
 
 async def fetch_published_range(app: "faust.App", merges: Sequence[MergeOutputs]) -> RowTimeRange:
@@ -119,12 +165,8 @@ async def check_streams(app: "faust.App", merges: Sequence[MergeOutputs]) -> Non
 async def fetch_final_end_ms(app: "faust.App", merges: Sequence[MergeOutputs]) -> int:
     """Return the exclusive end of the time range in which all source topics are final. Raises SourceError."""
     await check_streams(app, merges)
-    ticks = new_consumer(get_brokers(app), None)
-    try:
-        await ticks.start()
-        ends_ms = [await fetch_last_watermark_ms(ticks, topic) for one in merges for topic in one.plan.topics]
-    finally:
-        await ticks.stop()
+    async with open_consumer(get_brokers(app), None) as ticks:
+        ends_ms = [(await fetch_last_tick(ticks, topic)).watermark for one in merges for topic in one.plan.topics]
     return min(ends_ms) + 1
 
 
@@ -135,16 +177,9 @@ async def verify_outputs(
     on_warning: Callable[[str], None] = log.warning,
 ) -> list[TopicComparison]:
     """Compare each output topic with the recomputed rows in a time range. Raises CepError."""
-    expected: dict[str, dict[str, RowDigest]] = {
-        sink.removeprefix(TOPIC_SINK_PREFIX): {}
-        for one in merges
-        for node, sink in one.outputs
-        if node.is_final and sink.startswith(TOPIC_SINK_PREFIX)
-    }
-    published = [
-        one._replace(outputs=[output for output in one.outputs if output[1].startswith(TOPIC_SINK_PREFIX)])
-        for one in merges
-    ]
+    published = select_published(merges)
+    publishers = {get_result_name(*output): one for one in published for output in one.outputs}
+    expected: dict[str, dict[str, RowDigest]] = {topic: {} for topic in publishers}
     async with aclosing(recompute_rows(app, published, span, on_warning)) as recomputed:
         async for result, row in recomputed:
             digests = expected[result]
@@ -157,7 +192,12 @@ async def verify_outputs(
         if not (is_exactly_once(app) if one.exactly_once is None else one.exactly_once)
     }
     return [
-        _compare(topic, digests, *await _read_digests(get_brokers(app), topic, span), is_once=topic not in may_repeat)
+        _compare(
+            topic,
+            digests,
+            *await _digest_rows(read_output(app, publishers[topic], topic, span)),
+            is_once=topic not in may_repeat,
+        )
         for topic, digests in expected.items()
     ]
 
@@ -170,60 +210,46 @@ async def _fetch_committed_ranges(app: "faust.App", merge: MergeOutputs) -> Iter
     brokers = get_brokers(app)
     async with Topics(brokers) as topics:
         count = 0 if await topics.find_missing([view]) else await topics.fetch_partition_count(view)
-    consumer = new_consumer(brokers, group)
-    try:
-        await consumer.start()
-        found: Mapping[TopicPartition, OffsetCommit] = await committed(
-            consumer, [TopicPartition(view, number) for number in range(count)]
-        )
-    finally:
-        await consumer.stop()
+    async with open_consumer(brokers, group) as consumer:
+        found = await committed(consumer, [TopicPartition(view, number) for number in range(count)])
     if len(found) < max(1, count):
         raise SourceError(f"Group {group!r} has committed nothing yet, so there are no results to compare.")
     states = [decode_metadata(one.metadata) for one in found.values()]
     return (RowTimeRange(state.since, state.emitted + 1) for state in states)
 
 
-async def _read_digests(brokers: Brokers, topic: str, span: RowTimeRange) -> tuple[dict[str, RowDigest], int]:
-    """Read an output topic, and return the digests of its rows by row id and the number of duplicates.
+async def read_output(
+    app: "faust.App", merge: MergeOutputs, topic: str, span: RowTimeRange
+) -> AsyncGenerator[Record, None]:
+    """Yield the committed records of a topic in a time range. Raises SourceError.
 
-    Records without a row id are ignored. Committed rows may follow another task's open transaction, so this waits for
-    that transaction to end.
+    Committed rows may follow another task's open transaction, so this waits for that transaction to end.
     """
+    brokers = get_brokers(app)
     async with Topics(brokers) as topics:
         if await topics.find_missing([topic], is_read=True):
             raise SourceError(f"The output topic {topic!r} does not exist.")
         count = await topics.fetch_partition_count(topic)
-    partitions = [TopicPartition(topic, number) for number in range(count)]
+    ends = await fetch_high_watermarks(brokers, [TopicPartition(topic, number) for number in range(count)])
+    async with open_consumer(brokers, get_group_id(app, merge.plan.topics)) as consumer:
+        async for records, rows in read_span(consumer, {one: range(end) for one, end in ends.items()}, span):
+            for _, record in records.iter_records(rows):
+                yield record
+
+
+async def _digest_rows(records: AsyncGenerator[Record, None]) -> tuple[dict[str, RowDigest], int]:
+    """Return the digests of the records that have a row id, by that id, and the number of duplicates."""
     digests: dict[str, RowDigest] = {}
     repeated_count = 0
-    consumer = new_consumer(brokers, None)
-    try:
-        await consumer.start()
-        firsts, stable = await consumer.beginning_offsets(partitions), await consumer.end_offsets(partitions)
-        ends = await fetch_high_watermarks(brokers, partitions)
-        if span.since_ms >= 0:
-            found = await consumer.offsets_for_times(dict.fromkeys(partitions, span.since_ms))
-            firsts = {
-                partition: stable[partition] if (one := found[partition]) is None else one.offset
-                for partition in partitions
-            }
-        consumer.assign(partitions)
-        for partition in partitions:
-            consumer.seek(partition, firsts[partition])
-        while any([await consumer.position(partition) < ends[partition] for partition in partitions]):
-            fetched = await consumer.getmany(timeout_ms=POLL_MS, max_records=RECORDS_MAX)
-            for record in (record for records in fetched.values() for record in records):
-                row_id = dict(record.headers).get(ROW_HEADER)
-                if row_id is not None and span.since_ms <= record.timestamp < span.end_ms:
-                    row_digest = _make_digest(record.timestamp, record.key or b"", record.value or b"")
-                    name = row_id.decode(errors="replace")
-                    repeated_count += digests.get(name) == row_digest
-                    if digests.setdefault(name, row_digest) != row_digest:
-                        digests[name] = RowDigest(record.timestamp, b"")  # Two different rows have the same id.
-            _check_row_limit(digests)
-    finally:
-        await consumer.stop()
+    async with aclosing(records):
+        async for record in records:
+            if (row_id := dict(record.headers).get(ROW_HEADER)) is not None:
+                row_digest = _make_digest(record.timestamp_ms, record.key or b"", record.value or b"")
+                name = row_id.decode(errors="replace")
+                repeated_count += digests.get(name) == row_digest
+                if digests.setdefault(name, row_digest) != row_digest:
+                    digests[name] = RowDigest(record.timestamp_ms, b"")  # Two different rows have the same id.
+                _check_row_limit(digests)
     return digests, repeated_count
 
 

@@ -1,9 +1,10 @@
 """`timesplit cep backfill` and `timesplit cep verify`: recompute the results of an app from stored events."""
 
 import asyncio
+import shlex
 from collections.abc import Generator, Iterator, Sequence
 from contextlib import aclosing, contextmanager
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import click
 import orjson
@@ -18,7 +19,7 @@ if TYPE_CHECKING:
 
     from cep.dsl.streams import MergeOutputs
     from cep.runtime.recompute import RowTimeRange
-    from cep.runtime.verify import RecomputedRow, TopicComparison
+    from cep.runtime.verify import LateEventCount, RecomputedRow, TopicComparison
 
 SHOWN_MAX: Final = 10
 """The most ids of wrong rows that the JSON output lists for each topic and kind of mismatch."""
@@ -30,10 +31,27 @@ until_option = click.option(
 )
 
 
+class _BackfillOptions(NamedTuple):
+    since_ms: int
+    end_ms: int | None
+    includes_late: bool
+    topic: str | None
+
+
 @click.command()
 @click.argument("app", metavar="APP")
 @click.option("--since", metavar="TIME", required=True, help="Include only rows at or after this time.")
 @until_option
+@click.option("--include-late", "includes_late", is_flag=True, help="Recompute the rows with the late events too.")
+@click.option(
+    "--to",
+    "topic",
+    metavar="TOPIC",
+    help="Publish the rows to this topic instead of printing them. It cannot be one of the app's own topics.",
+)
+@click.option(
+    "--result", metavar="NAME", help="Recompute only this result: an output topic, or the name of an agent's stream."
+)
 @click.option(
     "--verify",
     "is_compared",
@@ -41,14 +59,28 @@ until_option = click.option(
     help="Compare the rows instead of printing them, like `timesplit cep verify`.",
 )
 @zone_option
-def backfill(app: str, since: str, until: str | None, *, is_compared: bool) -> int:
-    """Recompute an app's final rows for a time range and print them as JSON lines. Nothing is published."""
+def backfill(  # noqa: PLR0913 - one parameter per option
+    app: str,
+    since: str,
+    until: str | None,
+    topic: str | None,
+    result: str | None,
+    *,
+    includes_late: bool,
+    is_compared: bool,
+) -> int:
+    """Recompute an app's final rows for a time range. Print them as JSON lines, or publish them to another topic."""
     if is_compared:
+        if includes_late or topic is not None or result is not None:
+            raise click.UsageError("--verify cannot be combined with --include-late, --to or --result.")
         return _compare(app, since, until, is_json=False)
     since_ms, end_ms = _parse_range(since, until)
+    assert since_ms is not None, "--since is required."
     found = load_app(app)
+    options = _BackfillOptions(since_ms, end_ms, includes_late, topic)
     with _translate_errors(found):
-        asyncio.run(_print(found, _get_merges(found), since_ms, end_ms))
+        span, omitted = asyncio.run(_backfill(found, _get_merges(found), result, options))
+    _warn_of_late_events([app, *([] if result is None else ["--result", result])], span, omitted)
     return 0
 
 
@@ -82,7 +114,7 @@ def _compare(app: str, since: str | None, until: str | None, *, is_json: bool) -
         )
     skipped_sinks = [sink for sink in sinks if not sink.startswith(TOPIC_SINK_PREFIX) and sink != AGENT_SINK]
     with _translate_errors(found):
-        span, topics = asyncio.run(_compare_topics(found, merges, *times))
+        span, topics, omitted = asyncio.run(_compare_topics(found, merges, *times))
     rows = [
         {
             "topic": one.topic,
@@ -99,7 +131,13 @@ def _compare(app: str, since: str | None, until: str | None, *, is_json: bool) -
         topic_reports = [{**row, "first": ids} for row, ids in zip(rows, first, strict=True)]
         since_ms = None if span.since_ms == NEVER_MS else span.since_ms
         show_json(
-            {"since_ms": since_ms, "until_ms": span.end_ms, "topics": topic_reports, "not_compared": skipped_sinks}
+            {
+                "since_ms": since_ms,
+                "until_ms": span.end_ms,
+                "topics": topic_reports,
+                "not_compared": skipped_sinks,
+                "late_events": {one.topic: one.within_count + one.earlier_count for one in omitted},
+            }
         )
     else:
         show_table(rows)
@@ -110,6 +148,7 @@ def _compare(app: str, since: str | None, until: str | None, *, is_json: bool) -
                 click.echo(f"{one.topic}: Rows are duplicated, although the app is configured to publish exactly once.")
         for sink in skipped_sinks:
             click.echo(f"Not compared: {sink}")
+    _warn_of_late_events([app], span, omitted)
     return 0 if all(one.is_correct for one in topics) else EXIT_DATA
 
 
@@ -121,9 +160,15 @@ def _iter_mismatches(topic: "TopicComparison") -> Iterator[tuple[str, Sequence[s
 
 async def _compare_topics(
     app: "faust.App", merges: "Sequence[MergeOutputs]", since_ms: int | None, end_ms: int | None
-) -> "tuple[RowTimeRange, list[TopicComparison]]":
+) -> "tuple[RowTimeRange, list[TopicComparison], list[LateEventCount]]":
     from cep.runtime.recompute import RowTimeRange
-    from cep.runtime.verify import check_streams, fetch_published_range, verify_outputs
+    from cep.runtime.verify import (
+        check_streams,
+        count_late_events,
+        fetch_published_range,
+        select_published,
+        verify_outputs,
+    )
 
     await check_streams(app, merges)
     published = await fetch_published_range(app, merges)
@@ -139,23 +184,81 @@ async def _compare_topics(
         raise TimesplitError(f"--until is too early. The app's rows begin at {format_timestamp(published.since_ms)}.")
     begin_ms = published.since_ms if since_ms is None else max(since_ms, published.since_ms)
     span = RowTimeRange(begin_ms, published.end_ms if end_ms is None else end_ms)
-    return span, await verify_outputs(app, merges, span, _warn)
+    topics = await verify_outputs(app, merges, span, _warn)
+    return span, topics, await count_late_events(app, select_published(merges), span)
 
 
-async def _print(app: "faust.App", merges: "Sequence[MergeOutputs]", since_ms: int | None, end_ms: int | None) -> None:
-    from cep.model.events import NEVER_MS
+async def _backfill(
+    app: "faust.App", merges: "Sequence[MergeOutputs]", result: str | None, options: _BackfillOptions
+) -> "tuple[RowTimeRange, list[LateEventCount]]":
+    """Print or publish the rows, and return their time range and the late events that they omit."""
+    from cep.runtime.backfill_topic import check_target, publish_rows
     from cep.runtime.recompute import RowTimeRange
-    from cep.runtime.verify import check_streams, fetch_final_end_ms, recompute_rows
+    from cep.runtime.verify import check_streams, count_late_events, fetch_final_end_ms, recompute_rows
 
-    await check_streams(app, merges)
-    span = RowTimeRange(
-        NEVER_MS if since_ms is None else since_ms, await fetch_final_end_ms(app, merges) if end_ms is None else end_ms
-    )
+    since_ms, end_ms, includes_late, topic = options
+    if topic is not None:
+        check_target(app, merges, topic)
+    selected = _select_result(merges, result, needs_one=topic is not None)
+    checked = merges if result is None else selected
+    await check_streams(app, checked)
+    span = RowTimeRange(since_ms, await fetch_final_end_ms(app, checked) if end_ms is None else end_ms)
     if span.since_ms >= span.end_ms:
         raise TimesplitError(f"--since is too late. So far the app can compute {_describe_rows_before(span.end_ms)}.")
-    async with aclosing(recompute_rows(app, merges, span, _warn)) as rows:
-        async for one in rows:
-            click.echo(_format_line(one))
+    async with aclosing(recompute_rows(app, selected, span, _warn, includes_late=includes_late)) as rows:
+        if topic is None:
+            async for one in rows:
+                click.echo(_format_line(one))
+        else:
+            done = await publish_rows(app, selected, span, rows, topic)
+            present = f" It already had {_count(done.present_count, 'row')} of this range." * bool(done.present_count)
+            click.echo(f"Published {_count(done.published_count, 'row')} to {topic}.{present}")
+            if done.behind_count:
+                _warn(
+                    f"{topic} already had records that are as new as {_count(done.behind_count, 'row')} of these, which"
+                    " may therefore be late there. Queries include late rows. To avoid them, publish ranges in time"
+                    " order."
+                )
+    return span, [] if includes_late else await count_late_events(app, selected, span)
+
+
+def _select_result(merges: "Sequence[MergeOutputs]", result: str | None, *, needs_one: bool) -> "list[MergeOutputs]":
+    """Return the merges with the final outputs that --result selects. Raises TimesplitError."""
+    from cep.runtime.verify import get_result_name, select_outputs
+
+    names = sorted({get_result_name(node, sink) for one in merges for node, sink in one.outputs if node.is_final})
+    if result not in names and (result is not None or (needs_one and len(names) != 1)):
+        problem = "--to publishes one result" if result is None else f"The app has no final result {result!r}"
+        choices = f"Choose one with --result: {', '.join(names)}" if names else "The app has none"
+        raise TimesplitError(f"{problem}. {choices}.")
+    selected = select_outputs(merges, lambda *output: result in {None, get_result_name(*output)})
+    if not needs_one:
+        return selected
+    # A stream has the same result name for each of its agents and other brokers, but its rows are published once.
+    return [one._replace(outputs=list(dict(one.outputs).items())) for one in selected]
+
+
+def _warn_of_late_events(arguments: Sequence[str], span: "RowTimeRange", omitted: "Sequence[LateEventCount]") -> None:
+    from cep.model.events import NEVER_MS
+
+    if not omitted:
+        return
+    for one in omitted:
+        parts = [f"{_count(one.within_count, 'late event')} of {one.topic} in this time range"] * bool(one.within_count)
+        if one.earlier_count:
+            parts.append(f"{_count(one.earlier_count, 'earlier late event')} of {one.topic} that may affect them")
+        _warn(f"The rows omit {', and '.join(parts)}.")
+    since_ms = min(one.first_ms for one in omitted) if span.since_ms == NEVER_MS else span.since_ms
+    since, until = (shlex.quote(format_timestamp(ms).replace(" ", "T")) for ms in (since_ms, span.end_ms))
+    click.echo(
+        "To recompute the rows with them, run this command. Add --to TOPIC to publish them to another topic.\n"
+        f"  timesplit cep backfill {shlex.join(arguments)} --since {since} --until {until} --include-late",
+        err=True,
+    )
+
+
+def _count(count: int, noun: str) -> str:
+    return f"{count:,} {noun}{'s' * (count != 1)}"
 
 
 def _warn(text: str) -> None:

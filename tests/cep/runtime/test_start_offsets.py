@@ -14,7 +14,7 @@ from cep.kafka.clients import TopicPartition
 from cep.model.events import NEVER_MS
 from cep.runtime.start_offsets import (
     fetch_first_watermark_ms,
-    fetch_last_watermark_ms,
+    fetch_last_tick,
     find_topic_start,
     find_view_start,
 )
@@ -104,8 +104,8 @@ async def test_deleted_events_are_an_error_only_if_they_are_needed() -> None:
     for from_ms in (-5, 300):
         with pytest.raises(cep.SourceError, match=r"oldest events of 't' were deleted.*later time"):
             await find_view_start(FakeConsumer({}, deleted_count=20), left, "t", TIME, from_ms, is_keyed=False)
-    assert (await fetch_first_watermark_ms(left, "t"), await fetch_last_watermark_ms(left, "t")) == (300, 500)
-    assert await fetch_last_watermark_ms(FakeConsumer({TICKS: []}), "t") == NEVER_MS
+    assert (await fetch_first_watermark_ms(left, "t"), (await fetch_last_tick(left, "t")).watermark) == (300, 500)
+    assert (await fetch_last_tick(FakeConsumer({TICKS: []}), "t")).watermark == NEVER_MS
 
 
 async def test_a_topic_is_read_from_the_first_record_at_or_after_the_time_even_if_unordered() -> None:
