@@ -165,7 +165,7 @@ class ResultPublisher(Protocol):
         schema: ResultSchema,
     ) -> None: ...
     def add_topic(self, topic: faust.TopicT) -> None: ...
-    def add_row_outlet(self, node: StreamNode) -> RowOutlet: ...
+    def add_row_outlet(self, node: StreamNode, value_type: type[faust.Record] | None = None) -> RowOutlet: ...
     def add_batch_outlet(self, rows_max: int) -> BatchOutlet: ...
 
 
@@ -487,9 +487,13 @@ class Stream(_StreamOperations):
                 self.node, topic, broker, broker_credentials, exactly_once=exactly_once, schema=schema
             )
 
-    def rows(self) -> RowOutlet:
-        """Return a channel of `Row` for an agent. A row can be committed once the agent requests the next one."""
-        return self.merged.runner.add_row_outlet(self.node)
+    def rows(self, value_type: type[faust.Record] | None = None) -> RowOutlet:
+        """Return a channel of `Row` for an agent. A row can be committed once the agent requests the next one.
+
+        With `value_type`, the agent receives the values of each row as that Record. A row that does not fit stops the
+        worker.
+        """
+        return self.merged.runner.add_row_outlet(self.node, value_type)
 
     def made(
         self, kind: str, settings: Sequence[object], make: Callable[[], Operator], written: StreamDescription

@@ -68,6 +68,9 @@ SOURCE_BROKERS_MAX = 16
 SOURCE_TIMEOUT_S = 10.0
 TOPIC_RESOURCE = 2
 ACTIVE_MARKER = b"works"
+CLAIM_MARKER = b"claims"
+Claim = Callable[[], frozenset[int]]
+"""Returns the numbers of the tasks that a group member must get. It is called whenever the member joins."""
 INFINITE_RETENTION: Mapping[str, str] = MappingProxyType({"retention.ms": "-1"})  # Records may have any event time.
 # Transient errors that aiokafka does not mark as retriable.
 TRANSIENT_ERRORS = (
@@ -175,7 +178,9 @@ class Brokers(NamedTuple):
     login: Mapping[str, Any] = MappingProxyType({})
 
 
-def new_consumer(brokers: Brokers, group: str | None, *, shares: bool = False, fetch_wait_ms: int = 500) -> Consumer:
+def new_consumer(
+    brokers: Brokers, group: str | None, *, shares: bool = False, fetch_wait_ms: int = 500, claim: Claim = frozenset
+) -> Consumer:
     """Create a read_committed consumer. With `shares`, group members share the partitions; otherwise one has all.
 
     A consumer with a group reads events and returns them as `Columns`. It raises OffsetOutOfRangeError if its position
@@ -188,7 +193,7 @@ def new_consumer(brokers: Brokers, group: str | None, *, shares: bool = False, f
         enable_auto_commit=False,
         auto_offset_reset="earliest" if group is None else "none",
         isolation_level="read_committed",
-        partition_assignment_strategy=(_StickyAssignor() if shares else _ActiveStandbyAssignor(),),
+        partition_assignment_strategy=(_StickyAssignor(claim) if shares else _ActiveStandbyAssignor(claim),),
         metadata_max_age_ms=METADATA_MAX_AGE_MS,
         fetch_max_wait_ms=fetch_wait_ms,
     )
@@ -268,6 +273,11 @@ class RebalanceCallbacks(Protocol):
 def subscribe(consumer: Consumer, topics: Sequence[str], callbacks: RebalanceCallbacks) -> None:
     """Join the group for these topics. Assigned partitions start paused, so the caller must seek and resume them."""
     cast("aiokafka.AIOKafkaConsumer", consumer).subscribe(topics, listener=_Listener(consumer, callbacks))
+
+
+def rejoin(consumer: Consumer) -> None:
+    """Start a rebalance of the consumer's group."""
+    cast("Any", consumer)._coordinator.request_rejoin()  # noqa: SLF001
 
 
 @contextmanager
@@ -473,11 +483,6 @@ def get_brokers(app: faust.App) -> Brokers:
     return Brokers(",".join(f"{url.host}:{url.port}" for url in app.conf.broker), login)
 
 
-def get_agent_channels(app: faust.App) -> dict[str, object]:
-    """Return the channel argument of each agent, by agent name."""
-    return {name: getattr(agent, "_channel_arg", None) for name, agent in app.agents.items()}
-
-
 def before_worker(app: faust.App, check: Callable[[faust.App], None]) -> None:
     """Register `check` to be called after the app is built and before its worker starts."""
 
@@ -569,23 +574,26 @@ class _Listener(ConsumerRebalanceListener):
 
 
 class _ActiveStandbyAssignor(AbstractPartitionAssignor):
-    """An assignor that gives all partitions to one member, preferring their current owner so that nothing moves.
+    """An assignor that gives all partitions to one member: the one that claims them, or else their current owner.
 
     aiokafka expects an assignor class. An instance works too, and can remember whether it owns the partitions.
     """
 
     name = "timesplit-one-works"  # pyright: ignore[reportIncompatibleMethodOverride, reportAssignmentType] - as in aiokafka's own
 
-    def __init__(self) -> None:
+    def __init__(self, claim: Claim) -> None:
+        self._claim = claim
         self._is_active = False
 
     def metadata(self, topics: Iterable[str]) -> ConsumerProtocolMemberMetadata:  # pyright: ignore[reportIncompatibleMethodOverride] - see the class
-        return ConsumerProtocolMemberMetadata(0, sorted(topics), ACTIVE_MARKER if self._is_active else b"")
+        marker = CLAIM_MARKER if 0 in self._claim() else ACTIVE_MARKER if self._is_active else b""
+        return ConsumerProtocolMemberMetadata(0, sorted(topics), marker)
 
     def assign(  # pyright: ignore[reportIncompatibleMethodOverride] - see the class
         self, cluster: ClusterMetadata, members: Mapping[str, ConsumerProtocolMemberMetadata]
     ) -> dict[str, ConsumerProtocolMemberAssignment]:
-        chosen = min(members, key=lambda member: (members[member].user_data != ACTIVE_MARKER, member))
+        ranks = {CLAIM_MARKER: 0, ACTIVE_MARKER: 1}
+        chosen = min(members, key=lambda member: (ranks.get(members[member].user_data, 2), member))
         partitions = [
             (topic, sorted(cluster.partitions_for_topic(topic) or ())) for topic in members[chosen].subscription
         ]
@@ -603,11 +611,13 @@ class _StickyAssignor(AbstractPartitionAssignor):
 
     name = "timesplit-all-work"  # pyright: ignore[reportIncompatibleMethodOverride, reportAssignmentType] - as in aiokafka's own
 
-    def __init__(self) -> None:
+    def __init__(self, claim: Claim) -> None:
+        self._claim = claim
         self._numbers: list[int] = []
 
     def metadata(self, topics: Iterable[str]) -> ConsumerProtocolMemberMetadata:  # pyright: ignore[reportIncompatibleMethodOverride] - see `_ActiveStandbyAssignor`
-        return ConsumerProtocolMemberMetadata(0, sorted(topics), msgspec.json.encode(self._numbers))
+        numbers = [*self._numbers, *(~number for number in self._claim())]  # Earlier releases ignore negative numbers.
+        return ConsumerProtocolMemberMetadata(0, sorted(topics), msgspec.json.encode(numbers))
 
     def assign(  # pyright: ignore[reportIncompatibleMethodOverride] - see `_ActiveStandbyAssignor`
         self, cluster: ClusterMetadata, members: Mapping[str, ConsumerProtocolMemberMetadata]
@@ -631,7 +641,13 @@ class _StickyAssignor(AbstractPartitionAssignor):
 
 
 def distribute_partitions(numbers: set[int], current: Mapping[str, Sequence[int]]) -> dict[str, list[int]]:
-    """Distribute partition numbers so that members' counts differ by at most one, keeping `current` where possible."""
+    """Distribute partition numbers so that members' counts differ by at most one, keeping `current` where possible.
+
+    A member that has `~number` among its current numbers claims that partition, and gets it regardless of the balance.
+    """
+    if claims := {~one: name for name, own in sorted(current.items()) for one in own if one < 0 and ~one in numbers}:
+        others = distribute_partitions(numbers - claims.keys(), current)
+        return {name: [*own, *(one for one in claims if claims[one] == name)] for name, own in others.items()}
     base_count, extra_count = divmod(len(numbers), len(current))
     found: dict[str, list[int]] = {}
     unassigned = set(numbers)

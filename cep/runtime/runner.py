@@ -20,7 +20,7 @@ import faust
 from mode import Service, Worker
 
 from ..dsl.start_position import Backfill, get_since_ms
-from ..dsl.streams import Address, EventStream, MergeContext, MergeOutputs, MergePlan, check_topics, find_agent_advice
+from ..dsl.streams import Address, EventStream, MergeContext, MergeOutputs, MergePlan, check_topics
 from ..dsl.windows import Duration
 from ..engine.attribute_usage import find_usage
 from ..engine.column_types import ColumnTypes, get_source_types
@@ -35,13 +35,14 @@ from ..engine.records import (
     get_offset_range,
 )
 from ..errors import OutputError, PlanError, RegistryUnavailableError, SourceError, make_no_watermarks_error
+from ..kafka.agent_streams import check_agents, install_streams
+from ..kafka.agent_writes import AgentWrites
 from ..kafka.changelog import CONFIGS, Changelog, get_changelog_topic
 from ..kafka.clients import (
     Consumer,
     TopicPartition,
     Topics,
     before_worker,
-    get_agent_channels,
     get_app_id,
     get_app_version,
     get_brokers,
@@ -50,6 +51,7 @@ from ..kafka.clients import (
     is_retriable,
     new_consumer,
     pause_only,
+    rejoin,
     staying_in_group,
     subscribe,
 )
@@ -155,6 +157,7 @@ def merge(  # noqa: PLR0913 - one parameter per stream option
     if app not in _merged:
         _merged[app] = WeakValueDictionary()
         before_worker(app, check_agents)
+        install_streams(app)
     if group in _merged[app]:
         raise PlanError(
             f"The topics {list(plan.topics)} are merged twice in this app. Derive several results from the first"
@@ -176,13 +179,6 @@ def _check_optional(names: Iterable[str]) -> frozenset[str]:
     if isinstance(names, str) or not isinstance(cast("object", names), Iterable):
         raise PlanError(f"optional= takes a list of attributes, such as optional=['error_code'], not {names!r}.")
     return frozenset(check_attribute("merge(optional=…)", name) for name in names)
-
-
-def check_agents(app: faust.App) -> None:
-    """Raise PlanError if an agent was given a stream instead of a channel. Faust would notice only at startup."""
-    for name, channel in get_agent_channels(app).items():
-        if advice := find_agent_advice(channel):
-            raise PlanError(f"The agent {name} was not given a channel. {advice}.")
 
 
 def get_merge_outputs(app: faust.App) -> list[MergeOutputs]:
@@ -207,6 +203,8 @@ class Runner(Service):
         self._topic_objects: dict[str, faust.TopicT] = {}
         self._source_types: dict[str, ColumnTypes] = {}
         self._batches: list[BatchOutlet] = []
+        self._agent_writes = AgentWrites(app)
+        self._tables = self._agent_writes.tables
         self._sources = plan.sources
         self._group = ""
         self._consumer: Consumer | None = None
@@ -257,13 +255,13 @@ class Runner(Service):
         check_writable(topic)
         self._topic_objects[topic.get_topic_name()] = topic
 
-    def add_row_outlet(self, node: StreamNode) -> RowOutlet:
-        outlet = RowOutlet(self._app)
+    def add_row_outlet(self, node: StreamNode, value_type: type[faust.Record] | None = None) -> RowOutlet:
+        outlet = RowOutlet(self._app, self._agent_writes, value_type)
         self._add(node, outlet)
         return outlet
 
     def add_batch_outlet(self, rows_max: int) -> BatchOutlet:
-        outlet = BatchOutlet(self._app, rows_max)
+        outlet = BatchOutlet(self._app, rows_max, self._agent_writes)
         self._batches.append(outlet)
         return outlet
 
@@ -323,9 +321,14 @@ class Runner(Service):
         self._diagnostics = StreamDiagnostics(nodes, self._plan.topics, self._plan.key, self._plan.optional)
         self._decoding = InputDecoding(self.merge_outputs, self._log_warning, get_brokers(self._app))
         self._group = get_group_id(self._app, self._plan.topics)
-        if self._app.should_stop:
-            # Faust starts its services even if it was asked to stop in the meantime, and then never stops them.
+        has_agents = bool(self._batches) or any(isinstance(sink, RowOutlet) for _, sink in self._outputs)
+        # Faust starts its services even if it was asked to stop in the meantime, and then never stops them. It also
+        # starts them in commands and other programs that only send to the app, which must not take over its tasks.
+        if self._app.should_stop or self._app.client_only or (self._app.producer_only and has_agents):
             await self.stop()
+        elif has_agents:
+            self._agent_writes.intercept()
+            self._tables.follow(self._hand_over, self.stop)
 
     async def on_stop(self) -> None:
         last = self._make_report(is_over=True) if self._reporter is not None else None
@@ -339,9 +342,12 @@ class Runner(Service):
             await asyncio.wait_for(self._close(), CLOSE_S)
 
     async def on_revoke(self) -> None:
+        self._is_rebalancing = True
+        await self._hand_over()
+
+    async def _hand_over(self) -> None:
         """Finish the current step and commit, because the tasks may move to another worker."""
         self._rebalance_count += 1
-        self._is_rebalancing = True
         try:
             async with asyncio.timeout(HANDOVER_S), self._step_lock:
                 for task in self._active_tasks or ():
@@ -355,6 +361,7 @@ class Runner(Service):
         except Exception as error:  # noqa: BLE001 - uncommitted records are redelivered after any error
             log.warning("%s: cannot commit, so the work since the last commit will be repeated: %r", self._group, error)
         finally:
+            self._rebalance_count += 1  # Tasks that began to start in the meantime must not become active.
             self._active_tasks = None
 
     def on_assign(self) -> None:
@@ -439,7 +446,7 @@ class Runner(Service):
     async def _open(self) -> Consumer:
         brokers = get_brokers(self._app)
         self._is_rebalancing = False
-        self._consumer = new_consumer(brokers, self._group, shares=self._plan.key is not None)
+        self._consumer = new_consumer(brokers, self._group, shares=self._plan.key is not None, claim=self._tables.claim)
         await self._consumer.start()
         if self._plan.is_committed:
             self._ticks = new_consumer(brokers, None)
@@ -549,11 +556,19 @@ class Runner(Service):
         assert self._consumer is not None
         if self.should_stop:
             return
+        self._agent_writes.check()
+        if self._tables.has_moved:
+            rejoin(self._consumer)
         assigned = self._consumer.assignment()
         if not assigned or self._is_rebalancing:
             self._active_tasks = None
             return
         if self._active_tasks is None:
+            if not all(self._tables.may_run(one.partition if self._plan.key else 0) for one in assigned):
+                if self._tables.is_recovered:
+                    self._wait_for("tables", "The app is waiting for Faust to assign its tables to a running worker.")
+                pause_only(self._consumer, {*assigned})
+                return
             count = self._rebalance_count
             try:
                 with staying_in_group(self._consumer):  # Restoring state may take a long time.
@@ -585,6 +600,7 @@ class Runner(Service):
         ticks = await self._poll_ticks(TICK_MS if is_due else 0)
         for task in tasks:
             await task.feed(fetched, ticks, time.time_ns() // 1_000_000)
+            self._agent_writes.task_number = task.number
             if await task.step():
                 await self._commit(task)
             if self._active_tasks is not tasks:

@@ -25,7 +25,8 @@ def run(app: str, options: tuple[str, ...], *, check: bool) -> None:
     found = load_app(app)
     from cep.dsl.explain import explain_app
     from cep.errors import PlanError
-    from cep.runtime.runner import check_agents, get_merge_outputs
+    from cep.kafka.agent_streams import check_agents
+    from cep.runtime.runner import get_merge_outputs
 
     try:
         check_agents(found)

@@ -1,0 +1,97 @@
+"""Keeps a stream's tasks on the workers that have the app's Faust tables (decision 0099).
+
+Faust's consumer group assigns the partitions of tables, and `cep` has a group of its own. Task n updates partition n
+of every table, so a worker claims the tasks whose partitions Faust gave it, and runs them only between the recovery of
+its tables and Faust's next rebalance.
+"""
+
+from collections.abc import Awaitable, Callable
+from typing import Any, cast
+
+import faust
+from faust.types import TP
+
+from ..errors import PlanError
+
+
+class TableOwnership:
+    """The table partitions that this worker may update. Until `follow` is called, it allows everything."""
+
+    def __init__(self, app: faust.App) -> None:
+        self._app = cast("Any", app)
+        self._changelogs: list[str] = []
+        self._followed = ""
+        self._is_released = False
+        self._claimed = frozenset[int]()
+        self._foreign = set[int]()  # The partitions of other workers. A task without a partition can run anywhere.
+
+    def follow(self, hand_over: Callable[[], Awaitable[None]], stop: Callable[[], Awaitable[None]]) -> None:
+        """Start to follow the app's tables. `hand_over` and `stop` commit and end the tasks, for now or for good."""
+        app, stop_app = self._app, self._app.on_stop
+        if not app.tables:
+            return
+        # With `use_partitioner`, Faust lets any worker update any key.
+        tables = [table for table in app.tables.values() if not table.use_partitioner]
+        self._changelogs = [table.changelog_topic_name for table in tables]
+        if owned := [table for table in tables if not table.synchronize_all_active_partitions]:
+            self._followed = min(owned, key=lambda table: table.is_global).changelog_topic_name
+        self._is_released = bool(self._followed)
+
+        async def release(*_: object, **__: object) -> None:
+            await hand_over()
+            self._is_released = True
+            await app.producer.flush()  # The next owner recovers the tables as soon as this returns.
+
+        async def stop_first() -> None:  # Faust closes its tables before it stops its services.
+            await stop()
+            self._is_released = True
+            await stop_app()
+
+        app.on_stop = stop_first
+        if self._followed:
+            app.on_partitions_revoked.connect(release)
+
+    @property
+    def is_recovered(self) -> bool:
+        app = self._app
+        if self._is_released and not (app.rebalancing or app.in_recovery or app.should_stop):
+            self._is_released = False
+            self._foreign = {*range(self._count(self._followed))} - self._find_owned()
+        return not self._is_released
+
+    @property
+    def has_moved(self) -> bool:
+        """Whether the worker must rejoin the stream's group, because its claims are out of date."""
+        return self._claimed != self._find_owned()
+
+    def claim(self) -> frozenset[int]:
+        """Return the numbers of the tasks that only this worker can run."""
+        self._claimed = self._find_owned()
+        return self._claimed
+
+    def may_run(self, number: int) -> bool:
+        """Return whether the worker may run a task now. This becomes false only after the tasks were handed over."""
+        return self.is_recovered and number not in self._foreign
+
+    def check_update(self, topic: str, number: int) -> None:
+        """Raise PlanError if a task that may run is about to write to a table partition of another worker."""
+        if topic in self._changelogs and not self._owns(topic, number):
+            counts = ", ".join(f"{name!r} has {self._count(name)}" for name in self._changelogs)
+            raise PlanError(
+                f"An agent cannot update the table with the changelog {topic!r}, because this worker does not own its"
+                f" partition {number}. Give all tables the same number of partitions ({counts}), at least as many as"
+                " the topics of a merge with key=, and do not use synchronize_all_active_partitions. Alternatively,"
+                " call group_by() on the agent's stream."
+            )
+
+    def _find_owned(self) -> frozenset[int]:
+        count = self._count(self._followed) if self._followed else 0
+        return frozenset(number for number in range(count) if self._owns(self._followed, number))
+
+    def _owns(self, topic: str, number: int) -> bool:
+        # Every worker has all partitions of a global table as active, and those of other workers also as standbys.
+        assignor, partition = self._app.assignor, TP(topic, number)
+        return assignor.is_active(partition) and not assignor.is_standby(partition)
+
+    def _count(self, topic: str) -> int:
+        return self._app.consumer.topic_partitions(topic) or 0
