@@ -159,14 +159,21 @@ def load(node: NodeProcess, topic: str, input_ticks: Sequence[MarketTick], schem
 
 
 @contextmanager
-def worker(node: NodeProcess, kind: str, folder: Path, **variables: str) -> Iterator[tuple[int, Path]]:
-    """Run a benchmark app as a worker with extra environment variables, and yield its pid and log file."""
+def worker(
+    node: NodeProcess, kind: str, folder: Path, *, python: Path | None = None, source: Path = ROOT, **variables: str
+) -> Iterator[tuple[int, Path]]:
+    """Run a benchmark app as a worker with extra environment variables, and yield its pid and log file.
+
+    The product is imported from `source`. Variables that would connect Quix Streams to its cloud are removed.
+    """
     log = folder / f"{kind}.log"
-    environment = {**os.environ, "BROKER": node.kafka, "DATADIR": str(folder / kind), **variables}
+    inherited = {name: value for name, value in os.environ.items() if not name.lower().startswith("quix__")}
+    environment = {**inherited, "BROKER": node.kafka, "DATADIR": str(folder / kind), **variables}
+    environment["PYTHONPATH"] = str(ROOT)
     arguments = ["-m", f"benchmarks.apps.{kind}", "worker", "--without-web", "-l", "info"]
     with log.open("wb") as output:
         process = subprocess.Popen(
-            [sys.executable, *arguments], env=environment, cwd=ROOT, stdout=output, stderr=output
+            [python or sys.executable, *arguments], env=environment, cwd=source, stdout=output, stderr=output
         )
     try:
         yield process.pid, log

@@ -30,6 +30,7 @@ COMMANDS: Mapping[str, str] = {
     "inserts": "benchmarks inserts",
     "loading": "benchmarks load_rate",
     "cep": "benchmarks cep",
+    "cep-quix": "benchmarks against_quix",
     "cep-latency": "benchmarks cep_latency --seconds 120 --tick-ms 250",
     "sync-backlog": "benchmarks sync_backlog",
     "sync-sources": "benchmarks sync_sources",

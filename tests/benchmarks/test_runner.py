@@ -18,6 +18,7 @@ from tests.support.markdown import DOCS, ROOT
 TINY = [
     "against_kafka --rf 3 --runs 1 --mb 1",
     "against_kafka --tls --runs 1 --mb 1",
+    "against_quix --events 15000 --rounds 1",
     "ageing year --seals 4 --young-seals 2 --rounds 1",
     "cep --events 20000 --faust-events 3000",
     "cep --only pipeline --decoding filled-whole --events 10000",
@@ -54,6 +55,7 @@ TINY = [
     "raft_cluster --only 16groups --times 1 --seconds 1",
     "raft_cluster --idle-only --seconds 0.2",
     "registry_values --values 1000 --turns 1",
+    "release_cep --events 15000 --rounds 1",
     "release_cpu --nodes 1 --seconds 1",
     "release_throughput --rounds 1 --mb 1",
     "remote_produce --rounds 1 --seconds 15 --upload-mib 16",
