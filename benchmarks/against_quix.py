@@ -1,8 +1,8 @@
 """The same candles, exactly once, in `cep` and in Quix Streams: `python -m benchmarks against_quix`.
 
-Both read one sealed topic of one node, with JSON ticks of 100 symbols, 1 ms apart, keyed by symbol in 8 partitions. Each
-publishes the open, high, low, close and volume for every symbol and 10 s in transactions, and must publish exactly the
-candles that plain Python computes. Both have one worker, their default settings and the same build of Python.
+Both read one sealed topic of one node, with JSON ticks of 100 symbols, 1 ms apart, keyed by symbol in 8 partitions.
+Each publishes the open, high, low, close and volume for every symbol and 10 s in transactions, and must publish exactly
+the candles that plain Python computes. Both have one worker, their default settings and the same build of Python.
 
 CPU time runs from when a worker logs its start until a read_committed consumer has its last candle. The node's CPU in
 that time is reported too, because it sorts the events for `cep`. Its cost of storing and sealing them is not included.
