@@ -27,7 +27,7 @@ from gateway.http.parameters import (
 )
 from sharding.api.buffers import Ack, Flushed
 from sharding.api.consistency import ConsistencyLevel
-from sharding.api.streams import SplitDescription, WatermarkDescription
+from sharding.api.streams import LeaseResult, SplitDescription, WatermarkDescription
 from sharding.api.topics import NewTopic, Topic
 from sharding.cluster.view_names import split_view_name
 from sharding.errors import InvalidRequestError, ShardingError, UnknownPartitionError, UnknownTopicError
@@ -41,6 +41,7 @@ from store.model.schema import Schema
 from .assembly.environment import wall_ms
 from .clients.credentials import Credentials
 from .clients.http_api import API, Body, BufferedResponse, HttpClient, ProblemError
+from .clients.watermark_lease import make_lease_body
 from .databases import http_records
 from .databases.asynchronous import DatabaseOpener
 from .databases.database import Database
@@ -163,20 +164,26 @@ class _RemoteNode:
     def delete_topic(self, name: str) -> None:
         self._request("DELETE", _make_topic_path(name))
 
-    def insert(self, topic: str, records: Sequence[NewRecord], ack: Ack) -> list[Outcome]:
-        outcomes: list[Outcome] = []
+    def insert(self, topic: str, records: Sequence[NewRecord], ack: Ack) -> tuple[list[Outcome], int]:
+        outcomes, late_count = list[Outcome](), 0
         for body, count in http_records.encode_bodies(records):
             try:
-                found = self._insert(topic, body, ack)
+                found, late = self._insert(topic, body, ack)
             except (TimesplitError, ShardingError, StoreError) as error:
                 if not outcomes:
                     raise
-                found = [error] * count
+                found, late = [error] * count, 0
             outcomes += found
+            late_count += late
             if errors := list_failures(found):
                 # Stop here, because the remaining records would be stored ahead of the rejected ones.
-                return outcomes + [errors[0]] * (len(records) - len(outcomes))
-        return outcomes
+                return outcomes + [errors[0]] * (len(records) - len(outcomes)), late_count
+        return outcomes, late_count
+
+    def set_lease(self, topic: str, lease_id: str, floor_ms: int | None) -> LeaseResult:
+        body = Body(orjson.dumps(make_lease_body(lease_id, floor_ms)))
+        found = self._request("POST", f"{_make_topic_path(topic)}/leases", body=body)
+        return msgspec.json.decode(found, type=LeaseResult)
 
     def flush(self, topic: str) -> Flushed:
         return msgspec.json.decode(self._request("POST", f"{_make_topic_path(topic)}/flush"), type=Flushed)
@@ -236,14 +243,15 @@ class _RemoteNode:
         self._sessions.update(topic, (table.schema.metadata or {}).get(b"as_of", b"").decode())
         return table
 
-    def _insert(self, topic: str, body: Body, ack: Ack) -> list[Outcome]:
+    def _insert(self, topic: str, body: Body, ack: Ack) -> tuple[list[Outcome], int]:
         try:
             # The default is omitted, because nodes of older releases reject the `ack` parameter.
             response = self._send(
                 "POST", f"{_make_topic_path(topic)}/records", None if ack == "quorum" else {"ack": ack}, body
             )
             self._sessions.update(topic, response.as_of)
-            return _to_outcomes(msgspec.json.decode(response.content, type=_InsertResponse), None)
+            found = msgspec.json.decode(response.content, type=_InsertResponse)
+            return _to_outcomes(found, None), found.late_count
         except ProblemError as rejection:
             error = to_exception(rejection, UnknownTopicError)
             if isinstance(error, UnknownTopicError):
@@ -252,7 +260,7 @@ class _RemoteNode:
                 error = UnknownPartitionError(rejection.detail)
             if rejection.problem.get("records") is None:
                 raise error from rejection
-            return _to_outcomes(msgspec.convert(rejection.problem, _InsertResponse), error)
+            return _to_outcomes(msgspec.convert(rejection.problem, _InsertResponse), error), 0
 
     def _request(
         self,
@@ -300,6 +308,7 @@ def _decode_objects(body: bytes, name: str) -> list[JsonObject]:
 class _InsertResponse(msgspec.Struct):
     records: list[Stored | None]
     rpo_ms: int = 0
+    late_count: int = 0
 
 
 def _to_outcomes(response: _InsertResponse, error: Exception | None) -> list[Outcome]:

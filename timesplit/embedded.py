@@ -40,7 +40,7 @@ from raft.errors import DirectoryLockedError, SingleMemberOnlyError
 from raft.interfaces import GroupId
 from sharding.api.buffers import Ack, Flushed
 from sharding.api.consistency import LINEARIZABLE, Consistency
-from sharding.api.streams import SplitDescription, StreamApi, WatermarkDescription
+from sharding.api.streams import LeaseResult, SplitDescription, StreamApi, WatermarkDescription
 from sharding.api.topics import NewTopic, Topic
 from sharding.node import Node
 from sharding.runtime.subprocess_jobs import stop_idle_workers
@@ -177,8 +177,12 @@ class _EmbeddedNode:
     def delete_topic(self, name: str) -> None:
         self._call(lambda: self._core.node.topic_admin.delete_topic(name))
 
-    def insert(self, topic: str, records: Sequence[NewRecord], ack: Ack) -> list[Outcome]:
+    def insert(self, topic: str, records: Sequence[NewRecord], ack: Ack) -> tuple[list[Outcome], int]:
         return self._call(lambda: self._core.insert(topic, records, ack))
+
+    def set_lease(self, topic: str, lease_id: str, floor_ms: int | None) -> LeaseResult:
+        node = self._core.node
+        return self._call(lambda: node.streams.set_lease(node.topics.get(topic), lease_id, floor_ms))
 
     def flush(self, topic: str) -> Flushed:
         return self._call(lambda: self._core.node.buffers.flush(self._core.node.topics.get(topic).topic_id))
@@ -246,8 +250,9 @@ class _Core:
     async def seal(self, topic: str, at_least_ms: int | None) -> SplitDescription | None:
         return await (await self.stream(topic)).seal(at_least_ms=at_least_ms)
 
-    async def insert(self, topic: str, records: Sequence[NewRecord], ack: Ack) -> list[Outcome]:
-        return await self.inserts.insert(self.node.topics.get(topic), records, ack)
+    async def insert(self, topic: str, records: Sequence[NewRecord], ack: Ack) -> tuple[list[Outcome], int]:
+        result = await self.inserts.insert_batches(self.node.topics.get(topic), records, ack, is_upload=True)
+        return result.to_list(), result.lateness.late_count
 
     async def events(self, topic: str, query: EventsQuery, consistency: Consistency) -> "pa.Table":
         import pyarrow as pa

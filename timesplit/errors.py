@@ -77,7 +77,7 @@ EXIT_PORT_IN_USE = 4
 
 
 class DataWarning(UserWarning):
-    """A query used an attribute that is null or in the wrong unit in recent records. The message gives the fix."""
+    """A query used an attribute that is null or in the wrong unit, or inserted rows are late. It gives the fix."""
 
 
 class TimesplitError(Exception):

@@ -15,6 +15,7 @@ from sharding.errors import InvalidRecordError, InvalidTimestampError, MessageTo
 from sharding.shards.admission import TopicPolicy
 from sharding.shards.event_time_rules import EventTimeRule
 from sharding.shards.watermark_rules import TickRule
+from sharding.topics.configs import select_event_time_configs
 from store.encoding.compression import Compression
 from store.model.byte_spans import make_spans
 from store.model.events import Record
@@ -73,11 +74,7 @@ def make_topic_limits(configs: Mapping[str, str], now_ms: int) -> TopicLimits:
         watermark_ms=None,
         lateness_ms=rule.lateness_ms,
         clock_ahead_ms=rule.ahead_ms,
-        event_time_configs={
-            name: text
-            for name, text in configs.items()
-            if policy.is_retimed and name.startswith(("event.time.", "value.format"))
-        },
+        event_time_configs=select_event_time_configs(configs) if policy.is_retimed else {},
     )
 
 

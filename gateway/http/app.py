@@ -65,6 +65,7 @@ from .routes.decode_failures import decode_failures_handler
 from .routes.erasures import ErasureEndpoints
 from .routes.groups import GroupEndpoints
 from .routes.kafka_tunnel import ServeKafka, kafka_tunnel_handler
+from .routes.leases import lease_handler
 from .routes.partitions import PartitionEndpoints
 from .routes.previews import preview_handler
 from .routes.proposal import proposal_handler
@@ -200,6 +201,7 @@ def build_app(  # noqa: PLR0913 - all but one are keyword-only
         AlterTopicEndpoint(node, admission),
         topic_configs_handler(node),
         limits_handler(node, now_ms),
+        lease_handler(node, admission),
         StreamEndpoints(node, admission, settings, http_metrics, now_ms, is_stopping),
         PartitionEndpoints(node),
         decode_failures_handler(node),

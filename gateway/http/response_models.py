@@ -58,12 +58,15 @@ class RecordsAnswer(msgspec.Struct):
     """The partition and offset of each record, in request order.
 
     A buffered record has offset -1 and is flushed within `rpo_ms`. With `positions=false`, `count` replaces `records`.
+    `late_count` and `warnings` are present if records are late, or may have become late.
     """
 
     ack: Literal["quorum", "buffer"]
     records: list[RecordPlace] = []
     count: int = 0
     rpo_ms: int = 0
+    late_count: int = 0
+    warnings: list[str] = []
 
 
 class ErasureNode(msgspec.Struct):
@@ -223,6 +226,7 @@ class WatermarkAnswer(msgspec.Struct):
     aborted: HoldingAnswer | None
     recovery: RecoveryAnswer | None
     source: str | None
+    is_leased: bool
 
 
 class UnreadRecord(msgspec.Struct):

@@ -129,6 +129,7 @@ class WatermarkDescription:
     - `aborted` is the last transaction in `held_by`, if it was aborted and nothing has been committed since.
     - `recovery` is the pause after an outage.
     - `source` is the edge that the watermark is waiting for (`sync.hold.ms`).
+    - `is_leased` means that a load, an upload or an insert holds the watermark.
     """
 
     tick: int
@@ -141,6 +142,14 @@ class WatermarkDescription:
     aborted: BlockingTransaction | None = None
     recovery: RecoveryHold | None = None
     source: str | None = None
+    is_leased: bool = False
+
+
+class LeaseResult(msgspec.Struct, frozen=True):
+    """Records at or below `watermark` are late. `event_time_configs` is empty unless a field has the event time."""
+
+    watermark: int | None = None
+    event_time_configs: dict[str, str] = {}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -351,6 +360,17 @@ class StreamsApi(Protocol):
 
         Raises UnknownTopicError, InvalidRequestError (for a view) or, before data format 7, NotReplicatedHereError.
         """
+        ...
+
+    async def set_lease(self, topic: Topic, lease_id: str, floor_ms: int | None) -> LeaseResult:
+        """Keep a stream's watermark below `floor_ms` for `LEASE_MS`, or release the lease if that is None.
+
+        Raises PolicyViolationError before data format 8, and NotLeaderError.
+        """
+        ...
+
+    def find_fenced_ms(self, topic: Topic) -> int | None:
+        """Return the time up to which a stream's records are late, or None if this node has none of its partitions."""
         ...
 
     def views(self) -> list[Topic]: ...

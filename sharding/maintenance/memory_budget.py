@@ -232,6 +232,7 @@ class MemoryBudget:
         if self.state >= MemoryState.FULL:
             self._time.timekeeper.common_time.release_watermarks("Memory is short")
         await self._limit_source_holds()
+        await self._limit_leases()
         lifted = self._lift_recovery_holds()
         for topic_id in dict.fromkeys([*lifted, *self.relief.to_seal]):
             topic = self._time.topics.find(topic_id)
@@ -283,6 +284,25 @@ class MemoryBudget:
                 await self._time.notifier.release_sources(topic)
             except ShardingError as error:
                 self._logger.info("Cannot release the sources of topic %s: %s", topic.name, error)
+
+    async def _limit_leases(self) -> None:
+        """Lift the leases of the topic with the most events that wait for them, because those cannot be sealed."""
+        if self.state < MemoryState.TIGHT:
+            return
+        topics, leases = self._time.topics, self._time.progress.leases
+        # Unindexed events are left out, because those of a load in time order may all be final.
+        held = [
+            ((count_pending_events(one, topics) - one.live.lag) * _event_bytes(one), one.topic)
+            for one in self._list_live_topics()
+            if leases.may_hold(one.topic)
+        ]
+        share = memory_rules.NOTABLE_SHARE if self.state >= MemoryState.FULL else memory_rules.HELD_SHARE_MAX
+        if sum(max(size, 0) for size, _ in held) > share * self.bytes_max:
+            _, topic = max(held, key=lambda one: one[0])
+            try:
+                await self._time.notifier.release_sources(topic)
+            except ShardingError as error:
+                self._logger.info("Cannot lift the leases of topic %s: %s", topic.name, error)
 
     def _lift_recovery_holds(self) -> list[bytes]:
         """Lift the recovery holds if they keep too many events in memory, and return the ids of their topics.

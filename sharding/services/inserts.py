@@ -11,6 +11,7 @@ from memory.
 
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass
 from functools import partial
 from itertools import count, repeat
@@ -25,6 +26,7 @@ import numpy as np
 
 from store import kernel
 from store.errors import BatchError
+from store.model.blocks import Int64Array
 
 from ..api.buffers import Ack
 from ..api.node import NodeApi
@@ -42,10 +44,11 @@ from ..topics.batch_builder import (
     compute_size_bounds,
 )
 from ..topics.batch_validation import validate_produced_batch
-from ..topics.configs import get_int_config
+from ..topics.configs import get_int_config, may_have_late_events
 from ..topics.partitioner import partition_for_key, partition_keys
 from ..topics.schemas_topic import check_client_write
 from ..topics.throttling import compute_delay_ms, delay_response
+from .insert_lateness import Lateness, hold_watermark, read_event_times
 
 BATCH_BYTES_MAX = 512 * 1024
 # A write buffer parses each batch on the event loop, which takes about a millisecond at this size.
@@ -58,6 +61,7 @@ INLINE_COLUMN_RECORDS_MAX = 1_500
 INLINE_COLUMN_BYTES_MAX = 512 * 1024
 APPEND_DEADLINE_S = 30.0
 NO_OFFSET = -1
+ON_TIME = Lateness()
 
 
 class Stored(msgspec.Struct, frozen=True, gc=False):
@@ -95,6 +99,7 @@ class InsertResult:
     """The outcomes of an insert by batch, in the order of their first rows. Only `to_list` does work per record."""
 
     batches: Sequence[BatchOutcome]
+    lateness: Lateness = ON_TIME
 
     @property
     def accepted_count(self) -> int:
@@ -152,8 +157,12 @@ class Inserts:
         """Insert records as `insert_batches` does, and return each record's position or error in the order given."""
         return (await self.insert_batches(topic, records, ack)).to_list()
 
-    async def insert_batches(self, topic: Topic, records: Sequence[NewRecord], ack: Ack = "quorum") -> InsertResult:
+    async def insert_batches(
+        self, topic: Topic, records: Sequence[NewRecord], ack: Ack = "quorum", *, is_upload: bool = False
+    ) -> InsertResult:
         """Insert records, and return the outcome of each batch that was built from them.
+
+        With `is_upload`, the records cannot make each other late, and the result counts those that are late anyway.
 
         After TimedOutError or NotLeaderError, the record may still have been stored; any other error is a rejection.
         Raises UnknownPartitionError or InvalidTopicError, in which case nothing was stored.
@@ -167,26 +176,34 @@ class Inserts:
         bytes_max = BATCH_BYTES_MAX if ack == "quorum" else BUFFERED_BATCH_BYTES_MAX
         bytes_max = min(bytes_max, get_int_config(topic.configs, "max.message.bytes"))
 
-        def build() -> BuiltBatches:
-            return build_batches(records, self._rows_by_partition(topic, records), now_ms, bytes_max)
+        def build() -> tuple[BuiltBatches, Int64Array | None]:
+            is_timed = is_upload and may_have_late_events(topic.configs)
+            times_ms = read_event_times(topic.configs, records) if is_timed else None
+            return build_batches(records, self._rows_by_partition(topic, records), now_ms, bytes_max), times_ms
 
         # Hashing and building up to 100,000 records is CPU-bound, and must not block the event loop.
         is_small = _is_quick_to_build(records, topic.partition_count)
-        built = build() if is_small else await anyio.to_thread.run_sync(build, limiter=self._limiter)
-        partitions = {index: self._find_partition(topic, index) for index in built.partitions}
+        built, times_ms = build() if is_small else await anyio.to_thread.run_sync(build, limiter=self._limiter)
         timed_out = TimedOutError("The insert timed out. The record may be stored.")
         outcomes: _BatchOutcomes = {batch.rows[0]: timed_out for batch in built.batches}
-        if ack == "buffer":
-            await self._buffer(topic, built.batches, outcomes)
-        else:
-            forward = partial(self._node.forwarding.append, topic)
-            await _Appends(outcomes, forward, self._limiter, self._now_ms).run(built.batches, partitions)
+        hold = nullcontext(ON_TIME)
+        if times_ms is not None and len(times_ms):
+            may_wait = len(records) > (INLINE_RECORDS_MAX if ack == "buffer" else 1)
+            is_atomic = len(built.batches) == 1
+            hold = hold_watermark(self._node.streams, topic, times_ms, now_ms, is_atomic=is_atomic, may_wait=may_wait)
+        async with hold as lateness:
+            partitions = {index: self._find_partition(topic, index) for index in built.partitions}
+            if ack == "buffer":
+                await self._buffer(topic, built.batches, outcomes)
+            else:
+                forward = partial(self._node.forwarding.append, topic)
+                await _Appends(outcomes, forward, self._limiter, self._now_ms).run(built.batches, partitions)
         parts = [BatchOutcome((row,), error) for row, error in built.rejected]
         for batch in built.batches:
             if isinstance(outcome := outcomes[batch.rows[0]], NotLeaderError):
                 outcome = self._node.leaders.explain_error(topic, batch.partition, outcome)
             parts.append(BatchOutcome(batch.rows, outcome))
-        return InsertResult(sorted(parts, key=lambda part: part.rows[0]))
+        return InsertResult(sorted(parts, key=lambda part: part.rows[0]), lateness)
 
     async def _buffer(self, topic: Topic, built: Sequence[BuiltBatch], outcomes: _BatchOutcomes) -> None:
         """Buffer the partitions' batches concurrently, so that a remote leader or a full buffer delays no other."""

@@ -2,10 +2,11 @@
 
 from collections.abc import Collection
 
+from store.model.events import TIMESTAMP_MS_MIN
 from store.model.schema import Schema
 
 from ..api.node import NodeApi
-from ..api.streams import StreamApi, WriterSchemas
+from ..api.streams import LeaseResult, StreamApi, WriterSchemas
 from ..api.topics import Topic
 from ..cluster.topics import TopicCache
 from ..errors import (
@@ -13,7 +14,7 @@ from ..errors import (
 )
 from ..parts.service import PartService
 from ..streams.time_services import TimeServices
-from ..topics.configs import is_restoring
+from ..topics.configs import is_restoring, may_have_late_events, select_event_time_configs
 
 
 class StreamService:
@@ -39,6 +40,18 @@ class StreamService:
         if self._topics.find(name) is None:
             return await self._time.streams.writers.bind(name, schema, keys, None)
         return await self.get(name).bind_attributes(schema, keys)
+
+    async def set_lease(self, topic: Topic, lease_id: str, floor_ms: int | None) -> LeaseResult:
+        if topic.is_view or not may_have_late_events(topic.configs):
+            return LeaseResult()
+        found = self._time.topics.get(topic.topic_id.bytes)
+        watermark_ms = await self._time.progress.leases.set_lease(found, lease_id, floor_ms)
+        configs = select_event_time_configs(topic.configs)
+        return LeaseResult(None if watermark_ms == TIMESTAMP_MS_MIN else watermark_ms, configs)
+
+    def find_fenced_ms(self, topic: Topic) -> int | None:
+        found = self._time.topics.find(topic.topic_id.bytes)
+        return None if found is None else self._time.progress.leases.find_fenced_ms(found)
 
     def views(self) -> list[Topic]:
         return self._topics.views()

@@ -24,6 +24,7 @@ from .arrival_times import ArrivalTimes, ClockState
 from .inbound_channels import InboundChannel, InboundChannels
 from .open_transactions import OpenTransactions, OpenTransactionsState
 from .outbound_channel import OutboundChannel
+from .watermark_leases import Lease, Leases
 from .write_split import DataBatch, MarkerBatch, WriteSplit, WriteSplitState
 
 CHECKPOINT_VERSION = 1
@@ -72,6 +73,7 @@ class Chain:
     its own position in the cloud. `watchers` are local callbacks (see `Shard.watch`) and are not replicated. Replicas
     need no packs below `local_start`, because the object store has those records. `evicted_compacted_end` is the offset
     below which those were compacted, or 0. `rollbacks` has the ledger number and offset of each `RecordRollback`.
+    Only partition 0 has `leases`.
     """
 
     __slots__ = (
@@ -85,6 +87,7 @@ class Chain:
         "inbound",
         "index",
         "is_dropped",
+        "leases",
         "local_start",
         "outbound",
         "reopened_digests",
@@ -109,6 +112,7 @@ class Chain:
         self.applied_erasure_count = 0
         self.transactions = OpenTransactions()
         self.inbound = InboundChannels()
+        self.leases = Leases()
         self.outbound: OutboundChannel | None = None
         self.local_start = 0
         self.evicted_compacted_end = 0
@@ -229,6 +233,7 @@ class Chain:
             split.reset_admission()
         self.transactions.reset_admission()
         self.inbound.reset_admission()
+        self.leases.reset_admission()
 
     def commit(self, append: DataBatch, segment: int, position: int) -> None:
         """Apply a committed data batch that is stored at this segment and position of the log."""
@@ -318,7 +323,7 @@ class _ForgottenState(msgspec.Struct, array_like=True, frozen=True):
 class _Checkpoint(msgspec.Struct, array_like=True, frozen=True):
     """The serialized shard state. `indexes` has one offset index per partition (per split before data format 3).
 
-    The last two fields need data formats 7 and 8, and are omitted until they are used.
+    `evictions` needs data format 7, and the later fields format 8. These are omitted until they are used.
     """
 
     version: int
@@ -332,6 +337,7 @@ class _Checkpoint(msgspec.Struct, array_like=True, frozen=True):
     outbound: list[_OutboundState] = []
     evictions: list[_EvictionState] = []
     forgotten: list[_ForgottenState] = []
+    leases: list[tuple[bytes, list[Lease]]] = []
 
 
 class CapturedState(NamedTuple):
@@ -454,7 +460,8 @@ class ShardState:
             if one.forgotten.first_number < one.splits[0].number
         ]
         last_fields: list[object] = [erasures, transactions, inbound, outbound]
-        last_fields += [evictions, forgotten] if forgotten else [evictions] if evictions else []
+        leases = [(key[0], held) for key, one in self.chains.items() if (held := one.leases.snapshot())]
+        last_fields += [evictions, forgotten, leases][: 3 if leases else 2 if forgotten else 1 if evictions else 0]
 
         def encode() -> bytes:
             """Encode a `_Checkpoint` in pieces, because msgspec holds the GIL, whereas a large `join` releases it."""
@@ -497,6 +504,7 @@ class ShardState:
             (one.topic_id, one.partition): (one.local_start, one.compacted_end) for one in checkpoint.evictions
         }
         forgotten = {(one.topic_id, one.partition): one.splits for one in checkpoint.forgotten}
+        leases = {(topic_id, 0): held for topic_id, held in checkpoint.leases}
         self.clocks = ArrivalTimes(checkpoint.clocks)
         previous, self.chains = self.chains, {}
         for key, splits in restored.items():
@@ -513,6 +521,7 @@ class ShardState:
             chain.set_missed_erasures(self._missed_erasures.get(key, ()))
             chain.transactions = OpenTransactions(transactions.get(key))
             chain.inbound = InboundChannels(inbound.get(key, ()))
+            chain.leases = Leases(leases.get(key, ()))
             chain.outbound = outbound.get(key)
             chain.local_start, chain.evicted_compacted_end = evictions.get(key, (0, 0))
             self.chains[key] = chain

@@ -47,7 +47,7 @@ class ChannelMark(msgspec.Struct, array_like=True, frozen=True, gc=False):
 
 @dataclass(frozen=True, slots=True)
 class SourceHold:
-    """The channel that is furthest behind among those that hold."""
+    """The channel that is furthest behind among those that hold. A lease is a hold without a `source`."""
 
     source: str
     watermark_ms: int

@@ -276,6 +276,7 @@ class TopicStream:
             aborted=find_last_aborted(chains[holder]) if chains and holder is not None else None,
             recovery=timekeeper.recovery_hold(progress),
             source=timekeeper.find_awaited_source(progress),
+            is_leased=self._streams.progress.leases.find_hold(progress.topic) is not None,
         )
 
     def partition_ends(self) -> list[PartitionEnd]:

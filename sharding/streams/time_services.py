@@ -40,7 +40,7 @@ from ..shards.commands.erase import Erase, ReopenErasures
 from ..shards.commands.outage import ReportOutage, ReportRejections
 from ..shards.commands.sources import Delivered
 from ..shards.commands.splits import Open
-from ..shards.commands.ticks import CommitTick, Fence
+from ..shards.commands.ticks import CommitTick, Fence, SetLease
 from ..shards.commands.transactions import Mark
 from ..shards.partition_log import DECODED_BYTES_MAX, DecodedBatchCache
 from ..shards.shard import Shard
@@ -556,6 +556,7 @@ class TimeServices:
             shard.observe_commands(Mark, lambda mark, _result, _at: self._on_mark(shard, mark)),
             shard.observe_commands(CommitTick, lambda tick, _result, _at: self._on_tick(tick.topic_id)),
             shard.observe_commands(Fence, lambda fence, _result, _at: self.mirror.follow(fence.topic_id)),
+            shard.observe_commands(SetLease, lambda one, _result, _at: self.timekeeper.on_lease_changed(one.topic_id)),
             shard.observe_commands(Erase, self._on_erase),
             shard.observe_commands(ReopenErasures, lambda one, _result, _at: self._hide_erased([one.topic_id])),
             shard.observe_restores(on_restored),

@@ -8,8 +8,8 @@ A topic is *active* from an append until a tick has made all its events final, i
 checked every `tick.ms`. If there are none, the timekeeper sleeps until an append wakes it. Topics without a schema or
 views are ticked only when a cut requests it (`request_tick`). Most windows end on a full second, so the tick that
 completes a second is made as early as possible, and later ticks are timed from it. After an outage, the watermark is
-held for a while (`watermark_holds`), and it waits for the edges that deliver to the topic (`shards.source_holds`). A
-silent topic with `idle.advance.ms` is activated once a second (`silences`).
+held for a while (`watermark_holds`), and it waits for the edges that deliver to the topic (`shards.source_holds`) and
+for loads (`lease_holds`). A silent topic with `idle.advance.ms` is activated once a second (`silences`).
 
 With many active streams, those without a reader are checked less often (`tick_deferral`, `watermark_demand`).
 
@@ -200,7 +200,8 @@ class Timekeeper:
             self._lifted_until_ms[topic.topic_id] = self._monotonic_ms() + topic.tick_ms + LIFTED_MS
 
     def release_slowest_sources(self, topic: StreamTopic) -> None:
-        """Stop waiting for the sources in the older half of the held time range, because memory is short."""
+        """Stop waiting for leases and for the sources in the older half of the held range, because memory is short."""
+        self._progress.leases.lift_for_memory(topic.topic_id)
         if (released_ms := self._releasable_ms.pop(topic.topic_id, None)) is not None:
             self._released_ms[topic.topic_id] = released_ms
             self._logger.warning(
@@ -208,6 +209,20 @@ class Timekeeper:
                 " late. Raise memory_bytes_max, or lower sync.hold.ms.",
                 topic.name,
             )
+
+    def on_lease_changed(self, topic_id: bytes) -> None:
+        """Make up for the tick that leases prevented, once the last one is released."""
+        topic, leases = self._topics.find_led(topic_id), self._progress.leases
+        if topic is not None and leases.is_waiting(topic_id) and leases.find_hold(topic) is None:
+            self._activate(topic_id)
+
+    def _warn_of_lift(self, topic: StreamTopic, reason: str) -> None:
+        self._logger.warning(
+            "The watermark of topic %s passes a load, whose records may become late, because %s, or load in time"
+            " order.",
+            topic.name,
+            reason,
+        )
 
     def on_leader(self, shard_id: int | None = None) -> None:
         """Activate all topics that this node leads, after it has become the leader of a shard."""
@@ -230,13 +245,16 @@ class Timekeeper:
     def compute_seal_ms(self, progress: TopicProgress, at_least_ms: int | None = None) -> int | None:
         """Return the watermark that makes all of a topic's events final, capped by the clock, or None without any.
 
-        It waits for sources, except up to `at_least_ms`: with that, the caller asserts that event time has reached that
-        point, so that windows after the last event can close. Raises: ShardingError if a partition is unavailable.
+        It waits for sources and leases, except up to `at_least_ms`: with that, the caller asserts that event time has
+        reached that point, so that later windows can close. Raises: ShardingError if a partition is unavailable.
         """
         progress.get_all()
         now_ms = self._now_ms()
         seal_ms = compute_seal_watermark(progress.list_activities(now_ms), progress.topic.rule, now_ms, at_least_ms)
-        if seal_ms is None or (hold := self._find_source_hold(progress, seal_ms, is_cut=True)) is None:
+        if seal_ms is None:
+            return None
+        lease_hold = self._progress.leases.find_hold(progress.topic)
+        if (hold := _find_lowest(self._find_source_hold(progress, seal_ms, is_cut=True), lease_hold)) is None:
             return seal_ms
         return min(seal_ms, max(hold.limit_ms, TIMESTAMP_MS_MIN if at_least_ms is None else at_least_ms))
 
@@ -413,7 +431,8 @@ class Timekeeper:
     def _schedule_check(self, topic: StreamTopic, now_ms: int) -> bool:
         """Schedule a topic's next check, and return False if the current one is deferred."""
         topic_id, deferral = topic.topic_id, self.deferral
-        if topic_id not in self._requests and topic_id not in self._held and deferral.may_defer(topic):
+        is_held = topic_id in self._held or self._progress.leases.is_waiting(topic_id)
+        if topic_id not in self._requests and not is_held and deferral.may_defer(topic):
             is_turn = deferral.take_turn(topic_id, now_ms)
             self._due_ms[topic_id] = deferral.turns_ms[topic_id]
             self._second_goals.pop(topic_id, None)
@@ -500,7 +519,8 @@ class Timekeeper:
         if (reached_ms := max((ms for ms in allowed if ms is not None), default=None)) is not None:
             if topic.rule.ahead_ms is not None:
                 reached_ms = min(reached_ms, self.common_time.read_watermark_ms() + topic.rule.ahead_ms)
-            source_hold = self._wait_for_sources(progress, reached_ms)
+            lease_hold = self._progress.leases.limit_tick(topic, reached_ms, on_lift=self._warn_of_lift)
+            source_hold = _find_lowest(self._wait_for_sources(progress, reached_ms), lease_hold)
             allowed = [reached_ms if source_hold is None else min(reached_ms, source_hold.limit_ms)]
         allowed += [request.seal_ms for request in requests]
         target_ms = max((ms for ms in allowed if ms is not None), default=None)
@@ -590,6 +610,7 @@ class Timekeeper:
         self.deferral.turns_ms.pop(topic_id, None)
         self._held.discard(topic_id)
         self._held_ms.pop(topic_id, None)
+        self._progress.leases.forget(topic_id)
         self._releasable_ms.pop(topic_id, None)
 
     def _drop(self, topic_id: bytes) -> None:
@@ -597,6 +618,10 @@ class Timekeeper:
         self._deactivate(topic_id)
         for _, done in self._requests.pop(topic_id, []):
             done.set()
+
+
+def _find_lowest(*holds: SourceHold | None) -> SourceHold | None:
+    return min(filter(None, holds), key=lambda one: one.watermark_ms, default=None)
 
 
 def _can_be_met(request: TickRequest, partitions: Sequence[PartitionProgress]) -> bool:

@@ -717,6 +717,20 @@ def has_events(configs: Mapping[str, str]) -> bool:
     return "schema" in configs or is_view_enabled(configs)
 
 
+def may_have_late_events(configs: Mapping[str, str]) -> bool:
+    """Return whether the topic has a watermark that follows the event times that its writers choose."""
+    is_ticked = has_events(configs) and not is_compacted(configs)
+    return is_ticked and get_config(configs, "message.timestamp.type") == "CreateTime"
+
+
+def select_event_time_configs(configs: Mapping[str, str]) -> dict[str, str]:
+    """Return the settings with which a client can read event times from records, or none without a time path."""
+    is_retimed = bool(configs.get("event.time.path"))
+    return {
+        name: text for name, text in configs.items() if is_retimed and name.startswith(("event.time.", "value.format"))
+    }
+
+
 def makes_runs(configs: Mapping[str, str]) -> bool:
     """Return whether runs are written automatically. A manual seal writes runs for any topic that is not compacted."""
     is_enabled = configs.get("runs.enabled", "").lower() == "true"

@@ -31,6 +31,7 @@ from sharding.api.partitions import (
     TxnMembership,
 )
 from sharding.api.storage import DataFolder, DiskDescription, TopicDiskUsage, WindowBytes
+from sharding.api.streams import LeaseResult
 from sharding.api.topics import NewTopic, Topic
 from sharding.api.transactions import (
     AbortSpec,
@@ -645,6 +646,11 @@ class FakeStreams(FakeService):
 
     def get(self, name: str) -> object:
         raise NotImplementedError
+
+    async def set_lease(self, topic: Topic, lease_id: str, floor_ms: int | None) -> LeaseResult:
+        return LeaseResult()
+
+    def find_fenced_ms(self, topic: Topic) -> None: ...
 
     def views(self) -> list[Topic]:
         return [topic for topic in self._node.topics_by_name.values() if topic.is_view]

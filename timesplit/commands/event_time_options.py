@@ -101,14 +101,15 @@ def advise(topic: str, choice: TimeChoice, configs: Mapping[str, str], record_co
             f"{path} may be RFC 3339 text, or an epoch time with 10, 13, 16 or 19 digits. For other numbers, declare"
             " the unit with --time-format."
         )
+    if not record_count:
+        # A copy has no late events, and the order of its history says nothing about its future producers.
+        return
     lateness_ms = get_int_config(configs, "lateness.ms")
     if survey.lateness_ms is not None and survey.lateness_ms > lateness_ms:
         command = topics_command("alter", topic, ["--config", f"lateness.ms={survey.lateness_ms}"])
         yield f"The stored records are further out of order than lateness.ms={lateness_ms} allows. Consider: {command}"
     elif survey.lateness_ms is not None:
         yield f"lateness.ms={lateness_ms} is enough for the order of the stored records."
-    if not record_count:
-        return
     noun = "record keeps its timestamp" if record_count == 1 else "records keep their timestamps"
     if survey.sampled and survey.matching == survey.sampled:
         yield f"{record_count:,} earlier {noun}. In the newest {survey.sampled:,}, these equal {path} already."

@@ -32,6 +32,7 @@ from ..clients.node_client import (
 from ..clients.retry import call_with_retry
 from ..loader.errors import LoadError
 from .connection_options import node_options
+from .data_warnings import show_warnings
 from .tables import show_json
 from .time_options import is_local
 
@@ -40,7 +41,9 @@ if TYPE_CHECKING:
     from gateway.files.reader import FileRecords
     from gateway.files.skipped_rows import SkippedRows
     from gateway.files.topic_limits import TopicLimits
+    from sharding.services.insert_lateness import Lateness
 
+    from ..clients.watermark_lease import PartTimes
     from ..loader.routing import AlreadyStored, InputFile
 
 SHOWN_BAD_ROWS_MAX: Final = 5
@@ -132,9 +135,9 @@ def command(  # noqa: PLR0913 - one parameter per option
         _show(file, schema)
         _show_skipped(file, rows)
     saved = {} if skipped_path is None else plan_skipped_files(skipped_path, skipped)
-    is_new = description is None
+    validated = None
     if description is None:
-        description = _create_topic(client, topic, found, options, is_created=is_created)
+        description, validated = _create_topic(client, topic, found, options, is_created=is_created)
     else:
         _warn_of_unused_mixed(found, options.mixed)
     save_skipped_files(saved)
@@ -146,11 +149,15 @@ def command(  # noqa: PLR0913 - one parameter per option
     given += [("skipped", str(zlib.crc32(b"".join(saved.values()))))] if saved else []
     fingerprint = msgspec.json.encode([given, sorted(text), *([sorted(mixed)] if mixed else [])]).decode()
     total = sum(file.content.row_count for file in found)
-    sent_count = _load_files(client, description, files, found, fingerprint, is_restarted=is_restarted, is_new=is_new)
+    sent_count, lateness = _load_files(
+        client, description, files, found, fingerprint, is_restarted=is_restarted, validated=validated
+    )
     skipped_count = sum(len(one.rows) for one in skipped)
     if is_json:
         skips = {} if skipped_path is None else {"skipped": skipped_count, "skipped_files": [*map(str, saved)]}
-        show_json({"topic": topic, "records": total, "stored_before": total - sent_count, **skips})
+        late = {"late": lateness.late_count} if lateness.late_count else {}
+        show_json({"topic": topic, "records": total, "stored_before": total - sent_count, **skips, **late})
+        show_warnings(lateness.list_warnings(topic))
         return
     before = f" ({total - sent_count:,} of them were already stored)" if sent_count < total else ""
     rate = (
@@ -162,6 +169,7 @@ def command(  # noqa: PLR0913 - one parameter per option
     if skipped_path is not None:
         place = f", and saved them in {', '.join(map(str, saved))}" if saved else ""
         click.echo(f"Skipped {skipped_count:,} bad rows{place}.")
+    show_warnings(lateness.list_warnings(topic))
 
 
 def _get_schema(topic: Row | None) -> Schema | None:
@@ -265,8 +273,8 @@ def _show_skipped(source: "InputFile", skipped: "SkippedRows") -> None:
 
 def _create_topic(
     client: NodeClient, topic: str, files: Sequence["InputFile"], options: "ReadOptions", *, is_created: bool
-) -> Row:
-    """Validate the files and create the topic with an inferred schema. Raises LoadError or ClientError."""
+) -> tuple[Row, list["PartTimes"]]:
+    """Validate the files, and create the topic with an inferred schema. Raises LoadError or ClientError."""
     from gateway.files.schema_proposal import propose_schema
     from gateway.files.topic_limits import make_topic_limits
 
@@ -279,7 +287,7 @@ def _create_topic(
     entered = {FieldPath.parse(name).steps[0] for name in nested}
     others = [name for name in others if name not in entered]
     configs = {"schema": msgspec.json.encode(schema).decode()} if schema else {}
-    _validate(files, 1, AlreadyStored(), make_topic_limits(configs, time.time_ns() // 1_000_000))
+    times = _validate(files, 1, AlreadyStored(), make_topic_limits(configs, time.time_ns() // 1_000_000))
     if schema:
         click.echo(f"\nAttributes of the new topic {topic}:", err=True)
         named = Schema.of(schema)
@@ -300,13 +308,13 @@ def _create_topic(
     body: dict[str, object] = {"name": topic}
     if nested:
         try:
-            return client.request_object("POST", "/topics", body=body | {"schema": schema})
+            return client.request_object("POST", "/topics", body=body | {"schema": schema}), times
         except ClientError as error:
             # A cluster rejects paths until all of its nodes are upgraded. Any other cause fails again below.
             if _get_status(error) not in {HTTPStatus.BAD_REQUEST, HTTPStatus.UNPROCESSABLE_ENTITY}:
                 raise
             click.echo(f"warning: Trying again without the nested attributes. {end_sentence(error)}", err=True)
-    return client.request_object("POST", "/topics", body=body | ({"schema": flat} if flat else {}))
+    return client.request_object("POST", "/topics", body=body | ({"schema": flat} if flat else {})), times
 
 
 def _warn_of_unused_mixed(files: Sequence["InputFile"], mixed: Collection[str]) -> None:
@@ -343,15 +351,16 @@ def _load_files(  # noqa: PLR0913 - the parts of one command line
     fingerprint: str,
     *,
     is_restarted: bool,
-    is_new: bool,
-) -> int:
-    """Send the records that are not stored yet, and return their number.
+    validated: Sequence["PartTimes"] | None,
+) -> tuple[int, "Lateness"]:
+    """Send the records that are not stored yet, and return their number and their lateness.
 
-    `is_new` means that this command has already validated the files and created the topic.
+    `validated` has the times of the files if this command has already validated them and created the topic.
     """
     from ..clients.kafka import KafkaCluster
     from ..clients.listener_selection import select_servers
     from ..loader.journal import GROUP_PREFIX, Journal, make_attempt
+    from ..loader.lateness import LoadHold
     from ..loader.resumption import EarlierAttempts
     from ..loader.routing import route
     from ..loader.sender import CLIENT_ID, Target, send
@@ -369,18 +378,20 @@ def _load_files(  # noqa: PLR0913 - the parts of one command line
             has_times = keeps_times and all(file.content.is_timed for file in files)
             earlier = EarlierAttempts(journal, attempt, files, has_times=has_times)
             related = earlier.find_related(
-                () if is_new else _list_groups(client, GROUP_PREFIX, may_be_partial=is_restarted)
+                _list_groups(client, GROUP_PREFIX, may_be_partial=is_restarted) if validated is None else ()
             )
         resumed = earlier.resume([] if is_restarted else related)
-        if not is_new:
-            _validate(files, partition_count, resumed.stored, _fetch_limits(client, topic))
+        hold = LoadHold(client, name, attempt.group, is_stream=_is_stream(topic))
+        if (times := validated) is None:
+            is_held = not hold.lease.failure
+            times = _validate(files, partition_count, resumed.stored, _fetch_limits(client, topic), is_held=is_held)
         for abandoned in related if is_restarted else ():
             _delete_group(client, abandoned.group)
         progress = journal.begin(attempt, resumed.progress)
-        pieces = route(files, partition_count, resumed.stored)
+        pieces = hold.count(route(files, partition_count, resumed.stored), times, limits.event_time_configs)
         try:
-            with _progress_bar(f"loading {name}", files) as update:
-                sent_count = send(Target(servers, name, limits), journal, progress, pieces, update)
+            with hold.keep(times), _progress_bar(f"loading {name}", files) as update:
+                sent_count = send(Target(servers, name, limits, hold.lease), journal, progress, pieces, update)
         except (RetriesExhaustedError, LoadError) as error:
             raise LoadError(
                 f"{end_sentence(error)} Some records may be stored. Run the command again, with corrected files if"
@@ -390,7 +401,15 @@ def _load_files(  # noqa: PLR0913 - the parts of one command line
             click.echo("\nInterrupted. Run the same command again to resume.", err=True)
             raise
     _delete_group(client, progress.group)
-    return sent_count
+    return sent_count, hold.lateness
+
+
+def _is_stream(topic: Row) -> bool:
+    """Return whether a topic can have late events. Without DescribeConfigs, only its schema is known."""
+    from sharding.topics.configs import may_have_late_events
+
+    configs = cast("Mapping[str, str] | None", topic.get("configs"))
+    return may_have_late_events(configs) if configs else bool(topic.get("schema"))
 
 
 def _list_groups(client: NodeClient, prefix: str, *, may_be_partial: bool) -> Iterator[str]:
@@ -434,16 +453,21 @@ def _fetch_limits(client: NodeClient, topic: Row) -> "TopicLimits":
 
 
 def _validate(
-    files: Sequence["InputFile"], partition_count: int, stored: "AlreadyStored", limits: "TopicLimits"
-) -> None:
-    """Raise LoadError if the topic would reject any of the unsent records."""
+    files: Sequence["InputFile"],
+    partition_count: int,
+    stored: "AlreadyStored",
+    limits: "TopicLimits",
+    *,
+    is_held: bool = False,
+) -> list["PartTimes"]:
+    """Raise LoadError if the topic would reject any of the unsent records, and return their times otherwise."""
     from gateway.files.prefetch import prefetch
 
     from ..loader.routing import route
     from ..loader.validation import validate
 
     with _progress_bar("validating", files) as update:
-        validate(prefetch(route(files, partition_count, stored)), limits, update)
+        return validate(prefetch(route(files, partition_count, stored)), limits, update, is_held=is_held)
 
 
 @contextmanager

@@ -36,6 +36,8 @@ def command(topic: str, address: NodeTarget, *, is_json: bool) -> None:
     if (source := found.get("source")) is not None:
         rows.append({"what": "source", "source": source})
         columns.append("source")
+    if found.get("is_leased"):
+        rows.append({"what": "load"})
     show_table(rows, columns)
     if found["watermark"] is None:
         click.echo(f"{topic} has no watermark yet. The first one follows shortly after its first records.", err=True)

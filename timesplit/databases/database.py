@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from datetime import timedelta, tzinfo
+from functools import partial
 from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, NoReturn, Protocol, Self, cast
@@ -9,13 +10,15 @@ from typing import TYPE_CHECKING, NoReturn, Protocol, Self, cast
 from starlette.datastructures import QueryParams
 
 from sharding.api.buffers import ACKS, Ack, Flushed
-from sharding.api.streams import SplitDescription, WatermarkDescription
+from sharding.api.streams import LeaseResult, SplitDescription, WatermarkDescription
 from sharding.api.sync import Destination, Start, SyncStatus
 from sharding.api.topics import NewTopic, Topic
 from sharding.errors import ShardingError, TopicExistsError
 from sharding.services.alter_topic import TopicChanges
+from sharding.services.insert_lateness import Lateness
 from sharding.services.inserts import Outcome, Stored, list_failures
 from sharding.topics.batch_builder import NewRecord
+from sharding.topics.configs import has_events
 from store.errors import InvalidSchemaError, StoreError
 from store.inspection.proposal import Proposal
 from store.model.declarations import Declaration
@@ -27,6 +30,7 @@ from ..assembly.uplink.login import UplinkLogin
 from ..clients.errors import end_sentence
 from ..errors import InsertError, InvalidArgumentError, RecordsLostError, TimesplitError
 from .frame_schemas import SchemaArgument, to_declarations
+from .insert_lease import acquire_lease
 from .local_tables import add_local_tables
 from .parameters import Parameters, normalize_parameters
 from .parts import split_into_parts
@@ -39,9 +43,10 @@ from .results import (
     issue_warnings,
     select_columns,
     to_stored_names,
+    warn_of_lateness,
 )
 from .sync import Sync, SyncNode, check_int64
-from .tables import ArrowSource, Frame
+from .tables import ArrowSource, Frame, is_table, try_to_table
 from .time_arguments import (
     DurationArgument,
     TimeArgument,
@@ -71,7 +76,11 @@ class DatabaseNode(Protocol):
     def alter_topic(self, name: str, changes: TopicChanges) -> Topic: ...
     def delete_topic(self, name: str) -> None: ...
     def propose(self, topic: str) -> Proposal: ...
-    def insert(self, topic: str, records: Sequence[NewRecord], ack: Ack) -> list[Outcome]: ...
+    def insert(self, topic: str, records: Sequence[NewRecord], ack: Ack) -> tuple[list[Outcome], int]:
+        """Return the outcomes, and the number of records that are late."""
+        ...
+
+    def set_lease(self, topic: str, lease_id: str, floor_ms: int | None) -> LeaseResult: ...
     def flush(self, topic: str) -> Flushed: ...
     def events(self, topic: str, params: QueryParams) -> "pa.Table": ...
     def aggregate(self, topic: str, params: QueryParams) -> "pa.Table": ...
@@ -224,6 +233,9 @@ class Database:
         key, or give a path such as `device.id`; both also remain in the value. Without `time`, the event time is the
         DatetimeIndex of a pandas frame, or else the current time.
 
+        The rows of a table or a list cannot make each other late, in any order. A DataWarning counts the rows of a
+        table that were behind the watermark already.
+
         By default, the records are durable when the call returns. With `ack="buffer"`, it returns once they are in the
         leader's memory. Their offset is then -1, and their `rpo_ms` is the time within which they will be flushed. Call
         `flush` to wait for that.
@@ -239,11 +251,20 @@ class Database:
         if time is None:
             records, time = use_time_index(records)
         outcomes: list[Outcome] = []
+        lease, late_count, is_tabular = None, 0, is_table(records)
         try:
-            for part in split_into_parts(records, RecordConverter(time, key, wall_ms())):
-                outcomes += (found := self._insert(_check_topic_name(topic), part, ack, len(outcomes)))
+            table = try_to_table(records, time, key) if is_tabular else None
+            parts = split_into_parts(records if table is None else table, RecordConverter(time, key, wall_ms()))
+            set_lease = partial(self._node.set_lease, _check_topic_name(topic))
+            lease, parts = acquire_lease(set_lease, records, table, time, parts)
+            for part in parts:
+                found, count = self._insert(topic, part, ack, len(outcomes))
+                outcomes += found
+                late_count += count
                 if list_failures(found):
                     _raise_insert_error(outcomes)
+                if lease is not None:
+                    lease.stored_count = len(outcomes)
         except InvalidArgumentError as error:
             if outcomes:
                 raise InvalidArgumentError(
@@ -254,6 +275,12 @@ class Database:
             if outcomes and not isinstance(error, InsertError):
                 error.add_note(f"timesplit: The first {len(outcomes)} records were stored.")
             raise
+        finally:
+            if lease is not None:
+                lease.release()
+        failure = lease.failure if lease is not None and lease.failure and self._may_be_stream(topic) else ""
+        if is_tabular or lease is not None:
+            warn_of_lateness(Lateness(late_count, failure).list_warnings(topic))
         return Positions(cast("list[Stored]", outcomes))
 
     def flush(self, topic: str) -> Flushed:
@@ -512,7 +539,7 @@ class Database:
         """Return the status of all synced topics by name, including those that an earlier program set up."""
         return {status.topic: status for status in self._node.sync.list_statuses()}
 
-    def _insert(self, topic: str, part: Sequence[NewRecord], ack: Ack, stored_count: int) -> list[Outcome]:
+    def _insert(self, topic: str, part: Sequence[NewRecord], ack: Ack, stored_count: int) -> tuple[list[Outcome], int]:
         """Insert one part of the records.
 
         If earlier parts are stored, an error becomes the outcome of each record instead of being raised, so that the
@@ -523,7 +550,14 @@ class Database:
         except (TimesplitError, ShardingError, StoreError) as error:
             if not stored_count:
                 raise
-            return [error] * len(part)
+            return [error] * len(part), 0
+
+    def _may_be_stream(self, topic: str) -> bool:
+        try:
+            found = self._node.topic(topic)
+        except (TimesplitError, ShardingError):
+            return True
+        return found.schema is not None or has_events(found.configs)
 
 
 def _raise_insert_error(outcomes: Sequence[Outcome]) -> NoReturn:

@@ -73,6 +73,15 @@ def issue_warnings(table: "pa.Table") -> "pa.Table":
     return table if encoded is None else table.replace_schema_metadata(metadata)
 
 
+def warn_of_lateness(messages: Sequence[str]) -> None:
+    """Issue DataWarnings for the caller of `insert`. They never raise, because the records are stored."""
+    for message in messages:
+        try:
+            warnings.warn(message, DataWarning, stacklevel=3)
+        except DataWarning:
+            log.warning("%s", message)
+
+
 def cast_timestamps(table: "pa.Table", schema: Schema | None) -> "pa.Table":
     """Convert the columns of a topic's timestamp attributes from integers to Arrow timestamps in UTC."""
     import pyarrow as pa

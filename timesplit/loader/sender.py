@@ -17,21 +17,24 @@ from store.records.batches import BatchHeader, build_plain, encode_batch, read_h
 from ..clients.kafka import KafkaCluster
 from ..clients.listener_selection import Servers
 from ..clients.producer import PartitionProducer, group_by_size
+from ..clients.watermark_lease import WatermarkLease
 from .journal import Journal, LoadProgress
 from .routing import RoutedPiece, select
 
 CLIENT_ID: Final = "timesplit-load"
 COMPRESSION: Final = Compression.ZSTD
 SAVE_INTERVAL_S: Final = 2.0
+FLOOR_INTERVAL_S: Final = 0.5
 RECORD_BYTES: Final = 64
 
 
 class Target(NamedTuple):
-    """The topic to load into, with its limits and the Kafka listeners of its cluster."""
+    """The topic to load into, with its limits, the Kafka listeners of its cluster, and the lease on its watermark."""
 
     servers: Servers
     topic: str
     limits: TopicLimits
+    lease: WatermarkLease
 
 
 def send(
@@ -53,7 +56,8 @@ def send(
             )
             for index, stored in progress.stored.items()
         }
-        sent_count, saved_at = 0, time.monotonic()
+        sent_count, position = 0, 0
+        saved_at = raised_at = time.monotonic()
         for piece in prefetch(pieces):
             for step in _split_into_steps(piece, target.limits):
                 for index, rows in step.items():
@@ -65,6 +69,11 @@ def send(
                     for index in step:
                         producers[index].finish()
             on_piece(len(piece.records.values))
+            position += len(piece.records.values)
+            if time.monotonic() > raised_at + FLOOR_INTERVAL_S:
+                for producer in producers.values():
+                    producer.finish()
+                target.lease.stored_count, raised_at = position, time.monotonic()
             if time.monotonic() > saved_at + SAVE_INTERVAL_S:
                 journal.save(_update_progress(producers, progress))
                 saved_at = time.monotonic()

@@ -11,19 +11,27 @@ from sharding.errors import InvalidTimestampError
 from store.model.events import TIMESTAMP_MS_MAX
 
 from ..clients.errors import end_sentence
+from ..clients.watermark_lease import PartTimes
 from .errors import LoadError
+from .lateness import read_piece_times
 from .routing import RoutedPiece, select
 from .sender import COMPRESSION, is_one_batch
 
 
-def validate(pieces: Iterable[RoutedPiece], limits: TopicLimits, on_piece: Callable[[int], None]) -> None:
-    """Raise LoadError, with the file and line, for the first record that the topic would reject."""
-    order = _OrderCheck(limits)
+def validate(
+    pieces: Iterable[RoutedPiece], limits: TopicLimits, on_piece: Callable[[int], None], *, is_held: bool
+) -> list[PartTimes]:
+    """Raise LoadError, with the file and line, for the first record that the topic would reject.
+
+    Return the times of the pieces. The order of the records matters only if the watermark cannot be held.
+    """
+    order, parts, end = _OrderCheck(limits), list[PartTimes](), 0
     for piece in pieces:
+        end += len(piece.records.values)
         if rows := sorted(chain.from_iterable(piece.rows.values())):
             records = select(piece.records, rows)
             violation = find_violation(limits, records, COMPRESSION)
-            if violation is None and limits.is_rejecting_late:
+            if violation is None and limits.is_rejecting_late and not is_held:
                 violation = order.find_violation(
                     apply_event_times(limits, records)[0], is_atomic=is_one_batch(piece, limits)
                 )
@@ -33,7 +41,9 @@ def validate(pieces: Iterable[RoutedPiece], limits: TopicLimits, on_piece: Calla
                     f"{piece.file.name}: {location}: {end_sentence(violation.cause)} Nothing was stored by this"
                     " command."
                 )
+            parts.append(PartTimes.of(end, read_piece_times(piece, limits.event_time_configs)))
         on_piece(len(piece.records.values))
+    return parts
 
 
 class _OrderCheck:

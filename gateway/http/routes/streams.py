@@ -243,6 +243,7 @@ class StreamEndpoints:
                 "aborted": found.aborted and _transaction_json(found.aborted),
                 "recovery": found.recovery and msgspec.to_builtins(found.recovery),
                 "source": found.source,
+                "is_leased": found.is_leased,
             }
         )
 

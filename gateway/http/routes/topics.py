@@ -232,7 +232,9 @@ class TopicEndpoints:
             except FileRejectedError as error:
                 result = InsertResult([BatchOutcome(range(error.record_count), error.reason)])
         is_small = not spec.has_positions or sum(len(rows) for rows, _ in result.batches) <= INLINE_RECORDS_MAX
-        response = await self._compute(is_small, lambda: _append_response(result, has_positions=spec.has_positions))
+        response = await self._compute(
+            is_small, lambda: _append_response(topic, result, has_positions=spec.has_positions)
+        )
         response.headers["X-As-Of"] = result.make_token(topic)
         self._metrics.rows_inserted += result.accepted_count
         return response
@@ -241,7 +243,7 @@ class TopicEndpoints:
         is_small = spec.is_plain and len(body) <= INLINE_BYTES_MAX and not is_compressed(body)
         records = await self._compute(is_small, lambda: parse_records(body, spec, limits))
         with self._admission.reserve_decoded(0 if is_small else records_bytes(records) - len(body)):
-            return await self._inserts.insert_batches(topic, records, spec.ack)
+            return await self._inserts.insert_batches(topic, records, spec.ack, is_upload=True)
 
     @ApiRoute(
         "POST /topics/{topic}/flush",
@@ -269,7 +271,7 @@ class TopicEndpoints:
         return await anyio.to_thread.run_sync(work, limiter=self._limiter)
 
 
-def _append_response(result: InsertResult, *, has_positions: bool) -> Response:
+def _append_response(topic: Topic, result: InsertResult, *, has_positions: bool) -> Response:
     failures, rpo_ms = result.failures(), result.rpo_ms
     stored: dict[str, object] = {"count": result.accepted_count}
     if has_positions:
@@ -282,4 +284,6 @@ def _append_response(result: InsertResult, *, has_positions: bool) -> Response:
         # The first error determines the response, and `records` shows which records were stored nevertheless.
         return error_response(failures[0][0], refused=sum(count for _, count in failures), **stored, **rpo_field)
     body = {"ack": "quorum" if rpo_ms is None else "buffer", **rpo_field, **stored}
+    if warnings := result.lateness.list_warnings(topic.name):
+        body |= {"late_count": result.lateness.late_count, "warnings": warnings}
     return Response(orjson.dumps(body), media_type="application/json")

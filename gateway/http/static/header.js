@@ -30,7 +30,7 @@ function drawRange({ span, range, now, topic, watermark }) {
     make("span.exact", {}, formatSpan(span), make("small", {}, ` ${zone.name}`)),
     (mark !== null || source) && make("span.final.right", { title: "the watermark: events that arrive with an older timestamp are late" },
       make("i.watermark"), mark === null ? "nothing is final yet" : ago < DAY_MS && ago >= 0 ? `final up to ${formatClock(mark)}, ${formatDuration(ago)} ago` : `final up to ${formatTimestamp(mark)}`,
-      source && [", waiting for the source ", source]));
+      source && [", waiting for the source ", source], watermark.is_leased && ", held by a load"));
 }
 
 /** Draw the header. `context` is the object that screens receive. */

@@ -6,6 +6,7 @@ import { LatestRequest, callApi, topicPath } from "./api.js";
 import { describeFile, renderAmbiguities, renderColumns, renderRoles, renderTimes, toFileParams } from "./columns.js";
 import { announce, make, replace as redraw, select, whenPointerReleased } from "./dom.js";
 import { CODE_PAGES, openFile, previewFirstPart, uploadPart, validateFile } from "./upload_parts.js";
+import { UploadLease, describeLateness } from "./upload_lease.js";
 import { describeFailure } from "./forms.js";
 import { TopicForm } from "./topic_form.js";
 import { formatNumber, pluralize } from "./format.js";
@@ -172,7 +173,7 @@ function createLoader() {
       }
       if (topicSpec) into = (await callApi("/topics", { method: "POST", body: topicSpec })).name;
       setLocked(true);
-      upload = { uploads, stored: 0, total: uploads.reduce((sum, one) => sum + one.count, 0) };
+      upload = { uploads, lease: new UploadLease(topicPath(into), uploads), stored: 0, late: 0, warnings: [], total: uploads.reduce((sum, one) => sum + one.count, 0) };
       await load(current);
     } catch (error) {
       running = null;
@@ -195,16 +196,23 @@ function createLoader() {
   }
 
   async function load(current) {
-    const { schema, topic, ...params } = { ...buildParams(), ...detectedParams() }, path = topicPath(into);
+    const { schema, topic, ...params } = { ...buildParams(), ...detectedParams() }, path = topicPath(into), { lease } = upload;
     try {
       while (upload.uploads.length) {
         progress(`${formatNumber(upload.stored)} of ${pluralize(upload.total, "record")} stored in ${into}`, upload.stored / upload.total);
-        upload.stored += await uploadPart(path, upload.uploads[0], preview.format, params, current.signal);
+        await lease.renew();
+        const { stored, late, warnings } = await uploadPart(path, upload.uploads[0], preview.format, params, current.signal);
+        upload.stored += stored;
+        upload.late += late;
+        upload.warnings = warnings;
         upload.uploads.shift();
       }
+      await lease.release();
       running = dropped = null;
-      redraw(regions.end, make("p", { role: "status" }, `${pluralize(upload.stored, "record")} stored in ${into}. `, make("a", { href: viewUrl({ screen: "stream", topic: into, from: "", to: "" }) }, `View ${into}`)));
+      redraw(regions.end, make("p", { role: "status" }, `${pluralize(upload.stored, "record")} stored in ${into}. `, make("a", { href: viewUrl({ screen: "stream", topic: into, from: "", to: "" }) }, `View ${into}`)),
+        ...(lease.isNeeded ? describeLateness(into, upload.late, lease.failure) : upload.warnings).map((text) => make("p.warns", { role: "alert" }, text)));
     } catch (error) {
+      lease.abandon();
       running = null;
       drawUploadError(error);
     }

@@ -92,34 +92,34 @@ export async function* parts({ blob, name }, params, signal) {
 const rejection = (violation) => new Error(`Nothing was stored. The topic would reject ${violation}.`);
 
 /**
- * Validate the file without storing anything, and return the uploads as [{body, first, shift, count}]. Throw if the
- * topic would reject a record.
+ * Validate the file without storing anything, and return the uploads as [{body, first, shift, count, times}]. Throw
+ * if the topic would reject a record.
  */
 export async function validateFile(source, { part, records }, params, { signal, onProgress }) {
   const found = [];
   if (!part) {
-    const { violation } = await preview(source.blob, { name: source.name, ...params }, signal);
+    const { violation, times } = await preview(source.blob, { name: source.name, ...params }, signal);
     if (violation) throw rejection(violation);
-    for (let first = 0; first < records; first += RECORDS) found.push({ body: source.blob, first, shift: 0, count: Math.min(RECORDS, records - first) });
+    for (let first = 0; first < records; first += RECORDS) found.push({ body: source.blob, first, shift: 0, count: Math.min(RECORDS, records - first), times });
     return { uploads: found, questions: [] };
   }
   for await (const { body, seen, shift, done } of parts(source, params, signal)) {
     if (seen.questions.length) return { uploads: [], questions: seen.questions };
     if (seen.violation) throw rejection(shiftLineNumber(seen.violation, shift));
-    if (seen.records) found.push({ body, first: 0, shift, count: seen.records });
+    if (seen.records) found.push({ body, first: 0, shift, count: seen.records, times: seen.times });
     onProgress(done);
   }
   return { uploads: found, questions: [] };
 }
 
 /**
- * Upload one part and resolve to the number of records stored. Errors have line numbers relative to the entire file.
+ * Upload one part and resolve to {stored, late, warnings}. Errors have line numbers relative to the entire file.
  */
 export async function uploadPart(path, { body, first, shift, count }, format, params, signal) {
   const requestParams = query({ ...params, rows: `${first}-${first + Math.min(RECORDS, Math.max(1, count))}` });
   try {
-    const { records } = await callApi(`${path}/records?${requestParams}`, { method: "POST", body: new Blob([body], { type: TYPES[format] }), signal });
-    return records.length;
+    const { records, late_count: late = 0, warnings = [] } = await callApi(`${path}/records?${requestParams}`, { method: "POST", body: new Blob([body], { type: TYPES[format] }), signal });
+    return { stored: records.length, late, warnings };
   } catch (error) {
     error.message = shiftLineNumber(error.message, shift);
     error.stored = error.problem?.records?.filter(Boolean).length ?? 0;

@@ -18,7 +18,7 @@ from .erase import EndErasures, Erase, RecordRollback, ReopenErasures
 from .outage import ReportOutage, ReportRejections
 from .sources import Delivered, RestoreChannels, SetOutbound
 from .splits import Close, Drop, ForgetSplits, Open, RaiseLocalStart, RaiseLogStart
-from .ticks import CommitTick, Fence, ForgetTicks, WidenTicks
+from .ticks import CommitTick, Fence, ForgetTicks, SetLease, WidenTicks
 from .transactions import Begin, Mark
 
 CommandTable = Mapping[int, type[Command]]
@@ -33,7 +33,7 @@ def make_table(commands: Sequence[type[Command]]) -> CommandTable:
 COMMANDS: CommandTable = make_table(
     [
         Append, Open, Close, ForgetSplits, Drop, RaiseLogStart, RecordArrivalTime, Begin, Mark,
-        Fence, CommitTick, ForgetTicks, WidenTicks, ReportOutage, ReportRejections,
+        Fence, CommitTick, ForgetTicks, WidenTicks, SetLease, ReportOutage, ReportRejections,
         Erase, ReopenErasures, EndErasures, RecordRollback, RaiseLocalStart,
         Delivered, SetOutbound, RestoreChannels,
     ]

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, ClassVar, Final
 from store.model.events import TIMESTAMP_MS_MIN
 
 from ..tick_log import TickState
+from ..watermark_leases import Lease
 from ..watermark_rules import FenceResult
 from ..write_split import FenceState
 from .command import CommandPosition, StructCommand
@@ -58,6 +59,32 @@ class Fence(StructCommand, frozen=True):
             split.fence_ms = max(split.fence_ms, self.watermark_ms)
             split.admitted_fence_ms = max(split.admitted_fence_ms, split.fence_ms)
         return FenceResult(fence.number, fence.watermark_ms, fence.cut, fence.hold_ms, at.term)
+
+
+class SetLease(StructCommand, frozen=True):
+    """Takes or renews a lease on a topic's watermark, or releases it if `floor_ms` is None. Data format 8.
+
+    The result is the highest watermark that was fenced before, or None if partition 0 is not on this shard.
+    """
+
+    TYPE: ClassVar[int] = 112
+
+    topic_id: bytes
+    lease_id: str
+    floor_ms: int | None
+    now_ms: int
+
+    def on_append(self, state: "ShardState") -> None:
+        if self.floor_ms is not None and (chain := state.chains.get((self.topic_id, 0))) is not None:
+            chain.leases.admit(Lease(self.lease_id, self.floor_ms, self.now_ms))
+
+    def execute(self, state: "ShardState", at: CommandPosition) -> int | None:
+        chain = state.chains.get((self.topic_id, 0))
+        if chain is None:
+            return None
+        chain.leases.commit(self.lease_id, self.floor_ms, self.now_ms)
+        split = chain.newest
+        return max(split.fence_ms, split.ticks[-1].watermark_ms if split.ticks else TIMESTAMP_MS_MIN)
 
 
 class ForgetTicks(StructCommand, frozen=True):

@@ -26,6 +26,7 @@ from ...shards.watermark_rules import CLOCK_STEP_MS, PartitionActivity
 from ...shards.write_split import WriteSplit
 from ...topics.throttling import IDLE_EXTENSION_MS
 from ..catch_up import OPENING_PAUSE_S, OPENING_TIMEOUT_S, catch_up
+from ..lease_holds import LeaseHolds
 from ..local_topics import LocalTopic, LocalTopics, StreamTopic, TimeNode
 from ..outages import OutageMonitor
 from ..source_marks import SourceMarks
@@ -140,6 +141,7 @@ class ProgressReader:
     ) -> None:
         self.watched_since_ms = 0
         self.sources = SourceMarks(node, outages, monotonic_ms)
+        self.leases = LeaseHolds(node, topics, None if holds is None else outages, monotonic_ms)
         self._node = node
         self._topics = topics
         self._calls = calls

@@ -492,7 +492,7 @@ def test_aggregate_offsets_watermark_splits_and_seal() -> None:
     assert get(f"{API}/topics/t/watermark", "", api).json() == {
         "tick": 3, "watermark": 5, "cut": [7], "late_count": 1,
         "ahead": {"partition": 0, "client_id": "<b>fast</b>\x1b", "last_ms": 9}, "held_by": None,
-        "aborted": None, "recovery": None, "source": None,
+        "aborted": None, "recovery": None, "source": None, "is_leased": False,
         "transaction": {"transactional_id": "<i>tx</i>", "partition": 0, "first_offset": 4, "client_id": None},
     }  # fmt: skip
     unread = {"partition": 0, "offset": 3, "timestamp": 5, "client_id": "<b>", "cause": "empty"}

@@ -307,8 +307,8 @@ class _Cache:
 
 
 @asynccontextmanager
-async def short_memory(member):
-    settings = MemorySettings(bytes_max=1, measure=lambda: 0)
+async def short_memory(member, used_bytes=0):
+    settings = MemorySettings(bytes_max=1, measure=lambda: used_bytes)
     budget = MemoryBudget(settings, {}, member.services, [_Cache()], logger=logging.getLogger("test"))
     budget.start()
     try:

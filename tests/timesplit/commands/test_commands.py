@@ -375,6 +375,7 @@ def test_watermark_shows_the_clients_and_holds_that_affect_it(
         "aborted",
         "recovery",
         "source",
+        "is_leased",
     }
     ahead = {"partition": 1, "client_id": "\x1b[2J", "last_ms": T0 + 1000}
     found = {"tick": 1, "watermark": T0, "cut": [1], "late_count": 0, "ahead": ahead, "held_by": None}
@@ -397,6 +398,8 @@ def test_watermark_shows_the_clients_and_holds_that_affect_it(
     assert alone("watermark", "trades").out.splitlines()[-1].split() == ["recovery", "restart", "215"]
     monkeypatch.setattr(NodeClient, "request_object", lambda *_, **__: {**found, "source": "plant-7"})
     assert alone("watermark", "trades").out.splitlines()[-1].split() == ["source", "plant-7"]
+    monkeypatch.setattr(NodeClient, "request_object", lambda *_, **__: {**found, "is_leased": True})
+    assert alone("watermark", "trades").out.splitlines()[-1].split() == ["load"]
 
 
 def test_splits_are_listed_and_sealed(run: Run) -> None:

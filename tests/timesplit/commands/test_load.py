@@ -22,8 +22,9 @@ from tests.support.polling import wait_until
 from tests.support.server_process import NodeProcess
 from timesplit import connect
 from timesplit.cli import main
-from timesplit.clients.node_client import NodeClient
-from timesplit.loader import validation
+from timesplit.clients.node_client import NodeClient, make_path
+from timesplit.clients.producer import PartitionProducer
+from timesplit.loader import lateness, validation
 
 pytestmark = pytest.mark.clients
 
@@ -237,11 +238,57 @@ def test_no_topic_is_created_for_a_file_that_it_would_reject(node, timesplit, tm
     assert "unborn" not in [topic["name"] for topic in node.get_json("/api/v1/topics")["topics"]]
 
 
-def test_records_that_are_late_or_can_become_late_are_found_before_anything_is_stored(node, timesplit, tmp_path):
+def count_late(node, topic, watermark_ms):
+    wait_until(lambda: node.get_json(f"/api/v1/topics/{topic}/watermark")["watermark"] == watermark_ms)
+    return sum(row["_late"] for row in events(node, topic, "_late"))
+
+
+@pytest.mark.parametrize("configs", [{}, {"late_policy": "reject"}, {"event_time_path": "n"}], ids="".join)
+def test_a_file_for_each_symbol_is_on_time(node, timesplit, tmp_path, monkeypatch, configs):
+    create(node, name := "-".join(["symbols", *configs]), partitions=2, tick_ms=10, idle_ms=10, **configs)
+    times = range(T0, T0 + 600_000, 60_000)
+    paths = [
+        write(tmp_path / f"{key}.csv", *((T0 if configs.get("event_time_path") else at, key, at) for at in times))
+        for key in "abc"
+    ]
+    timesplit("load", name, write(tmp_path / "before.csv", (T0 - 60_000, "a", T0 - 60_000)), "--time", "time")
+    count_late(node, name, T0 - 60_000)
+    send = PartitionProducer.send
+
+    def send_and_await_tick(producer, *batch):
+        send(producer, *batch)
+        producer.finish()
+        wait_until(lambda: node.get_json(f"/api/v1/topics/{name}/watermark")["watermark"] > T0 - 60_000)
+
+    monkeypatch.setattr(PartitionProducer, "send", send_and_await_tick)
+    loaded = timesplit("load", name, *paths, "--key", "key", "--time", "time")
+    assert (loaded.code, "watermark" in loaded.err, count_late(node, name, times[-1])) == (0, False, 0), loaded.err
+
+
+def test_records_behind_the_watermark_are_counted_by_a_load_and_an_upload(node, timesplit, tmp_path):
+    create(node, "behind", tick_ms=10, idle_ms=10)
+    timesplit("load", "behind", write(tmp_path / "a.csv", (T0, "k", 0)))
+    assert count_late(node, "behind", T0) == 0
+    loaded = timesplit("load", "behind", write(tmp_path / "b.csv", *((T0 + n, "k", n) for n in (-9, 0, 9))), "--json")
+    assert (json.loads(loaded.out)["late"], "--include-late" in loaded.err) == (2, True)
+    assert count_late(node, "behind", T0 + 9) == 2
+    _, uploaded = post_csv(node, "/topics/behind/records?time=time", (tmp_path / "b.csv").read_bytes())
+    assert (uploaded["late_count"], "--include-late" in uploaded["warnings"][0]) == (3, True)
+
+
+def test_a_node_without_leases_loads_with_a_warning_and_checks_the_order(node, timesplit, tmp_path, monkeypatch):
+    monkeypatch.setattr(lateness, "make_path", lambda *parts: make_path(*parts).replace("leases", "unknown"))
+    create(node, "unleased", partitions=3, late_policy="reject", lateness_ms=1_000)
+    rows = [(T0 + n * 60_000, f"k{n}", n) for n in range(30)]
+    failed = timesplit("load", "unleased", write(tmp_path / "a.csv", *rows[1:], rows[0]), "--key", "key")
+    assert ("a.csv: line 31:" in failed.err, "sort" in failed.err, numbers(node, "unleased")) == (True, True, [])
+    loaded = timesplit("load", "unleased", write(tmp_path / "a.csv", *rows), "--key", "key")
+    assert (loaded.code, "could not be held" in loaded.err, "upgraded" in loaded.err) == (0, True, True)
+
+
+def test_records_that_a_topic_rejects_as_late_are_found_before_anything_is_stored(node, timesplit, tmp_path):
     create(node, "strict", partitions=3, late_policy="reject", lateness_ms=1_000, tick_ms=10)
     rows = [(T0 + n * 60_000, f"k{n}", n) for n in range(30)]
-    failed = timesplit("load", "strict", write(tmp_path / "a.csv", *rows[1:], rows[0]), "--key", "key")
-    assert ("a.csv: line 31:" in failed.err, "sort" in failed.err, numbers(node, "strict")) == (True, True, [])
     assert timesplit("load", "strict", write(tmp_path / "a.csv", *rows), "--key", "key").code == 0
     wait_until(lambda: (node.get_json("/api/v1/topics/strict/limits")["watermark_ms"] or 0) > T0)
     failed = timesplit("load", "strict", write(tmp_path / "b.csv", (T0 + 10**8, "k", 30), rows[0]))

@@ -12,10 +12,13 @@ import pytest
 import timesplit
 from sharding.services.inserts import Buffered, Stored, list_failures
 from sharding.topics.partitioner import partition_for_key
+from tests.support.polling import wait_until
 from tests.support.server_process import NodeProcess
 from timesplit.config.settings import Settings
+from timesplit.databases import insert_lease, parts
 from timesplit.errors import (
     ClosedError,
+    DataWarning,
     InsertError,
     InvalidArgumentError,
     InvalidConfigError,
@@ -78,6 +81,29 @@ def test_inserted_records_are_found_by_time_and_summed(database: timesplit.Datab
     some = database.events("trades", where="symbol='A' and qty>=190", columns=["qty", "_key"], order="-time", limit=3)
     assert some.column_names == ["qty", "_key"]
     assert some.num_rows == 3
+
+
+@pytest.mark.parametrize("form", ["table", "large table", "list", "reader"])
+def test_rows_in_any_order_are_on_time_and_those_behind_the_watermark_are_counted(database, monkeypatch, form):
+    for name in ("ROWS_MAX", "COLUMN_ROWS_MAX"):
+        monkeypatch.setattr(parts, name, 10)
+    monkeypatch.setattr(insert_lease, "READ_AHEAD_MAX", 0 if form == "large table" else 100)
+    topic = f"unsorted-{form.replace(' ', '-')}"
+    database.create_topic(topic, partitions=2, schema=SCHEMA, configs={"tick.ms": 10, "idle.ms": 10})
+    rows = [{"at": T0 + 60_000 * n, "symbol": symbol} for symbol in "ABC" for n in range(10)]
+    table, insert, leased = pa.Table.from_pylist(rows), database._insert, []
+
+    def insert_and_look(*arguments):
+        leased.append(database.watermark(topic).is_leased)
+        return insert(*arguments)
+
+    monkeypatch.setattr(database, "_insert", insert_and_look)
+    database.insert(topic, {"list": rows, "reader": table.to_reader()}.get(form, table), time="at", key="symbol")
+    wait_until(lambda: database.watermark(topic).watermark_ms == rows[-1]["at"])
+    assert (leased[0], database.watermark(topic).is_leased) == (True, False)
+    assert len(database.events(topic, where="_late=true")) == 0
+    with pytest.warns(DataWarning, match="30 records.*--include-late"):
+        database.insert(topic, table, time="at")
 
 
 def test_filters_with_or_and_in_apply_to_sealed_late_and_live_events(database: timesplit.Database) -> None:
