@@ -79,7 +79,3 @@ class Row(NamedTuple):
     key: str
     timestamp_ms: int
     values: Attributes
-
-    def __json__(self) -> Attributes:
-        """Return the values, so that Faust sends a row to a topic with the same JSON as `to`."""
-        return self.values
