@@ -80,7 +80,7 @@ INTERNAL_METHODS = {"made", "named", "windowed", "warn_of_lost_groups"}
 NOTES: dict[type, str] = {
     Aggregate: "Pass it to [`agg`](#windowedagg) or [`running`](#streamrunning).",
     RunningValue: "Pass it to [`running`](#streamrunning).",
-    RowOutlet: "Pass it to `@app.agent`. The agent receives [`Row`](#row) objects.",
+    RowOutlet: "Pass it to `@app.agent`. The agent receives [`Row`](#row) objects or Records.",
     BatchOutlet: "Pass it to `@app.agent`. The agent receives [`Batch`](#batch) objects.",
     timesplit.Settings: "It takes the [node settings](node-settings.md) as keyword arguments.",
     timesplit.AsyncDatabase: "It has every method of [`Database`](#timesplitdatabase), with the same arguments.",
