@@ -3,6 +3,7 @@
 They go through Faust's producer, and the stream commits only after that has sent them. They are never part of Faust's
 transactions, which commit only with the offsets of Faust's own consumer and would therefore never end.
 """
+# pyright: reportUnknownMemberType=false, reportUnknownArgumentType=false
 
 import asyncio
 from collections.abc import Awaitable

@@ -36,8 +36,10 @@ class ItemEvent(faust.Event):
             self.on_ack()
         return False  # No message of Faust's consumer is completed.
 
-    async def _send(self, *args: Any, **options: Any) -> Awaitable[Any]:
-        self.writes.track(sent := await super()._send(*args, **{**options, "force": True}))
+    async def _send(self, channel: Any, key: Any, value: Any, *args: Any, **options: Any) -> Awaitable[Any]:
+        if isinstance(value, Row) and not isinstance(getattr(channel, "value_serializer", None), _RowCodec):
+            value = value.values  # The user's own topic gets the same JSON as from `to`.
+        self.writes.track(sent := await super()._send(channel, key, value, *args, **{**options, "force": True}))
         return sent
 
     def _attach(self, channel: Any, key: Any = None, value: Any = None, **options: Any) -> Awaitable[Any]:
