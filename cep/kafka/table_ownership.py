@@ -12,6 +12,7 @@ import faust
 from faust.types import TP
 
 from ..errors import PlanError
+from .clients import Topics
 
 
 class TableOwnership:
@@ -19,7 +20,7 @@ class TableOwnership:
 
     def __init__(self, app: faust.App) -> None:
         self._app = cast("Any", app)
-        self._changelogs: list[str] = []
+        self._counts: dict[str, int] = {}  # The number of partitions of each changelog.
         self._followed = ""
         self._is_released = False
         self._claimed = frozenset[int]()
@@ -32,7 +33,7 @@ class TableOwnership:
             return
         # With `use_partitioner`, Faust lets any worker update any key.
         tables = [table for table in app.tables.values() if not table.use_partitioner]
-        self._changelogs = [table.changelog_topic_name for table in tables]
+        self._counts = {table.changelog_topic_name: 0 for table in tables}
         if owned := [table for table in tables if not table.synchronize_all_active_partitions]:
             self._followed = min(owned, key=lambda table: table.is_global).changelog_topic_name
         self._is_released = bool(self._followed)
@@ -51,12 +52,18 @@ class TableOwnership:
         if self._followed:
             app.on_partitions_revoked.connect(release)
 
+    async def fetch_counts(self, topics: Topics) -> None:
+        """Look up the changelogs' partition counts, which Faust knows only on the leader of its group."""
+        missing = await topics.find_missing([*self._counts]) if self._counts else []
+        for name in self._counts.keys() - missing:
+            self._counts[name] = await topics.fetch_partition_count(name)
+
     @property
     def is_recovered(self) -> bool:
         app = self._app
         if self._is_released and not (app.rebalancing or app.in_recovery or app.should_stop):
             self._is_released = False
-            self._foreign = {*range(self._count(self._followed))} - self._find_owned()
+            self._foreign = {*range(self._counts.get(self._followed, 0))} - self._find_owned()
         return not self._is_released
 
     @property
@@ -75,8 +82,8 @@ class TableOwnership:
 
     def check_update(self, topic: str, number: int) -> None:
         """Raise PlanError if a task that may run is about to write to a table partition of another worker."""
-        if topic in self._changelogs and not self._owns(topic, number):
-            counts = ", ".join(f"{name!r} has {self._count(name)}" for name in self._changelogs)
+        if topic in self._counts and not self._owns(topic, number):
+            counts = ", ".join(f"{name!r} has {count}" for name, count in self._counts.items())
             raise PlanError(
                 f"An agent cannot update the table with the changelog {topic!r}, because this worker does not own its"
                 f" partition {number}. Give all tables the same number of partitions ({counts}), at least as many as"
@@ -85,13 +92,10 @@ class TableOwnership:
             )
 
     def _find_owned(self) -> frozenset[int]:
-        count = self._count(self._followed) if self._followed else 0
+        count = self._counts.get(self._followed, 0)
         return frozenset(number for number in range(count) if self._owns(self._followed, number))
 
     def _owns(self, topic: str, number: int) -> bool:
         # Every worker has all partitions of a global table as active, and those of other workers also as standbys.
         assignor, partition = self._app.assignor, TP(topic, number)
         return assignor.is_active(partition) and not assignor.is_standby(partition)
-
-    def _count(self, topic: str) -> int:
-        return self._app.consumer.topic_partitions(topic) or 0

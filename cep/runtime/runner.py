@@ -520,6 +520,7 @@ class Runner(Service):
             assert self._consumer is not None
             await check_same_app(self._consumer, self._group, self._sources, self._fingerprint)
             await self._prepare_results(topics)
+            await self._tables.fetch_counts(topics)
             if self._has_states:
                 await self._prepare_changelog(topics)
 

@@ -141,10 +141,10 @@ def make_counting_app() -> SimpleNamespace:
         pass
 
     app.assignor._active_tps = ClientAssignment(actives={totals.changelog_topic_name: [0]}, standbys={}).active_tps
-    app.consumer.topic_partitions = {totals.changelog_topic_name: 2}.get
     app.producer.flush = do_nothing
     outlet.writes.intercept()
     outlet.writes.tables.follow(do_nothing, do_nothing)
+    outlet.writes.tables._counts[totals.changelog_topic_name] = 2
     return SimpleNamespace(app=app, totals=totals, outlet=outlet, agent=agent, pending=app.producer.buffer.pending)
 
 
