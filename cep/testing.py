@@ -105,7 +105,7 @@ def replay(  # noqa: PLR0913 - the app, its events, and what a node would know a
             [_make_source(topic, schemas.get(topic, {}), formats.get(topic)) for topic in merge.plan.topics]
         )
         source_events = _decode_events(merge, decoding, events)
-        for index, rows in _run_pipeline(merge, source_events, shuffle, until):
+        for index, rows in _run_pipeline(merge, decoding, source_events, shuffle, until):
             results[_get_result_name(*merge.outputs[index])] += rows
     return dict(results)
 
@@ -187,7 +187,7 @@ def _to_json(value: object) -> object:
 
 
 def _run_pipeline(
-    merge: MergeOutputs, source_events: Sequence[Event], shuffle: int | None, until_ms: int
+    merge: MergeOutputs, decoding: "InputDecoding", source_events: Sequence[Event], shuffle: int | None, until_ms: int
 ) -> Iterator[tuple[int, list[Row]]]:
     """Run the events through a pipeline, and yield each output's index and new rows after every step."""
     streams = range(len(merge.plan.topics))
@@ -200,6 +200,7 @@ def _run_pipeline(
         emitted_ms=get_initial_emitted_ms(merge.plan.since_ms),
         since_ms=merge.plan.since_ms,
         inspect=partial(diagnostics.inspect, 0),
+        semantics=decoding.make_semantics(decoding.make_pins()),
     )
     for arrived, watermark_ms in _iter_arrivals(source_events, shuffle, until_ms):
         for stream in streams:

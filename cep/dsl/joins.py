@@ -33,6 +33,7 @@ def describe_join(method: str, pairing: JoinKeys, arguments: Mapping[str, object
         make_join_rule(pairing),
         carries=("", pairing.suffix),
         reads_all=method == "table_join",  # A record without attributes deletes its row.
+        reads_keys=method == "table_join" and not pairing.right_by,
     )
 
 

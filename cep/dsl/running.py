@@ -1,12 +1,13 @@
 """Definitions of running values, which are computed over all of a group's events so far.
 
-averages = candles.group_by("symbol").running(fast=cep.ema("close(price)", 38), slow=cep.ema("close(price)", 100))
+fast, slow = (cep.ema("close(price)", n, start="first") for n in (12, 26))
+averages = candles.group_by("symbol").running(fast=fast, slow=slow)
 averages.group_by("symbol").crossing("fast", "slow").to("signals")
 """
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, Literal, cast
 
 from ..errors import PlanError
 from ..model.aggregates import Aggregate, Kind
@@ -23,23 +24,27 @@ FOLDS: Final = {
 }
 
 
-def ema(attribute: str, n: float, *, start: float | None = 0.0) -> RunningValue:
+def ema(attribute: str, n: float, *, start: float | Literal["first"] | None = 0.0) -> RunningValue:
     """Compute an attribute's exponential moving average, with smoothing factor 2 / (1 + n).
 
-    The average starts at `start`, or at the first value if `start` is None.
+    With `start="first"` or None, the average starts at the first value, like `ewm(span=n, adjust=False,
+    ignore_na=True).mean()` in pandas. Otherwise it starts at the number `start`.
     """
     attribute = check_attribute("ema()", attribute)
     if not n >= 1:
         raise PlanError(
             f"ema({attribute!r}, {n!r}) needs a number of events of at least 1, as in ema({attribute!r}, 38)."
         )
-    return RunningValue(f"ema({attribute!r}, {n}, start={start})", attribute, folds.ema(n, start))
+    if isinstance(start, str) and cast("str", start) != "first":
+        raise PlanError(f"ema({attribute!r}, {n!r}, start={start!r}) is invalid. Write start='first', or a number.")
+    first = None if isinstance(start, str) else start
+    return RunningValue(f"ema({attribute!r}, {n}, start={first})", Aggregate(Kind.MEAN, attribute), folds.ema(n, first))
 
 
 def previous(attribute: str) -> RunningValue:
     """Take the attribute's value in the group's previous event. The result is null for the first event."""
     attribute = check_attribute("previous()", attribute)
-    return RunningValue(f"previous({attribute!r})", attribute, folds.previous, None)
+    return RunningValue(f"previous({attribute!r})", Aggregate(Kind.LAST, attribute), folds.previous)
 
 
 def to_running_value(name: str, given: object) -> RunningValue:
@@ -47,11 +52,10 @@ def to_running_value(name: str, given: object) -> RunningValue:
     if isinstance(given, RunningValue):
         return given
     if isinstance(given, Aggregate) and given.kind is Kind.COUNT and given.attribute is None:
-        return RunningValue("count()", None, folds.count_events, "long")
+        return RunningValue("count()", given, folds.count_events)
     if isinstance(given, Aggregate) and given.kind in FOLDS:
         check_attribute(f"{given.kind}()", given.attribute)
-        kind = "long" if given.kind is Kind.COUNT else "double"
-        return RunningValue(f"{given.kind}({given.attribute!r})", given.attribute, FOLDS[given.kind], kind)
+        return RunningValue(f"{given.kind}({given.attribute!r})", given, FOLDS[given.kind])
     raise PlanError(
         f"running({name}={given!r}) is not supported. Use cep.ema('price', 38), cep.previous('price'), cep.count(),"
         " cep.sum('price'), cep.min('price'), cep.max('price') or cep.mean('price')."

@@ -309,7 +309,10 @@ class _StreamOperations(WindowMethods["Windowed"]):
         if not other.stream_and_groups[1]:
             pairing = replace(pairing, right_by=())
         make = partial(TableJoin, pairing, keeps_all=how == "left")
-        return self._add_join(pairing, right, [how], make, describe_join("table_join", pairing, {"how": how}))
+        written = describe_join("table_join", pairing, {"how": how})._replace(
+            make_with=lambda context: make(decodes_keys=context.is_corrected)
+        )
+        return self._add_join(pairing, right, [how], make, written)
 
     def _make_join_spec(self, method: str, other: object, suffix: object) -> tuple[JoinKeys, Stream]:
         """Validate the other stream, and return the join's keys and that stream. Raises PlanError.
@@ -360,8 +363,18 @@ class _StreamOperations(WindowMethods["Windowed"]):
         settings = [by, [[name, one.text] for name, one in definitions.items()]]
         words = f"running({', '.join(f'{name}={one.text}' for name, one in definitions.items())})"
         reads = [*by, *(one.attribute for one in definitions.values() if one.attribute is not None)]
-        rule = make_running_rule({name: (one.kind, one.attribute) for name, one in definitions.items()})
-        written = StreamDescription(prefix_group_by(by, words), by, (reads,), rule, carries=("",), adds=(*definitions,))
+        rule = make_running_rule({name: one.aggregate for name, one in definitions.items()})
+        written = StreamDescription(
+            prefix_group_by(by, words),
+            by,
+            (reads,),
+            rule,
+            carries=("",),
+            adds=(*definitions,),
+            make_with=lambda context: RunningValues(
+                name, by, {column: context.adapt_running_value(one) for column, one in definitions.items()}
+            ),
+        )
         return stream.named(name, settings, partial(RunningValues, name, by, definitions), written=written)
 
     def crossing(self, attribute: str, other: str | float) -> Stream:
@@ -378,7 +391,13 @@ class _StreamOperations(WindowMethods["Windowed"]):
         reads = [*by, attribute, *([other] if isinstance(other, str) else [])]
         words = prefix_group_by(by, format_call("crossing", attribute, other))
         written = StreamDescription(
-            words, by, (reads,), keep_types({CROSSING: "string"}), carries=("",), adds=(CROSSING,)
+            words,
+            by,
+            (reads,),
+            keep_types({CROSSING: "string"}),
+            carries=("",),
+            adds=(CROSSING,),
+            make_with=lambda context: Crossing(name, by, attribute, other, context.find_units(attribute, other)),
         )
         return stream.named(
             name, [by, attribute, other], partial(Crossing, name, by, attribute, other), written=written
@@ -404,6 +423,7 @@ class Stream(_StreamOperations):
             keep_types(),
             carries=("",),
             has_function=not isinstance(condition, Expression),
+            make_with=lambda context: Filter(to_event_function(context.adapt_expression(condition), "filter()")),
         )
         return self.made("filter", [to_fingerprint_text(condition)], make, written)
 
@@ -430,6 +450,12 @@ class Stream(_StreamOperations):
             carries=("",),
             adds=(*values,),
             has_function=not all(isinstance(one, Expression) for one in values.values()),
+            make_with=lambda context: Assign(
+                {
+                    name: to_event_function(context.adapt_expression(one), f"assign({name}=…)")
+                    for name, one in values.items()
+                }
+            ),
         )
         settings = [[name, to_fingerprint_text(one)] for name, one in values.items()]
         return self.made("assign", settings, partial(Assign, functions), written)
@@ -438,7 +464,9 @@ class Stream(_StreamOperations):
         """Keep only the named attributes of each event."""
         names = _check_names("select()", names)
         by = tuple(name for name in self.node.written.by if name in names)
-        written = StreamDescription(format_call("select", *names), by, (names,), make_select_rule(names))
+        written = StreamDescription(
+            format_call("select", *names), by, (names,), make_select_rule(names), is_select=True
+        )
         return self.made("select", names, partial(Select, names), written)
 
     def group_by(self, *attributes: str) -> Grouped:
@@ -608,7 +636,8 @@ class Grouped(_StreamOperations):
         merged, source = self.stream.merged, self.stream.node
         topics = merged.plan.topics if is_source_stream(source) else ()
         result_name = merged.numbered("match") if name is None else name
-        plan = MatchPlan(result_name, pattern, by=self.by, topics=topics, partial_max=max_partial)
+        make_plan = partial(MatchPlan, result_name, by=self.by, topics=topics, partial_max=max_partial)
+        plan = make_plan(pattern)
         if name is not None:
             merged.claim(name)
         self.warn_of_lost_groups("match")
@@ -622,6 +651,7 @@ class Grouped(_StreamOperations):
             make_group_rule(own, self.by),
             reads_all=True,
             has_function=any(step.has_function for step in pattern.steps),
+            make_with=lambda context: make_matcher(make_plan(context.adapt_pattern(pattern))),
         )
         return self.stream.named(
             result_name, [self.by, *pattern.settings], partial(make_matcher, plan), written=written
@@ -696,7 +726,9 @@ class Results(_NotFinal):
         node = make_revision_node(self.plan, within, self.node.inputs[0])
         self.merged.claim(node.name)
         words = f"{self.node.written.code}.{format_call('revised', within=format_argument(within))}"
-        written = self.node.written._replace(code=words, type_rule=node.written.type_rule)
+        written = self.node.written._replace(
+            code=words, type_rule=node.written.type_rule, make_with=node.written.make_with
+        )
         return Revisions(self.merged, replace(node, written=written))
 
 

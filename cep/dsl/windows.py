@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import timedelta
 from functools import partial
-from typing import Generic, Protocol, TypeVar
+from typing import TYPE_CHECKING, Generic, Protocol, TypeVar, cast
 
 from ..engine.column_types import ColumnTypes, make_group_rule
 from ..engine.graph import EVENTS, StreamDescription, StreamNode, format_call, is_source_stream, prefix_group_by
@@ -21,7 +21,10 @@ from ..operators.operator import Operator
 from ..operators.session_windows import SessionPlan, SessionWindows
 from ..operators.sliding_windows import SlidingPlan, SlidingWindows
 from ..operators.tumbling_windows import TumblingPlan, TumblingWindows
-from ..operators.window_base import WINDOW_COLUMNS
+from ..operators.window_base import WINDOW_COLUMNS, AggregationPlan
+
+if TYPE_CHECKING:
+    from ..engine.semantics import OperatorContext
 
 Duration = str | int | timedelta
 W = TypeVar("W")
@@ -57,7 +60,14 @@ class WindowKind:
         attributes = [one.attribute for one in plan.aggregates if one.attribute is not None]
         rule = make_group_rule(_WINDOW_TYPES, plan.by, plan.aggregates)
         has_fold = any(one.fold is not None for one in plan.aggregates)
-        written = StreamDescription(words, plan.by, ([*plan.by, *attributes],), rule, has_function=has_fold)
+        written = StreamDescription(
+            words,
+            plan.by,
+            ([*plan.by, *attributes],),
+            rule,
+            has_function=has_fold,
+            make_with=partial(_make_operator, self.operator, plan),
+        )
         return StreamNode(plan.name, plan.settings, (source,), partial(self.operator, plan), written=written)
 
 
@@ -107,6 +117,11 @@ class WindowMethods(ABC, Generic[W]):
         )
 
 
+def _make_operator(operator: Callable[..., Operator], plan: WindowOperatorPlan, context: OperatorContext) -> Operator:
+    aggregates = tuple(map(context.adapt_aggregate, plan.aggregates))
+    return operator(replace(cast("AggregationPlan", plan), aggregates=aggregates))
+
+
 def make_revision_node(plan: WindowOperatorPlan, within: Duration, source: StreamNode) -> StreamNode:
     """Build the node that emits revised window rows for late events. Raises PlanError."""
     if not isinstance(plan, TumblingPlan | HoppingPlan):
@@ -125,7 +140,7 @@ def make_revision_node(plan: WindowOperatorPlan, within: Duration, source: Strea
     )
     make = partial(RevisedWindows, revision_plan)
     rule = make_group_rule({**_WINDOW_TYPES, REVISION: "long"}, plan.by, plan.aggregates)
-    written = StreamDescription(type_rule=rule)
+    written = StreamDescription(type_rule=rule, make_with=partial(_make_operator, RevisedWindows, revision_plan))
     return StreamNode(revision_plan.name, revision_plan.settings, (source,), make, is_final=False, written=written)
 
 

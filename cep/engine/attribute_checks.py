@@ -22,6 +22,10 @@ from .input_decoder import InputDecoder, to_rows
 SAMPLE_RECORDS: Final = 1_000
 DIAGNOSED_MAX: Final = 20
 NEW_VERSION: Final = "give the app a new version, as in faust.App(…, version=2), with new output topics"
+OUTDATED: Final = (
+    "The app keeps the behaviour of the release that first started it, so that a replay gives the same rows. To get the"
+    f" results of SQL, {NEW_VERSION}."
+)
 
 
 class InputSample:
@@ -137,7 +141,8 @@ def find_warnings(
                 redacted = one.message.replace(one.cause, "see the worker's log for the cause")
                 warnings[f"{one.problem} {one.attribute}"] = QuotingWarning(one.message, redacted)
     if schema is not None and not decoder.is_strict:
-        warnings |= _find_differences(sample, schema, names)
+        computed = {name for source, name in usage.computed if source == stream}
+        warnings |= _find_differences(sample, schema, names, () if decoder.is_corrected else computed)
     return warnings
 
 
@@ -170,18 +175,28 @@ def _find_nested_names(sample: InputSample, usage: AttributeUsage, stream: int) 
     }
 
 
-def _find_differences(sample: InputSample, schema: Schema, names: Collection[str]) -> dict[str, QuotingWarning]:
-    """Warn of attributes whose values differ from a query's, other than times that the app reads as text."""
+def _find_differences(
+    sample: InputSample, schema: Schema, names: Collection[str], outdated: Collection[str]
+) -> dict[str, QuotingWarning]:
+    """Warn of attributes whose values differ from a query's, other than times that the app reads as text.
+
+    A new version of the app would compute with the query's values of the attributes in `outdated`.
+    """
     warnings: dict[str, QuotingWarning] = {}
     for own, row in zip(sample.attributes, sample.decode_as_server(names, schema), strict=True):
         for name, value in row.items():
-            if value is None or (found := own.get(name)) == value or name in warnings:
+            if (value is None and name not in outdated) or (found := own.get(name)) == value or name in warnings:
                 continue
             kind = schema.attributes[name]
-            if found is None or not (kind is AttributeType.JSON or (kind.time_unit and isinstance(found, str))):
+            if (
+                found is None
+                or value is None
+                or not (kind is AttributeType.JSON or (kind.time_unit and isinstance(found, str)))
+            ):
                 shown = "null" if found is None else show_value(found)
                 subject = f"The app reads {name!r} of {sample.topic}"
                 advice = f"To get the values of queries, pass strict=True to merge() and {NEW_VERSION}."
+                advice = OUTDATED if name in outdated else advice
                 warnings[name] = QuotingWarning(
                     f"{subject} as {shown} where queries read {show_value(value)}. {advice}",
                     f"{subject} differently from queries. {advice}",

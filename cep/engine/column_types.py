@@ -2,7 +2,7 @@
 
 A type is the text that declares it in a schema, such as "double". A column whose type is not certain is left out,
 because a wrong type would make its values null in queries. For the same reason, a numeric aggregate is a double even
-if its input is declared as a long: `cep` also adds the fractions that the server reads as null.
+if its input is declared as a long: a sum can exceed 64 bits. `time_units` extends the types of numbers.
 
 In an app that is not strict, a nested or computed attribute can be read by name, but is not a member of rows that pass
 the event through. Its type is then followed by `@`, and by the path at which such rows have the value, if they do.
@@ -19,6 +19,7 @@ from store.model.schema import Schema
 
 from ..model.aggregates import Aggregate, Kind
 from ..model.expressions import Expression
+from ..model.time_units import get_unit, make_double_type, strip_unit
 from ..operators.join_rows import JoinKeys
 
 ColumnTypes = Mapping[str, str]
@@ -66,6 +67,7 @@ def to_declarations(types: ColumnTypes) -> dict[str, str]:
     declared: dict[str, str] = {}
     for name, text in types.items():
         kind, is_filled, path = text.partition(_FILLED)
+        kind = strip_unit(kind)
         if not is_filled or path:
             declared[name] = replace(Declaration.parse(name, kind), path=FieldPath.parse(path)).text if path else kind
     return declared
@@ -78,9 +80,9 @@ def combine_types(alternatives: Iterable[ColumnTypes]) -> ColumnTypes:
         for name, kind in types.items():
             found.setdefault(name, set()).add(kind)
     return {
-        name: "double" if kinds == {*_NUMBERS} else min(kinds)
+        name: min(kinds) if len(kinds) == 1 else "double"
         for name, kinds in found.items()
-        if len(kinds) == 1 or kinds == {*_NUMBERS}
+        if len(kinds) == 1 or _NUMBERS.issuperset(map(strip_unit, kinds))
     }
 
 
@@ -102,19 +104,17 @@ def make_select_rule(names: Sequence[str]) -> TypeRule:
 
 def make_assign_rule(values: Mapping[str, object]) -> TypeRule:
     def infer(inputs: InputTypes) -> Mapping[str, str | None]:
-        types = _read_by_name(inputs.streams[0])
+        types = _read_as_operand(inputs.streams[0])
         added = {name: one.infer_type(types) if isinstance(one, Expression) else None for name, one in values.items()}
         return {**inputs.streams[0], **added}
 
     return infer
 
 
-def make_running_rule(values: Mapping[str, tuple[str | None, str | None]]) -> TypeRule:
-    """Create the rule for running values, each given as its own type or else the attribute whose type it has."""
-
+def make_running_rule(values: Mapping[str, Aggregate]) -> TypeRule:
     def infer(inputs: InputTypes) -> Mapping[str, str | None]:
-        types = _read_by_name(inputs.streams[0])
-        added = {name: kind or types.get(attribute or "") for name, (kind, attribute) in values.items()}
+        types = _read_as_operand(inputs.streams[0])
+        added = {name: _infer_aggregate_type(one, types) for name, one in values.items()}
         return {**inputs.streams[0], **added}
 
     return infer
@@ -124,7 +124,7 @@ def make_group_rule(own: ColumnTypes, by: Sequence[str], aggregates: Sequence[Ag
     """Create the rule for the rows of windows and matches, which have their `own` columns, a group and aggregates."""
 
     def infer(inputs: InputTypes) -> Mapping[str, str | None]:
-        types = _read_by_name(inputs.streams[0])
+        types = _read_as_operand(inputs.streams[0])
         results = {column: _infer_aggregate_type(one, types) for one in aggregates for column in one.columns}
         return {**own, **{name: types.get(name, ANY_SCALAR) for name in by}, **results}
 
@@ -150,6 +150,11 @@ def _read_by_name(types: ColumnTypes) -> ColumnTypes:
     return {name: kind.partition(_FILLED)[0] for name, kind in types.items()}
 
 
+def _read_as_operand(types: ColumnTypes) -> ColumnTypes:
+    """Return the types that expressions, groups and aggregates read. They get a `json` attribute as text."""
+    return {name: "string" if kind == "json" else kind for name, kind in _read_by_name(types).items()}
+
+
 def _infer_aggregate_type(aggregate: Aggregate, types: ColumnTypes) -> str | None:
     source = types.get(aggregate.attribute or "")
     match aggregate.kind:
@@ -161,5 +166,7 @@ def _infer_aggregate_type(aggregate: Aggregate, types: ColumnTypes) -> str | Non
             return None
         case Kind.MIN | Kind.MAX | Kind.OHLC if source is not None and source.startswith("timestamp"):
             return source
-        case _:
-            return "double"
+        case Kind.MIN | Kind.MAX if source is not None and source.startswith(("string", "boolean")):
+            return source
+        case kind:
+            return make_double_type(None if kind is Kind.VAR else get_unit(source))

@@ -21,6 +21,8 @@ OPERATOR_CHARS_MAX: Final = 9
 """The room for one packed begin, which is enough even if the begins are spread at random over three centuries."""
 PINNED_SUFFIX: Final = "+pin"
 """Appended to the stored fingerprint, so that a release that would ignore the pin sees another plan and stops."""
+CORRECTED_SUFFIX: Final = "+sql"
+"""The same for a release that has pins, but would ignore `Pin.is_corrected`."""
 
 
 class CommitMetadata(msgspec.Struct, omit_defaults=True):
@@ -55,8 +57,10 @@ def compute_schema_chars_max(operator_count: int, *, has_registry: bool) -> int:
 
 def encode_metadata(state: CommitMetadata) -> str:
     """Encode commit metadata, compressing it if it is long. Raises PlanError if it still exceeds Kafka's limit."""
-    if state.pin is not None and changes_attributes(state.pin):
-        state = msgspec.structs.replace(state, plans=state.plans + PINNED_SUFFIX)
+    if (pin := state.pin) is not None and (pin.is_corrected or changes_attributes(pin)):
+        state = msgspec.structs.replace(
+            state, plans=state.plans + (CORRECTED_SUFFIX if pin.is_corrected else PINNED_SUFFIX)
+        )
     text = msgspec.json.encode(state).decode()
     if len(text) <= UNCOMPRESSED_CHARS_MAX:
         return text
@@ -73,7 +77,7 @@ def encode_metadata(state: CommitMetadata) -> str:
 
 def decode_metadata(text: str) -> CommitMetadata:
     state = msgspec.json.decode(text, type=CommitMetadata)
-    state.plans = state.plans.removesuffix(PINNED_SUFFIX)
+    state.plans = state.plans.removesuffix(PINNED_SUFFIX).removesuffix(CORRECTED_SUFFIX)
     if state.packed:
         ages: list[int] = json.loads(zlib.decompress(b85decode(state.packed)))
         state.begins, state.packed = [state.emitted - one for one in ages], ""

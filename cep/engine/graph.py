@@ -6,7 +6,7 @@ The graph also computes from which time each operator's input must be replayed a
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ..model.events import NEVER_MS, Batch
 from ..operators.operator import BoundedLookback, Operator
@@ -14,6 +14,9 @@ from ..operators.stateful import StatefulOperator
 from ..operators.stateless import StatelessOperator
 from .column_types import ColumnTypes, InputTypes, TypeRule, combine_types
 from .resume_points import ResumePoints
+
+if TYPE_CHECKING:
+    from .semantics import OperatorContext
 
 PLACES_MAX: Final = 1_024
 """The number of resume points kept per operator. With fewer, a replay starts earlier."""
@@ -28,6 +31,8 @@ class StreamDescription(NamedTuple):
     If the output events retain the attributes of the input events, `carries` has each input's suffix for their names.
     `adds` are the attributes that the operator sets, and `streams` the merged topics that it keeps, if not all.
     `has_function` means that it passes its input events to a user's function, and `reads_all` that it uses them whole.
+    `is_select` means that it only passes on what it reads, and `reads_keys` that it reads a table's record keys.
+    `make_with` replaces the node's `make` if the operator depends on an app's `Semantics`.
     """
 
     code: str = ""
@@ -39,6 +44,9 @@ class StreamDescription(NamedTuple):
     streams: frozenset[int] | None = None
     reads_all: bool = False
     has_function: bool = False
+    is_select: bool = False
+    reads_keys: bool = False
+    make_with: Callable[["OperatorContext"], Operator] | None = None
 
 
 def prefix_group_by(by: Sequence[str], code: str = "") -> str:
@@ -190,6 +198,7 @@ class Graph:
         *,
         watermark_ms: int = NEVER_MS,
         restored: Mapping[str, Iterable[tuple[str, bytes]]] | None = None,
+        make_operator: Callable[[StreamNode], Operator] | None = None,
     ) -> None:
         """Create the operators. No event at or before `watermark_ms` will be fed to them.
 
@@ -197,6 +206,7 @@ class Graph:
         its `changes()` returned, by operator name.
         """
         self._restored = restored or {}
+        self._make_operator = make_operator
         self._outputs = outputs
         self._watermark_ms = watermark_ms
         self._runtimes: dict[StreamNode, _OperatorRuntime] = {}
@@ -307,7 +317,7 @@ class Graph:
         index = len(self._runtimes)
         from_ms = begins_ms[index] if index < len(begins_ms) else NEVER_MS
         resume_points = ResumePoints(_keep_newer, PLACES_MAX, _ReplayPoint(self._watermark_ms, from_ms))
-        operator = node.make()
+        operator = node.make() if self._make_operator is None else self._make_operator(node)
         if not isinstance(operator, StatefulOperator):
             self._runtimes[node] = _OperatorRuntime(operator, node.inputs, from_ms, resume_points)
             return

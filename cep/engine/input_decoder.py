@@ -2,7 +2,7 @@
 
 | record, app | members of the event | declared attributes |
 |---|---|---|
-| JSON, not strict | as written | fill the names that are missing or null, without becoming members |
+| JSON, not strict | as written | fill the names that are missing or null, and give operators `typed_values` |
 | JSON, strict | as written | replace the members |
 | Avro or Protobuf | the top-level fields | replace the members |
 
@@ -15,13 +15,14 @@ from collections import deque
 from collections.abc import Mapping, Sequence
 from itertools import repeat
 from operator import setitem
-from typing import cast
+from typing import Final, cast
 
 import numpy as np
 
 from store.decoding.attributes import AttributeDecoder, DecodedAttributes
 from store.decoding.documents import find_record_frame, read_document
-from store.decoding.registry_framing import find_json_lookalikes
+from store.decoding.record_parts import EncodedRecords
+from store.decoding.registry_framing import SCHEMA_ID_HEADERS, find_json_lookalikes
 from store.decoding.schema_cache import SchemaCache, SchemaId, is_built_in_form
 from store.errors import DamagedValueError, MissingSchemaError, UnreadableSchemaError
 from store.model.blocks import Column
@@ -31,9 +32,13 @@ from store.model.schema import Schema
 
 from ..model.events import Attributes, Value
 from ..model.filled_attributes import FilledAttributes, with_fills
+from ..operators.table_keys import DecodedKey
 from .attribute_usage import AttributeUsage
 from .columns import Columns
 from .pins import Pin, list_fillable
+from .typed_values import ExactMembers, set_typed_values
+
+_KEY_SCHEMA: Final = Schema.of({"key": "string from _key"})
 
 
 class InputDecoder:
@@ -48,6 +53,7 @@ class InputDecoder:
         self.pin = pin
         self.schema = schema = None if pin is None else pin.schema
         self.is_strict = pin is not None and pin.is_strict
+        self.is_corrected = pin is not None and pin.is_corrected
         self._has_registry = pin is not None and (pin.has_registry or (may_use_built_in and bool(pin.topic_id)))
         self.foreign_ids = set[SchemaId]()
         self._reads_header_ids = pin is None or pin.reads_header_ids
@@ -64,16 +70,32 @@ class InputDecoder:
             if schema is None
             else [one for one in list_fillable(schema) if one in names or (is_whole and usage.has_functions)]
         )
-        fillable = None if schema is None else schema.only(self._fillable_names)
-        self._fillable = None if fillable is None else AttributeDecoder(fillable, self.registered)
+        self._exact_members = {
+            name: ExactMembers.of(schema, name)
+            for source, name in (usage.computed if self.is_corrected and not self.is_strict else ())
+            if source == stream and schema is not None and name in schema.attributes
+        }
+        self._selected_names = {name for source, name in usage.selected if source == stream}
+        self._fillable = self._make_decoder(self._fillable_names)
+        self._typed = self._make_decoder([*self._fillable_names, *self._exact_members])
+        self._key_decoder = None
+        if self.is_corrected and self._has_registry and stream in usage.key_streams:
+            key_schema = _KEY_SCHEMA.with_header_ids(is_read=self._reads_header_ids)
+            self._key_decoder = AttributeDecoder(key_schema, self.registered)
         self._verbatim_names = set[str]() if schema is None else _find_verbatim(schema)
         self._reads_keys = schema is not None and any(
             schema.field(column).path.part is RecordPart.KEY for column in schema.attributes
         )
 
+    def _make_decoder(self, columns: Sequence[str]) -> AttributeDecoder | None:
+        selected = None if self.schema is None else self.schema.only(columns)
+        return None if selected is None else AttributeDecoder(selected, self.registered)
+
     def decode(self, records: Columns) -> set[SchemaId]:
         """Set the attributes of the records, unless writer schemas are needed first. Return the ids of those."""
         self.mistyped_counts = {}
+        if self._key_decoder is not None and (missing := self._decode_keys(self._key_decoder, records)):
+            return missing
         if not self.is_used:
             records.attributes = list[Attributes](repeat({}, len(records)))
             return set()
@@ -83,8 +105,15 @@ class InputDecoder:
         missing = set[SchemaId]()
         binary_rows = [] if members is None or all(members) else self._read_binary_values(records, members, missing)
         is_typed = self.is_strict or bool(binary_rows)
+        inexact_rows = {
+            name: rows
+            for name, exact in self._exact_members.items()
+            if members is not None
+            and len(binary_rows) < len(members)
+            and (rows := exact.find_other_rows(members, name))
+        }
         decoded = None
-        if (decoder := self._declared if is_typed else self._fillable) is not None:
+        if (decoder := self._declared if is_typed else self._typed if inexact_rows else self._fillable) is not None:
             decoder.missing_schemas.clear()
             decoded = decoder.decode_records(records.value_spans, records.key_spans, records.header_spans)
             decoder.release_dictionaries()
@@ -96,8 +125,26 @@ class InputDecoder:
             records.attributes = cast("list[Attributes]", members)
         else:
             self._count_mistyped(decoded, binary_rows)
-            records.attributes = self._combine(members, decoded.columns, binary_rows)
+            records.attributes = events = self._combine(members, decoded.columns, binary_rows)
+            for name, rows in inexact_rows.items():
+                keeps_members = self._is_whole or name in self._selected_names
+                set_typed_values(events, name, rows, _to_values(decoded.columns[name]), keeps_members=keeps_members)
         return set()
+
+    def _decode_keys(self, decoder: AttributeDecoder, records: Columns) -> set[SchemaId]:
+        """Give the keys that have a writer schema their text. Return the ids of the schemas that are needed first."""
+        parts = EncodedRecords(records.value_spans, records.key_spans, records.header_spans)
+        has_prefix = any(key.startswith(b"\0") for key in filter(None, records.keys))
+        if not has_prefix and parts.find_header(SCHEMA_ID_HEADERS[RecordPart.KEY]) is None:
+            return set()
+        decoder.missing_schemas.clear()
+        texts = _to_values(decoder.decode_parts(parts).columns["key"])
+        decoder.release_dictionaries()
+        for row, (key, text) in enumerate(zip(records.keys, texts, strict=True)):
+            if key is not None and isinstance(text, str):
+                records.keys[row] = decoded = DecodedKey(key)
+                decoded.text = text
+        return self._select_fetchable(decoder.missing_schemas)
 
     def _clear_lookalikes(self, records: Columns, members: list[Attributes]) -> None:
         """Remove the members of values that pass for JSON, but may be Avro or Protobuf."""
@@ -137,7 +184,7 @@ class InputDecoder:
 
     def _count_mistyped(self, decoded: DecodedAttributes, binary_rows: list[int]) -> None:
         for name, is_mistyped in decoded.is_mistyped.items():
-            is_applied = self.is_strict or name in self._fillable_names
+            is_applied = self.is_strict or name in self._fillable_names or name in self._exact_members
             if count := int(np.count_nonzero(is_mistyped if is_applied else is_mistyped[binary_rows])):
                 self.mistyped_counts[name] = count
 

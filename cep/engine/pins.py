@@ -62,6 +62,7 @@ class Pin(msgspec.Struct, frozen=True, omit_defaults=True):
     - `denied_ids`: the writer schemas that the registry did not have. The task never decodes their records.
     - `reads_header_ids`: the topic setting `schema.ids.headers`.
     - `reads_lines`: whether the topic had `value.format=line`.
+    - `is_corrected`: whether operators compute as SQL does (`semantics`). It is false for an app of an earlier release.
     """
 
     topic_id: str = ""
@@ -71,6 +72,7 @@ class Pin(msgspec.Struct, frozen=True, omit_defaults=True):
     denied_ids: tuple[SchemaId, ...] = ()
     reads_header_ids: bool = True
     reads_lines: bool = False
+    is_corrected: bool = False
 
     @property
     def declarations(self) -> dict[str, str]:

@@ -5,10 +5,12 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 
 from ..model.events import NEVER_MS, Batch, Event, Row
+from ..model.filled_attributes import TypedAttributes, as_written
 from ..operators.operator import Operator
 from .graph import Graph, StreamNode
 from .ordered_merge import OrderedMerge
 from .readers import ReadResult
+from .semantics import Semantics
 
 
 class Pipeline:
@@ -25,22 +27,28 @@ class Pipeline:
         restored: Mapping[str, Iterable[tuple[str, bytes]]] | None = None,
         since_ms: int = NEVER_MS,
         inspect: Callable[[Callable[[StreamNode], Batch]], None] | None = None,
+        semantics: Semantics | None = None,
     ) -> None:
         """Create a pipeline, or resume one from its committed progress.
 
         To resume, pass the `begins_ms` that the previous pipeline had at `emitted_ms`, and as `restored` the entries
         that its `changes()` returned. Events and rows before `since_ms` are not emitted, even if they are late.
-        `inspect` is called after each step with a function that returns a node's output.
+        `inspect` is called after each step with a function that returns a node's output. Without `semantics`, the
+        operators know no types, as in an app of an earlier release.
         """
         self.since_ms = since_ms
         self._merge = OrderedMerge(inputs)
         self._outputs = outputs
         self._inspect = inspect
+        self._semantics = semantics
         self._emitted_ms = emitted_ms
         for stream, watermark_ms in zip(inputs, complete_ms, strict=True):
             self._merge.advance_watermark(stream, watermark_ms)
         self._merge.pop()
-        self._graph = Graph(outputs, begins_ms, watermark_ms=self._merge.watermark_ms, restored=restored)
+        make_operator = None if semantics is None else semantics.make_operator
+        self._graph = Graph(
+            outputs, begins_ms, watermark_ms=self._merge.watermark_ms, restored=restored, make_operator=make_operator
+        )
 
     @property
     def watermark_ms(self) -> int:
@@ -86,6 +94,8 @@ class Pipeline:
         results = self._graph.feed(batch)
         if self._inspect is not None:
             self._inspect(partial(self._graph.get_last_batch, batch=batch))
+        if self._semantics is not None:
+            self._semantics.inspect(partial(self._graph.get_last_batch, batch=batch))
         rows = [
             [
                 _to_row(node.name, event)
@@ -132,4 +142,5 @@ def _drop_before(late: Sequence[Event], ms: int) -> Sequence[Event]:
 def _to_row(name: str, event: Event) -> Row:
     key = event.key.decode(errors="replace") if isinstance(event.key, bytes) else event.key or ""
     row_id = event.row_id or f"{name}/{event.timestamp_ms}/{event.stream}.{event.partition}.{event.offset}"
-    return Row(row_id, key, event.timestamp_ms, event.attributes)
+    values = as_written(event[4]) if event[4].__class__ is TypedAttributes else event[4]
+    return Row(row_id, key, event.timestamp_ms, values)

@@ -53,7 +53,8 @@ class Aggregate:
     """An aggregate to compute. `attribute` is None for a fold and for `count()`, which counts events.
 
     Quantiles also have a `rank` in (0, 1) and a function name (`word`) such as "p99". `alias` is the name that
-    `agg` gave to the result.
+    `agg` gave to the result. With `reads_all_types`, `count`, `min`, `max` and `sum` also accept the values other than
+    numbers that they accept in SQL.
     """
 
     kind: Kind
@@ -62,6 +63,7 @@ class Aggregate:
     rank: float = field(default=0.5, repr=False)
     fold: Fold | None = field(default=None, repr=False)
     alias: str = field(default="", repr=False)
+    reads_all_types: bool = field(default=False, repr=False, kw_only=True)
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "attribute", to_attribute_name(self.attribute))
@@ -95,22 +97,22 @@ class Aggregate:
 
 
 def count(attribute: str | None = None) -> Aggregate:
-    """Count all events, or only those in which `attribute` is a number."""
+    """Count all events, or only those in which `attribute` is not null."""
     return Aggregate(Kind.COUNT, attribute)
 
 
 def sum(attribute: str) -> Aggregate:  # noqa: A001 - the word users know; imported as cep.sum
-    """Sum an attribute's numeric values. The result is null if there are none."""
+    """Sum an attribute's numbers, or else count its true values. The result is null if it has neither."""
     return Aggregate(Kind.SUM, attribute)
 
 
 def min(attribute: str) -> Aggregate:  # noqa: A001
-    """Find the minimum of an attribute's numeric values. The result is null if there are none."""
+    """Find an attribute's lowest number, time, string or boolean. The result is null if there is none."""
     return Aggregate(Kind.MIN, attribute)
 
 
 def max(attribute: str) -> Aggregate:  # noqa: A001
-    """Find the maximum of an attribute's numeric values. The result is null if there are none."""
+    """Find an attribute's highest number, time, string or boolean. The result is null if there is none."""
     return Aggregate(Kind.MAX, attribute)
 
 

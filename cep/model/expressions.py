@@ -2,7 +2,7 @@
 
 A null operand makes the result null, and so does a string where a number is needed. `==` treats a string and a number
 as different. A condition that evaluates to null is not satisfied. A function of an event's attributes can be used
-instead of an expression.
+instead of an expression. `conversions` adapts an expression to the declared types of its attributes.
 """
 
 from __future__ import annotations
@@ -13,16 +13,19 @@ from functools import partial
 from inspect import iscoroutinefunction
 from itertools import repeat
 from numbers import Number
-from typing import Any, NamedTuple, TypeVar, cast
+from typing import Any, Final, NamedTuple, TypeVar, cast
 
 from ..errors import FunctionError, PlanError
 from .events import Attributes, Event, Value
+from .filled_attributes import TypedAttributes, as_written
+from .time_units import get_unit, make_double_type
 from .validation import check_attribute, to_attribute_name
 
 Compute = Callable[[Attributes], Value]
 InferType = Callable[[Mapping[str, str]], str | None]
 R = TypeVar("R")
 
+CONSTANT: Final = "constant"
 _CONSTANT_TYPES: Mapping[type, str] = {bool: "boolean", int: "long", float: "double", str: "string"}
 
 
@@ -49,7 +52,8 @@ class Expression:
     # - `compared`: if not empty, comparisons whose conjunction is equivalent to the expression.
     # - `reads`: the attributes that the expression names.
     # - `infer_type`: the type of the value given the attributes' types, or None if unknown. The default is boolean.
-    __slots__ = ("compared", "compute", "infer_type", "name", "reads", "text", "words")
+    # - `sign`, `parts`: the outermost operator or method, and its operands.
+    __slots__ = ("compared", "compute", "infer_type", "name", "parts", "reads", "sign", "text", "words")
     __hash__ = None  # pyright: ignore[reportAssignmentType] - `==` makes an expression
 
     def __init__(  # noqa: PLR0913 - one parameter per slot
@@ -62,6 +66,8 @@ class Expression:
         words: str = "",
         reads: Sequence[str] = (),
         infer_type: InferType = lambda _: "boolean",
+        sign: str = "",
+        parts: Sequence[Expression] = (),
     ) -> None:
         self.text = text
         self.compute = compute
@@ -70,6 +76,8 @@ class Expression:
         self.words = words or text
         self.reads = reads
         self.infer_type = infer_type
+        self.sign = sign
+        self.parts = parts
 
     def __repr__(self) -> str:
         return self.text
@@ -126,7 +134,7 @@ class Expression:
         return _make_binary("!=", lambda left, right: not _is_equal(left, right), self, cast("Value", other))
 
     def __and__(self, other: Expression | bool) -> Expression:
-        operand = _to_expression(other)
+        operand = to_expression(other)
         left, right = self.compute, operand.compute
         return Expression(
             f"({self.text} & {operand.text})",
@@ -134,18 +142,21 @@ class Expression:
             compared=(*self.compared, *operand.compared) if self.compared and operand.compared else (),
             words=f"({self.words} & {operand.words})",
             reads=list_read_attributes(self, operand),
+            sign="&",
+            parts=(self, operand),
         )
 
     def __or__(self, other: Expression | bool) -> Expression:
-        operand = _to_expression(other)
+        operand = to_expression(other)
         found = ~(~self & ~operand)
-        return Expression(found.text, found.compute, words=f"({self.words} | {operand.words})", reads=found.reads)
+        words = f"({self.words} | {operand.words})"
+        return Expression(found.text, found.compute, words=words, reads=found.reads, sign="|", parts=(self, operand))
 
     def __rand__(self, other: bool) -> Expression:
-        return _to_expression(other) & self
+        return to_expression(other) & self
 
     def __ror__(self, other: bool) -> Expression:
-        return _to_expression(other) | self
+        return to_expression(other) | self
 
     def __invert__(self) -> Expression:
         compute = self.compute
@@ -154,6 +165,8 @@ class Expression:
             lambda event: None if (found := compute(event)) is None else not found,
             words=f"~{self.words}",
             reads=self.reads,
+            sign="~",
+            parts=(self,),
         )
 
     def is_null(self) -> Expression:
@@ -164,6 +177,8 @@ class Expression:
             lambda event: compute(event) is None,
             words=f"{self.words}.is_null()",
             reads=self.reads,
+            sign="is_null",
+            parts=(self,),
         )
 
     def is_in(self, values: Collection[Expression | Value]) -> Expression:
@@ -171,8 +186,8 @@ class Expression:
         if isinstance(values, str | bytes):
             raise PlanError(f"is_in() takes a list of values. Write is_in([{values!r}]).")
         if not (given := list(values)):
-            return _to_expression(False)
-        own, texts = self.compute, sorted(_to_expression(one).text for one in given)
+            return to_expression(False)
+        own, texts = self.compute, sorted(to_expression(one).text for one in given)
         plain = {(isinstance(one, bool), one) for one in given if not isinstance(one, Expression)}
         otherwise = None if (False, None) in plain else False
 
@@ -186,7 +201,12 @@ class Expression:
                 found |= self == one
         among = f".is_in([{', '.join(texts)}])"
         return Expression(
-            self.text + among, found.compute, words=self.words + among, reads=list_read_attributes(self, found)
+            self.text + among,
+            found.compute,
+            words=self.words + among,
+            reads=list_read_attributes(self, found),
+            sign="is_in",
+            parts=(self, *map(to_expression, given)),
         )
 
 
@@ -244,7 +264,7 @@ def wrap_user_function(function: Callable[[Attributes], R], where: str) -> Calla
 
     def call(event: Event) -> R:
         try:
-            return function(event[4])
+            return function(as_written(event[4]) if event[4].__class__ is TypedAttributes else event[4])
         except Exception as error:
             raise make_function_error(event, where, error) from error
 
@@ -299,7 +319,7 @@ def find_fixed_attributes(condition: object) -> set[str]:
     return {one.name for one in compared if one.compare is _is_equal}
 
 
-def _to_expression(value: Expression | Value) -> Expression:
+def to_expression(value: Expression | Value) -> Expression:
     """Wrap a constant as an expression, or return an expression unchanged. Raises PlanError for other values."""
     if isinstance(value, Expression):
         return value
@@ -310,7 +330,9 @@ def _to_expression(value: Expression | Value) -> Expression:
             f"{value!r} is not a valid operand. Combine cep.col() with strings, numbers and other expressions, or"
             " use is_in([…]) for several values."
         )
-    return Expression(repr(value), lambda _: value, infer_type=lambda _: _CONSTANT_TYPES.get(type(value)))
+    return Expression(
+        repr(value), lambda _: value, infer_type=lambda _: _CONSTANT_TYPES.get(type(value)), sign=CONSTANT
+    )
 
 
 def _make_binary(
@@ -319,7 +341,7 @@ def _make_binary(
     left: Expression | Value,
     right: Expression | Value,
 ) -> Expression:
-    one, other = _to_expression(left), _to_expression(right)
+    one, other = to_expression(left), to_expression(right)
     if right is None and sign in {"==", "!="}:
         raise PlanError(f"{one.text} {sign} None is never true. Write {'~' * (sign == '!=')}{one.text}.is_null().")
     first, second = one.compute, other.compute
@@ -342,15 +364,19 @@ def _make_binary(
         words=f"({one.words} {sign} {other.words})",
         reads=list_read_attributes(one, other),
         infer_type=lambda types: _infer_binary_type(sign, one, other, types),
+        sign=sign,
+        parts=(one, other),
     )
 
 
 def _infer_binary_type(sign: str, left: Expression, right: Expression, types: Mapping[str, str]) -> str | None:
-    if sign != "+":
-        return "double" if sign in {"-", "*", "/"} else "boolean"
-    # `+` also concatenates strings. It gives null for a string and a number, so one known operand decides.
+    if sign not in {"+", "-"}:
+        return "double" if sign in {"*", "/"} else "boolean"
     kinds = {left.infer_type(types), right.infer_type(types)}
-    return "double" if kinds & {"long", "double"} else "string" if "string" in kinds else None
+    if units := {*map(get_unit, kinds)} - {None}:
+        return make_double_type(units.pop() if len(units) == 1 else 1)
+    # `+` also concatenates strings. It gives null for a string and a number, so one known operand decides.
+    return "double" if sign == "-" or kinds & {"long", "double"} else "string" if "string" in kinds else None
 
 
 def _is_native_comparison(sign: str, value: object) -> bool:

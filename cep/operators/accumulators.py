@@ -8,13 +8,15 @@ changing either, so that overlapping windows can share them.
 import builtins
 import math
 from collections.abc import Callable, Sequence
-from typing import Any, Protocol, Self, cast
+from copy import copy
+from typing import Any, NamedTuple, Protocol, Self, cast
 
 from ..model.aggregates import Aggregate, Kind
 from ..model.events import Event, Value
 from ..model.group_keys import BooleanKey
 
 Number = int | float
+_NUMBER_TYPES = frozenset((int, float))
 
 
 class AggregateState(Protocol):
@@ -28,10 +30,51 @@ class AggregateState(Protocol):
     def get_result(self, aggregate: Aggregate, /) -> tuple[Value, ...]: ...
 
 
-class Accumulator:
-    """Accumulates the count, the sum and the open, high, low and close values of numbers."""
+class OtherValues(NamedTuple):
+    """A summary of the values that are not numbers. `extremes` has the lowest and highest string or boolean, if any."""
 
-    __slots__ = ("close", "count", "has_total", "high", "low", "open", "total", "total_error")
+    value_count: int
+    true_count: int | None
+    extremes: Sequence[Value]
+
+    @staticmethod
+    def of(values: Sequence[Value]) -> "OtherValues":
+        booleans = [one for one in values if isinstance(one, bool)]
+        return OtherValues(len(values), builtins.sum(booleans) if booleans else None, _find_extremes(values))
+
+    def merge(self, other: "OtherValues | None") -> "OtherValues":
+        if other is None:
+            return self
+        true_count = other.true_count if self.true_count is None else self.true_count + (other.true_count or 0)
+        extremes = _find_extremes([*self.extremes, *other.extremes])
+        return OtherValues(self.value_count + other.value_count, true_count, extremes)
+
+    def get_result(self, kind: Kind) -> Value:
+        if kind is Kind.SUM:
+            return self.true_count
+        return self.extremes[kind is Kind.MAX] if self.extremes and kind in {Kind.MIN, Kind.MAX} else None
+
+
+def _find_extremes(values: Sequence[Value]) -> Sequence[Value]:
+    """Return the lowest and highest string, or else boolean."""
+    found: list[Any] = [one for one in values if isinstance(one, str)] or [v for v in values if isinstance(v, bool)]
+    return (builtins.min(found), builtins.max(found)) if found else ()
+
+
+class _MixedValues(list[Number]):
+    """The numbers of an attribute that also has other values."""
+
+    __slots__ = ("others",)
+    others: OtherValues
+
+
+class Accumulator:
+    """Accumulates the count, the sum and the open, high, low and close values of numbers.
+
+    Values of other types, which only `read_all_types` provides, are counted, and give the result if there is no number.
+    """
+
+    __slots__ = ("close", "count", "has_total", "high", "low", "open", "others", "total", "total_error")
 
     def __init__(self, *, has_total: bool = True) -> None:
         self.has_total = has_total
@@ -42,8 +85,11 @@ class Accumulator:
         self.high: Number | None = None
         self.low: Number | None = None
         self.close: Number | None = None
+        self.others: OtherValues | None = None
 
     def add(self, numbers: Sequence[Number]) -> None:
+        if type(numbers) is _MixedValues:
+            self.others = numbers.others.merge(self.others)
         if not numbers:
             return
         if self.open is None:
@@ -59,6 +105,13 @@ class Accumulator:
             self.add_total(numbers)
 
     def merge(self, later: Self) -> Self:
+        merged = self._merge_numbers(later)
+        if self.others is not None or later.others is not None:
+            merged = copy(merged)
+            merged.others = later.others if self.others is None else self.others.merge(later.others)
+        return merged
+
+    def _merge_numbers(self, later: Self) -> Self:
         if self.high is None or self.low is None:
             return later
         if later.high is None or later.low is None:
@@ -92,15 +145,15 @@ class Accumulator:
         match aggregate.kind:
             case Kind.OHLC:
                 return (self.open, self.high, self.low, self.close)
+            case Kind.COUNT:
+                return (self.count + (0 if self.others is None else self.others.value_count),)
+            case kind if not self.count:
+                return (None if self.others is None else self.others.get_result(kind),)
             case Kind.MIN:
                 return (self.low,)
             case Kind.MAX:
                 return (self.high,)
-            case Kind.COUNT:
-                return (self.count,)
             case kind:
-                if not self.count:
-                    return (None,)
                 total = self.total if isinstance(self.total, int) else self.total + self.total_error
                 return (total if kind is Kind.SUM else total / self.count,)
 
@@ -183,6 +236,18 @@ def read_numbers(events: Sequence[Event], name: str) -> list[Number]:
         if ((v := event[4].get(name)).__class__ is float and v == v) or v.__class__ is int  # noqa: PLR0124 - no NaN
     ]
     return cast("list[Number]", numbers)
+
+
+def read_all_types(events: Sequence[Event], name: str) -> list[Number]:
+    """Return the attribute's numbers like `read_numbers`, with a summary of its other values if it has any."""
+    if len(numbers := read_numbers(events, name)) == len(events):
+        return numbers
+    others = [v for event in events if (v := event[4].get(name)) is not None and v.__class__ not in _NUMBER_TYPES]
+    if not others:
+        return numbers
+    mixed = _MixedValues(numbers)
+    mixed.others = OtherValues.of(others)
+    return mixed
 
 
 def read_values(events: Sequence[Event], name: str) -> list[Value]:

@@ -17,7 +17,11 @@ ATTRIBUTE: Final = "crossing"
 class Crossing:
     """Tracks for each group whether `attribute` was last above `other`, which is an attribute name or a number."""
 
-    def __init__(self, name: str, by: Sequence[str], attribute: str, other: str | float) -> None:
+    def __init__(
+        self, name: str, by: Sequence[str], attribute: str, other: str | float, units: tuple[int, int] | None = None
+    ) -> None:
+        """Create the operator. `units` are those of the two attributes, if they are times of different units."""
+        self._units = units
         self._by = by
         self._attribute = attribute
         self._other = other
@@ -35,13 +39,16 @@ class Crossing:
 
     def feed(self, *inputs: Batch) -> Batch:
         (batch,) = inputs
-        known, attribute, other = self._is_above.view, self._attribute, self._other
+        known, attribute, other, units = self._is_above.view, self._attribute, self._other, self._units
         rows: list[Event] = []
         for event, group in zip(batch.events, get_groups(batch.events, self._by), strict=True):
             left = event[4].get(attribute)
             right = event[4].get(other) if isinstance(other, str) else other
-            # NaN is neither greater nor less.
-            if not _is_number(left) or not _is_number(right) or not (left > right or left < right):
+            if not _is_number(left) or not _is_number(right):
+                continue
+            if units is not None:
+                left, right = left * units[1], right * units[0]
+            if not (left > right or left < right):  # NaN is neither greater nor less.
                 continue
             is_above = left > right
             was_above = known.get(group)

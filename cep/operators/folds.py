@@ -5,10 +5,13 @@ and the new state. The numeric folds ignore values that are not numbers.
 """
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from math import isnan
-from typing import Final, cast
+from typing import Any, Final, cast
 
+from ..model.aggregates import Kind
 from ..model.events import Value
+from .accumulators import OtherValues
 
 Number = int | float
 Fold = Callable[[object, Sequence[object]], tuple[Sequence[Value], object]]
@@ -78,6 +81,28 @@ def mean(state: object, values: Sequence[object]) -> tuple[Sequence[Value], obje
 def count_numbers(state: object, values: Sequence[object]) -> tuple[Sequence[Value], object]:
     """Compute the running count of numeric values."""
     return _fold_sum(state, values, lambda count, _: count)
+
+
+def read_all_types(kind: Kind, fold: Fold) -> Fold:
+    """Extend the fold of `count`, `sum`, `min` or `max` to values other than numbers, as in windows."""
+    if kind is Kind.COUNT:
+        return lambda state, values: fold(
+            state, [one if one is None or one.__class__ is float else 0 for one in values]
+        )
+    return partial(_fold_all_types, kind, fold)
+
+
+def _fold_all_types(kind: Kind, fold: Fold, state: object, values: Sequence[object]) -> tuple[Sequence[Value], object]:
+    own_state, stored = cast("tuple[object, Sequence[Any] | None]", state or (None, None))
+    results, own_state = fold(own_state, values)
+    if results[0] is not None:  # After the first number, other values no longer matter.
+        return results, [own_state, None]
+    others, results = OtherValues(*stored) if stored else OtherValues.of(()), [*results]
+    for index, value in enumerate(cast("Sequence[Value]", values)):
+        if results[index] is None:
+            others = OtherValues.of([value]).merge(others)
+            results[index] = others.get_result(kind)
+    return results, [own_state, others]
 
 
 def _fold_sum(

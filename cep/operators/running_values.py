@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
+from ..model.aggregates import Aggregate
 from ..model.events import Attributes, Batch, Event, Value
 from ..model.filled_attributes import copy_attributes
 from ..model.group_keys import Group, format_record_key, get_groups
@@ -12,15 +13,18 @@ from .stateful import KeyedState
 
 @dataclass(frozen=True, slots=True)
 class RunningValue:
-    """The definition of a running value. `text` is its DSL form, and `attribute` is None if it reads no attribute.
+    """The definition of a running value. `text` is its DSL form.
 
-    `kind` is the type of the value, or None if it has the attribute's type.
+    `aggregate` reads the same attribute, accepts the same values and has a result of the same type.
     """
 
     text: str
-    attribute: str | None
+    aggregate: Aggregate
     fold: Fold
-    kind: str | None = "double"
+
+    @property
+    def attribute(self) -> str | None:
+        return self.aggregate.attribute
 
 
 class RunningValues:
@@ -29,6 +33,7 @@ class RunningValues:
     def __init__(self, name: str, by: Sequence[str], values: Mapping[str, RunningValue]) -> None:
         self._by = by
         self._values = values
+        self._attributes = [one.attribute for one in values.values()]
         self._state = KeyedState[list[object]](name)
 
     @property
@@ -66,10 +71,7 @@ class RunningValues:
     def _update_group(self, group: Group, originals: Sequence[Attributes], events: Sequence[dict[str, Value]]) -> None:
         """Advance a group's running values and add them to `events`, which are copies of `originals`."""
         states = self._state.view.get(group) or [None] * len(self._values)
-        inputs = [
-            events if running.attribute is None else [event.get(running.attribute) for event in originals]
-            for running in self._values.values()
-        ]
+        inputs = [events if name is None else [event.get(name) for event in originals] for name in self._attributes]
         after: list[object] = []
         for (name, running), before, values in zip(self._values.items(), states, inputs, strict=True):
             results, last = running.fold(before, values)

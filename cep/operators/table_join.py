@@ -5,28 +5,44 @@ deletes the key's row. If rows are looked up by attributes, a record still repla
 key, even if that one belonged to another group.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Final
 
 from ..model.events import Attributes, Batch, Event
-from ..model.filled_attributes import FilledAttributes, with_fills
-from ..model.group_keys import Group, format_record_key, get_groups
+from ..model.filled_attributes import TypedAttributes, as_written, split_attributes, with_fills
+from ..model.group_keys import Group, format_record_key, get_group, get_groups, to_values
 from .join_rows import JoinKeys, has_null, merge_attributes
 from .stateful import KeyedState
+from .table_keys import JSON_STARTS, decode_key, format_scalar, seems_encoded, to_key_text
 
-_TableRow = tuple[str | None, Attributes] | tuple[str | None, Attributes, Attributes]
-"""A table row: its record key, its attributes as they appear in the join output, and their fills if it has any."""
+# A join counts as unmatched after this many events without a row, or this much event time after the first of them.
+UNMATCHED_EVENTS: Final = 1_000
+UNMATCHED_MS: Final = 60_000
+
+_TableRow = tuple[str | None, *tuple[Attributes, ...]]
+"""A table row: its record key, and the parts of its attributes as they appear in the join output."""
 
 
 class TableJoin:
-    """The stream-table join operator. Rows are indexed by the join's `right_by`, or by record key if that is empty."""
+    """The stream-table join operator. Rows are indexed by the join's `right_by`, or by record key if that is empty.
 
-    def __init__(self, pairing: JoinKeys, *, keeps_all: bool = True) -> None:
+    `unmatched` is an event's group and a key of the table, once many events have found no row and none has found one.
+    `misses_encoded_keys` is set if an event finds no row in a table that has keys which the join does not decode.
+    """
+
+    def __init__(self, pairing: JoinKeys, *, keeps_all: bool = True, decodes_keys: bool = False) -> None:
         """Create an empty table. With `keeps_all`, events without a matching row are emitted too."""
         self._pairing = pairing
         self._keeps_all = keeps_all
         self._is_by_key = not pairing.right_by
         self._rows = KeyedState[_TableRow](pairing.name)
         self._groups: dict[str, Group] = {}  # Maps record keys to groups if rows are indexed by attributes.
+        self._decodes_keys = decodes_keys and self._is_by_key
+        self._has_encoded_keys = self._has_matched = False
+        self._miss_count = 0
+        self._first_miss: tuple[int, Group, Group] | None = None
+        self.unmatched: tuple[Group, Group] | None = None
+        self.misses_encoded_keys = False
 
     @property
     def replay_from_ms(self) -> int | None:
@@ -39,11 +55,13 @@ class TableJoin:
         self._rows.restore(entries)
         if not self._is_by_key:
             self._groups = {key: group for group, row in self._rows.items() if (key := row[0]) is not None}
+        elif not self._decodes_keys:
+            self._has_encoded_keys = any(seems_encoded(str(key)) for (key,) in self._rows)
 
     def feed(self, *inputs: Batch) -> Batch:
         left_input, right_input = inputs
         table, output = self._rows.view, list[Event]()
-        keeps_all, is_by_key = self._keeps_all, self._is_by_key
+        keeps_all, is_by_key, has_matched = self._keeps_all, self._is_by_key, self._has_matched
         upcoming = zip(right_input.events, get_groups(right_input.events, self._pairing.right_by), strict=True)
         right, right_group = next(upcoming, (None, ()))
         groups = get_groups(left_input.events, self._pairing.by)
@@ -53,8 +71,11 @@ class TableJoin:
                 self._put(right, right_group)
                 right, right_group = next(upcoming, (None, ()))
             row = None if None in group else table.get((key,) if is_by_key else group)
+            if row is None and is_by_key and None not in group:
+                row = self._find_other_spelling(left[4], group, key)
             if row is not None:
-                attributes = merge_attributes(left[4], row[1] if len(row) == 2 else with_fills(row[1], row[2]))
+                has_matched = True
+                attributes = merge_attributes(left[4], row[1] if len(row) == 2 else with_fills(*row[1:]))
             elif keeps_all:
                 attributes = left[4]
             else:
@@ -64,23 +85,48 @@ class TableJoin:
             self._put(right, right_group)
             for right, right_group in upcoming:
                 self._put(right, right_group)
+        self._has_matched = has_matched
+        if not has_matched and table:
+            self._count_misses(left_input, groups)
         return Batch(output, left_input.watermark_ms)
 
+    def _find_other_spelling(self, attributes: Attributes, group: Group, key: str) -> _TableRow | None:
+        """Look up a group that is not a key of the table as it is formatted."""
+        if not self._decodes_keys:
+            self.misses_encoded_keys |= self._has_encoded_keys and not seems_encoded(key)
+            return None
+        table, row = self._rows.view, None
+        if key.startswith(JSON_STARTS):
+            row = table.get((decode_key(key),))
+        elif len(group) == 1 and group[0].__class__ not in {str, int} and (value := to_values(group)[0]) is not None:
+            row = table.get((format_scalar(value),))
+        if row is None and attributes.__class__ is TypedAttributes:  # Such as a date, whose key is text.
+            row = table.get((format_record_key(get_group(as_written(attributes), self._pairing.by)),))
+        return row
+
+    def _count_misses(self, batch: Batch, groups: Sequence[Group]) -> None:
+        self._miss_count += len(groups)
+        if self._first_miss is None and groups:
+            self._first_miss = batch.events[-1][0], groups[-1], next(iter(self._rows))
+        if (first := self._first_miss) is not None and (
+            self._miss_count >= UNMATCHED_EVENTS or batch.watermark_ms >= first[0] + UNMATCHED_MS
+        ):
+            self.unmatched = first[1:]
+
     def _put(self, event: Event, group: Group) -> None:
-        key = event.key
-        if isinstance(key, bytes):
-            key = key.decode(errors="surrogateescape")
+        key = None if event.key is None else decode_key(event.key) if self._decodes_keys else to_key_text(event.key)
         if self._is_by_key:
             if key is None:
                 return
+            if not self._decodes_keys and seems_encoded(key):
+                self._has_encoded_keys = True
             group = (key,)
         else:
             self._reassign_key(key, group)
         if not event[4]:
             self._rows.pop(group, None)
         elif not has_null(group):
-            row = self._pairing.rename_right(event[4])
-            self._rows[group] = (key, dict(row), row.fills) if isinstance(row, FilledAttributes) else (key, row)
+            self._rows[group] = (key, *split_attributes(self._pairing.rename_right(event[4])))
 
     def _reassign_key(self, key: str | None, group: Group) -> None:
         """Assign a record key to a group, removing the key's previous row and the group's previous key."""

@@ -13,6 +13,7 @@ from .accumulators import (
     FirstLastAccumulator,
     ValueReader,
     VarianceAccumulator,
+    read_all_types,
     read_distinct_keys,
     read_events,
     read_numbers,
@@ -64,6 +65,7 @@ class WindowAggregator:
 
     def __init__(self, aggregates: Sequence[Aggregate], *, is_moving: bool = False) -> None:
         summed = {one.attribute for one in aggregates if one.kind in {Kind.SUM, Kind.MEAN}}
+        mixed = {one.attribute for one in aggregates if one.reads_all_types}
         indexes: dict[object, int] = {}
         self._readers: list[tuple[ValueReader, str]] = []
         self._factories: list[Callable[[], AggregateState]] = []
@@ -83,7 +85,8 @@ class WindowAggregator:
                 read, make = _PARTS[one.kind]
                 key = name, make
             else:
-                key, read, make = name, read_numbers, partial(Accumulator, has_total=name in summed)
+                key, make = name, partial(Accumulator, has_total=name in summed)
+                read = read_all_types if name in mixed else read_numbers
             if key not in indexes:
                 index = indexes[key] = len(indexes)
                 if is_moving and content is not None:

@@ -16,6 +16,7 @@ from store.inspection.fix_commands import topics_command
 from ..dsl.streams import MergeOutputs
 from ..engine.app_warnings import AppWarnings
 from ..engine.attribute_checks import NEW_VERSION, SAMPLE_RECORDS, InputSample, find_null_attributes, find_warnings
+from ..engine.column_types import ColumnTypes, get_source_types
 from ..engine.columns import Columns
 from ..engine.commit_metadata import compute_schema_chars_max
 from ..engine.diagnostics import FIRST_MS
@@ -29,6 +30,7 @@ from ..engine.pins import (
     select_declarations,
 )
 from ..engine.records import to_columns
+from ..engine.semantics import Semantics
 from ..errors import PlanError, SourceError
 from ..kafka.clients import Brokers, Topics
 from ..kafka.record_samples import fetch_newest_records
@@ -103,6 +105,7 @@ class InputDecoding:
                     has_registry=bool(self._get_registry_url(stream)) or has_built_in,
                     reads_header_ids=source is None or source.reads_header_ids,
                     reads_lines=source is not None and source.reads_lines,
+                    is_corrected=True,
                 )
             )
         return pins
@@ -198,6 +201,14 @@ class InputDecoding:
         return [
             InputDecoder(pin, self._usage, stream, may_use_built_in=may_use_built_in) for stream, pin in enumerate(pins)
         ]
+
+    def make_semantics(self, pins: Pins) -> Semantics:
+        """Return the behaviour of a task with these pins. Without pins, only its warnings depend on the types."""
+        types: dict[str, ColumnTypes] = {}
+        for topic, pin, source in zip(self._plan.topics, pins, self.sources, strict=True):
+            known = source if pin is None else pin
+            types[topic] = get_source_types(None if known is None else known.schema, is_strict=True)
+        return Semantics(types, self.warnings, is_corrected=all(pin is not None and pin.is_corrected for pin in pins))
 
     async def decode(self, stream: int, decoder: InputDecoder, records: Columns) -> None:
         """Set the records' attributes. The decoder's pin may change. Raises RegistryUnavailableError or SourceError."""

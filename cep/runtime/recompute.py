@@ -114,6 +114,7 @@ class HistoryReplay:
             emitted_ms=get_initial_emitted_ms(span.since_ms),
             since_ms=span.since_ms,
             inspect=partial(diagnostics.inspect, 0),
+            semantics=self._decoding.make_semantics([decoder.pin for decoder in inputs.decoders]),
         )
         while pipeline.watermark_ms < last_ms:
             for number, arrived in (await self._read_next(inputs, pipeline, last_ms)).items():

@@ -31,6 +31,7 @@ from ..kafka.delivery import Delivery
 from ..kafka.sinks import BatchOutlet, Sink, TopicSink
 from ..kafka.topic_sinks import RemoteTopic
 from ..model.events import NEVER_MS, Batch, Row
+from ..model.filled_attributes import list_as_written
 from .input_decoding import InputDecoding, Pins, make_replaced_error
 from .start_offsets import fetch_first_watermark_ms, find_topic_start, find_view_start
 from .status_reports import EmittedRows
@@ -137,6 +138,7 @@ class StreamTask:
             begins_ms=() if last is None else last.begins,
             restored=await self._restore_state(last),
             inspect=None if self._diagnostics is None else partial(self._diagnostics.inspect, self.number),
+            semantics=decoding.make_semantics(self.pins),
         )
         log.info("%s starts at %s. Rows were already emitted up to %s.", self._group, resumes, self.pipeline.emitted_ms)
         is_committed = self._plan.is_committed
@@ -259,9 +261,9 @@ class StreamTask:
                 await sink.hand(rows)
             elif rows:
                 published.append((sink, rows))
-        if batch is not None:
+        if batch is not None and self._outlets:
             # A replay passes watermarks below those already emitted, which agents must not see.
-            batch = Batch(batch.events, self.pipeline.emitted_ms, batch.late)
+            batch = Batch(list_as_written(batch.events), self.pipeline.emitted_ms, list_as_written(batch.late))
             for outlet in self._outlets:
                 await outlet.give(batch)
         if published and self._delivery.has_transactions:
