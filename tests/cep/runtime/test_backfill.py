@@ -18,10 +18,12 @@ import cep
 from cep.engine.ordered_merge import OrderedMerge
 from cep.kafka import range_reader
 from cep.kafka.delivery import ExactlyOnce
+from cep.model.events import NEVER_MS
 from cep.runtime import backfill_topic, late_events
 from cep.runtime.recompute import RowTimeRange
 from cep.runtime.runner import get_merge_outputs
 from cep.runtime.verify import count_late_events, recompute_rows
+from tests.support.secure_node import PASSWORD, USER, secure_node
 from tests.support.server_cluster import ProcessCluster
 from tests.support.server_process import NodeProcess
 from timesplit.errors import TimesplitError
@@ -105,9 +107,9 @@ def node(tmp_path_factory):
 def write_app(node, tmp_path, monkeypatch):
     monkeypatch.setattr(sys, "path", [*sys.path])
 
-    def write(topic, more=""):
+    def write(topic, more="", broker=node.kafka):
         path = tmp_path / f"app_{topic}.py"
-        path.write_text(APP.format(topic=topic, broker=node.kafka, folder=str(tmp_path)) + more)
+        path.write_text(APP.format(topic=topic, broker=broker, folder=str(tmp_path)) + more)
         return str(path)
 
     return write
@@ -191,6 +193,7 @@ def sum_printed(found):
     return sum(json.loads(line)["value"]["sum(x)"] for line in found.stdout.splitlines())
 
 
+@pytest.mark.system
 def test_memory_does_not_grow_with_a_tick_or_with_the_late_events(node, write_app, monkeypatch):
     feed = Feed(node, "large")
     feed.send(9_000, 10_000, 20_000)
@@ -215,13 +218,38 @@ def test_omitted_events_are_reported_with_the_command_that_includes_them(node, w
     assert (sum_printed(complete), complete.stderr) == (sum(one.x for one in feed.sent if one.is_late), "")
 
     async def given_span(*_):
-        return RowTimeRange(cep.testing.NEVER_MS, T0 + 10_000)
+        return RowTimeRange(NEVER_MS, T0 + 10_000)
 
     monkeypatch.setattr("cep.runtime.verify.fetch_published_range", given_span)
     node.post_json("/api/v1/topics", {"name": "omitted-out"})
     verified = run_cep_command("verify", app, "--json")
     assert (verified.return_value, json.loads(verified.stdout)["late_events"]) == (0, {"omitted": 1_234})
     assert verified.stderr == found.stderr
+
+
+@pytest.mark.system
+def test_aborted_records_are_no_late_events_and_those_out_of_order_count_once(node, write_app):
+    feed, app = Feed(node, "aborted"), write_app("aborted")
+    producer = Producer({"bootstrap.servers": node.kafka, "transactional.id": "aborted"})
+    producer.init_transactions(60)
+
+    def send(end_transaction, *times_ms):
+        producer.begin_transaction()
+        for ms in times_ms:
+            producer.produce("aborted", json.dumps({"g": "a", "x": ms}), partition=0, timestamp=T0 + ms)
+        assert producer.flush(60) == 0
+        end_transaction(60)
+
+    send(producer.commit_transaction, 16_000, 1, 2)
+    send(producer.abort_transaction, 4)
+    # This waits until the markers are written, so that the tick covers both transactions.
+    send(producer.commit_transaction, 30_000)
+    feed.advance(19_999)
+    send(producer.abort_transaction, 8)
+    send(producer.commit_transaction, 16)
+    send(producer.commit_transaction, 30_001)
+    assert "omit 1 late event of" in backfill(app).stderr
+    assert sum_printed(backfill(app, "--include-late")) == 16_019
 
 
 def read_target(node, topic):
@@ -255,6 +283,7 @@ def test_an_interrupted_publication_is_completed_without_repeated_or_late_rows(n
     assert json.loads(node.get("/api/v1/topics/resumed-all"))["schema"]["sum(x)"].startswith("long")
 
 
+@pytest.mark.system
 def test_a_topic_with_other_rows_in_the_range_gets_none(node, write_app):
     feed, app = Feed(node, "changed").fill(), write_app("changed")
     assert "late events" in backfill(app, "--to", "changed-all", since_ms=T0 + 10_000).stderr
@@ -266,6 +295,7 @@ def test_a_topic_with_other_rows_in_the_range_gets_none(node, write_app):
     assert read_target(node, "changed-all")[1] == before[1] + sum(one.x for one in feed.sent if one.ms < T0 + 10_000)
 
 
+@pytest.mark.system
 def test_rows_that_the_topic_rejects_are_not_reported_as_published(node, write_app):
     Feed(node, "rejected").fill()
     node.post_json("/api/v1/topics", {"name": "recent", "configs": {"message.timestamp.before.max.ms": "1000"}})
@@ -296,8 +326,27 @@ counts.revised(within="1h").to("revisions")
         backfill(write_app("own", more), *options.split())
 
 
+@pytest.mark.system
 def test_one_of_several_results_is_published_once(node, write_app):
     feed = Feed(node, "several").fill()
     more = 'tens = trades.tumbling("10s").agg(cep.sum("x"), name="tens").final()\ntens.rows()\ntens.rows()'
     backfill(write_app("several", more), "--include-late", "--result", "tens", "--to", "several-tens")
     assert read_target(node, "several-tens") == (6, sum(one.x for one in feed.sent if one.ms < T0 + 20_000), 0)
+
+
+@pytest.mark.system
+def test_a_principal_with_the_documented_acls_can_publish(write_app, tmp_path):
+    with secure_node(tmp_path) as (node, _, _, _, listeners):
+        Feed(node, "guarded").fill()
+        grants = [
+            ("read", "topic", "guarded"), ("read", "group", "guarded-cep-guarded"),
+            *((operation, "topic", "guarded-all") for operation in ("create", "read", "write")),
+            ("write", "transactional_id", "guarded-cep-backfill/guarded-all"),
+        ]  # fmt: skip
+        acls = [dict(zip(("operation", "resource_type", "name"), one, strict=True), principal=USER) for one in grants]
+        node.post_json("/api/v1/acls", {"acls": acls, "force": True})
+        login = f"app.conf.broker_credentials = faust.SASLCredentials(username={USER!r}, password={PASSWORD!r})"
+        app = write_app("guarded", login, listeners["SASL_PLAINTEXT"])
+        assert "Published 60 rows" in backfill(app, "--include-late", "--to", "guarded-all").stdout
+        with pytest.raises(TimesplitError, match="guarded-cep-backfill/other"):
+            backfill(app, "--to", "other")
