@@ -2,7 +2,7 @@
 
 Both read one sealed topic of one node, with JSON ticks of 100 symbols, 1 ms apart, keyed by symbol in 8 partitions.
 Each publishes the open, high, low, close and volume for every symbol and 10 s in transactions, and must publish exactly
-the candles that plain Python computes. Both have one worker, their default settings and the same build of Python.
+the candles that plain Python computes. Both have one worker, their default commit interval and the same Python.
 
 CPU time runs from when a worker logs its start until a read_committed consumer has its last candle. The node's CPU in
 that time is reported too, because it sorts the events for `cep`. Its cost of storing and sealing them is not included.
@@ -73,7 +73,7 @@ def load_ticks(node: NodeProcess, count: int) -> list[Candle]:
         price, window = value["px"], (value["sym"], tick.timestamp // WINDOW_MS * WINDOW_MS)
         first, high, low, _, volume = candles.get(window, (price, price, price, price, 0))
         candles[window] = first, max(high, price), min(low, price), price, volume + value["qty"]
-    # Quix Streams closes a symbol's window only with a later tick of that symbol.
+    # Quix Streams closes a window only with a later tick in its partition.
     for number in range(KEYS):
         value = {"sym": f"S{number:03d}", "px": 100.0, "qty": 1, "venue": "XETRA"}
         producer.produce(
@@ -140,7 +140,7 @@ def compare(name: str, other: System, args: argparse.Namespace) -> float:
     return alone
 
 
-OPTIONS = [option("--events", type=int, default=500_000), option("--rounds", type=int, default=3)]
+OPTIONS = [option("--events", type=int, default=500_000), option("--rounds", type=int, default=2)]
 
 
 def run(args: argparse.Namespace) -> None:
