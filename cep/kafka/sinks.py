@@ -62,6 +62,7 @@ class Outlet(faust.Channel[T], Generic[T]):
     def __init__(self, app: faust.App, writes: AgentWrites | None = None) -> None:
         super().__init__(app, maxsize=1)
         self.writes = writes or AgentWrites(app)
+        self.writes.tables.prepare()
         self._items: ThrowableQueue[T] = ThrowableQueue(flow_control=FlowControlEvent(initially_suspended=False))
         self._is_drained = asyncio.Event()
         self._task_number = 0

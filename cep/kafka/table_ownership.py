@@ -15,6 +15,21 @@ from ..errors import PlanError
 from .clients import Topics
 
 
+async def _repair_recovery(app: faust.App, *_: object, **__: object) -> None:
+    """Make a worker with `exactly_once` look up the ends of its changelogs before it recovers its tables.
+
+    Faust 0.15 takes them from the last fetch, and skips the recovery of a partition that it has not fetched yet.
+    """
+    if not app.in_transaction:
+        return
+    thread = cast("Any", app).consumer._thread  # noqa: SLF001
+
+    async def fetch_ends(partitions: list[TP]) -> object:
+        return await thread._ensure_consumer().end_offsets(partitions)  # noqa: SLF001
+
+    thread._highwaters = fetch_ends  # noqa: SLF001
+
+
 class TableOwnership:
     """The table partitions that this worker may update. Until `follow` is called, it allows everything."""
 
@@ -25,6 +40,10 @@ class TableOwnership:
         self._is_released = False
         self._claimed = frozenset[int]()
         self._foreign = set[int]()  # The partitions of other workers. A task without a partition can run anywhere.
+
+    def prepare(self) -> None:
+        """Prepare for table updates while the app is built, because Faust recovers tables before it starts services."""
+        self._app.on_partitions_revoked.connect(_repair_recovery)  # Also sent before a worker first joins its group.
 
     def follow(self, hand_over: Callable[[], Awaitable[None]], stop: Callable[[], Awaitable[None]]) -> None:
         """Start to follow the app's tables. `hand_over` and `stop` commit and end the tasks, for now or for good."""
