@@ -12,6 +12,7 @@ from abc import abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
+from types import MappingProxyType
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, TypeVar, cast
 
 from ..engine.attribute_usage import AttributeUsage
@@ -59,7 +60,7 @@ from .windows import WindowKind, WindowMethods, WindowOperatorPlan, make_revisio
 if TYPE_CHECKING:
     import faust
 
-    from ..kafka.result_topics import ResultSchema
+    from ..kafka.result_topics import ResultSchema, ResultTopic
     from ..kafka.sinks import BatchOutlet, RowOutlet
 
 log = logging.getLogger(__name__)
@@ -110,6 +111,7 @@ class MergePlan:
     - `is_reported`: the app sends periodic status reports to the broker.
     - `key`: the attribute that records are keyed by, if the workers share the partitions.
     - `since_ms`: the time from which a new app emits rows.
+    - `follows_changes`: a changed output continues in its topic, instead of stopping the worker.
     - `is_strict`, `optional`, `registry_url`: the options `strict`, `optional` and `schema_registry` of `merge`.
     """
 
@@ -120,6 +122,7 @@ class MergePlan:
     is_reported: bool = False
     key: str | None = None
     since_ms: int = NEVER_MS
+    follows_changes: bool = False
     is_strict: bool = False
     optional: frozenset[str] = frozenset()
     registry_url: str | None = field(default=None, repr=False)  # It may contain a password.
@@ -148,6 +151,8 @@ class MergeOutputs(NamedTuple):
     usage: AttributeUsage = AttributeUsage()
     fingerprint: str = ""
     operator_count: int = 0
+    topics: Mapping[str, ResultTopic] = MappingProxyType({})
+    """The output topics, by the name of their sink."""
 
 
 class ResultPublisher(Protocol):

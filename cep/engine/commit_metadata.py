@@ -23,6 +23,41 @@ PINNED_SUFFIX: Final = "+pin"
 """Appended to the stored fingerprint, so that a release that would ignore the pin sees another plan and stops."""
 CORRECTED_SUFFIX: Final = "+sql"
 """The same for a release that has pins, but would ignore `Pin.is_corrected`."""
+CHANGED_SUFFIX: Final = "+layout"
+"""The same for a release that would ignore the layout, if it cannot resume without it."""
+
+
+class OutputRecord(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The progress of one output. It is stored as JSON, so the field names must not change.
+
+    - `sink`, `shape`: its identity (see `layouts`). `operators` has the index of each of its operators in `begins`.
+    - `since`, `emitted`: the first and the last time of the range that it has emitted in this shape.
+    - `last`: the time of its last row, or None if that is unknown.
+    - `had_rows`: whether its topic had records when it started, or None if that is unknown.
+    """
+
+    sink: str
+    shape: str
+    operators: tuple[int, ...] = ()
+    since: int = NEVER_MS
+    emitted: int = NEVER_MS
+    last: int | None = NEVER_MS
+    had_rows: bool | None = None
+
+
+class Layout(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A task's outputs and operators. It is stored as JSON, so the field names must not change.
+
+    - `suffixes`: the end of each operator's name in the changelog, after the part that its shape includes.
+    - `removed`: earlier outputs, so that one that returns, as in a rolling deployment, repeats no rows.
+    - `generation`: a number that is higher than in all other tasks whenever a task's outputs change.
+    """
+
+    outputs: Sequence[OutputRecord] = ()
+    suffixes: Sequence[str] = ()
+    removed: Sequence[OutputRecord] = ()
+    key: str | None = None
+    generation: int = 0
 
 
 class CommitMetadata(msgspec.Struct, omit_defaults=True):
@@ -35,6 +70,7 @@ class CommitMetadata(msgspec.Struct, omit_defaults=True):
     - `since`: the time before which no rows are emitted.
     - `states`: the end offset of the task's changelog partition.
     - `pin`: how the input is decoded. An app without one reads only the top-level members of JSON values.
+    - `layout`: the outputs. Earlier releases commit none. `packed_layout` is the compressed form of a long one.
     """
 
     tick: int
@@ -47,6 +83,8 @@ class CommitMetadata(msgspec.Struct, omit_defaults=True):
     since: int = NEVER_MS
     states: int = 0
     pin: Pin | None = None
+    layout: Layout | None = None
+    packed_layout: str = ""
 
 
 def compute_schema_chars_max(operator_count: int, *, has_registry: bool) -> int:
@@ -61,12 +99,23 @@ def encode_metadata(state: CommitMetadata) -> str:
         state = msgspec.structs.replace(
             state, plans=state.plans + (CORRECTED_SUFFIX if pin.is_corrected else PINNED_SUFFIX)
         )
+    layout = state.layout
+    needs_layout = layout is not None and (
+        any(one.emitted != state.emitted for one in layout.outputs) or any("#" in one for one in layout.suffixes)
+    )
+    if needs_layout:
+        state = msgspec.structs.replace(state, plans=state.plans + CHANGED_SUFFIX)
     text = msgspec.json.encode(state).decode()
     if len(text) <= UNCOMPRESSED_CHARS_MAX:
         return text
     ages = json.dumps([state.emitted - one for one in state.begins], separators=(",", ":"))
-    packed = b85encode(zlib.compress(ages.encode(), 9)).decode()
-    text = msgspec.json.encode(msgspec.structs.replace(state, begins=(), packed=packed)).decode()
+    packed_layout = "" if layout is None else _pack(msgspec.json.encode(layout))
+    packed = msgspec.structs.replace(
+        state, begins=(), packed=_pack(ages.encode()), layout=None, packed_layout=packed_layout
+    )
+    text = msgspec.json.encode(packed).decode()
+    if len(text) > CHARS_MAX and not needs_layout:  # `layouts.read_layout` recovers it from the fingerprint.
+        text = msgspec.json.encode(msgspec.structs.replace(packed, packed_layout="")).decode()
     if len(text) > CHARS_MAX:
         raise PlanError(
             f"One merge has {len(state.begins)} operators, whose commit metadata takes {len(text)} characters, but"
@@ -75,9 +124,16 @@ def encode_metadata(state: CommitMetadata) -> str:
     return text
 
 
+def _pack(content: bytes) -> str:
+    return b85encode(zlib.compress(content, 9)).decode()
+
+
 def decode_metadata(text: str) -> CommitMetadata:
     state = msgspec.json.decode(text, type=CommitMetadata)
-    state.plans = state.plans.removesuffix(PINNED_SUFFIX).removesuffix(CORRECTED_SUFFIX)
+    state.plans = state.plans.partition("+")[0]
+    if state.packed_layout:
+        state.layout = msgspec.json.decode(zlib.decompress(b85decode(state.packed_layout)), type=Layout)
+        state.packed_layout = ""
     if state.packed:
         ages: list[int] = json.loads(zlib.decompress(b85decode(state.packed)))
         state.begins, state.packed = [state.emitted - one for one in ages], ""

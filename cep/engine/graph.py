@@ -66,7 +66,8 @@ class StreamNode:
 
     `name` appears in row ids and status reports. `settings` must be JSON-serializable and is part of the plan
     fingerprint: an app with other settings must not resume from the committed offsets. If `is_final` is false, the
-    stream's rows may change, are emitted in `Batch.late`, and cannot feed another operator.
+    stream's rows may change, are emitted in `Batch.late`, and cannot feed another operator. `copy` numbers the
+    copies of a stream that outputs with different histories need (see `layouts.wire_outputs`).
     """
 
     name: str
@@ -75,6 +76,12 @@ class StreamNode:
     make: Callable[[], Operator] | None = None
     is_final: bool = True
     written: StreamDescription = field(default_factory=StreamDescription)
+    copy: int = 0
+
+    @property
+    def state_name(self) -> str:
+        """The name of the operator's entries in the changelog."""
+        return f"{self.name}#{self.copy}" if self.copy else self.name
 
 
 EVENTS: Final = StreamNode("events", ())
@@ -178,14 +185,23 @@ class _StatefulRuntime(_OperatorRuntime):
         return changes
 
 
+def list_operators(outputs: Iterable[StreamNode]) -> list[StreamNode]:
+    """Return the streams that have an operator, each after its inputs. Committed begins are in this order."""
+    found: dict[StreamNode, None] = {}
+
+    def visit(node: StreamNode) -> None:
+        if node.make is not None and node not in found:
+            for one in node.inputs:
+                visit(one)
+            found[node] = None
+
+    for output in outputs:
+        visit(output)
+    return list(found)
+
+
 def count_operators(outputs: Iterable[StreamNode]) -> int:
-    """Return the number of operators that a `Graph` of these outputs has, without creating them."""
-    seen, waiting = set[StreamNode](), list(outputs)
-    while waiting:
-        if (node := waiting.pop()).make is not None and node not in seen:
-            seen.add(node)
-            waiting += node.inputs
-    return len(seen)
+    return len(list_operators(outputs))
 
 
 class Graph:
@@ -210,8 +226,8 @@ class Graph:
         self._outputs = outputs
         self._watermark_ms = watermark_ms
         self._runtimes: dict[StreamNode, _OperatorRuntime] = {}
-        for node in outputs:
-            self._add_operator(node, begins_ms)
+        for index, node in enumerate(list_operators(outputs)):
+            self._add_operator(node, begins_ms[index] if index < len(begins_ms) else NEVER_MS)
 
     @property
     def has_states(self) -> bool:
@@ -287,12 +303,12 @@ class Graph:
         """
         now_ms = self._watermark_ms
         if now_ms == NEVER_MS:
-            return [NEVER_MS] * len(self._runtimes), NEVER_MS
+            return [runtime.from_ms for runtime in self._runtimes.values()], NEVER_MS
         output_ms = dict.fromkeys(self._runtimes, now_ms + 1)  # From when downstream operators need each stream.
         begins, events_ms = list[int](), now_ms + 1
         for node, runtime in reversed(self._runtimes.items()):
             if changes is not None and isinstance(runtime, _StatefulRuntime):
-                changes[node.name] = runtime.advance_snapshot(output_ms[node])
+                changes[node.state_name] = runtime.advance_snapshot(output_ms[node])
             begin_ms = runtime.find_state_start_ms(now_ms)
             if output_ms[node] <= now_ms:
                 begin_ms = min(begin_ms, runtime.find_replay_start_ms(output_ms[node]))
@@ -307,22 +323,19 @@ class Graph:
     def get_last_batch(self, node: StreamNode, batch: Batch) -> Batch:
         """Return a node's output in the latest step. For the source node this is `batch`, the step's input."""
         runtime = self._runtimes.get(node)
-        return batch if runtime is None else runtime.last
+        if runtime is not None:
+            return runtime.last
+        return batch if node.make is None else EMPTY_BATCH  # The graph may have only a copy of the node.
 
-    def _add_operator(self, node: StreamNode, begins_ms: Sequence[int]) -> None:
-        if node.make is None or node in self._runtimes:
-            return
-        for one in node.inputs:
-            self._add_operator(one, begins_ms)
-        index = len(self._runtimes)
-        from_ms = begins_ms[index] if index < len(begins_ms) else NEVER_MS
+    def _add_operator(self, node: StreamNode, from_ms: int) -> None:
+        assert node.make is not None
         resume_points = ResumePoints(_keep_newer, PLACES_MAX, _ReplayPoint(self._watermark_ms, from_ms))
         operator = node.make() if self._make_operator is None else self._make_operator(node)
         if not isinstance(operator, StatefulOperator):
             self._runtimes[node] = _OperatorRuntime(operator, node.inputs, from_ms, resume_points)
             return
-        if node.name in self._restored:
-            operator.restore(self._restored[node.name])
+        if node.state_name in self._restored:
+            operator.restore(self._restored[node.state_name])
         snapshots = ResumePoints(_merge_snapshots, STATES_MAX, _StateSnapshot(self._watermark_ms, from_ms, {}))
         self._runtimes[node] = _StatefulRuntime(operator, node.inputs, from_ms, resume_points, snapshots=snapshots)
 

@@ -6,6 +6,7 @@ from functools import partial
 
 from ..model.events import NEVER_MS, Batch, Event, Row
 from ..model.filled_attributes import TypedAttributes, as_written
+from ..operators.late_updates import RevisedWindows
 from ..operators.operator import Operator
 from .graph import Graph, StreamNode
 from .ordered_merge import OrderedMerge
@@ -26,6 +27,7 @@ class Pipeline:
         begins_ms: Sequence[int] = (),
         restored: Mapping[str, Iterable[tuple[str, bytes]]] | None = None,
         since_ms: int = NEVER_MS,
+        ranges_ms: Sequence[tuple[int, int]] | None = None,
         inspect: Callable[[Callable[[StreamNode], Batch]], None] | None = None,
         semantics: Semantics | None = None,
     ) -> None:
@@ -35,6 +37,7 @@ class Pipeline:
         that its `changes()` returned. Events and rows before `since_ms` are not emitted, even if they are late.
         `inspect` is called after each step with a function that returns a node's output. Without `semantics`, the
         operators know no types, as in an app of an earlier release.
+        `ranges_ms` has each output's own `since_ms` and `emitted_ms`, which differ after an app has changed.
         """
         self.since_ms = since_ms
         self._merge = OrderedMerge(inputs)
@@ -49,6 +52,13 @@ class Pipeline:
         self._graph = Graph(
             outputs, begins_ms, watermark_ms=self._merge.watermark_ms, restored=restored, make_operator=make_operator
         )
+        self._firsts_ms = [
+            # A replay lacks the events of windows that can no longer be revised, so it would revise them wrongly.
+            max(since, emitted - operator.within_ms) if isinstance(operator, RevisedWindows) else emitted + 1
+            for operator, (since, emitted) in zip(
+                self.operators, ranges_ms or [(since_ms, emitted_ms)] * len(outputs), strict=True
+            )
+        ]
 
     @property
     def watermark_ms(self) -> int:
@@ -100,10 +110,10 @@ class Pipeline:
             [
                 _to_row(node.name, event)
                 for event in (
-                    _drop_through(one.events, before_ms) if node.is_final else _drop_before(one.late, since_ms)
+                    _drop_through(one.events, first_ms - 1) if node.is_final else _drop_before(one.late, first_ms)
                 )
             ]
-            for node, one in zip(self._outputs, results, strict=True)
+            for node, one, first_ms in zip(self._outputs, results, self._firsts_ms, strict=True)
         ]
         self._emitted_ms = max(before_ms, batch.watermark_ms)
         if (batch.events and batch.events[0][0] <= before_ms) or (batch.late and batch.late[0][0] < since_ms):

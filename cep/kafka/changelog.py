@@ -64,9 +64,21 @@ class Changelog:
 
     async def clear(self, producer: Callable[[], Awaitable[ProducerClient]]) -> None:
         """Delete all entries. Without their committed offsets, a replay would count their events twice."""
-        if old := await self.read():
-            tombstones = {name: dict.fromkeys(key for key, _ in states) for name, states in old.items()}
-            await self.write(await producer(), tombstones)
+        await self.rename(await self.read(), {}, producer)
+
+    async def rename(
+        self, entries: ChangelogEntries, names: Mapping[str, str], producer: Callable[[], Awaitable[ProducerClient]]
+    ) -> tuple[ChangelogEntries, bool]:
+        """Give each operator the entries of its earlier name, and delete the rest. Return them and if any moved."""
+        renamed = {name: entries[old] for name, old in names.items() if old in entries}
+        changes: dict[str, dict[str, bytes | None]] = {
+            name: dict.fromkeys(key for key, _ in entries.get(name, ())) | dict(renamed.get(name, ()))
+            for name in {*entries, *renamed}
+            if names.get(name) != name
+        }
+        if has_moved := any(changes.values()):
+            await self.write(await producer(), changes)
+        return renamed, has_moved
 
     async def write(self, producer: ProducerClient, changes: Mapping[str, Mapping[str, bytes | None]]) -> None:
         """Write state changes and wait for acknowledgement. They take effect when the transaction commits."""

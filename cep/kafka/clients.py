@@ -47,9 +47,11 @@ from aiokafka.errors import (
     UnknownTopicOrPartitionError,
     for_code,
 )
-from aiokafka.protocol.admin import DescribeConfigsRequest
+from aiokafka.protocol.admin import AlterConfigsResponse_v0, DescribeConfigsRequest, DescribeGroupsRequest
+from aiokafka.protocol.api import Request, RequestStruct
 from aiokafka.protocol.commit import OffsetFetchRequest
 from aiokafka.protocol.metadata import MetadataRequest
+from aiokafka.protocol.types import Array, Boolean, Int8, Schema, String
 from aiokafka.structs import OffsetAndMetadata
 from faust.transport.drivers.aiokafka import credentials_to_aiokafka_auth
 from faust.types.enums import ProcessingGuarantee
@@ -352,7 +354,7 @@ async def commit(consumer: Consumer, offsets: Mapping[TopicPartition, OffsetComm
 
 
 class Topics:
-    """An admin client that looks up and creates topics. It has its own connection within `async with`."""
+    """An admin client for topics and groups. It has its own connection within `async with`."""
 
     def __init__(self, brokers: Brokers) -> None:
         self._admin = cast("_Admin", AIOKafkaAdminClient(**brokers.login, bootstrap_servers=brokers.addresses))
@@ -435,6 +437,32 @@ class Topics:
             raise failure
         return {}, reason
 
+    async def set_config(self, topic: str, name: str, value: str) -> str | None:
+        """Change one setting of a topic. Return the reason if that is rejected. Raises a retriable KafkaError."""
+        response = await self._admin._send_request(_SetConfigRequest(topic, name, value))  # noqa: SLF001
+        code, message = response.resources[0][:2]
+        if code and is_retriable(error := for_code(code)(message)):
+            raise error
+        return (message or for_code(code).__name__) if code else None
+
+    async def list_groups(self) -> list[str]:
+        """Return the groups that the principal may describe. Raises KafkaError or TimeoutError."""
+        async with asyncio.timeout(SOURCE_TIMEOUT_S):
+            return sorted(one[0] for one in await self._admin.list_consumer_groups())
+
+    async def has_members(self, group: str) -> bool:
+        coordinator = await self._admin.find_coordinator(group)
+        response = await self._admin._send_request(DescribeGroupsRequest([group]), coordinator)  # noqa: SLF001
+        (found,) = cast("Sequence[Mapping[str, object]]", response.to_object()["groups"])
+        if code := cast("int", found["error_code"]):
+            raise for_code(code)(group)
+        return bool(found["members"])
+
+    async def fetch_group_offsets(self, group: str) -> dict[TopicPartition, OffsetCommit]:
+        coordinator = await self._admin.find_coordinator(group)
+        response = await self._admin._send_request(OffsetFetchRequest(group, None), coordinator)  # noqa: SLF001
+        return _parse_offsets(cast("_Offsets", response), group)
+
     async def create(
         self, topic: str, partition_count: int, replication_factor: int, configs: Mapping[str, str] = INFINITE_RETENTION
     ) -> None:
@@ -450,6 +478,27 @@ class Topics:
         if is_retriable(error):
             raise error
         raise OutputError(f"Cannot create the topic {topic!r}: {type(error).__name__}: {reason}")
+
+
+class _SetConfigStruct(RequestStruct):
+    """Version 0 of IncrementalAlterConfigs, which aiokafka lacks. Its AlterConfigs would reset all other settings."""
+
+    API_KEY, API_VERSION, RESPONSE_TYPE = 44, 0, AlterConfigsResponse_v0
+    _CHANGES = Array(("name", String("utf-8")), ("operation", Int8), ("value", String("utf-8")))
+    SCHEMA = Schema(
+        ("resources", Array(("type", Int8), ("name", String("utf-8")), ("configs", _CHANGES))),
+        ("validate_only", Boolean),
+    )
+
+
+class _SetConfigRequest(Request[_SetConfigStruct]):
+    API_KEY = 44
+
+    def __init__(self, topic: str, name: str, value: str) -> None:
+        self._resources = [(TOPIC_RESOURCE, topic, [(name, 0, value)])]
+
+    def build(self, request_struct_class: type[_SetConfigStruct]) -> _SetConfigStruct:
+        return request_struct_class(self._resources, False)
 
 
 def is_retriable(error: Exception) -> bool:
@@ -552,6 +601,8 @@ class _Admin(Protocol):
 
     async def start(self) -> None: ...
     async def close(self) -> None: ...
+    async def list_consumer_groups(self) -> Sequence[tuple[str, str]]: ...
+    async def find_coordinator(self, group_id: str) -> int: ...
     async def create_topics(self, topics: Sequence[NewTopic]) -> _Response: ...
     async def _send_request(self, request: object, node_id: int | None = None) -> _Response: ...
 

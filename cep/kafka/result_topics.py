@@ -19,7 +19,7 @@ from store.model.schema import ATTRIBUTE_COUNT_MAX, NAME_CHARACTERS_MAX, Schema
 from ..engine.column_types import ColumnTypes, combine_types, to_declarations
 from ..engine.graph import StreamNode, infer_column_types
 from ..errors import OutputError, PlanError
-from .clients import INFINITE_RETENTION, Topics
+from .clients import INFINITE_RETENTION, Brokers, Topics
 
 ResultSchema = Mapping[str, str] | Literal[False] | None
 """The argument `schema` of `to()`: declarations that override the inferred ones, or False for no schema."""
@@ -42,6 +42,14 @@ class ResultOutput(NamedTuple):
 
     node: StreamNode
     schema: ResultSchema = None
+
+
+class ResultTopic(NamedTuple):
+    """A topic and the streams that are published to it. `brokers` is None for the app's own."""
+
+    topic: str
+    brokers: Brokers | None
+    outputs: Sequence[ResultOutput]
 
 
 def check_result_schema(topic: str, output: ResultOutput) -> None:
@@ -113,6 +121,38 @@ async def create_result_topic(topics: Topics, topic: str, size: TopicSize, decla
             ", ".join(name for name in declared if name not in accepted),
             rejection,
         )
+
+
+async def extend_schema(
+    brokers: Brokers, topic: str, declared: Mapping[str, str], *, is_changed: bool, is_dry_run: bool
+) -> str | None:
+    """Add the missing declarations to a topic's schema, and return a line about that. Raises a retriable KafkaError.
+
+    A schema that a user has declared is extended only if the output that publishes to the topic has changed.
+    """
+    if not declared:
+        return None
+    advice = "Grant the app DescribeConfigs and AlterConfigs on it, or declare them with `timesplit topics alter`."
+    async with Topics(brokers) as topics:
+        if await topics.find_missing([topic]):
+            return None
+        configs, reason = await topics.fetch_source_configs(topic, ["schema", "schema.inferred"], "schema")
+        if reason and is_changed:
+            return f"warning: New columns cannot be added to the schema of {topic!r}. {reason} {advice}"
+        if not configs.get("schema") or not (is_changed or configs.get("schema.inferred") == "true"):
+            return None
+        schema: dict[str, str] = json.loads(configs["schema"])
+        taken = {(Declaration.parse(name, text).column or name).lower() for name, text in schema.items()}
+        columns = {name: Declaration.parse(name, text).column or name for name, text in declared.items()}
+        added = {
+            name: text for name, text in declared.items() if name not in schema and columns[name].lower() not in taken
+        }
+        if not added:
+            return None
+        names = ", ".join(columns[name] for name in added)
+        if not is_dry_run and (reason := await topics.set_config(topic, "schema", json.dumps(schema | added))):
+            return f"warning: The columns {names} cannot be added to the schema of {topic!r}. {reason} {advice}"
+    return f"new columns: {names} in topic {topic}"
 
 
 def _can_declare(name: str) -> bool:

@@ -46,7 +46,7 @@ class RevisedWindows:
 
     def __init__(self, plan: RevisionPlan) -> None:
         self._plan = plan
-        self.size_ms, self.by = plan.size_ms, plan.by
+        self.size_ms, self.by, self.within_ms = plan.size_ms, plan.by, plan.within_ms
         self._aggregator = WindowAggregator(plan.aggregates)
         self._rows = RowBuilder(plan, self._aggregator)
         self._blocks: dict[int, dict[Group, list[Event]]] = {}

@@ -22,8 +22,9 @@ from mode import Service, Worker
 from ..dsl.start_position import Backfill, get_since_ms
 from ..dsl.streams import Address, EventStream, MergeContext, MergeOutputs, MergePlan, check_topics
 from ..dsl.windows import Duration
+from ..engine.app_changes import Action
 from ..engine.attribute_usage import find_usage
-from ..engine.column_types import ColumnTypes, get_source_types
+from ..engine.column_types import ColumnTypes
 from ..engine.diagnostics import StreamDiagnostics
 from ..engine.graph import EVENTS, Graph, StreamNode, count_operators
 from ..engine.pins import TopicSource
@@ -60,6 +61,7 @@ from ..kafka.faust_topics import check_readable, check_writable, get_topic_size
 from ..kafka.result_topics import (
     ResultOutput,
     ResultSchema,
+    ResultTopic,
     check_result_schema,
     create_result_topic,
     declare_columns,
@@ -70,10 +72,11 @@ from ..kafka.topic_sinks import RemoteTopic, RemoteTopicSink, parse_brokers
 from ..kafka.writer_schemas import check_registry_url
 from ..model.durations import to_milliseconds
 from ..model.validation import check_attribute, to_attribute_name
+from .changes import MergeStart, add_columns, check_outputs, describe_output, fetch_source_types, plan_start
 from .gc_tuning import raise_gc_threshold
 from .input_decoding import InputDecoding, Pins, inherit_pins
 from .status_reports import EVERY_S, AppIdentity, build_report
-from .task import StreamTask, TaskInputs, TaskOutputs, check_same_app, compute_fingerprint, fetch_pins
+from .task import StreamTask, TaskInputs, TaskOutputs, compute_fingerprint, fetch_pins
 
 POLL_MS = 100
 TICK_MS = 25
@@ -106,6 +109,7 @@ def merge(  # noqa: PLR0913 - one parameter per stream option
     reports: bool = True,
     key: str | None = None,
     start: Backfill | None = None,
+    on_change: str = "stop",
     strict: bool = False,
     optional: Iterable[str] = (),
     schema_registry: str | None = None,
@@ -124,6 +128,8 @@ def merge(  # noqa: PLR0913 - one parameter per stream option
       by.
     - `start`: `cep.backfill(since="2026-01-01")` makes a new app emit rows from that time on. By default it starts at
       the first event.
+    - `on_change`: what happens if an output has changed, or the app's version was raised, after rows were published to
+      its topic. With "stop", the worker stops. With "continue", the output continues after its last final row.
     - `strict`: give the attributes of the topics' schemas the values and types that queries give, and stop a new app if
       an attribute that it names is null in all of the newest records. By default, members of JSON values keep the value
       with which they were written, and the schema provides only the attributes that would otherwise be null.
@@ -138,6 +144,8 @@ def merge(  # noqa: PLR0913 - one parameter per stream option
         key = check_attribute("merge(key=…)", key)
     if watermarks not in {"committed", "guessed"}:
         raise PlanError(f'watermarks must be "committed" or "guessed", not {watermarks!r}.')
+    if on_change not in {"stop", "continue"}:
+        raise PlanError(f'on_change must be "stop" or "continue", not {on_change!r}.')
     check_registry_url(schema_registry)
     for topic in topics:
         check_readable(topic)
@@ -149,6 +157,7 @@ def merge(  # noqa: PLR0913 - one parameter per stream option
         is_reported=reports and watermarks == "committed",
         key=key,
         since_ms=get_since_ms(start),
+        follows_changes=on_change == "continue",
         is_strict=strict,
         optional=_check_optional(optional),
         registry_url=schema_registry,
@@ -303,6 +312,13 @@ class Runner(Service):
             usage,
             self._fingerprint,
             count_operators(nodes),
+            {
+                sink.name: ResultTopic(
+                    sink.topic, sink.brokers if isinstance(sink, RemoteTopic) else None, self._results[sink.name]
+                )
+                for _, sink in self._outputs
+                if isinstance(sink, TopicSink | RemoteTopic)
+            },
         )
 
     @property
@@ -517,12 +533,35 @@ class Runner(Service):
                     return
             for source in await topics.find_missing(self._sources, is_read=True):
                 raise make_no_watermarks_error(self._plan.topics[self._sources.index(source)])
-            assert self._consumer is not None
-            await check_same_app(self._consumer, self._group, self._sources, self._fingerprint)
+            while (start := await self._plan_start(topics)) is None:
+                await self.sleep(RETRY_S)
+                if self.should_stop:
+                    return
+            for line in await add_columns(self._app, self.merge_outputs, start.outputs, topics):
+                self._log_warning(line)
             await self._prepare_results(topics)
             await self._tables.fetch_counts(topics)
+            self._log_changes(start)
             if self._has_states:
                 await self._prepare_changelog(topics)
+
+    async def _plan_start(self, topics: Topics) -> MergeStart | None:
+        """Decide what each output does, or return None while another version runs. Raises PlanError or SourceError."""
+        assert self._consumer is not None
+        merge = self.merge_outputs
+        start = await plan_start(self._app, merge, get_merge_outputs(self._app), self._consumer, topics)
+        reason = check_outputs(start.outputs)
+        self._decoding.warnings.replace("version", {} if reason is None else {"version": reason})
+        return start if reason is None else None
+
+    def _log_changes(self, start: MergeStart) -> None:
+        for one in start.outputs:
+            if one.action is Action.OVERLAP:
+                self._decoding.warnings.add(describe_output(one))
+            elif one.action is Action.FOLLOW or (start.is_changed and not start.is_first):
+                self._log_warning(describe_output(one))
+        for line in start.removed:
+            self._log_warning(line)
 
     async def _prepare_results(self, topics: Topics) -> None:
         """Create the missing result topics of this cluster, and fetch the types that those of others will need."""
@@ -532,10 +571,7 @@ class Runner(Service):
             # If the check of a new app fails, its fix may change the types of the results.
             await self._choose_pins(has_first_task=True)
         if missing or any(isinstance(sink, RemoteTopic) for _, sink in self._outputs):
-            for topic in self._plan.topics:
-                source = await topics.fetch_source(topic)
-                schema = None if source is None else source.schema
-                self._source_types[topic] = get_source_types(schema, is_strict=self._plan.is_strict)
+            self._source_types = await fetch_source_types(topics, self._plan)
         for topic in missing:
             size = get_topic_size(self._app, self._topic_objects.get(topic))
             await create_result_topic(topics, topic, size, self._declare_columns(sinks[topic]))
@@ -643,20 +679,21 @@ class Runner(Service):
     def _wait_for(self, subject: str, warning: str) -> None:
         self._decoding.warnings.replace("waiting", {subject: warning})
 
-    async def _choose_pins(self, *, has_first_task: bool) -> Pins | None:
+    async def _choose_pins(self, *, has_first_task: bool, is_changed: bool = True) -> Pins | None:
         """Return the pins for tasks that have no commit, or None if they must wait. Raises SourceError or PlanError.
 
         Only the first task makes pins, and the others wait for its commit, so that all tasks have the same.
         """
         assert self._consumer is not None
         brokers, decoding = get_brokers(self._app), self._decoding
-        by_task = await fetch_pins(self._consumer, self._plan, self._fingerprint)
+        by_task = await fetch_pins(self._consumer, self._plan, None)
         if not by_task and not has_first_task:
             return None
         self._changed_sources = None
         decoding.update_sources(await decoding.fetch_sources(Topics(brokers)))
         pins: Pins = next(iter(by_task.values())) if by_task else decoding.make_pins()
-        decoding.check_pins(pins)
+        if not (by_task and is_changed):  # A changed app first adapts its pins.
+            decoding.check_pins(pins)
         try:
             if not by_task and (empty_topics := await decoding.check_attributes(brokers, pins)):
                 self._wait_for("records", f"The app is waiting for records in {empty_topics} to check its attributes.")
@@ -677,7 +714,10 @@ class Runner(Service):
         count, clock = self._rebalance_count, asyncio.get_running_loop().time
         if clock() < self._start_after_s:
             return []
-        if (pins := await self._choose_pins(has_first_task=not numbers[0])) is None:
+        async with Topics(get_brokers(self._app)) as topics:
+            start = await self._plan_start(topics)
+        pins = start and await self._choose_pins(has_first_task=not numbers[0], is_changed=start.is_changed)
+        if start is None or pins is None:
             self._start_after_s = clock() + RETRY_S
             return []
         for number in numbers:
@@ -687,11 +727,12 @@ class Runner(Service):
             task = StreamTask(
                 self._consumer, self._group, self._plan, inputs, self._get_task_outputs(number), self._ticks
             )
-            await task.begin(self._decoding, pins)
+            await task.begin(self._decoding, pins, start.planner)
             pins = inherit_pins(task.pins)  # The task's previous owner may have committed until it was fenced.
             tasks.append(task)
         if self._rebalance_count != count:
             return []  # Another rebalance has reset their positions.
+        self._decoding.check_pins(tasks[0].pins)
         self._consumer.resume(*self._consumer.paused())
         if self._ticks is not None:
             partitions = [TopicPartition(topic + TICKS_VIEW, 0) for topic in self._plan.topics]

@@ -1,8 +1,12 @@
-"""Finds the offsets from which a new app must read to see every event at or after a given time."""
+"""Finds the offsets from which a new app or output must read to see every event at or after a given time."""
 
 from collections.abc import Sequence
+from typing import NamedTuple
 
 from ..dsl.start_position import format_time
+from ..dsl.streams import MergePlan
+from ..engine.app_changes import Action, TaskPlan
+from ..engine.graph import Graph
 from ..engine.readers import ResumePosition, get_end_rank
 from ..engine.records import TICKS_VIEW, TickMessage, ViewEnds, decode_tick
 from ..errors import SourceError
@@ -10,6 +14,112 @@ from ..kafka.clients import Consumer, TopicPartition
 from ..model.events import NEVER_MS
 
 POLL_MS = 100
+
+
+class StartPositions(NamedTuple):
+    """Where the outputs that do not resume must start reading each topic, and the plan that the retained events allow.
+
+    `since_ms` is the time from which a task without commits passes batches to agents.
+    """
+
+    resumes: Sequence[ResumePosition]
+    task: TaskPlan
+    since_ms: int
+    warnings: Sequence[str] = ()
+
+
+async def find_start_positions(
+    consumer: Consumer,
+    ticks: Consumer | None,
+    plan: MergePlan,
+    by_stream: Sequence[Sequence[TopicPartition]],
+    task: TaskPlan,
+    *,
+    has_batches: bool,
+) -> StartPositions:
+    """Find the start of a task's new outputs. There are no positions if it has none. Raises SourceError."""
+    graphs = {index: Graph([one.node]) for index, one in enumerate(task.outputs) if not one.is_resumed}
+    needs_ms = {
+        index: graph.find_input_start_ms(
+            NEVER_MS if (at_ms := task.outputs[index].record.emitted) == NEVER_MS else at_ms + 1
+        )
+        for index, graph in graphs.items()
+    }
+    starts_ms = [*needs_ms.values(), *([plan.since_ms] if task.is_first and has_batches else [])]
+    if not starts_ms:
+        return StartPositions((), task, plan.since_ms)
+    is_new_app = task.is_first and all(one.action is not Action.FOLLOW for one in task.outputs)
+    from_ms = min(starts_ms)
+    try:
+        resumes = await _find_positions(consumer, ticks, plan, by_stream, from_ms)
+    except SourceError:
+        if is_new_app:
+            raise
+        resumes = await _find_positions(consumer, ticks, plan, by_stream, from_ms := NEVER_MS)
+    if from_ms != NEVER_MS or (is_new_app and (plan.since_ms != NEVER_MS or ticks is None)):
+        return StartPositions(resumes, task, plan.since_ms)
+    # If the oldest events were deleted, emit only the windows that are complete.
+    if (complete_ms := await _fetch_complete_from_ms(consumer, ticks, plan, by_stream, resumes)) == NEVER_MS:
+        return StartPositions(resumes, task, plan.since_ms)
+    if is_new_app:
+        since_ms = Graph([one.node for one in task.outputs]).find_output_start_ms(complete_ms)
+        return StartPositions(
+            resumes, task._replace(outputs=[one.start_at(since_ms) for one in task.outputs]), since_ms
+        )
+    outputs, warnings = list(task.outputs), list[str]()
+    for index in (index for index, need_ms in needs_ms.items() if need_ms < complete_ms):
+        outputs[index] = outputs[index].start_at(graphs[index].find_output_start_ms(complete_ms))
+        warnings.append(
+            f"The events before {format_time(complete_ms)} were deleted, so {outputs[index].node.name} is computed"
+            " without them."
+        )
+    return StartPositions(resumes, task._replace(outputs=outputs), plan.since_ms, warnings)
+
+
+def choose_earlier(first: ResumePosition, second: ResumePosition) -> ResumePosition:
+    """Return a position from which a task reads everything that it would read from either of these."""
+    offsets = {number: min(offset, second.offsets[number]) for number, offset in first.offsets.items()}
+    greatest_ms = {
+        number: at_ms for number, at_ms in first.greatest_ms.items() if offsets[number] == first.offsets[number]
+    }
+    return ResumePosition(
+        offsets, min(first.tick, second.tick), min(first.watermark_ms, second.watermark_ms), greatest_ms
+    )
+
+
+async def _find_positions(
+    consumer: Consumer,
+    ticks: Consumer | None,
+    plan: MergePlan,
+    by_stream: Sequence[Sequence[TopicPartition]],
+    from_ms: int,
+) -> list[ResumePosition]:
+    if ticks is None:
+        return [await find_topic_start(consumer, one, from_ms) for one in by_stream]
+    return [
+        await find_view_start(consumer, ticks, topic, view, from_ms, is_keyed=plan.key is not None)
+        for topic, (view,) in zip(plan.topics, by_stream, strict=True)
+    ]
+
+
+async def _fetch_complete_from_ms(
+    consumer: Consumer,
+    ticks: Consumer | None,
+    plan: MergePlan,
+    by_stream: Sequence[Sequence[TopicPartition]],
+    firsts: Sequence[ResumePosition],
+) -> int:
+    """Return the time from which all events are retained, or NEVER_MS if none was deleted."""
+    if ticks is not None:
+        truncated = [topic for topic, first in zip(plan.topics, firsts, strict=True) if first.tick]
+        return max([await fetch_first_watermark_ms(ticks, topic) + 1 for topic in truncated], default=NEVER_MS)
+    times = {
+        one: 0 for some, first in zip(by_stream, firsts, strict=True) for one in some if first.offsets[one.partition]
+    }
+    found = (await consumer.offsets_for_times(times)).values() if times else ()
+    return max(
+        (one.timestamp + plan.lateness_ms for one in found if one and one.timestamp is not None), default=NEVER_MS
+    )
 
 
 async def find_view_start(

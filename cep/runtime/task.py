@@ -4,7 +4,6 @@ A task covers the whole merged stream, or one partition of each topic if the top
 own state, committed offsets and transaction.
 """
 
-import hashlib
 import logging
 import time
 from collections.abc import Mapping, Sequence
@@ -13,18 +12,22 @@ from functools import partial
 from typing import Final, NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from ..dsl.start_position import get_initial_emitted_ms
 from ..dsl.streams import MergePlan
-from ..engine.commit_metadata import CommitMetadata, decode_metadata, encode_metadata
+from ..engine.app_changes import ChangePlanner, TaskPlan
+from ..engine.attribute_usage import find_usage
+from ..engine.commit_metadata import CommitMetadata, Layout, decode_metadata, encode_metadata
 from ..engine.diagnostics import StreamDiagnostics
-from ..engine.graph import Graph, StreamNode, iter_settings
+from ..engine.graph import StreamNode
+from ..engine.layouts import hash_plan, make_layout, wire_outputs
 from ..engine.pins import Pin
 from ..engine.pipeline import Pipeline
 from ..engine.readers import ResumePosition, TopicReader, ViewReader
 from ..engine.records import Records, TickMessage, to_columns
 from ..engine.watermarks import WatermarkEstimator
-from ..errors import PlanError, SourceError
+from ..errors import SourceError
 from ..kafka.changelog import Changelog, ChangelogEntries
 from ..kafka.clients import Consumer, OffsetCommit, TopicPartition, committed
 from ..kafka.delivery import Delivery
@@ -32,8 +35,9 @@ from ..kafka.sinks import BatchOutlet, Sink, TopicSink
 from ..kafka.topic_sinks import RemoteTopic
 from ..model.events import NEVER_MS, Batch, Row
 from ..model.filled_attributes import list_as_written
+from .changes import adapt_pin, check_outputs, parse_commit
 from .input_decoding import InputDecoding, Pins, make_replaced_error
-from .start_offsets import fetch_first_watermark_ms, find_topic_start, find_view_start
+from .start_offsets import choose_earlier, find_start_positions
 from .status_reports import EmittedRows
 
 COMMIT_EVERY_S: Final = 1.0
@@ -106,9 +110,11 @@ class StreamTask:
             isinstance(sink, TopicSink) for _, sink in task_outputs.outputs
         )
         self._logged_late_count = 0
+        self._layout, self._has_new_layout = Layout(), False
+        self._last_rows_ms: list[int | None] = []
         self.emitted_rows = EmittedRows([(node.name, sink.name) for node, sink in task_outputs.outputs])
 
-    async def begin(self, decoding: InputDecoding, pins: Pins) -> None:
+    async def begin(self, decoding: InputDecoding, pins: Pins, planner: ChangePlanner) -> None:
         """Restore the task from its last commit, or start it with `pins`. Raises SourceError or PlanError."""
         # Take over first, so that the previous owner cannot commit a transaction after the offsets are read.
         await self._delivery.take_over()
@@ -122,21 +128,39 @@ class StreamTask:
             last = state if last is None or (state is not None and state.emitted > last.emitted) else last
         self._decoding = decoding
         self._committed_pins = None if last is None else get_pins(self._plan, states)
-        self._decoders = decoding.make_decoders(self._committed_pins or pins)
-        since_ms = self._plan.since_ms
-        if last is None:
-            resumes, since_ms = await self._find_start_positions()
+        change = planner.plan(self.number, last)
+        if reason := check_outputs(change.outputs):
+            raise TimeoutError(reason)  # Retriable. The commit has changed since the worker checked it.
+        self._decoders = decoding.make_decoders(self._adapt_pins(change) or pins)
+        start = await find_start_positions(
+            self._consumer, self._ticks, self._plan, self._inputs.by_stream, change, has_batches=bool(self._outlets)
+        )
+        change, since_ms = start.task, start.since_ms
+        if start.resumes:
+            resumes = list(start.resumes if last is None else map(choose_earlier, resumes, start.resumes))
+        for warning in start.warnings:
+            decoding.warnings.add(warning)
+        wiring = wire_outputs(
+            [(one.node, one.record if one.is_resumed else None) for one in change.outputs],
+            change.committed,
+            () if last is None else last.begins,
+        )
+        self._layout = make_layout(wiring.outputs, [one.record for one in change.outputs], change.layout)
+        self._last_rows_ms = [one.last for one in self._layout.outputs]
+        self._has_new_layout = change.is_changed
+        restored, has_moved_state = await self._restore_state(last, wiring.state_names)
         for partitions, resume in zip(self._inputs.by_stream, resumes, strict=True):
             for partition in partitions:
                 self._consumer.seek(partition, resume.offsets[partition.partition])
         self.pipeline = Pipeline(
             range(len(resumes)),
-            [node for node, _ in self._outputs],
+            wiring.outputs,
             complete_ms=[resume.watermark_ms for resume in resumes],
             emitted_ms=get_initial_emitted_ms(since_ms) if last is None else last.emitted,
             since_ms=since_ms if last is None else last.since,
-            begins_ms=() if last is None else last.begins,
-            restored=await self._restore_state(last),
+            ranges_ms=[(one.since, one.emitted) for one in self._layout.outputs],
+            begins_ms=wiring.begins_ms,
+            restored=restored,
             inspect=None if self._diagnostics is None else partial(self._diagnostics.inspect, self.number),
             semantics=decoding.make_semantics(self.pins),
         )
@@ -148,35 +172,30 @@ class StreamTask:
             if is_committed
         ]
         self._topics = [] if is_committed else [self._make_topic_reader(n, resume) for n, resume in enumerate(resumes)]
+        if has_moved_state:
+            await self.commit()  # The transaction must not stay open while other tasks restore their state.
 
-    async def _find_start_positions(self) -> tuple[list[ResumePosition], int]:
-        """Return a new app's start position in each topic, and the time of its first rows. Raises SourceError."""
-        plan, graph = self._plan, Graph([node for node, _ in self._outputs])
-        from_ms = graph.find_input_start_ms(plan.since_ms)
-        if (ticks := self._ticks) is None:
-            return [
-                await find_topic_start(self._consumer, one, from_ms) for one in self._inputs.by_stream
-            ], plan.since_ms
-        resumes = [
-            await find_view_start(self._consumer, ticks, topic, view, from_ms, is_keyed=plan.key is not None)
-            for topic, (view,) in zip(plan.topics, self._inputs.by_stream, strict=True)
-        ]
-        truncated = [topic for topic, resume in zip(plan.topics, resumes, strict=True) if resume.tick]
-        if plan.since_ms != NEVER_MS or not truncated:
-            return resumes, plan.since_ms
-        # The oldest events were deleted, so emit only the windows that are complete.
-        complete_from_ms = max([await fetch_first_watermark_ms(ticks, topic) for topic in truncated]) + 1
-        return resumes, graph.find_output_start_ms(complete_from_ms)
+    def _adapt_pins(self, change: TaskPlan) -> Pins | None:
+        """Return the committed pins, with the declarations that the outputs need now."""
+        if self._committed_pins is None or not change.is_changed:
+            return self._committed_pins
+        resumed = [one.node for one in change.outputs if one.is_resumed]
+        usage = find_usage(resumed, len(self._plan.topics), has_batches=bool(self._outlets))
+        pairs = zip(self._committed_pins, self._decoding.make_pins(), strict=True)
+        return [adapt_pin(pin, current, usage, stream) for stream, (pin, current) in enumerate(pairs)]
 
-    async def _restore_state(self, last: CommitMetadata | None) -> ChangelogEntries | None:
+    async def _restore_state(
+        self, last: CommitMetadata | None, names: Mapping[str, str]
+    ) -> tuple[ChangelogEntries | None, bool]:
+        """Return the operators' state, given their committed names, and whether a transaction is moving any of it."""
         if self._changelog is None:
-            return None
+            return None, False
         if last is not None:
-            return await self._changelog.read(last.states)
+            return await self._changelog.rename(await self._changelog.read(last.states), names, self._delivery.producer)
         # The group has no offsets (new, deleted or expired), so all events are replayed and old state must go.
         await self._changelog.clear(self._delivery.producer)
         await self._delivery.commit(self._consumer, {})
-        return None
+        return None, False
 
     @property
     def number(self) -> int:
@@ -189,8 +208,11 @@ class StreamTask:
 
     @property
     def has_uncommitted_pins(self) -> bool:
-        """Whether the task must commit before its next step, so that a replay decodes the same way."""
-        return self.pins != self._committed_pins
+        """Whether the task must commit before its next step, so that a replay decodes the same way.
+
+        Other tasks must also see a new output in a commit before they see its rows.
+        """
+        return self.pins != self._committed_pins or self._has_new_layout
 
     @property
     def next_ticks(self) -> list[int]:
@@ -270,7 +292,10 @@ class StreamTask:
             await self.flush()  # Wait for slow agents first, or the transaction would time out on every attempt.
         for sink, rows in published:
             await sink.send_rows(rows, await self._delivery.producer())
-        self._has_emitted |= any(rows_by_plan)
+        for index, rows in enumerate(rows_by_plan):
+            if rows:
+                self._has_emitted = True
+                self._last_rows_ms[index] = max(self._last_rows_ms[index] or NEVER_MS, rows[-1].timestamp_ms)
         if time.monotonic() - self._committed_at_s >= COMMIT_EVERY_S:
             return True
         return self._has_emitted and not (self._is_behind and self._may_wait)
@@ -308,6 +333,11 @@ class StreamTask:
         needed_ms, begins_ms = pipeline.replay_from_ms, pipeline.begins_ms
         offsets: dict[TopicPartition, OffsetCommit] = {}
         pins = self.pins
+        records = [
+            replace(one, emitted=max(one.emitted, pipeline.watermark_ms), last=last_ms)
+            for one, last_ms in zip(self._layout.outputs, self._last_rows_ms, strict=True)
+        ]
+        self._layout = replace(self._layout, outputs=records)
         for partitions, reader, pin in zip(self._inputs.by_stream, self._views or self._topics, pins, strict=True):
             resume = reader.find_resume_position(needed_ms)
             for one in partitions:
@@ -322,6 +352,7 @@ class StreamTask:
                     since=pipeline.since_ms,
                     states=0 if self._changelog is None else self._changelog.end,
                     pin=pin,
+                    layout=self._layout,
                 )
                 offsets[one] = OffsetCommit(resume.offsets[one.partition], encode_metadata(state))
         if pipeline.late_count > self._logged_late_count:
@@ -334,7 +365,7 @@ class StreamTask:
             )
             self._logged_late_count = pipeline.late_count
         if is_committed := await self._delivery.commit(self._consumer, offsets):
-            self._committed_pins = pins
+            self._committed_pins, self._has_new_layout = pins, False
         return is_committed
 
     def _make_topic_reader(self, stream: int, resume: ResumePosition) -> TopicReader:
@@ -367,33 +398,22 @@ class StreamTask:
                     f" {self._group!r} to start over."
                 )
             offsets[one.partition] = commit.offset
-            state = _parse_commit(commit, self._group, self._fingerprint)
+            state = parse_commit(commit, self._group, self._plan)
             tick, watermark_ms = state.tick, state.watermark
             greatest[one.partition] = state.greatest
             last = state if last is None or state.emitted > last.emitted else last
         return ResumePosition(offsets, tick, watermark_ms, greatest), last
 
 
-async def check_same_app(consumer: Consumer, group: str, sources: Sequence[str], fingerprint: str) -> None:
-    """Check that the group's commits belong to this plan. Call it before joining, which disturbs other workers.
-
-    With another key or kind of watermarks, an app reads other views of its topics and would find no offsets there, so
-    that also counts as another plan. Raises PlanError or SourceError.
-    """
-    found = await committed(consumer, None)
-    own = [commit for partition, commit in found.items() if partition.topic in sources]
-    if found and not own:
-        raise _make_plan_mismatch_error(group)
-    for commit in own:
-        _parse_commit(commit, group, fingerprint)
-
-
-async def fetch_pins(consumer: Consumer, plan: MergePlan, fingerprint: str) -> dict[int, Pins]:
-    """Return the pins in the commits of the consumer's group, by task number. Commits of other plans are ignored."""
+async def fetch_pins(consumer: Consumer, plan: MergePlan, fingerprint: str | None) -> dict[int, Pins]:
+    """Return the pins in the commits of the consumer's group, by task number. A fingerprint selects one plan's."""
     by_task: dict[int, list[CommitMetadata | None]] = {}
     for partition, commit in (await committed(consumer, None)).items():
         with suppress(msgspec.DecodeError):
-            if partition.topic in plan.sources and (state := decode_metadata(commit.metadata)).plans == fingerprint:
+            if partition.topic in plan.sources and fingerprint in {
+                None,
+                (state := decode_metadata(commit.metadata)).plans,
+            }:
                 states = by_task.setdefault(partition.partition if plan.key else 0, [None] * len(plan.topics))
                 states[plan.sources.index(partition.topic)] = state
     return {number: get_pins(plan, states) for number, states in sorted(by_task.items())}
@@ -410,37 +430,5 @@ def get_pins(plan: MergePlan, states: Sequence[CommitMetadata | None]) -> list[P
     return pins
 
 
-def _parse_commit(commit: OffsetCommit, group: str, fingerprint: str) -> CommitMetadata:
-    """Decode commit metadata. Raises SourceError if it is invalid, or PlanError if it is from another plan."""
-    try:
-        state = decode_metadata(commit.metadata)
-    except msgspec.DecodeError as error:
-        raise SourceError(
-            f"The offsets of group {group!r} were not committed by a cep app, so they do not show which rows were"
-            " emitted. Delete the group to start over, and use start=cep.backfill(since=…) to choose the start"
-            " time."
-        ) from error
-    if state.plans != fingerprint:
-        raise _make_plan_mismatch_error(group)
-    return state
-
-
-def _make_plan_mismatch_error(group: str) -> PlanError:
-    return PlanError(
-        f"The app's results differ from those that group {group!r} committed, so open windows would be wrong. Give"
-        " the app a new id or version."
-    )
-
-
 def compute_fingerprint(outputs: Sequence[tuple[StreamNode, Sink | RemoteTopic]], key: str | None = None) -> str:
-    """Compute the plan fingerprint: a hash of everything that committed state depends on.
-
-    It includes the merge key, because in a keyed merge each partition is a task with its own emitted position.
-    """
-    plans = list[object]()
-    for node, sink in outputs:
-        own, *others = iter_settings(node)
-        plans.append([*own, sink.name, *others])
-    if key is not None:
-        plans.append(["key", key])
-    return hashlib.blake2s(msgspec.json.encode(plans), digest_size=8).hexdigest()
+    return hash_plan([(node, sink.name) for node, sink in outputs], key)

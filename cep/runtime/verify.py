@@ -215,7 +215,8 @@ async def _fetch_committed_ranges(app: "faust.App", merge: MergeOutputs) -> Iter
     if len(found) < max(1, count):
         raise SourceError(f"Group {group!r} has committed nothing yet, so there are no results to compare.")
     states = [decode_metadata(one.metadata) for one in found.values()]
-    return (RowTimeRange(state.since, state.emitted + 1) for state in states)
+    ranges = [*states, *(output for state in states if state.layout for output in state.layout.outputs)]
+    return (RowTimeRange(one.since, one.emitted + 1) for one in ranges)
 
 
 async def read_output(

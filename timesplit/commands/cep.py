@@ -7,11 +7,12 @@ import click
 from ..errors import TimesplitError
 from .app_loader import load_app
 from .cep_backfill import backfill, verify
+from .cep_plan import plan
 
 
 @click.group(name="cep")
 def command() -> None:
-    """Run, backfill and verify event processing apps built with timesplit.cep."""
+    """Run, plan, backfill and verify event processing apps built with timesplit.cep."""
 
 
 @command.command(context_settings={"ignore_unknown_options": True})
@@ -40,5 +41,6 @@ def run(app: str, options: tuple[str, ...], *, check: bool) -> None:
     found.main()
 
 
+command.add_command(plan)
 command.add_command(backfill)
 command.add_command(verify)

@@ -78,8 +78,8 @@ def backfill(  # noqa: PLR0913 - one parameter per option
     assert since_ms is not None, "--since is required."
     found = load_app(app)
     options = _BackfillOptions(since_ms, end_ms, includes_late, topic)
-    with _translate_errors(found):
-        span, omitted = asyncio.run(_backfill(found, _get_merges(found), result, options))
+    with translate_errors(found):
+        span, omitted = asyncio.run(_backfill(found, get_merges(found), result, options))
     _warn_of_late_events([app, *([] if result is None else ["--result", result])], span, omitted)
     return 0
 
@@ -105,7 +105,7 @@ def _compare(app: str, since: str | None, until: str | None, *, is_json: bool) -
 
     times = _parse_range(since, until)
     found = load_app(app)
-    merges = _get_merges(found)
+    merges = get_merges(found)
     sinks = [sink for one in merges for node, sink in one.outputs if node.is_final]
     if not any(sink.startswith(TOPIC_SINK_PREFIX) for sink in sinks):
         raise TimesplitError(
@@ -113,7 +113,7 @@ def _compare(app: str, since: str | None, until: str | None, *, is_json: bool) -
             " `timesplit cep backfill` to print them."
         )
     skipped_sinks = [sink for sink in sinks if not sink.startswith(TOPIC_SINK_PREFIX) and sink != AGENT_SINK]
-    with _translate_errors(found):
+    with translate_errors(found):
         span, topics, omitted = asyncio.run(_compare_topics(found, merges, *times))
     rows = [
         {
@@ -280,7 +280,7 @@ def _format_line(recomputed: "RecomputedRow") -> bytes:
     return orjson.dumps(fields)[:-1] + b',"value":' + encode_row(row) + b"}"
 
 
-def _get_merges(app: "faust.App") -> "Sequence[MergeOutputs]":
+def get_merges(app: "faust.App") -> "Sequence[MergeOutputs]":
     """Return the app's merges with their outputs. Raises TimesplitError if it has none."""
     from cep.runtime.runner import get_merge_outputs
 
@@ -299,7 +299,7 @@ def _parse_range(since: str | None, until: str | None) -> tuple[int | None, int 
 
 
 @contextmanager
-def _translate_errors(app: "faust.App") -> Generator[None]:
+def translate_errors(app: "faust.App") -> Generator[None]:
     """Convert Kafka and `cep` errors into TimesplitError, so that they are printed without a traceback."""
     from aiokafka.errors import KafkaConnectionError, KafkaError
 

@@ -8,6 +8,7 @@ from contextlib import nullcontext
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Self
+from unittest.mock import AsyncMock
 
 import faust
 import pytest
@@ -15,6 +16,7 @@ from aiokafka import errors
 
 import cep
 from cep.engine import readers
+from cep.engine.app_changes import TopicRows
 from cep.kafka import changelog, delivery
 from cep.kafka.clients import (
     Brokers,
@@ -25,8 +27,8 @@ from cep.kafka.clients import (
     new_consumer,
     new_producer,
 )
+from cep.runtime import changes, task
 from cep.runtime import runner as shell
-from cep.runtime import task
 from tests.support.polling import until_true
 from tests.support.server_process import NodeProcess
 
@@ -101,6 +103,9 @@ class Broker:
         monkeypatch.setattr(delivery, "send_offsets", send_offsets)
         monkeypatch.setattr(delivery, "abort", abort)
         monkeypatch.setattr(task, "committed", self.find_committed)
+        monkeypatch.setattr(changes, "committed", self.find_committed)
+        monkeypatch.setattr(changes, "fetch_topic_rows", AsyncMock(return_value=TopicRows(False)))
+        monkeypatch.setattr(changes, "extend_schema", AsyncMock(return_value=None))
         monkeypatch.setattr(delivery, "discard", self.discard)
 
 
@@ -209,6 +214,9 @@ class AllTopics:
 
     async def fetch_partition_count(self, _: object) -> int:
         return 1
+
+    async def list_groups(self) -> list[str]:
+        return []
 
     async def fetch_source(self, _: str) -> None: ...
 

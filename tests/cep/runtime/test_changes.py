@@ -1,0 +1,249 @@
+"""Apps that change, with real workers in this process: no row is repeated, and `cep plan` says what they will do."""
+
+import asyncio
+import json
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AsyncExitStack
+from pathlib import Path
+
+import faust
+import orjson
+import pytest
+from aiokafka import AIOKafkaProducer
+
+import cep
+from cep.kafka.clients import Brokers, Topics
+from cep.runtime import runner as shell
+from cep.runtime.preview import preview_app
+from cep.runtime.runner import get_merge_outputs
+from tests.support.last_release import ROOT, export_last_release
+from tests.support.polling import until_true
+from tests.support.secure_node import add_user
+from tests.support.server_process import NodeProcess
+
+from .test_app import T0, read_published, worker
+from .test_input_decoding import running
+
+pytestmark = [pytest.mark.clients, pytest.mark.timeout(120)]
+
+SCHEMA = {"g": "string", "x": "long", "twice": "double = x * 2"}
+ENVIRONMENT = {
+    "TIMESPLIT_LISTENERS": "PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0",
+    "TIMESPLIT_SASL_ENABLED_MECHANISMS": "PLAIN",
+    "TIMESPLIT_SUPER_USERS": "User:ANONYMOUS",
+    "TIMESPLIT_GROUP_REBALANCE_DELAY_MS": "0",
+}
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
+    served = NodeProcess(tmp_path_factory.mktemp("changed") / "data", environment=ENVIRONMENT).start()
+    try:
+        yield served
+    finally:
+        served.stop()
+
+
+@pytest.fixture(autouse=True)
+def _intervals(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(shell, "RETRY_S", 0.05)
+    monkeypatch.setattr(shell, "POLL_MS", 10)
+
+
+class Desk:
+    """A topic with one event per second and partition, and the apps that read it."""
+
+    def __init__(self, node: NodeProcess, topic: str, partitions: int = 1, **options: object) -> None:
+        self.node, self.topic, self.partitions, self.options, self.end = node, topic, partitions, options, 0
+        self.connection = {"broker": f"kafka://{node.kafka}"}
+        configs = {"lateness.ms": "600000", "idle.ms": "600000"}
+        node.post_json(
+            "/api/v1/topics", {"name": topic, "partitions": partitions, "schema": SCHEMA, "configs": configs}
+        )
+
+    async def produce(self, end: int) -> None:
+        """Produce the events up to second `end`, and make the seconds before it final."""
+        async with AIOKafkaProducer(bootstrap_servers=self.node.kafka) as producer:
+            for second in range(self.end, end + 1):
+                for number in range(self.partitions):
+                    value = orjson.dumps({"g": str(number), "x": 1})
+                    await producer.send(self.topic, value, partition=number, timestamp_ms=T0 + second * 1_000)
+        self.node.post_json(f"/api/v1/topics/{self.topic}/ticks", {"watermark": T0 + end * 1_000 - 1})
+        self.end = end + 1
+
+    def app(self, *outputs: Callable, name: str = "", version: int = 1, **options: object) -> faust.App:
+        app = faust.App(name or self.topic, topic_partitions=1, version=version, **self.connection)
+        events = cep.merge(app, self.topic, reports=False, **self.options, **options)
+        for output in outputs:
+            output(events)
+        return app
+
+    async def run(self, app: faust.App) -> shell.Runner:
+        """Run a worker until all of its tasks have processed the final events."""
+        async with running(app) as runner:
+            await self.catch_up(runner)
+        return runner
+
+    async def catch_up(self, *runners: shell.Runner) -> None:
+        def is_done() -> bool:
+            for error in filter(None, (one.crash_reason for one in runners)):
+                raise error
+            tasks = [task for one in runners for task in one._active_tasks or ()]
+            is_final = all(task.pipeline.watermark_ms >= T0 + (self.end - 1) * 1_000 - 1 for task in tasks)
+            is_shared = all(one._active_tasks and not one._step_lock.locked() for one in runners)
+            return is_final and is_shared and len(tasks) == self.partitions
+
+        await until_true(is_done)
+
+    def sql(self, statement: str) -> list[list]:
+        return [[*row.values()] for row in self.node.post_json("/api/v1/sql", {"q": statement})["rows"]]
+
+
+def seconds(topic: str, *aggregates: object, size: str = "1s", **options: object) -> Callable:
+    return lambda events: (
+        events.group_by("g").tumbling(size).agg(cep.sum("x"), *aggregates).final().to(topic, **options)
+    )
+
+
+def totals(topic: str, attribute: str = "x") -> Callable:
+    return lambda events: events.select("g", attribute).group_by("g").running(total=cep.sum(attribute)).to(topic)
+
+
+async def plan(app: faust.App) -> Sequence[str]:
+    (preview,) = await preview_app(app, get_merge_outputs(app))
+    assert preview.has_conflicts == any(line.startswith("conflicts") for line in preview.lines)
+    return preview.lines
+
+
+def get_verbs(lines: Sequence[str]) -> list[str]:
+    return [line.split(":")[0].split(" up to")[0] for line in lines]
+
+
+@pytest.mark.parametrize(("topic", "options"), [("added", {}), ("guessed", {"watermarks": "guessed", "lateness": 1})])
+async def test_outputs_are_added_and_removed_while_the_others_keep_their_state(node, topic: str, options: dict) -> None:
+    desk, first, second = Desk(node, topic, **options), totals(f"{topic}-x"), totals(f"{topic}-twice", "twice")
+    await desk.produce(3)
+    await desk.run(desk.app(first))
+    await desk.produce(5)
+    assert get_verbs(await plan(desk.app(second, first))) == ["recomputed", "continues"]
+    runner = await desk.run(desk.app(second, first))  # The first output's operators get other names.
+    assert not [one for one in runner._decoding.warnings.texts if "schema" in one]
+    await desk.produce(7)
+    assert get_verbs(await plan(desk.app(first))) == ["continues", "removed"]
+    await desk.run(desk.app(first))
+    await desk.produce(9)
+    await desk.run(desk.app(first, second))
+    assert desk.sql(f'SELECT total FROM "{topic}-x" ORDER BY _ts') == [[n] for n in range(1, 10)]
+    assert desk.sql(f'SELECT total FROM "{topic}-twice" ORDER BY _ts') == [[2 * n] for n in range(1, 10)]
+
+
+@pytest.mark.parametrize(("version", "exactly_once"), [(1, False), (2, True)])
+async def test_a_changed_output_stops_or_continues_with_its_new_column(node, version: int, exactly_once: bool) -> None:
+    desk, out = Desk(node, f"changed-{version}", 2, key="g"), f"changed-{version}-out"
+    await desk.produce(3)
+    await desk.run(desk.app(seconds(out, exactly_once=exactly_once)))
+    await desk.produce(5)
+    changed = seconds(out, cep.count(), exactly_once=exactly_once)
+    assert get_verbs(await plan(desk.app(changed, version=version))) == ["conflicts", "new columns"]
+    with pytest.raises(cep.PlanError, match=f'{out}.*new topic.*on_change="continue"'):
+        await desk.run(desk.app(changed, version=version))
+    app = desk.app(changed, version=version, on_change="continue")
+    assert get_verbs(await plan(app)) == ["continues after the earlier rows", "new columns"]
+    await desk.run(app)
+    await desk.produce(6)
+    await desk.run(desk.app(changed, version=version))
+    assert desk.sql(f'SELECT count(*), sum(sum_x), sum("count") FROM "{out}"') == [[12, 12, 6]]
+
+
+@pytest.mark.system
+async def test_a_new_version_waits_for_the_old_workers_and_shares_the_tasks(node: NodeProcess) -> None:
+    desk, output = Desk(node, "rolled", 2, key="g"), seconds("rolled-out", exactly_once=True)
+    await desk.produce(3)
+    async with AsyncExitStack() as stack:
+        async with running(desk.app(output)) as old:
+            await desk.catch_up(old)
+            apps = [desk.app(output, version=2, on_change="continue") for _ in range(2)]
+            new = [await stack.enter_async_context(running(one)) for one in apps]
+            await until_true(lambda: all("rolled-cep-rolled" in str(one._decoding.warnings.texts) for one in new))
+            await desk.produce(5)
+            await desk.catch_up(old)
+        await desk.produce(8)
+        await desk.catch_up(*new)
+    assert desk.sql('SELECT count(*), count(DISTINCT (g, window_start)) FROM "rolled-out"') == [[16, 16]]
+    with pytest.raises(cep.PlanError, match="rolled-v2-cep-rolled"):
+        await desk.run(desk.app(output))
+
+
+async def test_another_app_may_share_a_topic_with_a_warning(node: NodeProcess) -> None:
+    desk = Desk(node, "shared")
+    await desk.produce(3)
+    first = await desk.run(desk.app(seconds("shared-out")))
+    second = await desk.run(desk.app(seconds("shared-out"), name="other", version=2))
+    assert ["already has rows" in str(one._decoding.warnings.texts) for one in (first, second)] == [False, True]
+    assert desk.sql('SELECT count(*) FROM "shared-out"') == [[6]]
+
+
+async def test_a_new_version_follows_the_topic_if_the_old_group_is_gone(node: NodeProcess) -> None:
+    desk, output = Desk(node, "expired"), seconds("expired-out", exactly_once=True)
+    await desk.produce(3)
+    await desk.run(desk.app(output))
+    node.delete("/api/v1/groups/expired-cep-expired")
+    await desk.produce(5)
+    assert get_verbs(await plan(desk.app(output, version=2))) == ["conflicts"]
+    await desk.run(desk.app(output, version=2, on_change="continue"))
+    assert desk.sql('SELECT count(*) FROM "expired-out"') == [[5]]
+
+
+async def test_a_plan_changes_nothing(node: NodeProcess) -> None:
+    desk = Desk(node, "planned")
+    assert get_verbs(await plan(desk.app(totals("planned-out")))) == ["recomputed"]
+    async with Topics(Brokers(node.kafka)) as topics:
+        assert len(await topics.find_missing(["planned-out", "planned-cep-planned-states"])) == 2
+        assert "planned-cep-planned" not in await topics.list_groups()
+
+
+@pytest.mark.system
+async def test_an_app_that_may_only_write_its_topic_can_change(node: NodeProcess, caplog) -> None:
+    desk, changed = Desk(node, "limited"), seconds("limited-out", cep.count())
+    await desk.produce(2)
+    await desk.run(desk.app(seconds("limited-out")))
+    await desk.run(desk.app(blind := seconds("limited-blind"), name="blind"))
+    add_user(node, "app", "secret")
+    grants = [("read", "topic", "limited"), ("write", "topic", "limited-out"), ("write", "topic", "limited-blind")]
+    grants += [("read", "group", f"{name}-cep-limited") for name in ("limited", "limited-v2", "blind-v2")]
+    acls = [{"principal": "app", "operation": one, "resource_type": kind, "name": name} for one, kind, name in grants]
+    node.post_json("/api/v1/acls", {"acls": acls})
+    address = json.loads((node.data / "addresses.json").read_text())["listeners"]["SASL_PLAINTEXT"]
+    login = faust.SASLCredentials(username="app", password="secret")
+    desk.connection = {"broker": f"kafka://{address}", "broker_credentials": login}
+    await desk.produce(4)
+    await desk.run(desk.app(seconds("limited-out")))
+    await desk.produce(6)
+    assert get_verbs(await plan(desk.app(changed, version=2))) == ["conflicts", "warning"]
+    await desk.run(desk.app(changed, version=2, on_change="continue"))
+    assert desk.sql('SELECT count(*), sum(sum_x) FROM "limited-out"') == [[6, 6]]
+    assert "AlterConfigs" in caplog.text
+    assert "Read on the topic" in (await plan(desk.app(blind, name="blind", version=2, on_change="continue")))[0]
+    assert "already has rows" in (await plan(desk.app(blind, name="blind-v2")))[0]
+
+
+async def change_released_app(node, name: str, watermarks: str, produce: Callable, folder: Path) -> None:
+    """Start an app with the last release, then add an output, and then raise its version. Every worker is killed."""
+    source = export_last_release(folder / "release")
+    # The working directory would otherwise come first in the search path.
+    release = {"PYTHONPATH": f"{source}:{ROOT}", "PYTHONSAFEPATH": "1", "TIMESPLIT_PURE": "1"}
+    for end, changes, more in (3, "", release), (5, "added", {}), (7, "added version", {}):
+        await produce(end)
+        with worker(node, name, name, watermarks, folder, module="tests.cep.apps.changing", CHANGES=changes, **more):
+            rows = await asyncio.to_thread(read_published, node, f"{name}-out", 2 * end, is_unique=True, within_s=150)
+    for group in "01":
+        found = [(row["max(total)"], row.get("count")) for row in rows if row["g"] == group]
+        assert found == [(n, 1 if n > 5 else None) for n in range(1, 8)]
+    added = await asyncio.to_thread(read_published, node, f"{name}-added", 14, is_unique=True)
+    assert sorted(row["total"] for row in added) == sorted([*range(1, 8)] * 2)
+
+
+@pytest.mark.system
+@pytest.mark.timeout(400)
+async def test_an_app_of_the_last_release_changes_across_kills(node: NodeProcess, tmp_path: Path) -> None:
+    await change_released_app(node, "released", "committed", Desk(node, "released", 2).produce, tmp_path)
