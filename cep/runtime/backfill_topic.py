@@ -8,7 +8,7 @@ open transaction, so no row makes another late. The transactional id also fences
 """
 
 import asyncio
-from collections.abc import AsyncIterable, Iterator, Sequence
+from collections.abc import AsyncIterable, Awaitable, Iterator, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from aiokafka.errors import KafkaError
@@ -140,7 +140,7 @@ async def _send(delivery: ExactlyOnce, spool: "sqlite3.Connection", topic: str) 
     while row is not None:
         try:
             async with asyncio.timeout(TRANSACTION_S):
-                producer, sent, last_ms = await delivery.producer(), [], NEVER_MS
+                producer, sent, last_ms = await delivery.producer(), list[Awaitable[object]](), NEVER_MS
                 while row is not None and (len(sent) < TRANSACTION_ROWS or row[0] == last_ms):
                     last_ms, row_id, key, value = row
                     headers = [(ROW_HEADER, row_id)]

@@ -85,7 +85,7 @@ class LateEventScan:
         if first_ms > last_ms:
             return
         # Some of these records may have been on time, but out of order. The views have those at the same timestamps.
-        after = await self._consumer.offsets_for_times(dict.fromkeys(views, max(0, last_ms + 1))) if views else {}
+        after = await self._consumer.offsets_for_times(dict.fromkeys(views, max(0, last_ms + 1)))
         ranges = {
             view: range(end if (found := after[view]) is None else min(end, found.offset))
             for view, end in views.items()

@@ -107,7 +107,7 @@ async def recompute_rows(
     includes_late: bool = False,
 ) -> AsyncGenerator[RecomputedRow, None]:
     """Recompute and yield an app's final rows in a time range, one merged stream at a time. Raises CepError."""
-    for one in select_outputs(merges, lambda *_: True):
+    for one in select_outputs(merges, lambda _node, _sink: True):
         nodes, names = [node for node, _ in one.outputs], [get_result_name(*output) for output in one.outputs]
         history = await make_replay(get_brokers(app), get_group_id(app, one.plan.topics), one, on_warning)
         async with aclosing(history.rows(nodes, span, includes_late=includes_late)) as steps:

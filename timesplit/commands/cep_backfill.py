@@ -231,7 +231,7 @@ def _select_result(merges: "Sequence[MergeOutputs]", result: str | None, *, need
         problem = "--to publishes one result" if result is None else f"The app has no final result {result!r}"
         choices = f"Choose one with --result: {', '.join(names)}" if names else "The app has none"
         raise TimesplitError(f"{problem}. {choices}.")
-    selected = select_outputs(merges, lambda *output: result in {None, get_result_name(*output)})
+    selected = select_outputs(merges, lambda node, sink: result in {None, get_result_name(node, sink)})
     if not needs_one:
         return selected
     # A stream has the same result name for each of its agents and other brokers, but its rows are published once.
