@@ -15,16 +15,17 @@ from aiokafka.errors import KafkaError
 
 from ..dsl.start_position import format_time
 from ..dsl.streams import MergeOutputs
-from ..engine.column_types import get_source_types
 from ..engine.records import ROW_HEADER, encode_row
 from ..errors import OutputError
 from ..kafka.changelog import get_changelog_topic
 from ..kafka.clients import Topics, get_app_id, get_brokers, get_group_id
 from ..kafka.delivery import ExactlyOnce
+from ..kafka.faust_topics import get_topic_size
 from ..kafka.range_reader import TimeSpan
-from ..kafka.result_topics import ResultOutput, TopicSize, create_result_topic, declare_columns
+from ..kafka.result_topics import ResultOutput, create_result_topic, declare_columns
 from ..model.events import NEVER_MS
 from ..model.validation import check_topic
+from .changes import fetch_source_types
 from .spool import open_spool
 from .verify import RecomputedRow, read_output
 
@@ -58,8 +59,7 @@ def check_target(app: "faust.App", merges: Sequence[MergeOutputs], topic: str) -
     check_topic("--to", topic)
     for merge in merges:
         # Another broker's topic counts too, because its address may lead to the same cluster.
-        outputs = {sink.partition("topic ")[2] for _, sink in merge.outputs}
-        if topic in outputs:
+        if topic in {one.topic for one in merge.topics.values()}:
             problem = "is an output of the app, whose published rows never change"
         elif topic in {*merge.plan.topics, get_changelog_topic(get_group_id(app, merge.plan.topics))}:
             problem = "is an input of the app"
@@ -96,15 +96,10 @@ async def _create_topic(app: "faust.App", merges: Sequence[MergeOutputs], topic:
         if not await topics.find_missing([topic]):
             return
         for merge in merges:
-            sources = {name: await topics.fetch_source(name) for name in merge.plan.topics}
-            types = {
-                name: get_source_types(source and source.schema, is_strict=merge.plan.is_strict)
-                for name, source in sources.items()
-            }
-            outputs = [ResultOutput(node) for node, _ in merge.outputs]
-            declared = declare_columns(outputs, types) | declared
-        size = TopicSize(app.conf.topic_partitions, app.conf.topic_replication_factor)
-        await create_result_topic(topics, topic, size, declared)
+            given = {(one.node, sink): one for sink, result in merge.topics.items() for one in result.outputs}
+            outputs = [given.get((node, sink), ResultOutput(node)) for node, sink in merge.outputs]
+            declared = declare_columns(outputs, await fetch_source_types(topics, merge.plan)) | declared
+        await create_result_topic(topics, topic, get_topic_size(app, None), declared)
 
 
 async def _mark_present(

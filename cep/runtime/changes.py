@@ -121,7 +121,7 @@ async def plan_start(
         commits = await _fetch_commits(consumer, group, plan)
         names = [one for one in await topics.list_groups() if "-cep-" in one and one != group]
         for name in sorted({*names} - {one.name for one in earlier}, key=lambda one: one not in own)[:GROUPS_MAX]:
-            _add_publisher(rows, name, _decode_all(await topics.fetch_group_offsets(name)), is_own=name in own)
+            _add_publisher(rows, name, decode_commits(await topics.fetch_group_offsets(name)), is_own=name in own)
     is_hidden = get_app_version(app) > 1 and not versions.keys() - own - {
         one.name for one in earlier if not one.commits
     }
@@ -175,12 +175,12 @@ def _make_merge_changed_error(group: str) -> PlanError:
 
 async def _fetch_earlier_group(topics: Topics, name: str, plan: MergePlan) -> EarlierGroup:
     is_active = await topics.has_members(name)  # Checked first, so that the commits of an inactive group are final.
-    states = _decode_all(await topics.fetch_group_offsets(name))
+    states = decode_commits(await topics.fetch_group_offsets(name))
     by_task = {one.partition: state for one, state in states.items() if plan.key and one.topic == plan.sources[0]}
     return EarlierGroup(name, is_active, list(states.values()), by_task or None)
 
 
-def _decode_all(commits: Mapping[TopicPartition, OffsetCommit]) -> dict[TopicPartition, CommitMetadata]:
+def decode_commits(commits: Mapping[TopicPartition, OffsetCommit]) -> dict[TopicPartition, CommitMetadata]:
     states: dict[TopicPartition, CommitMetadata] = {}
     for partition, commit in commits.items():
         with suppress(msgspec.DecodeError):  # Not every group with such a name belongs to an app.

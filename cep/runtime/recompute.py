@@ -15,17 +15,21 @@ from typing import Final, NamedTuple
 
 from ..dsl.start_position import format_time, get_initial_emitted_ms
 from ..dsl.streams import MergeOutputs, MergePlan
+from ..engine.attribute_usage import find_usage
 from ..engine.columns import Columns
+from ..engine.commit_metadata import CommitMetadata
 from ..engine.diagnostics import StreamDiagnostics
 from ..engine.graph import Graph, StreamNode
 from ..engine.input_decoder import InputDecoder
+from ..engine.layouts import match_records, read_layout
 from ..engine.pipeline import Pipeline
 from ..engine.readers import ReadResult, get_end_rank
 from ..engine.records import TICKS_VIEW, TickMessage, decode_events
 from ..errors import SourceError
-from ..kafka.clients import Brokers, Consumer, TopicPartition, Topics
+from ..kafka.clients import Brokers, Consumer, TopicPartition, Topics, committed
 from ..kafka.range_reader import RangeReader, TimeSpan, open_consumer
 from ..model.events import NEVER_MS, Event, Row
+from .changes import adapt_pin, decode_commits
 from .input_decoding import InputDecoding, Pins, inherit_pins
 from .late_events import LATE_TABLES, LateEventScan, LateEventSpool, LateRecords, Origin, list_origins
 from .spool import open_spool
@@ -205,11 +209,23 @@ async def make_replay(
             raise SourceError(f"The broker has no {', '.join(missing)}.")
         task_count = 1 if plan.key is None else await topics.fetch_partition_count(plan.sources[0])
     async with open_consumer(brokers, group) as consumer:
-        by_task = await fetch_pins(consumer, plan, merge.fingerprint)
+        by_task = await fetch_pins(consumer, plan)
+        states = decode_commits(await committed(consumer, None))
     decoding = InputDecoding(merge, on_warning, brokers)
     decoding.update_sources(await decoding.fetch_sources(Topics(brokers)))
+    for partition, state in states.items():
+        if partition.topic == plan.sources[0] and partition.partition in by_task and state.plans != merge.fingerprint:
+            by_task[partition.partition] = _adapt_pins(by_task[partition.partition], decoding, merge, state)
     pins = inherit_pins(next(iter(by_task.values()))) if by_task else decoding.make_pins()
     decoding.check_pins(pins)
     if not by_task:
         await decoding.check_attributes(brokers, pins)
     return HistoryReplay(brokers, group, plan, decoding, [by_task.get(task, pins) for task in range(task_count)])
+
+
+def _adapt_pins(pins: Pins, decoding: InputDecoding, merge: MergeOutputs, state: CommitMetadata) -> Pins:
+    """Return the pins that a worker would have, for an app whose code has changed since its last commit."""
+    records = match_records(merge.outputs, read_layout(state, merge.outputs, merge.plan.key))
+    resumed = [node for (node, _), record in zip(merge.outputs, records, strict=True) if record is not None]
+    usage, pairs = find_usage(resumed, len(pins)), zip(pins, decoding.make_pins(), strict=True)
+    return [adapt_pin(pin, current, usage, stream) for stream, (pin, current) in enumerate(pairs)]

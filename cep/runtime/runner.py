@@ -686,7 +686,7 @@ class Runner(Service):
         """
         assert self._consumer is not None
         brokers, decoding = get_brokers(self._app), self._decoding
-        by_task = await fetch_pins(self._consumer, self._plan, None)
+        by_task = await fetch_pins(self._consumer, self._plan)
         if not by_task and not has_first_task:
             return None
         self._changed_sources = None

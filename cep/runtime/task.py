@@ -7,18 +7,16 @@ own state, committed offsets and transaction.
 import logging
 import time
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple
 
-import msgspec
 from msgspec.structs import replace
 
 from ..dsl.start_position import get_initial_emitted_ms
 from ..dsl.streams import MergePlan
 from ..engine.app_changes import ChangePlanner, TaskPlan
 from ..engine.attribute_usage import find_usage
-from ..engine.commit_metadata import CommitMetadata, Layout, decode_metadata, encode_metadata
+from ..engine.commit_metadata import CommitMetadata, Layout, encode_metadata
 from ..engine.diagnostics import StreamDiagnostics
 from ..engine.graph import StreamNode
 from ..engine.layouts import hash_plan, make_layout, wire_outputs
@@ -35,7 +33,7 @@ from ..kafka.sinks import BatchOutlet, Sink, TopicSink
 from ..kafka.topic_sinks import RemoteTopic
 from ..model.events import NEVER_MS, Batch, Row
 from ..model.filled_attributes import list_as_written
-from .changes import adapt_pin, check_outputs, parse_commit
+from .changes import adapt_pin, check_outputs, decode_commits, parse_commit
 from .input_decoding import InputDecoding, Pins, make_replaced_error
 from .start_offsets import choose_earlier, find_start_positions
 from .status_reports import EmittedRows
@@ -359,7 +357,7 @@ class StreamTask:
             log.warning(
                 "%s: %s events have arrived late so far and are not included in any final window. To include"
                 " such events, raise the topic's lateness.ms above their delay, or publish corrected rows with"
-                ' revised(). For stored events, see "Backlogs from several devices" in the manual.',
+                " revised(). To recompute a range with them, use `timesplit cep backfill --include-late`.",
                 self._group,
                 pipeline.late_count,
             )
@@ -405,17 +403,13 @@ class StreamTask:
         return ResumePosition(offsets, tick, watermark_ms, greatest), last
 
 
-async def fetch_pins(consumer: Consumer, plan: MergePlan, fingerprint: str | None) -> dict[int, Pins]:
-    """Return the pins in the commits of the consumer's group, by task number. A fingerprint selects one plan's."""
+async def fetch_pins(consumer: Consumer, plan: MergePlan) -> dict[int, Pins]:
+    """Return the pins in the commits of the consumer's group, by task number."""
     by_task: dict[int, list[CommitMetadata | None]] = {}
-    for partition, commit in (await committed(consumer, None)).items():
-        with suppress(msgspec.DecodeError):
-            if partition.topic in plan.sources and fingerprint in {
-                None,
-                (state := decode_metadata(commit.metadata)).plans,
-            }:
-                states = by_task.setdefault(partition.partition if plan.key else 0, [None] * len(plan.topics))
-                states[plan.sources.index(partition.topic)] = state
+    for partition, state in decode_commits(await committed(consumer, None)).items():
+        if partition.topic in plan.sources:
+            states = by_task.setdefault(partition.partition if plan.key else 0, [None] * len(plan.topics))
+            states[plan.sources.index(partition.topic)] = state
     return {number: get_pins(plan, states) for number, states in sorted(by_task.items())}
 
 

@@ -198,6 +198,10 @@ async def test_an_app_keeps_its_pin_through_a_schema_change_a_restart_and_a_rest
         await wait_for_warning(runner, "strict=True has no effect")
         assert await is_verified(app, 2)
         assert await backfill(cluster.make_app("pinned", "x", version=2), 2) == [{"x": 3}, {"x": 6}]
+        edited = faust.App("pinned", broker=f"kafka://{cluster.node.kafka}")
+        (events := cep.merge(edited, "pinned")).select("x").to("pinned-1")
+        events.select("quantity").to("added")
+        assert [one["x"] for one in await backfill(edited, 2) if "x" in one] == [2, 4]
 
         cluster.node.delete("/api/v1/topics/pinned")
         cluster.create("pinned", TWICE)
@@ -235,6 +239,7 @@ async def test_an_app_that_committed_without_a_pin_keeps_its_values_and_warns(cl
         assert await cluster.read("older-1", "x", 1) == [None]
     assert await backfill(cluster.make_app("older", "x"), 1, warnings := []) == [{"x": None}]
     assert any("'x'" in one and "new version" in one for one in warnings)
+    assert await backfill(cluster.make_app("older", "x", "quantity"), 1) == [{"x": None, "quantity": 1}]
 
 
 async def test_a_strict_app_waits_for_records_and_commits_nothing_if_its_check_fails(cluster: Cluster) -> None:
