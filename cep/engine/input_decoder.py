@@ -36,7 +36,7 @@ from ..operators.table_keys import DecodedKey
 from .attribute_usage import AttributeUsage
 from .columns import Columns
 from .pins import Pin, list_fillable
-from .typed_values import ExactMembers, set_typed_values
+from .typed_values import ExactMembers, ExactParser, set_typed_values
 
 _KEY_SCHEMA: Final = Schema.of({"key": "string from _key"})
 
@@ -75,6 +75,9 @@ class InputDecoder:
             for source, name in (usage.computed if self.is_corrected and not self.is_strict else ())
             if source == stream and schema is not None and name in schema.attributes
         }
+        self._exact_parser = None
+        if self._exact_members and schema and not (is_whole or self.reads_lines) and names <= schema.attributes.keys():
+            self._exact_parser = ExactParser(schema, names)
         self._selected_names = {name for source, name in usage.selected if source == stream}
         self._fillable = self._make_decoder(self._fillable_names)
         self._typed = self._make_decoder([*self._fillable_names, *self._exact_members])
@@ -99,19 +102,17 @@ class InputDecoder:
         if not self.is_used:
             records.attributes = list[Attributes](repeat({}, len(records)))
             return set()
-        members = records.parse_values(reads_lines=self.reads_lines) if self._needs_members else None
-        if members is not None and self._has_registry:
-            self._clear_lookalikes(records, members)
+        members = None if self._exact_parser is None else self._exact_parser.try_parse(records)
+        is_checked = members is not None
+        if members is None and self._needs_members:
+            members = records.parse_values(reads_lines=self.reads_lines)
+            if self._has_registry:
+                self._clear_lookalikes(records, members)
         missing = set[SchemaId]()
         binary_rows = [] if members is None or all(members) else self._read_binary_values(records, members, missing)
         is_typed = self.is_strict or bool(binary_rows)
-        inexact_rows = {
-            name: rows
-            for name, exact in self._exact_members.items()
-            if members is not None
-            and len(binary_rows) < len(members)
-            and (rows := exact.find_other_rows(members, name))
-        }
+        is_checked |= len(binary_rows) == len(records)
+        inexact_rows = {} if members is None or is_checked else self._find_inexact_rows(members)
         decoded = None
         if (decoder := self._declared if is_typed else self._typed if inexact_rows else self._fillable) is not None:
             decoder.missing_schemas.clear()
@@ -130,6 +131,10 @@ class InputDecoder:
                 keeps_members = self._is_whole or name in self._selected_names
                 set_typed_values(events, name, rows, _to_values(decoded.columns[name]), keeps_members=keeps_members)
         return set()
+
+    def _find_inexact_rows(self, members: Sequence[Attributes]) -> dict[str, list[int]]:
+        found = {name: exact.find_other_rows(members, name) for name, exact in self._exact_members.items()}
+        return {name: rows for name, rows in found.items() if rows}
 
     def _decode_keys(self, decoder: AttributeDecoder, records: Columns) -> set[SchemaId]:
         """Give the keys that have a writer schema their text. Return the ids of the schemas that are needed first."""

@@ -10,6 +10,10 @@ from msgspec.structs import replace
 
 import cep
 from cep.engine.app_warnings import AppWarnings
+from cep.engine.attribute_usage import AttributeUsage, InputAttribute
+from cep.engine.columns import Columns
+from cep.engine.input_decoder import InputDecoder
+from cep.engine.pins import Pin, pack_declarations
 from cep.engine.records import encode_row
 from cep.engine.semantics import Semantics
 from cep.model.events import Batch, Event
@@ -18,6 +22,7 @@ from cep.operators.count_windows import CountWindowPlan, CountWindows
 from cep.operators.join_rows import JoinKeys
 from cep.operators.table_join import TableJoin
 from cep.runtime.input_decoding import InputDecoding
+from store.model.events import Record
 from tests.cep.operators.laws import check
 from tests.support.registry_fixtures import avro, prefix, protobuf, serialized
 from tests.support.schema_registry import Registered, local_registry
@@ -98,6 +103,23 @@ def test_an_assigned_value_replaces_the_declared_one():
 def test_a_value_of_the_declared_type_keeps_its_spelling():
     (row,) = run(lambda t: aggregate(t, cep.sum("x")), {"t": [(0, {"x": 5})]}, {"t": {"x": "double"}})
     assert encode_row(row) == b'{"sum(x)":5}'
+
+
+@pytest.mark.parametrize("kind", ["long", "double", "string", "boolean", "timestamp", "json", "double lenient"])
+@pytest.mark.parametrize("name", ["x", 'a "b"\\'])
+def test_a_value_does_not_depend_on_the_other_records_of_its_batch(name, kind):
+    usage = AttributeUsage(frozenset({InputAttribute(0, name)}), computed=frozenset({InputAttribute(0, name)}))
+    pin = Pin("", pack_declarations({name: kind}), is_corrected=True)
+
+    def decode(*texts):
+        values = [f'{{{json.dumps(name)}: {text}, "other": [1]}}'.encode() for text in texts]
+        records = Columns.of(0, [Record(at, 0, None, value, ()) for at, value in enumerate(values)])
+        InputDecoder(pin, usage, 0).decode(records)
+        return repr(records.attributes[0].get(name))
+
+    numbers = [0, 5, 2**53 - 1, 2**53 + 1, 2**63, -(2**63), 2**64, 10**30, "-0", "-0.0", "3.0", "1e2", "0.1", "1e999"]
+    for text in [*numbers, "NaN", "true", "null", '"7"', '"\\ud800"', "[1]"]:
+        assert decode(text) == decode(text, "{}"), text
 
 
 def test_typed_values_survive_a_restore():

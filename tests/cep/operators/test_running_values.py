@@ -5,10 +5,12 @@ import random
 from collections import defaultdict
 from collections.abc import Callable
 
+import pandas as pd
 import pytest
 
 import cep
 from cep.dsl.running import to_running_value
+from cep.engine.semantics import OperatorContext
 from cep.model.events import Batch, Event
 from cep.operators.crossover import Crossing
 from cep.operators.running_values import RunningValues
@@ -78,6 +80,31 @@ def test_an_average_may_begin_with_the_first_value() -> None:
     assert [row.attributes["b"] for row in rows] == [None, pytest.approx(7), pytest.approx(7 / 3)]
 
 
+def test_an_average_from_the_first_value_equals_pandas_across_restarts() -> None:
+    rng = random.Random(65)
+    values = [None, *(rng.choice([None, 7, rng.uniform(90, 110)]) for _ in range(80))]
+    given = [Event(n, 0, 0, n, {"g": n % 2, "x": value}) for n, value in enumerate(values)]
+    average = cep.ema("x", 12, start="first")
+    rows = check(lambda: RunningValues("running", ["g"], {"ema": average}), given)
+    groups = pd.Series(values, dtype=float).groupby(lambda n: n % 2)
+    expected = groups.transform(lambda one: one.ewm(span=12, adjust=False, ignore_na=True).mean())
+    assert [row.attributes["ema"] for row in rows] == [None if pd.isna(one) else pytest.approx(one) for one in expected]
+    assert average.text == cep.ema("x", 12, start=None).text  # The plan's fingerprint is the same.
+
+
+def test_values_other_than_numbers_give_the_result_until_the_first_number() -> None:
+    given = [Event(n, 0, 0, n, {"x": value}) for n, value in enumerate([None, True, [1], True, "b", "a", 5, "c", 2])]
+    context = OperatorContext({}, {}, print, is_corrected=True)
+    expected = {
+        "count": [0, 1, 2, 3, 4, 5, 6, 7, 8],
+        "sum": [None, 1, 1, 2, 2, 2, 5, 5, 7],
+        "min": [None, True, True, True, "b", "a", 5, 5, 2],
+    }
+    values = {name: context.adapt_running_value(to_running_value(name, getattr(cep, name)("x"))) for name in expected}
+    rows = check(lambda: RunningValues("running", [], values), given)
+    assert {name: [row.attributes[name] for row in rows] for name in expected} == expected
+
+
 @pytest.mark.parametrize("seed", range(10))
 def test_crossings_of_one_attribute_over_another_are_detected(seed: int) -> None:
     rng = random.Random(seed)
@@ -100,6 +127,8 @@ def test_crossings_of_one_attribute_over_another_are_detected(seed: int) -> None
 def test_invalid_running_functions_are_rejected() -> None:
     with pytest.raises(cep.PlanError, match="needs a number of events"):
         cep.ema("x", 0)
+    with pytest.raises(cep.PlanError, match="'last'"):
+        cep.ema("x", 3, start="last")
     with pytest.raises(cep.PlanError, match=r"running\(high=.*cep\.ema"):
         to_running_value("high", cep.ohlc("x"))
 
