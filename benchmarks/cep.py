@@ -99,7 +99,8 @@ def measure_pipeline(input_ticks: Sequence[MarketTick], decoding: str) -> float:
     pipeline = Pipeline([0], [node], complete_ms=[NEVER_MS], emitted_ms=NEVER_MS)
     usage = find_usage([node], 1)
     declared = select_declarations(Schema.of(get_schema(decoding)), None if usage.whole_streams else usage.get_names(0))
-    decoder = InputDecoder(Pin("", pack_declarations(declared), is_strict=decoding.startswith("strict")), usage, 0)
+    pin = Pin("", pack_declarations(declared), is_strict=decoding.startswith("strict"), is_corrected=True)
+    decoder = InputDecoder(pin, usage, 0)
     responses = [
         [
             record_batch(input_ticks[n : n + BATCH_OF_VIEW], n)

@@ -7,6 +7,7 @@ as they were. *Probes* test a few events of each step, and report the first that
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Final, TypeVar
 
 from ..model.aggregates import Aggregate, Kind
@@ -15,7 +16,7 @@ from ..model.events import Attributes, Batch
 from ..model.expressions import Expression, format_expression
 from ..model.group_keys import to_values
 from ..model.patterns import Pattern, Step
-from ..model.time_units import get_unit
+from ..model.time_units import get_unit, guess_unit
 from ..operators import folds
 from ..operators.operator import Operator
 from ..operators.running_values import RunningValue
@@ -61,6 +62,11 @@ class OperatorContext:
         converted = converter.convert(given)
         for text in converter.invalid_times:
             self._warn(f"{words} uses {text} with a time. Write a time such as '2026-01-05T09:30:00Z'.")
+        for left, right in converter.untyped_pairs:
+            self.probes[
+                f"ROWS MAY BE WRONG: {left.name!r} and {right.name!r} seem to be times of different units. Declare both"
+                f" as timestamps with their units, and {NEW_VERSION}."
+            ] = partial(_have_other_units, left, right)
         if self.is_corrected:
             return converted
         if converted is not given:
@@ -116,6 +122,10 @@ class OperatorContext:
                     f"ROWS MAY BE WRONG: {name!r} is {' and '.join(f'a {kinds[one]} in {one}' for one in kinds)}, so"
                     " its values cannot be compared. Separate the topics with only(), or declare the same type in them."
                 )
+
+
+def _have_other_units(left: Expression, right: Expression, event: Attributes) -> bool:
+    return len({guess_unit(left.compute(event)), guess_unit(right.compute(event))} - {None}) > 1
 
 
 class Semantics:

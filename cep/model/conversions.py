@@ -31,6 +31,7 @@ _BOOLEANS: Final = {"true": True, "t": True, "1": True, "false": False, "f": Fal
 class Converter:
     """Inserts conversions into expressions. `invalid_times` collects the constants that should have been times.
 
+    `untyped_pairs` collects the attributes that are compared or subtracted although the type of one is unknown.
     With `has_text_times`, any time may still be the text with which it was written.
     """
 
@@ -38,6 +39,7 @@ class Converter:
         self._types = types
         self._has_text_times = has_text_times
         self.invalid_times: list[str] = []
+        self.untyped_pairs: list[Sequence[Expression]] = []
 
     def convert(self, given: Expression) -> Expression:
         """Return an expression with the conversions, which is `given` itself if it needs none."""
@@ -50,6 +52,8 @@ class Converter:
             return self._convert_membership(given, parts, kinds)
         if given.sign not in _BINARY:
             return given if _are_same(parts, given.parts) else _OTHERS[given.sign](*parts)
+        if given.sign in {*_COMPARISONS, "-"} and None in kinds and all(one.name is not None for one in parts):
+            self.untyped_pairs.append(parts)
         left, right = parts = self._align(given.sign, parts, kinds)
         if _are_same(parts, given.parts):
             return given

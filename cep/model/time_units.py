@@ -17,6 +17,13 @@ def get_unit(kind: str | None) -> int | None:
     return int(unit) if unit else _TIMESTAMP_UNITS.get(base.partition(" ")[0])
 
 
+def guess_unit(value: object) -> int | None:
+    """Return the unit in which an integer is a time between 2001 and 2065, or None. Seconds count as the unit 0."""
+    if type(value) is not int:
+        return None
+    return next((steps // 1_000 for steps in (1, 10**3, 10**6, 10**9) if 10**9 <= value // steps < 3 * 10**9), None)
+
+
 def make_double_type(unit: int | None) -> str:
     return "double" if unit is None else f"double{_SEPARATOR}{unit}"
 

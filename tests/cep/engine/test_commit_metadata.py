@@ -31,7 +31,16 @@ def test_the_longest_pin_of_a_new_app_fits_with_any_later_progress(count: int, h
     # Without a registry, no id is ever denied. Each id takes 11 characters.
     denied_ids = tuple(range(2**30, 2**30 + DENIED_CHARS_MAX // 11)) if has_registry else ()
     schema = "x" * compute_schema_chars_max(count, has_registry=has_registry)
-    pin = Pin(str(uuid.UUID(int=1)), schema, True, has_registry, denied_ids, reads_header_ids=False, reads_lines=True)
+    pin = Pin(
+        str(uuid.UUID(int=1)),
+        schema,
+        True,
+        has_registry,
+        denied_ids,
+        reads_header_ids=False,
+        reads_lines=True,
+        is_corrected=True,
+    )
     begins = [NEVER_MS, *(rng.randrange(10**13) for _ in range(count - 1))]
     low = NEVER_MS + 1
     state = CommitMetadata(2**63, low, low, 10**13, "a433939301806467", begins, since=low, states=2**63, pin=pin)
@@ -56,6 +65,7 @@ def test_metadata_from_before_chained_operators_is_still_read() -> None:
         (Pin("id", pack_declarations({"n": "long"})), True),
         (Pin("id", pack_declarations({"n": "long as m"})), False),
         (Pin(is_strict=True), False),
+        (Pin(is_corrected=True), False),
         (Pin(has_registry=True), False),
     ],
 )

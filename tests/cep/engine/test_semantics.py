@@ -200,6 +200,14 @@ def test_values_that_cannot_be_converted_cause_a_warning(build, fact, caplog):
     assert [fact in one for one in caplog.messages] == [True]
 
 
+@pytest.mark.parametrize(
+    ("sent", "count"), [(1_767_600_000_000_000, 1), (1_767_600_000, 1), (1_767_600_000_001, 0), (5, 0)]
+)
+def test_undeclared_times_of_different_units_cause_a_warning(sent, count, caplog):
+    run(lambda t: t.filter(LATE), {"t": [(0, {"sent": sent, "due": 1_767_600_000_000})]}, {})
+    assert ["'sent' and 'due'" in one for one in caplog.messages] == [True] * count
+
+
 def make_key_file():
     file = FileDescriptorProto(name="key.proto", package="acme", syntax="proto3")
     file.message_type.add(name="Key").field.add(name="id", number=1, type=Field.TYPE_STRING, label=1)

@@ -242,6 +242,54 @@ async def test_an_app_that_committed_without_a_pin_keeps_its_values_and_warns(cl
     assert await backfill(cluster.make_app("older", "x", "quantity"), 1) == [{"x": None, "quantity": 1}]
 
 
+# A worker of f4496ee8 committed this for the app below, after three events.
+RELEASED_COMMIT = (
+    '{"tick":1,"watermark":1699999400002,"greatest":-9223372036854775808,"emitted":1700000000002,'
+    '"plans":"c7f2603bd94d05b9+pin","begins":[1700000000002],"pin":{"topic_id":"TOPIC_ID",'
+    '"packed_schema":"c-pI0s!+00O35!x%1KqoNzKbl%_~u=1prjA2fY","has_registry":true}}'
+)
+
+
+async def test_an_app_of_the_last_release_keeps_its_results_until_a_new_version_continues(cluster: Cluster) -> None:
+    def make_app(version: int, **options: Any) -> faust.App:
+        app = faust.App("released", broker=f"kafka://{cluster.node.kafka}", topic_partitions=1, version=version)
+        pairs = cep.merge(app, "released", reports=False, **options).tumbling(2)
+        pairs.agg(cep.sum("x"), cep.count("x")).final().to("released-out")
+        return app
+
+    cluster.create("released", {"x": "double lenient"})
+    cluster.send("released", 0, [b'{"x": "2.5"}'] * 4)
+    async with Topics(Brokers(cluster.node.kafka)) as topics:
+        metadata = RELEASED_COMMIT.replace("TOPIC_ID", (await topics.fetch_source("released")).topic_id)
+    with KafkaCluster(Servers([cluster.node.kafka])) as kafka:
+        assert not kafka.commit("released-cep-released", [Commit("released.__time", 0, 0, metadata)])
+    async with running(make_app(1)) as runner:
+        assert await cluster.read("released-out", "sum(x)", 1) == [None]
+        await wait_for_warning(runner, 'on_change="continue"')
+    await until_true(lambda: not cluster.node.get_json("/api/v1/groups/released-cep-released")["members"])
+    assert [row["count(x)"] for row in await backfill(make_app(1), 4)] == [0, 0]
+
+    cluster.send("released", 4, [b'{"x": "2.5"}'] * 2)
+    async with running(make_app(2, on_change="continue")):
+        assert await cluster.read("released-out", "sum(x)", 2) == [None, 5]
+    assert [row["count(x)"] for row in await backfill(make_app(2), 4)] == [2, 2]
+
+
+async def test_an_agent_of_batches_gets_the_written_values(cluster: Cluster) -> None:
+    cluster.create("written", {"x": "double lenient"})
+    cluster.send("written", 0, [b'{"x": "2.5"}'])
+    app = faust.App("written", broker=f"kafka://{cluster.node.kafka}", topic_partitions=1)
+    events, found = cep.merge(app, "written", reports=False), []
+    events.filter(cep.col("x") > 2).to("written-out", schema=False)
+
+    async def collect(batch: Any) -> None:
+        found.extend(event.attributes["x"] for event in batch.events)
+
+    events.batches().give = collect
+    async with running(app):
+        assert await cluster.read("written-out", "x", 1) == found == ["2.5"]
+
+
 async def test_a_strict_app_waits_for_records_and_commits_nothing_if_its_check_fails(cluster: Cluster) -> None:
     cluster.create("checked", {"quantity": "long"})
     async with running(cluster.make_app("checked", "quantity", strict=True)) as runner:
