@@ -49,22 +49,45 @@ def install_streams(app: faust.App) -> None:
     def stream(channel: Any, beacon: Any = None, **settings: Any) -> Any:
         if not isinstance(channel, Outlet):
             return make_stream(channel, beacon, **settings)
-        kind = type(OutletStream.__name__, (OutletStream, cast("Any", app.conf).Stream), {})
-        return kind(channel, app=app, beacon=beacon or app.beacon, **settings)
+        return _make_stream(channel, app=app, beacon=beacon or app.beacon, **settings)
 
     app.stream = stream
 
 
-class OutletStream(faust.Stream[Any]):
+def _make_stream(channel: Any, app: Any, **settings: Any) -> Any:
+    kind = OutletStream if isinstance(channel, Outlet) else _ChainedStream
+    return type(kind.__name__, (kind, app.conf.Stream), {})(channel, app=app, **settings)
+
+
+class _ChainedStream(faust.Stream[Any]):
+    """A stream in the chain that `group_by` and `through` build on an outlet. It outlasts the agent's errors.
+
+    Faust stops the whole chain after an error and never restarts it, which would block all outputs of the merge.
+    """
+
+    async def maybe_start(self) -> bool:
+        await super().maybe_start()
+        return False  # Otherwise the end of an iteration stops the chain.
+
+    def clone(self, **changes: Any) -> Any:
+        return _make_stream(**{**self.info(), **changes})
+
+    def group_by(self, key: Any, **options: Any) -> Any:
+        return self._next if self._finalized and self._next else super().group_by(key, **options)
+
+    def through(self, channel: Any) -> Any:
+        return self._next if self._finalized and self._next else super().through(channel)
+
+    def echo(self, *channels: Any) -> Any:
+        return self if self._finalized else super().echo(*channels)
+
+
+class OutletStream(_ChainedStream):
     """A stream of an outlet's items, each of which is Faust's current event while it is processed."""
 
     @property
     def _outlet(self) -> Outlet[Any]:
         return cast("Outlet[Any]", self.channel)
-
-    def clone(self, **changes: Any) -> Any:
-        settings = {**self.info(), **changes}
-        return (type(self) if settings["channel"] is self.channel else cast("Any", self.app.conf).Stream)(**settings)
 
     async def __aiter__(self) -> AsyncIterator[Any]:
         async for ((_, value),) in self._iter_lists(1):

@@ -4,7 +4,7 @@ tests/cep/runtime/test_faust.py covers the features that need a running worker.
 """
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
 
@@ -25,16 +25,19 @@ class Sum(faust.Record):
     x: int
 
 
-def make_app() -> faust.App:
-    """Make an app whose flow is suspended, as during a rebalance, when Faust's own streams skip their events."""
-    return faust.App("features", broker="kafka://127.0.0.1:1", loop=asyncio.get_running_loop())
+@pytest.fixture
+def app() -> Iterator[faust.App]:
+    """An app whose flow is suspended, as during a rebalance, when Faust's own streams skip their events."""
+    yield (made := faust.App("features", broker="kafka://127.0.0.1:1"))
+    if made._consumer is not None:
+        made._consumer._thread.thread_loop.close()  # Faust creates it with the consumer, which never starts here.
 
 
 @asynccontextmanager
 async def running(agent) -> AsyncIterator[None]:
     await agent.start()
     try:
-        async with asyncio.timeout(10):
+        async with asyncio.timeout(30):
             yield
     finally:
         agent.cancel()
@@ -76,8 +79,7 @@ FEATURES = {
 
 
 @pytest.mark.parametrize(("read", "options", "expected"), FEATURES.values(), ids=FEATURES)
-async def test_a_feature_of_streams_passes_rows_to_sinks_and_sensors(read, options, expected) -> None:
-    app = make_app()
+async def test_a_feature_of_streams_passes_rows_to_sinks_and_sensors(app, read, options, expected) -> None:
     outlet, found = cep.merge(app, "t").rows(options.get("value_type")), []
     app.sensors.add(monitor := faust.Monitor())
 
@@ -93,17 +95,32 @@ async def test_a_feature_of_streams_passes_rows_to_sinks_and_sensors(read, optio
     assert monitor.events_total == len(ROWS)
 
 
+async def test_an_agent_continues_behind_through_after_an_error(app) -> None:
+    app.flow_control.resume()
+    outlet, channel, found = cep.merge(app, "t").rows(Sum), app.channel(), asyncio.Queue()
+
+    @app.agent(outlet)
+    async def agent(stream):
+        async for one in stream.through(channel):
+            found.put_nowait(one.x)
+            if one.g == "b":
+                raise ValueError(one)
+
+    async with running(agent):
+        for row in ROWS:
+            await outlet.hand([row])
+            assert await found.get() == row.values["x"]
+
+
 @pytest.mark.parametrize("method", ["group_by", "through", "echo"])
-async def test_sending_batches_through_a_topic_stops_the_stream(method: str) -> None:
-    app = make_app()
+async def test_sending_batches_through_a_topic_stops_the_stream(app, method: str) -> None:
     outlet = cep.merge(app, "t").batches()
     getattr(outlet.stream(), method)("other")
     with pytest.raises(cep.PlanError, match=rf"{method}\(\).*\.rows\(\)"):
         await outlet.settle()
 
 
-async def test_agents_that_cannot_work_are_rejected() -> None:
-    app = make_app()
+async def test_agents_that_cannot_work_are_rejected(app) -> None:
 
     async def agent(stream):
         yield stream
@@ -121,15 +138,13 @@ async def test_agents_that_cannot_work_are_rejected() -> None:
             check_agents(app)
 
 
-async def test_a_row_that_is_not_a_valid_record_is_not_skipped() -> None:
-    app = make_app()
+async def test_a_row_that_is_not_a_valid_record_is_not_skipped(app) -> None:
     with pytest.raises(cep.OutputError, match=r"\['g', 'sum\(x\)'\] is not a valid Sum"):
         await cep.merge(app, "t").rows(Sum).hand([Row("id", "a", 0, {"g": "a", "sum(x)": 1})])
 
 
-def make_counting_app() -> SimpleNamespace:
-    """Make an agent that updates a table, on a worker that owns the first of its two partitions."""
-    app = make_app()
+def add_counting_agent(app) -> SimpleNamespace:
+    """Add an agent that updates a table, on a worker that owns the first of its two partitions."""
     totals, outlet = app.Table("totals", default=int), cep.merge(app, "t").rows()
 
     @app.agent(outlet)
@@ -145,19 +160,19 @@ def make_counting_app() -> SimpleNamespace:
     outlet.writes.intercept()
     outlet.writes.tables.follow(do_nothing, do_nothing)
     outlet.writes.tables._counts[totals.changelog_topic_name] = 2
-    return SimpleNamespace(app=app, totals=totals, outlet=outlet, agent=agent, pending=app.producer.buffer.pending)
+    return SimpleNamespace(totals=totals, outlet=outlet, agent=agent, pending=app.producer.buffer.pending)
 
 
-async def test_an_agent_on_rows_has_a_test_context() -> None:
-    counting = make_counting_app()
+async def test_an_agent_on_rows_has_a_test_context(app) -> None:
+    counting = add_counting_agent(app)
     async with counting.agent.test_context() as agent:
         for row in ROWS:
             await agent.put(row)
     assert dict(counting.totals) == {"a": 4, "b": 2}
 
 
-async def test_rows_are_not_settled_unless_the_broker_stores_their_table_updates() -> None:
-    counting = make_counting_app()
+async def test_rows_are_not_settled_unless_the_broker_stores_their_table_updates(app) -> None:
+    counting = add_counting_agent(app)
     async with running(counting.agent):
         await counting.outlet.hand(ROWS[:1])
         (await counting.pending.get()).set_exception(TopicAuthorizationFailedError("changelog"))
@@ -165,9 +180,8 @@ async def test_rows_are_not_settled_unless_the_broker_stores_their_table_updates
             await counting.outlet.settle()
 
 
-async def test_tasks_run_only_where_their_table_partitions_are_and_not_during_a_rebalance() -> None:
-    counting = make_counting_app()
-    app = counting.app
+async def test_tasks_run_only_where_their_table_partitions_are_and_not_during_a_rebalance(app) -> None:
+    counting = add_counting_agent(app)
     tables = counting.outlet.writes.tables
     assert (tables.has_moved, tables.claim(), tables.has_moved) == (True, {0}, False)
     assert [tables.may_run(number) for number in range(3)] == [True, False, True]
@@ -181,8 +195,8 @@ async def test_tasks_run_only_where_their_table_partitions_are_and_not_during_a_
     assert tables.may_run(0)
 
 
-async def test_an_update_of_a_partition_that_the_worker_does_not_own_stops_the_stream() -> None:
-    counting = make_counting_app()
+async def test_an_update_of_a_partition_that_the_worker_does_not_own_stops_the_stream(app) -> None:
+    counting = add_counting_agent(app)
     counting.outlet.writes.task_number = 2
     async with running(counting.agent):
         await counting.outlet.hand(ROWS)

@@ -27,5 +27,10 @@ def test_assignments_are_balanced_and_few_partitions_move() -> None:
         had = found
 
 
+def test_a_worker_gets_the_partitions_of_its_tables_regardless_of_the_balance() -> None:
+    found = distribute_partitions({0, 1, 2, 3, 4}, {"a": [0, 1, 3], "b": [2, 4, ~0, ~1, ~2, ~9]})
+    assert {name: sorted(own) for name, own in found.items()} == {"a": [3], "b": [0, 1, 2, 4]}
+
+
 def test_a_partition_claimed_by_two_workers_goes_to_only_one() -> None:
     assert distribute_partitions({0, 1}, {"a": [0, 1], "b": [0, 1]}) == {"a": [0], "b": [1]}
