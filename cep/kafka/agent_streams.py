@@ -134,7 +134,9 @@ class OutletStream(_ChainedStream):
             await asyncio.sleep(0)  # Let the worker run, even if items are waiting and the agent never awaits.
             try:
                 events = await self._outlet.take(count_max, is_acked_on_next=self.enable_acks)
-            except StopAsyncIteration:
+            except StopAsyncIteration:  # The worker is stopping, and Faust tells only the first stream of a chain.
+                for later in list(self._iter_ll_forwards())[1:]:
+                    await later.throw(StopAsyncIteration())
                 return
             states = [sensors.on_stream_event_in(one.message.tp, one.message.offset, self, one) for one in events]
             try:
