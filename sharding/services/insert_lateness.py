@@ -79,8 +79,12 @@ def read_event_times(configs: Mapping[str, str], records: Sequence[NewRecord]) -
     return read_column_times(configs, timestamps, values, keys, [one.headers for one in whole])
 
 
+def select_on_time(times_ms: Int64Array, watermark_ms: int | None) -> Int64Array:
+    return times_ms if watermark_ms is None or times_ms is UNKNOWN_TIMES else times_ms[times_ms > watermark_ms]
+
+
 def count_late(times_ms: Int64Array, watermark_ms: int | None) -> int:
-    return 0 if watermark_ms is None or times_ms is UNKNOWN_TIMES else int(np.count_nonzero(times_ms <= watermark_ms))
+    return len(times_ms) - len(select_on_time(times_ms, watermark_ms))
 
 
 @asynccontextmanager
@@ -92,8 +96,7 @@ async def hold_watermark(
     `is_atomic` means that they are one batch. Without `may_wait`, nothing is committed, so nothing is held.
     """
     watermark_ms = streams.find_fenced_ms(topic)
-    is_all_open = watermark_ms is None or times_ms is UNKNOWN_TIMES
-    on_time_ms = times_ms if is_all_open else times_ms[times_ms > watermark_ms]
+    on_time_ms = select_on_time(times_ms, watermark_ms)
     floor_ms = None if is_atomic or not _may_overtake(topic.configs, on_time_ms) else int(on_time_ms.min())
     # A node without a partition of the topic learns the watermark by releasing a lease that does not exist.
     needs_watermark = watermark_ms is None and times_ms.min() < now_ms - get_int_config(topic.configs, "lateness.ms")

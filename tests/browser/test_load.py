@@ -5,6 +5,7 @@ from collections.abc import Iterator
 import pytest
 from playwright.sync_api import Page, expect
 
+from tests.support.polling import wait_until
 from tests.support.server_process import NodeProcess
 
 pytestmark = [pytest.mark.browser, pytest.mark.timeout(240)]
@@ -107,3 +108,27 @@ def test_csv_downloads_keep_formulas_as_text(loading: Page, node: NodeProcess) -
     loading.keyboard.press("Control+Enter")
     loading.wait_for_selector(".rows .head :text('@note')")
     assert download().splitlines() == ["'@note,n", "'=1+2,-1"]
+
+
+def test_the_parts_of_an_upload_are_on_time_and_late_records_are_counted(loading: Page, node: NodeProcess) -> None:
+    def watermark() -> dict:
+        return node.get_json("/api/v1/topics/ticks/watermark")
+
+    def look(route) -> None:
+        leased.append(watermark()["is_leased"])
+        route.continue_()
+
+    start_ms, leased = 1_767_605_400_000, []
+    node.post_json("/api/v1/topics", {"name": "ticks", "schema": {"pad": "string"}, "configs": {"idle.ms": 10}})
+    node.post_json("/api/v1/topics/ticks/records", {"records": [{"value": {}, "timestamp": start_ms}]})
+    wait_until(lambda: watermark()["watermark"] == start_ms)
+    loading.reload()
+    loading.route("**/records?*", look)
+    rows = (f"2026-01-05T09:{30 + n}:00Z,{symbol * 100_000}\n" for symbol in "ABC" for n in range(20))
+    choose(loading, "ticks.csv", "time,pad\n" + "".join(rows))
+    loading.locator('[data-key="into"]').select_option("ticks")
+    loading.get_by_role("button", name="into ticks").click()
+    expect(loading.get_by_role("alert").filter(has_text="--include-late")).to_contain_text("3 records")
+    wait_until(lambda: watermark()["watermark"] == start_ms + 19 * 60_000)
+    late = node.get_json("/api/v1/topics/ticks/aggregate?where=_late=true")["rows"][0]["count"]
+    assert (leased, late, watermark()["is_leased"]) == ([True, True], 3, False)

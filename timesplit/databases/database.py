@@ -101,6 +101,8 @@ class Database:
 
     def __init__(self, node: DatabaseNode) -> None:
         self._node = node
+        # Until this is known, a small table takes a lease too, to find out whether the node holds watermarks.
+        self._has_leases = False
         # The losses that `flush` has already reported, by topic, node and process start. A single total would not do,
         # because it decreases when a node restarts or is unreachable.
         self._lost_counts: dict[tuple[str, int, int], int] = {}
@@ -256,7 +258,9 @@ class Database:
             table = try_to_table(records, time, key) if is_tabular else None
             parts = split_into_parts(records if table is None else table, RecordConverter(time, key, wall_ms()))
             set_lease = partial(self._node.set_lease, _check_topic_name(topic))
-            lease, parts = acquire_lease(set_lease, records, table, time, parts)
+            is_forced = is_tabular and time is not None and ack == "quorum" and not self._has_leases
+            lease, parts = acquire_lease(set_lease, records, table, time, parts, is_forced=is_forced)
+            self._has_leases |= lease is not None and not lease.failure
             for part in parts:
                 found, count = self._insert(topic, part, ack, len(outcomes))
                 outcomes += found

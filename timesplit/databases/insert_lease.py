@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final, cast
 
 import numpy as np
 
-from sharding.services.insert_lateness import UNKNOWN_TIMES, read_event_times
+from sharding.services.insert_lateness import UNKNOWN_TIMES, read_event_times, select_on_time
 from sharding.topics.batch_builder import compute_size_bounds
 from store.model.events import TIMESTAMP_MS_MAX
 
@@ -25,18 +25,24 @@ UNKNOWN: Final = (PartTimes.of(TIMESTAMP_MS_MAX, UNKNOWN_TIMES),)
 
 
 def acquire_lease(
-    set_lease: SetLease, given: object, table: "pa.Table | None", time: str | None, parts: Iterator[Part]
+    set_lease: SetLease,
+    given: object,
+    table: "pa.Table | None",
+    time: str | None,
+    parts: Iterator[Part],
+    *,
+    is_forced: bool,
 ) -> tuple[WatermarkLease | None, Iterable[Part]]:
     """Take a lease if the input needs one, and return it with the parts. An iterator gets none, as it may be endless.
 
-    `table` is the input in Arrow's form, if it has one.
+    `table` is the input in Arrow's form, if it has one. With `is_forced`, a single request gets a lease too.
     """
     if not isinstance(given, Sequence) and not is_table(given):
         return None, parts
     sized = table if table is not None else cast("Sized", given) if isinstance(given, Sequence | Frame) else None
     # These are converted before the first is stored in any case.
     known = list(parts) if sized is not None and len(sized) <= READ_AHEAD_MAX else None
-    if known is not None and len(known) < 2 and all(sum(compute_size_bounds(one)) <= BODY_BYTES_MAX for one in known):
+    if known is not None and not is_forced and _is_one_request(known):
         return None, known
     lease = WatermarkLease(set_lease, secrets.token_hex(8))
     configs = lease.result.event_time_configs
@@ -44,10 +50,14 @@ def acquire_lease(
     return lease, known or parts
 
 
+def _is_one_request(parts: Sequence[Part]) -> bool:
+    return len(parts) < 2 and all(sum(compute_size_bounds(one)) <= BODY_BYTES_MAX for one in parts)
+
+
 def _measure_parts(parts: Sequence[Part], lease: WatermarkLease) -> Sequence[PartTimes]:
     """Leave out late records, or one in each of many concurrent inserts would stop the watermark."""
     times = (read_event_times(lease.result.event_time_configs, part) for part in parts)
-    on_time = (one if one is UNKNOWN_TIMES else one[one > lease.watermark_ms] for one in times)
+    on_time = (select_on_time(one, lease.result.watermark) for one in times)
     return [*map(PartTimes.of, accumulate(map(len, parts)), on_time)]
 
 

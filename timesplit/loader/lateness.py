@@ -35,10 +35,12 @@ class LoadHold:
         self.lease = WatermarkLease(set_lease, lease_id)
         self._is_stream = is_stream
         self._late_count = 0
+        # The watermark at the start, for a cluster without leases.
+        self._first = LeaseResult()
         if self.lease.failure and is_stream:
             with suppress(ClientError):
                 found = client.request_object("GET", make_path("topics", topic, "watermark"))
-                self.lease.result = msgspec.convert(found, LeaseResult)
+                self._first = msgspec.convert(found, LeaseResult)
 
     @property
     def lateness(self) -> Lateness:
@@ -59,6 +61,7 @@ class LoadHold:
         """Yield the pieces, which have the times in `parts`, and count their late records."""
         least_ms = min((one.least_ms for one in parts), default=TIMESTAMP_MS_MAX)
         for piece in pieces:
-            if least_ms <= (watermark_ms := self.lease.watermark_ms):
+            watermark_ms = self.lease.watermark_ms if self._first.watermark is None else self._first.watermark
+            if least_ms <= watermark_ms:
                 self._late_count += count_late(read_piece_times(piece, event_time_configs), watermark_ms)
             yield piece

@@ -10,6 +10,7 @@ from sharding.cluster.data_shards import new_sections
 from sharding.services.inserts import Inserts
 from sharding.shards.shard_state import ShardState
 from sharding.shards.watermark_leases import LEASES_MAX, Leases
+from sharding.streams import lease_holds
 from sharding.topics.batch_builder import RecordColumns
 from tests.sharding.streams.test_source_holds import short_memory
 from tests.support.node_cluster import wall_ms
@@ -76,7 +77,7 @@ async def test_a_lease_survives_a_leader_change_and_ends_if_its_client_dies(tmp_
         await load.write(T0 + 60_000)
         await asyncio.sleep(1)
         await load.cluster.crash(load.cluster.leader("in").node_id)
-        assert await load.settle(60) == (-2_001, 0)
+        assert await load.settle(35) == (-2_001, 0)
         await load.write(T0)
         await load.lease(T0 + 1)
         assert await load.settle(28) == (-2_000, 0)
@@ -95,16 +96,16 @@ async def test_a_lease_survives_a_checkpoint_and_an_outage_that_is_longer_than_i
         assert await load.settle(40) == (60_000, 0)
 
 
-async def test_new_leases_with_a_creeping_floor_cannot_stall_the_watermark(tmp_path, caplog):
-    async with loading(tmp_path, tick_ms="5000") as load:
-        await load.node.topic_admin.delete_topic("t")
+async def test_new_leases_with_a_creeping_floor_cannot_stall_the_watermark(tmp_path, caplog, monkeypatch):
+    monkeypatch.setattr(lease_holds, "HOLD_MS_MAX", 60_000)
+    async with loading(tmp_path, sync_hold_ms="-1") as load:
         await load.lease(T0)
         await load.write(T0 + 60_000)
         watermarks = []
-        for number in range(37):
+        for number in range(4):
             await load.lease(T0 + number, f"lease {number}")
-            watermarks.append((await load.settle(25))[0])
-        assert (watermarks[34] < 0, watermarks[36]) == (True, 60_000)
+            watermarks.append((await load.settle(18))[0])
+        assert watermarks == [-2_001, -2_000, -1_999, 60_000]
         assert caplog.text.count("topic in passes a load") == 1
 
 
@@ -148,6 +149,16 @@ async def test_the_batches_of_an_upload_cannot_make_each_other_late(tmp_path, si
         assert await load.settle() == (200_000, 0)
         assert await upload(5, 200, 201) == (2, "")
         assert await load.settle() == (201_000, 2)
+
+
+async def test_before_data_format_8_an_upload_is_stored_with_a_warning(tmp_path, monkeypatch):
+    async with loading(tmp_path) as load:
+        monkeypatch.setattr(lease_holds, "LEASE_MIN_FORMAT", 99)
+        inserts = Inserts(load.node, now_ms=wall_ms, limiter=anyio.CapacityLimiter(1))
+        records = RecordColumns([VALUE, VALUE], None, [T0 + 60_000, T0])
+        result = await inserts.insert_batches(load.node.topics.get("in"), records, is_upload=True)
+        (warning,) = result.lateness.list_warnings("in")
+        assert (result.accepted_count, "upgraded" in warning) == (2, True)
 
 
 def test_the_lowest_leases_are_kept_and_expired_ones_are_dropped():

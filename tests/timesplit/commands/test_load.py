@@ -284,6 +284,10 @@ def test_a_node_without_leases_loads_with_a_warning_and_checks_the_order(node, t
     assert ("a.csv: line 31:" in failed.err, "sort" in failed.err, numbers(node, "unleased")) == (True, True, [])
     loaded = timesplit("load", "unleased", write(tmp_path / "a.csv", *rows), "--key", "key")
     assert (loaded.code, "could not be held" in loaded.err, "upgraded" in loaded.err) == (0, True, True)
+    create(node, "unleased-late", idle_ms=10)
+    timesplit("load", "unleased-late", path := write(tmp_path / "b.csv", rows[0]))
+    count_late(node, "unleased-late", T0)
+    assert json.loads(timesplit("load", "unleased-late", path, "--json").out)["late"] == 1
 
 
 def test_records_that_a_topic_rejects_as_late_are_found_before_anything_is_stored(node, timesplit, tmp_path):

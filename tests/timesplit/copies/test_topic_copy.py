@@ -103,7 +103,7 @@ async def test_an_auto_created_topic_gives_windows_by_payload_time_with_one_comm
         ]
         await asyncio.to_thread(program.main, arguments, standalone_mode=False)
         printed = capfd.readouterr()
-        assert "14 records" in printed.out
+        assert ("14 records" in printed.out, "lateness.ms" in printed.out) == (True, False)
         assert "2 of the copied records had no usable time in ts" in printed.err
         assert not (await wait_until_final(nodes, "readings", T0 + 150_000))["rows"]
         query = {"agg": "mean(readings.temp_c)", "every": "1m", "by": "device.id", "complete": "watermark"}

@@ -18,6 +18,7 @@ from timesplit.databases.http_records import BODY_BYTES_MAX, encode_bodies
 from timesplit.errors import InsertError, NodeRefusedError, NodeUnreachableError, SettingsError, UnknownTopicError
 
 LIVE = (200, {}, b'{"status":"live"}')
+NO_WATERMARK = (200, {}, b'{"watermark":null}')
 Response = tuple[int, dict[str, str], bytes]
 
 
@@ -110,9 +111,9 @@ def test_a_partly_failed_insert_reports_which_records_were_stored() -> None:
     positions = [{"partition": 0, "offset": 7}]
     responses = (200, {}, json.dumps({"records": positions}).encode()), problem(507, "KAFKA_STORAGE_ERROR")
     large = {"x": "x" * (BODY_BYTES_MAX // 2 + 1)}
-    with scripted_server(LIVE, *responses) as (url, requests), pytest.raises(InsertError) as raised:
+    with scripted_server(LIVE, NO_WATERMARK, *responses) as (url, requests), pytest.raises(InsertError) as raised:
         timesplit.connect(url).insert("t", [large] * 3)
-    assert len(requests) == 3
+    assert len(requests) == 4
     stored, *rejected = raised.value.outcomes
     assert stored == Stored(0, 7)
     assert [str(error) for error in rejected] == ["so it is"] * 2

@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from itertools import repeat
+from unittest.mock import Mock
 
 import numpy as np
 import pandas as pd
@@ -104,6 +105,13 @@ def test_rows_in_any_order_are_on_time_and_those_behind_the_watermark_are_counte
     assert len(database.events(topic, where="_late=true")) == 0
     with pytest.warns(DataWarning, match="30 records.*--include-late"):
         database.insert(topic, table, time="at")
+
+
+def test_a_table_is_stored_with_a_warning_if_the_cluster_has_no_leases(database, monkeypatch):
+    database.create_topic("unleased", schema=SCHEMA)
+    monkeypatch.setattr(database._node, "set_lease", Mock(side_effect=InvalidRequestError("Upgrade.")))
+    with pytest.warns(DataWarning, match="could not be held.*Upgrade"):
+        assert len(timesplit.Database(database._node).insert("unleased", pa.table({"at": [T0, T0]}), time="at")) == 2
 
 
 def test_filters_with_or_and_in_apply_to_sealed_late_and_live_events(database: timesplit.Database) -> None:
