@@ -314,8 +314,8 @@ class _StreamOperations(WindowMethods["Windowed"]):
         if not other.stream_and_groups[1]:
             pairing = replace(pairing, right_by=())
         make = partial(TableJoin, pairing, keeps_all=how == "left")
-        written = describe_join("table_join", pairing, {"how": how})._replace(
-            make_with=lambda context: make(decodes_keys=context.is_corrected)
+        written = describe_join("table_join", pairing, {"how": how}).with_factory(
+            lambda context: make(decodes_keys=context.is_corrected)
         )
         return self._add_join(pairing, right, [how], make, written)
 
@@ -370,15 +370,11 @@ class _StreamOperations(WindowMethods["Windowed"]):
         reads = [*by, *(one.attribute for one in definitions.values() if one.attribute is not None)]
         rule = make_running_rule({name: one.aggregate for name, one in definitions.items()})
         written = StreamDescription(
-            prefix_group_by(by, words),
-            by,
-            (reads,),
-            rule,
-            carries=("",),
-            adds=(*definitions,),
-            make_with=lambda context: RunningValues(
+            prefix_group_by(by, words), by, (reads,), rule, carries=("",), adds=(*definitions,)
+        ).with_factory(
+            lambda context: RunningValues(
                 name, by, {column: context.adapt_running_value(one) for column, one in definitions.items()}
-            ),
+            )
         )
         return stream.named(name, settings, partial(RunningValues, name, by, definitions), written=written)
 
@@ -396,14 +392,8 @@ class _StreamOperations(WindowMethods["Windowed"]):
         reads = [*by, attribute, *([other] if isinstance(other, str) else [])]
         words = prefix_group_by(by, format_call("crossing", attribute, other))
         written = StreamDescription(
-            words,
-            by,
-            (reads,),
-            keep_types({CROSSING: "string"}),
-            carries=("",),
-            adds=(CROSSING,),
-            make_with=lambda context: Crossing(name, by, attribute, other, context.find_units(attribute, other)),
-        )
+            words, by, (reads,), keep_types({CROSSING: "string"}), carries=("",), adds=(CROSSING,)
+        ).with_factory(lambda context: Crossing(name, by, attribute, other, context.find_units(attribute, other)))
         return stream.named(
             name, [by, attribute, other], partial(Crossing, name, by, attribute, other), written=written
         )
@@ -428,8 +418,7 @@ class Stream(_StreamOperations):
             keep_types(),
             carries=("",),
             has_function=not isinstance(condition, Expression),
-            make_with=lambda context: Filter(to_event_function(context.adapt_expression(condition), "filter()")),
-        )
+        ).with_factory(lambda context: Filter(to_event_function(context.adapt_expression(condition), "filter()")))
         return self.made("filter", [to_fingerprint_text(condition)], make, written)
 
     def map(self, change: Callable[[Attributes], Mapping[str, Value]]) -> Stream:
@@ -455,12 +444,13 @@ class Stream(_StreamOperations):
             carries=("",),
             adds=(*values,),
             has_function=not all(isinstance(one, Expression) for one in values.values()),
-            make_with=lambda context: Assign(
+        ).with_factory(
+            lambda context: Assign(
                 {
                     name: to_event_function(context.adapt_expression(one), f"assign({name}=…)")
                     for name, one in values.items()
                 }
-            ),
+            )
         )
         settings = [[name, to_fingerprint_text(one)] for name, one in values.items()]
         return self.made("assign", settings, partial(Assign, functions), written)
@@ -656,8 +646,7 @@ class Grouped(_StreamOperations):
             make_group_rule(own, self.by),
             reads_all=True,
             has_function=any(step.has_function for step in pattern.steps),
-            make_with=lambda context: make_matcher(make_plan(context.adapt_pattern(pattern))),
-        )
+        ).with_factory(lambda context: make_matcher(make_plan(context.adapt_pattern(pattern))))
         return self.stream.named(
             result_name, [self.by, *pattern.settings], partial(make_matcher, plan), written=written
         )

@@ -48,6 +48,9 @@ class StreamDescription(NamedTuple):
     reads_keys: bool = False
     make_with: Callable[["OperatorContext"], Operator] | None = None
 
+    def with_factory(self, make_with: Callable[["OperatorContext"], Operator]) -> "StreamDescription":
+        return self._replace(make_with=make_with)
+
 
 def prefix_group_by(by: Sequence[str], code: str = "") -> str:
     """Prefix the text of a DSL call with its `group_by(...)` call, if `by` is not empty."""

@@ -38,7 +38,9 @@ class ExactMembers(NamedTuple):
         """Return the rows whose member with this name may differ from the attribute."""
         values: list[Any] = list(map(_get, cast("Sequence[dict[str, Value]]", members), repeat(name)))
         found, types, end = {*map(type, values)}, self.types, self.integer_end
-        if found <= types and (int not in found or max(map(abs, filter(None, values)), default=0) < end):
+        if found <= types and (
+            int not in found or max(map(abs, filter(None, cast("list[float]", values))), default=0) < end
+        ):
             return []
         return [
             row for row, one in enumerate(values) if type(one) not in types or (type(one) is int and abs(one) >= end)

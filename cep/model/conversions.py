@@ -9,7 +9,7 @@ import operator
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial, reduce
-from typing import Any, Final
+from typing import Final
 
 from store.model.timestamps import parse_timestamp
 
@@ -17,12 +17,14 @@ from .events import Value
 from .expressions import CONSTANT, Expression, to_expression
 from .time_units import NANOSECONDS, get_unit
 
-_COMPARISONS: Final[Mapping[str, Callable[..., Any]]] = {
-    "==": operator.eq, "!=": operator.ne, "<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge,
+_COMPARISONS: Final = frozenset(("==", "!=", "<", "<=", ">", ">="))
+_BINARY: Final[Mapping[str, Callable[[Expression, Expression | Value], Expression]]] = {
+    "==": Expression.__eq__, "!=": Expression.__ne__, "<": Expression.__lt__, "<=": Expression.__le__,
+    ">": Expression.__gt__, ">=": Expression.__ge__, "+": Expression.__add__, "-": Expression.__sub__,
+    "*": Expression.__mul__, "/": Expression.__truediv__,
 }  # fmt: skip
-_BINARY: Final = {**_COMPARISONS, "+": operator.add, "-": operator.sub, "*": operator.mul, "/": operator.truediv}
 _OTHERS: Final[Mapping[str, Callable[..., Expression]]] = {
-    "&": operator.and_, "|": operator.or_, "~": operator.invert, "is_null": Expression.is_null,
+    "&": Expression.__and__, "|": Expression.__or__, "~": Expression.__invert__, "is_null": Expression.is_null,
 }  # fmt: skip
 _TEXT_TYPES: Final = frozenset(("string", "string lenient"))
 _BOOLEANS: Final = {"true": True, "t": True, "1": True, "false": False, "f": False, "0": False}
@@ -70,7 +72,7 @@ class Converter:
         lists: dict[str, tuple[Expression, list[Expression | Value]]] = {}
         for left, right in pairs:
             lists.setdefault(left.text, (left, []))[1].append(_to_operand(right))
-        return reduce(operator.or_, (left.is_in(values) for left, values in lists.values()))
+        return reduce(Expression.__or__, (left.is_in(values) for left, values in lists.values()))
 
     def _align(self, sign: str, parts: Sequence[Expression], kinds: Sequence[str | None]) -> Sequence[Expression]:
         """Convert the two operands of an operator to a common type."""
