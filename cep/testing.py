@@ -76,8 +76,8 @@ def replay(  # noqa: PLR0913 - the app, its events, and what a node would know a
     Logs the warnings about attributes that a worker would log. Raises PlanError for a topic that the app does not read,
     for a malformed event or schema, or if an attribute of a strict app is null in all events.
     """
-    from .kafka.agent_streams import check_agents
     from .kafka.writer_schemas import check_registry_url
+    from .runtime.agent_streams import check_agents
     from .runtime.input_decoding import InputDecoding
     from .runtime.runner import get_merge_outputs
 

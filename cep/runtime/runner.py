@@ -36,7 +36,6 @@ from ..engine.records import (
     get_offset_range,
 )
 from ..errors import OutputError, PlanError, RegistryUnavailableError, SourceError, make_no_watermarks_error
-from ..kafka.agent_streams import check_agents, install_streams
 from ..kafka.agent_writes import AgentWrites
 from ..kafka.changelog import CONFIGS, Changelog, get_changelog_topic
 from ..kafka.clients import (
@@ -72,6 +71,7 @@ from ..kafka.topic_sinks import RemoteTopic, RemoteTopicSink, parse_brokers
 from ..kafka.writer_schemas import check_registry_url
 from ..model.durations import to_milliseconds
 from ..model.validation import check_attribute, to_attribute_name
+from .agent_streams import check_agents, install_streams
 from .changes import MergeStart, add_columns, check_outputs, describe_output, fetch_source_types, plan_start
 from .gc_tuning import raise_gc_threshold
 from .input_decoding import InputDecoding, Pins, inherit_pins

@@ -26,7 +26,7 @@ def run(app: str, options: tuple[str, ...], *, check: bool) -> None:
     found = load_app(app)
     from cep.dsl.explain import explain_app
     from cep.errors import PlanError
-    from cep.kafka.agent_streams import check_agents
+    from cep.runtime.agent_streams import check_agents
     from cep.runtime.runner import get_merge_outputs
 
     try:

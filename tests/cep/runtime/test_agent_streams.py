@@ -14,8 +14,8 @@ from aiokafka.errors import TopicAuthorizationFailedError
 from faust.assignor.client_assignment import ClientAssignment
 
 import cep
-from cep.kafka.agent_streams import check_agents
 from cep.model.events import Row
+from cep.runtime.agent_streams import check_agents
 
 ROWS = [Row(f"id{n}", key, 1_000 * n, {"g": key, "x": n}) for n, key in enumerate("aba", start=1)]
 

@@ -17,7 +17,7 @@ from mode.utils.futures import maybe_async
 
 from ..dsl.streams import find_agent_advice
 from ..errors import PlanError
-from .sinks import ItemEvent, Outlet
+from ..kafka.sinks import ItemEvent, Outlet
 
 
 def check_agents(app: faust.App) -> None:
