@@ -13,7 +13,7 @@ import msgspec
 
 from store.model.events import Record
 
-from ..engine.columns import Columns
+from ..engine.columns import LATE_HEADER, Columns
 from ..engine.records import KEYED_VIEW, TickMessage
 from ..kafka.clients import Consumer, TopicPartition
 from ..kafka.range_reader import RECORDS_MAX, TimeSpan, read_span
@@ -120,15 +120,16 @@ class LateEventSpool:
         self._is_keyed = is_keyed
 
     def add(self, stream: int, found: LateRecords) -> None:
-        values = (
-            (stream, found.origins[row][0] if self._is_keyed else 0, one.timestamp_ms, *found.origins[row],
-             msgspec.msgpack.encode((one.key, one.value, one.headers)))
-            for row, one in found.records.iter_records(found.rows)
-        )  # fmt: skip
+        values: list[tuple[object, ...]] = []
+        for row, record in found.records.iter_records(found.rows):
+            partition, offset = found.origins[row]
+            headers = [one for one in record.headers if one[0] != LATE_HEADER]
+            encoded = msgspec.msgpack.encode((record.key, record.value, headers))
+            values.append((stream, partition if self._is_keyed else 0, record.timestamp_ms, partition, offset, encoded))
         self._database.executemany("INSERT INTO late VALUES (?, ?, ?, ?, ?, ?)", values)
 
     def read(self, stream: int, task: int) -> Iterator[tuple[Columns, list[Origin]]]:
-        """Yield a task's records in event order and in chunks of bounded size, with their origins."""
+        """Yield a task's records in event order and in bounded chunks, with their origins and without the late mark."""
         found = self._database.execute(
             "SELECT timestamp_ms, origin_partition, origin_offset, record FROM late WHERE stream = ? AND task = ?"
             " ORDER BY 1, 2, 3",
@@ -144,6 +145,4 @@ class LateEventSpool:
                     break
             if not records:
                 return
-            columns = Columns.of(task, records)
-            columns.late.clear()
-            yield columns, origins
+            yield Columns.of(task, records), origins
