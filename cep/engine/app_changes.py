@@ -6,6 +6,7 @@ The topic's rows are used only where no commit has the answer.
 
 from collections.abc import Iterator, Mapping, Sequence
 from enum import IntEnum
+from types import MappingProxyType
 from typing import Final, NamedTuple, cast
 
 from msgspec.structs import replace
@@ -44,12 +45,15 @@ class TopicRows(NamedTuple):
     - `last_ms`: the time of its last row, NEVER_MS if it retains none, or None if it cannot be read.
     - `publishers`: the groups of other apps and merges that publish to it.
     - `is_begun`: another merge of this app and version found it empty.
+    - `progress`: on another broker, the last row's time by the name of the group that commits it with the rows. The
+      name starts with that of the task, except that the app's own group is left out.
     """
 
     has_records: bool = True
     last_ms: int | None = None
     publishers: Sequence[str] = ()
     is_begun: bool = False
+    progress: Mapping[str, int] = MappingProxyType({})
 
 
 class EarlierGroup(NamedTuple):
@@ -81,6 +85,7 @@ class OutputPlan(NamedTuple):
 
     `group` is the other group that has published to its sink, and `published_ms` the end of the earlier rows.
     `is_unlisted` means that the app's own commit does not list its outputs, so this one may be unchanged.
+    `has_later_rows` means that it follows earlier rows, but that its topic has rows after those.
     """
 
     node: StreamNode
@@ -90,6 +95,7 @@ class OutputPlan(NamedTuple):
     group: str = ""
     published_ms: int | None = None
     is_unlisted: bool = False
+    has_later_rows: bool = False
 
     def start_at(self, since_ms: int) -> "OutputPlan":
         """Return the plan with no rows before this time."""
@@ -118,6 +124,15 @@ class _Claim(NamedTuple):
     record: OutputRecord
     group: str = ""
     is_active: bool = False
+    task: int | None = None
+
+    def catch_up(self, progress: Mapping[str, int]) -> "_Claim":
+        """Add the rows that another broker has committed, if a worker was killed before the app's own commit."""
+        prefix = f"{self.group}/" if self.task is None else f"{self.group}/{self.task}/"
+        last_ms = max((at_ms for name, at_ms in progress.items() if name.startswith(prefix)), default=NEVER_MS)
+        if last_ms <= self.record.emitted:
+            return self
+        return self._replace(record=replace(self.record, emitted=last_ms, last=last_ms))
 
     @property
     def published_ms(self) -> int:
@@ -155,7 +170,10 @@ class ChangePlanner:
             replaced.update(own)
             since_ms = self._since_ms
             record = OutputRecord(sink, shape, since=since_ms, emitted=max(NEVER_MS, since_ms - 1))
-            plans.append(self._plan_new(node, record, layout, [*map(_Claim, own), *claims]))
+            claims += [_Claim(one, task=number if self._key else None) for one in own]
+            if self._count_outputs(sink) == 1:
+                claims = [one.catch_up(self._history.topics.get(sink, TopicRows()).progress) for one in claims]
+            plans.append(self._plan_new(node, record, layout, claims))
         removed = [replace(one, operators=()) for one in gone if one not in replaced]
         kept = [one for one in (*layout.removed, *removed) if one not in replaced and one.sink != ANY_SINK]
         plan = TaskPlan(plans, layout, replace(layout, removed=kept[-REMOVED_MAX:]), removed, last is None)
@@ -196,7 +214,9 @@ class ChangePlanner:
             one.sink != record.sink for one in layout.outputs
         )
         if not is_unexplained:
-            return self._settle(plan, claims, self._may_follow or leader is not None)
+            plan = self._settle(plan, claims, self._may_follow or leader is not None)
+            is_alone = leader is None and not topic.publishers and self._count_outputs(record.sink) == 1
+            return plan._replace(has_later_rows=is_alone and (topic.last_ms or NEVER_MS) > plan.record.emitted)
         is_hidden = self._history.has_hidden_versions and not (layout.outputs or topic.publishers)
         if leader is not None:
             return plan.start_at(leader.since)._replace(action=Action.FOLLOW) if is_hidden else plan
@@ -224,11 +244,14 @@ class ChangePlanner:
     def _refine(self, claim: _Claim, record: OutputRecord) -> _Claim:
         """Take the time of the last row from the topic if the commit lacks it, and if nothing else publishes there."""
         topic = self._history.topics.get(record.sink, TopicRows())
-        is_shared = bool(topic.publishers) or sum(sink == record.sink for _, sink in self._outputs) > 1
+        is_shared = bool(topic.publishers) or self._count_outputs(record.sink) > 1
         if claim.record.last is not None or topic.last_ms is None or is_shared:
             return claim
         is_its_row = NEVER_MS < topic.last_ms <= claim.record.emitted
         return claim._replace(record=replace(claim.record, last=topic.last_ms)) if is_its_row else claim
+
+    def _count_outputs(self, sink: str) -> int:
+        return sum(one == sink for _, one in self._outputs)
 
     def _is_about(self, record: OutputRecord, sink: str, shape: str) -> bool:
         """Return whether a record may describe an earlier form of this output, rather than another current output."""
@@ -242,9 +265,10 @@ class ChangePlanner:
     def _iter_claims(self, number: int) -> Iterator[_Claim]:
         for group in self._history.earlier:
             states = group.commits if group.by_task is None else filter(None, [group.by_task.get(number)])
+            task = None if group.by_task is None else number
             for layout in (read_layout(one, self._outputs, self._key) for one in states):
-                yield from (_Claim(one, group.name, group.is_active) for one in layout.outputs)
-                yield from (_Claim(one, group.name) for one in layout.removed)
+                yield from (_Claim(one, group.name, group.is_active, task) for one in layout.outputs)
+                yield from (_Claim(one, group.name, task=task) for one in layout.removed)
 
     def _iter_task_layouts(self) -> Iterator[Layout]:
         return (one.layout for one in self._history.commits.values() if one.layout is not None)

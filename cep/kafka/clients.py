@@ -24,6 +24,7 @@ from aiokafka.errors import (
     CoordinatorLoadInProgressError,
     CorruptRecordException,
     FetchSessionIdNotFound,
+    GroupAuthorizationFailedError,
     IllegalOperation,
     IllegalStateError,
     InvalidFetchSessionEpoch,
@@ -446,7 +447,7 @@ class Topics:
         return (message or for_code(code).__name__) if code else None
 
     async def list_groups(self) -> list[str]:
-        """Return the groups that the principal may describe. Raises KafkaError or TimeoutError."""
+        """Return the groups that the principal may list. Raises KafkaError or TimeoutError."""
         async with asyncio.timeout(SOURCE_TIMEOUT_S):
             return sorted(one[0] for one in await self._admin.list_consumer_groups())
 
@@ -459,9 +460,13 @@ class Topics:
         return bool(found["members"])
 
     async def fetch_group_offsets(self, group: str) -> dict[TopicPartition, OffsetCommit]:
-        coordinator = await self._admin.find_coordinator(group)
-        response = await self._admin._send_request(OffsetFetchRequest(group, None), coordinator)  # noqa: SLF001
-        return _parse_offsets(cast("_Offsets", response), group)
+        """Return a group's offsets, or none if the principal may list the group but not describe it."""
+        try:
+            coordinator = await self._admin.find_coordinator(group)
+            response = await self._admin._send_request(OffsetFetchRequest(group, None), coordinator)  # noqa: SLF001
+            return _parse_offsets(cast("_Offsets", response), group)
+        except GroupAuthorizationFailedError:
+            return {}
 
     async def create(
         self, topic: str, partition_count: int, replication_factor: int, configs: Mapping[str, str] = INFINITE_RETENTION

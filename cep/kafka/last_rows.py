@@ -1,6 +1,7 @@
 """Finds the time of the last result row in an output topic."""
 
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from typing import Final
 
 from aiokafka.errors import TopicAuthorizationFailedError
@@ -31,6 +32,17 @@ async def fetch_topic_rows(brokers: Brokers, topic: str) -> TopicRows:
         return TopicRows(True, await _scan_after(brokers, ends, sampled_ms))
     except TopicAuthorizationFailedError:
         return TopicRows()
+
+
+async def fetch_remote_progress(brokers: Brokers, topic: str) -> dict[str, int]:
+    """Return the time of the last row that each group has committed to a topic on another broker (`topic_sinks`)."""
+    progress: dict[str, int] = {}
+    async with Topics(brokers) as topics:
+        for group in (one for one in await topics.list_groups() if one.endswith(f"/{topic}")):
+            commit = (await topics.fetch_group_offsets(group)).get(TopicPartition(topic, 0))
+            with suppress(ValueError):
+                progress[group] = int("" if commit is None else commit.metadata)
+    return progress
 
 
 async def _scan_after(brokers: Brokers, partitions: Mapping[TopicPartition, int], last_ms: int) -> int | None:

@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 import msgspec
-from aiokafka.errors import KafkaError
+from aiokafka.errors import GroupAuthorizationFailedError, KafkaError
 
 from store.errors import InvalidSchemaError
 from store.model.schema import Schema
@@ -41,7 +41,7 @@ from ..kafka.clients import (
     get_brokers,
     get_group_id,
 )
-from ..kafka.last_rows import fetch_topic_rows
+from ..kafka.last_rows import fetch_remote_progress, fetch_topic_rows
 from ..kafka.result_topics import declare_columns, extend_schema
 from ..model.events import NEVER_MS
 
@@ -116,6 +116,10 @@ async def plan_start(
         sink: await fetch_topic_rows(merge.topics[sink].brokers or get_brokers(app), merge.topics[sink].topic)
         for sink in sinks
     }
+    for sink in sinks:
+        if (remote := merge.topics[sink]).brokers is not None and rows[sink].has_records:
+            progress = await fetch_remote_progress(remote.brokers, remote.topic)
+            rows[sink] = rows[sink]._replace(progress={name.removeprefix(group): at for name, at in progress.items()})
     if any(one.has_records for one in rows.values()):
         # A task commits before its first row, so these commits account for all rows of this app that were seen.
         commits = await _fetch_commits(consumer, group, plan)
@@ -174,7 +178,9 @@ def _make_merge_changed_error(group: str) -> PlanError:
 
 
 async def _fetch_earlier_group(topics: Topics, name: str, plan: MergePlan) -> EarlierGroup:
-    is_active = await topics.has_members(name)  # Checked first, so that the commits of an inactive group are final.
+    is_active = False
+    with suppress(GroupAuthorizationFailedError):
+        is_active = await topics.has_members(name)  # Checked first, so that an inactive group's commits are final.
     states = decode_commits(await topics.fetch_group_offsets(name))
     by_task = {one.partition: state for one, state in states.items() if plan.key and one.topic == plan.sources[0]}
     return EarlierGroup(name, is_active, list(states.values()), by_task or None)
@@ -224,7 +230,8 @@ def describe_output(plan: OutputPlan) -> str:
                 " start=cep.backfill(since=…)."
             )
         case Action.FOLLOW:
-            return f"continues after the earlier rows{until}: {output}, {start}"
+            later = ". The topic also has later rows that no commit explains, so their range may be in it twice."
+            return f"continues after the earlier rows{until}: {output}, {start}{later if plan.has_later_rows else ''}"
         case Action.WAIT:
             return f"waits: {output}, until the workers of group {plan.group!r}, which publish there, have stopped"
         case Action.CONFLICT:

@@ -10,7 +10,7 @@ from ..kafka.clients import Consumer, TopicPartition, Topics, get_brokers, get_g
 from ..kafka.range_reader import open_consumer
 from .changes import add_columns, describe_output, plan_start
 from .start_offsets import find_start_positions
-from .task import TaskInputs
+from .task import TaskInputs, load_commit
 
 if TYPE_CHECKING:
     import faust
@@ -45,7 +45,7 @@ async def _preview_merge(
     consumers: tuple[Consumer, Consumer],
     topics: Topics,
 ) -> MergePreview:
-    plan, (consumer, ticks) = merge.plan, consumers
+    plan, group, (consumer, ticks) = merge.plan, get_group_id(app, merge.plan.topics), consumers
     for name in await topics.find_missing(plan.topics, is_read=True):
         raise SourceError(f"The app merges the topic {name!r}, which does not exist.")
     for source in await topics.find_missing(plan.sources, is_read=True):
@@ -61,6 +61,8 @@ async def _preview_merge(
     tasks, warnings = dict(start.tasks), dict[str, None]()
     for number, task in start.tasks.items():
         inputs = TaskInputs(plan.sources, partitions, number if plan.key else None)
+        for stream_partitions in inputs.by_stream:
+            await load_commit(consumer, group, plan, stream_partitions)  # Raises if needed records are gone.
         found = await find_start_positions(
             consumer, ticks if plan.is_committed else None, plan, inputs.by_stream, task, has_batches=merge.has_batches
         )
@@ -69,4 +71,4 @@ async def _preview_merge(
     outputs = start._replace(tasks=tasks).outputs
     lines = [*map(describe_output, outputs), *start.removed, *warnings]
     lines += await add_columns(app, merge, outputs, topics, is_dry_run=True)
-    return MergePreview(get_group_id(app, plan.topics), lines, any(one.action >= Action.CONFLICT for one in outputs))
+    return MergePreview(group, lines, any(one.action >= Action.CONFLICT for one in outputs))

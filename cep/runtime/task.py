@@ -120,7 +120,7 @@ class StreamTask:
         last: CommitMetadata | None = None
         states: list[CommitMetadata | None] = []
         for partitions in self._inputs.by_stream:
-            resume, state = await self._load_commit(partitions)
+            resume, state = await load_commit(self._consumer, self._group, self._plan, partitions)
             resumes.append(resume)
             states.append(state)
             last = state if last is None or (state is not None and state.emitted > last.emitted) else last
@@ -375,32 +375,35 @@ class StreamTask:
             guess.observe(partition, greatest_ms, now_ms)
         return TopicReader(stream, resume, guess)
 
-    async def _load_commit(self, partitions: Sequence[TopicPartition]) -> tuple[ResumePosition, CommitMetadata | None]:
-        """Return an input's start position and its commit metadata, if any. Raises SourceError or PlanError."""
-        found = await committed(self._consumer, partitions)
-        firsts = await self._consumer.beginning_offsets(partitions)
-        ends = await self._consumer.end_offsets(partitions)
-        offsets: dict[int, int] = {}
-        greatest: dict[int, int] = {}
-        tick, watermark_ms = 0, NEVER_MS
-        last: CommitMetadata | None = None
-        for one in partitions:
-            commit = found.get(one)
-            if commit is None:
-                offsets[one.partition] = firsts[one]
-                continue
-            if not firsts[one] <= commit.offset <= ends[one]:
-                raise SourceError(
-                    f"{one.topic!r} partition {one.partition} has offsets {firsts[one]} to {ends[one]}, but the app"
-                    f" stopped at offset {commit.offset}. The records that it needs are gone. Delete the group"
-                    f" {self._group!r} to start over."
-                )
-            offsets[one.partition] = commit.offset
-            state = parse_commit(commit, self._group, self._plan)
-            tick, watermark_ms = state.tick, state.watermark
-            greatest[one.partition] = state.greatest
-            last = state if last is None or state.emitted > last.emitted else last
-        return ResumePosition(offsets, tick, watermark_ms, greatest), last
+
+async def load_commit(
+    consumer: Consumer, group: str, plan: MergePlan, partitions: Sequence[TopicPartition]
+) -> tuple[ResumePosition, CommitMetadata | None]:
+    """Return an input's start position and its commit metadata, if any. Raises SourceError or PlanError."""
+    found = await committed(consumer, partitions)
+    firsts = await consumer.beginning_offsets(partitions)
+    ends = await consumer.end_offsets(partitions)
+    offsets: dict[int, int] = {}
+    greatest: dict[int, int] = {}
+    tick, watermark_ms = 0, NEVER_MS
+    last: CommitMetadata | None = None
+    for one in partitions:
+        commit = found.get(one)
+        if commit is None:
+            offsets[one.partition] = firsts[one]
+            continue
+        if not firsts[one] <= commit.offset <= ends[one]:
+            raise SourceError(
+                f"{one.topic!r} partition {one.partition} has offsets {firsts[one]} to {ends[one]}, but the app"
+                f" stopped at offset {commit.offset}. The records that it needs are gone. Delete the group"
+                f" {group!r} to start over."
+            )
+        offsets[one.partition] = commit.offset
+        state = parse_commit(commit, group, plan)
+        tick, watermark_ms = state.tick, state.watermark
+        greatest[one.partition] = state.greatest
+        last = state if last is None or state.emitted > last.emitted else last
+    return ResumePosition(offsets, tick, watermark_ms, greatest), last
 
 
 async def fetch_pins(consumer: Consumer, plan: MergePlan) -> dict[int, Pins]:

@@ -11,6 +11,7 @@ from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic, Resourc
 
 from benchmarks.systems.apache_kafka import ApacheKafka
 from tests.cep.runtime.test_app import T0, brute_force, rows, worker
+from tests.cep.runtime.test_changes import change_released_app
 from tests.examples.test_usage_for_billing import check_bills
 from tests.support.server_process import NodeProcess
 
@@ -36,6 +37,23 @@ def test_guessed_watermarks_on_apache_kafka_with_a_worker_that_is_killed(tmp_pat
         # The app created the output topic with unlimited retention, so that rows with old event times are not deleted.
         resource = ConfigResource(ResourceType.TOPIC, "app-kafka-out")
         assert admin.describe_configs([resource])[resource].result(30)["retention.ms"].value == "-1"
+
+
+async def test_an_app_of_the_last_release_changes_on_apache_kafka(tmp_path: Path) -> None:
+    with ApacheKafka() as kafka:
+        admin = AdminClient({"bootstrap.servers": kafka.address})
+        admin.create_topics([NewTopic("changed", 2, 1, config={"retention.ms": "-1"})])["changed"].result(30)
+        producer, sent = Producer({"bootstrap.servers": kafka.address}), set[int]()
+
+        async def produce_seconds(end: int) -> None:
+            for second in sorted({*range(end + 1)} - sent):
+                sent.add(second)
+                for number in (0, 1):
+                    value = orjson.dumps({"g": str(number), "x": 1})
+                    producer.produce("changed", value, partition=number, timestamp=T0 + second * 1_000)
+            assert producer.flush(60) == 0
+
+        await change_released_app(SimpleNamespace(kafka=kafka.address), "changed", "guessed", produce_seconds, tmp_path)
 
 
 def test_aggregates_of_a_timesplit_topic_are_written_to_apache_kafka_exactly_once(tmp_path: Path) -> None:

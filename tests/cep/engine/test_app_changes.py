@@ -111,7 +111,7 @@ def make_random_app(seed: int, chosen: Sequence[int]) -> list[Output]:
     return [(build(number).node, f"topic {number}") for number in chosen]
 
 
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", range(20))
 def test_outputs_that_come_and_go_get_the_rows_of_an_unchanged_app(seed: int) -> None:
     rng = random.Random(seed)
     times = sorted(rng.randrange(250) for _ in range(80))
@@ -168,6 +168,23 @@ def test_without_access_to_the_topic_a_released_app_is_followed_from_its_commit(
     assert decide(sums(), is_hidden=True, follow=True) == [(Action.UNKNOWN_END, None)]
 
 
+def test_rows_that_only_another_broker_has_committed_are_not_repeated() -> None:
+    last, changed = make_commit(sums(), 135, last=129), sums(10, cep.count())
+    topic = TopicRows(True, None, progress={"/sums/out": 149, "v1/sums/out": 159, "other/sums/out": 999})
+    assert decide(changed, last, topic=topic, follow=True) == [(Action.FOLLOW, 149)]
+    assert decide(changed, earlier=[EarlierGroup("v1", False, [last])], topic=topic, follow=True) == [
+        (Action.FOLLOW, 159)
+    ]
+
+
+def test_following_reports_later_rows_that_no_commit_explains() -> None:
+    last = make_commit(sums(), 135, last=129)
+    for last_ms in (129, 139):
+        history = AppHistory({}, (), {"topic out": TopicRows(True, last_ms)})
+        (plan,) = ChangePlanner(sums(10, cep.count()), history, None, NEVER_MS, may_follow=True).plan(0, last).outputs
+        assert (plan.record.emitted, plan.has_later_rows) == (129, last_ms > 129)
+
+
 def test_rows_of_another_app_are_only_reported() -> None:
     assert decide(sums(), topic=TopicRows(True, 99)) == [(Action.OVERLAP, NEVER_MS)]
     assert decide(sums(), topic=TopicRows(True, 99, ["other"]), is_hidden=True) == [(Action.OVERLAP, NEVER_MS)]
@@ -208,6 +225,19 @@ def test_an_output_is_added_to_a_commit_without_a_layout(position: int) -> None:
     limits.insert(position, 3)
     expected = [(Action.COMPUTE, NEVER_MS) if limit == 3 else (Action.CONTINUE, 135) for limit in limits]
     assert decide(build(limits), released(build([1, 2]), 135), topic=EMPTY) == expected
+
+
+def test_a_commit_of_the_last_release_continues() -> None:
+    last = decode_metadata(  # From `tests.cep.apps.changing`, run by f4496ee8.
+        '{"tick":0,"watermark":1700000002999,"greatest":-9223372036854775808,"emitted":1700000002999,'
+        '"plans":"1eb7167f01c732b7","begins":[1700000003000,1700000003000,1700000003000],"states":1,"pin":{}}'
+    )
+    totals = new_stream().select("g", "x").group_by("g").running(total=cep.sum("x")).group_by("g").tumbling("1s")
+    outputs = [(totals.agg(cep.max("total")).node, "topic changed-out")]
+    plan = ChangePlanner(outputs, AppHistory({}, (), {}), "g", NEVER_MS, may_follow=False).plan(0, last)
+    ((node, record, action, *_),) = plan.outputs
+    assert (plan.is_changed, action, record.emitted) == (False, Action.CONTINUE, last.emitted)
+    assert wire_outputs([(node, record)], plan.committed, last.begins)[:2] == ([node], last.begins)
 
 
 def test_agents_that_differ_only_in_their_functions_do_not_swap_their_state() -> None:

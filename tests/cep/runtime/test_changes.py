@@ -2,6 +2,8 @@
 
 import asyncio
 import json
+import subprocess
+import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AsyncExitStack
 from pathlib import Path
@@ -9,9 +11,11 @@ from pathlib import Path
 import faust
 import orjson
 import pytest
-from aiokafka import AIOKafkaProducer
+from aiokafka import AIOKafkaProducer, TopicPartition
+from aiokafka.admin import RecordsToDelete
 
 import cep
+from cep.engine.commit_metadata import decode_metadata
 from cep.kafka.clients import Brokers, Topics
 from cep.runtime import runner as shell
 from cep.runtime.preview import preview_app
@@ -20,9 +24,12 @@ from tests.support.last_release import ROOT, export_last_release
 from tests.support.polling import until_true
 from tests.support.secure_node import add_user
 from tests.support.server_process import NodeProcess
+from timesplit.clients.kafka import Commit, KafkaCluster
+from timesplit.clients.listener_selection import Servers
 
 from .test_app import T0, read_published, worker
 from .test_input_decoding import running
+from .test_resume import open_admin
 
 pytestmark = [pytest.mark.clients, pytest.mark.timeout(120)]
 
@@ -194,6 +201,52 @@ async def test_a_new_version_follows_the_topic_if_the_old_group_is_gone(node: No
     assert desk.sql('SELECT count(*) FROM "expired-out"') == [[5]]
 
 
+async def test_a_new_version_follows_the_rows_that_another_broker_has_committed(node: NodeProcess) -> None:
+    desk, options = Desk(node, "remote"), {"broker": f"kafka://{node.kafka}", "exactly_once": True}
+    await desk.produce(2)
+    await desk.run(desk.app(seconds("remote-out", **options)))
+    async with Topics(Brokers(node.kafka)) as topics:
+        ((view, commit),) = (await topics.fetch_group_offsets("remote-cep-remote")).items()
+    await desk.produce(4)
+    await desk.run(desk.app(seconds("remote-out", **options)))
+    with KafkaCluster(Servers([node.kafka])) as kafka:  # As after a kill between the commits on the two brokers.
+        assert not kafka.commit("remote-cep-remote", [Commit(*view, *commit)])
+    await desk.produce(5)
+    await desk.run(desk.app(seconds("remote-out", cep.count(), **options), version=2, on_change="continue"))
+    assert desk.sql('SELECT count(*), sum("count") FROM "remote-out"') == [[5, 1]]
+
+
+async def test_an_output_that_is_added_after_retention_has_only_complete_windows(node: NodeProcess) -> None:
+    desk, first = Desk(node, "trimmed", watermarks="guessed", lateness=1), seconds("trimmed-out")
+    async with running(desk.app(first)) as runner:
+        for end in (4, 12):  # A replay starts at the beginning of a fetch.
+            await desk.produce(end)
+            await desk.catch_up(runner)
+    async with open_admin(node) as admin:
+        await admin.delete_records({TopicPartition("trimmed", 0): RecordsToDelete(2)})
+    app = desk.app(first, seconds("trimmed-long", size="4s"))
+    assert get_verbs(await plan(app)) == ["continues", "recomputed", "warning"]
+    await desk.run(app)
+    assert desk.sql('SELECT sum_x FROM "trimmed-long"') == [[4], [4]]
+    assert desk.sql('SELECT count(*) FROM "trimmed-out"') == [[12]]
+
+
+@pytest.mark.system
+def test_the_command_exits_with_3_if_an_output_conflicts(node: NodeProcess, tmp_path: Path) -> None:
+    desk = Desk(node, "command")
+    asyncio.run(desk.produce(2))
+    asyncio.run(desk.run(desk.app(lambda events: events.to("command-out"))))
+    for version, code, line in (1, 0, "continues: events to topic command-out"), (2, 3, "conflicts: events"):
+        (path := tmp_path / f"planned_{version}.py").write_text(
+            f"import faust, cep\napp = faust.App('command', broker='kafka://{node.kafka}', version={version})\n"
+            "cep.merge(app, 'command').to('command-out')\n"
+        )
+        result = subprocess.run(
+            [sys.executable, "-m", "timesplit", "cep", "plan", path], capture_output=True, text=True, check=False
+        )
+        assert (result.returncode, line in result.stdout) == (code, True), result
+
+
 async def test_a_plan_changes_nothing(node: NodeProcess) -> None:
     desk = Desk(node, "planned")
     assert get_verbs(await plan(desk.app(totals("planned-out")))) == ["recomputed"]
@@ -210,6 +263,7 @@ async def test_an_app_that_may_only_write_its_topic_can_change(node: NodeProcess
     await desk.run(desk.app(blind := seconds("limited-blind"), name="blind"))
     add_user(node, "app", "secret")
     grants = [("read", "topic", "limited"), ("write", "topic", "limited-out"), ("write", "topic", "limited-blind")]
+    grants += [("describe", "cluster", "kafka-cluster")]  # It can list groups that it may not describe.
     grants += [("read", "group", f"{name}-cep-limited") for name in ("limited", "limited-v2", "blind-v2")]
     acls = [{"principal": "app", "operation": one, "resource_type": kind, "name": name} for one, kind, name in grants]
     node.post_json("/api/v1/acls", {"acls": acls})
@@ -234,6 +288,10 @@ async def change_released_app(node, name: str, watermarks: str, produce: Callabl
     release = {"PYTHONPATH": f"{source}:{ROOT}", "PYTHONSAFEPATH": "1", "TIMESPLIT_PURE": "1"}
     for end, changes, more in (3, "", release), (5, "added", {}), (7, "added version", {}):
         await produce(end)
+        if changes == "added":
+            async with Topics(Brokers(node.kafka)) as topics:
+                commits = await topics.fetch_group_offsets(f"{name}-cep-{name}")
+            assert [decode_metadata(one.metadata).layout for one in commits.values()] == [None, None]
         with worker(node, name, name, watermarks, folder, module="tests.cep.apps.changing", CHANGES=changes, **more):
             rows = await asyncio.to_thread(read_published, node, f"{name}-out", 2 * end, is_unique=True, within_s=150)
     for group in "01":
