@@ -36,7 +36,7 @@ from ..operators.table_keys import DecodedKey
 from .attribute_usage import AttributeUsage
 from .columns import Columns
 from .pins import Pin, list_fillable
-from .typed_values import ExactMembers, ExactParser, set_typed_values
+from .typed_values import ExactParser, MemberCheck, set_typed_values
 
 _KEY_SCHEMA: Final = Schema.of({"key": "string from _key"})
 
@@ -70,17 +70,16 @@ class InputDecoder:
             if schema is None
             else [one for one in list_fillable(schema) if one in names or (is_whole and usage.has_functions)]
         )
-        self._exact_members = {
-            name: ExactMembers.of(schema, name)
-            for source, name in (usage.computed if self.is_corrected and not self.is_strict else ())
-            if source == stream and schema is not None and name in schema.attributes
-        }
-        self._exact_parser = None
-        if self._exact_members and schema and not (is_whole or self.reads_lines) and names <= schema.attributes.keys():
-            self._exact_parser = ExactParser(schema, names)
+        self._typed_names = set[str]()
+        self._member_check = self._exact_parser = None
+        if self.is_corrected and not self.is_strict and schema is not None:
+            self._typed_names = {name for source, name in usage.computed if source == stream} & {*schema.attributes}
+            self._member_check = MemberCheck(schema, self._typed_names) if self._typed_names else None
+            if self._typed_names and not (is_whole or self.reads_lines) and names <= schema.attributes.keys():
+                self._exact_parser = ExactParser(schema, names)
         self._selected_names = {name for source, name in usage.selected if source == stream}
         self._fillable = self._make_decoder(self._fillable_names)
-        self._typed = self._make_decoder([*self._fillable_names, *self._exact_members])
+        self._typed = self._make_decoder([*self._fillable_names, *self._typed_names])
         self._key_decoder = None
         if self.is_corrected and self._has_registry and stream in usage.key_streams:
             key_schema = _KEY_SCHEMA.with_header_ids(is_read=self._reads_header_ids)
@@ -111,8 +110,8 @@ class InputDecoder:
         missing = set[SchemaId]()
         binary_rows = [] if members is None or all(members) else self._read_binary_values(records, members, missing)
         is_typed = self.is_strict or bool(binary_rows)
-        is_checked |= len(binary_rows) == len(records)
-        inexact_rows = {} if members is None or is_checked else self._find_inexact_rows(members)
+        check = None if is_checked or len(binary_rows) == len(records) else self._member_check
+        inexact_rows = {} if members is None or check is None else check.find_inexact_rows(members)
         decoded = None
         if (decoder := self._declared if is_typed else self._typed if inexact_rows else self._fillable) is not None:
             decoder.missing_schemas.clear()
@@ -131,10 +130,6 @@ class InputDecoder:
                 keeps_members = self._is_whole or name in self._selected_names
                 set_typed_values(events, name, rows, _to_values(decoded.columns[name]), keeps_members=keeps_members)
         return set()
-
-    def _find_inexact_rows(self, members: Sequence[Attributes]) -> dict[str, list[int]]:
-        found = {name: exact.find_other_rows(members, name) for name, exact in self._exact_members.items()}
-        return {name: rows for name, rows in found.items() if rows}
 
     def _decode_keys(self, decoder: AttributeDecoder, records: Columns) -> set[SchemaId]:
         """Give the keys that have a writer schema their text. Return the ids of the schemas that are needed first."""
@@ -189,7 +184,7 @@ class InputDecoder:
 
     def _count_mistyped(self, decoded: DecodedAttributes, binary_rows: list[int]) -> None:
         for name, is_mistyped in decoded.is_mistyped.items():
-            is_applied = self.is_strict or name in self._fillable_names or name in self._exact_members
+            is_applied = self.is_strict or name in self._fillable_names or name in self._typed_names
             if count := int(np.count_nonzero(is_mistyped if is_applied else is_mistyped[binary_rows])):
                 self.mistyped_counts[name] = count
 

@@ -5,7 +5,7 @@ has another type. An integer counts as a double while it is exact as one, so it 
 """
 
 from collections.abc import Iterable, Mapping, Sequence
-from itertools import repeat
+from contextlib import suppress
 from types import NoneType
 from typing import Annotated, Any, Final, NamedTuple, TypedDict, Union, cast
 
@@ -34,20 +34,21 @@ class ExactMembers(NamedTuple):
         is_converted = field.is_logical or field.unit is TimeUnit.s or column in schema.computed
         return ExactMembers() if is_converted or field.path != FieldPath((column,)) else _EXACT[field.kind]
 
+    @property
+    def annotation(self) -> object:
+        integer = Annotated[int, msgspec.Meta(ge=1 - self.integer_end, le=self.integer_end - 1)]
+        return Union[*(integer if one is int else one for one in self.types)]
+
     def find_other_rows(self, members: Sequence[Attributes], name: str) -> list[int]:
         """Return the rows whose member with this name may differ from the attribute."""
-        values: list[Any] = list(map(_get, cast("Sequence[dict[str, Value]]", members), repeat(name)))
-        found, types, end = {*map(type, values)}, self.types, self.integer_end
-        if found <= types and (
-            int not in found or max(map(abs, filter(None, cast("list[float]", values))), default=0) < end
-        ):
-            return []
+        types, end = self
         return [
-            row for row, one in enumerate(values) if type(one) not in types or (type(one) is int and abs(one) >= end)
+            row
+            for row, one in enumerate(members)
+            if type(value := one.get(name)) not in types or (type(value) is int and abs(value) >= end)
         ]
 
 
-_get: Final = dict[str, Value].get
 _EXACT: Final[Mapping[AttributeType, ExactMembers]] = {
     AttributeType.LONG: ExactMembers(frozenset((NoneType, int)), 1 << 63),
     AttributeType.TIMESTAMP: ExactMembers(frozenset((NoneType, int)), 1 << 63),
@@ -58,15 +59,30 @@ _EXACT: Final[Mapping[AttributeType, ExactMembers]] = {
 }
 
 
+class MemberCheck:
+    """Finds the parsed members that need a conversion. msgspec checks a batch in half the time that Python takes."""
+
+    def __init__(self, schema: Schema, names: Iterable[str]) -> None:
+        self._exact = {name: ExactMembers.of(schema, name) for name in names}
+        slots = {f"field_{number}": name for number, name in enumerate(self._exact)}
+        fields: list[Any] = [(slot, self._exact[name].annotation, None) for slot, name in slots.items()]
+        self._rows_type: Any = None
+        with suppress(ValueError):  # msgspec rejects quotes and backslashes in the names of fields.
+            self._rows_type = list[msgspec.defstruct("Members", fields, rename=slots, gc=False)]
+
+    def find_inexact_rows(self, members: list[Attributes]) -> dict[str, list[int]]:
+        if self._rows_type is not None:
+            with suppress(msgspec.ValidationError):
+                msgspec.convert(members, self._rows_type)
+                return {}
+        return {name: rows for name, exact in self._exact.items() if (rows := exact.find_other_rows(members, name))}
+
+
 class ExactParser:
     """Parses only the named members, and checks their types in the same pass, which is faster than parsing all."""
 
     def __init__(self, schema: Schema, names: Iterable[str]) -> None:
-        fields: dict[str, Any] = {}
-        for name in names:
-            types, end = ExactMembers.of(schema, name)
-            integer = Annotated[int, msgspec.Meta(ge=1 - end, le=end - 1)]
-            fields[name] = Union[*(integer if one is int else one for one in types)]
+        fields = {name: ExactMembers.of(schema, name).annotation for name in names}
         members = cast("Any", TypedDict)("Members", fields, total=False)
         self._parse = msgspec.json.Decoder[Any](list[members]).decode
         self._skip_count = 0

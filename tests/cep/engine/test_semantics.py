@@ -119,7 +119,7 @@ def test_a_value_does_not_depend_on_the_other_records_of_its_batch(name, kind):
 
     numbers = [0, 5, 2**53 - 1, 2**53 + 1, 2**63, -(2**63), 2**64, 10**30, "-0", "-0.0", "3.0", "1e2", "0.1", "1e999"]
     for text in [*numbers, "NaN", "true", "null", '"7"', '"\\ud800"', "[1]"]:
-        assert decode(text) == decode(text, "{}"), text
+        assert decode(text) == decode(text, "{}") == decode(text, "[]"), text
 
 
 def test_typed_values_survive_a_restore():
