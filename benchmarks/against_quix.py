@@ -31,6 +31,8 @@ from benchmarks.runner.results import check_target
 from tests.support.server_process import NodeProcess
 
 RATIO_MIN = 10
+# A tiny run may end before its start is noticed.
+RESOLUTION_S = 0.001
 
 Candle = tuple[str, int, float, float, float, float, int]
 """The symbol, the window's start, the open, high, low and close, and the volume."""
@@ -109,7 +111,7 @@ def measure(node: NodeProcess, system: System, output: str, expected: Sequence[C
             wait_until("start", lambda: system.started in log.read_text(), log)
             worker_s, node_s = cpu_s_by_pid([pid]), cpu_s([node])
             wait_until("rows", has_all, log)
-            spent = cpu_s_by_pid([pid]) - worker_s, cpu_s([node]) - node_s
+            spent = max(RESOLUTION_S, cpu_s_by_pid([pid]) - worker_s), cpu_s([node]) - node_s
         has_all()
     finally:
         consumer.close()
