@@ -279,9 +279,9 @@ def _find_next_ms(output: StreamNode, shape: str, earlier: OutputRecord) -> int:
     if earlier.shape == shape or earlier.last is None:
         return earlier.emitted + 1
     node = output
-    while node.make is not None and not isinstance(operator := node.make(), WindowOperator):
+    while node.make is not None and not isinstance(node.make(), WindowOperator):
         node = node.inputs[0]
-    if node.make is None or not isinstance(operator, TumblingWindows):
+    if node.make is None or not isinstance(node.make(), TumblingWindows):
         return earlier.last + 1
     # A window that began before the last row would count some events a second time.
     size_ms, origin_ms = cast("Sequence[int]", node.settings[1:3])

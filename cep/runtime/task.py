@@ -33,7 +33,7 @@ from ..kafka.sinks import BatchOutlet, Sink, TopicSink
 from ..kafka.topic_sinks import RemoteTopic
 from ..model.events import NEVER_MS, Batch, Row
 from ..model.filled_attributes import list_as_written
-from .changes import adapt_pin, check_outputs, decode_commits, parse_commit
+from .changes import CONTINUE, adapt_pin, check_outputs, decode_commits, parse_commit
 from .input_decoding import InputDecoding, Pins, make_replaced_error
 from .start_offsets import choose_earlier, find_start_positions
 from .status_reports import EmittedRows
@@ -396,7 +396,7 @@ async def load_commit(
             raise SourceError(
                 f"{one.topic!r} partition {one.partition} has offsets {firsts[one]} to {ends[one]}, but the app"
                 f" stopped at offset {commit.offset}. The records that it needs are gone. Delete the group"
-                f" {group!r} to start over."
+                f" {group!r} to start over. To repeat no rows, raise the app's version and {CONTINUE} instead."
             )
         offsets[one.partition] = commit.offset
         state = parse_commit(commit, group, plan)

@@ -5,7 +5,7 @@ import json
 import subprocess
 import sys
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from pathlib import Path
 
 import faust
@@ -55,6 +55,8 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
 def _intervals(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(shell, "RETRY_S", 0.05)
     monkeypatch.setattr(shell, "POLL_MS", 10)
+    monkeypatch.setattr(shell, "HANDOVER_S", 60.0)
+    monkeypatch.setattr(shell, "CLOSE_S", 60.0)
 
 
 class Desk:
@@ -102,8 +104,15 @@ class Desk:
 
         await until_true(is_done)
 
-    def sql(self, statement: str) -> list[list]:
-        return [[*row.values()] for row in self.node.post_json("/api/v1/sql", {"q": statement})["rows"]]
+    async def expect(self, statement: str, rows: list[list]) -> None:
+        """Wait for a query's result, because a transaction's rows become visible only after its commit has returned."""
+
+        def query() -> list[list]:
+            return [[*row.values()] for row in self.node.post_json("/api/v1/sql", {"q": statement})["rows"]]
+
+        with suppress(AssertionError):
+            await until_true(lambda: query() == rows, deadline_s=30)
+        assert query() == rows
 
 
 def seconds(topic: str, *aggregates: object, size: str = "1s", **options: object) -> Callable:
@@ -126,7 +135,10 @@ def get_verbs(lines: Sequence[str]) -> list[str]:
     return [line.split(":")[0].split(" up to")[0] for line in lines]
 
 
-@pytest.mark.parametrize(("topic", "options"), [("added", {}), ("guessed", {"watermarks": "guessed", "lateness": 1})])
+@pytest.mark.parametrize(
+    ("topic", "options"),
+    [("added", {}), pytest.param("guessed", {"watermarks": "guessed", "lateness": 1}, marks=pytest.mark.system)],
+)
 async def test_outputs_are_added_and_removed_while_the_others_keep_their_state(node, topic: str, options: dict) -> None:
     desk, first, second = Desk(node, topic, **options), totals(f"{topic}-x"), totals(f"{topic}-twice", "twice")
     await desk.produce(3)
@@ -140,11 +152,11 @@ async def test_outputs_are_added_and_removed_while_the_others_keep_their_state(n
     await desk.run(desk.app(first))
     await desk.produce(9)
     await desk.run(desk.app(first, second))
-    assert desk.sql(f'SELECT total FROM "{topic}-x" ORDER BY _ts') == [[n] for n in range(1, 10)]
-    assert desk.sql(f'SELECT total FROM "{topic}-twice" ORDER BY _ts') == [[2 * n] for n in range(1, 10)]
+    await desk.expect(f'SELECT total FROM "{topic}-x" ORDER BY _ts', [[n] for n in range(1, 10)])
+    await desk.expect(f'SELECT total FROM "{topic}-twice" ORDER BY _ts', [[2 * n] for n in range(1, 10)])
 
 
-@pytest.mark.parametrize(("version", "exactly_once"), [(1, False), (2, True)])
+@pytest.mark.parametrize(("version", "exactly_once"), [pytest.param(1, False, marks=pytest.mark.system), (2, True)])
 async def test_a_changed_output_stops_or_continues_with_its_new_column(node, version: int, exactly_once: bool) -> None:
     desk, out = Desk(node, f"changed-{version}", 2, key="g"), f"changed-{version}-out"
     await desk.produce(3)
@@ -159,7 +171,7 @@ async def test_a_changed_output_stops_or_continues_with_its_new_column(node, ver
     await desk.run(app)
     await desk.produce(6)
     await desk.run(desk.app(changed, version=version))
-    assert desk.sql(f'SELECT count(*), sum(sum_x), sum("count") FROM "{out}"') == [[12, 12, 6]]
+    await desk.expect(f'SELECT count(*), sum(sum_x), sum("count") FROM "{out}"', [[12, 12, 6]])
 
 
 @pytest.mark.system
@@ -176,7 +188,7 @@ async def test_a_new_version_waits_for_the_old_workers_and_shares_the_tasks(node
             await desk.catch_up(old)
         await desk.produce(8)
         await desk.catch_up(*new)
-    assert desk.sql('SELECT count(*), count(DISTINCT (g, window_start)) FROM "rolled-out"') == [[16, 16]]
+    await desk.expect('SELECT count(*), count(DISTINCT (g, window_start)) FROM "rolled-out"', [[16, 16]])
     with pytest.raises(cep.PlanError, match="rolled-v2-cep-rolled"):
         await desk.run(desk.app(output))
 
@@ -187,9 +199,10 @@ async def test_another_app_may_share_a_topic_with_a_warning(node: NodeProcess) -
     first = await desk.run(desk.app(seconds("shared-out")))
     second = await desk.run(desk.app(seconds("shared-out"), name="other", version=2))
     assert ["already has rows" in str(one._decoding.warnings.texts) for one in (first, second)] == [False, True]
-    assert desk.sql('SELECT count(*) FROM "shared-out"') == [[6]]
+    await desk.expect('SELECT count(*) FROM "shared-out"', [[6]])
 
 
+@pytest.mark.system
 async def test_a_new_version_follows_the_topic_if_the_old_group_is_gone(node: NodeProcess) -> None:
     desk, output = Desk(node, "expired"), seconds("expired-out", exactly_once=True)
     await desk.produce(3)
@@ -198,9 +211,10 @@ async def test_a_new_version_follows_the_topic_if_the_old_group_is_gone(node: No
     await desk.produce(5)
     assert get_verbs(await plan(desk.app(output, version=2))) == ["conflicts"]
     await desk.run(desk.app(output, version=2, on_change="continue"))
-    assert desk.sql('SELECT count(*) FROM "expired-out"') == [[5]]
+    await desk.expect('SELECT count(*) FROM "expired-out"', [[5]])
 
 
+@pytest.mark.system
 async def test_a_new_version_follows_the_rows_that_another_broker_has_committed(node: NodeProcess) -> None:
     desk, options = Desk(node, "remote"), {"broker": f"kafka://{node.kafka}", "exactly_once": True}
     await desk.produce(2)
@@ -213,9 +227,10 @@ async def test_a_new_version_follows_the_rows_that_another_broker_has_committed(
         assert not kafka.commit("remote-cep-remote", [Commit(*view, *commit)])
     await desk.produce(5)
     await desk.run(desk.app(seconds("remote-out", cep.count(), **options), version=2, on_change="continue"))
-    assert desk.sql('SELECT count(*), sum("count") FROM "remote-out"') == [[5, 1]]
+    await desk.expect('SELECT count(*), sum("count") FROM "remote-out"', [[5, 1]])
 
 
+@pytest.mark.system
 async def test_an_output_that_is_added_after_retention_has_only_complete_windows(node: NodeProcess) -> None:
     desk, first = Desk(node, "trimmed", watermarks="guessed", lateness=1), seconds("trimmed-out")
     async with running(desk.app(first)) as runner:
@@ -227,8 +242,8 @@ async def test_an_output_that_is_added_after_retention_has_only_complete_windows
     app = desk.app(first, seconds("trimmed-long", size="4s"))
     assert get_verbs(await plan(app)) == ["continues", "recomputed", "warning"]
     await desk.run(app)
-    assert desk.sql('SELECT sum_x FROM "trimmed-long"') == [[4], [4]]
-    assert desk.sql('SELECT count(*) FROM "trimmed-out"') == [[12]]
+    await desk.expect('SELECT sum_x FROM "trimmed-long"', [[4], [4]])
+    await desk.expect('SELECT count(*) FROM "trimmed-out"', [[12]])
 
 
 @pytest.mark.system
@@ -275,7 +290,7 @@ async def test_an_app_that_may_only_write_its_topic_can_change(node: NodeProcess
     await desk.produce(6)
     assert get_verbs(await plan(desk.app(changed, version=2))) == ["conflicts", "warning"]
     await desk.run(desk.app(changed, version=2, on_change="continue"))
-    assert desk.sql('SELECT count(*), sum(sum_x) FROM "limited-out"') == [[6, 6]]
+    await desk.expect('SELECT count(*), sum(sum_x) FROM "limited-out"', [[6, 6]])
     assert "AlterConfigs" in caplog.text
     assert "Read on the topic" in (await plan(desk.app(blind, name="blind", version=2, on_change="continue")))[0]
     assert "already has rows" in (await plan(desk.app(blind, name="blind-v2")))[0]
