@@ -393,7 +393,7 @@ class _StreamOperations(WindowMethods["Windowed"]):
         words = prefix_group_by(by, format_call("crossing", attribute, other))
         written = StreamDescription(
             words, by, (reads,), keep_types({CROSSING: "string"}), carries=("",), adds=(CROSSING,)
-        ).with_factory(lambda context: Crossing(name, by, attribute, other, context.find_units(attribute, other)))
+        ).with_factory(lambda context: Crossing(name, by, attribute, other, context.adapt_operands(attribute, other)))
         return stream.named(
             name, [by, attribute, other], partial(Crossing, name, by, attribute, other), written=written
         )
@@ -447,7 +447,7 @@ class Stream(_StreamOperations):
         ).with_factory(
             lambda context: Assign(
                 {
-                    name: to_event_function(context.adapt_expression(one), f"assign({name}=…)")
+                    name: to_event_function(context.adapt_assigned(one), f"assign({name}=…)")
                     for name, one in values.items()
                 }
             )
@@ -459,9 +459,7 @@ class Stream(_StreamOperations):
         """Keep only the named attributes of each event."""
         names = _check_names("select()", names)
         by = tuple(name for name in self.node.written.by if name in names)
-        written = StreamDescription(
-            format_call("select", *names), by, (names,), make_select_rule(names), is_select=True
-        )
+        written = StreamDescription(format_call("select", *names), by, (names,), make_select_rule(names))
         return self.made("select", names, partial(Select, names), written)
 
     def group_by(self, *attributes: str) -> Grouped:

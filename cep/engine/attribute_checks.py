@@ -13,9 +13,11 @@ from store.model.fields import AttributeType, Field
 from store.model.name_suggestions import find_closest_name
 from store.model.schema import Schema
 
+from ..model.conversions import find_parser
 from ..model.events import Attributes
 from .app_warnings import QuotingWarning
 from .attribute_usage import AttributeUsage
+from .column_types import get_operand_types
 from .columns import Columns
 from .input_decoder import InputDecoder, to_rows
 
@@ -144,8 +146,7 @@ def find_warnings(
                 redacted = one.message.replace(one.cause, "see the worker's log for the cause")
                 warnings[f"{one.problem} {one.attribute}"] = QuotingWarning(one.message, redacted)
     if schema is not None and not decoder.is_strict:
-        computed = {name for source, name in usage.computed if source == stream}
-        warnings |= _find_differences(sample, schema, names, () if decoder.is_corrected else computed)
+        warnings |= _find_differences(sample, schema, names, is_corrected=decoder.is_corrected)
     return warnings
 
 
@@ -179,27 +180,22 @@ def _find_nested_names(sample: InputSample, usage: AttributeUsage, stream: int) 
 
 
 def _find_differences(
-    sample: InputSample, schema: Schema, names: Collection[str], outdated: Collection[str]
+    sample: InputSample, schema: Schema, names: Collection[str], *, is_corrected: bool
 ) -> dict[str, QuotingWarning]:
-    """Warn of attributes whose values differ from a query's, other than times that the app reads as text.
-
-    A new version of the app would compute with the query's values of the attributes in `outdated`.
-    """
+    """Warn of attributes whose values differ from a query's, other than text that the app's operators parse."""
     warnings: dict[str, QuotingWarning] = {}
+    types = get_operand_types(schema if is_corrected else None, is_strict=False)
     for own, row in zip(sample.attributes, sample.decode_as_server(names, schema), strict=True):
         for name, value in row.items():
-            if (value is None and name not in outdated) or (found := own.get(name)) == value or name in warnings:
+            if value is None or (found := own.get(name)) == value or name in warnings:
+                continue
+            if (parse := find_parser(types.get(name))) is not None and parse(found) == value:
                 continue
             kind = schema.attributes[name]
-            if (
-                found is None
-                or value is None
-                or not (kind is AttributeType.JSON or (kind.time_unit and isinstance(found, str)))
-            ):
+            if found is None or not (kind is AttributeType.JSON or (kind.time_unit and isinstance(found, str))):
                 shown = "null" if found is None else show_value(found)
                 subject = f"The app reads {name!r} of {sample.topic}"
                 advice = f"To get the values of queries, pass strict=True to merge() and {NEW_VERSION}."
-                advice = OUTDATED if name in outdated else advice
                 warnings[name] = QuotingWarning(
                     f"{subject} as {shown} where queries read {show_value(value)}. {advice}",
                     f"{subject} differently from queries. {advice}",

@@ -23,8 +23,6 @@ class AttributeUsage:
     - `required`: for each name that only the input can provide, the attributes of which at least one must exist.
     - `whole_streams`: the inputs whose events reach a function, a table or a row, which may use any attribute.
     - `has_functions`: a function or an agent of batches may read attributes by names that the plan does not show.
-    - `computed`: the named attributes that an expression, a group or an aggregate reads, also after a `select`.
-    - `selected`: the named attributes that a `select` passes on.
     - `key_streams`: the inputs whose record keys may reach a table.
     """
 
@@ -32,8 +30,6 @@ class AttributeUsage:
     required: Sequence[Sequence[InputAttribute]] = ()
     whole_streams: frozenset[int] = frozenset()
     has_functions: bool = False
-    computed: frozenset[InputAttribute] = frozenset()
-    selected: frozenset[InputAttribute] = frozenset()
     key_streams: frozenset[int] = frozenset()
 
     def get_names(self, stream: int) -> set[str]:
@@ -62,32 +58,22 @@ def find_usage(
         return streams if node.written.streams is None else streams & node.written.streams
 
     @cache
-    def trace(node: StreamNode, name: str, *, passes_select: bool = False) -> _Origins:
+    def trace(node: StreamNode, name: str) -> _Origins:
         if node.make is None:
             return _Origins(frozenset(InputAttribute(stream, name) for stream in range(stream_count)))
-        if passes_select and node.written.is_select and name in node.written.reads[0]:
-            return trace(node.inputs[0], name, passes_select=True)
         if not node.written.carries or name in node.written.adds:
             return _Origins(is_derived=True)
         carried = zip(node.inputs, node.written.carries, strict=True)
-        origins = [
-            trace(one, name.removesuffix(suffix), passes_select=passes_select)
-            for one, suffix in carried
-            if name.endswith(suffix)
-        ]
-        kept = range(stream_count) if node.written.streams is None else node.written.streams
-        inputs = frozenset(one for origin in origins for one in origin.inputs if one.stream in kept)
+        origins = [trace(one, name.removesuffix(suffix)) for one, suffix in carried if name.endswith(suffix)]
+        inputs = frozenset(one for origin in origins for one in origin.inputs if one.stream in find_streams(node))
         return _Origins(inputs, any(origin.is_derived for origin in origins))
 
     named, required = set[InputAttribute](), set[frozenset[InputAttribute]]()
-    computed, selected = set[InputAttribute](), set[InputAttribute]()
     whole = set(range(stream_count) if has_batches else ()).union(*map(find_streams, outputs))
     for node in (nodes := list_nodes(outputs)):
         if node.written.reads_all or node.written.has_function:
             whole.update(*map(find_streams, node.inputs))
         for source, names in zip(node.inputs, node.written.reads, strict=False):
-            found = (trace(source, name, passes_select=True).inputs for name in names)
-            (selected if node.written.is_select else computed).update(*found)
             for origins in (trace(source, name) for name in names):
                 named |= origins.inputs
                 if (
@@ -97,17 +83,10 @@ def find_usage(
                 ):
                     required.add(origins.inputs)
     has_functions = has_batches or any(node.written.has_function for node in nodes)
-    return AttributeUsage(
-        frozenset(named),
-        sorted(map(sorted, required)),
-        frozenset(whole),
-        has_functions,
-        frozenset(computed),
-        frozenset(selected),
-        frozenset[int]().union(
-            *(_find_key_streams(one.inputs[1], stream_count) for one in nodes if one.written.reads_keys)
-        ),
+    keyed = frozenset(
+        n for one in nodes if one.written.reads_keys for n in _find_key_streams(one.inputs[1], stream_count)
     )
+    return AttributeUsage(frozenset(named), sorted(map(sorted, required)), frozenset(whole), has_functions, keyed)
 
 
 def _find_key_streams(node: StreamNode, stream_count: int) -> frozenset[int]:

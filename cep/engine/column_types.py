@@ -19,7 +19,7 @@ from store.model.schema import Schema
 
 from ..model.aggregates import Aggregate, Kind
 from ..model.expressions import Expression
-from ..model.time_units import get_unit, make_double_type, strip_unit
+from ..model.time_units import SECONDS, get_unit, is_number, make_double_type, strip_unit
 from ..operators.join_rows import JoinKeys
 
 ColumnTypes = Mapping[str, str]
@@ -62,6 +62,21 @@ def get_source_types(schema: Schema | None, *, is_strict: bool) -> ColumnTypes:
     return types
 
 
+def get_operand_types(schema: Schema | None, *, is_strict: bool) -> ColumnTypes:
+    """Return the types by which operators convert values. Unless the app is strict, they show how to parse members."""
+    types = dict(get_source_types(schema, is_strict=True))
+    if is_strict or schema is None:
+        return types
+    for name in schema.attributes:
+        if name in schema.computed or (field := schema.field(name)).path != FieldPath((name,)):
+            continue
+        if field.kind is AttributeType.TIMESTAMP:
+            types[name] = SECONDS if field.unit is TimeUnit.s else types[name]
+        else:
+            types[name] += " lenient" * field.is_lenient + " logical" * (field.is_logical and is_number(types[name]))
+    return types
+
+
 def to_declarations(types: ColumnTypes) -> dict[str, str]:
     """Return the declarations that read the columns from published rows."""
     declared: dict[str, str] = {}
@@ -79,11 +94,11 @@ def combine_types(alternatives: Iterable[ColumnTypes]) -> ColumnTypes:
     for types in alternatives:
         for name, kind in types.items():
             found.setdefault(name, set()).add(kind)
-    return {
-        name: min(kinds) if len(kinds) == 1 else "double"
-        for name, kinds in found.items()
-        if len(kinds) == 1 or _NUMBERS.issuperset(map(strip_unit, kinds))
-    }
+    combined = {name: min(kinds) for name, kinds in found.items() if len(kinds) == 1}
+    for name, kinds in found.items():
+        if len(kinds) > 1 and _NUMBERS.issuperset(strip_unit(one).removesuffix(" lenient") for one in kinds):
+            combined[name] = "double lenient" if any(one.endswith(" lenient") for one in kinds) else "double"
+    return {name: combined[name] for name in found if name in combined}
 
 
 def keep_types(added: Mapping[str, str] | None = None) -> TypeRule:
@@ -104,7 +119,7 @@ def make_select_rule(names: Sequence[str]) -> TypeRule:
 
 def make_assign_rule(values: Mapping[str, object]) -> TypeRule:
     def infer(inputs: InputTypes) -> Mapping[str, str | None]:
-        types = _read_as_operand(inputs.streams[0])
+        types = _read_by_name(inputs.streams[0])
         added = {name: one.infer_type(types) if isinstance(one, Expression) else None for name, one in values.items()}
         return {**inputs.streams[0], **added}
 
@@ -113,7 +128,7 @@ def make_assign_rule(values: Mapping[str, object]) -> TypeRule:
 
 def make_running_rule(values: Mapping[str, Aggregate]) -> TypeRule:
     def infer(inputs: InputTypes) -> Mapping[str, str | None]:
-        types = _read_as_operand(inputs.streams[0])
+        types = _read_by_name(inputs.streams[0])
         added = {name: _infer_aggregate_type(one, types) for name, one in values.items()}
         return {**inputs.streams[0], **added}
 
@@ -124,7 +139,7 @@ def make_group_rule(own: ColumnTypes, by: Sequence[str], aggregates: Sequence[Ag
     """Create the rule for the rows of windows and matches, which have their `own` columns, a group and aggregates."""
 
     def infer(inputs: InputTypes) -> Mapping[str, str | None]:
-        types = _read_as_operand(inputs.streams[0])
+        types = _read_by_name(inputs.streams[0])
         results = {column: _infer_aggregate_type(one, types) for one in aggregates for column in one.columns}
         return {**own, **{name: types.get(name, ANY_SCALAR) for name in by}, **results}
 
@@ -148,11 +163,6 @@ def make_join_rule(keys: JoinKeys) -> TypeRule:
 def _read_by_name(types: ColumnTypes) -> ColumnTypes:
     """Return the types that attributes have once an operator has copied them into members of its rows."""
     return {name: kind.partition(_FILLED)[0] for name, kind in types.items()}
-
-
-def _read_as_operand(types: ColumnTypes) -> ColumnTypes:
-    """Return the types that expressions, groups and aggregates read. They get a `json` attribute as text."""
-    return {name: "string" if kind == "json" else kind for name, kind in _read_by_name(types).items()}
 
 
 def _infer_aggregate_type(aggregate: Aggregate, types: ColumnTypes) -> str | None:

@@ -1,6 +1,6 @@
 """Decodes the record batches of one partition into columns, a whole batch at a time for speed."""
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, cast
 
 import numpy as np
@@ -110,15 +110,6 @@ class Columns:
             )
         return members
 
-    def try_parse_flat(self, parse: Callable[[bytearray], Any]) -> list[Attributes] | None:
-        """Parse the values of each batch as one JSON array. Return None unless all are flat objects that it accepts."""
-        members: list[Attributes] = []
-        for batch in self._batches:
-            if (parsed := _try_decode_as_array(batch, parse)) is None:
-                return None
-            members += parsed
-        return members
-
     def iter_records(self, indexes: Iterable[int]) -> Iterator[tuple[int, Record]]:
         """Yield the records at these increasing indexes, each with its index."""
         batches = iter(self._batches)
@@ -149,7 +140,7 @@ def decode_attributes(value: bytes | None) -> Attributes:
 
 def _decode_batch(records: RecordPositions) -> list[Attributes]:
     """Decode the attributes of every record in a batch."""
-    if (decoded := _try_decode_as_array(records, orjson.loads)) is not None:
+    if (decoded := _try_decode_as_array(records)) is not None:
         return decoded
     return _decode_values(records.values())
 
@@ -162,7 +153,7 @@ def _decode_values(values: Sequence[bytes | None]) -> list[Attributes]:
     return attributes if _are_objects(attributes) else [one if isinstance(one, dict) else {} for one in attributes]
 
 
-def _try_decode_as_array(records: RecordPositions, parse: Callable[[bytearray], Any]) -> list[Attributes] | None:
+def _try_decode_as_array(records: RecordPositions) -> list[Attributes] | None:
     """Decode all values of a batch as one JSON array, which halves the cost. Return None unless all are flat objects.
 
     Each value must start with its only opening brace. If the array then has exactly one object per record, these are
@@ -180,8 +171,8 @@ def _try_decode_as_array(records: RecordPositions, parse: Callable[[bytearray], 
     array[np.cumsum(ends + 1 - starts)] = _COMMA
     array[-1] = _END
     try:
-        attributes = parse(text)
-    except (ValueError, RecursionError):
+        attributes: Any = orjson.loads(text)
+    except orjson.JSONDecodeError:
         return None
     return attributes if len(attributes) == count and _are_objects(attributes) else None
 

@@ -31,7 +31,7 @@ class StreamDescription(NamedTuple):
     If the output events retain the attributes of the input events, `carries` has each input's suffix for their names.
     `adds` are the attributes that the operator sets, and `streams` the merged topics that it keeps, if not all.
     `has_function` means that it passes its input events to a user's function, and `reads_all` that it uses them whole.
-    `is_select` means that it only passes on what it reads, and `reads_keys` that it reads a table's record keys.
+    `reads_keys` means that it reads a table's record keys.
     `make_with` replaces the node's `make` if the operator depends on an app's `Semantics`.
     """
 
@@ -44,7 +44,6 @@ class StreamDescription(NamedTuple):
     streams: frozenset[int] | None = None
     reads_all: bool = False
     has_function: bool = False
-    is_select: bool = False
     reads_keys: bool = False
     make_with: Callable[["OperatorContext"], Operator] | None = None
 

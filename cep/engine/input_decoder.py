@@ -2,7 +2,7 @@
 
 | record, app | members of the event | declared attributes |
 |---|---|---|
-| JSON, not strict | as written | fill the names that are missing or null, and give operators `typed_values` |
+| JSON, not strict | as written | fill the names that are missing or null, without becoming members |
 | JSON, strict | as written | replace the members |
 | Avro or Protobuf | the top-level fields | replace the members |
 
@@ -36,7 +36,6 @@ from ..operators.table_keys import DecodedKey
 from .attribute_usage import AttributeUsage
 from .columns import Columns
 from .pins import Pin, list_fillable
-from .typed_values import ExactParser, MemberCheck, set_typed_values
 
 _KEY_SCHEMA: Final = Schema.of({"key": "string from _key"})
 
@@ -70,16 +69,8 @@ class InputDecoder:
             if schema is None
             else [one for one in list_fillable(schema) if one in names or (is_whole and usage.has_functions)]
         )
-        self._typed_names = set[str]()
-        self._member_check = self._exact_parser = None
-        if self.is_corrected and not self.is_strict and schema is not None:
-            self._typed_names = {name for source, name in usage.computed if source == stream} & {*schema.attributes}
-            self._member_check = MemberCheck(schema, self._typed_names) if self._typed_names else None
-            if self._typed_names and not (is_whole or self.reads_lines) and names <= schema.attributes.keys():
-                self._exact_parser = ExactParser(schema, names)
-        self._selected_names = {name for source, name in usage.selected if source == stream}
-        self._fillable = self._make_decoder(self._fillable_names)
-        self._typed = self._make_decoder([*self._fillable_names, *self._typed_names])
+        fillable = None if schema is None else schema.only(self._fillable_names)
+        self._fillable = None if fillable is None else AttributeDecoder(fillable, self.registered)
         self._key_decoder = None
         if self.is_corrected and self._has_registry and stream in usage.key_streams:
             key_schema = _KEY_SCHEMA.with_header_ids(is_read=self._reads_header_ids)
@@ -89,10 +80,6 @@ class InputDecoder:
             schema.field(column).path.part is RecordPart.KEY for column in schema.attributes
         )
 
-    def _make_decoder(self, columns: Sequence[str]) -> AttributeDecoder | None:
-        selected = None if self.schema is None else self.schema.only(columns)
-        return None if selected is None else AttributeDecoder(selected, self.registered)
-
     def decode(self, records: Columns) -> set[SchemaId]:
         """Set the attributes of the records, unless writer schemas are needed first. Return the ids of those."""
         self.mistyped_counts = {}
@@ -101,19 +88,14 @@ class InputDecoder:
         if not self.is_used:
             records.attributes = list[Attributes](repeat({}, len(records)))
             return set()
-        members = None if self._exact_parser is None else self._exact_parser.try_parse(records)
-        is_checked = members is not None
-        if members is None and self._needs_members:
-            members = records.parse_values(reads_lines=self.reads_lines)
-            if self._has_registry:
-                self._clear_lookalikes(records, members)
+        members = records.parse_values(reads_lines=self.reads_lines) if self._needs_members else None
+        if members is not None and self._has_registry:
+            self._clear_lookalikes(records, members)
         missing = set[SchemaId]()
         binary_rows = [] if members is None or all(members) else self._read_binary_values(records, members, missing)
         is_typed = self.is_strict or bool(binary_rows)
-        check = None if is_checked or len(binary_rows) == len(records) else self._member_check
-        inexact_rows = {} if members is None or check is None else check.find_inexact_rows(members)
         decoded = None
-        if (decoder := self._declared if is_typed else self._typed if inexact_rows else self._fillable) is not None:
+        if (decoder := self._declared if is_typed else self._fillable) is not None:
             decoder.missing_schemas.clear()
             decoded = decoder.decode_records(records.value_spans, records.key_spans, records.header_spans)
             decoder.release_dictionaries()
@@ -125,10 +107,7 @@ class InputDecoder:
             records.attributes = cast("list[Attributes]", members)
         else:
             self._count_mistyped(decoded, binary_rows)
-            records.attributes = events = self._combine(members, decoded.columns, binary_rows)
-            for name, rows in inexact_rows.items():
-                keeps_members = self._is_whole or name in self._selected_names
-                set_typed_values(events, name, rows, _to_values(decoded.columns[name]), keeps_members=keeps_members)
+            records.attributes = self._combine(members, decoded.columns, binary_rows)
         return set()
 
     def _decode_keys(self, decoder: AttributeDecoder, records: Columns) -> set[SchemaId]:
@@ -184,7 +163,7 @@ class InputDecoder:
 
     def _count_mistyped(self, decoded: DecodedAttributes, binary_rows: list[int]) -> None:
         for name, is_mistyped in decoded.is_mistyped.items():
-            is_applied = self.is_strict or name in self._fillable_names or name in self._typed_names
+            is_applied = self.is_strict or name in self._fillable_names
             if count := int(np.count_nonzero(is_mistyped if is_applied else is_mistyped[binary_rows])):
                 self.mistyped_counts[name] = count
 

@@ -5,7 +5,6 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 
 from ..model.events import NEVER_MS, Batch, Event, Row
-from ..model.filled_attributes import TypedAttributes, as_written
 from ..operators.late_updates import RevisedWindows
 from ..operators.operator import Operator
 from .graph import Graph, StreamNode
@@ -152,5 +151,4 @@ def _drop_before(late: Sequence[Event], ms: int) -> Sequence[Event]:
 def _to_row(name: str, event: Event) -> Row:
     key = event.key.decode(errors="replace") if isinstance(event.key, bytes) else event.key or ""
     row_id = event.row_id or f"{name}/{event.timestamp_ms}/{event.stream}.{event.partition}.{event.offset}"
-    values = as_written(event[4]) if event[4].__class__ is TypedAttributes else event[4]
-    return Row(row_id, key, event.timestamp_ms, values)
+    return Row(row_id, key, event.timestamp_ms, event.attributes)

@@ -11,12 +11,12 @@ from functools import partial
 from typing import Final, TypeVar
 
 from ..model.aggregates import Aggregate, Kind
-from ..model.conversions import Converter
+from ..model.conversions import Converter, find_parser
 from ..model.events import Attributes, Batch
-from ..model.expressions import Expression, format_expression
+from ..model.expressions import Expression, col, format_expression
 from ..model.group_keys import to_values
 from ..model.patterns import Pattern, Step
-from ..model.time_units import get_unit, guess_unit
+from ..model.time_units import SECONDS, get_unit, guess_unit, is_number
 from ..operators import folds
 from ..operators.operator import Operator
 from ..operators.running_values import RunningValue
@@ -58,7 +58,7 @@ class OperatorContext:
             return given
         types, words = {**self._topics.get(topic or "", {}), **self._types}, format_expression(given)
         self._check_units(given.reads, types)
-        converter = Converter(types, has_text_times=not self.is_corrected)
+        converter = Converter(types)
         converted = converter.convert(given)
         for text in converter.invalid_times:
             self._warn(f"{words} uses {text} with a time. Write a time such as '2026-01-05T09:30:00Z'.")
@@ -76,6 +76,15 @@ class OperatorContext:
             )
         return given
 
+    def adapt_assigned(self, given: T) -> T | Expression:
+        """Adapt the value of an `assign`. A copy of an attribute stays as it was written."""
+        return given if isinstance(given, Expression) and given.name is not None else self.adapt_expression(given)
+
+    def adapt_operands(self, name: str, other: str | float) -> Sequence[Expression]:
+        """Return the two sides of a comparison if they need conversions."""
+        given = col(name) > (col(other) if isinstance(other, str) else other)
+        return () if (adapted := self.adapt_expression(given)) is given else adapted.parts
+
     def adapt_pattern(self, pattern: Pattern) -> Pattern:
         def adapt(step: Step) -> Step:
             condition, until = self.adapt_expression(step.condition, step.topic), self.adapt_expression(step.until)
@@ -87,41 +96,40 @@ class OperatorContext:
         if (name := given.attribute) is None:
             return given
         self._check_units([name], self._types)
-        if self.is_corrected and given.kind in _NUMERIC:
+        if given.kind not in _NUMERIC and given.kind not in _OTHER_TYPES:
+            return given  # `first`, `last` and `distinct` take values as they were written.
+        kind = self._types.get(name)
+        parse = find_parser(kind)
+        accepted = () if is_number(kind) or kind == SECONDS or get_unit(kind) else _OTHER_TYPES.get(given.kind, ())
+        if not self.is_corrected:
+            self.probes[f"{given.words} ignores values that are not numbers. {OUTDATED}"] = lambda event: (
+                isinstance(value := event.get(name), accepted) or (parse is not None and parse(value) is not value)
+            )
+            return given
+        if str not in accepted:
             self.probes[
                 f"{name!r} has text values, which numeric aggregates ignore. If they are numbers in quotes, convert"
                 f" them in a function or declare the attribute as `double lenient`, and {NEW_VERSION}."
-            ] = lambda event: isinstance(event.get(name), str)
-        if (accepted := _OTHER_TYPES.get(given.kind)) is None:
-            return given
-        if not self.is_corrected:
-            self.probes[f"{given.words} ignores values that are not numbers. {OUTDATED}"] = lambda event: isinstance(
-                event.get(name), accepted
-            )
-        return replace(given, reads_all_types=self.is_corrected)
+            ] = lambda event: isinstance(event.get(name) if parse is None else parse(event.get(name)), str)
+        return replace(given, reads_all_types=bool(accepted), parse=parse)
 
     def adapt_running_value(self, given: RunningValue) -> RunningValue:
-        if not self.adapt_aggregate(given.aggregate).reads_all_types:
-            return given
-        return replace(given, fold=folds.read_all_types(given.aggregate.kind, given.fold))
-
-    def find_units(self, name: str, other: str | float) -> tuple[int, int] | None:
-        """Return the units of two attributes that are compared, if they must be converted."""
-        one, two = get_unit(self._types.get(name)), get_unit(self._types.get(other) if isinstance(other, str) else None)
-        if one is None or two is None or one == two:
-            return None
-        if not self.is_corrected:
-            self._warn(f"{name!r} and {other!r} are compared without converting their units. {OUTDATED}")
-        return (one, two) if self.is_corrected else None
+        adapted = self.adapt_aggregate(given.aggregate)
+        fold = folds.read_all_types(adapted.kind, given.fold) if adapted.reads_all_types else given.fold
+        return replace(given, fold=fold if adapted.parse is None else folds.read_parsed(adapted.parse, fold))
 
     def _check_units(self, names: Iterable[str], types: ColumnTypes) -> None:
         for name in names:
             kinds = {topic: own[name] for topic, own in self._topics.items() if name in own}
-            if name not in types and len({*map(get_unit, kinds.values())}) > 1:
+            if name not in types and len({*map(_describe_unit, kinds.values())}) > 1:
                 self._warn(
                     f"ROWS MAY BE WRONG: {name!r} is {' and '.join(f'a {kinds[one]} in {one}' for one in kinds)}, so"
                     " its values cannot be compared. Separate the topics with only(), or declare the same type in them."
                 )
+
+
+def _describe_unit(kind: str | None) -> int | str | None:
+    return SECONDS if kind == SECONDS else get_unit(kind)
 
 
 def _have_other_units(left: Expression, right: Expression, event: Attributes) -> bool:
@@ -176,9 +184,9 @@ class Semantics:
     def _check_join_keys(self, node: StreamNode, inputs: Sequence[ColumnTypes]) -> None:
         for names in zip(*node.written.reads, strict=False):
             kinds = [types.get(name) for types, name in zip(inputs, names, strict=True)]
-            units = {*map(get_unit, kinds)}
-            is_text_and_number = "string" in kinds and not {"long", "double", "boolean"}.isdisjoint(kinds)
-            if is_text_and_number or (len(units) > 1 and (None not in units or not {"long", "double"} & {*kinds})):
+            units, has_number = {*map(_describe_unit, kinds)}, any(map(is_number, kinds))
+            is_text_and_number = "string" in kinds and (has_number or "boolean" in kinds)
+            if is_text_and_number or (len(units) > 1 and (None not in units or not has_number)):
                 left, right = (f"{name!r} ({kind or 'undeclared'})" for name, kind in zip(names, kinds, strict=True))
                 self._warnings.add(
                     f"ROWS MAY BE WRONG: {node.written.code} joins {left} with {right} without converting them."

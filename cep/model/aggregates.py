@@ -54,7 +54,7 @@ class Aggregate:
 
     Quantiles also have a `rank` in (0, 1) and a function name (`word`) such as "p99". `alias` is the name that
     `agg` gave to the result. With `reads_all_types`, `count`, `min`, `max` and `sum` also accept the values other than
-    numbers that they accept in SQL.
+    numbers that they accept in SQL. `parse` converts the values that are not numbers first.
     """
 
     kind: Kind
@@ -64,6 +64,7 @@ class Aggregate:
     fold: Fold | None = field(default=None, repr=False)
     alias: str = field(default="", repr=False)
     reads_all_types: bool = field(default=False, repr=False, kw_only=True)
+    parse: Callable[[Value], Value] | None = field(default=None, repr=False, compare=False, kw_only=True)
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "attribute", to_attribute_name(self.attribute))

@@ -3,19 +3,23 @@
 - Times of different units are compared in the finer one. Their sum or difference is in milliseconds.
 - Text beside a time, a number or a boolean is parsed as one. Text that cannot be parsed stays text.
 - A boolean beside a number is 0 or 1.
+
+Events keep their members as written. An operator that computes with a time or a lenient attribute parses it itself.
 """
 
 import operator
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial, reduce
-from typing import Final
+from math import isfinite
+from typing import Final, cast
 
+from store.decoding.connect_types import parse_decimal
 from store.model.timestamps import parse_timestamp
 
-from .events import Value
+from .events import Attributes, Value
 from .expressions import CONSTANT, Expression, to_expression
-from .time_units import NANOSECONDS, get_unit
+from .time_units import NANOSECONDS, SECONDS, get_unit, is_number
 
 _COMPARISONS: Final = frozenset(("==", "!=", "<", "<=", ">", ">="))
 _BINARY: Final[Mapping[str, Callable[[Expression, Expression | Value], Expression]]] = {
@@ -28,23 +32,36 @@ _OTHERS: Final[Mapping[str, Callable[..., Expression]]] = {
 }  # fmt: skip
 _TEXT_TYPES: Final = frozenset(("string", "string lenient"))
 _BOOLEANS: Final = {"true": True, "t": True, "1": True, "false": False, "f": False, "0": False}
+SECONDS_END: Final = 10**10
+"""A `timestamp(s)` of this magnitude or more is in milliseconds already, as it is in Avro and Protobuf records."""
+
+
+def find_parser(kind: str | None) -> Callable[[Value], Value] | None:
+    """Return the function that gives a written value this type, if one is needed. It returns other values unchanged."""
+    if kind == SECONDS:
+        return _to_seconds
+    if kind is not None and kind.startswith("timestamp"):
+        return partial(_to_time, 1, (get_unit(kind) or 1) * 1_000)
+    if is_number(kind) and kind is not None and " " in kind:
+        return partial(_parse_logical, "lenient" in kind) if kind.endswith("logical") else _parse_number
+    return _to_boolean if kind == "boolean lenient" else None
 
 
 class Converter:
     """Inserts conversions into expressions. `invalid_times` collects the constants that should have been times.
 
     `untyped_pairs` collects the attributes that are compared or subtracted although the type of one is unknown.
-    With `has_text_times`, any time may still be the text with which it was written.
     """
 
-    def __init__(self, types: Mapping[str, str], *, has_text_times: bool = False) -> None:
+    def __init__(self, types: Mapping[str, str]) -> None:
         self._types = types
-        self._has_text_times = has_text_times
         self.invalid_times: list[str] = []
         self.untyped_pairs: list[Sequence[Expression]] = []
 
     def convert(self, given: Expression) -> Expression:
         """Return an expression with the conversions, which is `given` itself if it needs none."""
+        if given.name is not None and (parse := find_parser(self._types.get(given.name))) is not None:
+            return Expression(f"parse({given.text})", partial(_read_parsed, given.name, parse))
         if given.sign == "is_null" and (name := given.parts[0].name) is not None:
             # SQL reads a list or an object as JSON text.
             return Expression(given.text, lambda event: event.get(name) is None)
@@ -54,19 +71,22 @@ class Converter:
             return self._convert_membership(given, parts, kinds)
         if given.sign not in _BINARY:
             return given if _are_same(parts, given.parts) else _OTHERS[given.sign](*parts)
-        if given.sign in {*_COMPARISONS, "-"} and None in kinds and all(one.name is not None for one in parts):
-            self.untyped_pairs.append(parts)
-        left, right = parts = self._align(given.sign, parts, kinds)
+        if given.sign in {*_COMPARISONS, "-"} and None in kinds and all(one.name is not None for one in given.parts):
+            self.untyped_pairs.append(given.parts)
+        left, right = parts = self._align(given.sign, parts, kinds) or given.parts
         if _are_same(parts, given.parts):
             return given
         result = _BINARY[given.sign](left, _to_operand(right))
-        units = {unit for unit in map(get_unit, kinds) if unit is not None}
+        units = {get_unit(one) or 1 for one in kinds if one == SECONDS or get_unit(one)}
         return result / max(units) if given.sign in {"+", "-"} and len(units) > 1 else result
 
     def _convert_membership(
         self, given: Expression, parts: Sequence[Expression], kinds: Sequence[str | None]
     ) -> Expression:
-        pairs = [self._align("==", (parts[0], parts[at]), (kinds[0], kinds[at])) for at in range(1, len(parts))]
+        pairs = [
+            self._align("==", (parts[0], parts[at]), (kinds[0], kinds[at])) or (given.parts[0], given.parts[at])
+            for at in range(1, len(parts))
+        ]
         if all(_are_same(pair, (given.parts[0], one)) for pair, one in zip(pairs, given.parts[1:], strict=True)):
             return given
         lists: dict[str, tuple[Expression, list[Expression | Value]]] = {}
@@ -75,27 +95,43 @@ class Converter:
         return reduce(Expression.__or__, (left.is_in(values) for left, values in lists.values()))
 
     def _align(self, sign: str, parts: Sequence[Expression], kinds: Sequence[str | None]) -> Sequence[Expression]:
-        """Convert the two operands of an operator to a common type."""
-        units, has_text = [*map(get_unit, kinds)], not _TEXT_TYPES.isdisjoint(kinds)
+        """Convert the two operands of an operator to a common type. Return none if they must stay as written."""
+        has_text, is_equality = not _TEXT_TYPES.isdisjoint(kinds), sign in {"==", "!="}
+        if sign == "+" and has_text and (SECONDS in kinds or any(map(get_unit, kinds))):
+            return ()
+        if SECONDS in kinds and (has_text or any(map(get_unit, kinds))) and sign not in {"*", "/"}:
+            pairs = zip(parts, kinds, strict=True)
+            parts = [_apply(one, "ms", _to_milliseconds) if kind == SECONDS else one for one, kind in pairs]
+            kinds = ["timestamp" if kind == SECONDS else kind for kind in kinds]
+        units = [*map(get_unit, kinds)]
         if any(units) and sign != "*" and (sign != "/" or all(units)):
-            finest = max(one or 1 for one in units)
-            if not (has_text or self._has_text_times or None in kinds or len({*units} - {None}) > 1):
+            if not (has_text or None in kinds or len({*units} - {None}) > 1):
                 return parts
-            self.invalid_times += [
-                one.text
-                for one in parts
-                if isinstance(text := _to_operand(one), str) and parse_timestamp(text, 1) is None
-            ]
+            texts = [text for text in map(_to_operand, parts) if isinstance(text, str)]
+            if invalid := [repr(text) for text in texts if parse_timestamp(text, 1) is None]:
+                self.invalid_times += invalid
+                return ()
+            finest = max(one or 1 for one in units)
             # Text may have more digits than the time that it is compared with.
             target = NANOSECONDS if has_text and sign in _COMPARISONS else finest
             return [
                 _apply(one, f"time{target}", partial(_to_time, target // (unit or finest), target * 1_000))
                 for one, unit in zip(parts, units, strict=True)
             ]
-        has_number = not {"long", "double"}.isdisjoint(kinds)
-        if has_number and (has_text or ("boolean" in kinds and sign in {"==", "!="})):
+        if None in kinds and (parse := find_parser(kinds[0] or kinds[1])) is not None:
+            return [_apply(one, "parse", parse) for one in parts]  # The other operand may be written in the same way.
+        has_boolean = not {"boolean", "boolean lenient"}.isdisjoint(kinds)
+        if any(map(is_number, kinds)) and (has_text or (has_boolean and is_equality)):
             return [_apply(one, "number", _to_number) for one in parts]
-        return [_apply(one, "boolean", _to_boolean) for one in parts] if has_text and "boolean" in kinds else parts
+        if is_equality and _TEXT_TYPES.issubset(kinds):
+            return [_apply(one, "text", _to_text) for one in parts]
+        return [_apply(one, "boolean", _to_boolean) for one in parts] if has_text and has_boolean else parts
+
+
+def _read_parsed(name: str, parse: Callable[[Value], Value], event: Attributes) -> Value:
+    if (value := event.get(name)).__class__ is int:
+        return value
+    return value if isinstance(value := parse(value), str | int | float) else None
 
 
 def _are_same(parts: Sequence[Expression], others: Sequence[Expression]) -> bool:
@@ -116,17 +152,42 @@ def _apply(part: Expression, label: str, convert: Callable[[Value], Value]) -> E
 
 def _to_time(factor: int, per_second: int, value: Value) -> Value:
     if isinstance(value, str):
-        return value if (time := parse_timestamp(value, per_second)) is None else time
-    return None if value is None else value * factor
+        if (time := parse_timestamp(value, per_second)) is not None:
+            return time
+        value = _parse_number(value)
+    return value * factor if factor != 1 and isinstance(value, int | float) else value
+
+
+def _to_seconds(value: Value) -> Value:
+    if not isinstance(value, str) or (time_ms := parse_timestamp(value, 1_000)) is None:
+        return _parse_number(value)
+    return time_ms / 1_000 if time_ms % 1_000 else time_ms // 1_000
+
+
+def _to_milliseconds(value: Value) -> Value:
+    return round(value * 1_000) if isinstance(value, int | float) and abs(value) < SECONDS_END else value
+
+
+def _parse_number(value: Value) -> Value:
+    if not isinstance(value, str) or "_" in value:
+        return value
+    with suppress(ValueError):
+        number = int(value) if value.strip().lstrip("+-").isdigit() else float(value)
+        return number if isinstance(number, int) or isfinite(number) else value
+    return value
+
+
+def _parse_logical(is_lenient: bool, value: Value) -> Value:
+    return cast("Value", parse_decimal(_parse_number(value) if is_lenient else value, None))
 
 
 def _to_number(value: Value) -> Value:
-    if isinstance(value, str):
-        for parse in (int, float):
-            with suppress(ValueError):
-                return parse(value)
-    return int(value) if isinstance(value, bool) else value
+    return int(value) if isinstance(value, bool) else _parse_number(value)
+
+
+def _to_text(value: Value) -> Value:
+    return value if value is None or isinstance(value, str) else str(value).lower()
 
 
 def _to_boolean(value: Value) -> Value:
-    return _BOOLEANS.get(value.lower(), value) if isinstance(value, str) else value
+    return _BOOLEANS.get(value.strip().lower(), value) if isinstance(value, str) else value

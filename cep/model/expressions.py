@@ -17,8 +17,7 @@ from typing import Any, Final, NamedTuple, TypeVar, cast
 
 from ..errors import FunctionError, PlanError
 from .events import Attributes, Event, Value
-from .filled_attributes import TypedAttributes, as_written
-from .time_units import get_unit, make_double_type
+from .time_units import SECONDS, get_unit, is_number, make_double_type
 from .validation import check_attribute, to_attribute_name
 
 Compute = Callable[[Attributes], Value]
@@ -264,7 +263,7 @@ def wrap_user_function(function: Callable[[Attributes], R], where: str) -> Calla
 
     def call(event: Event) -> R:
         try:
-            return function(as_written(event[4]) if event[4].__class__ is TypedAttributes else event[4])
+            return function(event[4])
         except Exception as error:
             raise make_function_error(event, where, error) from error
 
@@ -374,9 +373,15 @@ def _infer_binary_type(sign: str, left: Expression, right: Expression, types: Ma
         return "double" if sign in {"*", "/"} else "boolean"
     kinds = {left.infer_type(types), right.infer_type(types)}
     if units := {*map(get_unit, kinds)} - {None}:
-        return make_double_type(units.pop() if len(units) == 1 else 1)
+        return make_double_type(units.pop() if len(units) == 1 and SECONDS not in kinds else 1)
     # `+` also concatenates strings. It gives null for a string and a number, so one known operand decides.
-    return "double" if sign == "-" or kinds & {"long", "double"} else "string" if "string" in kinds else None
+    return (
+        "double"
+        if sign == "-" or SECONDS in kinds or any(map(is_number, kinds))
+        else "string"
+        if "string" in kinds
+        else None
+    )
 
 
 def _is_native_comparison(sign: str, value: object) -> bool:

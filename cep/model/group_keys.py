@@ -44,7 +44,7 @@ def split_by_group(events: Sequence[Event], by: Sequence[str]) -> dict[Group, li
     single: defaultdict[KeyPart, list[Event]] = defaultdict(list)
     for event in events:
         part = event[4].get(name)
-        single[part if type(part) is str else _to_key_part(part)].append(event)
+        single[part if part.__class__ is str else _to_key_part(part)].append(event)
     return {(part,): found for part, found in single.items()}
 
 

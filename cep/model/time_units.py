@@ -7,6 +7,8 @@ from times, such as their mean or difference, has the type `double#1000` if it c
 from typing import Final
 
 NANOSECONDS: Final = 1_000_000
+SECONDS: Final = "timestamp(s)"
+"""The type of a time that is not converted from seconds, in an app that is not strict. It has no unit."""
 _SEPARATOR: Final = "#"
 _TIMESTAMP_UNITS: Final = {"timestamp": 1, "timestamp(ms)": 1, "timestamp(us)": 1_000, "timestamp(ns)": NANOSECONDS}
 
@@ -15,6 +17,10 @@ def get_unit(kind: str | None) -> int | None:
     """Return the unit of a type, or None unless it is a time or a duration."""
     base, _, unit = (kind or "").partition(_SEPARATOR)
     return int(unit) if unit else _TIMESTAMP_UNITS.get(base.partition(" ")[0])
+
+
+def is_number(kind: str | None) -> bool:
+    return (kind or "").partition(" ")[0] in {"long", "double"}
 
 
 def guess_unit(value: object) -> int | None:

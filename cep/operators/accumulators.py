@@ -250,6 +250,15 @@ def read_all_types(events: Sequence[Event], name: str) -> list[Number]:
     return mixed
 
 
+def read_parsed(
+    parse: Callable[[Value], Value], read: "ValueReader", events: Sequence[Event], name: str
+) -> Sequence[Any]:
+    """Apply `read` to the attribute's values after `parse` has converted those that are not numbers."""
+    if len(numbers := read_numbers(events, name)) == len(events):
+        return numbers
+    return read([Event(0, 0, 0, 0, {name: parse(event[4].get(name))}) for event in events], name)
+
+
 def read_values(events: Sequence[Event], name: str) -> list[Value]:
     """Return the attribute's non-null values in the events. Lists and objects count as null."""
     return [v for event in events if isinstance(v := event[4].get(name), str | int | float)]

@@ -11,7 +11,7 @@ from typing import Final, cast
 
 from ..errors import PlanError
 from ..model.events import Attributes, Batch, Event
-from ..model.filled_attributes import split_attributes, with_fills
+from ..model.filled_attributes import get_fills, with_fills
 from ..model.group_keys import Group, SortKey, get_group, get_labels, split_by_group
 from .operator import OpenWindow
 from .window_base import AggregationPlan, RowBuilder, check_buffered_events, format_event_id, get_sort_key
@@ -152,8 +152,9 @@ class CountWindows:
             self._count += len(events)
 
     def _serialize(self, event: Event) -> Sequence[object]:
-        """Return an event's time, its id and the parts of its attributes."""
-        return event[0], format_event_id(event), *map(self._select_needed, split_attributes(event[4]))
+        """Return an event's time, id and attributes, followed by their fills if it has any."""
+        stored = event[0], format_event_id(event), self._select_needed(event[4])
+        return (*stored, fills) if (fills := self._select_needed(get_fills(event[4]))) else stored
 
     def _select_needed(self, attributes: Attributes) -> Attributes:
         if self._has_fold:
@@ -161,5 +162,5 @@ class CountWindows:
         return {name: value for name, value in attributes.items() if name in self._needed}
 
 
-def _deserialize(at_ms: int, event_id: str, *parts: Attributes) -> Event:
-    return Event(at_ms, 0, 0, 0, parts[0] if len(parts) == 1 else with_fills(*parts), None, event_id)
+def _deserialize(at_ms: int, event_id: str, attributes: Attributes, fills: Attributes | None = None) -> Event:
+    return Event(at_ms, 0, 0, 0, attributes if fills is None else with_fills(attributes, fills), None, event_id)

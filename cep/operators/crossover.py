@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, TypeGuard
 
 from ..model.events import Batch, Event
+from ..model.expressions import Expression
 from ..model.filled_attributes import add_attributes
 from ..model.group_keys import format_record_key, get_groups
 from .stateful import KeyedState
@@ -18,10 +19,10 @@ class Crossing:
     """Tracks for each group whether `attribute` was last above `other`, which is an attribute name or a number."""
 
     def __init__(
-        self, name: str, by: Sequence[str], attribute: str, other: str | float, units: tuple[int, int] | None = None
+        self, name: str, by: Sequence[str], attribute: str, other: str | float, operands: Sequence[Expression] = ()
     ) -> None:
-        """Create the operator. `units` are those of the two attributes, if they are times of different units."""
-        self._units = units
+        """Create the operator. `operands` are compared instead if the attributes need conversions."""
+        self._operands = operands
         self._by = by
         self._attribute = attribute
         self._other = other
@@ -39,16 +40,15 @@ class Crossing:
 
     def feed(self, *inputs: Batch) -> Batch:
         (batch,) = inputs
-        known, attribute, other, units = self._is_above.view, self._attribute, self._other, self._units
+        known, attribute, other = self._is_above.view, self._attribute, self._other
         rows: list[Event] = []
         for event, group in zip(batch.events, get_groups(batch.events, self._by), strict=True):
             left = event[4].get(attribute)
             right = event[4].get(other) if isinstance(other, str) else other
-            if not _is_number(left) or not _is_number(right):
-                continue
-            if units is not None:
-                left, right = left * units[1], right * units[0]
-            if not (left > right or left < right):  # NaN is neither greater nor less.
+            if self._operands:
+                left, right = (one.compute(event[4]) for one in self._operands)
+            # NaN is neither greater nor less.
+            if not _is_number(left) or not _is_number(right) or not (left > right or left < right):
                 continue
             is_above = left > right
             was_above = known.get(group)

@@ -83,6 +83,10 @@ def count_numbers(state: object, values: Sequence[object]) -> tuple[Sequence[Val
     return _fold_sum(state, values, lambda count, _: count)
 
 
+def read_parsed(parse: Callable[[Any], Value], fold: Fold) -> Fold:
+    return lambda state, values: fold(state, [*map(parse, values)])
+
+
 def read_all_types(kind: Kind, fold: Fold) -> Fold:
     """Extend the fold of `count`, `sum`, `min` or `max` to values other than numbers, as in windows."""
     if kind is Kind.COUNT:

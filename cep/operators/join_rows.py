@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from ..model.events import Attributes, Event, Value
-from ..model.filled_attributes import FilledAttributes, add_attributes, get_fills, get_typed, with_fills
+from ..model.filled_attributes import FilledAttributes, add_attributes, get_fills, with_fills
 from ..model.group_keys import Group, to_values
 
 NAMES_MAX: Final = 1_000
@@ -47,8 +47,7 @@ class JoinKeys:
         by, names = self.right_by, self._names
         renamed = {names[name]: value for name, value in attributes.items() if name not in by}
         if isinstance(attributes, FilledAttributes):
-            typed = get_typed(attributes)
-            return with_fills(renamed, self.rename_right(attributes.fills), typed and self.rename_right(typed))
+            return with_fills(renamed, self.rename_right(attributes.fills))
         return renamed
 
     def make_right_only(self, group: Group, attributes: Attributes) -> dict[str, Value]:
@@ -61,9 +60,7 @@ def merge_attributes(left: Attributes, right: Mapping[str, Value]) -> dict[str, 
         both.update(left)
     if isinstance(left, FilledAttributes) or isinstance(right, FilledAttributes):
         right_fills = {name: value for name, value in get_fills(right).items() if name not in left}
-        if typed := get_typed(right):
-            typed = {name: value for name, value in typed.items() if name not in left}
-        return with_fills(both, {**right_fills, **get_fills(left)}, {**typed, **get_typed(left)})
+        return with_fills(both, {**right_fills, **get_fills(left)})
     return both
 
 

@@ -14,7 +14,6 @@ from typing import Any, Final, cast
 from ..errors import BufferFullError, PlanError
 from ..model.events import Attributes, Batch, Event, Value, make_result_event
 from ..model.expressions import Expression, check_not_async, evaluate_column, make_function_error, to_event_function
-from ..model.filled_attributes import TypedAttributes, as_written
 from ..model.group_keys import Group, GroupLabels, format_record_key, get_group, get_labels, split_by_group
 from ..model.patterns import MATCH_COLUMNS, MatchSoFar, Pattern, SkipStrategy, check_pattern
 from .min_timestamp import MinTimestampTracker
@@ -183,7 +182,7 @@ class PatternMatcher:
         event_ids: list[str] = []
         while link is not None:
             link, step, (first_ms, stream, partition, offset, attributes, _, row_id), _ = link
-            taken[step].append(as_written(attributes) if attributes.__class__ is TypedAttributes else attributes)
+            taken[step].append(attributes)
             event_ids.append(f"{step}\0({first_ms}, {stream}, {partition}, {offset})\0{row_id}")
         for events in taken.values():
             events.reverse()
@@ -222,7 +221,7 @@ def _compile_iterative(step_condition: StepCondition, stream: int | None, steps:
         if stream is not None and event[1] != stream:
             return False
         try:
-            return bool(condition(as_written(event[4]), get_events_by_step(last, steps)))
+            return bool(condition(event[4], get_events_by_step(last, steps)))
         except Exception as error:
             raise make_function_error(event, f"step {step_condition.step!r}", error) from error
 
@@ -233,7 +232,7 @@ def get_events_by_step(last: Link | None, steps: Sequence[str]) -> dict[str, lis
     """Return the attributes of a match's events, in order, for each step."""
     taken: dict[str, list[Attributes]] = {step: [] for step in steps}
     for _, step, event, _ in iter_links(last):
-        taken[step].append(as_written(event[4]) if event[4].__class__ is TypedAttributes else event[4])
+        taken[step].append(event[4])
     for events in taken.values():
         events.reverse()
     return taken

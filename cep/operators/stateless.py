@@ -6,7 +6,7 @@ from typing import cast
 
 from ..model.events import Attributes, Batch, Event, Value
 from ..model.expressions import make_function_error
-from ..model.filled_attributes import TypedAttributes, add_attributes, as_written, with_fills
+from ..model.filled_attributes import add_attributes
 
 
 class StatelessOperator(ABC):
@@ -96,8 +96,4 @@ class Select(StatelessOperator):
 
 
 def _project(attributes: Attributes, names: Sequence[str]) -> Attributes:
-    if type(attributes) is TypedAttributes:
-        typed = {name: value for name, value in attributes.typed.items() if name in names}
-        members = _project(as_written(attributes), names)
-        return with_fills(members, {}, typed) if typed else members
     return {name: attributes.get(name) for name in names}

@@ -9,8 +9,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from ..model.events import Attributes, Batch, Event
-from ..model.filled_attributes import TypedAttributes, as_written, split_attributes, with_fills
-from ..model.group_keys import Group, format_record_key, get_group, get_groups, to_values
+from ..model.filled_attributes import FilledAttributes, with_fills
+from ..model.group_keys import Group, format_record_key, get_groups, to_values
 from .join_rows import JoinKeys, has_null, merge_attributes
 from .stateful import KeyedState
 from .table_keys import JSON_STARTS, decode_key, format_scalar, seems_encoded, to_key_text
@@ -19,8 +19,8 @@ from .table_keys import JSON_STARTS, decode_key, format_scalar, seems_encoded, t
 UNMATCHED_EVENTS: Final = 1_000
 UNMATCHED_MS: Final = 60_000
 
-_TableRow = tuple[str | None, *tuple[Attributes, ...]]
-"""A table row: its record key, and the parts of its attributes as they appear in the join output."""
+_TableRow = tuple[str | None, Attributes] | tuple[str | None, Attributes, Attributes]
+"""A table row: its record key, its attributes as they appear in the join output, and their fills if it has any."""
 
 
 class TableJoin:
@@ -72,10 +72,10 @@ class TableJoin:
                 right, right_group = next(upcoming, (None, ()))
             row = None if None in group else table.get((key,) if is_by_key else group)
             if row is None and is_by_key and None not in group:
-                row = self._find_other_spelling(left[4], group, key)
+                row = self._find_other_spelling(group, key)
             if row is not None:
                 has_matched = True
-                attributes = merge_attributes(left[4], row[1] if len(row) == 2 else with_fills(*row[1:]))
+                attributes = merge_attributes(left[4], row[1] if len(row) == 2 else with_fills(row[1], row[2]))
             elif keeps_all:
                 attributes = left[4]
             else:
@@ -90,19 +90,16 @@ class TableJoin:
             self._count_misses(left_input, groups)
         return Batch(output, left_input.watermark_ms)
 
-    def _find_other_spelling(self, attributes: Attributes, group: Group, key: str) -> _TableRow | None:
+    def _find_other_spelling(self, group: Group, key: str) -> _TableRow | None:
         """Look up a group that is not a key of the table as it is formatted."""
         if not self._decodes_keys:
             self.misses_encoded_keys |= self._has_encoded_keys and not seems_encoded(key)
             return None
-        table, row = self._rows.view, None
         if key.startswith(JSON_STARTS):
-            row = table.get((decode_key(key),))
-        elif len(group) == 1 and group[0].__class__ not in {str, int} and (value := to_values(group)[0]) is not None:
-            row = table.get((format_scalar(value),))
-        if row is None and attributes.__class__ is TypedAttributes:  # Such as a date, whose key is text.
-            row = table.get((format_record_key(get_group(as_written(attributes), self._pairing.by)),))
-        return row
+            return self._rows.view.get((decode_key(key),))
+        if len(group) == 1 and group[0].__class__ not in {str, int} and (value := to_values(group)[0]) is not None:
+            return self._rows.view.get((format_scalar(value),))
+        return None
 
     def _count_misses(self, batch: Batch, groups: Sequence[Group]) -> None:
         self._miss_count += len(groups)
@@ -126,7 +123,8 @@ class TableJoin:
         if not event[4]:
             self._rows.pop(group, None)
         elif not has_null(group):
-            self._rows[group] = (key, *split_attributes(self._pairing.rename_right(event[4])))
+            row = self._pairing.rename_right(event[4])
+            self._rows[group] = (key, dict(row), row.fills) if isinstance(row, FilledAttributes) else (key, row)
 
     def _reassign_key(self, key: str | None, group: Group) -> None:
         """Assign a record key to a group, removing the key's previous row and the group's previous key."""

@@ -12,7 +12,6 @@ from ..errors import FunctionError
 from ..model.aggregates import Aggregate, Fold
 from ..model.events import Event, Value
 from ..model.expressions import make_function_error
-from ..model.filled_attributes import TypedAttributes, as_written
 from .accumulators import AggregateState, Number
 
 INCREMENTAL_MAX: Final = 64
@@ -112,7 +111,7 @@ class FoldState(_Unmergeable):
         add, state = self._fold.add, self._state
         for event in events:
             try:
-                state = add(state, as_written(event[4]) if event[4].__class__ is TypedAttributes else event[4])
+                state = add(state, event[4])
             except Exception as error:
                 raise make_function_error(event, f"fold({self._fold.name!r})", error) from error
         self._state = state

@@ -17,6 +17,7 @@ from .accumulators import (
     read_distinct_keys,
     read_events,
     read_numbers,
+    read_parsed,
     read_values,
 )
 from .value_buffers import Distinct, FoldState, MovingFold, PaneValues, Quantiles, RetractableState
@@ -91,7 +92,7 @@ class WindowAggregator:
                 index = indexes[key] = len(indexes)
                 if is_moving and content is not None:
                     self.contents[index], make = content, PaneValues
-                self._readers.append((read, name or ""))
+                self._readers.append((read if one.parse is None else partial(read_parsed, one.parse, read), name or ""))
                 self._factories.append(make)
             self._outputs.append((one, indexes[key]))
 

@@ -16,7 +16,7 @@ from store.inspection.fix_commands import topics_command
 from ..dsl.streams import MergeOutputs
 from ..engine.app_warnings import AppWarnings
 from ..engine.attribute_checks import NEW_VERSION, SAMPLE_RECORDS, InputSample, find_null_attributes, find_warnings
-from ..engine.column_types import ColumnTypes, get_source_types
+from ..engine.column_types import ColumnTypes, get_operand_types
 from ..engine.columns import Columns
 from ..engine.commit_metadata import compute_schema_chars_max
 from ..engine.diagnostics import FIRST_MS
@@ -207,7 +207,7 @@ class InputDecoding:
         types: dict[str, ColumnTypes] = {}
         for topic, pin, source in zip(self._plan.topics, pins, self.sources, strict=True):
             known = source if pin is None else pin
-            types[topic] = get_source_types(None if known is None else known.schema, is_strict=True)
+            types[topic] = get_operand_types(known and known.schema, is_strict=pin is not None and pin.is_strict)
         return Semantics(types, self.warnings, is_corrected=all(pin is not None and pin.is_corrected for pin in pins))
 
     async def decode(self, stream: int, decoder: InputDecoder, records: Columns) -> None:

@@ -32,7 +32,6 @@ from ..kafka.delivery import Delivery
 from ..kafka.sinks import BatchOutlet, Sink, TopicSink
 from ..kafka.topic_sinks import RemoteTopic
 from ..model.events import NEVER_MS, Batch, Row
-from ..model.filled_attributes import list_as_written
 from .changes import CONTINUE, adapt_pin, check_outputs, decode_commits, parse_commit
 from .input_decoding import InputDecoding, Pins, make_replaced_error
 from .start_offsets import choose_earlier, find_start_positions
@@ -283,7 +282,7 @@ class StreamTask:
                 published.append((sink, rows))
         if batch is not None and self._outlets:
             # A replay passes watermarks below those already emitted, which agents must not see.
-            batch = Batch(list_as_written(batch.events), self.pipeline.emitted_ms, list_as_written(batch.late))
+            batch = Batch(batch.events, self.pipeline.emitted_ms, batch.late)
             for outlet in self._outlets:
                 await outlet.give(batch)
         if published and self._delivery.has_transactions:

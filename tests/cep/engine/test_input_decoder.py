@@ -185,7 +185,7 @@ def test_a_strict_app_stops_with_the_cause_of_a_null_attribute(name: str, schema
 @pytest.mark.parametrize(
     ("name", "declaration", "strict", "fact"),
     [
-        ("x", "double lenient", False, "strict=True"),
+        ("x", "timestamp(s) lenient", False, "strict=True"),
         ("x", "double", False, "x=double lenient"),
         ("x", "double", True, "x=double lenient"),
         ("device.id", "string", False, "--attribute device.id=string"),
@@ -199,7 +199,7 @@ def test_an_unusable_attribute_causes_a_warning_with_its_fix(
     assert any(fact in message for message in caplog.messages), caplog.messages
 
 
-@pytest.mark.parametrize("declaration", ["double", "double lenient"])
+@pytest.mark.parametrize("declaration", ["double", "double from _key"])
 def test_only_the_log_quotes_input_values(declaration: str) -> None:
     app = faust.App("quoted", broker="kafka://127.0.0.1:1")
     cep.merge(app, "t").select("x").to("out")
@@ -207,7 +207,7 @@ def test_only_the_log_quotes_input_values(declaration: str) -> None:
     decoding = InputDecoding(merge, (logged := []).append)
     decoding.update_sources([TopicSource("", {"x": declaration})])
     (decoder,) = decoding.make_decoders(decoding.make_pins())
-    decoding.decode_blocking(0, decoder, Columns.of(0, [Record(0, 0, None, b'{"x": "4711"}', ())]))
+    decoding.decode_blocking(0, decoder, Columns.of(0, [Record(0, 0, b"1", b'{"x": "4711"}', ())]))
     decoding.check_samples(None)
     assert ["4711" in text for text in logged] == [True]
     assert ["4711" in text for text in decoding.warnings.texts] == [False]

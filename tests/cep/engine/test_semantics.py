@@ -10,20 +10,10 @@ from msgspec.structs import replace
 
 import cep
 from cep.engine.app_warnings import AppWarnings
-from cep.engine.attribute_usage import AttributeUsage, InputAttribute
-from cep.engine.columns import Columns
-from cep.engine.input_decoder import InputDecoder
-from cep.engine.pins import Pin, pack_declarations
 from cep.engine.records import encode_row
 from cep.engine.semantics import Semantics
 from cep.model.events import Batch, Event
-from cep.model.filled_attributes import with_fills
-from cep.operators.count_windows import CountWindowPlan, CountWindows
-from cep.operators.join_rows import JoinKeys
-from cep.operators.table_join import TableJoin
 from cep.runtime.input_decoding import InputDecoding
-from store.model.events import Record
-from tests.cep.operators.laws import check
 from tests.support.registry_fixtures import avro, prefix, protobuf, serialized
 from tests.support.schema_registry import Registered, local_registry
 
@@ -105,32 +95,49 @@ def test_a_value_of_the_declared_type_keeps_its_spelling():
     assert encode_row(row) == b'{"sum(x)":5}'
 
 
-@pytest.mark.parametrize("kind", ["long", "double", "string", "boolean", "timestamp", "json", "double lenient"])
-@pytest.mark.parametrize("name", ["x", 'a "b"\\'])
-def test_a_value_does_not_depend_on_the_other_records_of_its_batch(name, kind):
-    usage = AttributeUsage(frozenset({InputAttribute(0, name)}), computed=frozenset({InputAttribute(0, name)}))
-    pin = Pin("", pack_declarations({name: kind}), is_corrected=True)
-
-    def decode(*texts):
-        values = [f'{{{json.dumps(name)}: {text}, "other": [1]}}'.encode() for text in texts]
-        records = Columns.of(0, [Record(at, 0, None, value, ()) for at, value in enumerate(values)])
-        InputDecoder(pin, usage, 0).decode(records)
-        return repr(records.attributes[0].get(name))
-
-    numbers = [0, 5, 2**53 - 1, 2**53 + 1, 2**63, -(2**63), 2**64, 10**30, "-0", "-0.0", "3.0", "1e2", "0.1", "1e999"]
-    for text in [*numbers, "NaN", "true", "null", '"7"', '"\\ud800"', "[1]"]:
-        assert decode(text) == decode(text, "{}") == decode(text, "[]"), text
+DAYS = [(0, {"day": "2026-01-05", "sec": 1_767_600_000, "n": 2.5, "g": 7, "amount": "9.250", "doc": "a"})] * 2
+DAY_SCHEMA = SCHEMA | {"day": "timestamp", "sec": "timestamp(s)", "doc": "json"}
+UNCHANGED = {
+    "groups": lambda t: t.group_by(*DAYS[0][1]).tumbling("1s").agg(cep.count()).final(),
+    "first and last": lambda t: aggregate(t, *map(cep.first, DAYS[0][1]), *map(cep.last, DAYS[0][1])),
+    "previous": lambda t: t.running(**{f"{name}_before": cep.previous(name) for name in DAYS[0][1]}),
+    "copies": lambda t: t.assign(**{f"{name}_copy": col(name) for name in DAYS[0][1]}),
+    "join keys": lambda t: t.group_by("day").asof_join(t.map(dict).group_by("day"), tolerance=0),
+    "mistyped": lambda t: aggregate(t.filter(col("n") > 2), cep.sum("n"), cep.count("n"), cep.max("g")),
+    "seconds": lambda t: aggregate(t.filter(col("sec") - col("sec") + col("sec") == 1_767_600_000), cep.max("sec")),
+    "text": lambda t: t.filter((col("day") >= "2026") & (col("doc") == "a")).assign(noon=col("day") + "T12:00"),
+    "undeclared": lambda t: t.assign(same=lambda event: event["amount"]).filter(col("amount") == col("same")),
+}
 
 
-def test_typed_values_survive_a_restore():
-    events = [Event(ms, 0, 0, ms, with_fills({"g": "a", "x": "2"}, {}, {"x": 2.0}), b"a") for ms in range(6)]
-    plan = CountWindowPlan(name="pairs", aggregates=(cep.sum("x"),), size=3, every=1)
-    assert [row.attributes["sum(x)"] for row in check(lambda: CountWindows(plan), events)] == [6] * 4
-    table, restored = (TableJoin(JoinKeys(name="join", by=("g",))) for _ in range(2))
-    table.feed(Batch([], 0), Batch(events[:1], 0))
-    restored.restore(table.changes().items())
-    (row,) = restored.feed(Batch(events[1:2], 1), Batch([], 1)).events
-    assert (row.attributes["x_right"], {**row.attributes}["x_right"]) == (2, "2")
+@pytest.mark.parametrize("name", UNCHANGED)
+def test_a_new_app_publishes_what_was_right_in_the_last_release(name, release):
+    def publish():
+        return [(row.key, encode_row(row)) for row in run(UNCHANGED[name], {"t": DAYS}, {"t": DAY_SCHEMA})]
+
+    rows = publish()
+    release()
+    assert rows
+    assert rows == publish()
+
+
+def test_a_written_value_is_parsed_after_an_operator_has_published_it():
+    def build(t):
+        lasts = t.tumbling("1s").agg(amount=cep.last("amount"), day=cep.last("day"), sec=cep.max("sec")).final()
+        return lasts.filter((col("amount") > 9) & (col("day") > 0)).assign(ms=col("sec") - col("day"))
+
+    (row,) = run(build, {"t": DAYS}, {"t": DAY_SCHEMA})
+    assert (row.values["amount"], row.values["ms"]) == ("9.250", 8 * 3_600_000)
+
+
+def test_a_decimal_is_summed_whatever_its_spelling_and_topic():
+    events = {"t": [(0, {"x": "1.5"}), (0, {"x": 2.5})], "u": [(0, {"x": 2})]}
+    rows = run(lambda both: aggregate(both, cep.sum("x")), events, {"t": {"x": "double lenient"}, "u": {"x": "long"}})
+    assert list_values(rows, "sum(x)") == [6]
+    events = {"t": [(0, {"x": {"scale": 1, "value": "GQ=="}})]}
+    assert list_values(run(lambda t: aggregate(t, cep.sum("x")), events, {"t": {"x": "double logical"}}), "sum(x)") == [
+        2.5
+    ]
 
 
 LATE = col("sent") > col("due")
