@@ -79,6 +79,13 @@ def read_event_times(configs: Mapping[str, str], records: Sequence[NewRecord]) -
     return read_column_times(configs, timestamps, values, keys, [one.headers for one in whole])
 
 
+def read_upload_times(configs: Mapping[str, str], records: Sequence[NewRecord], now_ms: int) -> Int64Array:
+    """Return the event times, and the current time if only some records have one, since the others may get that."""
+    times_ms = read_event_times(configs, records)
+    is_mixed = times_ms is not UNKNOWN_TIMES and 0 < len(times_ms) < len(records)
+    return np.append(times_ms, now_ms) if is_mixed else times_ms
+
+
 def select_on_time(times_ms: Int64Array, watermark_ms: int | None) -> Int64Array:
     return times_ms if watermark_ms is None or times_ms is UNKNOWN_TIMES else times_ms[times_ms > watermark_ms]
 

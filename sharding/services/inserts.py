@@ -48,7 +48,7 @@ from ..topics.configs import get_int_config, may_have_late_events
 from ..topics.partitioner import partition_for_key, partition_keys
 from ..topics.schemas_topic import check_client_write
 from ..topics.throttling import compute_delay_ms, delay_response
-from .insert_lateness import Lateness, hold_watermark, read_event_times
+from .insert_lateness import Lateness, hold_watermark, read_upload_times
 
 BATCH_BYTES_MAX = 512 * 1024
 # A write buffer parses each batch on the event loop, which takes about a millisecond at this size.
@@ -178,7 +178,7 @@ class Inserts:
 
         def build() -> tuple[BuiltBatches, Int64Array | None]:
             is_timed = is_upload and may_have_late_events(topic.configs)
-            times_ms = read_event_times(topic.configs, records) if is_timed else None
+            times_ms = read_upload_times(topic.configs, records, now_ms) if is_timed else None
             return build_batches(records, self._rows_by_partition(topic, records), now_ms, bytes_max), times_ms
 
         # Hashing and building up to 100,000 records is CPU-bound, and must not block the event loop.

@@ -87,13 +87,15 @@ class LeaseHolds:
         """Return the hold for the next tick of a topic that this node leads. `on_lift` gets the reason of a lift."""
         wait, hold = self._waits.pop(topic.topic_id, None), self.find_hold(topic)
         watermark_ms, now_ms = self._topics.last_tick(topic).watermark_ms, self._monotonic_ms()
-        if hold is None or candidate_ms <= max(hold.limit_ms, watermark_ms):
+        # Without newer events, a lease can still prevent the step of 1 ms that a cut or a late event needs.
+        goal_ms = max(candidate_ms, watermark_ms + 1)
+        if hold is None or goal_ms <= hold.limit_ms:
             return hold
         if wait is not None and wait.is_memory_short:
             on_lift(topic, "memory is short. Raise memory_bytes_max")
             return None
         if wait is None or watermark_ms >= wait.goal_ms:
-            wait = _Wait(now_ms, candidate_ms)
+            wait = _Wait(now_ms, goal_ms)
         if now_ms - wait.since_ms >= (bound_ms := max(HOLD_MS_MAX, topic.source_hold_ms)):
             on_lift(topic, f"it has waited for {bound_ms // 1_000} s. Raise sync.hold.ms")
             return None

@@ -480,6 +480,8 @@ class Timekeeper:
             target_ms = self._choose_watermark(progress, previous, now_ms)
             if target_ms is None:
                 is_settled = _is_reached(previous, partitions) and _covers(previous, partitions)
+                if topic.rule.idle_advance_ms is not None and self._progress.leases.is_waiting(topic_id):
+                    return  # Deactivating a silent topic would restart the bound on its leases.
                 if is_settled and topic_id not in self._requests and not self._expects_appends(topic_id):
                     self._deactivate(topic_id)
                 return

@@ -11,7 +11,7 @@ from sharding.services.inserts import Inserts
 from sharding.shards.shard_state import ShardState
 from sharding.shards.watermark_leases import LEASES_MAX, Leases
 from sharding.streams import lease_holds
-from sharding.topics.batch_builder import RecordColumns
+from sharding.topics.batch_builder import NewRecord, RecordColumns
 from tests.sharding.streams.test_source_holds import short_memory
 from tests.support.node_cluster import wall_ms
 from tests.support.stream_cluster import VALUE, stream_cluster
@@ -109,6 +109,21 @@ async def test_new_leases_with_a_creeping_floor_cannot_stall_the_watermark(tmp_p
         assert caplog.text.count("topic in passes a load") == 1
 
 
+@pytest.mark.parametrize("is_silent", [False, True], ids=["late event", "idle advance"])
+async def test_a_lease_without_newer_events_is_bounded_too(tmp_path, monkeypatch, is_silent):
+    monkeypatch.setattr(lease_holds, "HOLD_MS_MAX", 20_000)
+    async with loading(tmp_path, sync_hold_ms="-1", **({"idle_advance_ms": "10000"} if is_silent else {})) as load:
+        await load.write(T0)
+        await load.settle(20)
+        held_ms = await load.lease(T0) - T0
+        if not is_silent:
+            await load.write(T0 - 5)
+        assert await load.settle(15) == (held_ms, 0)
+        await load.lease(T0)
+        watermark_ms, late_count = await load.settle(15)
+        assert (watermark_ms > held_ms, late_count) == (True, 0 if is_silent else 2)
+
+
 @pytest.mark.parametrize(("size", "options"), [(1, {}), (2, {"replicas": [[1], [2]]})], ids=["one", "spread"])
 async def test_a_node_that_is_short_of_memory_lifts_the_leases(tmp_path, size, options, caplog):
     async with loading(tmp_path, size, **options) as load:
@@ -149,6 +164,16 @@ async def test_the_batches_of_an_upload_cannot_make_each_other_late(tmp_path, si
         assert await load.settle() == (200_000, 0)
         assert await upload(5, 200, 201) == (2, "")
         assert await load.settle() == (201_000, 2)
+
+
+async def test_a_record_without_a_time_cannot_make_the_rest_of_its_upload_late(tmp_path, monkeypatch):
+    async with loading(tmp_path, max_message_bytes="200") as load:
+        inserts = Inserts(load.node, now_ms=wall_ms, limiter=anyio.CapacityLimiter(1))
+        records = [NewRecord(value=VALUE, timestamp_ms=one) for one in [None] * 2 + [T0] * 40]
+        with monkeypatch.context() as patch:
+            patch.setattr(anyio.lowlevel, "checkpoint", lambda: asyncio.sleep(0.5))
+            await inserts.insert_batches(load.node.topics.get("in"), records, is_upload=True)
+        assert (await load.settle())[1] == 0
 
 
 async def test_before_data_format_8_an_upload_is_stored_with_a_warning(tmp_path, monkeypatch):
