@@ -135,6 +135,10 @@ class _Claim(NamedTuple):
         return self._replace(record=replace(self.record, emitted=last_ms, last=last_ms))
 
     @property
+    def has_taken_over(self) -> bool:
+        return self.record.followed is not None or bool(self.record.had_rows and self.record.last is not None)
+
+    @property
     def published_ms(self) -> int:
         return self.record.emitted if self.record.last is None else self.record.last
 
@@ -183,14 +187,17 @@ class ChangePlanner:
         return plan._replace(layout=replace(plan.layout, generation=generation))
 
     def _plan_resumed(self, node: StreamNode, record: OutputRecord, layout: Layout, claims: list[_Claim]) -> OutputPlan:
-        """Plan an unchanged output. After a rollback, a later version may have taken over its topic."""
+        """Plan an unchanged output. Another version may have published to its topic since, if one was rolled back."""
         if node.is_final and has_other_row_ids(node, record, layout):
             record = replace(record, since=max(record.since, record.emitted + 1))  # `verify` compares rows by id.
-        successors = [one for one in claims if one.record.had_rows and one.record.last is not None]
-        return self._settle(OutputPlan(node, record, Action.CONTINUE, True), successors, self._may_follow)
+        if record.followed is None:  # Earlier releases let versions publish side by side.
+            claims = [one for one in claims if one.has_taken_over]
+        return self._settle(OutputPlan(node, record, Action.CONTINUE, True), claims, self._may_follow)
 
     def _plan_new(self, node: StreamNode, record: OutputRecord, layout: Layout, claims: list[_Claim]) -> OutputPlan:
         topic = self._history.topics.get(record.sink, TopicRows())
+        if not (layout.outputs or claims) and self._is_released(record):
+            return OutputPlan(node, record, Action.COMPUTE, False)
         # Another task may have started this output already. Its rows are then no evidence, but what it found is.
         ahead = [
             one for other in self._iter_task_layouts() if other.generation > layout.generation for one in other.outputs
@@ -205,8 +212,7 @@ class ChangePlanner:
         if topic.is_begun or not had_rows:
             claims = [one for one in claims if one.record.sink != ANY_SINK]
         if not had_rows:
-            running = next((one for one in claims if one.is_active), None)
-            return plan if running is None else plan._replace(action=Action.WAIT, group=running.group)
+            return _take_over(plan, claims)
         for one in claims:
             if not one.group and one.record.shape == record.shape:  # It was removed, and has returned unchanged.
                 plan = plan._replace(record=replace(one.record, had_rows=True), action=Action.FOLLOW)
@@ -231,15 +237,26 @@ class ChangePlanner:
     def _settle(self, plan: OutputPlan, claims: Sequence[_Claim], may_follow: bool) -> OutputPlan:
         """Apply the claims on an output's sink: follow the rows that reach into its range, or report the conflict."""
         record = plan.record
-        if overlaps := [self._refine(one, record) for one in claims if one.published_ms > record.emitted]:
+        known_ms = record.followed if plan.is_resumed and record.followed is not None else NEVER_MS
+        if overlaps := [
+            self._refine(one, record) for one in claims if one.published_ms > max(record.emitted, known_ms)
+        ]:
             latest = max(overlaps, key=lambda one: one.published_ms)
             plan = plan._replace(group=latest.group, published_ms=latest.published_ms)
             if not may_follow:
                 return plan._replace(action=Action.CONFLICT)
             plan = plan._replace(action=Action.FOLLOW, record=replace(record, last=latest.record.last, had_rows=True))
             plan = plan.start_at(max(_find_next_ms(plan.node, record.shape, one.record) for one in overlaps))
-        running = next((one for one in claims if one.is_active), None)
-        return plan if running is None else plan._replace(action=Action.WAIT, group=running.group)
+        return _take_over(plan, claims)
+
+    def _is_released(self, record: OutputRecord) -> bool:
+        """Return whether an earlier release runs this output in another task, which explains its topic's rows."""
+        layouts = (read_layout(one, self._outputs, self._key) for one in self._history.commits.values())
+        return any(
+            (one.sink, one.shape, one.had_rows) == (record.sink, record.shape, None)
+            for layout in layouts
+            for one in layout.outputs
+        )
 
     def _refine(self, claim: _Claim, record: OutputRecord) -> _Claim:
         """Take the time of the last row from the topic if the commit lacks it, and if nothing else publishes there."""
@@ -272,6 +289,14 @@ class ChangePlanner:
 
     def _iter_task_layouts(self) -> Iterator[Layout]:
         return (one.layout for one in self._history.commits.values() if one.layout is not None)
+
+
+def _take_over(plan: OutputPlan, claims: Sequence[_Claim]) -> OutputPlan:
+    """Wait for the other versions that still publish to an output's sink, or else record how far they got."""
+    if running := next((one for one in claims if one.is_active), None):
+        return plan._replace(action=Action.WAIT, group=running.group)
+    ends_ms = [one.published_ms for one in claims if one.group]
+    return plan._replace(record=replace(plan.record, followed=max(ends_ms, default=plan.record.followed)))
 
 
 def _find_next_ms(output: StreamNode, shape: str, earlier: OutputRecord) -> int:

@@ -34,6 +34,7 @@ class OutputRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     - `since`, `emitted`: the first and the last time of the range that it has emitted in this shape.
     - `last`: the time of its last row, or None if that is unknown.
     - `had_rows`: whether its topic had records when it started, or None if that is unknown.
+    - `followed`: how far other versions had published to its sink when it took over, or None if there were none.
     """
 
     sink: str
@@ -43,6 +44,7 @@ class OutputRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     emitted: int = NEVER_MS
     last: int | None = NEVER_MS
     had_rows: bool | None = None
+    followed: int | None = None
 
 
 class Layout(msgspec.Struct, frozen=True, omit_defaults=True):

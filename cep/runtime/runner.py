@@ -704,6 +704,17 @@ class Runner(Service):
         decoding.warnings.replace("waiting", {})
         return inherit_pins(pins)
 
+    async def _confirm_takeover(self, start: MergeStart, tasks: Sequence[StreamTask]) -> bool:
+        """Commit a takeover and check it again. A version that rejoins meanwhile then sees it, or is seen."""
+        outputs = (one for task in tasks for one in start.tasks[task.number].outputs)
+        if all(one.record.followed is None or one.action is Action.CONTINUE for one in outputs):
+            return True
+        for task in tasks:
+            await task.commit()
+        async with Topics(get_brokers(self._app)) as topics:
+            again = await self._plan_start(topics)
+        return again is not None and not any(again.tasks[task.number].is_changed for task in tasks)
+
     async def _start_tasks(self, assigned: frozenset[TopicPartition]) -> list[StreamTask]:
         """Start one task for all assigned partitions, or one per partition for a keyed merge, or none if they wait."""
         assert self._consumer is not None
@@ -733,6 +744,8 @@ class Runner(Service):
         if self._rebalance_count != count:
             return []  # Another rebalance has reset their positions.
         self._decoding.check_pins(tasks[0].pins)
+        if not await self._confirm_takeover(start, tasks) or self._rebalance_count != count:
+            return []
         self._consumer.resume(*self._consumer.paused())
         if self._ticks is not None:
             partitions = [TopicPartition(topic + TICKS_VIEW, 0) for topic in self._plan.topics]

@@ -206,6 +206,42 @@ def test_a_rollback_does_not_repeat_the_rows_of_the_later_version() -> None:
     assert decide(sums(), own, earlier=[EarlierGroup("v2", True, [released(sums(), 205)])]) == [(Action.CONTINUE, 135)]
 
 
+def take_over(outputs, earlier: CommitMetadata, topic: TopicRows) -> CommitMetadata:
+    """Return the first commit of a version that follows another."""
+    history = AppHistory({}, [EarlierGroup("v1", False, [earlier])], {"topic out": topic})
+    (plan,) = ChangePlanner(outputs, history, None, NEVER_MS, may_follow=True).plan(0, None).outputs
+    layout = make_layout([plan.node], [plan.record], Layout(generation=1))
+    return decode_metadata(encode_metadata(CommitMetadata(0, 0, 0, NEVER_MS, "", layout=layout)))
+
+
+@pytest.mark.parametrize(
+    "commit_v1",
+    [lambda ms: make_commit(sums(), ms + 6, last=ms, had_rows=False), lambda ms: released(sums(), ms + 6)],
+    ids=["current", "released"],
+)
+def test_a_version_that_returns_after_a_rollback_does_not_repeat_the_rows_of_the_earlier_one(commit_v1) -> None:
+    changed = sums(10, cep.count())
+    own = take_over(changed, commit_v1(129), TopicRows(True, 129))
+    assert decide(changed, own, earlier=[EarlierGroup("v1", False, [commit_v1(129)])]) == [(Action.CONTINUE, 129)]
+    assert decide(changed, own, earlier=[EarlierGroup("v1", True, [commit_v1(129)])]) == [(Action.WAIT, None)]
+    advanced = [EarlierGroup("v1", False, [commit_v1(499)])]
+    assert decide(changed, own, earlier=advanced) == [(Action.CONFLICT, None)]
+    assert decide(changed, own, earlier=advanced, follow=True) in ([(Action.FOLLOW, 499)], [(Action.FOLLOW, 505)])
+
+
+def test_a_version_that_refills_a_deleted_topic_resumes_and_conflicts_with_a_rollback() -> None:
+    first = make_commit(sums(), 135, last=129, had_rows=True)
+    own = take_over(sums(20), first, EMPTY)
+    assert decide(sums(20), own, earlier=[EarlierGroup("v1", False, [first])]) == [(Action.CONTINUE, NEVER_MS)]
+    later = replace(own, layout=replace(own.layout, outputs=[replace(own.layout.outputs[0], emitted=200, last=199)]))
+    assert decide(sums(), first, earlier=[EarlierGroup("v2", False, [later])]) == [(Action.CONFLICT, None)]
+
+
+def test_a_task_that_a_released_app_has_not_committed_yet_starts_like_the_others() -> None:
+    case = {"others": [released(sums(), 135)], "topic": TopicRows(True, 129), "is_hidden": True}
+    assert decide(sums(), **case) == [(Action.COMPUTE, NEVER_MS)]
+
+
 def test_a_task_does_not_take_the_rows_of_another_task_for_earlier_ones() -> None:
     earlier = [EarlierGroup("v1", False, [released(sums(20), 135)])]
     leader = make_commit(sums(), 500, last=499, had_rows=False)

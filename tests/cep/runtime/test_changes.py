@@ -193,6 +193,24 @@ async def test_a_new_version_waits_for_the_old_workers_and_shares_the_tasks(node
         await desk.run(desk.app(output))
 
 
+@pytest.mark.system
+async def test_a_new_version_waits_for_a_worker_that_rejoins_during_the_takeover(node, monkeypatch) -> None:
+    async def has_members(topics: Topics, _group: str) -> bool:
+        return bool(await topics.fetch_group_offsets("rejoined-v2-cep-rejoined"))
+
+    desk, output = Desk(node, "rejoined"), seconds("rejoined-out")
+    await desk.produce(2)
+    await desk.run(desk.app(output))
+    await desk.produce(4)
+    with monkeypatch.context() as patch:
+        patch.setattr(Topics, "has_members", has_members)
+        async with running(desk.app(output, version=2, on_change="continue")) as new:
+            await until_true(lambda: "waits" in str(new._decoding.warnings.texts) or bool(new._active_tasks))
+            assert not new._active_tasks
+    await desk.run(desk.app(output, version=2))
+    await desk.expect('SELECT count(*) FROM "rejoined-out"', [[4]])
+
+
 async def test_another_app_may_share_a_topic_with_a_warning(node: NodeProcess) -> None:
     desk = Desk(node, "shared")
     await desk.produce(3)
