@@ -354,11 +354,27 @@ async def commit(consumer: Consumer, offsets: Mapping[TopicPartition, OffsetComm
     return True
 
 
+class _AdminClient(AIOKafkaAdminClient):
+    """Stays with a broker that it can reach. aiokafka picks one at random for each request, even one that is down."""
+
+    _node_id: int | None = None
+
+    async def _send_request(self, request: Any, node_id: int | None = None) -> Any:  # noqa: ANN401 - as in aiokafka
+        if node_id is None:
+            client = cast("Any", self._client)
+            first = client.get_random_node() if self._node_id is None else self._node_id
+            for one in dict.fromkeys([first, *(broker.nodeId for broker in client.cluster.brokers())]):
+                node_id = self._node_id = one
+                if await client.ready(one):
+                    break
+        return await cast("Any", super())._send_request(request, node_id)  # noqa: SLF001
+
+
 class Topics:
     """An admin client for topics and groups. It has its own connection within `async with`."""
 
     def __init__(self, brokers: Brokers) -> None:
-        self._admin = cast("_Admin", AIOKafkaAdminClient(**brokers.login, bootstrap_servers=brokers.addresses))
+        self._admin = cast("_Admin", _AdminClient(**brokers.login, bootstrap_servers=brokers.addresses))
 
     async def __aenter__(self) -> Self:
         try:
@@ -449,7 +465,10 @@ class Topics:
     async def list_groups(self) -> list[str]:
         """Return the groups that the principal may list. Raises KafkaError or TimeoutError."""
         async with asyncio.timeout(SOURCE_TIMEOUT_S):
-            return sorted(one[0] for one in await self._admin.list_consumer_groups())
+            # Timesplit leaves the nodes that are down out of this response only, which Java's admin client asks for.
+            response = await self._admin._send_request(MetadataRequest([], True))  # noqa: SLF001
+            brokers = cast("Sequence[Mapping[str, int]]", response.to_object()["brokers"])
+            return sorted(one[0] for one in await self._admin.list_consumer_groups([one["node_id"] for one in brokers]))
 
     async def has_members(self, group: str) -> bool:
         coordinator = await self._admin.find_coordinator(group)
@@ -606,7 +625,7 @@ class _Admin(Protocol):
 
     async def start(self) -> None: ...
     async def close(self) -> None: ...
-    async def list_consumer_groups(self) -> Sequence[tuple[str, str]]: ...
+    async def list_consumer_groups(self, broker_ids: list[int]) -> Sequence[tuple[str, str]]: ...
     async def find_coordinator(self, group_id: str) -> int: ...
     async def create_topics(self, topics: Sequence[NewTopic]) -> _Response: ...
     async def _send_request(self, request: object, node_id: int | None = None) -> _Response: ...

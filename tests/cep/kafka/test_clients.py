@@ -26,6 +26,8 @@ from cep.kafka.clients import (
     staying_in_group,
 )
 from cep.kafka.delivery import ExactlyOnce
+from tests.support.polling import wait_until
+from tests.support.server_cluster import ProcessCluster
 from tests.support.server_process import NodeProcess
 
 pytestmark = [pytest.mark.clients, pytest.mark.timeout(120)]
@@ -171,3 +173,18 @@ async def test_a_transaction_with_unsendable_rows_is_abandoned(tmp_path: Path, m
         assert done, "the worker would never restart"
     finally:
         fragile.stop()
+
+
+@pytest.mark.system
+def test_topics_and_groups_are_looked_up_while_a_node_is_down(tmp_path: Path) -> None:
+    async def look_up(addresses: str) -> bool:
+        with suppress(errors.KafkaError, TimeoutError):  # Until the other nodes have noticed and elected leaders.
+            async with Topics(Brokers(addresses)) as topics:
+                missing = [await topics.find_missing(["none"]) for _ in range(50)]
+                return (missing, await topics.list_groups()) == ([["none"]] * 50, [])
+        return False
+
+    with ProcessCluster(tmp_path) as cluster:
+        cluster.start()
+        cluster.nodes[3].kill()
+        wait_until(lambda: asyncio.run(look_up(cluster.nodes[1].kafka)))
