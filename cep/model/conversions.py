@@ -97,8 +97,8 @@ class Converter:
     def _align(self, sign: str, parts: Sequence[Expression], kinds: Sequence[str | None]) -> Sequence[Expression]:
         """Convert the two operands of an operator to a common type. Return none if they must stay as written."""
         has_text, is_equality = not _TEXT_TYPES.isdisjoint(kinds), sign in {"==", "!="}
-        if sign == "+" and has_text and (SECONDS in kinds or any(map(get_unit, kinds))):
-            return ()
+        if sign == "+" and any(map(find_parser, kinds)) and (has_text or (None in kinds and any(map(get_unit, kinds)))):
+            return ()  # The operands may be texts to concatenate.
         if SECONDS in kinds and (has_text or any(map(get_unit, kinds))) and sign not in {"*", "/"}:
             pairs = zip(parts, kinds, strict=True)
             parts = [_apply(one, "ms", _to_milliseconds) if kind == SECONDS else one for one, kind in pairs]

@@ -106,6 +106,9 @@ UNCHANGED = {
     "mistyped": lambda t: aggregate(t.filter(col("n") > 2), cep.sum("n"), cep.count("n"), cep.max("g")),
     "seconds": lambda t: aggregate(t.filter(col("sec") - col("sec") + col("sec") == 1_767_600_000), cep.max("sec")),
     "text": lambda t: t.filter((col("day") >= "2026") & (col("doc") == "a")).assign(noon=col("day") + "T12:00"),
+    "concatenation": lambda t: t.assign(unit=lambda _: "!").assign(
+        a=col("amount") + " USD", b=col("day") + col("unit")
+    ),
     "undeclared": lambda t: t.assign(same=lambda event: event["amount"]).filter(col("amount") == col("same")),
 }
 
