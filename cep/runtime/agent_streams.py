@@ -9,7 +9,8 @@ again. Items are not fetched again, so this stream delivers them at any time.
 
 import asyncio
 from collections.abc import AsyncIterator
-from typing import Any, cast
+from time import monotonic
+from typing import Any, Final, cast
 
 import faust
 from faust.exceptions import Skip
@@ -18,6 +19,8 @@ from mode.utils.futures import maybe_async
 from ..dsl.streams import find_agent_advice
 from ..errors import PlanError
 from ..kafka.sinks import ItemEvent, Outlet
+
+YIELD_EVERY_S: Final = 0.001
 
 
 def check_agents(app: faust.App) -> None:
@@ -129,9 +132,11 @@ class OutletStream(_ChainedStream):
         """Yield lists of events with the values that the stream's processors made of them."""
         self._finalized = True
         await self.maybe_start()
-        sensors = self.app.sensors
+        sensors, yield_at_s = self.app.sensors, 0.0
         while not self.should_stop:
-            await asyncio.sleep(0)  # Let the worker run, even if items are waiting and the agent never awaits.
+            if monotonic() >= yield_at_s:  # Let the worker run, even if items are waiting and the agent never awaits.
+                await asyncio.sleep(0)
+                yield_at_s = monotonic() + YIELD_EVERY_S
             try:
                 events = await self._outlet.take(count_max, is_acked_on_next=self.enable_acks)
             except StopAsyncIteration:  # The worker is stopping, and Faust tells only the first stream of a chain.
