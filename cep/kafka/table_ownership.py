@@ -11,6 +11,7 @@ from typing import Any, cast
 import faust
 from faust.types import TP
 
+from ..engine.attribute_checks import NEW_VERSION
 from ..errors import PlanError
 from .clients import Topics
 
@@ -37,7 +38,7 @@ class TableOwnership:
         self._app = cast("Any", app)
         self._counts: dict[str, int] = {}  # The number of partitions of each changelog.
         self._followed = ""
-        self._is_released = False
+        self._is_ignored = self._is_released = False
         self._claimed = frozenset[int]()
         self._foreign = set[int]()  # The partitions of other workers. A task without a partition can run anywhere.
 
@@ -58,6 +59,8 @@ class TableOwnership:
         self._is_released = bool(self._followed)
 
         async def release(*_: object, **__: object) -> None:
+            if self._is_ignored:
+                return
             await hand_over()
             self._is_released = True
             await app.producer.flush()  # The next owner recovers the tables as soon as this returns.
@@ -70,6 +73,11 @@ class TableOwnership:
         app.on_stop = stop_first
         if self._followed:
             app.on_partitions_revoked.connect(release)
+
+    def ignore(self) -> None:
+        """Run the tasks on any worker, and allow no updates. Workers of earlier releases claim no tasks."""
+        self._is_ignored, self._is_released, self._followed = True, False, ""
+        self._foreign.clear()
 
     async def fetch_counts(self, topics: Topics) -> None:
         """Look up the changelogs' partition counts, which Faust knows only on the leader of its group."""
@@ -101,6 +109,11 @@ class TableOwnership:
 
     def check_update(self, topic: str, number: int) -> None:
         """Raise PlanError if a task that may run is about to write to a table partition of another worker."""
+        if topic in self._counts and self._is_ignored:
+            raise PlanError(
+                f"An agent cannot update the table with the changelog {topic!r}, because an earlier release started"
+                f" this app, so its streams do not run where its tables are. To update tables, {NEW_VERSION}."
+            )
         if topic in self._counts and not self._owns(topic, number):
             counts = ", ".join(f"{name!r} has {count}" for name, count in self._counts.items())
             raise PlanError(

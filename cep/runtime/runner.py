@@ -541,6 +541,11 @@ class Runner(Service):
                 self._log_warning(line)
             await self._prepare_results(topics)
             await self._tables.fetch_counts(topics)
+            assert self._consumer is not None
+            if self._app.tables:
+                by_task = await fetch_pins(self._consumer, self._plan)
+                if not all(pin and pin.is_corrected for pins in by_task.values() for pin in pins):
+                    self._tables.ignore()
             self._log_changes(start)
             if self._has_states:
                 await self._prepare_changelog(topics)

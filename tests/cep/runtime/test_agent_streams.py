@@ -195,6 +195,21 @@ async def test_tasks_run_only_where_their_table_partitions_are_and_not_during_a_
     assert tables.may_run(0)
 
 
+async def test_an_app_of_an_earlier_release_runs_beside_any_table_but_cannot_update_it(app) -> None:
+    counting = add_counting_agent(app)
+    tables = counting.outlet.writes.tables
+    assert not tables.may_run(1)
+    tables.ignore()
+    app.on_rebalance_start()
+    await app.on_partitions_revoked.send(set())
+    assert (tables.may_run(0), tables.may_run(1), tables.claim()) == (True, True, set())
+    async with running(counting.agent):
+        await counting.outlet.hand(ROWS)
+        with pytest.raises(cep.PlanError, match="version=2"):
+            await counting.outlet.settle()
+    assert dict(counting.totals) == {}
+
+
 async def test_an_update_of_a_partition_that_the_worker_does_not_own_stops_the_stream(app) -> None:
     counting = add_counting_agent(app)
     counting.outlet.writes.task_number = 2
