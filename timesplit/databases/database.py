@@ -1,12 +1,14 @@
 """`Database`: the Python API for managing topics, inserting records and running queries, embedded or remote."""
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from datetime import timedelta, tzinfo
 from functools import partial
 from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, NoReturn, Protocol, Self, cast
 
+import numpy as np
 from starlette.datastructures import QueryParams
 
 from sharding.api.buffers import ACKS, Ack, Flushed
@@ -15,12 +17,13 @@ from sharding.api.sync import Destination, Start, SyncStatus
 from sharding.api.topics import NewTopic, Topic
 from sharding.errors import ShardingError, TopicExistsError
 from sharding.services.alter_topic import TopicChanges
-from sharding.services.insert_lateness import Lateness
+from sharding.services.insert_lateness import Lateness, read_event_times
 from sharding.services.inserts import Outcome, Stored, list_failures
 from sharding.topics.batch_builder import NewRecord
 from sharding.topics.configs import has_events
 from store.errors import InvalidSchemaError, StoreError
 from store.inspection.proposal import Proposal
+from store.model.blocks import Int64Array
 from store.model.declarations import Declaration
 from store.model.identifiers import quote_name, split_at_commas, unquote_name
 from store.model.schema import Schema
@@ -30,7 +33,7 @@ from ..assembly.uplink.login import UplinkLogin
 from ..clients.errors import end_sentence
 from ..errors import InsertError, InvalidArgumentError, RecordsLostError, TimesplitError
 from .frame_schemas import SchemaArgument, to_declarations
-from .insert_lease import acquire_lease
+from .insert_lease import acquire_lease, is_sorted
 from .local_tables import add_local_tables
 from .parameters import Parameters, normalize_parameters
 from .parts import split_into_parts
@@ -253,6 +256,7 @@ class Database:
         if time is None:
             records, time = use_time_index(records)
         outcomes: list[Outcome] = []
+        unheld_ms: list[Int64Array] = []
         lease, late_count, is_tabular = None, 0, is_table(records)
         try:
             table = try_to_table(records, time, key) if is_tabular else None
@@ -261,7 +265,9 @@ class Database:
             is_forced = is_tabular and time is not None and ack == "quorum" and not self._has_leases
             lease, parts = acquire_lease(set_lease, records, table, time, parts, is_forced=is_forced)
             self._has_leases |= lease is not None and not lease.failure
+            configs = self._fetch_stream_configs(topic) if lease is not None and lease.failure else None
             for part in parts:
+                unheld_ms += [] if configs is None else [read_event_times(configs, part)]
                 found, count = self._insert(topic, part, ack, len(outcomes))
                 outcomes += found
                 late_count += count
@@ -282,7 +288,9 @@ class Database:
         finally:
             if lease is not None:
                 lease.release()
-        failure = lease.failure if lease is not None and lease.failure and self._may_be_stream(topic) else ""
+        failure = (
+            lease.failure if lease is not None and lease.failure and self._may_be_late(topic, unheld_ms, ack) else ""
+        )
         if is_tabular or lease is not None:
             warn_of_lateness(Lateness(late_count, failure).list_warnings(topic))
         return Positions(cast("list[Stored]", outcomes))
@@ -556,12 +564,28 @@ class Database:
                 raise
             return [error] * len(part), 0
 
-    def _may_be_stream(self, topic: str) -> bool:
+    def _may_be_late(self, topic: str, unheld_ms: Sequence[Int64Array], ack: Ack) -> bool:
+        """Return whether an insert whose lease failed can have late records. `unheld_ms` is empty if it failed midway.
+
+        Even sorted records can be late, if their partition was idle, so their order decides only if no query can.
+        """
+        if not unheld_ms:
+            return self._fetch_stream_configs(topic) is not None
+        if not len(times_ms := np.concatenate(unheld_ms)):
+            return False
+        if ack == "quorum":
+            with suppress(TimesplitError, ShardingError, StoreError):
+                start, end = int(times_ms.min()), int(times_ms.max()) + 1
+                return len(self.events(topic, start=start, end=end, where="_late=true", columns="_ts", limit=1)) > 0
+        return not is_sorted(times_ms)
+
+    def _fetch_stream_configs(self, topic: str) -> Mapping[str, str] | None:
+        """Return the topic's settings as far as they are visible, or None if it has no watermark."""
         try:
             found = self._node.topic(topic)
         except (TimesplitError, ShardingError):
-            return True
-        return found.schema is not None or has_events(found.configs)
+            return {}
+        return found.configs if found.schema is not None or has_events(found.configs) else None
 
 
 def _raise_insert_error(outcomes: Sequence[Outcome]) -> NoReturn:

@@ -11,7 +11,8 @@ import numpy as np
 
 from sharding.services.insert_lateness import UNKNOWN_TIMES, read_event_times, select_on_time
 from sharding.topics.batch_builder import compute_size_bounds
-from store.model.events import TIMESTAMP_MS_MAX
+from store.model.blocks import Int64Array
+from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN
 
 from ..clients.watermark_lease import PartTimes, SetLease, WatermarkLease
 from .http_records import BODY_BYTES_MAX
@@ -33,21 +34,29 @@ def acquire_lease(
     *,
     is_forced: bool,
 ) -> tuple[WatermarkLease | None, Iterable[Part]]:
-    """Take a lease if the input needs one, and return it with the parts. An iterator gets none, as it may be endless.
+    """Take a lease if the input needs one, and return it with the parts.
 
+    An iterator or a RecordBatchReader gets none, as it may be endless.
     `table` is the input in Arrow's form, if it has one. With `is_forced`, a single request gets a lease too.
     """
     if not isinstance(given, Sequence) and not is_table(given):
         return None, parts
     sized = table if table is not None else cast("Sized", given) if isinstance(given, Sequence | Frame) else None
+    if sized is None:
+        return None, parts
     # These are converted before the first is stored in any case.
-    known = list(parts) if sized is not None and len(sized) <= READ_AHEAD_MAX else None
+    known = list(parts) if len(sized) <= READ_AHEAD_MAX else None
     if known is not None and not is_forced and _is_one_request(known):
         return None, known
     lease = WatermarkLease(set_lease, secrets.token_hex(8))
     configs = lease.result.event_time_configs
     lease.acquire(_measure_parts(known, lease) if known else UNKNOWN if configs else _measure_table(table, time))
     return lease, known or parts
+
+
+def is_sorted(times_ms: Int64Array) -> bool:
+    """Return whether the event times are known, and never decrease."""
+    return TIMESTAMP_MS_MIN not in times_ms and bool((times_ms[:-1] <= times_ms[1:]).all())
 
 
 def _is_one_request(parts: Sequence[Part]) -> bool:

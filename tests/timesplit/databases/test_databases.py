@@ -84,7 +84,7 @@ def test_inserted_records_are_found_by_time_and_summed(database: timesplit.Datab
     assert some.num_rows == 3
 
 
-@pytest.mark.parametrize("form", ["table", "large table", "list", "reader"])
+@pytest.mark.parametrize("form", ["table", "large table", "list"])
 def test_rows_in_any_order_are_on_time_and_those_behind_the_watermark_are_counted(database, monkeypatch, form):
     for name in ("ROWS_MAX", "COLUMN_ROWS_MAX"):
         monkeypatch.setattr(parts, name, 10)
@@ -99,7 +99,7 @@ def test_rows_in_any_order_are_on_time_and_those_behind_the_watermark_are_counte
         return insert(*arguments)
 
     monkeypatch.setattr(database, "_insert", insert_and_look)
-    database.insert(topic, {"list": rows, "reader": table.to_reader()}.get(form, table), time="at", key="symbol")
+    database.insert(topic, {"list": rows}.get(form, table), time="at", key="symbol")
     wait_until(lambda: database.watermark(topic).watermark_ms == rows[-1]["at"])
     assert (leased[0], database.watermark(topic).is_leased) == (True, False)
     assert len(database.events(topic, where="_late=true")) == 0
@@ -107,11 +107,31 @@ def test_rows_in_any_order_are_on_time_and_those_behind_the_watermark_are_counte
         database.insert(topic, table, time="at")
 
 
-def test_a_table_is_stored_with_a_warning_if_the_cluster_has_no_leases(database, monkeypatch):
-    database.create_topic("unleased", schema=SCHEMA)
+def test_a_record_batch_reader_takes_no_lease_because_it_may_be_endless(database, monkeypatch):
+    database.create_topic("feed", schema=SCHEMA)
+    monkeypatch.setattr(database._node, "set_lease", set_lease := Mock())
+    assert len(timesplit.Database(database._node).insert("feed", pa.table({"at": [T0]}).to_reader(), time="at")) == 1
+    set_lease.assert_not_called()
+
+
+@pytest.mark.filterwarnings("error::timesplit.errors.DataWarning")
+def test_a_cluster_without_leases_causes_a_warning_only_if_rows_can_be_late(database, monkeypatch):
+    def insert(*times_ms):
+        return old.insert("unleased", pa.table({"at": [T0 + one for one in times_ms]}), time="at")
+
+    database.create_topic("unleased", partitions=1, schema=SCHEMA, configs={"lateness.ms": 60_000})
     monkeypatch.setattr(database._node, "set_lease", Mock(side_effect=InvalidRequestError("Upgrade.")))
-    with pytest.warns(DataWarning, match="could not be held.*Upgrade"):
-        assert len(timesplit.Database(database._node).insert("unleased", pa.table({"at": [T0, T0]}), time="at")) == 2
+    old = timesplit.Database(database._node)
+    assert len(insert(0, 1, 1)) + len(insert(3, 2)) == 5
+    database.seal("unleased", watermark=T0 + 10)
+    with pytest.warns(DataWarning) as caught:
+        insert(5, 11)
+    assert any("could not be held" in str(one.message) and "Upgrade" in str(one.message) for one in caught)
+    insert(12, 13)
+    monkeypatch.setattr(old, "events", Mock(side_effect=InvalidRequestError("Denied.")))
+    insert(14, 14, 15)
+    with pytest.warns(DataWarning, match="could not be held"):
+        insert(17, 16)
 
 
 def test_filters_with_or_and_in_apply_to_sealed_late_and_live_events(database: timesplit.Database) -> None:
