@@ -30,7 +30,7 @@ ONLINE = """
     splits trades --rewrite
     splits trades --json
     watermark trades
-    export iceberg trades --data {folder}/edge/node1
+    export iceberg trades --data {folder}/edge/node1 --catalog {folder}/iceberg
     erase trades --key nobody --no-wait
     backup {folder}/backup metrics --access
     backup {folder}/backup --list
