@@ -9,7 +9,7 @@ open transaction, so no row makes another late. The transactional id also fences
 
 import asyncio
 from collections.abc import AsyncIterable, Awaitable, Iterator, Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 from aiokafka.errors import KafkaError
 
@@ -57,12 +57,15 @@ class Publication(NamedTuple):
 def check_target(app: "faust.App", merges: Sequence[MergeOutputs], topic: str) -> None:
     """Raise CepError unless `topic` is a valid name that the app itself does not use."""
     check_topic("--to", topic)
+    changelogs = {table.changelog_topic.get_topic_name() for table in cast("Any", app).tables.values()}
     for merge in merges:
         # Another broker's topic counts too, because its address may lead to the same cluster.
         if topic in {one.topic for one in merge.topics.values()}:
             problem = "is an output of the app, whose published rows never change"
         elif topic in {*merge.plan.topics, get_changelog_topic(get_group_id(app, merge.plan.topics))}:
             problem = "is an input of the app"
+        elif topic in changelogs:
+            problem = "is the changelog of one of the app's tables"
         else:
             continue
         raise OutputError(f"The topic {topic!r} {problem}. Choose a new topic, such as {topic}-backfill.")
@@ -94,12 +97,23 @@ async def _create_topic(app: "faust.App", merges: Sequence[MergeOutputs], topic:
     declared: dict[str, str] = {}
     async with Topics(get_brokers(app)) as topics:
         if not await topics.find_missing([topic]):
+            await _check_not_compacted(topics, topic)
             return
         for merge in merges:
             given = {(one.node, sink): one for sink, result in merge.topics.items() for one in result.outputs}
             outputs = [given.get((node, sink), ResultOutput(node)) for node, sink in merge.outputs]
             declared = declare_columns(outputs, await fetch_source_types(topics, merge.plan)) | declared
         await create_result_topic(topics, topic, get_topic_size(app, None), declared)
+
+
+async def _check_not_compacted(topics: Topics, topic: str) -> None:
+    """Raise OutputError for a compacted topic, such as the changelog of another version or app."""
+    configs, _ = await topics.fetch_source_configs(topic, ["cleanup.policy"], "cleanup.policy")
+    if "compact" in configs.get("cleanup.policy", ""):
+        raise OutputError(
+            f"The topic {topic!r} is compacted, so it would keep only the last row of each group, and it may hold an"
+            " app's state. Nothing was published. Choose a new topic."
+        )
 
 
 async def _mark_present(

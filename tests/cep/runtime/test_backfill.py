@@ -301,6 +301,9 @@ def test_rows_that_the_topic_rejects_are_not_reported_as_published(node, write_a
     node.post_json("/api/v1/topics", {"name": "recent", "configs": {"message.timestamp.before.max.ms": "1000"}})
     with pytest.raises(TimesplitError, match=r"after 0 rows.*InvalidTimestamp"):
         backfill(write_app("rejected"), "--to", "recent")
+    node.post_json("/api/v1/topics", {"name": "states", "configs": {"cleanup.policy": "compact"}})
+    with pytest.raises(TimesplitError, match="'states' is compacted"):
+        backfill(write_app("rejected"), "--to", "states")
 
 
 @pytest.mark.parametrize(
@@ -311,6 +314,7 @@ def test_rows_that_the_topic_rejects_are_not_reported_as_published(node, write_a
         ("--to there --result own-out", "an output of the app"),
         ("--to own", "an input of the app"),
         ("--to own-cep-own-states", "an input of the app"),
+        ("--to own-totals-changelog", "changelog of one of the app's tables"),
         ("--to a/b", "not a valid topic name"),
         ("--to new", "--result: counts, own-out"),
         ("--result revisions", "no final result 'revisions'"),
@@ -321,6 +325,7 @@ def test_the_topics_of_the_app_and_unclear_results_are_rejected(write_app, optio
 counts = trades.tumbling("1m").agg(cep.count(), name="counts")
 counts.final().to("there", broker="kafka://127.0.0.1:1")
 counts.revised(within="1h").to("revisions")
+app.Table("totals")
 """
     with pytest.raises(TimesplitError, match=fact):
         backfill(write_app("own", more), *options.split())
