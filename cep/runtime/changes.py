@@ -31,6 +31,7 @@ from ..engine.layouts import ANY_SINK
 from ..engine.pins import Pin, pack_declarations, select_declarations
 from ..errors import PlanError, SourceError
 from ..kafka.clients import (
+    Brokers,
     Consumer,
     OffsetCommit,
     TopicPartition,
@@ -269,16 +270,34 @@ async def fetch_source_types(topics: Topics, plan: MergePlan) -> dict[str, Colum
 async def add_columns(
     app: "faust.App", merge: MergeOutputs, outputs: Sequence[OutputPlan], topics: Topics, *, is_dry_run: bool = False
 ) -> list[str]:
-    """Add the outputs' new columns to the schemas of their topics, and return a line for each topic that has any."""
+    """Add the outputs' new columns to the schemas of their topics.
+
+    Returns a line for each topic that has any, and for each that was deleted although its output continues.
+    """
     changed, lines = {one.record.sink for one in outputs if one.action >= Action.FOLLOW}, list[str]()
     types = await fetch_source_types(topics, merge.plan) if merge.topics else {}
     for sink, result in merge.topics.items():
         declared, brokers = declare_columns(result.outputs, types), result.brokers or get_brokers(app)
-        if line := await extend_schema(
+        if line := await _describe_deletion(brokers, result.topic, sink, outputs) or await extend_schema(
             brokers, result.topic, declared, is_changed=sink in changed, is_dry_run=is_dry_run
         ):
             lines.append(line)
     return lines
+
+
+async def _describe_deletion(brokers: Brokers, topic: str, sink: str, outputs: Sequence[OutputPlan]) -> str | None:
+    """Return a warning if an output continues after rows that it has published to a topic that no longer exists."""
+    records = [one.record for one in outputs if one.is_resumed and one.record.sink == sink]
+    last_ms = max((one.emitted if one.last is None else one.last for one in records), default=NEVER_MS)
+    if last_ms == NEVER_MS:
+        return None
+    async with Topics(brokers) as topics:
+        if not await topics.find_missing([topic]):
+            return None
+    return (
+        f"warning: The output topic {topic!r} was deleted. The app creates it again, but without the rows up to"
+        f" {format_time(last_ms)}. To compute all rows again, publish to a topic with another name."
+    )
 
 
 def adapt_pin(pin: Pin | None, current: Pin, usage: AttributeUsage, stream: int) -> Pin | None:

@@ -55,6 +55,7 @@ from ..kafka.clients import (
     staying_in_group,
     subscribe,
 )
+from ..kafka.deleted_topics import DeletionCheck
 from ..kafka.delivery import AtLeastOnce, CompositeDelivery, Delivery, ExactlyOnce
 from ..kafka.faust_topics import check_readable, check_writable, get_topic_size
 from ..kafka.result_topics import (
@@ -444,6 +445,21 @@ class Runner(Service):
                 except Exception as error:  # noqa: BLE001 - the consumer reports a broker that fails
                     log.debug("%s cannot check the schemas of its topics: %r", self._group, error)
 
+    @Service.task
+    async def _watch_results(self) -> None:
+        """Check the result topics outside of the steps, because a deleted topic can block a step."""
+        results = self.merge_outputs.topics.values()
+        check = DeletionCheck(results, get_brokers(self._app))
+        while results and not self.should_stop:
+            if not self._active_tasks:
+                await self.sleep(RETRY_S)
+                continue
+            try:
+                self._decoding.warnings.replace("results", {one: one for one in await check.fetch_warnings()})
+            except Exception as error:  # noqa: BLE001 - the producer reports a broker that fails
+                log.debug("%s cannot check its result topics: %r", self._group, error)
+            await self.sleep(SOURCES_EVERY_S)
+
     def _make_report(self, *, is_over: bool = False) -> bytes | None:
         """Build the status report, or return None unless this worker has the first task.
 
@@ -647,10 +663,7 @@ class Runner(Service):
                 await self._commit(task)
             if self._active_tasks is not tasks:
                 return
-        now_ms = time.monotonic_ns() // 1_000_000
-        self._decoding.check_samples(now_ms)
-        for warning in self._diagnostics.pop_warnings(now_ms):
-            self._decoding.warnings.add(warning)
+        self._decoding.check_samples(time.monotonic_ns() // 1_000_000)
         pause_only(self._consumer, {one for task in tasks for one in task.partitions_to_pause})
         if self._ticks is not None:
             enough = zip(*(task.full_tick_buffers for task in tasks), strict=True)

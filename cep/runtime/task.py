@@ -274,6 +274,7 @@ class StreamTask:
         """Emit the results that became final, and return whether it is time to commit."""
         batch, rows_by_plan = self.pipeline.step()
         self.emitted_rows.add(rows_by_plan)
+        self._report_diagnostics()  # An agent that fails on the rows may keep the step from finishing.
         published: list[tuple[TopicSink, Sequence[Row]]] = []
         for (_, sink), rows in zip(self._outputs, rows_by_plan, strict=True):
             if not isinstance(sink, TopicSink):
@@ -296,6 +297,11 @@ class StreamTask:
         if time.monotonic() - self._committed_at_s >= COMMIT_EVERY_S:
             return True
         return self._has_emitted and not (self._is_behind and self._may_wait)
+
+    def _report_diagnostics(self) -> None:
+        if self._diagnostics is not None:
+            for warning in self._diagnostics.pop_warnings(time.monotonic_ns() // 1_000_000):
+                self._decoding.warnings.add(warning)
 
     @property
     def partitions_to_pause(self) -> set[TopicPartition]:

@@ -15,8 +15,12 @@ from aiokafka import AIOKafkaProducer, TopicPartition
 from aiokafka.admin import RecordsToDelete
 
 import cep
+from cep.dsl.start_position import format_time
+from cep.engine import diagnostics
 from cep.engine.commit_metadata import decode_metadata
 from cep.kafka.clients import Brokers, Topics
+from cep.kafka.deleted_topics import DeletionCheck
+from cep.kafka.topic_sinks import TopicSink
 from cep.runtime import runner as shell
 from cep.runtime.preview import preview_app
 from cep.runtime.runner import get_merge_outputs
@@ -28,7 +32,7 @@ from timesplit.clients.kafka import Commit, KafkaCluster
 from timesplit.clients.listener_selection import Servers
 
 from .test_app import T0, read_published, worker
-from .test_input_decoding import running
+from .test_input_decoding import running, wait_for_warning
 from .test_resume import open_admin
 
 pytestmark = [pytest.mark.clients, pytest.mark.timeout(120)]
@@ -154,6 +158,50 @@ async def test_outputs_are_added_and_removed_while_the_others_keep_their_state(n
     await desk.run(desk.app(first, second))
     await desk.expect(f'SELECT total FROM "{topic}-x" ORDER BY _ts', [[n] for n in range(1, 10)])
     await desk.expect(f'SELECT total FROM "{topic}-twice" ORDER BY _ts', [[2 * n] for n in range(1, 10)])
+
+
+async def test_the_plan_and_the_worker_report_the_rows_of_a_deleted_output_topic(node, caplog) -> None:
+    desk, output = Desk(node, "dropped"), seconds("dropped-out")
+    await desk.produce(3)
+    await desk.run(desk.app(output))
+    node.delete("/api/v1/topics/dropped-out")
+    _, warning = await plan(desk.app(output))
+    assert "'dropped-out' was deleted" in warning
+    assert format_time(T0 + 2_999) in warning
+    await desk.run(desk.app(output))
+    assert warning in caplog.text
+    assert get_verbs(await plan(desk.app(output))) == ["continues"]
+
+
+async def test_a_running_worker_reports_an_output_topic_that_is_deleted_or_replaced(node, monkeypatch) -> None:
+    monkeypatch.setattr(shell, "SOURCES_EVERY_S", 0.05)
+    desk, fetch, found = Desk(node, "watched"), DeletionCheck.fetch_warnings, list[list[str]]()
+
+    async def record(check: DeletionCheck) -> list[str]:
+        found.append(await fetch(check))
+        return found[-1]
+
+    monkeypatch.setattr(DeletionCheck, "fetch_warnings", record)
+    async with running(desk.app(seconds("watched-out"))) as runner:
+        await until_true(lambda: [] in found)
+        node.delete("/api/v1/topics/watched-out")
+        await wait_for_warning(runner, "'watched-out' was deleted or is no longer visible")
+        node.post_json("/api/v1/topics", {"name": "watched-out"})
+        await wait_for_warning(runner, "'watched-out' was deleted and created again")
+
+
+async def test_a_misspelled_attribute_is_reported_before_its_rows_are_delivered(node, monkeypatch, caplog) -> None:
+    desk, send_rows, logs = Desk(node, "misspelled"), TopicSink.send_rows, list[str]()
+
+    async def record(*arguments) -> None:
+        logs.append(caplog.text)
+        await send_rows(*arguments)
+
+    monkeypatch.setattr(diagnostics, "FIRST_EVENTS", 1)
+    monkeypatch.setattr(TopicSink, "send_rows", record)
+    await desk.produce(3)
+    await desk.run(desk.app(seconds("misspelled-out", cep.max("y"))))
+    assert "has the attribute 'y'" in logs[0]
 
 
 @pytest.mark.parametrize(("version", "exactly_once"), [pytest.param(1, False, marks=pytest.mark.system), (2, True)])
