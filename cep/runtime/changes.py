@@ -41,6 +41,7 @@ from ..kafka.clients import (
     get_app_version,
     get_brokers,
     get_group_id,
+    is_retriable,
 )
 from ..kafka.last_rows import fetch_remote_progress, fetch_topic_rows
 from ..kafka.result_topics import declare_columns, extend_schema
@@ -62,6 +63,7 @@ class MergeStart(NamedTuple):
     planner: ChangePlanner
     tasks: Mapping[int, TaskPlan]
     is_first: bool
+    history: AppHistory
 
     @property
     def outputs(self) -> list[OutputPlan]:
@@ -92,7 +94,7 @@ async def plan_start(
     def make_start(history: AppHistory) -> MergeStart:
         planner = ChangePlanner(merge.outputs, history, plan.key, plan.since_ms, may_follow=plan.follows_changes)
         tasks = {number: planner.plan(number, history.commits.get(number)) for number in numbers}
-        return MergeStart(planner, tasks, not history.commits)
+        return MergeStart(planner, tasks, not history.commits, history)
 
     commits = await _fetch_commits(consumer, group, plan)
     start = make_start(AppHistory(commits, (), {}))
@@ -108,9 +110,10 @@ async def plan_start(
             for one in [one for one, merged in versions.items() if merged not in current][-GROUPS_MAX:]
         ]
     except (KafkaError, TimeoutError) as error:
-        if sinks:
+        if sinks or is_retriable(error):
             raise
-        log.debug("%s cannot look for other versions: %r", group, error)  # An unchanged app must not depend on it.
+        # An unchanged app must not need more ACLs than it did with earlier releases.
+        log.warning("%s cannot check whether another version has published to its topics: %r", group, error)
         return start
     own = {get_group_id(app, one.plan.topics) for one in merges}
     rows = {

@@ -78,6 +78,7 @@ from .gc_tuning import raise_gc_threshold
 from .input_decoding import InputDecoding, Pins, inherit_pins
 from .status_reports import EVERY_S, AppIdentity, build_report
 from .task import StreamTask, TaskInputs, TaskOutputs, compute_fingerprint, fetch_pins
+from .version_fencing import fence_versions
 
 POLL_MS = 100
 TICK_MS = 25
@@ -722,6 +723,19 @@ class Runner(Service):
         decoding.warnings.replace("waiting", {})
         return inherit_pins(pins)
 
+    async def _fence_versions(self, start: MergeStart, numbers: Sequence[int]) -> bool:
+        """Fence the other versions that these tasks follow with exactly-once delivery. Return whether any may exist."""
+        merge, history = self.merge_outputs, start.history
+        if not (history.earlier or history.has_hidden_versions):
+            return False
+        given = {one.name: one.exactly_once for _, one in self._outputs if isinstance(one, RemoteTopic)}
+        settings = {sink: given.get(sink, self._has_states or self._is_exactly_once) for sink in merge.topics}
+        sinks = [sink for sink, one in settings.items() if (is_exactly_once(self._app) if one is None else one)]
+        outputs = [one for number in numbers for one in start.tasks[number].outputs]
+        for warning in await fence_versions(get_brokers(self._app), merge, history, outputs, numbers, sinks):
+            self._log_warning(warning)
+        return bool(sinks)
+
     async def _confirm_takeover(self, start: MergeStart, tasks: Sequence[StreamTask]) -> bool:
         """Commit a takeover and check it again. A version that rejoins meanwhile then sees it, or is seen."""
         outputs = (one for task in tasks for one in start.tasks[task.number].outputs)
@@ -745,6 +759,8 @@ class Runner(Service):
             return []
         async with Topics(get_brokers(self._app)) as topics:
             start = await self._plan_start(topics)
+            if start is not None and await self._fence_versions(start, [one or 0 for one in numbers]):
+                start = await self._plan_start(topics)  # Their workers may have committed until they were fenced.
         pins = start and await self._choose_pins(has_first_task=not numbers[0], is_changed=start.is_changed)
         if start is None or pins is None:
             self._start_after_s = clock() + RETRY_S

@@ -7,11 +7,12 @@ import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AsyncExitStack, suppress
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import faust
 import orjson
 import pytest
-from aiokafka import AIOKafkaProducer, TopicPartition
+from aiokafka import AIOKafkaProducer, TopicPartition, errors
 from aiokafka.admin import RecordsToDelete
 
 import cep
@@ -20,6 +21,7 @@ from cep.engine import diagnostics
 from cep.engine.commit_metadata import decode_metadata
 from cep.kafka.clients import Brokers, Topics
 from cep.kafka.deleted_topics import DeletionCheck
+from cep.kafka.delivery import ExactlyOnce
 from cep.kafka.topic_sinks import TopicSink
 from cep.runtime import runner as shell
 from cep.runtime.preview import preview_app
@@ -360,6 +362,65 @@ async def test_an_app_that_may_only_write_its_topic_can_change(node: NodeProcess
     assert "AlterConfigs" in caplog.text
     assert "Read on the topic" in (await plan(desk.app(blind, name="blind", version=2, on_change="continue")))[0]
     assert "already has rows" in (await plan(desk.app(blind, name="blind-v2")))[0]
+
+
+@pytest.mark.parametrize(
+    ("topic", "task"),
+    [
+        ("paused", ""),
+        pytest.param("paused-keyed", "/0", marks=pytest.mark.system),
+        pytest.param("paused-remote", "/", marks=pytest.mark.system),
+    ],
+)
+async def test_a_paused_worker_of_the_old_version_cannot_commit_after_the_takeover(node, topic, task):
+    desk = Desk(node, topic, **({"key": "g"} if task == "/0" else {}))
+    output = seconds(f"{topic}-out", exactly_once=True, **({"broker": f"kafka://{node.kafka}"} if task == "/" else {}))
+    await desk.produce(2)
+    await desk.run(desk.app(output))
+    group = f"{topic}-cep-{topic}"
+    async with Topics(Brokers(node.kafka)) as topics:
+        (name,) = [one for one in await topics.list_groups() if f"{group}/" in one] or [group + task]
+    paused = ExactlyOnce(Brokers(node.kafka), group, name, lambda: None)
+    async with AsyncExitStack() as stack:
+        stack.push_async_callback(paused.close)
+        await paused.take_over()
+        await (await (await paused.producer()).send(f"{topic}-out", b"{}", b"", timestamp_ms=T0))
+        await desk.run(desk.app(output, version=2, on_change="continue"))
+        with pytest.raises(errors.ProducerFenced):
+            await paused.commit_transaction({})
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("topic", ["described", "hidden"])
+async def test_a_version_that_may_not_fence_the_old_one_runs_with_a_warning(node, caplog, topic):
+    desk, output = Desk(node, topic), seconds(f"{topic}-out", exactly_once=True)
+    await desk.produce(2)
+    await desk.run(desk.app(output))
+    add_user(node, topic, "secret")
+    old, new = f"{topic}-cep-{topic}", f"{topic}-v2-cep-{topic}"
+    grants = [("read", "topic", topic), ("all", "topic", f"{topic}-out"), ("read", "group", new)]
+    grants += [("write", "transactional_id", new), *[("describe", "group", old)] * (topic == "described")]
+    acls = [{"principal": topic, "operation": one, "resource_type": kind, "name": name} for one, kind, name in grants]
+    node.post_json("/api/v1/acls", {"acls": acls})
+    address = json.loads((node.data / "addresses.json").read_text())["listeners"]["SASL_PLAINTEXT"]
+    login = faust.SASLCredentials(username=topic, password="secret")
+    desk.connection = {"broker": f"kafka://{address}", "broker_credentials": login}
+    await desk.produce(4)
+    await desk.run(desk.app(output, version=2, on_change="continue"))
+    await desk.expect(f'SELECT count(*) FROM "{topic}-out"', [[4]])
+    warning = next(one for one in caplog.messages if "cannot fence" in one)
+    assert (old in warning) == (topic == "described")
+
+
+async def test_an_unchanged_app_skips_the_check_for_a_rollback_only_if_it_is_denied(node, monkeypatch):
+    desk, output = Desk(node, "unlisted"), seconds("unlisted-out")
+    await desk.produce(2)
+    await desk.run(desk.app(output))
+    failures = [errors.CoordinatorLoadInProgressError, errors.ClusterAuthorizationFailedError]
+    monkeypatch.setattr(Topics, "list_groups", AsyncMock(side_effect=failures))
+    with pytest.raises(errors.CoordinatorLoadInProgressError):  # A worker starts again after a retriable error.
+        await plan(desk.app(output))
+    assert get_verbs(await plan(desk.app(output))) == ["continues"]
 
 
 async def change_released_app(node, name: str, watermarks: str, produce: Callable, folder: Path) -> None:
