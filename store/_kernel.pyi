@@ -20,6 +20,23 @@ def scan(
     payload: Buffer, record_count: int, last_offset_delta: int, rows: Int64Array | array[int] | None, /
 ) -> tuple[int, int] | None: ...
 
+# Locate the headers in records' header sections, or return None if one is invalid. The result is int64[4, headers]: the
+# start and end of each name and value. Section i has the headers [edges[i], edges[i + 1]).
+def scan_headers(data: Buffer, starts: Int64Array, ends: Int64Array, edges: Int64Array, /) -> bytearray | None: ...
+
+# Compute the CRC-32 of each row's headers in MessagePack, or 0 if it has none. `edges` is as for `scan_headers`.
+def header_crcs(
+    edges: Int64Array,
+    names: Buffer,
+    name_starts: Int64Array,
+    name_ends: Int64Array,
+    values: Buffer,
+    value_starts: Int64Array,
+    value_ends: Int64Array,
+    crcs: Int64Array,
+    /,
+) -> None: ...
+
 # These two take exactly one small, uncompressed data batch with create times, and return None for any other batch or an
 # invalid one. The first validates the CRC and the header, and returns the fields of `BatchHeader`. The second validates
 # the records, and returns their minimum and maximum timestamp.

@@ -32,7 +32,7 @@ from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from itertools import accumulate
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 import numpy as np
@@ -53,7 +53,7 @@ from ..model.ticks import Tick, no_tick
 from ..records.aborted_transactions import AbortedRanges
 from ..records.batches import BatchHeader, Buffer, RecordPositions, check_crc, locate_records, split_batches
 from ..runs.external_sort import SortedChunk, merge_chunks
-from ..runs.format import LEDGER_KEY, compute_digest, extract_keys, record_schema
+from ..runs.format import LEDGER_KEY, compute_digest, extract_keys, headers_to_arrow, record_schema, spans_to_arrow
 from ..runs.manifest import FORMAT, PartitionPart, RunDescription, RunKind, SplitManifest, TickValue, TotalsValue
 from ..runs.reader import RunFile
 from ..runs.writer import DIGEST_MASK, RunWriter, make_folder
@@ -402,9 +402,9 @@ class _PendingBatches:
             pa.array(keys.timestamps.take(order)).view(schema.field("_ts").type),
             pa.array(keys.partitions.take(order)),
             pa.array(offsets),
-            _gather_bytes(payload, [one.key_spans() for one in found], order, shifts),
-            _gather_bytes(payload, [one.value_spans() for one in found], order, shifts),
-            self._headers(cast("pa.ListType", schema.field("_headers").type), order),
+            spans_to_arrow(_gather(payload, [one.key_spans() for one in found], order, shifts)),
+            spans_to_arrow(_gather(payload, [one.value_spans() for one in found], order, shifts)),
+            headers_to_arrow(_gather(payload, [one.header_spans() for one in found], order, shifts)),
             pa.array(spread("producer_id", np.int64)),
             pa.array(spread("producer_epoch", np.int16)),
             pa.array(sequences.astype(np.int32, copy=False)),
@@ -413,51 +413,16 @@ class _PendingBatches:
         ]
         return pa.RecordBatch.from_arrays(columns, schema=schema)
 
-    def _headers(self, kind: pa.ListType, order: Rows) -> pa.Array:
-        """Build the headers column of the rows in `order`. Only rows with headers need Python objects."""
-        import pyarrow as pa
-
-        counts = np.zeros(self.event_count + 1, np.int32)
-        headers: list[dict[str, object]] = []
-        # A record without headers ends with a one-byte header count.
-        ends = np.concatenate([found.record_ends for _, _, found in self._batches])
-        starts = np.concatenate([found.headers_starts for _, _, found in self._batches])
-        is_wanted = np.zeros(self.event_count, np.bool_)
-        is_wanted[order] = True
-        rows: list[int] = np.flatnonzero((ends - starts > 1) & is_wanted).tolist()
-        firsts = [0, *accumulate(self._count_records())]
-        for row in rows:
-            source = bisect_right(firsts, row) - 1
-            of_row = self._batches[source][2].headers(row - firsts[source])
-            headers.extend({"key": key, "value": value} for key, value in of_row)
-            counts[1 + row] = len(of_row)
-        entries = pa.array(headers, kind.value_type)
-        if not headers:
-            return pa.ListArray.from_arrays(pa.array(counts[: len(order) + 1], pa.int32()), entries, type=kind)
-        lists = pa.ListArray.from_arrays(pa.array(counts.cumsum(), pa.int32()), entries, type=kind)
-        return lists.take(pa.array(order, pa.int64()))
-
     def _count_records(self) -> list[int]:
         return [len(found.offsets) for _, _, found in self._batches]
 
 
-def _gather_bytes(payload: bytes, parts: Sequence[Spans], order: Rows, shifts: Int64Array) -> pa.Array:
-    """Copy the rows of `parts` to an Arrow array in `order`.
-
-    `payload` is the concatenated data of the parts, and `shifts` has the position in it of each ordered row's part.
-    """
-    import pyarrow as pa
-
-    assert len(payload) < 1 << 31, f"{len(payload)} bytes of records exceed the 2^31 limit of a binary array"
+def _gather(payload: bytes, parts: Sequence[Spans], order: Rows, shifts: Int64Array) -> Spans:
+    """Return the rows of `parts` in `order`, as ranges of their concatenated `payload` that begin at `shifts`."""
     starts = np.concatenate([part.starts for part in parts]).take(order)
     ends = np.concatenate([part.ends for part in parts]).take(order)
-    offsets = np.zeros(len(order) + 1, np.int32)
-    np.cumsum(ends - starts, out=offsets[1:])
-    is_present = starts >= 0
-    # A null has start and end -1, and so stays empty wherever it is moved.
-    data = Spans(payload, starts + shifts, ends + shifts).to_bytes()
-    validity = pa.py_buffer(np.packbits(is_present, bitorder="little").data)
-    return pa.Array.from_buffers(pa.binary(), len(order), [validity, pa.py_buffer(offsets.data), pa.py_buffer(data)])
+    shifts = np.where(starts < 0, 0, shifts)
+    return Spans(payload, starts + shifts, ends + shifts)
 
 
 class _Coverage:

@@ -1,5 +1,5 @@
-/* Computes the CRC-32 of each row's key and value, whose Python twin is in `store/runs/format.py`, and the CRC-32C of
- * small batches. */
+/* Computes the CRC-32 of each row's key, value and headers, whose Python twins are in `store/runs/format.py`, and the
+ * CRC-32C of small batches. */
 #include "kernel.h"
 
 #if defined(__x86_64__) && defined(__GNUC__)
@@ -128,5 +128,69 @@ PyObject *kernel_row_crcs(PyObject *module, PyObject *args) {
     PyBuffer_Release(&crcs);
     release_spans(&values);
     release_spans(&keys);
+    return answer;
+}
+
+/* MessagePack's tags of a type: the one that includes a size below `fixed_end`, and those that a size of 1, 2 or 4 bytes
+ * follows. Arrays have no size of 1 byte. */
+typedef struct {
+    uint8_t fixed, fixed_end, sized[3];
+} Tags;
+
+static const Tags ARRAY = {0x90, 16, {0, 0xDC, 0xDD}}, STRING = {0xA0, 32, {0xD9, 0xDA, 0xDB}},
+                  BINARY = {0, 0, {0xC4, 0xC5, 0xC6}};
+
+static inline uint32_t extend_by_byte(uint32_t crc, int64_t byte) {
+    return ~(~crc >> 8 ^ CRC32_TABLE[0][(~crc ^ (uint32_t)byte) & 0xFF]);
+}
+
+static inline uint32_t extend_by_size(uint32_t crc, const Tags *tags, int64_t size) {
+    if (size < tags->fixed_end) return extend_by_byte(crc, tags->fixed | size);
+    int width = size > 0xFFFF ? 2 : size > 0xFF || !tags->sized[0];
+    crc = extend_by_byte(crc, tags->sized[width]);
+    for (int shift = (8 << width) - 8; shift >= 0; shift -= 8) crc = extend_by_byte(crc, size >> shift);
+    return crc;
+}
+
+/* Compute the CRC of the headers [first, end) as the MessagePack value `[[[name, value], ...]]`, or 0 if there is none. */
+static bool compute_header_crc(const Spans *names, const Spans *values, int64_t first, int64_t end, int64_t *result) {
+    uint32_t crc = first == end ? 0 : extend_by_size(extend_by_size(0, &ARRAY, 1), &ARRAY, end - first);
+    for (Cursor name, value; first < end; first++) {
+        if (!find_piece(names, first, &name) || !find_piece(values, first, &value)) return false;
+        crc = extend_crc(extend_by_size(extend_by_size(crc, &ARRAY, 2), &STRING, name.end - name.at), name);
+        if (((const int64_t *)values->starts.buf)[first] < 0)
+            crc = extend_by_byte(crc, 0xC0);
+        else
+            crc = extend_crc(extend_by_size(crc, &BINARY, value.end - value.at), value);
+    }
+    *result = crc;
+    return true;
+}
+
+PyObject *kernel_header_crcs(PyObject *module, PyObject *args) {
+    PyObject *parts[6], *edges_array, *crcs_array, *answer = NULL;
+    Spans names = {0}, values = {0};
+    Py_buffer edges = {0}, crcs = {0};
+    (void)module;
+    if (!PyArg_ParseTuple(args, "OOOOOOOO:header_crcs", &edges_array, &parts[0], &parts[1], &parts[2], &parts[3],
+                          &parts[4], &parts[5], &crcs_array))
+        return NULL;
+    Py_ssize_t rows = PyObject_Size(crcs_array), count = rows < 0 ? -1 : PyObject_Size(parts[1]), row = 0;
+    if (count >= 0 && get_spans(parts, count, &names) && get_spans(parts + 3, count, &values) &&
+        get_array(edges_array, &edges, PyBUF_SIMPLE, rows + 1, 8) &&
+        get_array(crcs_array, &crcs, PyBUF_WRITABLE, rows, 8)) {
+        for (const int64_t *edge = edges.buf; row < rows; row++) {
+            if (edge[row] < 0 || edge[row] > edge[row + 1] || edge[row + 1] > count) {
+                PyErr_Format(PyExc_ValueError, "row %zd lies outside of %zd headers", row, count);
+                break;
+            }
+            if (!compute_header_crc(&names, &values, edge[row], edge[row + 1], (int64_t *)crcs.buf + row)) break;
+        }
+        if (row == rows) answer = Py_NewRef(Py_None);
+    }
+    PyBuffer_Release(&crcs);
+    PyBuffer_Release(&edges);
+    release_spans(&values);
+    release_spans(&names);
     return answer;
 }

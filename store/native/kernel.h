@@ -11,6 +11,7 @@
 
 #pragma GCC visibility push(hidden)
 PyObject *kernel_scan(PyObject *module, PyObject *args);
+PyObject *kernel_scan_headers(PyObject *module, PyObject *args);
 PyObject *kernel_check_header(PyObject *module, PyObject *batch);
 PyObject *kernel_bound_times(PyObject *module, PyObject *batch);
 PyObject *kernel_decode_produce(PyObject *module, PyObject *args);
@@ -20,6 +21,7 @@ PyObject *kernel_retime(PyObject *module, PyObject *args);
 PyObject *kernel_plan_fields(PyObject *module, PyObject *args);
 PyObject *kernel_extract(PyObject *module, PyObject *args);
 PyObject *kernel_row_crcs(PyObject *module, PyObject *args);
+PyObject *kernel_header_crcs(PyObject *module, PyObject *args);
 PyObject *kernel_fill_masks(PyObject *module, PyObject *args);
 PyObject *kernel_find_members(PyObject *module, PyObject *args);
 PyObject *kernel_mix(PyObject *module, PyObject *args);

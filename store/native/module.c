@@ -1,10 +1,11 @@
 /* C implementations of the store's hottest loops. Each has a Python twin, which is the reference implementation.
  *
  *     scan       locate the records of a batch, or only validate them           store/records/batches.py
+ *     scan_headers   locate the names and values of many records' headers       store/records/headers.py
  *     encode     encode records for a batch, with pre-encoded headers           store/records/batches.py
  *     retime     replace the timestamps of encoded records                      store/records/retiming.py
  *     extract    decode fields of JSON values, following `plan_fields`          store/decoding/json_fields.py
- *     row_crcs   compute the CRC-32 of each row's key and value                 store/runs/format.py
+ *     row_crcs, header_crcs   compute the CRC-32 of each row's parts            store/runs/format.py
  *     mix        mix a column of integers into each row's digest                store/runs/format.py
  *     classify   find the tick that emits each event                            store/index/tick_emission.py
  *     sum_tree   sum doubles with their rounding error                          store/model/summaries.py
@@ -44,6 +45,7 @@
 
 static PyMethodDef FUNCTIONS[] = {
     {"scan", kernel_scan, METH_VARARGS, NULL},
+    {"scan_headers", kernel_scan_headers, METH_VARARGS, NULL},
     {"check_header", kernel_check_header, METH_O, NULL},
     {"bound_times", kernel_bound_times, METH_O, NULL},
     {"decode_produce", kernel_decode_produce, METH_VARARGS, NULL},
@@ -53,6 +55,7 @@ static PyMethodDef FUNCTIONS[] = {
     {"plan_fields", kernel_plan_fields, METH_VARARGS, NULL},
     {"extract", kernel_extract, METH_VARARGS, NULL},
     {"row_crcs", kernel_row_crcs, METH_VARARGS, NULL},
+    {"header_crcs", kernel_header_crcs, METH_VARARGS, NULL},
     {"fill_masks", kernel_fill_masks, METH_VARARGS, NULL},
     {"find_members", kernel_find_members, METH_VARARGS, NULL},
     {"mix", kernel_mix, METH_VARARGS, NULL},

@@ -140,6 +140,41 @@ PyObject *kernel_scan(PyObject *module, PyObject *args) {
     return found;
 }
 
+/* Write the number of headers up to each section to `edges`, and return the total, or -1 if a section is invalid. The
+ * first `room` headers are written to `spans`, which has a column for each end of their names and values. */
+static int64_t read_sections(const Spans *sections, Py_ssize_t rows, int64_t *edges, int64_t *spans, int64_t room) {
+    int64_t total = edges[0] = 0, count, found[4];
+    for (Py_ssize_t row = 0; row < rows; edges[++row] = total) {
+        Cursor from;
+        if (!find_piece(sections, row, &from) || !read_varint(&from, 32, &count) || count < 0) return -1;
+        for (; count; count--, total++) {
+            if (!read_span(&from, sections->data.buf, found) || found[0] < 0) return -1;
+            if (!read_span(&from, sections->data.buf, found + 2)) return -1;
+            for (int i = 0; total < room && i < 4; i++) spans[i * room + total] = found[i];
+        }
+        if (from.at != from.end) return -1;
+    }
+    return total;
+}
+
+PyObject *kernel_scan_headers(PyObject *module, PyObject *args) {
+    PyObject *parts[3], *edges_array, *spans = NULL;
+    Spans sections = {0};
+    Py_buffer edges = {0};
+    (void)module;
+    if (!PyArg_ParseTuple(args, "OOOO:scan_headers", &parts[0], &parts[1], &parts[2], &edges_array)) return NULL;
+    Py_ssize_t rows = PyObject_Size(parts[1]);
+    if (rows >= 0 && get_spans(parts, rows, &sections) && get_array(edges_array, &edges, PyBUF_WRITABLE, rows + 1, 8)) {
+        int64_t total = read_sections(&sections, rows, edges.buf, NULL, 0);
+        if (total >= 0) spans = PyByteArray_FromStringAndSize(NULL, (Py_ssize_t)total * 4 * 8);
+        if (spans && total) read_sections(&sections, rows, edges.buf, (int64_t *)PyByteArray_AsString(spans), total);
+    }
+    PyBuffer_Release(&edges);
+    release_spans(&sections);
+    if (PyErr_Occurred()) Py_CLEAR(spans);
+    return spans || PyErr_Occurred() ? spans : Py_NewRef(Py_None);
+}
+
 /* The fields of a batch header, as in `BatchHeader`. */
 enum {
     BASE_OFFSET, LENGTH, LEADER_EPOCH, MAGIC, CRC, ATTRIBUTES, LAST_OFFSET_DELTA, BASE_TIMESTAMP, MAX_TIMESTAMP,

@@ -5,8 +5,10 @@ from collections.abc import Sequence
 import numpy as np
 from numpy.typing import NDArray
 
+from .. import kernel
 from ..encoding.varints import read_varint, read_varints
 from ..errors import CorruptBatchError, InvalidRecordError, LongCheckError
+from ..model.byte_spans import Spans
 
 Int64Array = NDArray[np.int64]
 
@@ -50,6 +52,24 @@ def locate_headers(payload: memoryview, position: int, end: int) -> list[tuple[i
     if position != end:
         raise InvalidRecordError(f"A record has {end - position} extra bytes after its last header.")
     return found
+
+
+def scan_headers(sections: Spans) -> tuple[Int64Array, Spans, Spans]:
+    """Locate the headers of many records. Return edges, names and values: row i has those [edges[i], edges[i + 1]).
+
+    Raises CorruptBatchError or InvalidRecordError.
+    """
+    edges = np.zeros(len(sections.starts) + 1, np.int64)
+    if kernel.compiled is not None and (found := kernel.compiled.scan_headers(*sections, edges)) is not None:
+        spans = np.frombuffer(found, np.int64).reshape(4, -1)
+    else:
+        data, located = memoryview(sections.data), list[tuple[int, int, int, int]]()
+        for row, (start, end) in enumerate(zip(sections.starts.tolist(), sections.ends.tolist(), strict=True)):
+            if end - start != 1 or data[start]:
+                located += locate_headers(data, start, end)
+            edges[row + 1] = len(located)
+        spans = np.array(located, np.int64).reshape(-1, 4).T
+    return edges, Spans(sections.data, spans[0], spans[1]), Spans(sections.data, spans[2], spans[3])
 
 
 def read_headers(

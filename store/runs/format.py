@@ -38,6 +38,7 @@ from ..model.byte_spans import Spans
 from ..model.fields import SUB_MILLISECOND_TIMESTAMPS
 from ..model.schema import AttributeType, Schema
 from ..model.summaries import Summary
+from ..records.headers import scan_headers
 from ..records.tables import Headers, RecordTable
 from .timestamp_units import FIXED_UNIT
 
@@ -287,6 +288,33 @@ def to_record_table(table: "pa.Table | pa.RecordBatch") -> RecordTable[Headers]:
     )
 
 
+def spans_to_arrow(spans: Spans) -> "pa.Array":
+    """Copy byte ranges of less than 2 GiB in total to a binary Arrow array."""
+    import pyarrow as pa
+
+    data, offsets = spans.to_bytes(), np.zeros(len(spans.starts) + 1, np.int32)
+    assert len(data) < 1 << 31, f"{len(data)} bytes exceed the 2^31 limit of a binary array"
+    np.cumsum(spans.ends - spans.starts, out=offsets[1:])
+    validity = np.packbits(spans.starts >= 0, bitorder="little")
+    return pa.Array.from_buffers(
+        pa.binary(), len(spans.starts), [*map(pa.py_buffer, (validity.data, offsets.data, data))]
+    )
+
+
+def headers_to_arrow(sections: Spans) -> "pa.Array":
+    """Convert records' header sections to the `_headers` column. As in Java, invalid UTF-8 in a name becomes U+FFFD."""
+    import pyarrow as pa
+
+    kind = cast("pa.ListType", record_schema(is_late=False).field("_headers").type)
+    edges, names, values = scan_headers(sections)
+    try:
+        keys = spans_to_arrow(names).cast(pa.string())
+    except pa.ArrowInvalid:
+        keys = pa.array([str(name or b"", "utf-8", "replace") for name in names.to_list()], pa.string())
+    entries = pa.Array.from_buffers(kind.value_type, len(keys), [None], children=[keys, spans_to_arrow(values)])
+    return pa.ListArray.from_arrays(pa.array(edges, pa.int32()), entries, type=kind)
+
+
 def extract_headers(array: "pa.Array | pa.ChunkedArray") -> list[Headers]:
     if not len(cast("pa.ListArray", _contiguous(array)).flatten()):
         return [()] * len(array)
@@ -378,12 +406,17 @@ def _offsets_and_data(column: "pa.Array | pa.ChunkedArray") -> "tuple[Int32Array
 
 
 def _header_crcs(array: "pa.Array | pa.ChunkedArray") -> Int64Array:
-    import pyarrow.compute as pc
-
-    crcs = np.zeros(len(array), np.int64)
-    if len(rows := np.flatnonzero(np.asarray(pc.list_value_length(array)))):
-        # Stored digests cover a list that holds the row's headers.
-        crcs[rows] = [crc32(msgspec.msgpack.encode([one])) for one in extract_headers(array.take(rows))]
+    lists, crcs = cast("pa.ListArray", _contiguous(array)), np.zeros(len(array), np.int64)
+    if not len(entries := cast("pa.StructArray", lists.flatten())):
+        return crcs
+    edges = to_int64(lists.offsets)
+    if kernel.compiled is not None:
+        names, values = column_to_spans(entries.field("key")), column_to_spans(entries.field("value"))
+        kernel.compiled.header_crcs(edges - edges[0], *names, *values, crcs)
+        return crcs
+    rows = np.flatnonzero(np.diff(edges))
+    # Stored digests cover a list that holds the row's headers.
+    crcs[rows] = [crc32(msgspec.msgpack.encode([one])) for one in extract_headers(lists.take(rows))]
     return crcs
 
 

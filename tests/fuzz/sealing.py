@@ -1,4 +1,4 @@
-"""Differential cases for `store/native/sealing.c`: digests, tick assignment and sums."""
+"""Differential cases for the C functions of a seal: headers, digests, tick assignment and sums."""
 
 import random
 from collections.abc import Callable, Iterator
@@ -9,15 +9,18 @@ import numpy as np
 import pytest
 
 from store import kernel
+from store.errors import BatchError
 from store.index.tick_emission import TickTable
+from store.model.byte_spans import Spans, make_spans
 from store.model.summaries import compensated_sum
 from store.model.ticks import Tick
-from store.runs.format import mix_numbers
+from store.records.batches import encode_headers
+from store.runs.format import _header_crcs, headers_to_arrow, mix_numbers
 
 
 def sealing_differences(rng: random.Random, compiled: ModuleType) -> Iterator[str]:
     numbers = np.random.default_rng(rng.getrandbits(64))
-    for make_case in (_make_digest_case, _make_tick_case, _make_sum_case):
+    for make_case in (_make_headers_case, _make_digest_case, _make_tick_case, _make_sum_case):
         for _ in range(10):
             case, results = make_case(rng, numbers), []
             for twin in (compiled, None):
@@ -27,6 +30,35 @@ def sealing_differences(rng: random.Random, compiled: ModuleType) -> Iterator[st
             if results[0] != results[1]:
                 yield f"{make_case.__name__}: C returned {results[0]}, but Python returned {results[1]}"
     _pass_invalid_arrays(rng, compiled)
+
+
+def _make_headers_case(rng: random.Random, numbers: np.random.Generator) -> Callable[[], object]:
+    """Use the sizes at which MessagePack changes its encoding, names that are not UTF-8, and damaged sections."""
+
+    def draw_size() -> int:
+        return rng.choice((0, 1, 31, 32, 255, 256) * 20 + (65_535, 65_536))
+
+    def draw_header() -> tuple[str, bytes | None]:
+        name = rng.choice(("n" * draw_size(),) * 30 + ("é", "a\udcff"))
+        return name, rng.choice((None, numbers.bytes(draw_size())))
+
+    counts = rng.choices((0, 0, 1, 2, 15, 16), k=rng.randint(0, 5))
+    sections = [encode_headers([draw_header() for _ in range(count)], "surrogateescape") for count in counts]
+    if sections and rng.random() < 0.4:
+        at = rng.randrange(min(len(sections[-1]), rng.choice((4, 1_000))))
+        sections[-1] = sections[-1][:at] + numbers.bytes(1) + sections[-1][at + 1 :] * rng.randint(0, 1)
+    data, starts, ends = make_spans(sections)
+    spans, first = Spans(np.frombuffer(data, np.uint8).copy().data, starts, ends), rng.randint(0, 1)
+
+    def convert() -> object:
+        try:
+            column = headers_to_arrow(spans)
+        except BatchError as error:
+            return error
+        column.validate(full=True)
+        return column.to_pylist(), _header_crcs(column[first:]).tolist()
+
+    return convert
 
 
 def _make_digest_case(rng: random.Random, numbers: np.random.Generator) -> Callable[[], object]:
@@ -74,5 +106,10 @@ def _pass_invalid_arrays(rng: random.Random, compiled: ModuleType) -> None:
         with suppress(ValueError):
             table = make("i8"), make("i8", 6), rng.choice((2, 2, 2, -1, 0, 3, 2**62))
             compiled.classify(*table, make("i8"), make("i4"), make("i8"), make("i8"), make("?"))
+        with suppress(ValueError):
+            compiled.scan_headers(make("i1"), make("i8", 2), make("i8", 2), make("i8"))
+        with suppress(ValueError):
+            spans = make("i1"), make("i8", 1), make("i8", 1)
+            compiled.header_crcs(make("i8"), *spans, *spans, make("i8", 2))
         with suppress(ValueError):
             compiled.sum_tree(make(rng.choice(("f4", "f8"))))
