@@ -12,7 +12,7 @@ from store.query.planner import ScanPlan
 from .execution import Table
 from .fields.source import FieldSource
 from .match_recognize_table import MatchTable
-from .pushdown.descriptions import describe_select
+from .pushdown.descriptions import describe_filters, describe_select
 from .pushdown.rewriting import Pushdown
 from .tables import TopicTable
 from .views import ViewTable
@@ -44,7 +44,7 @@ def add_scan_summary(
         if isinstance(table, TopicTable):
             parts = [_describe_choice(scans[name])] if name in latest else []
             if isinstance(source := scans[name].remote, FieldSource):
-                parts.append(f"the node decodes {', '.join(source.fields)} from the values")
+                parts.append(f"the node decodes {', '.join(source.fields)} from the values{_describe_filter(table)}")
             elif name in scanned:
                 parts.append(_describe_duckdb_scan(table, scans[name]))
             parts += [_describe_store_reads(scans[name])] if name in pushed else []
@@ -91,12 +91,18 @@ def _describe_choice(scan: ScanPlan) -> str:
 
 
 def _describe_duckdb_scan(table: TopicTable, scan: ScanPlan) -> str:
+    filtered = _describe_filter(table)
     if scan.remote is not None:
-        return "DuckDB scans the events itself, which the node fetches from the topic's replicas"
+        return f"DuckDB scans the events itself, which the node fetches from the topic's replicas{filtered}"
     return (
         f"DuckDB scans the events itself, from {len(table.files)} Parquet files"
-        f" and {len(table.streamed.sources)} sources that the node streams to it"
+        f" and {len(table.streamed.sources)} sources that the node streams to it{filtered}"
     )
+
+
+def _describe_filter(table: TopicTable) -> str:
+    is_filtered = table.streamed.conditions and table.streamed.sources
+    return f", filtered by {describe_filters(table.streamed.conditions)}" if is_filtered else ""
 
 
 def _describe_store_reads(scan: ScanPlan) -> str:

@@ -59,6 +59,7 @@ from .pushdown.constants import Constants
 from .pushdown.plans import NotPushableError
 from .pushdown.rewriting import Pushdown, push_down
 from .pushdown.rules import plan_whole_statement
+from .pushdown.table_filters import find_table_filters
 from .result_schema import (
     Parameters,
     SqlPlan,
@@ -589,8 +590,11 @@ def _start_query(
         used = {get_text(node, "identifier") for node in walk(statement.tree) if node.get("class") == "PARAMETER"}
         parameters = {name: one for name, one in _name_parameters(parameters).items() if name in used} or ()
     remaining = {get_text(node, "table_name") for node in walk(statement.tree)}
+    filters = find_table_filters(statement.tree, bound.scans, bound.inputs) if remaining & bound.scans.keys() else {}
     for name in remaining & bound.tables.keys():
-        bound.tables[name].define(connection, name)
+        if isinstance(table := bound.tables[name], TopicTable) and name.lower() in filters:
+            table.restrict(*filters[name.lower()])
+        table.define(connection, name)
     for name, rows in bound.listings.items():
         connection.register(name, rows())
     has_json = decode_json_arguments(statement.tree, partial(parser.format_expression, connection))

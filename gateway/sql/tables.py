@@ -11,16 +11,16 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
 from store.errors import DamagedRunError
-from store.index.time_index import IndexSnapshot
+from store.index.time_index import IndexSnapshot, find_rows
 from store.limits.open_files import cached_files_max
-from store.model.block_merge import slice_block
-from store.model.blocks import BLOCK_EVENTS, Block
+from store.model.block_merge import slice_block, take_rows
+from store.model.blocks import BLOCK_EVENTS, Block, BoolArray
 from store.model.events import ALL_TIME, TimeRange
-from store.model.queries import Complete, EventsQuery
+from store.model.queries import Complete, EventsQuery, Filter
 from store.model.sources import Source
 from store.query.arrow_results import PAYLOAD_COLUMNS, EventsStream
 from store.query.block_access import scan_unordered
-from store.query.planner import ScanPlan
+from store.query.planner import ScanPlan, intersect
 from store.query.prefetch import iter_prefetched
 from store.runs.format import run_schema
 from store.runs.predicate_pushdown import Conditions
@@ -75,6 +75,10 @@ class TopicTable:
         needed = {named[one] for one in columns if projection is None or one.lower() in projection}
         self.streamed = StreamedSources(scan, others, {one: named[one] for one in self.columns}, needed, span)
         self._span = span
+
+    def restrict(self, span: TimeRange, conditions: Sequence[Filter]) -> None:
+        """Allow the table to omit events outside a time range, and those that fail the conditions."""
+        self.streamed.span, self.streamed.conditions = intersect(self._span, span), conditions
 
     def define(self, connection: SqlConnection, name: str) -> None:
         """Define this table on the connection as a temporary view called `name`."""
@@ -140,13 +144,14 @@ class StreamedSources:
     ) -> None:
         """Prepare the scan. `names` maps SQL column names to stored names. Columns not in `projection` are null."""
         self.sources = sources
+        self.span = span
+        self.conditions: Sequence[Filter] = ()
         self.error: Exception | None = None
         self._names = names
         self._needed = {name: stored for name, stored in names.items() if stored in projection}
         self._needed = self._needed or {"_partition": "_partition"}
-        self._has_payload = any(stored in PAYLOAD_COLUMNS for stored in self._needed.values())
+        self._reads_blocks = scan.remote is None and not any(one in PAYLOAD_COLUMNS for one in self._needed.values())
         self._scan = scan
-        self._span = span
 
     def include(self, stored_names: Collection[str]) -> None:
         """Add built-in columns other than the payload to the projection."""
@@ -157,35 +162,36 @@ class StreamedSources:
         return self._make_schema(self._names)
 
     def batches(self) -> "Iterator[pa.RecordBatch]":
-        """Yield the needed columns of all events, in no particular order."""
+        """Yield the needed columns of the matching events, in no particular order."""
         schema = self._make_schema(self._needed)
         try:
-            if self._has_payload:
-                yield from self._read_records(schema)
-            else:
+            if self._reads_blocks:
                 yield from convert_blocks(self._read_blocks(), schema, self._needed)
+            else:
+                yield from self._read_records(schema)
         except Exception as error:
             self.error = error
             raise
 
     def _make_schema(self, names: Mapping[str, str]) -> "pa.Schema":
         schema = with_time_unit(make_nullable_schema(run_schema(self._scan.schema, is_late=False), names), "us")
-        return schema if self._has_payload else encode_strings(schema)
+        return encode_strings(schema) if self._reads_blocks else schema
 
     def _read_blocks(self) -> Iterator[Block]:
         attributes = [name for name in self._needed.values() if name not in COLUMNS]
-        everything = Conditions((), self._scan.schema)
+        span, conditions = self.span, Conditions(self.conditions, self._scan.schema)
         for source in iter_prefetched(self.sources):
             if isinstance(source, IndexSnapshot) and source.count > ORDERED_EVENTS_MAX:
-                for blocks in scan_unordered(self._scan, source, self._span, attributes, everything):
-                    yield from (_clip(block, self._span) for block in blocks)
+                for blocks in scan_unordered(self._scan, source, span, attributes, conditions):
+                    for block, mask in zip(blocks, conditions.masks(blocks, span), strict=True):
+                        yield _select(block, attributes, span, mask)
             else:
-                yield from self._scan.scan(source, self._span, attributes, everything, Complete.NOW)
+                yield from self._scan.scan(source, span, attributes, conditions, Complete.NOW)
 
     def _read_records(self, schema: "pa.Schema") -> "Iterator[pa.RecordBatch]":
         import pyarrow as pa
 
-        query = EventsQuery(columns=list(self._needed.values()), span=self._span)
+        query = EventsQuery(columns=list(self._needed.values()), span=self.span, conditions=self.conditions)
         for source in iter_prefetched(self.sources):
             single = ScanPlan(
                 sources=[source], schema=self._scan.schema, tick=self._scan.tick, counts=self._scan.counts
@@ -195,9 +201,12 @@ class StreamedSources:
                 yield pa.RecordBatch.from_arrays(columns, schema=schema)
 
 
-def _clip(block: Block, span: TimeRange) -> Block:
-    start, end = block.timestamps.searchsorted((span.first_ms, span.end_ms)).tolist()
-    return slice_block(block, start, end)
+def _select(block: Block, attributes: Sequence[str], span: TimeRange, mask: BoolArray | None) -> Block:
+    _, start, end = find_rows(block, span)
+    narrow = Block(
+        block.timestamps, block.partitions, block.offsets, {name: block.columns[name] for name in attributes}
+    )
+    return slice_block(narrow, start, end) if mask is None else take_rows(narrow, mask[start:end].nonzero()[0] + start)
 
 
 def deduplicate_names(names: Sequence[str]) -> list[str]:

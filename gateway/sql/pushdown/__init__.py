@@ -10,4 +10,6 @@ shows.
 3. `results.py` runs that query, and converts its result to DuckDB's types.
 4. If only selecting, renaming, sorting and limiting remain, `results.py` does those too. Otherwise `rewriting.py`
    changes the SELECT to read the store's result, and DuckDB runs the statement.
+
+DuckDB computes any other SELECT from the events, and `table_filters.py` finds those that it does not need.
 """

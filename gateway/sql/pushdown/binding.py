@@ -56,7 +56,7 @@ class _Windows(TypedDict, total=False):
 
 def bind_plan(plan: SelectPlan, constants: Constants) -> BoundSelect:
     """Build the store's query for a plan. Raises: NotPushableError."""
-    span, conditions = _bind_filter(plan.scope.predicates, constants)
+    span, conditions = bind_filter(plan.scope.predicates, constants)
     limit = None if plan.limit is None else constants.evaluate_count(plan.limit)
     offset = 0 if plan.offset is None else constants.evaluate_count(plan.offset)
     operation = plan.operation
@@ -76,7 +76,7 @@ def bind_plan(plan: SelectPlan, constants: Constants) -> BoundSelect:
     return BoundSelect(plan, query, limit, offset)
 
 
-def _bind_filter(predicates: Sequence[Predicate], constants: Constants) -> tuple[TimeRange, list[Condition | AnyOf]]:
+def bind_filter(predicates: Sequence[Predicate], constants: Constants) -> tuple[TimeRange, list[Condition | AnyOf]]:
     """Split a filter into a time range and the remaining conditions."""
     bounds: list[tuple[str, int]] = []
     others: list[Predicate] = []

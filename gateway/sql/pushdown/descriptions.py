@@ -14,7 +14,7 @@ from .plans import Aggregation, Field, Selection
 def describe_select(bound: BoundSelect) -> Iterator[str]:
     """Yield an indented line for each clause that was pushed down."""
     query, plan = bound.query, bound.plan
-    parts = {"range": _describe_range(query.span), "filter": _describe_filters(query.conditions)}
+    parts = {"range": _describe_range(query.span), "filter": describe_filters(query.conditions)}
     if isinstance(query, AggregateQuery) and isinstance(plan.operation, Aggregation):
         parts["groups"] = ", ".join([*_describe_window(query), *query.by])
         parts["aggregates"] = ", ".join(map(_describe_field, plan.operation.measures))
@@ -55,13 +55,13 @@ def _describe_window(query: AggregateQuery) -> list[str]:
     return [f"windows of {width}" + ("" if query.zone is None else f" in {query.zone}")]
 
 
-def _describe_filters(filters: Sequence[Filter]) -> str:
+def describe_filters(filters: Sequence[Filter]) -> str:
     return " AND ".join(map(_describe_filter, filters))
 
 
 def _describe_filter(one: Filter) -> str:
     if isinstance(one, AnyOf):
-        return f"({' OR '.join(map(_describe_filters, one.alternatives))})"
+        return f"({' OR '.join(map(describe_filters, one.alternatives))})"
     if one.value is None:
         return f"{one.attribute} IS {'NULL' if one.operator == '=' else 'NOT NULL'}"
     value = (

@@ -54,6 +54,9 @@ class ScopeResolver:
         self._sizes: dict[int, int] = {}
         self._reread_nodes_left = REREAD_NODES_MAX
 
+    def is_cte(self, source: Json) -> bool:
+        return id(source) in self._cte_references
+
     def find_private_input(self, select: Json) -> Json:
         """Return the subquery or CTE that a SELECT reads, if nothing else reads it and no column is renamed."""
         source = get_node(select, "from_table")
@@ -89,8 +92,7 @@ class ScopeResolver:
         return replace(scope, alias=get_text(source, "alias") or name)
 
     def _look_through(self, select: Json, depth_left: int) -> Scope:
-        is_plain = select.get("aggregate_handling") == "STANDARD_HANDLING" and select.keys() <= _PROJECTION_FIELDS
-        if select.get("type") != "SELECT_NODE" or not is_plain:
+        if not is_projection(select):
             raise NotPushableError
         scope = self._resolve(get_node(select, "from_table"), depth_left - 1)
         self._count_read(select, scope)
@@ -113,6 +115,12 @@ class ScopeResolver:
             self._reread_nodes_left -= size
 
 
+def is_projection(query: Json) -> bool:
+    """Return whether a query has no other clauses than WITH, the select list, FROM and WHERE."""
+    is_plain = query.get("aggregate_handling") == "STANDARD_HANDLING" and query.keys() <= _PROJECTION_FIELDS
+    return is_plain and query.get("type") == "SELECT_NODE"
+
+
 def apply_where(select: Json, scope: Scope) -> Scope:
     """Add the WHERE clause of a SELECT to the predicates of its scope. Raises: NotPushableError."""
     where = get_node(select, "where_clause")
@@ -126,7 +134,7 @@ def list_items(select: Json, scope: Scope) -> list[SelectItem]:
     items: list[SelectItem] = []
     for item in get_nodes(select, "select_list"):
         if item.get("class") == "STAR":
-            items += [SelectItem(one.name, make_column_ref(one.name)) for one in _expand_star(item, scope)]
+            items += [SelectItem(one.name, make_column_ref(one.name)) for one in expand_star(item, scope)]
         else:
             column = find_column(item, scope)
             items.append(SelectItem(get_text(item, "alias") or ("" if column is None else column.name), item))
@@ -137,7 +145,7 @@ def make_column_ref(name: str) -> Json:
     return {"class": "COLUMN_REF", "type": "COLUMN_REF", "column_names": [name]}
 
 
-def _expand_star(star: Json, scope: Scope) -> list[TopicColumn]:
+def expand_star(star: Json, scope: Scope) -> list[TopicColumn]:
     excluded = {fold_name(name) for name in get_strings(star, "exclude_list")}
     is_own = fold_name(get_text(star, "relation_name")) in {"", fold_name(scope.alias)}
     if not is_own or not star.keys() <= _STAR_FIELDS or not excluded < scope.columns.keys():

@@ -152,10 +152,10 @@ class StatementGenerator:
         self._extra = ("extra", "extra") if has_extra else ()
         self._columns = ("_ts", "_partition", "_offset", "_key", *SCHEMA, *self._extra[:1])
 
-    def generate(self) -> Statement:
+    def generate(self, *, is_join: bool = False) -> Statement:
         kinds = (self._aggregate,) * 5 + (self._shadowing, self._rows, self._rows, self._latest, self._distinct)
         kinds += (self._sequence,)
-        text, ordered_by = self._shape.choice(kinds)()
+        text, ordered_by = self._join() if is_join else self._shape.choice(kinds)()
         values: list[object] = []
 
         def number(match: re.Match[str]) -> str:
@@ -401,3 +401,21 @@ class StatementGenerator:
         named = ", ".join(f"{key} AS k{at}" for at, key in enumerate(keys))
         text = self._shape.choice(("SELECT DISTINCT {} {}", "SELECT {} {} GROUP BY ALL")).format(named, self._source())
         return (f"{text} ORDER BY ALL{self._limit()}", None) if self._happens(0.5) else (text, ())
+
+    def _join(self) -> tuple[str, Sequence[int] | None]:
+        """Generate a join of both topics, with conditions on one side that the node may apply before DuckDB does."""
+        choose, other = self._shape.choice, "u" if self._table == "t" else "t"
+        self._alias = "e"
+        sides = [
+            choose((
+                self._table, self._table, f"(SELECT *, decode(_value) AS v FROM {self._table})",
+                f"(SELECT * REPLACE (-n AS n, label AS word) FROM {self._table})",
+                f"(SELECT *, sum(n) OVER () AS total FROM {self._table})",
+            )) + " AS e",
+            f"(SELECT _offset AS place, _partition AS part, x AS y FROM {other} WHERE flag OR n % 2 = 0) AS o",
+        ]  # fmt: skip
+        self._shape.shuffle(sides)
+        kind = choose(("", "", "LEFT", "RIGHT", "FULL"))
+        terms = [self._condition(1), self._predicate(), choose(("y > 1", "y IS NULL", "o.y < e.x", "true"))]
+        source = f"{sides[0]} {kind} JOIN {sides[1]} ON e._offset = place AND e._partition = part"
+        return f"SELECT {choose(('e.*', 'e.n, e.word'))}, y FROM {source} WHERE {' AND '.join(terms)}", ()

@@ -132,6 +132,29 @@ TIES = (
     "SELECT * FROM (SELECT _ts, flag FROM t UNION SELECT _ts, flag FROM t) ORDER BY _ts, flag",
 )
 """Statements whose whole result, including its order, depends on ties in `_ts` being broken as the store does."""
+ON_PLACE = "ON a._offset = b._offset AND a._partition = b._partition"
+FILTERED = (
+    "SELECT decode(_value), _key FROM t WHERE host = 'h1' AND word LIKE 'a%' AND _key != 'h2'",
+    "SELECT median(n) FROM t WHERE host = 'h1' UNION ALL SELECT median(n) FROM T WHERE n > 3",
+    "SELECT median(n) FROM t AS a(n, x) WHERE x = 1",
+    f"SELECT a.n, b.n FROM t a JOIN u b {ON_PLACE} WHERE a.host = 'h1' AND b.flag AND a.n < b.n",
+    f"SELECT a.n, b.n FROM t a LEFT JOIN u b {ON_PLACE} WHERE a.flag AND b.n IS NULL",
+    f"SELECT a.n, b.n FROM t a RIGHT JOIN u b {ON_PLACE} WHERE a.n IS NULL AND b.flag",
+    f"SELECT a.n, b.n FROM t a FULL JOIN u b {ON_PLACE} WHERE a.n IS NULL AND b.x IS NULL",
+    "SELECT a.n FROM t a ANTI JOIN u b USING (_offset, n) WHERE n > 3 AND flag",
+    "SELECT a.n, b.n FROM t a ASOF JOIN u b ON a._ts >= b._ts WHERE b.n > 9 AND a.flag",
+    "SELECT t.n FROM t, (VALUES (5)) a(n) JOIN (VALUES (5)) b(n) USING (n) WHERE n = 5",
+    "SELECT t.n FROM t JOIN ((VALUES (5)) a(n) NATURAL JOIN (VALUES (5)) b(n)) ON true WHERE n = 5",
+    "SELECT x FROM t JOIN (VALUES (5), (6)) a(n) USING (n) WHERE n = 5",
+    "SELECT v FROM (SELECT decode(_value) AS v, x AS n, -n AS x FROM t) WHERE n > 2 AND x < 0",
+    "SELECT v FROM (SELECT decode(_value) AS v, 7 AS n, n FROM t) WHERE n = 7",
+    "SELECT v FROM (SELECT *, x AS n, decode(_value) AS v FROM t) WHERE n = 7",
+    "SELECT c FROM (SELECT n, count(*) OVER () AS c FROM t) WHERE n = 7",
+    "SELECT x + 1 FROM (SELECT n, x FROM u WHERE word LIKE '%' ORDER BY _ts DESC LIMIT 50) WHERE n > 7",
+    "WITH c AS (SELECT n, x + 1 AS y FROM t) SELECT y FROM c WHERE n = 7 AND y > (SELECT median(y) FROM c)",
+    "SELECT n FROM u WHERE host = 'h1' AND EXISTS (FROM t WHERE t.n = u.n AND host = 'h2' AND u.x > 1)",
+)
+"""Statements for which the node filters the events that DuckDB gets, or must not do so."""
 
 
 class Comparison:
@@ -212,6 +235,8 @@ class Comparison:
             for literal_seed in range(2):
                 generator = StatementGenerator(shape_seed, literal_seed, has_extra="extra" in self.schema)
                 await self.compare(stage, generator.generate())
+            generator = StatementGenerator(shape_seed, 0, has_extra="extra" in self.schema)
+            await self.compare(stage, generator.generate(is_join=True))
 
     async def compare(self, stage: str, statement: Statement, *, is_valid: bool = False) -> None:
         try:
@@ -294,6 +319,8 @@ async def test_random_statements_give_the_same_results_as_duckdb(
         await both.check("mixed", shape_count)
         for text in TIES:
             await both.compare("ties", Statement(text, (), None), is_valid=True)
+        for text in FILTERED:
+            await both.compare("filters", Statement(text, (), ()), is_valid=True)
         await both.erase(b"h3")
         await both.check("after an erasure", shape_count)
         await both.change_schema(extra="long", n="double")
@@ -302,4 +329,4 @@ async def test_random_statements_give_the_same_results_as_duckdb(
     counts = both.counts
     assert counts["valid"] > 0.8 * 5 * 2 * shape_count, counts
     assert counts["with_rows"] > 0.7 * counts["valid"], counts
-    assert 0.3 * counts["valid"] < counts["pushed"] < counts["valid"], counts
+    assert 0.2 * counts["valid"] < counts["pushed"] < counts["valid"], counts

@@ -205,6 +205,7 @@ async def test_explain_reports_what_was_read(tmp_path: Path) -> None:
             ("EXPLAIN SELECT count(*) FROM t WHERE n > 1", "t: the store read "),
             ("explain analyze SELECT count(*) FROM t WHERE n % 2 = 1", "itself, from 1 Parquet files and 2 sources"),
             ("EXPLAIN SELECT count(*) FROM t WHERE abs(n) = 1", "a condition on n that calls abs()"),
+            ("EXPLAIN SELECT median(x) FROM t WHERE abs(n) = 1 AND word = 'a'", "to it, filtered by word = 'a'"),
             ("EXPLAIN SELECT count(*) FROM t.__late", "t.__late: DuckDB scans all records of the view"),
             ("EXPLAIN SELECT 1 FROM t GROUP BY time_bucket(INTERVAL 1 hour, _ts, INTERVAL 10 minute)", "no offset"),
             ("EXPLAIN SELECT 1 FROM t GROUP BY _ts", "does not group by _ts"),
