@@ -1,7 +1,7 @@
 # Type stubs for the C extension in `native/`. Arrays must be C-contiguous, and one of the wrong size raises ValueError.
 
 from array import array
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import TypeVar
 
 import numpy as np
@@ -92,7 +92,7 @@ def extract(
     payload: Buffer,
     starts: Int64Array | array[int],
     ends: Int64Array | array[int],
-    codes: tuple[Mapping[str, int] | None, ...],
+    codes: tuple[Sequence[str] | None, ...],
     cells: Int64Array | array[int],
     /,
 ) -> tuple[list[tuple[bytearray | None, bytearray | None]], int]: ...
@@ -120,9 +120,6 @@ def fill_masks(
     joined: NDArray[np.bool_],
     /,
 ) -> list[tuple[int, int]] | None: ...
-
-# Return the positions in [start, end) of the strings that are in `wanted`.
-def find_members(wanted: frozenset[str], strings: list[str], start: int, end: int, /) -> list[int]: ...
 
 # Mix each row's signed integer, which has `width` bytes (2, 4 or 8), into its state.
 def mix(states: NDArray[np.uint64], numbers: NDArray[np.generic], width: int, /) -> None: ...
@@ -183,10 +180,16 @@ def append_times(
     data: Buffer, starts: Int64Array, ends: Int64Array, times: Int64Array, new_ends: Int64Array, /
 ) -> bytes: ...
 
-# Concatenate the UTF-8 texts of `strings` at `codes`, skipping nulls, and write Arrow's offsets for the rows.
+# `store.model.dictionaries` describes these four. The arrays in the results are offsets (int32) and hashes (int64).
+class StringTable: ...
+
 def expand_strings(
-    strings: list[str], codes: NDArray[np.int32], is_null: NDArray[np.bool_] | None, offsets: NDArray[np.int32], /
-) -> bytes: ...
+    strings: Sequence[str], codes: NDArray[np.generic] | None, is_null: NDArray[np.bool_] | None, /
+) -> tuple[bytearray, bytes]: ...
+def measure_texts(
+    strings: Sequence[str], codes: NDArray[np.generic] | None, is_null: NDArray[np.bool_] | None, /
+) -> int: ...
+def hash_strings(strings: Sequence[str], codes: NDArray[np.generic], is_null: None, /) -> bytearray: ...
 
 # Write to `rows`, in descending order, the last selected row of each key in [start, end) unless `slots` has a later
 # time for it. `slots` is a hash table of 3 * (2^bits + 1) words that may take `room` more keys, and `stamp` is positive
@@ -270,8 +273,8 @@ def deltas(packed: Buffer, values: Int64Array, /) -> bool: ...
 # Fill `values` with `table[code]` from Parquet's RLE_DICTIONARY encoding. Return False if the data does not match.
 def dictionary_codes(packed: Buffer, table: NDArray[np.int32], values: NDArray[np.int32], /) -> bool: ...
 
-# Decode Parquet's PLAIN byte arrays as UTF-8 with `surrogateescape`, or return None if the last one is incomplete.
-def plain_strings(plain: Buffer, /) -> list[str] | None: ...
+# Locate exactly `len(starts)` PLAIN byte arrays, or return False if `plain` does not consist of that many.
+def plain_spans(plain: Buffer, starts: Int64Array, ends: Int64Array, /) -> bool: ...
 
 # Write a row of `store.model.segment_sums` for each segment of an int64 or float64 array. An empty or out-of-bounds
 # segment raises ValueError.

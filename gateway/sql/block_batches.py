@@ -17,7 +17,8 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 
 from store.model.block_merge import concat_columns, slice_block, slice_column
-from store.model.blocks import BLOCK_EVENTS, Block, Column, Int32Array
+from store.model.blocks import BLOCK_EVENTS, Block, Column
+from store.model.dictionaries import measure_texts, unify_dictionaries
 from store.query.column_arrays import to_arrow_array
 from store.runs.timestamp_units import counts_milliseconds
 
@@ -28,7 +29,7 @@ if TYPE_CHECKING:
 
 BATCH_EVENTS_MAX: Final = 16 * BLOCK_EVENTS
 BATCH_BYTES_MAX: Final = 2 << 20
-"""The approximate limit on the fixed-width values of a batch, and separately on the characters of its strings."""
+"""The approximate limit on the fixed-width values of a batch, and separately on the bytes of its strings."""
 VALUE_BYTES: Final = 8
 GROWTH: Final = 2
 SMALL_DICTIONARY_EVENTS: Final = 64
@@ -85,7 +86,7 @@ def _build_batches(parts: Sequence[Sequence[Column]], schema: pa.Schema) -> Iter
 
     columns = [concat_columns(one) if one[0].dictionary is None else _concat_strings(one) for one in parts]
     count = len(columns[0])
-    characters = sum(sum(map(len, one.dictionary)) for one in columns if one.dictionary is not None)
+    characters = sum(measure_texts(one.dictionary, None, None) for one in columns if one.dictionary is not None)
     if count == 1 or characters <= BATCH_BYTES_MAX:
         arrays = [_to_array(column, field) for column, field in zip(columns, schema, strict=True)]
         yield pa.RecordBatch.from_arrays(arrays, schema=schema)
@@ -96,36 +97,18 @@ def _build_batches(parts: Sequence[Sequence[Column]], schema: pa.Schema) -> Iter
 
 
 def _concat_strings(parts: Sequence[Column]) -> Column:
-    """Concatenate string columns. The new dictionary may have a string more than once."""
-    strings: list[str] = []
-    renumbered: list[Column] = []
-    for _, same in groupby(parts, key=lambda part: id(part.dictionary)):
-        column = concat_columns(list(same))
-        codes, own = _compact_dictionary(column)
-        renumbered.append(Column(codes + len(strings) if strings else codes, column.is_null, strings))
-        strings += own
-    return renumbered[0] if len(renumbered) == 1 else concat_columns(renumbered)
-
-
-def _compact_dictionary(column: Column) -> tuple[Int32Array, Sequence[str]]:
-    """Return a column's codes and dictionary, without the unused strings unless the dictionary is small anyway."""
-    dictionary = column.dictionary or [""]  # A null has the code 0 even if there is no string.
-    if len(dictionary) * SMALL_DICTIONARY_EVENTS <= len(column):
-        return column.values.astype(np.int32, copy=False), dictionary
-    codes = column.values.astype(np.intp)
-    is_used = np.zeros(len(dictionary), np.bool_)
-    is_used[codes if column.is_null is None else codes[~column.is_null]] = True
-    used = np.flatnonzero(is_used)
-    new_codes = np.zeros(len(is_used), np.int32)
-    new_codes[used] = np.arange(len(used))
-    return new_codes.take(codes), [dictionary[code] for code in used.tolist()]
+    """Concatenate string columns, and drop the unused strings unless there is only one small dictionary."""
+    columns = [concat_columns(list(same)) for _, same in groupby(parts, key=lambda part: id(part.dictionary))]
+    if len(columns) == 1 and len(columns[0].dictionary or ()) * SMALL_DICTIONARY_EVENTS <= len(columns[0]):
+        return columns[0]
+    return concat_columns(unify_dictionaries(columns))
 
 
 def _to_array(column: Column, field: pa.Field[Any]) -> pa.Array[Any]:
     import pyarrow as pa
 
     if column.dictionary is not None:
-        strings = column.dictionary or [""]
+        strings = column.dictionary or [""]  # A null has the code 0 even if there is no string.
         dictionary = to_arrow_array(Column(np.arange(len(strings), dtype=np.int32), None, strings))
         codes = to_arrow_array(Column(column.values, column.is_null))
         return pa.DictionaryArray.from_arrays(codes, dictionary, safe=False)

@@ -32,12 +32,14 @@ from store.index.tick_emission import Ledger, Totals
 from store.index.time_index import IndexSnapshot, TimeIndex
 from store.inspection.value_counts import Faults, ValueCounts, count_faults
 from store.model.blocks import BoolArray, Column, Int32Array, Int64Array
+from store.model.dictionaries import DICTIONARY_SIZE_MAX, encode_spans, make_table
 from store.model.events import Record
 from store.model.schema import Schema
 from store.model.ticks import Tick, no_tick
 from store.records.batches import INFLATED_BYTES_MAX, BatchHeader, RecordPositions, locate_records, locate_small_batches
 from store.records.erasures import Erasure, erasure_end_offset
 from store.records.tables import Headers, RecordTable
+from store.runs.predicate_pushdown import KEY
 
 from ..shards.aborted_transactions import HiddenBatches
 from .index_pacing import DEFERRED_WAIT_S_MAX, PARTITION_WEIGHT_MAX, IndexPacer, weigh_records
@@ -80,8 +82,8 @@ class PartitionReader(Protocol):
 class DecodedEvents:
     """The decoded events of a chunk of batches that ends before `end_offset`.
 
-    `columns` has every declared attribute. `lacking_schemas` holds the registry schema ids that some values need, but
-    that have not been fetched yet, and `writers` are those with which the others were decoded.
+    `columns` has the keys and every declared attribute. `lacking_schemas` holds the registry schema ids that some
+    values need, but that have not been fetched yet, and `writers` are those with which the others were decoded.
     """
 
     timestamps: Int64Array
@@ -124,7 +126,7 @@ class LivePartition:
     No event therefore has to be retracted. Deleted and erased events stay in the index until they are sealed.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - a log and where to start in it
         self,
         log: PartitionReader,
         partition: int,
@@ -133,6 +135,7 @@ class LivePartition:
         start_offset: int,
         sealed: Tick,
         registered: SchemaCache = NO_SCHEMAS,
+        has_keys: bool = True,
     ) -> None:
         self.log = log
         self.partition = partition
@@ -160,7 +163,8 @@ class LivePartition:
         self._searched_end: int | None = None
         # The erasures that were last searched for, and the offsets of the erased events.
         self._erased: tuple[Sequence[Erasure], Int64Array] = (), np.zeros(0, np.int64)
-        self._index = TimeIndex(partition, schema)
+        self._index = TimeIndex(partition, schema, has_keys=has_keys)
+        self._keys = make_table() if has_keys else None
         self._decoder = None if schema is None else AttributeDecoder(schema, registered)
         # While the index lags, the reset is deferred, because the decoder may be running in a thread.
         self._must_reset_dictionaries = False
@@ -214,10 +218,12 @@ class LivePartition:
             return None
         located, unreadable_count, end_offset = found
         timestamps, offsets = [one.timestamps for one in located], [one.offsets for one in located]
-        if self._must_reset_dictionaries and self._decoder is not None:
-            self._must_reset_dictionaries = False
-            self._decoder.release_dictionaries()
-        events = DecodedEvents(_concatenate(timestamps), _concatenate(offsets), {}, 0, unreadable_count, end_offset)
+        if self._must_reset_dictionaries:
+            self._release_dictionaries()
+        if self._keys is not None and len(self._keys) > DICTIONARY_SIZE_MAX:
+            self._keys = make_table()
+        keys = {} if self._keys is None else {KEY: encode_spans(self._keys, [one.key_spans() for one in located])}
+        events = DecodedEvents(_concatenate(timestamps), _concatenate(offsets), keys, 0, unreadable_count, end_offset)
         if self._decoder is None:
             return events
         try:
@@ -254,7 +260,7 @@ class LivePartition:
         return DecodedEvents(
             events.timestamps,
             events.offsets,
-            columns,
+            columns | events.columns,
             not_json_count,
             events.unreadable_count,
             events.end_offset,
@@ -315,10 +321,16 @@ class LivePartition:
 
     def reset_dictionaries(self) -> None:
         """Start new string dictionaries for the next split, so that the old ones are freed with their events."""
-        if self._decoder is not None and self.log.exists and not self.lag:
-            self._decoder.release_dictionaries()
+        if self.log.exists and not self.lag:
+            self._release_dictionaries()
         else:
             self._must_reset_dictionaries = True
+
+    def _release_dictionaries(self) -> None:
+        self._must_reset_dictionaries = False
+        self._keys = self._keys and make_table()
+        if self._decoder is not None:
+            self._decoder.release_dictionaries()
 
     def discard(self, sealed: Tick) -> int:
         self.reset_dictionaries()

@@ -176,7 +176,7 @@ class LiveIndexer:
         start = history.find_first_live(index)
         if self._topics.is_remote(topic, index):
             reader = self._open_remote(topic.topic_id, index)
-            return LivePartition(reader, index, None, start_offset=start or 0, sealed=history.sealed)
+            return LivePartition(reader, index, None, start_offset=start or 0, sealed=history.sealed, has_keys=False)
         shard, chain = self._topics.shard_and_chain(topic, index)
         if start is not None and not history.awaited:
             # Before the topic became a stream, retention may have removed records that are in no run.

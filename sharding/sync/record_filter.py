@@ -15,9 +15,9 @@ from store.decoding.schema_cache import NO_SCHEMAS, SchemaCache, SchemaId
 from store.errors import InvalidQueryError
 from store.model.blocks import Block, BoolArray, Column, Int64Array
 from store.model.byte_spans import Spans
+from store.model.dictionaries import encode_spans, make_table
 from store.model.schema import Schema
 from store.model.where_parser import parse_where
-from store.runs.format import key_to_str
 from store.runs.predicate_pushdown import KEY, LATE, TEXT, Conditions
 
 
@@ -63,7 +63,7 @@ class RecordFilter:
             columns = {name: decoded.columns[name] for name in self._attributes}
             is_unreadable = self._find_unreadable(decoder, records, decoded)
         if KEY in self._conditions.names:
-            columns[KEY] = _make_key_column(records.keys)
+            columns[KEY] = encode_spans(make_table(), [records.keys])
         partitions = np.full(len(records.offsets), partition, np.int32)
         block = Block(records.timestamps, partitions, records.offsets, columns)
         is_selected = self._conditions.evaluate(block)
@@ -121,10 +121,3 @@ def _find_non_documents(decoder: AttributeDecoder, records: RecordColumns, rows:
     if count in {0, len(rows)}:
         return rows[:count]
     return np.concatenate([_find_non_documents(decoder, records, half) for half in np.array_split(rows, 2)])
-
-
-def _make_key_column(keys: Spans) -> Column:
-    codes: dict[bytes, int] = {}
-    values = np.array([codes.setdefault(key or b"", len(codes)) for key in keys.to_list()], np.int32)
-    is_null = keys.starts < 0
-    return Column(values, is_null if is_null.any() else None, [*map(key_to_str, codes)])

@@ -92,9 +92,7 @@ class AttributeState:
             for block, indexes, _ in references.split_by_block(state[groups, REFERENCE]):
                 dictionary, own = block.columns[self.name].dictionary, groups[indexes]
                 assert dictionary is not None, "a string column has a dictionary"
-                state[own, VALUE] = self._strings.number_strings(
-                    map(dictionary.__getitem__, state[own, VALUE].tolist())
-                )
+                state[own, VALUE] = self._strings.number_codes(dictionary, state[own, VALUE])
 
     def export(self, size: int, references: EventReferences) -> AttributeRows:
         """Return the states of the first `size` groups. This empties the buffers."""
@@ -106,7 +104,7 @@ class AttributeState:
             )
         return AttributeRows(
             states,
-            () if self._strings is None else self._strings.list_strings(),
+            () if self._strings is None else self._strings.strings,
             None if self.quantiles is None else self.quantiles.buffer.drain(),
             None if self.distinct is None else self.distinct.buffer.drain(),
         )
@@ -172,7 +170,7 @@ class AttributeState:
         else:
             values = self._finish(function, counts)
         is_null = counts < (2 if function in {Function.VAR, Function.STDDEV} else 1)
-        strings = None if self._strings is None else self._strings.list_strings()
+        strings = None if self._strings is None else self._strings.strings
         return Column(values, is_null if is_null.any() else None, strings)
 
     def _finish(self, function: Function, counts: Int64Array) -> NDArray[np.generic]:

@@ -1,11 +1,11 @@
 """Distinct counts by group. Numbers are compared directly, and strings by a 64-bit hash."""
 
-from collections.abc import Callable
 from hashlib import blake2b
 
 import numpy as np
 
 from ..model.blocks import Column, Int32Array, Int64Array
+from ..model.dictionaries import hash_strings
 from .growable_columns import grow_column
 from .sketches import DistinctSketch
 from .value_buffer import Rows, ValueBuffer
@@ -18,7 +18,7 @@ class DistinctCounts:
         """Create the state. A portable one hashes strings alike in every process, which is slower."""
         self.buffer = ValueBuffer(DistinctSketch.of, capacity, is_set=True)
         self.counts = np.zeros(0, np.int64)
-        self._hash_string: Callable[[str], int] = _hash_portably if is_portable else hash
+        self._is_portable = is_portable
 
     def fold(self, numbers: Int32Array, column: Column, rows: Rows) -> None:
         """Add non-null rows of a column, with the group number of each. Raises QueryTooLargeError."""
@@ -36,10 +36,12 @@ class DistinctCounts:
         """Map values to int64 fingerprints: the number's bits, or a string's hash."""
         values = column.values[rows]
         if column.dictionary is not None:
+            if not self._is_portable:
+                return hash_strings(column.dictionary, values)
             # The dictionary may be much larger than the block.
             codes, inverse = np.unique(values, return_inverse=True)
             strings = map(column.dictionary.__getitem__, codes.tolist())
-            return np.fromiter(map(self._hash_string, strings), np.int64, len(codes))[inverse]
+            return np.fromiter(map(_hash_portably, strings), np.int64, len(codes))[inverse]
         if values.dtype == np.float64:
             # Adding 0.0 turns -0.0 into 0.0, so that both count as one value.
             return (values.astype(np.float64) + 0.0).view(np.int64)

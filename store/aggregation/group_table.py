@@ -105,7 +105,7 @@ class GroupTable:
         keys, columns = self._index.keys[: len(self)], list[Column]()
         for i, name in enumerate(self.grouping.by):
             is_null = keys[:, 1 + 2 * i] == 0
-            strings = self._strings[name].list_strings() if name in self._strings else None
+            strings = self._strings[name].strings if name in self._strings else None
             columns.append(Column(keys[:, 2 + 2 * i], is_null if is_null.any() else None, strings))
         return columns
 
@@ -168,7 +168,7 @@ class GroupTable:
         keys, strings = self._index.keys[: len(self)].copy(), dict[str, list[str]]()
         for i, name in enumerate(self.grouping.by):
             if name in self._strings:
-                known, rows = self._strings[name].list_strings(), np.flatnonzero(keys[:, 1 + 2 * i])
+                known, rows = self._strings[name].strings, np.flatnonzero(keys[:, 1 + 2 * i])
                 used, keys[rows, 2 + 2 * i] = np.unique(keys[rows, 2 + 2 * i], return_inverse=True)
                 strings[name] = [known[number] for number in used.tolist()]
         attributes = {name: one.export(len(self), self._references) for name, one in self.attributes.items()}

@@ -12,6 +12,7 @@ import numpy as np
 from ..errors import QueryTooLargeError
 from ..limits.nonblocking import before_long_work
 from ..model.blocks import BoolArray, Column, Int64Array
+from ..model.dictionaries import sort_codes
 from ..model.queries import Fill, Function, Measure
 from ..model.schema import SUMMABLE, AttributeType
 from ..model.segment_sums import Rows
@@ -180,8 +181,7 @@ def _rank_series(by: Sequence[Column], group_count: int) -> tuple[Int64Array, in
 def _rank_column(column: Column) -> tuple[Int64Array, int]:
     values, strings = column.values.astype(np.int64, copy=False), column.dictionary
     if strings is not None:
-        used: list[int] = np.flatnonzero(np.bincount(values)).tolist()
-        used.sort(key=strings.__getitem__)
+        used = sort_codes(strings, np.flatnonzero(np.bincount(values)))
         positions = np.zeros(len(strings), np.int64)
         positions[used] = np.arange(len(used))
         ranks, count = positions[values], len(used)

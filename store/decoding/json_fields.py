@@ -21,9 +21,8 @@ value if some path has no steps. Otherwise all its fields are missing, and it is
 `store/native/json_fields.c` implements all of this, and `store.decoding.python_json_fields` is its Python twin.
 """
 
-import weakref
 from array import array
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -32,13 +31,11 @@ from numpy.typing import NDArray
 from .. import kernel
 from ..model.blocks import BoolArray, Column, Int64Array
 from ..model.byte_spans import Spans
-from ..model.dictionaries import IndexedStrings, measure_strings
+from ..model.dictionaries import DICTIONARY_SIZE_MAX, StringTable, make_table
 from ..model.fields import AttributeType, Field
 from .path_tree import PathNode, Steps, build_path_tree
 from .python_json_fields import CELL_DTYPES, PythonFieldFinder, build_column, timestamp_scale
 
-# A larger string dictionary is left to the blocks that use it, and a new one is started.
-DICTIONARY_SIZE_MAX: Final = 1 << 20
 # A dictionary up to this size is kept even if no block uses it, because most of its strings will recur.
 RETAINED_STRINGS_MAX: Final = 4_096
 RETAINED_BYTES_MAX: Final = 1 << 20
@@ -71,7 +68,7 @@ class JsonFieldReader:
     def __init__(self, fields: Sequence[Field], *, sharing: "JsonFieldReader | None" = None) -> None:
         self._fields = tuple(fields)
         self._sharing = sharing
-        self._dictionaries = tuple(_StringDictionary() if one.kind is AttributeType.STRING else None for one in fields)
+        self._dictionaries: tuple[StringTable | None, ...] = (None,) * len(fields)
         self._has_text = any(field.kind.is_text for field in fields)
         # The first call builds only the one that it needs.
         self._plan: object | None = None
@@ -88,7 +85,7 @@ class JsonFieldReader:
         found = FieldColumns([], [], not_json_count)
         for number, (nulls, mistyped) in enumerate(masks):
             is_null = None if nulls is None else np.frombuffer(nulls, np.bool_)
-            strings = None if (dictionary := dictionaries[number]) is None else dictionary.strings
+            strings = dictionaries[number]
             found.columns.append(Column(_convert_cells(cells[number], self._fields[number].kind), is_null, strings))
             found.is_mistyped.append(None if mistyped is None else np.frombuffer(mistyped, np.bool_))
         return found
@@ -109,62 +106,33 @@ class JsonFieldReader:
     def release_dictionaries(self) -> None:
         """Replace large string dictionaries, so that each is freed with the last column that uses it."""
         self._replace_dictionaries(
-            lambda strings: len(strings) > RETAINED_STRINGS_MAX or measure_strings(strings) > RETAINED_BYTES_MAX
+            lambda strings: len(strings) > RETAINED_STRINGS_MAX or strings.size_bytes > RETAINED_BYTES_MAX
         )
 
-    def _replace_dictionaries(self, is_large: Callable[[Sequence[str]], bool]) -> None:
+    def _replace_dictionaries(self, is_large: Callable[[StringTable], bool]) -> None:
         self._dictionaries = tuple(
-            _StringDictionary() if one is not None and is_large(one.strings) else one for one in self._dictionaries
+            make_table() if field.kind is AttributeType.STRING and (one is None or is_large(one)) else one
+            for field, one in zip(self._fields, self._dictionaries, strict=True)
         )
 
-    def prepare_dictionaries(self) -> "tuple[_StringDictionary | None, ...]":
+    def prepare_dictionaries(self) -> tuple[StringTable | None, ...]:
         """Return each field's dictionary for the next call of `read`."""
         self._replace_dictionaries(lambda strings: len(strings) > DICTIONARY_SIZE_MAX)
         return tuple(
-            _StringDictionary() if field.kind is AttributeType.JSON else dictionary
+            make_table() if field.kind is AttributeType.JSON else dictionary
             for field, dictionary in zip(self._fields, self._dictionaries, strict=True)
         )
 
-    def _read_in_python(self, values: Spans, dictionaries: "Sequence[_StringDictionary | None]") -> FieldColumns:
+    def _read_in_python(self, values: Spans, dictionaries: Sequence[StringTable | None]) -> FieldColumns:
         if self._finder is None:
             self._finder = PythonFieldFinder(self._fields)
         members, not_json_count = self._finder.find(values.to_list())
         found = FieldColumns([], [], not_json_count)
         for field, field_members, dictionary in zip(self._fields, members, dictionaries, strict=True):
             column, is_mistyped = build_column(field, field_members, dictionary)
-            strings = None if dictionary is None else dictionary.strings
-            found.columns.append(Column(column.values, column.is_null, strings))
+            found.columns.append(column)
             found.is_mistyped.append(is_mistyped)
         return found
-
-
-class _EncodedStrings(IndexedStrings):
-    """The strings of an encoder. The reference is weak, so that columns do not keep a released encoder in memory."""
-
-    __slots__ = ("_encoder",)
-
-    def __init__(self, encoder: "_StringDictionary") -> None:
-        super().__init__()
-        self._encoder = weakref.ref(encoder)
-
-    def get_codes(self) -> Mapping[str, int] | None:
-        return self._encoder()
-
-
-class _StringDictionary(dict[str, int]):
-    """A dictionary encoder that maps strings to codes, and assigns the next code to an unknown string."""
-
-    __slots__ = ("__weakref__", "strings")
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.strings = _EncodedStrings(self)
-
-    def __missing__(self, word: str) -> int:
-        # Append first, so that a MemoryError between the two steps cannot give two strings the same code.
-        self.strings.append(word)
-        code = self[word] = len(self.strings) - 1
-        return code
 
 
 def _describe_fields(

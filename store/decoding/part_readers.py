@@ -10,6 +10,7 @@ import numpy as np
 from ..errors import DamagedValueError, MissingSchemaError
 from ..model.blocks import BoolArray, Column, Int64Array
 from ..model.byte_spans import Spans
+from ..model.dictionaries import unify_dictionaries
 from ..model.field_paths import RecordPart
 from ..model.fields import AttributeType, Field
 from .content_columns import ContentReader, to_json_text
@@ -262,16 +263,13 @@ def _read_json_text(text: bytes) -> object:
 
 def overlay_column(base: Column, rows: Int64Array, top: Column) -> Column:
     """Return `base` with its `rows`, which are null, replaced by the cells of `top`."""
-    cells, dictionary = top.values, base.dictionary
-    if dictionary is not None and top.dictionary is not None and top.dictionary is not dictionary:
-        codes = {text: code for code, text in enumerate(dictionary)}
-        recoded = [codes.setdefault(text, len(codes)) for text in top.dictionary]
-        cells, dictionary = np.array(recoded or [0], np.int32)[top.values.astype(np.intp)], list(codes)
+    if top.dictionary is not base.dictionary:
+        base, top = unify_dictionaries([base, top])
     values = base.values.copy()
-    values[rows] = cells
+    values[rows] = top.values
     if top.is_null is not None:
         values[rows[top.is_null]] = 0
-    return Column(values, overlay_mask(base.is_null, rows, top.is_null, len(values)), dictionary)
+    return Column(values, overlay_mask(base.is_null, rows, top.is_null, len(values)), base.dictionary)
 
 
 def overlay_mask(base: BoolArray | None, rows: Int64Array, top: BoolArray | None, count: int) -> BoolArray | None:

@@ -15,6 +15,7 @@ import msgspec
 import numpy as np
 
 from ..model.blocks import BoolArray, Column
+from ..model.dictionaries import StringTable, add_strings
 from ..model.fields import AttributeType, Field, TimeUnit
 from ..model.timestamps import parse_timestamp
 from .json_document import BLANKS, NumberText, try_parse_document
@@ -100,22 +101,25 @@ class PythonFieldFinder:
         )
 
 
-def build_column(
-    field: Field, members: list[object], codes: Mapping[str, int] | None
-) -> tuple[Column, BoolArray | None]:
-    """Convert a field's members to a column without its dictionary, and a mask of its mistyped cells."""
+def build_column(field: Field, members: list[object], strings: StringTable | None) -> tuple[Column, BoolArray | None]:
+    """Convert a field's members to a column and a mask of its mistyped cells. `strings` is its dictionary."""
     dtype, exact_type = CELL_DTYPES[field.kind], _EXACT_TYPES[field.kind]
+
+    def store(cells: Sequence[object], is_null: BoolArray | None) -> Column:
+        if strings is None:
+            return Column(np.array(cells, dtype), is_null)
+        return Column(add_strings(strings, [*map(str, cells)], None, is_null), is_null, strings)
+
     if {exact_type}.issuperset(map(type, members)):
         with suppress(OverflowError):  # An integer beyond int64 is mistyped below.
-            return Column(np.array(members if codes is None else [codes[str(one)] for one in members], dtype)), None
+            return store(members, None), None
     convert = _CONVERTERS[field.kind]
     cells = [None if member is None else convert(member, field) for member in members]
     is_null = np.fromiter((cell is None for cell in cells), np.bool_, len(cells))
-    values = np.array([0 if cell is None else cell if codes is None else codes[str(cell)] for cell in cells], dtype)
     if not is_null.any():
-        return Column(values), None
+        return store(cells, None), None
     is_mistyped = is_null & np.fromiter((member is not None for member in members), np.bool_, len(members))
-    return Column(values, is_null), is_mistyped if is_mistyped.any() else None
+    return store([0 if cell is None else cell for cell in cells], is_null), is_mistyped if is_mistyped.any() else None
 
 
 def timestamp_scale(field: Field) -> int:

@@ -18,7 +18,7 @@ future makes all later ones late, which is slow but correct; the produce path li
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from itertools import chain, pairwise
+from itertools import pairwise
 from typing import Final
 
 import numpy as np
@@ -26,8 +26,9 @@ import numpy as np
 from ..limits.nonblocking import before_long_work
 from ..model.block_merge import BlockSlice, merge, merge_slices, slice_block, slice_column, take_rows
 from ..model.blocks import BLOCK_EVENTS, Block, BoolArray, Column, Int32Array, Int64Array, StringValues
-from ..model.dictionaries import DictionaryMeter
+from ..model.dictionaries import DictionaryMeter, add_strings, make_table
 from ..model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN, Record, TimeRange
+from ..model.field_paths import RecordPart
 from ..model.fields import TIMESTAMPS
 from ..model.schema import AttributeType, Schema
 from ..model.summaries import (
@@ -56,7 +57,7 @@ OFFSET_MAX: Final = (1 << 63) - 1
 LEAF_ARRAY_BYTES: Final = 400
 LISTED_STRINGS_MAX: Final = 1 << 17
 # Merging dictionaries with this many strings takes about a millisecond.
-QUICK_STRINGS_MAX: Final = 1 << 14
+QUICK_STRINGS_MAX: Final = 1 << 15
 
 # The item size of long, timestamp and double columns. Other types have no sums.
 NUMBER_BYTES: Final = 8
@@ -123,6 +124,11 @@ class IndexSnapshot:
     def is_historic(self) -> bool:
         return False
 
+    @property
+    def has_keys(self) -> bool:
+        """Whether the blocks have the column `_key`."""
+        return RecordPart.KEY in self._tail.columns
+
     def blocks(self, span: TimeRange, attributes: Sequence[str]) -> Iterator[Block]:
         main = (
             _project(block, attributes) for block in (*self._leaf_slices(span), _clip(self._tail, span)) if len(block)
@@ -150,7 +156,10 @@ class IndexSnapshot:
             return StringValues(dictionaries[0], known.has_nulls)
         if count > QUICK_STRINGS_MAX:
             before_long_work()
-        return StringValues(list(dict.fromkeys(chain(*dictionaries))), known.has_nulls)
+        table = make_table()
+        for dictionary in dictionaries:
+            add_strings(table, dictionary)
+        return StringValues(table, known.has_nulls)
 
     def find_dictionary(self, name: str) -> Sequence[str] | None:
         """Return the dictionary of a string attribute if all blocks have the same one."""
@@ -271,12 +280,14 @@ class TimeIndex:
         "_merging", "_mistyped", "_next_offset", "_partition", "_row_bytes", "_row_dtypes", "_strings", "_tail",
     )  # fmt: skip
 
-    def __init__(self, partition: int, schema: Schema | None = None) -> None:
-        """Create an empty index. Without a schema it stores only timestamps and offsets."""
+    def __init__(self, partition: int, schema: Schema | None = None, *, has_keys: bool = False) -> None:
+        """Create an empty index of timestamps, offsets and the attributes. `has_keys` adds the string column `_key`."""
         schema = schema or _NO_SCHEMA
         attributes, aggregates = schema.attributes, schema.aggregates
         self._partition = partition
         self._attributes = {name: _DTYPES[kind] for name, kind in attributes.items()}
+        if has_keys:
+            self._attributes[RecordPart.KEY.value] = _DTYPES[AttributeType.STRING]
         self._row_dtypes = {name: row_dtype(is_double=attributes[name] is AttributeType.DOUBLE) for name in aggregates}
         self._row_bytes = 2 * NUMBER_BYTES + sum(dtype.itemsize for dtype in self._attributes.values())
         self._strings = DictionaryMeter()
@@ -317,7 +328,7 @@ class TimeIndex:
     def insert(self, timestamps: Int64Array, offsets: Int64Array, columns: Mapping[str, Column] | None = None) -> None:
         """Insert events with increasing offsets, all at or above `next_offset`.
 
-        `columns` must have every attribute of the schema. The index may keep the arrays, so they must not change
+        `columns` must have every column of the index. The index may keep the arrays, so they must not change
         afterwards.
         """
         event_count = len(timestamps)

@@ -21,6 +21,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from .blocks import Block, BoolArray, Column, Int64Array
+from .dictionaries import unify_dictionaries
 from .events import TimeRange
 
 Key = tuple[int, int, int]
@@ -125,7 +126,8 @@ def concat_columns(columns: Sequence[Column]) -> Column:
     """Concatenate columns. String columns with different dictionaries get one new dictionary of the used strings."""
     dictionary = columns[0].dictionary
     if any(column.dictionary is not dictionary for column in columns):
-        columns, dictionary = _unify_dictionaries(columns)
+        columns = unify_dictionaries(columns)
+        dictionary = columns[0].dictionary
     values = np.concatenate([column.values for column in columns])
     if all(column.is_null is None for column in columns):
         return Column(values, None, dictionary)
@@ -158,28 +160,6 @@ def group_into_chains(spans: Sequence[TimeRange]) -> list[list[int]]:
 def _gather(columns: Sequence[Column], order: NDArray[np.intp]) -> Column:
     merged = concat_columns(columns)
     return Column(merged.values[order], None if merged.is_null is None else merged.is_null[order], merged.dictionary)
-
-
-def _unify_dictionaries(columns: Sequence[Column]) -> tuple[list[Column], list[str]]:
-    code_by_string: dict[str, int] = {}
-    shared: list[Column] = []
-    for column in columns:
-        dictionary = column.dictionary
-        assert dictionary is not None, "a column must have a dictionary in every block or in none"
-        # Nulls have code 0, which may not exist in the dictionary.
-        present = column.values if column.is_null is None else column.values[~column.is_null]
-        used, inverse = np.unique(present, return_inverse=True)
-        used_codes: list[int] = used.tolist()
-        codes = np.array(
-            [code_by_string.setdefault(dictionary[code], len(code_by_string)) for code in used_codes], dtype=np.int32
-        )
-        if column.is_null is None:
-            values = codes[inverse]
-        else:
-            values = np.zeros(len(column), np.int32)
-            values[~column.is_null] = codes[inverse]
-        shared.append(Column(values, column.is_null))
-    return shared, list(code_by_string)
 
 
 class _Cursor:

@@ -73,22 +73,13 @@ static inline bool read_child(Cursor *from, int first, const Walk *walk, int at,
     return read_container(from, first, walk, at, depth);
 }
 
-/* Compare a few bytes, for which a call of `memcmp` costs more than the comparison. */
-static inline bool is_same(const void *left, const void *right, Py_ssize_t size) {
-    const uint8_t *a = left, *b = right;
-    if (size > 16) return memcmp(a, b, (size_t)size) == 0;
-    if (size >= 8) return memcmp(a, b, 8) == 0 && memcmp(a + size - 8, b + size - 8, 8) == 0;
-    if (size >= 4) return memcmp(a, b, 4) == 0 && memcmp(a + size - 4, b + size - 4, 4) == 0;
-    return size == 0 || (a[0] == b[0] && a[size / 2] == b[size / 2] && a[size - 1] == b[size - 1]);
-}
-
 /* Return the node of the named member, or UNWANTED. Member order rarely varies, so `expected` is tried first. */
 static inline int find_member(const Node *nodes, const Node *parent, int expected, Cursor name) {
     Py_ssize_t size = name.end - name.at;
     if (!(parent->name_sizes >> (size & 63) & 1)) return UNWANTED;
     for (int left = parent->elements - parent->members, i = expected; left; left--, i++) {
         if (i == parent->elements) i = parent->members;
-        if (nodes[i].name_bytes == size && is_same(nodes[i].name, name.at, size)) return i;
+        if (nodes[i].name_bytes == size && has_same_bytes(nodes[i].name, name.at, size)) return i;
     }
     return UNWANTED;
 }
@@ -146,46 +137,16 @@ static bool read_document(Cursor from, const Plan *plan, const Walk *walk) {
 
 /* -------------------------------------------------------------------------------------------- converting values -- */
 
-enum { KNOWN_WORDS_MIN = 64, KNOWN_WORDS_MAX = 8192, KNOWN_BYTES_MAX = 32 };
-
-/* A string already seen in this call, cached so that its code is found without creating a Python string. */
-typedef struct {
-    const uint8_t *at;
-    Py_ssize_t size;
-    long code;
-} Word;
-
 /* The output of one field in one call. Each mask is a bytearray that is created when its first row is set. */
 typedef struct {
     PyObject *codes, *nulls, *mistyped;
-    Word *known;
-    uint32_t known_mask; /* the number of words, a power of two, less one */
 } Column;
 
 typedef enum { FAILED = -1, IS_SET, IS_MISSING, IS_MISTYPED } Outcome; /* failed: a Python exception is set */
 
-/* Look up or assign a string's code in `codes`. `is_stable` means that its bytes stay valid for the entire call. */
-static Outcome find_code(const Column *column, Cursor word, bool is_stable, int64_t *code) {
-    Py_ssize_t size = word.end - word.at;
-    Word *known = NULL;
-    if (is_stable && size <= KNOWN_BYTES_MAX) {
-        uint32_t hash = 2166136261u; /* FNV-1a */
-        for (Py_ssize_t i = 0; i < size; i++) hash = (hash ^ word.at[i]) * 16777619u;
-        known = &column->known[(hash ^ hash >> 16) & column->known_mask];
-        if (known->at && known->size == size && is_same(known->at, word.at, size)) {
-            *code = known->code;
-            return IS_SET;
-        }
-    }
-    PyObject *text = PyUnicode_FromStringAndSize((const char *)word.at, size);
-    PyObject *found = text ? PyObject_GetItem(column->codes, text) : NULL;
-    long number = found ? PyLong_AsLong(found) : -1;
-    Py_XDECREF(found);
-    Py_XDECREF(text);
-    if (number == -1 && PyErr_Occurred()) return FAILED;
-    if (known) *known = (Word){word.at, size, number};
-    *code = number;
-    return IS_SET;
+/* Look up or assign a string's code in `codes`, a StringTable. */
+static inline Outcome find_code(const Column *column, Cursor word, int64_t *code) {
+    return (*code = add_string(column->codes, word)) < 0 ? FAILED : IS_SET;
 }
 
 /* Convert to an integer. Up to 2^53, a decimal point or exponent is allowed, as in 3.0. */
@@ -225,7 +186,7 @@ static Outcome convert_quoted(const Field *field, Cursor text, uint8_t *scratch,
 
 static Outcome convert_json(const Column *column, const Value *from, uint8_t *scratch, int64_t *cell) {
     Py_ssize_t size = write_strict_json(written_text(from), scratch);
-    return size < 0 ? IS_MISTYPED : find_code(column, (Cursor){scratch, scratch + size}, false, cell);
+    return size < 0 ? IS_MISTYPED : find_code(column, (Cursor){scratch, scratch + size}, cell);
 }
 
 /* Convert a value to the field's cell: the bits of a double, the code of a string, or an integer. */
@@ -237,12 +198,12 @@ static inline Outcome convert(const Field *field, const Column *column, const Va
         if (!from->text.is_sound) return IS_MISTYPED;
         Cursor text = from->text.span;
         if (from->text.is_escaped) text = (Cursor){scratch, scratch + unescape(text, scratch)};
-        if (field->type == 's') return find_code(column, text, !from->text.is_escaped, cell);
+        if (field->type == 's') return find_code(column, text, cell);
         if (field->type == 't' && parse_timestamp(text.at, text.end - text.at, field->per_second, cell)) return IS_SET;
         return field->is_lenient ? convert_quoted(field, text, scratch, cell) : IS_MISTYPED;
     }
     if (from->kind == NOT_FINITE || from->kind == CONTAINER) return IS_MISTYPED;
-    if (field->type == 's') return field->is_lenient ? find_code(column, written_text(from), true, cell) : IS_MISTYPED;
+    if (field->type == 's') return field->is_lenient ? find_code(column, written_text(from), cell) : IS_MISTYPED;
     if (from->kind == NUMBER) return convert_number(field, from, scratch, cell);
     *cell = from->kind == TRUE_WORD;
     return field->type == 'b' ? IS_SET : IS_MISTYPED;
@@ -330,12 +291,10 @@ static bool prepare_columns(Extraction *to, PyObject *codes) {
     const Plan *plan = to->plan;
     if (!(to->walk.values = allocate(plan->node_count, sizeof(Value)))) return false;
     if (!(to->columns = allocate(plan->field_count, sizeof(Column)))) return false;
-    uint32_t words = KNOWN_WORDS_MIN;
-    while (words < KNOWN_WORDS_MAX && words < to->rows) words *= 2;
     for (int i = 0; i < plan->field_count; i++) {
-        to->columns[i].known_mask = words - 1;
         if (!(to->columns[i].codes = PyTuple_GetItem(codes, i))) return false;
-        if (plan->fields[i].type == 's' && !(to->columns[i].known = allocate(words, sizeof(Word)))) return false;
+        if ((plan->fields[i].type == 's' || plan->fields[i].type == 'j') && !is_string_table(to->columns[i].codes))
+            return PyErr_Format(PyExc_TypeError, "field %d needs a StringTable", i), false;
         if (plan->fields[i].type == 'j') to->json_bytes = JSON_BYTES_MAX + JSON_SPARE_BYTES;
     }
     return true;
@@ -410,7 +369,6 @@ PyObject *kernel_extract(PyObject *module, PyObject *args) {
     for (int i = 0; to.columns && i < plan->field_count; i++) {
         Py_XDECREF(to.columns[i].nulls);
         Py_XDECREF(to.columns[i].mistyped);
-        PyMem_Free(to.columns[i].known);
     }
     PyBuffer_Release(&to.cells);
     release_spans(&to.documents);

@@ -23,7 +23,6 @@ PyObject *kernel_extract(PyObject *module, PyObject *args);
 PyObject *kernel_row_crcs(PyObject *module, PyObject *args);
 PyObject *kernel_header_crcs(PyObject *module, PyObject *args);
 PyObject *kernel_fill_masks(PyObject *module, PyObject *args);
-PyObject *kernel_find_members(PyObject *module, PyObject *args);
 PyObject *kernel_mix(PyObject *module, PyObject *args);
 PyObject *kernel_classify(PyObject *module, PyObject *args);
 PyObject *kernel_sum_tree(PyObject *module, PyObject *array);
@@ -34,6 +33,8 @@ PyObject *kernel_find_points(PyObject *module, PyObject *args);
 PyObject *kernel_convert_points(PyObject *module, PyObject *args);
 PyObject *kernel_append_times(PyObject *module, PyObject *args);
 PyObject *kernel_expand_strings(PyObject *module, PyObject *args);
+PyObject *kernel_measure_texts(PyObject *module, PyObject *args);
+PyObject *kernel_hash_strings(PyObject *module, PyObject *args);
 PyObject *kernel_newest_rows(PyObject *module, PyObject *args);
 PyObject *kernel_keep_latest(PyObject *module, PyObject *args);
 PyObject *kernel_find_oldest(PyObject *module, PyObject *args);
@@ -41,7 +42,7 @@ PyObject *kernel_merge_rows(PyObject *module, PyObject *args);
 PyObject *kernel_pages(PyObject *module, PyObject *args);
 PyObject *kernel_deltas(PyObject *module, PyObject *args);
 PyObject *kernel_dictionary_codes(PyObject *module, PyObject *args);
-PyObject *kernel_plain_strings(PyObject *module, PyObject *args);
+PyObject *kernel_plain_spans(PyObject *module, PyObject *args);
 PyObject *kernel_sum_up(PyObject *module, PyObject *args);
 PyObject *kernel_sum_column(PyObject *module, PyObject *args);
 PyObject *kernel_sum_leaves(PyObject *module, PyObject *args);
@@ -57,6 +58,13 @@ typedef struct {
     const uint8_t *at, *end;
 } Cursor;
 
+#pragma GCC visibility push(hidden)
+int add_table_type(PyObject *module);
+bool is_string_table(PyObject *object);
+/* Return a text's code in a StringTable, adding it if it is new, or -1 with an exception set. This needs the GIL. */
+int32_t add_string(PyObject *table, Cursor text);
+#pragma GCC visibility pop
+
 enum { END = -1 };
 
 static inline int take(Cursor *from) { return from->at < from->end ? *from->at++ : END; }
@@ -68,6 +76,15 @@ static inline bool take_if(Cursor *from, int wanted) {
 }
 
 static inline bool is_digit(int byte) { return byte >= '0' && byte <= '9'; }
+
+/* Compare a few bytes, for which a call of `memcmp` costs more than the comparison. */
+static inline bool has_same_bytes(const void *left, const void *right, Py_ssize_t size) {
+    const uint8_t *a = left, *b = right;
+    if (size > 16) return memcmp(a, b, (size_t)size) == 0;
+    if (size >= 8) return memcmp(a, b, 8) == 0 && memcmp(a + size - 8, b + size - 8, 8) == 0;
+    if (size >= 4) return memcmp(a, b, 4) == 0 && memcmp(a + size - 4, b + size - 4, 4) == 0;
+    return size == 0 || (a[0] == b[0] && a[size / 2] == b[size / 2] && a[size - 1] == b[size - 1]);
+}
 
 /* Skip the rest of a UTF-8 character, rejecting overlong forms, surrogates and U+110000 and above (RFC 3629). */
 static inline bool skip_character(Cursor *from, int first) {

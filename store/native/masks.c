@@ -365,38 +365,3 @@ PyObject *kernel_fill_masks(PyObject *module, PyObject *args) {
     release_call(&call);
     return result || PyErr_Occurred() ? result : Py_NewRef(Py_None);
 }
-
-enum { HASH_SLOTS = 4096 };
-
-/* Mark the slot of each member's hash. Return false with an exception set on failure. */
-static bool mark_hashes(PyObject *set, bool *is_marked) {
-    PyObject *iterator = PyObject_GetIter(set), *member;
-    while (iterator && !PyErr_Occurred() && (member = PyIter_Next(iterator))) {
-        is_marked[(size_t)PyObject_Hash(member) % HASH_SLOTS] = true;
-        Py_DECREF(member);
-    }
-    Py_XDECREF(iterator);
-    return !PyErr_Occurred();
-}
-
-/* The marks reject nearly all strings with a predictable branch, which is several times faster than probing the set. */
-PyObject *kernel_find_members(PyObject *module, PyObject *args) {
-    bool is_marked[HASH_SLOTS] = {0};
-    PyObject *wanted, *strings;
-    Py_ssize_t start, end;
-    (void)module;
-    if (!PyArg_ParseTuple(args, "O!O!nn:find_members", &PyFrozenSet_Type, &wanted, &PyList_Type, &strings, &start,
-                          &end))
-        return NULL;
-    PyObject *found = mark_hashes(wanted, is_marked) ? PyList_New(0) : NULL;
-    for (Py_ssize_t at = start; found && at < end; at++) {
-        PyObject *string = Py_XNewRef(PyList_GetItem(strings, at));
-        Py_hash_t hash = string ? PyObject_Hash(string) : -1;
-        int is_member = hash == -1 ? -1 : is_marked[(size_t)hash % HASH_SLOTS] ? PySet_Contains(wanted, string) : 0;
-        PyObject *position = is_member > 0 ? PyLong_FromSsize_t(at) : NULL;
-        if (is_member && (!position || PyList_Append(found, position))) Py_CLEAR(found);
-        Py_XDECREF(position);
-        Py_XDECREF(string);
-    }
-    return found;
-}

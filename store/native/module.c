@@ -13,22 +13,22 @@
  *     split      copy byte ranges of a buffer into a list                       store/model/byte_spans.py
  *     pages      locate the pages of a column in a Parquet file                 store/runs/parquet_pages.py
  *     deltas     decode Parquet's delta-encoded integers                        store/runs/parquet_pages.py
- *     dictionary_codes, plain_strings   decode a dictionary-encoded column      store/runs/dictionary_pages.py
+ *     dictionary_codes, plain_spans     decode a dictionary-encoded column      store/runs/dictionary_pages.py
  *     sum_up     compute sums, minimum and maximum of column segments           store/model/segment_sums.py
  *     sum_column the same for an entire column                                  store/model/segment_sums.py
  *     sum_leaves merge the aggregates of leaves of the time index               store/index/leaves.py
  *
  * `check_header` and `bound_times` validate a small produced batch (store/records/batches.py). `decode_produce` and
  * `encode_produce` convert the messages of Kafka's Produce API (gateway/wire/compiled_produce.py).
- * `fill_masks` evaluates query conditions on blocks (store/runs/predicate_masks.py), and `find_members` searches the
- * dictionary of a string column (store/model/dictionaries.py).
+ * `fill_masks` evaluates query conditions on blocks (store/runs/predicate_masks.py).
+ * `StringTable` is the dictionary of a string column, whose strings `expand_strings`, `measure_texts` and
+ * `hash_strings` read (store/model/dictionaries.py).
  * `find_points`, `convert_points` and `append_times` read InfluxDB line protocol (store/decoding/line_protocol.py).
  * `format_rows` writes Arrow columns as JSON or CSV (gateway/http/python_rows.py).
  *
  * `newest_rows` finds the newest row of each key, and `keep_latest` and `find_oldest` maintain the latest event of each
  * group (store/model/newest_rows.py). `merge_rows` copies rows of several blocks in event order
- * (store/model/merged_rows.py). `expand_strings` turns dictionary codes into Arrow strings
- * (store/query/column_arrays.py).
+ * (store/model/merged_rows.py).
  *
  * `fold_groups` and `number_groups` compute grouped window aggregates (store/aggregation/fold.py, group_index.py).
  *
@@ -57,7 +57,6 @@ static PyMethodDef FUNCTIONS[] = {
     {"row_crcs", kernel_row_crcs, METH_VARARGS, NULL},
     {"header_crcs", kernel_header_crcs, METH_VARARGS, NULL},
     {"fill_masks", kernel_fill_masks, METH_VARARGS, NULL},
-    {"find_members", kernel_find_members, METH_VARARGS, NULL},
     {"mix", kernel_mix, METH_VARARGS, NULL},
     {"classify", kernel_classify, METH_VARARGS, NULL},
     {"sum_tree", kernel_sum_tree, METH_O, NULL},
@@ -68,6 +67,8 @@ static PyMethodDef FUNCTIONS[] = {
     {"convert_points", kernel_convert_points, METH_VARARGS, NULL},
     {"append_times", kernel_append_times, METH_VARARGS, NULL},
     {"expand_strings", kernel_expand_strings, METH_VARARGS, NULL},
+    {"measure_texts", kernel_measure_texts, METH_VARARGS, NULL},
+    {"hash_strings", kernel_hash_strings, METH_VARARGS, NULL},
     {"newest_rows", kernel_newest_rows, METH_VARARGS, NULL},
     {"keep_latest", kernel_keep_latest, METH_VARARGS, NULL},
     {"find_oldest", kernel_find_oldest, METH_VARARGS, NULL},
@@ -75,7 +76,7 @@ static PyMethodDef FUNCTIONS[] = {
     {"pages", kernel_pages, METH_VARARGS, NULL},
     {"deltas", kernel_deltas, METH_VARARGS, NULL},
     {"dictionary_codes", kernel_dictionary_codes, METH_VARARGS, NULL},
-    {"plain_strings", kernel_plain_strings, METH_VARARGS, NULL},
+    {"plain_spans", kernel_plain_spans, METH_VARARGS, NULL},
     {"sum_up", kernel_sum_up, METH_VARARGS, NULL},
     {"sum_column", kernel_sum_column, METH_VARARGS, NULL},
     {"sum_leaves", kernel_sum_leaves, METH_VARARGS, NULL},
@@ -84,7 +85,10 @@ static PyMethodDef FUNCTIONS[] = {
     {0},
 };
 
-static struct PyModuleDef MODULE = {PyModuleDef_HEAD_INIT, .m_name = "_kernel", .m_methods = FUNCTIONS};
+static PyModuleDef_Slot SLOTS[] = {{Py_mod_exec, add_table_type}, {0}};
+
+static struct PyModuleDef MODULE = {PyModuleDef_HEAD_INIT, .m_name = "_kernel", .m_methods = FUNCTIONS,
+                                    .m_slots = SLOTS};
 
 PyMODINIT_FUNC PyInit__kernel(void) {
     prepare_crc();

@@ -213,27 +213,25 @@ PyObject *kernel_dictionary_codes(PyObject *module, PyObject *args) {
     return found;
 }
 
-/* Decode PLAIN byte arrays, each a 32-bit little-endian length followed by its bytes. */
-PyObject *kernel_plain_strings(PyObject *module, PyObject *args) {
-    Py_buffer plain = {0};
+/* Locate PLAIN byte arrays, each a 32-bit little-endian length followed by its bytes. */
+PyObject *kernel_plain_spans(PyObject *module, PyObject *args) {
+    Py_buffer plain = {0}, starts = {0}, ends = {0};
+    PyObject *arrays[2], *found = NULL;
     (void)module;
-    if (!PyArg_ParseTuple(args, "y*:plain_strings", &plain)) return NULL;
-    const uint8_t *at = plain.buf;
-    size_t left = (size_t)plain.len;
-    PyObject *found = PyList_New(0);
-    while (found && left) {
-        size_t length = 0;
-        for (size_t i = 0; i < 4 && i < left; i++) length |= (size_t)at[i] << 8 * i;
-        if (left < 4 || length > left - 4) {
-            Py_DECREF(found);
-            found = Py_NewRef(Py_None);
-            break;
+    if (!PyArg_ParseTuple(args, "y*OO:plain_spans", &plain, &arrays[0], &arrays[1])) return NULL;
+    Py_ssize_t count = PyObject_Size(arrays[0]), row = 0;
+    if (count >= 0 && get_array(arrays[0], &starts, PyBUF_WRITABLE, count, sizeof(int64_t)) &&
+        get_array(arrays[1], &ends, PyBUF_WRITABLE, count, sizeof(int64_t))) {
+        int64_t end = 0;
+        for (; row < count && plain.len - end >= 4; row++) {
+            const uint8_t *at = (const uint8_t *)plain.buf + end;
+            ((int64_t *)starts.buf)[row] = end += 4;
+            ((int64_t *)ends.buf)[row] = end += at[0] | at[1] << 8 | at[2] << 16 | (int64_t)at[3] << 24;
         }
-        PyObject *string = PyUnicode_DecodeUTF8((const char *)at + 4, (Py_ssize_t)length, "surrogateescape");
-        if (!string || PyList_Append(found, string)) Py_CLEAR(found);
-        Py_XDECREF(string);
-        at += 4 + length, left -= 4 + length;
+        found = PyBool_FromLong(row == count && end == plain.len);
     }
+    PyBuffer_Release(&ends);
+    PyBuffer_Release(&starts);
     PyBuffer_Release(&plain);
     return found;
 }

@@ -296,16 +296,13 @@ class SourceReader:
     def _fold_scan(self, sources: Sequence[Source], span: TimeRange) -> None:
         """Fold sources by scanning their columns. Short lists of blocks are combined, even from different sources."""
         names = self._stored_names
-        has_keys = KEY in names or KEY in self._conditions.names
-        if has_keys:
-            before_long_work()
         pending: list[Block] = []
         event_count, is_resident = 0, True
         for source in iter_prefetched(sources):
             for blocks in scan_unordered(self.scan_plan, source, span, names, self._conditions):
                 pending += blocks
                 event_count += sum(map(len, [block.timestamps for block in blocks]))
-                is_resident &= isinstance(source, IndexSnapshot) and not has_keys
+                is_resident &= isinstance(source, IndexSnapshot)
                 if event_count >= BATCH_EVENTS:
                     self._fold_blocks(pending, span, event_count, is_resident=is_resident)
                     pending, event_count, is_resident = [], 0, True

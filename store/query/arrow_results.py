@@ -27,14 +27,15 @@ import numpy as np
 from ..aggregation.result_columns import AggregateColumn
 from ..limits.nonblocking import before_import, before_long_work
 from ..model.blocks import BLOCK_EVENTS, Column
+from ..model.dictionaries import measure_texts
 from ..model.events import EventKey, Record
 from ..model.queries import AggregateQuery, EventsQuery
 from ..model.schema import AttributeType
-from ..runs.format import record_schema, str_to_key
+from ..runs.format import record_schema
 from ..runs.predicate_pushdown import LATE
 from ..runs.schema_evolution import StoredRun
 from .aggregate_executor import AggregateRows, aggregate
-from .column_arrays import to_arrow_array, to_binary_array, to_flag_array
+from .column_arrays import to_arrow_array, to_flag_array
 from .event_executor import (
     CURSOR_FORMAT,
     PAYLOAD_COLUMNS,
@@ -56,8 +57,6 @@ BATCH_BYTES: Final = 4 << 20
 FIRST_BATCH_EVENTS: Final = 256
 SAMPLE_EVENTS: Final = 32
 SCHEMAS_MAX: Final = 64
-# A table of the lengths of a dictionary's strings pays off if there are this many rows per string.
-SIZE_TABLE_ROWS_PER_STRING: Final = 2
 
 
 class EventsProgress:
@@ -251,14 +250,7 @@ def aggregate_table(scan_plan: ScanPlan, query: AggregateQuery) -> pa.Table:
 
 def _check_strings(scan_plan: ScanPlan, columns: Iterable[Column]) -> None:
     """Check the size of a result's strings before each row gets its own copy. Raises QueryTooLargeError."""
-    size_bytes = 0
-    for column in columns:
-        if strings := column.dictionary:
-            codes = column.values if column.is_null is None else column.values[~column.is_null]
-            if len(strings) * SIZE_TABLE_ROWS_PER_STRING <= len(codes):
-                size_bytes += int(np.fromiter(map(len, strings), np.int64, len(strings))[codes.astype(np.intp)].sum())
-            else:
-                size_bytes += sum(map(len, map(strings.__getitem__, codes.tolist())))
+    size_bytes = sum([measure_texts(one.dictionary, one.values, one.is_null) for one in columns if one.dictionary])
     scan_plan.check_group_bytes(size_bytes)
     if size_bytes > BATCH_BYTES:
         before_long_work()
@@ -295,11 +287,7 @@ def _aggregate_array(result: AggregateColumn) -> pa.Array:
     values, is_null, strings = result.column.values, result.column.is_null, result.column.dictionary
     if result.name == KEY and strings is not None:
         # A key is arbitrary bytes, which a string array cannot hold.
-        keys = [str_to_key(word) for word in strings]
-        nulls: list[bool] = [False] * len(values) if is_null is None else is_null.tolist()
-        return to_binary_array(
-            [None if null else keys[code] for code, null in zip(values.tolist(), nulls, strict=True)]
-        )
+        return to_arrow_array(result.column).view(pa.binary())
     if result.kind is AttributeType.BOOLEAN:
         values = values.astype(np.bool_)
     elif values.ndim == 2:

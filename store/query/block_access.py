@@ -26,7 +26,7 @@ from ..runs.predicate_pushdown import Conditions
 from ..runs.reader import RunFile
 from ..runs.schema_evolution import StoredRun
 from .block_pruning import may_match_strings, prune_leaves
-from .planner import ScanPlan, add_virtual_columns, has_virtual_columns, required_columns, time_slices
+from .planner import ScanPlan, add_virtual_columns, is_virtual, required_columns, time_slices
 from .prefetch import RunPrefetcher
 
 # The approximate limits on the number of values and on the number of events in one list of blocks.
@@ -194,15 +194,15 @@ def _list_live_blocks(
     rows, touched = _select_leaves(snapshot, hider, span, conditions)
     leaves, recent = snapshot.leaves.blocks, snapshot.recent_blocks(span)
     blocks = [*map(leaves.__getitem__, rows), *recent]
-    if hider is None and not has_virtual_columns(names):
+    has_virtual_columns = any(is_virtual(snapshot, name) for name in names)
+    if hider is None and not has_virtual_columns:
         length = max(1, events_max // BLOCK_EVENTS)
         return (blocks[start : start + length] for start in range(0, len(blocks), length))
 
     def prepare(at: int, block: Block) -> Block:
         if hider is not None and (at >= len(rows) or rows[at] in touched):
             block = _keep_rows(block, names, hider.is_visible(block))
-        if has_virtual_columns(names):
-            # Keys are fetched from the log, so only those in the range are wanted.
+        if has_virtual_columns:
             block = add_virtual_columns(snapshot, slice_block(*find_rows(block, span)), names)
         return block
 

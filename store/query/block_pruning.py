@@ -10,7 +10,7 @@ import numpy as np
 
 from ..index.leaves import LeavesView
 from ..model.blocks import BoolArray
-from ..model.dictionaries import find_members, get_codes
+from ..model.dictionaries import find_members, try_as_table
 from ..runs.predicates import IN, IS_NULL, NOT_IN, ORDERINGS, Predicate, Term
 
 # A longer dictionary without a hash table is not searched, because that could cost more than the scan that it saves.
@@ -33,8 +33,8 @@ def may_match_strings(terms: Sequence[Term], list_strings: Callable[[str], Seque
 
 
 def _may_contain(strings: Sequence[str], wanted: frozenset[str]) -> bool:
-    if (codes := get_codes(strings)) is not None:
-        return any(codes.get(one) is not None for one in wanted)
+    if (table := try_as_table(strings)) is not None:
+        return any(table.find(one) is not None for one in wanted)
     return len(strings) > SEARCHED_STRINGS_MAX or bool(find_members(wanted, strings, 0, len(strings)))
 
 

@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
-from .. import kernel
-from ..model.blocks import BoolArray, Column, Int32Array
+from ..model.blocks import BoolArray, Column
+from ..model.dictionaries import expand_strings
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -30,7 +30,7 @@ def to_arrow_array(column: Column) -> pa.Array:
     values, is_null = column.values, column.is_null
     validity = None if is_null is None or not np.count_nonzero(is_null) else pa.py_buffer(_pack_bits(~is_null))
     if column.dictionary is not None:
-        offsets, data = expand_strings(column.dictionary, np.ascontiguousarray(values, np.int32), is_null)
+        offsets, data = expand_strings(column.dictionary, values, is_null)
         buffers = [validity, pa.py_buffer(offsets.data), pa.py_buffer(data)]
         return pa.Array.from_buffers(pa.string(), len(values), buffers)
     stored = _pack_bits(values.view(np.bool_)) if values.dtype.kind == "b" else np.ascontiguousarray(values).data
@@ -53,21 +53,6 @@ def to_binary_array(values: Sequence[bytes | None]) -> pa.Array:
     validity = _pack_bits(np.array([value is not None for value in values], np.bool_))
     buffers = [validity, offsets.data, b"".join(filter(None, values))]
     return pa.Array.from_buffers(pa.binary(), len(values), [pa.py_buffer(one) for one in buffers])
-
-
-def expand_strings(dictionary: Sequence[str], codes: Int32Array, is_null: BoolArray | None) -> tuple[Int32Array, bytes]:
-    """Return the offsets and the concatenated UTF-8 texts of a column's strings. A null has an empty text."""
-    offsets = np.zeros(len(codes) + 1, np.int32)
-    if kernel.compiled is not None:
-        strings = dictionary if isinstance(dictionary, list) else list(dictionary)
-        flags = None if is_null is None else np.ascontiguousarray(is_null)
-        return offsets, kernel.compiled.expand_strings(strings, codes, flags, offsets)
-    nulls: list[bool] = [False] * len(codes) if is_null is None else is_null.tolist()
-    listed: list[int] = codes.tolist()
-    texts = [b"" if null else dictionary[code].encode() for code, null in zip(listed, nulls, strict=True)]
-    # Assigning a list raises OverflowError if an offset does not fit.
-    offsets[1:] = np.cumsum([len(text) for text in texts], dtype=np.int64).tolist()
-    return offsets, b"".join(texts)
 
 
 def _pack_bits(flags: BoolArray) -> memoryview:

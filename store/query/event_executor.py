@@ -159,9 +159,7 @@ class _EventScan:
     def by_time(self, span: TimeRange, after: EventKey | None) -> Iterator[Block]:
         query, conditions = self._query, self._conditions
         descending = query.order is Order.TIME_DESCENDING
-        reads_records = (
-            conditions.search is not None or KEY in conditions.names or not has_stored_blocks(self._scan_plan)
-        )
+        reads_records = conditions.search is not None or not has_stored_blocks(self._scan_plan)
         if (conditions or query.limit_count is not None) and not reads_records:
             selector = RowSelector(self._scan_plan, conditions, query.complete)
             remaining = _remaining_span(span, after, descending=descending)

@@ -28,7 +28,7 @@ from ..model.newest_rows import BLOCK, NO_EVENT, ROW, TIME_MS, LatestEvents, New
 from ..model.queries import AggregateQuery, Complete, Condition, Fill, Filter, Function, iter_conditions
 from ..model.schema import AttributeType
 from ..model.sources import Source
-from ..runs.predicate_pushdown import KEY, TEXT, Conditions, column_type
+from ..runs.predicate_pushdown import TEXT, Conditions, column_type
 from .block_access import PendingBlock, list_values, scan_source_by_time
 from .planner import ScanPlan, intersect
 from .prefetch import RunPrefetcher
@@ -178,7 +178,7 @@ class LatestSearch:
             key = tuple(fixed[name] for name in self._by)
             return self._number(key if len(key) == 1 else [key]), None
         name = self._by[0]
-        if len(self._by) > 1 or name == KEY or column_type(name, self._scan_plan.schema) is not AttributeType.STRING:
+        if len(self._by) > 1 or column_type(name, self._scan_plan.schema) is not AttributeType.STRING:
             return None, None
         if source.is_historic:
             whole, inside = source.span, intersect(source.span, span)
@@ -253,9 +253,9 @@ def _is_latest_query(scan_plan: ScanPlan, query: AggregateQuery) -> bool:
     # The general executor reports a query without measures or with duplicate columns.
     if not 0 < len({measure_names(one)[0] for one in query.measures}.difference(query.by)) == len(query.measures):
         return False
-    # Packs would have to be decoded again for each attribute with nulls, as would the records for `_key` and `_text`.
+    # Packs would have to be decoded again for each attribute with nulls, as would the records for `_text`.
     named = {leaf.attribute for leaf in iter_conditions(query.conditions)}
-    if not has_stored_blocks(scan_plan) or named & {KEY, TEXT}:
+    if not has_stored_blocks(scan_plan) or TEXT in named:
         return False
     if not query.by:
         # Without conditions, the precomputed aggregates are cheaper if an attribute has been null for long.

@@ -12,25 +12,27 @@ import numpy as np
 from numpy.typing import NDArray
 
 from ..errors import QueryTooLargeError
+from ..index.filtered_source import FilteredSource
 from ..index.lateness import NOTHING_LATE, LatenessClassifier
 from ..index.time_index import OFFSET_MAX, IndexSnapshot
 from ..limits.nonblocking import before_long_work
 from ..model.block_merge import take_rows
 from ..model.blocks import BLOCK_EVENTS, Block, BoolArray, Column, Int32Array
+from ..model.byte_spans import make_spans
+from ..model.dictionaries import encode_spans, make_table
 from ..model.events import TimeRange
 from ..model.queries import Complete
 from ..model.schema import Schema
 from ..model.sources import Source, get_lateness
 from ..model.summaries import Summary
 from ..model.ticks import Tick
-from ..runs.format import key_to_str
 from ..runs.predicate_pushdown import KEY, Conditions
 from ..runs.reader import ROW_NUMBER
 from ..runs.schema_evolution import StoredRun
 from ..runs.text_search import COLUMNS, TextSearch
 from .remote_source import RemoteSource
 
-# The number of records fetched at once to get the keys of a live source.
+# The number of records fetched at once to get the keys of a source that has no column of them.
 KEY_FETCH_EVENTS: Final = 1024
 # The number of records fetched at once for a text search.
 TEXT_FETCH_EVENTS: Final = 8192
@@ -244,7 +246,7 @@ class ScanPlan:
             return
         if not isinstance(source, RemoteSource) and self._is_ruled_out(source, span, conditions):
             return
-        stored = [name for name in names if name not in {KEY, ROW_NUMBER}]
+        stored = [name for name in names if not is_virtual(source, name)]
         for block in source.blocks(span, stored):
             yield add_virtual_columns(source, block, names)
 
@@ -300,16 +302,22 @@ def time_slices(source: Source, span: TimeRange, *, descending: bool) -> Iterato
         left = rest
 
 
-def has_virtual_columns(names: Sequence[str]) -> bool:
-    return KEY in names or ROW_NUMBER in names
+def is_virtual(source: Source, name: str) -> bool:
+    """Return whether `add_virtual_columns` must add a column to the blocks of a source other than a run."""
+    if name != KEY:
+        return name == ROW_NUMBER
+    while isinstance(source, FilteredSource):
+        source = source.unfiltered
+    return not (source.has_keys if isinstance(source, IndexSnapshot) else isinstance(source, StoredRun))
 
 
 def add_virtual_columns(source: Source, block: Block, names: Sequence[str]) -> Block:
     """Add `_key` and `_row`, if they are in `names`, to a block of a source that does not store them."""
-    if not has_virtual_columns(names):
+    lacks_keys = KEY in names and KEY not in block.columns
+    if not lacks_keys and ROW_NUMBER not in names:
         return block
     columns = dict(block.columns)
-    if KEY in names:
+    if lacks_keys:
         columns[KEY] = _keys(source, block.partitions, block.offsets)
     if ROW_NUMBER in names:
         columns[ROW_NUMBER] = Column(np.zeros(len(block), np.int64))
@@ -337,14 +345,6 @@ def search_text(source: Source, block: Block, rows: NDArray[np.intp], search: Te
 
 def _keys(source: Source, partitions: Int32Array, offsets: np.ndarray[tuple[int], np.dtype[np.int64]]) -> Column:
     before_long_work()
-    code_by_key: dict[str, int] = {}
-    codes = np.zeros(len(offsets), np.int32)
-    is_null = np.zeros(len(offsets), np.bool_)
-    for start in range(0, len(offsets), KEY_FETCH_EVENTS):
-        at = slice(start, start + KEY_FETCH_EVENTS)
-        for row, record in enumerate(source.records(partitions[at], offsets[at]), start):
-            if record.key is None:
-                is_null[row] = True
-            else:
-                codes[row] = code_by_key.setdefault(key_to_str(record.key), len(code_by_key))
-    return Column(codes, is_null if is_null.any() else None, list(code_by_key))
+    pieces = (slice(start, start + KEY_FETCH_EVENTS) for start in range(0, len(offsets), KEY_FETCH_EVENTS))
+    keys = [make_spans([record.key for record in source.records(partitions[at], offsets[at])]) for at in pieces]
+    return encode_spans(make_table(), keys)

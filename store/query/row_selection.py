@@ -18,7 +18,7 @@ from ..model.events import TimeRange
 from ..model.merged_rows import Cells, MergeInput, merge_rows
 from ..model.queries import Complete
 from ..model.sources import Source
-from ..runs.predicate_pushdown import KEY, Conditions
+from ..runs.predicate_pushdown import Conditions
 from ..runs.reader import ROW_NUMBER
 from ..runs.schema_evolution import StoredRun
 from .block_access import PendingBlock
@@ -76,7 +76,7 @@ class RowSelector:
         self._source_numbers = {id(source): number for number, source in enumerate(scan_plan.sources)}
         self._names = required_columns(names, conditions)
         self._has_conditions = bool(conditions)
-        reads_records = KEY in self._names or conditions.search is not None
+        reads_records = conditions.search is not None
         self._work = INLINE_WORK_MAX if reads_records or conditions.uses_lateness or not scan_plan.has_summaries else 0
         self.charge(SOURCE_WORK * len(scan_plan.sources))
         if self._has_conditions:

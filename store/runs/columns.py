@@ -12,8 +12,8 @@ of old records does not displace the columns of queries. A run's entries are dro
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import nullcontext
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from contextlib import contextmanager, nullcontext
 from functools import partial
 from itertools import count
 from pathlib import Path
@@ -33,7 +33,7 @@ from ..limits.open_files import CachedFile, CachedHandle
 from ..limits.scan_resistant_cache import ScanResistantCache
 from ..model.block_merge import slice_column
 from ..model.blocks import Block, BoolArray, Column, Int32Array, Int64Array, StringValues
-from ..model.dictionaries import measure_strings
+from ..model.dictionaries import add_strings, measure_strings
 from ..model.events import EventKey
 from .dictionary_pages import DictionaryPageReader
 from .format import arrow_to_column
@@ -232,20 +232,22 @@ class RunColumns:
         for group in groups:
             if group in shared.groups:
                 continue
-            if (chunk := self._dictionary_pages.read_chunk(group, name)) is None:
+            if (chunk := self._dictionary_pages.read_chunk(group, name)) is None or not chunk.is_coded:
                 self._load(group, name)
             else:
-                self._translate(group, name, chunk.read_strings())
+                with self._extend_dictionary(group, name, chunk.text_bytes) as target:
+                    chunk.read_strings(target.strings)
             if group not in shared.groups:
                 return None
-        values = StringValues(shared, any(self._dictionary_pages.may_have_nulls(group, name) for group in groups))
+        has_nulls = any(self._dictionary_pages.may_have_nulls(group, name) for group in groups)
+        values = StringValues(shared.strings, has_nulls)
         self._cache.columns.put(key, values, ENTRY_BYTES, shared)
         return values
 
     def find_dictionary(self, name: str) -> Sequence[str] | None:
         """Return a column's shared dictionary if it is in memory and has the strings of all row groups."""
         shared = self._dictionaries.get(name)
-        return shared if shared is not None and len(shared.groups) == self.file.metadata.num_row_groups else None
+        return shared.strings if shared and len(shared.groups) == self.file.metadata.num_row_groups else None
 
     def row_at(self, group: int, ms: int) -> int:
         """Return the first row of a row group with a timestamp at or after `ms`. There must be one."""
@@ -317,46 +319,45 @@ class RunColumns:
         """Decode an entire column of a row group and add it to the cache."""
         before_long_work()
         # The page decoders are faster than Arrow.
-        column = (
-            self._pages.read_all(group, name) or self._read_coded(group, name) or self._read_with_arrow(group, name)
-        )
+        numbers = self._pages.read_all(group, name)
+        column, shared = (numbers, None) if numbers is not None else self._read_coded(group, name)
         column.values.setflags(write=False)
         size_bytes = ENTRY_BYTES + column.values.nbytes + (0 if column.is_null is None else column.is_null.nbytes)
-        shared = column.dictionary if isinstance(column.dictionary, SharedDictionary) else None
-        if shared is None and column.dictionary is not None:
-            size_bytes += measure_strings(column.dictionary)
         self._cache.remove_released()
         self._cache.columns.put((self._id, group, name), column, size_bytes, shared)
         return column
 
-    def _read_coded(self, group: int, name: str) -> Column | None:
+    def _read_coded(self, group: int, name: str) -> tuple[Column, SharedDictionary | None]:
         if (chunk := self._dictionary_pages.read_chunk(group, name)) is None:
-            return None
+            return self._read_with_arrow(group, name)
         if not chunk.is_text:
-            return Column(*chunk.read_rows(chunk.read_integers()))
-        table, dictionary = self._translate(group, name, chunk.read_strings())
-        return Column(*chunk.read_rows(table), dictionary)
+            return Column(*chunk.read_rows(chunk.read_integers())), None
+        with self._extend_dictionary(group, name, chunk.text_bytes) as target:
+            return Column(*chunk.read_rows(chunk.read_strings(target.strings), target.strings), target.strings), target
 
-    def _read_with_arrow(self, group: int, name: str) -> Column:
+    def _read_with_arrow(self, group: int, name: str) -> tuple[Column, SharedDictionary | None]:
         column = arrow_to_column(self.read(group, [name]).column(name))
         if column.dictionary is None:
-            return column
-        table, dictionary = self._translate(group, name, column.dictionary)
+            return column, None
+        with self._extend_dictionary(group, name, measure_strings(column.dictionary)) as target:
+            table = add_strings(target.strings, column.dictionary)
         codes = table[cast("Int32Array", column.values)] if len(table) else np.zeros(len(column), np.int32)
         if column.is_null is not None:
             codes[column.is_null] = 0
-        return Column(codes, column.is_null, dictionary)
+        return Column(codes, column.is_null, target.strings), target
 
-    def _translate(self, group: int, name: str, strings: Sequence[str]) -> tuple[Int32Array, Sequence[str]]:
-        """Return the new code of each string of a row group, and the dictionary, which is shared if possible."""
-        if name not in self._unshared:
-            shared = self._shared_dictionary(name)
-            if (table := shared.translate(strings)) is not None:
-                shared.groups.add(group)
-                self._cache.columns.recount(shared)
-                return table, shared
+    @contextmanager
+    def _extend_dictionary(self, group: int, name: str, added_bytes: int) -> Generator[SharedDictionary]:
+        """Yield the dictionary to which to add all strings of a row group: the run's if possible, or else a new one."""
+        shared = self._shared_dictionary(name)
+        if group not in shared.groups and (name in self._unshared or not shared.has_room(added_bytes)):
             self._unshared.add(name)
-        return np.arange(len(strings), dtype=np.int32), strings
+            yield SharedDictionary()
+            return
+        yield shared
+        if shared.has_room(0):
+            shared.groups.add(group)
+        self._cache.columns.recount(shared)
 
     def _shared_dictionary(self, name: str) -> SharedDictionary:
         with self._dictionaries_lock:

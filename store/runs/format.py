@@ -35,6 +35,7 @@ from ..encoding.compression import Compression, compress, decompress
 from ..errors import DamagedRunError, StoreError
 from ..model.blocks import BLOCK_EVENTS, Block, BoolArray, Column, Int32Array, Int64Array
 from ..model.byte_spans import Spans
+from ..model.dictionaries import expand_strings
 from ..model.fields import SUB_MILLISECOND_TIMESTAMPS
 from ..model.schema import AttributeType, Schema
 from ..model.summaries import Summary
@@ -207,26 +208,15 @@ def column_to_arrow(column: Column, kind: AttributeType) -> "pa.Array":
 
     if kind.is_text:
         assert column.dictionary is not None, "a string column must have a dictionary"
-        return string_array(column, column.dictionary, pa.string())
+        offsets, data = expand_strings(column.dictionary, column.values, column.is_null)
+        validity = (
+            None if column.is_null is None else pa.py_buffer(np.packbits(~column.is_null, bitorder="little").data)
+        )
+        return pa.Array.from_buffers(
+            pa.string(), len(column), [validity, pa.py_buffer(offsets.data), pa.py_buffer(data)]
+        )
     plain = pa.array(column.values, mask=column.is_null, from_pandas=False)
     return plain.cast(arrow_type(kind)) if kind.time_unit is not None else plain
-
-
-def string_array(column: Column, dictionary: Sequence[str | bytes], kind: "pa.DataType") -> "pa.Array":
-    """Convert a string column to a plain Arrow array, touching only the used entries of a large dictionary."""
-    import pyarrow as pa
-
-    if 0 < len(dictionary) <= len(column):
-        indices, used = column.values.astype(np.int32, copy=False), dictionary
-    else:
-        codes = column.values if column.is_null is None else column.values[~column.is_null]
-        found, inverse = np.unique(codes, return_inverse=True)
-        used_codes: list[int] = found.tolist()
-        indices = np.zeros(len(column), np.int32)
-        indices[slice(None) if column.is_null is None else ~column.is_null] = inverse
-        used = [dictionary[code] for code in used_codes]
-    coded = pa.DictionaryArray.from_arrays(indices, pa.array(used, kind), mask=column.is_null)
-    return coded.cast(kind)
 
 
 def arrow_to_column(array: "pa.Array | pa.ChunkedArray") -> Column:

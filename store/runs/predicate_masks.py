@@ -17,7 +17,7 @@ from numpy.typing import NDArray
 from .. import kernel
 from ..limits.nonblocking import before_long_work
 from ..model.blocks import Block, BoolArray, Column, Int64Array
-from ..model.dictionaries import find_members, get_codes
+from ..model.dictionaries import find_members, try_as_table
 from ..model.schema import AttributeType
 from .predicates import IN, IS_NULL, NOT_IN, ORDERINGS, Disjunction, Predicate, Term, is_string_lookup
 
@@ -220,17 +220,15 @@ class _StringBinder:
     def _translate(self, columns: Sequence[Column]) -> Comparison:
         """Return the comparison for columns that share a dictionary."""
         dictionary = columns[0].dictionary or ()
-        index = None if self._wanted is None else get_codes(dictionary)
-        size, known = len(dictionary if index is None else index), self._translations.get(id(dictionary))
+        size, known = len(dictionary), self._translations.get(id(dictionary))
         if known is None:
             known = _Translation(dictionary, 0, (), self._compare_codes(()))
             if len(self._translations) >= self._translations_max:
                 self._translations.clear()
         if known.known_count >= size:
             return known.comparison
-        if index is not None:
-            codes = [code for one in self._wanted or () if (code := index.get(one, size)) < size]
-            return self._remember(dictionary, size, sorted(codes))
+        if self._wanted is not None and try_as_table(dictionary) is not None:
+            return self._remember(dictionary, size, find_members(self._wanted, dictionary, 0, size))
         event_count = known.event_count + sum([len(column.values) for column in columns])
         if ENTRIES_PER_EVENT * event_count < size - known.known_count:
             self._translations[id(dictionary)] = known._replace(event_count=event_count)

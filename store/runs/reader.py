@@ -36,7 +36,7 @@ from ..limits.read_limit import charge_read
 from ..model import summaries as aggregates
 from ..model.block_merge import is_sorted, slice_column
 from ..model.blocks import Block, Column, Int32Array, Int64Array, StringValues
-from ..model.dictionaries import get_codes
+from ..model.dictionaries import find_members
 from ..model.events import Record, TimeRange
 from ..model.fields import AttributeType
 from ..model.summaries import EMPTY_ATTRIBUTE, AttributeSummary, Edge, Summary, merge_attribute
@@ -613,11 +613,7 @@ def _covers(span: TimeRange, inner: TimeRange) -> bool:
 
 def _may_contain(column: Column, text: str) -> bool:
     strings = column.dictionary or ()
-    if (codes := get_codes(strings)) is None:
-        # The dictionary is the row group's own.
-        before_long_work()
-        return text in strings
-    return (code := codes.get(text)) is not None and bool((column.values == code).any())
+    return any((column.values == code).any() for code in find_members(frozenset([text]), strings, 0, len(strings)))
 
 
 def _rows_in(timestamps: Int64Array, span: TimeRange) -> tuple[int, int]:

@@ -4,50 +4,28 @@ Parquet stores a dictionary per row group. Translating their codes into one appe
 its strings and groups once per run instead of once per row group.
 """
 
-from collections.abc import Mapping, Sequence
-from threading import Lock
 from typing import Final
 
-import numpy as np
-
-from ..model.blocks import Int32Array
-from ..model.dictionaries import IndexedStrings, measure_strings
+from ..model.dictionaries import STRING_BYTES, make_table
 
 STRINGS_MAX: Final = 1 << 16
 DICTIONARY_BYTES_MAX: Final = 16 << 20
+# A table of up to this many strings keeps the Python objects that queries create, after the cache has measured it.
+OBJECTS_MAX: Final = 8_192
 
 
-class SharedDictionary(IndexedStrings):
-    """An append-only list of distinct strings. Any thread may read it and call `translate`.
-
-    `groups` has the row groups whose strings are all in the list.
-    """
+class SharedDictionary:
+    """A table of strings, and the row groups whose strings are all in it."""
 
     def __init__(self) -> None:
-        super().__init__()
-        self.size_bytes = 0
+        self.strings = make_table()
         self.groups: set[int] = set()
-        self._codes: dict[str, int] = {}
-        self._lock = Lock()
 
-    def get_codes(self) -> Mapping[str, int]:
-        return self._codes
+    @property
+    def size_bytes(self) -> int:
+        count = len(self.strings)
+        return self.strings.size_bytes + (STRING_BYTES * count if count <= OBJECTS_MAX else 0)
 
-    def translate(self, strings: Sequence[str]) -> Int32Array | None:
-        """Return the code of each string, adding new ones. Return None if they would exceed the size limits."""
-        with self._lock:
-            try:
-                return self._find_codes(strings)
-            except KeyError:
-                added = [one for one in dict.fromkeys(strings) if one not in self._codes]
-            size_bytes = self.size_bytes + measure_strings(added)
-            if len(self) + len(added) > STRINGS_MAX or size_bytes > DICTIONARY_BYTES_MAX:
-                return None
-            first_code = len(self)
-            self.extend(added)
-            self._codes.update(zip(added, range(first_code, len(self)), strict=True))
-            self.size_bytes = size_bytes
-            return self._find_codes(strings)
-
-    def _find_codes(self, strings: Sequence[str]) -> Int32Array:
-        return np.fromiter(map(self._codes.__getitem__, strings), np.int32, len(strings))
+    def has_room(self, added_bytes: int) -> bool:
+        """Return whether a row group with this many bytes of strings may be added."""
+        return len(self.strings) <= STRINGS_MAX and self.strings.size_bytes + added_bytes <= DICTIONARY_BYTES_MAX

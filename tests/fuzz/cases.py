@@ -30,6 +30,7 @@ from tests.fuzz.masks import mask_differences
 from tests.fuzz.produce_messages import produce_differences
 from tests.fuzz.result_rows import row_differences
 from tests.fuzz.sealing import sealing_differences
+from tests.fuzz.string_tables import table_differences
 from tests.support.damage import INTERESTING, damaged
 from tests.support.kernel import plan_member
 from tests.support.packed_deltas import packed, page_header
@@ -105,6 +106,7 @@ def differences(seed: int, compiled: ModuleType) -> Iterator[str]:
         yield from Decoders(compiled, random_fields(rng)).differences([*intact, *broken])
     yield from line_differences(rng, compiled, _copy_exact)
     yield from dictionary_differences(rng, compiled, _copy_exact)
+    yield from table_differences(rng, compiled, _copy_exact)
     yield from row_differences(rng, compiled)
     yield from gather_differences(rng, compiled)
     yield from mask_differences(rng, compiled)
@@ -399,7 +401,7 @@ def _decode(compiled: ModuleType | None, decoder: JsonFieldReader, spans: Spans)
     found: list[object] = [None if mask is None else mask.tolist() for mask in is_mistyped]
     for column in columns:
         nulls = None if column.is_null is None else column.is_null.tolist()
-        words = column.dictionary and column.dictionary[-60:]
+        words = None if column.dictionary is None else column.dictionary[-60:]
         found.append((str(column.values.dtype), column.values.tolist(), nulls, words))
     return found, not_json_count
 

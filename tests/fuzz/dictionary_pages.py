@@ -33,8 +33,10 @@ def dictionary_differences(
         yield f"dictionary codes {data.hex()}: more than {len(codes)} are decoded"
     strings = [rng.randbytes(rng.choice((0, 1, 9))) for _ in range(rng.randrange(6))]
     plain = b"".join(len(one).to_bytes(4, "little") + one for one in strings)
-    if compiled.plain_strings(copy_exact(plain)) != [one.decode("utf-8", "surrogateescape") for one in strings]:
+    starts, ends = np.empty((2, len(strings)), np.int64)
+    is_valid = compiled.plain_spans(copy_exact(plain), starts, ends)
+    if not is_valid or [plain[start:end] for start, end in zip(starts, ends, strict=True)] != strings:
         yield f"plain strings {plain.hex()}: the strings differ"
     for _ in range(10):
         compiled.dictionary_codes(copy_exact(damaged(rng, data, 0)), table[: rng.choice((0, 1, 300))].copy(), found)
-        compiled.plain_strings(copy_exact(damaged(rng, plain or b"\0", 0)))
+        compiled.plain_spans(copy_exact(damaged(rng, plain or b"\0", 0)), starts, ends)

@@ -154,5 +154,3 @@ def _pass_invalid_arguments(rng: random.Random, compiled: ModuleType) -> None:
         operands = [(values, rng.choice((None, array(np.uint8))), comparison)] * rng.randint(0, 2)
         with suppress(ValueError):
             compiled.fill_masks(nodes, operands, [array(np.int64)], -number(9), 1 << 62, array(np.uint8))
-        with suppress(IndexError):
-            compiled.find_members(frozenset("a"), list("abca"), number(4), number(4))

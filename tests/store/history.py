@@ -116,14 +116,5 @@ def sort_keys(block: Block) -> list[tuple[int, int, int]]:
 def column_values(block: Block, name: str) -> list[object]:
     column = block.columns[name]
     nulls = [False] * len(column) if column.is_null is None else column.is_null.tolist()
-    values = [value if column.dictionary is None else column.dictionary[value] for value in _codes(column)]
-    return [None if is_null else value for value, is_null in zip(values, nulls, strict=True)]
-
-
-def _codes(column):
-    nulls = np.zeros(len(column), bool) if column.is_null is None else column.is_null
-    if column.dictionary is None:
-        return column.values.tolist()
-    # The code of a null may be missing from the dictionary.
-    column.dictionary or column.dictionary.append("")
-    return np.where(nulls, 0, column.values).tolist()
+    cells, strings = zip(column.values.tolist(), nulls, strict=True), column.dictionary
+    return [None if is_null else value if strings is None else strings[value] for value, is_null in cells]

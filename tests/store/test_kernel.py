@@ -71,9 +71,9 @@ def test_a_plan_with_an_invalid_field_is_rejected(compiled: ModuleType, numbers:
         compiled.plan_fields((("", -1, 1, 1, 1, 1),), (("timestamp", False, *numbers),))
 
 
-def test_an_error_from_the_string_dictionary_is_propagated(compiled: ModuleType) -> None:
+def test_a_string_field_needs_a_table(compiled: ModuleType) -> None:
     plan = plan_member(compiled, "a", "string")
-    with pytest.raises(KeyError, match="new"):
+    with pytest.raises(TypeError, match="StringTable"):
         compiled.extract(plan, *make_spans([b'{"a":"new"}']), ({},), np.empty(1, np.int64))
 
 

@@ -57,7 +57,7 @@ def test_blocks_with_different_dictionaries_and_nulls_share_a_batch(repeats: int
 
 def test_a_batch_carries_only_the_used_part_of_a_large_dictionary() -> None:
     (batch,) = convert([make_block([70_000, 5] * 1_000, [f"w{code}" for code in range(100_000)])])
-    assert batch.column(0).dictionary.to_pylist() == ["w5", "w70000"]
+    assert batch.column(0).dictionary.to_pylist() == ["w70000", "w5"]
     assert list_words([batch]) == ["w70000", "w5"] * 1_000
 
 

@@ -31,7 +31,6 @@ PATCHES = {
     "sharding.remote.block_cache.Event": SimEvent,
     "store.packs.directory.Lock": SimLock,
     "store.runs.columns.Lock": SimLock,
-    "store.runs.shared_dictionary.Lock": SimLock,
 }
 
 

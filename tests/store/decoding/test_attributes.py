@@ -136,7 +136,7 @@ def test_a_full_dictionary_is_replaced_and_old_columns_stay_valid(monkeypatch: p
     old, _ = decode_values(decoder, [b'{"s":"a"}', b'{"s":"b"}', b'{"s":"c"}'])
     new, _ = decode_values(decoder, [b'{"s":"c"}', b'{"s":"a"}'])
     assert (to_list(old["s"]), to_list(new["s"])) == (["a", "b", "c"], ["c", "a"])
-    assert new["s"].dictionary == ["c", "a"]
+    assert list(new["s"].dictionary) == ["c", "a"]
 
 
 def test_only_large_dictionaries_are_released(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -148,7 +148,7 @@ def test_only_large_dictionaries_are_released(monkeypatch: pytest.MonkeyPatch) -
     assert long["s"].dictionary is short["s"].dictionary
     decoder.release_dictionaries()
     new, _ = decode_values(decoder, [b'{"s":"c"}'])
-    assert (to_list(short["s"]), to_list(long["s"]), new["s"].dictionary) == (["a", "b"], ["c"], ["c"])
+    assert (to_list(short["s"]), to_list(long["s"]), [*new["s"].dictionary]) == (["a", "b"], ["c"], ["c"])
 
 
 @pytest.mark.parametrize(

@@ -151,7 +151,7 @@ def test_all_formats_share_one_string_dictionary(schemas):
     values = [avro(ORDER, CONTENT), json.dumps(CONTENT).encode()]
     columns = [decode_values(decoder, some)[0]["sku"] for some in (values[:1], values[1:], values)]
     assert all(column.dictionary is columns[0].dictionary for column in columns)
-    assert columns[0].dictionary == ["a"]
+    assert list(columns[0].dictionary) == ["a"]
 
 
 def test_protobuf_oneofs_maps_and_well_known_types_are_followed(schemas):

@@ -223,7 +223,7 @@ def test_the_limit_for_json_applies_to_the_bytes_of_the_result():
 def test_json_texts_are_not_retained_between_calls():
     reader = JsonFieldReader([field("json")])
     first, second = (reader.read(make_spans([value])).columns[0] for value in (b'{"a":[1]}', b'{"a":[2]}'))
-    assert (first.dictionary, second.dictionary) == (["[1]"], ["[2]"])
+    assert ([*first.dictionary], [*second.dictionary]) == (["[1]"], ["[2]"])
 
 
 def test_no_fields_or_no_values_give_empty_results():

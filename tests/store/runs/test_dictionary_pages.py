@@ -10,6 +10,7 @@ import pytest
 from store import kernel
 from store.errors import DamagedRunError
 from store.limits.open_files import CachedFile
+from store.model.dictionaries import make_table
 from store.runs.dictionary_pages import DictionaryPageReader
 from store.runs.format import key_to_str
 from tests.support.damage import damaged
@@ -34,8 +35,11 @@ def read_chunk(path):
 
 def read_values(path):
     chunk = read_chunk(path)
-    dictionary = chunk.read_strings() if chunk.is_text else chunk.read_integers().tolist()
-    codes, is_null = chunk.read_rows(np.arange(len(dictionary), dtype=np.int32))
+    if chunk.is_text:
+        codes, is_null = chunk.read_rows(chunk.read_strings(dictionary := make_table()), dictionary)
+    else:
+        dictionary = chunk.read_integers().tolist()
+        codes, is_null = chunk.read_rows(np.arange(len(dictionary), dtype=np.int32))
     assert is_null is None or (is_null.any() and not codes[is_null].any())
     return [None if is_null is not None and is_null[row] else dictionary[code] for row, code in enumerate(codes)]
 
@@ -63,11 +67,18 @@ def test_a_column_of_nulls_has_an_empty_dictionary(tmp_path):
         {"compression": "snappy"},
         {"use_dictionary": False},
         {"data_page_version": "2.0"},
-        {"dictionary_pagesize_limit": 99},
     ],
 )
 def test_other_layouts_are_left_to_arrow(tmp_path, options):
     assert read_chunk(write(tmp_path, pa.array(map(str, range(500))), **options)) is None
+
+
+def test_strings_continue_in_plain_pages_when_the_dictionary_is_full(tmp_path):
+    strings = [None if n % 7 == 0 else f"é{n % 400}" for n in range(900)]
+    path = write(tmp_path, pa.array(strings), dictionary_pagesize_limit=99)
+    assert not read_chunk(path).is_coded
+    assert read_values(path) == strings
+    assert read_chunk(write(tmp_path, pa.array(range(500), pa.int32()), dictionary_pagesize_limit=99)) is None
 
 
 def test_a_code_outside_the_dictionary_is_reported_as_damage(tmp_path):

@@ -11,7 +11,6 @@ from store.errors import InvalidQueryError
 from store.limits.nonblocking import WouldWaitError, without_waiting
 from store.model.blocks import Block, Column
 from store.model.byte_spans import make_spans
-from store.model.dictionaries import get_codes
 from store.model.events import ALL_TIME
 from store.model.queries import FILTER_DEPTH_MAX, AnyOf, Condition
 from store.model.summaries import summarize_block
@@ -51,7 +50,7 @@ def test_strings_that_are_added_to_a_dictionary_later_are_found():
     assert conditions.evaluate(string_block([0, 1, 2], dictionary)).tolist() == [False, True, False]
 
 
-def test_the_hash_table_of_a_decoder_replaces_the_scan_until_it_is_released():
+def test_the_hash_table_of_a_decoder_replaces_the_scan():
     reader = JsonFieldReader([SCHEMA.field("s")])
 
     def decode(strings) -> Block:
@@ -63,9 +62,6 @@ def test_the_hash_table_of_a_decoder_replaces_the_scan_until_it_is_released():
     with without_waiting():
         assert np.flatnonzero(conditions.evaluate(block)).tolist() == [7, 39_000]
     assert conditions.evaluate(decode([50_001, 50_000, 7])).tolist() == [False, True, True]
-    reader.release_dictionaries()
-    assert get_codes(block.columns["s"].dictionary) is None
-    assert np.flatnonzero(Conditions([Condition("s", "=", "9")], SCHEMA).evaluate(block)).tolist() == [9]
 
 
 def test_a_large_dictionary_is_translated_only_for_many_events_and_not_on_the_event_loop():
