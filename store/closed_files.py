@@ -23,6 +23,13 @@ class PrefetchableFile(ClosedFile, Protocol):
         ...
 
 
+@runtime_checkable
+class SparseFile(ClosedFile, Protocol):
+    def read_exact(self, position: int, length: int) -> bytes:
+        """Read like `read`, but fetch no surrounding bytes, because they will not be needed."""
+        ...
+
+
 class SeekableFile(io.RawIOBase):
     """A closed file as a Python file object, for Arrow. It is not thread-safe."""
 

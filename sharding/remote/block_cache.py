@@ -74,6 +74,16 @@ class BlockCache:
             position += len(part)
         return b"".join(parts)
 
+    def read_exact(self, stored: RemoteObject, position: int, length: int) -> bytes:
+        """Read like `read`, but on a miss fetch only these bytes, and do not cache them."""
+        end = min(position + length, stored.size_bytes)
+        indexes = range(position // self._block_bytes, -(-end // self._block_bytes))
+        if position >= end or all((stored.key, index) in self._blocks for index in indexes):
+            return self.read(stored, position, length)
+        before_long_work()
+        self.miss_count += 1
+        return bytes(self._fetch(stored.key, position, end - position))
+
     def limit(self, bytes_max: int) -> None:
         """Use at most `bytes_max` of the configured size, because the disk is short. Blocks. Raises: OSError."""
         self.bytes_max = min(bytes_max, self._configured_bytes)
@@ -193,6 +203,9 @@ class RemoteFile(NamedTuple):
 
     def read(self, position: int, length: int) -> bytes:
         return self.cache.read(self.stored, position, length)
+
+    def read_exact(self, position: int, length: int) -> bytes:
+        return self.cache.read_exact(self.stored, position, length)
 
 
 def clear_cache_folder(folder: Path) -> None:

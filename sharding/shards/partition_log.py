@@ -11,9 +11,11 @@ from store.errors import DamagedIndexError
 from store.limits.lru_cache import BytesCache
 from store.limits.read_limit import charge_read
 from store.model.blocks import Int32Array, Int64Array
+from store.model.byte_spans import Spans
 from store.model.events import Record
 from store.records.batches import BatchHeader, RecordPositions, locate_records, read_header, split_batches
 from store.records.erasures import Erasure, erased_rows, erasure_end_offset, parse_if_erasable
+from store.records.picker import Part, RecordPicker
 from store.records.tables import Headers, RecordTable, table_to_records
 
 from ..errors import NotLeaderError, UnknownPartitionError
@@ -55,7 +57,7 @@ class DecodedBatchCache:
 
 
 class PartitionLog:
-    """Reads one partition from the log and from packs. `records` and `table` may be called from any thread.
+    """Reads one partition from the log and from packs. Any thread may read records by offset.
 
     Concurrent reads are safe because the offset index is append-only, and is replaced when its oldest entries have
     moved to packs. Reading a segment that was deleted in the meantime raises an error and never returns wrong data.
@@ -189,16 +191,30 @@ class PartitionLog:
                 break
             found.extend(extract_records(decoded, rows))
         if len(found) < len(ordered):
-            if ordered[len(found)] < self._shard.history.compacted_end(*self._key):
-                raise NotLeaderError(
-                    message="The topic was compacted during the read, and its live index is being rebuilt. Retry."
-                )
-            raise DamagedIndexError(
-                f"The index refers to offset {ordered[len(found)]} of partition {self._key[1]}, which has no record."
-            )
+            raise self._describe_missing(int(ordered[len(found)]))
         inverse = np.empty(len(order), np.int64)
         inverse[order] = np.arange(len(order))
         return found.take(inverse)
+
+    def read_parts(self, offsets: Int64Array, parts: Sequence[Part]) -> list[Spans]:
+        """Copy only these parts of the records at these offsets, in the given order. See `table` for the errors."""
+        picker = RecordPicker(offsets, parts)
+        while (offset := picker.next_offset) is not None:
+            if (location := self._locate_batch(offset)) is None:
+                raise self._describe_missing(offset)
+            base_offset, _, read = location
+            if not picker.add(read(), partial(self._decoded.get, (*self._key, base_offset), read)):
+                raise self._describe_missing(offset)
+        return picker.finish()
+
+    def _describe_missing(self, offset: int) -> NotLeaderError | DamagedIndexError:
+        if offset < self._shard.history.compacted_end(*self._key):
+            return NotLeaderError(
+                message="The topic was compacted during the read, and its live index is being rebuilt. Retry."
+            )
+        return DamagedIndexError(
+            f"The index refers to offset {offset} of partition {self._key[1]}, which has no record."
+        )
 
     def _iter_batches_with(self, offsets: Int64Array) -> Iterator[RecordPositions]:
         """Yield each decoded batch that contains one of these ascending offsets, once."""

@@ -38,6 +38,7 @@ from store.model.schema import Schema
 from store.model.ticks import Tick, no_tick
 from store.records.batches import INFLATED_BYTES_MAX, BatchHeader, RecordPositions, locate_records, locate_small_batches
 from store.records.erasures import Erasure, erasure_end_offset
+from store.records.picker import PartsReader
 from store.records.tables import Headers, RecordTable
 from store.runs.predicate_pushdown import KEY
 
@@ -66,6 +67,8 @@ class PartitionReader(Protocol):
     def deleted_end(self) -> int: ...
     @property
     def erasures(self) -> Sequence[Erasure]: ...
+    @property
+    def read_parts(self) -> PartsReader | None: ...
     async def find_erased_offsets(self, offset: int) -> Int64Array: ...
     def watch(self, on_change: Callable[[], None]) -> Callable[[], None]: ...
     async def read_batches(
@@ -316,7 +319,7 @@ class LivePartition:
 
     def snapshot(self) -> IndexSnapshot:
         if self._snapshot is None:
-            self._snapshot = self._index.snapshot(self.log.records)
+            self._snapshot = self._index.snapshot(self.log.records, self.log.read_parts)
         return self._snapshot
 
     def reset_dictionaries(self) -> None:

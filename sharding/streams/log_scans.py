@@ -103,6 +103,7 @@ class PartitionPieceReader:
         self._shard = shard
         self._key = topic_id, partition
         self._log = PartitionLog(shard, topic_id, partition, decoded)
+        self.read_parts = self._log.read_parts
         self._packed = self._log.packed
         self._erasures = self._log.erasures
         self._txn_snapshot = self._log.chain.txn_snapshot

@@ -40,6 +40,7 @@ from ..model.summaries import (
     summarize_numbers,
     with_edges,
 )
+from ..records.picker import PartsReader
 from .leaves import LeafStrings, Leaves, LeavesView, row_dtype
 from .tail import Tail, repeat_partition
 
@@ -89,6 +90,7 @@ class IndexSnapshot:
         "_tail",
         "count",
         "mistyped",
+        "read_parts",
         "span",
     )
 
@@ -102,10 +104,12 @@ class IndexSnapshot:
         read_records: RecordReader,
         *,
         mistyped: "Mapping[str, IndexSnapshot]",
+        read_parts: PartsReader | None,
     ) -> None:
         """Create a snapshot. `inserts` has the end offset and the lowest timestamp of the last few inserts."""
         self._partition = partition
         self.mistyped = mistyped
+        self.read_parts = read_parts
         self._inserts = inserts
         self._end_offset = inserts[-1][0]
         self.count = leaves.event_count + len(tail) + sum(map(len, late))
@@ -366,8 +370,10 @@ class TimeIndex:
                 self._mistyped[name] = TimeIndex(self._partition)
             self._mistyped[name].insert(timestamps[mask], offsets[mask])
 
-    def snapshot(self, read_records: RecordReader | None = None) -> IndexSnapshot:
-        """Take an immutable snapshot. `read_records` fetches full records for the queries that need them."""
+    def snapshot(
+        self, read_records: RecordReader | None = None, read_parts: PartsReader | None = None
+    ) -> IndexSnapshot:
+        """Take an immutable snapshot. The two functions fetch records for the queries that need them."""
         if self._loose:
             self._merge_loose(is_run=False)
         merging = () if self._merging is None else (self._merging,)
@@ -380,6 +386,7 @@ class TimeIndex:
             self._inserts,
             read_records or _no_records,
             mistyped={name: one.snapshot() for name, one in self._mistyped.items()},
+            read_parts=read_parts,
         )
 
     def discard(self, cut_offset: int, watermark_ms: int) -> int:

@@ -16,6 +16,7 @@ PyObject *kernel_check_header(PyObject *module, PyObject *batch);
 PyObject *kernel_bound_times(PyObject *module, PyObject *batch);
 PyObject *kernel_decode_produce(PyObject *module, PyObject *args);
 PyObject *kernel_encode_produce(PyObject *module, PyObject *args);
+PyObject *kernel_pick_records(PyObject *module, PyObject *args);
 PyObject *kernel_encode(PyObject *module, PyObject *args);
 PyObject *kernel_retime(PyObject *module, PyObject *args);
 PyObject *kernel_plan_fields(PyObject *module, PyObject *args);

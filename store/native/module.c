@@ -3,6 +3,7 @@
  *     scan       locate the records of a batch, or only validate them           store/records/batches.py
  *     scan_headers   locate the names and values of many records' headers       store/records/headers.py
  *     encode     encode records for a batch, with pre-encoded headers           store/records/batches.py
+ *     pick_records   copy parts of some records of a batch                      store/records/picker.py
  *     retime     replace the timestamps of encoded records                      store/records/retiming.py
  *     extract    decode fields of JSON values, following `plan_fields`          store/decoding/json_fields.py
  *     row_crcs, header_crcs   compute the CRC-32 of each row's parts            store/runs/format.py
@@ -50,6 +51,7 @@ static PyMethodDef FUNCTIONS[] = {
     {"bound_times", kernel_bound_times, METH_O, NULL},
     {"decode_produce", kernel_decode_produce, METH_VARARGS, NULL},
     {"encode_produce", kernel_encode_produce, METH_VARARGS, NULL},
+    {"pick_records", kernel_pick_records, METH_VARARGS, NULL},
     {"encode", kernel_encode, METH_VARARGS, NULL},
     {"retime", kernel_retime, METH_VARARGS, NULL},
     {"plan_fields", kernel_plan_fields, METH_VARARGS, NULL},

@@ -287,6 +287,57 @@ PyObject *kernel_encode(PyObject *module, PyObject *args) {
     return encoded;
 }
 
+/* Append a range of the payload to a bytearray, and write where it is there. Return false with an exception set. */
+static bool append_range(PyObject *data, const uint8_t *payload, const int64_t span[2], int64_t *start, int64_t *end) {
+    *start = *end = -1;
+    if (span[0] < 0) return true;
+    Py_ssize_t size = PyByteArray_Size(data), bytes = (Py_ssize_t)(span[1] - span[0]);
+    if (PyByteArray_Resize(data, size + bytes)) return false;
+    memcpy(PyByteArray_AsString(data) + size, payload + span[0], (size_t)bytes);
+    *start = size, *end = size + bytes;
+    return true;
+}
+
+/* Of a record that is not wanted, only the length and the offset are read. */
+PyObject *kernel_pick_records(PyObject *module, PyObject *args) {
+    Py_buffer payload = {0}, offsets = {0}, ranges = {0};
+    PyObject *arrays[2], *data;
+    long long base_offset;
+    Py_ssize_t at;
+    int parts;
+    (void)module;
+    if (!PyArg_ParseTuple(args, "y*LOniO!O:pick_records", &payload, &base_offset, &arrays[0], &at, &parts,
+                          &PyByteArray_Type, &data, &arrays[1]))
+        return NULL;
+    Py_ssize_t count = PyObject_Size(arrays[0]);
+    bool is_sound = count >= 0 && get_array(arrays[0], &offsets, PyBUF_SIMPLE, count, 8) &&
+                    get_array(arrays[1], &ranges, PyBUF_WRITABLE, 6 * count, 8);
+    const uint8_t *start = payload.buf;
+    for (Cursor from = {start, start + payload.len}; is_sound && 0 <= at && at < count;) {
+        int64_t wanted = (int64_t)((uint64_t)((const int64_t *)offsets.buf)[at] - (uint64_t)base_offset);
+        int64_t length, row[FIELDS], *found = (int64_t *)ranges.buf + at;
+        Cursor head = from;
+        if (!read_varint(&head, 32, &length) || length < 0 || length > head.end - head.at) break;
+        head.end = head.at + length;
+        if (take(&head) == END || !read_varint(&head, 64, &length) || !read_varint(&head, 32, &row[OFFSET_DELTA])) break;
+        if (row[OFFSET_DELTA] < wanted) {
+            from.at = head.end;
+            /* Each length is a cache miss that depends on the one before, but records tend to have similar sizes. */
+            if (from.end - from.at > 2 * (head.end - head.at)) __builtin_prefetch(from.at + (head.end - head.at));
+            continue;
+        }
+        Cursor record = from; /* The next offset may be the same. */
+        if (row[OFFSET_DELTA] > wanted || !read_record(&record, start, row)) break;
+        for (int part = 0; is_sound && part < 3; part++, found += 2 * count)
+            if (parts >> part & 1) is_sound = append_range(data, start, row + KEY_START + 2 * part, found, found + count);
+        at++;
+    }
+    PyBuffer_Release(&ranges);
+    PyBuffer_Release(&offsets);
+    PyBuffer_Release(&payload);
+    return is_sound ? PyLong_FromSsize_t(at) : NULL;
+}
+
 /* The arguments of `retime`. `name` is empty if no header is added. */
 typedef struct {
     Cursor payload;

@@ -29,6 +29,7 @@ from ..model.summaries import Summary
 from ..model.ticks import Tick
 from ..records.batches import BatchHeader, locate_records
 from ..records.offset_index import OffsetIndex
+from ..records.picker import PartsReader
 from .directory import PackIndex
 from .format import FRAME_BYTES, NEVER
 
@@ -83,6 +84,9 @@ class PieceReader(Protocol):
         ...
 
     def records(self, partitions: Int32Array, offsets: Int64Array) -> list[Record]: ...
+
+    @property
+    def read_parts(self) -> PartsReader: ...
 
 
 class PackSource:
@@ -187,6 +191,10 @@ class PackSource:
 
     def records(self, partitions: Int32Array, offsets: Int64Array) -> list[Record]:
         return self._reader.records(partitions, offsets)
+
+    @property
+    def read_parts(self) -> PartsReader:
+        return self._reader.read_parts
 
     def identify_pieces(self, span: TimeRange) -> list[tuple[int, tuple[int, ...]]]:
         """Return the number of each piece that overlaps `span`, and a value that changes if it may gain events."""

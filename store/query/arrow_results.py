@@ -28,7 +28,7 @@ from ..aggregation.result_columns import AggregateColumn
 from ..limits.nonblocking import before_import, before_long_work
 from ..model.blocks import BLOCK_EVENTS, Column
 from ..model.dictionaries import measure_texts
-from ..model.events import EventKey, Record
+from ..model.events import EventKey
 from ..model.queries import AggregateQuery, EventsQuery
 from ..model.schema import AttributeType
 from ..runs.format import record_schema
@@ -46,6 +46,7 @@ from .event_executor import (
     scan_events,
 )
 from .latest_per_group import try_aggregate_latest
+from .payloads import read_payload
 from .planner import KEY, ScanPlan
 from .remote_source import read_event_keys
 
@@ -148,8 +149,6 @@ class EventsStream(EventsProgress):
 
     def _payload(self, rows: EventRows, names: Sequence[str]) -> dict[str, pa.Array]:
         """Fetch the keys, values and headers of result rows from each source, and restore the rows' order."""
-        import pyarrow as pa
-
         if not names:
             return {}
         tables: list[pa.Table] = []
@@ -160,26 +159,24 @@ class EventsStream(EventsProgress):
             if isinstance(source, StoredRun):
                 tables.append(source.rows(rows.rows[source_rows], names))
             else:
-                records = source.records(rows.block.partitions[source_rows], rows.block.offsets[source_rows])
-                tables.append(pa.table({name: _to_payload_array(records, name) for name in names}))
+                tables.append(
+                    read_payload(source, rows.block.partitions[source_rows], rows.block.offsets[source_rows], names)
+                )
             positions.append(source_rows)
-        combined = (tables[0] if len(tables) == 1 else pa.concat_tables(tables)).combine_chunks()
-        arrays = {name: pa.concat_arrays(combined.column(name).chunks) for name in names}
+        arrays = {name: _concat([one for table in tables for one in table.column(name).chunks]) for name in names}
         if len(tables) == 1:
             return arrays
         back = np.empty(len(rows), np.int64)
         back[np.concatenate(positions)] = np.arange(len(rows))
-        return {name: array.take(pa.array(back, pa.int64())) for name, array in arrays.items()}
+        return {name: array.take(to_arrow_array(Column(back))) for name, array in arrays.items()}
 
 
-def _to_payload_array(records: Sequence[Record], name: str) -> pa.Array:
+def _concat(chunks: Sequence[pa.Array]) -> pa.Array:
+    """Concatenate arrays. A slice is copied too, so that the result does not keep a cached row group in memory."""
     import pyarrow as pa
 
-    if name == "_headers":
-        found = [[{"key": key, "value": value} for key, value in one.headers] if one.headers else () for one in records]
-    else:
-        found = [one.key for one in records] if name == KEY else [one.value for one in records]
-    return pa.array(found, _get_built_in_fields()[name].type)
+    is_whole = len(chunks) == 1 and chunks[0].get_total_buffer_size() <= 2 * chunks[0].nbytes
+    return chunks[0] if is_whole else pa.concat_arrays(chunks)
 
 
 def _estimate_batch_events(rows: EventRows) -> int:

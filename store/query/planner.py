@@ -18,7 +18,6 @@ from ..index.time_index import OFFSET_MAX, IndexSnapshot
 from ..limits.nonblocking import before_long_work
 from ..model.block_merge import take_rows
 from ..model.blocks import BLOCK_EVENTS, Block, BoolArray, Column, Int32Array
-from ..model.byte_spans import make_spans
 from ..model.dictionaries import encode_spans, make_table
 from ..model.events import TimeRange
 from ..model.queries import Complete
@@ -26,16 +25,18 @@ from ..model.schema import Schema
 from ..model.sources import Source, get_lateness
 from ..model.summaries import Summary
 from ..model.ticks import Tick
+from ..runs.format import column_to_spans
 from ..runs.predicate_pushdown import KEY, Conditions
 from ..runs.reader import ROW_NUMBER
 from ..runs.schema_evolution import StoredRun
 from ..runs.text_search import COLUMNS, TextSearch
+from .payloads import read_payload
 from .remote_source import RemoteSource
 
 # The number of records fetched at once to get the keys of a source that has no column of them.
 KEY_FETCH_EVENTS: Final = 1024
 # The number of records fetched at once for a text search.
-TEXT_FETCH_EVENTS: Final = 8192
+TEXT_FETCH_EVENTS: Final = 1024
 
 SummarizedSource = IndexSnapshot | StoredRun
 
@@ -339,12 +340,12 @@ def search_text(source: Source, block: Block, rows: NDArray[np.intp], search: Te
             stored = block.columns[ROW_NUMBER].values[some].astype(np.int64, copy=False)
             parts.append(search.in_rows(source.rows(stored, COLUMNS)))
         else:
-            parts.append(search.in_records(source.records(block.partitions[some], block.offsets[some])))
+            parts.append(search.in_rows(read_payload(source, block.partitions[some], block.offsets[some], COLUMNS)))
     return np.concatenate(parts)
 
 
 def _keys(source: Source, partitions: Int32Array, offsets: np.ndarray[tuple[int], np.dtype[np.int64]]) -> Column:
     before_long_work()
     pieces = (slice(start, start + KEY_FETCH_EVENTS) for start in range(0, len(offsets), KEY_FETCH_EVENTS))
-    keys = [make_spans([record.key for record in source.records(partitions[at], offsets[at])]) for at in pieces]
+    keys = [column_to_spans(read_payload(source, partitions[at], offsets[at], [KEY])[KEY]) for at in pieces]
     return encode_spans(make_table(), keys)

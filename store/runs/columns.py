@@ -1,7 +1,7 @@
 """Decodes the columns of a run file, through size-bounded caches that all runs of a process share.
 
-Entire columns of a row group are kept in a scan-resistant cache. Numeric columns can also be read page by page when
-only a few events are needed. Those pages and the record payloads have an LRU cache of their own, so that a consumer
+Entire columns of a row group are kept in a scan-resistant cache. Numeric columns can also be read page by page, as
+values always are. Those pages and the record payloads have an LRU cache of their own, so that a consumer
 of old records does not displace the columns of queries. A run's entries are dropped when its reader is released.
 """
 
@@ -15,7 +15,7 @@ from collections import deque
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext
 from functools import partial
-from itertools import count
+from itertools import count, pairwise
 from pathlib import Path
 from threading import Lock
 from typing import TYPE_CHECKING, BinaryIO, TypeVar, cast
@@ -33,13 +33,15 @@ from ..limits.open_files import CachedFile, CachedHandle
 from ..limits.scan_resistant_cache import ScanResistantCache
 from ..model.block_merge import slice_column
 from ..model.blocks import Block, BoolArray, Column, Int32Array, Int64Array, StringValues
+from ..model.byte_spans import Spans
 from ..model.dictionaries import add_strings, measure_strings
 from ..model.events import EventKey
 from .dictionary_pages import DictionaryPageReader
-from .format import arrow_to_column
+from .format import arrow_to_column, spans_to_arrow
 from .parquet_pages import DataPage, NumericPageReader
 from .shared_dictionary import SharedDictionary
 from .timestamp_units import in_milliseconds
+from .value_pages import VALUE, ValuePageReader
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -206,9 +208,13 @@ class RunColumns:
             reader = self._reader.get(self._open_reader) if self._remote is None else self._open_reader()
             with self._lock if self._remote is None else nullcontext():
                 rows = reader.read_row_group(group, columns=list(names), use_threads=False)
-            return in_milliseconds(rows)
+            rows = in_milliseconds(rows)
         except (OSError, pa.ArrowException) as error:
             raise DamagedRunError(f"Cannot read row group {group} of {self._path.name}: {error}") from error
+        # Arrow skips a page whose type is damaged.
+        if names and len(rows) != (expected := self.file.metadata.row_group(group).num_rows):
+            raise DamagedRunError(f"Row group {group} of {self._path.name} has {len(rows)} of its {expected} rows.")
+        return rows
 
     def decode(self, group: int, names: Sequence[str]) -> list[Column]:
         """Return entire columns of a row group, through the cache. Raises InvalidQueryError or DamagedRunError."""
@@ -286,16 +292,37 @@ class RunColumns:
                 start = max(first, page.first)
                 yield start, slice_column(self._page(group, name, page), slice(start - page.first, end - page.first))
 
-    def payload(self, group: int, name: str) -> pa.ChunkedArray:
-        """Return a column of a row group as a plain Arrow array, through the cache."""
+    def take(self, group: int, name: str, rows: Int64Array) -> pa.ChunkedArray:
+        """Return some ascending rows of a row group's column as a plain Arrow array, through the cache."""
+        import pyarrow as pa
 
         def read() -> pa.ChunkedArray:
             column = self.read(group, [name]).column(name)
             return column.cast(column.type.value_type) if pa.types.is_dictionary(column.type) else column
 
-        import pyarrow as pa
+        if name == VALUE and (parts := self._take_values(group, rows)):
+            return pa.chunked_array(parts)
+        column = self.cached(group, f"={name}", _size_bytes, read)
+        if bool((np.diff(rows) == 1).all()):
+            return column.slice(rows.item(0), len(rows))
+        return column.take(pa.Array.from_buffers(pa.int64(), len(rows), [None, pa.py_buffer(rows.data)]))
 
-        return self.cached(group, f"={name}", _size_bytes, read)
+    def _take_values(self, group: int, rows: Int64Array) -> list[pa.Array]:
+        """Return the values of ascending rows from only their pages, or nothing if Arrow must read the column."""
+        reader = ValuePageReader(self.content, self.file.metadata.row_group(group).column(self._value_column), rows)
+        pages = self.cached(group, f"@{VALUE}", lambda found: PAGES_BYTES + 256 * len(found), reader.list_pages)
+        parts: list[pa.Array] = []
+        edges: list[int] = rows.searchsorted([0, *(page.end for page in pages)]).tolist()
+        for page, (start, end) in zip(pages, pairwise(edges), strict=True):
+            if start < end:
+                size_bytes, inside = page.plain_bytes + 16 * (page.end - page.first), rows[start:end] - page.first
+                data, starts, ends = self.cached(group, f"{VALUE}@{page.first}", size_bytes, partial(reader.read, page))
+                parts.append(spans_to_arrow(Spans(data, starts[inside], ends[inside])))
+        return parts
+
+    @lazy_property
+    def _value_column(self) -> int:
+        return self.file.schema.names.index(VALUE)
 
     def cached(self, group: int, cache_key: str, size: int | Callable[[T], int], read: Callable[[], T]) -> T:
         """Return the value cached for a row group under `cache_key`, or call `read` and cache its result."""

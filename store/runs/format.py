@@ -302,7 +302,8 @@ def headers_to_arrow(sections: Spans) -> "pa.Array":
     except pa.ArrowInvalid:
         keys = pa.array([str(name or b"", "utf-8", "replace") for name in names.to_list()], pa.string())
     entries = pa.Array.from_buffers(kind.value_type, len(keys), [None], children=[keys, spans_to_arrow(values)])
-    return pa.ListArray.from_arrays(pa.array(edges, pa.int32()), entries, type=kind)
+    offsets = pa.py_buffer(edges.astype(np.int32).data)
+    return pa.Array.from_buffers(kind, len(edges) - 1, [None, offsets], children=[entries])
 
 
 def extract_headers(array: "pa.Array | pa.ChunkedArray") -> list[Headers]:

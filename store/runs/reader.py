@@ -446,12 +446,8 @@ class RunFile:
         start = 0
         for end in ends.tolist() if len(rows) else []:
             group = int(groups[start])
-            columns = [self._columns.payload(group, name) for name in names]
-            inside = ordered[start:end] - self._starts[group]
-            if int(inside[-1] - inside[0]) == end - start - 1:
-                taken = [column.slice(int(inside[0]), end - start) for column in columns]
-            else:
-                taken = [column.take(pa.array(inside, pa.int64())) for column in columns]
+            inside = (ordered[start:end] - self._starts[group]).astype(np.int64, copy=False)
+            taken = [self._columns.take(group, name, inside) for name in names]
             charge_read(sum(one.nbytes for name, one in zip(names, taken, strict=True) if name in RECORD_COLUMNS))
             parts.append(pa.table(taken, names=list(names)))
             start = end

@@ -144,6 +144,9 @@ class EvolvedRun:
     def records(self, partitions: Int32Array, offsets: Int64Array) -> list[Record]:
         return self._run.records(partitions, offsets)
 
+    def rows_at(self, partitions: Int32Array, offsets: Int64Array) -> Int64Array:
+        return self._run.rows_at(partitions, offsets)
+
     def rows(self, rows: Int64Array, names: Sequence[str]) -> pa.Table:
         return self._run.rows(rows, names)
 

@@ -11,20 +11,18 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, cast
 
 import numpy as np
 
 from ..errors import InvalidQueryError
-from .format import column_to_spans, extract_headers
+from .format import column_to_spans, to_int64
 
 if TYPE_CHECKING:
     import pyarrow as pa
 
     from ..model.blocks import BoolArray
     from ..model.byte_spans import Spans
-    from ..model.events import Record
 
 COLUMNS: Final = ("_key", "_value", "_headers")
 
@@ -39,21 +37,14 @@ class TextSearch:
         forms = dict.fromkeys((text, json.dumps(text)[1:-1], json.dumps(text, ensure_ascii=False)[1:-1]))
         self._pattern = re.compile(b"|".join(re.escape(form.encode()) for form in forms), re.IGNORECASE)
 
-    def in_records(self, records: Sequence[Record]) -> BoolArray:
-        found = (
-            self._is_in((one.key, one.value, *(part for header in one.headers for part in header))) for one in records
-        )
-        return np.fromiter(found, np.bool_, len(records))
-
     def in_rows(self, rows: pa.Table) -> BoolArray:
         """Return a mask of the rows that contain the text. The table must have the columns in `COLUMNS`."""
-        import pyarrow.compute as pc
-
         key, value, headers = (rows.column(name) for name in COLUMNS)
         found = self._in_spans(column_to_spans(key)) | self._in_spans(column_to_spans(value))
-        for row in np.flatnonzero(~found & (np.asarray(pc.list_value_length(headers)) > 0)).tolist():
-            (stored,) = extract_headers(headers.slice(row, 1))
-            found[row] = self._is_in(part for header in stored for part in header)
+        lists = cast("pa.ListArray", headers.combine_chunks())
+        if len(entries := cast("pa.StructArray", lists.flatten())):
+            names, values = (self._in_spans(column_to_spans(entries.field(one))) for one in ("key", "value"))
+            found[to_int64(lists.value_parent_indices())[names | values]] = True
         return found
 
     def _in_spans(self, spans: Spans) -> BoolArray:
@@ -66,7 +57,3 @@ class TextSearch:
             found[row] |= match.end() <= ends[row]
             at = int(ends[row])
         return found
-
-    def _is_in(self, parts: Iterable[str | bytes | None]) -> bool:
-        search = self._pattern.search
-        return any(part and search(part if isinstance(part, bytes) else part.encode()) for part in parts)

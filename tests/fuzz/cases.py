@@ -191,6 +191,7 @@ def _batch_differences(batch: bytes, compiled: ModuleType) -> Iterator[str]:
     checked = compiled.scan(payload, count, header.last_offset_delta, None)
     if checked != (None if found is None else (min(found[1]), max(found[1]))):
         yield f"batch {batch.hex()}: scan without rows returned {checked}"
+    yield from _picking_differences(payload, found, compiled)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(kernel, "compiled", None)
         for few in (0, count):
@@ -202,6 +203,17 @@ def _batch_differences(batch: bytes, compiled: ModuleType) -> Iterator[str]:
                 outcome = str(error)
             if found != expected:
                 yield f"batch {batch.hex()}, FEW_RECORDS={few}: Python's result differs: {outcome}"
+
+
+def _picking_differences(payload: memoryview, rows: list[list[int]] | None, compiled: ModuleType) -> Iterator[str]:
+    """Pick every second record. `rows` has the positions of all records, or is None if the batch is invalid."""
+    offsets = np.array([0, 0, 2, 3] if rows is None else rows[0][::2], np.int64)
+    data, ranges = bytearray(), np.empty((6, len(offsets)), np.int64)
+    count = compiled.pick_records(payload, 0, offsets, 0, 7, data, ranges)
+    for at in () if rows is None else (0, 2, 4):
+        expected = Spans(payload, *np.array(rows[2 + at : 4 + at])[:, ::2]).to_list()
+        if count != len(offsets) or Spans(bytes(data), *ranges[at : at + 2]).to_list() != expected:
+            yield f"records {payload.hex()}: the picked parts differ"
 
 
 def _encoding_differences(rng: random.Random, compiled: ModuleType) -> Iterator[str]:

@@ -13,7 +13,7 @@ import anyio
 import anyio.to_thread
 
 from raft.tasks import TaskSet, start_task
-from store.closed_files import ClosedFile
+from store.closed_files import ClosedFile, SparseFile
 from store.model.events import TimeRange
 from store.query.prefetch import OPENING_RUNS_MAX
 from store.runs.manifest import SplitManifest
@@ -35,16 +35,22 @@ _EPOCH: Final = datetime.fromtimestamp(0, UTC)
 
 
 class _RemoteRun(NamedTuple):
-    file: ClosedFile
+    file: SparseFile
     topic_name: str
     manifest: SplitManifest
     prefetch: Callable[[int, int], None]
     on_read: Callable[[], None]
 
     def read(self, position: int, length: int) -> bytes:
+        return self._read(self.file.read, position, length)
+
+    def read_exact(self, position: int, length: int) -> bytes:
+        return self._read(self.file.read_exact, position, length)
+
+    def _read(self, read: Callable[[int, int], bytes], position: int, length: int) -> bytes:
         self.on_read()
         try:
-            return self.file.read(position, length)
+            return read(position, length)
         except RemoteStorageError as error:
             raise type(error)(
                 f"Cannot read split {self.manifest.number} of topic {self.topic_name!r}"

@@ -102,6 +102,7 @@ class RemotePartitionLog:
     exists = True
     stable_offset = 0
     deleted_end = 0
+    read_parts = None
     erasures: Sequence[Erasure] = ()
 
     def __init__(self, read: Callable[[Int64Array], RecordTable[Headers]]) -> None:

@@ -31,7 +31,7 @@ def to_table(records: list[Record]) -> pa.Table:
     text=st.text('abAB\u00f6"', min_size=1, max_size=3),
     at=st.integers(0, 5),
 )
-def test_search_in_records_and_in_rows_equals_brute_force(made, text, at):
+def test_search_in_rows_equals_brute_force(made, text, at):
     records = [Record(i, i, key, value, tuple(headers)) for i, (key, value, headers) in enumerate(made)]
     forms = [text, json.dumps(text)[1:-1], json.dumps(text, ensure_ascii=False)[1:-1]]
 
@@ -41,7 +41,6 @@ def test_search_in_records_and_in_rows_equals_brute_force(made, text, at):
 
     expected = [has(one.key) or has(one.value) or any(map(has, sum(one.headers, ()))) for one in records]
     search = TextSearch(text)
-    assert search.in_records(records).tolist() == expected
     assert search.in_rows(to_table(records)).tolist() == expected
     assert search.in_rows(to_table(records).slice(at)).tolist() == expected[at:]
 
@@ -49,6 +48,10 @@ def test_search_in_records_and_in_rows_equals_brute_force(made, text, at):
 def test_text_is_found_in_its_json_escaped_form():
     search = TextSearch("K\u00f6ln")
     values = [json.dumps({"city": "K\u00f6ln"}), json.dumps({"city": "K\u00f6ln"}, ensure_ascii=False), "Koeln"]
-    assert search.in_records([Record(0, 0, None, value.encode()) for value in values]).tolist() == [True, True, False]
+    assert search.in_rows(to_table([Record(0, 0, None, one.encode()) for one in values])).tolist() == [
+        True,
+        True,
+        False,
+    ]
     with pytest.raises(InvalidQueryError):
         TextSearch("")
