@@ -33,6 +33,7 @@ from .errors import JobError
 from .jobs.base import JobResult, read_frame, write_frames
 from .limits.heap import keep_freed_memory, trim_heap
 from .limits.open_files import raise_open_files_limit
+from .limits.pandas_blocker import block_pandas
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -56,22 +57,13 @@ def main(name: str, parent: int | None = None, nice: int = NICE) -> int:
     os.environ["OPENBLAS_NUM_THREADS"] = "1"
     # Arrow then shares freed memory with numpy, where its own allocator would fault in more pages.
     os.environ.setdefault("ARROW_DEFAULT_MEMORY_POOL", "system")
-    sys.meta_path.insert(0, _PandasBlocker())
+    block_pandas()
     if name == SERVE:
         return _serve()
     result, exit_code = _run_job(name, sys.stdin.buffer.read())
     sys.stdout.buffer.write(msgspec.msgpack.encode(result))
     sys.stdout.buffer.flush()
     return exit_code
-
-
-class _PandasBlocker:
-    """An import hook that hides pandas. pyarrow imports it if it is installed, which doubles the start-up time."""
-
-    def find_spec(self, fullname: str, path: object = None, target: object = None) -> None:
-        del path, target
-        if fullname == "pandas":
-            raise ModuleNotFoundError("Job workers do not use pandas.", name=fullname)
 
 
 def _serve() -> int:

@@ -27,6 +27,7 @@ import pyarrow as pa
 from oscompat.memory import limit_memory
 from oscompat.processes import exit_with_launcher
 from store.limits.open_files import raise_open_files_limit
+from store.limits.pandas_blocker import block_pandas
 
 from ..worker_processes.frames import EMPTY, FrameChannel, encode_ipc_stream, open_ipc_stream
 from .databases import Databases
@@ -70,6 +71,7 @@ FAULTS: Final[Mapping[str, SqlFault]] = {
 
 
 def main(folder: Path, memory_mib: int, threads: int, control: socket.socket, *, acknowledges: bool) -> None:
+    block_pandas()
     exit_with_launcher()
     raise_open_files_limit()
     databases = Databases(folder, memory_mib, threads)

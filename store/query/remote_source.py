@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 import numpy as np
 
+from ..encoding.arrow_buffers import find_nulls, to_numpy
 from ..errors import InvalidQueryError
 from ..model import summaries
 from ..model.blocks import BLOCK_EVENTS, Block, Column, Int32Array, Int64Array
@@ -88,29 +89,13 @@ def add_columns(query: EventsQuery, names: Sequence[str]) -> EventsQuery:
 def read_event_keys(batch: pa.RecordBatch) -> tuple[Int64Array, Int32Array, Int64Array]:
     """Return the timestamps, partitions and offsets of result rows, without copying them."""
     timestamps, partitions, offsets = (batch[name] for name in EVENT_KEY_COLUMNS)
-    return _view(timestamps, np.int64), _view(partitions, np.int32), _view(offsets, np.int64)
-
-
-def _view(array: pa.Array, dtype: type[np.generic]) -> Any:  # noqa: ANN401 - an array of `dtype`
-    """Return the stored numbers of an array. `to_numpy` would import pandas if that is installed."""
-    return np.frombuffer(cast("Any", array.buffers()[1]) or b"", dtype, array.offset + len(array))[array.offset :]
-
-
-def _unpack_bits(array: pa.Array, number: int) -> np.ndarray[tuple[int], np.dtype[np.bool_]]:
-    bits = np.unpackbits(np.frombuffer(cast("Any", array.buffers()[number]), np.uint8), bitorder="little")
-    return bits[array.offset : array.offset + len(array)].view(np.bool_)
+    return to_numpy(timestamps), to_numpy(partitions), to_numpy(offsets)
 
 
 def _to_column(array: pa.Array) -> Column:
     import pyarrow as pa
 
-    is_null = ~_unpack_bits(array, 0) if array.null_count else None
-    dictionary = None
-    if pa.types.is_string(array.type):
-        encoded = cast("Any", array).dictionary_encode()
-        values, dictionary = _view(encoded.indices, np.int32), encoded.dictionary.to_pylist()
-    elif pa.types.is_boolean(array.type):
-        values = _unpack_bits(array, 1)
-    else:
-        values = _view(array, np.float64 if pa.types.is_floating(array.type) else np.int64)
-    return Column(values if is_null is None else np.where(is_null, values.dtype.type(0), values), is_null, dictionary)
+    if not pa.types.is_string(array.type):
+        return Column(to_numpy(array), find_nulls(array))
+    encoded = cast("Any", array).dictionary_encode()
+    return Column(to_numpy(encoded.indices), find_nulls(array), encoded.dictionary.to_pylist())

@@ -31,6 +31,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from .. import kernel
+from ..encoding.arrow_buffers import find_nulls, from_numpy, make_validity, to_numpy
 from ..encoding.compression import Compression, compress, decompress
 from ..errors import DamagedRunError, StoreError
 from ..model.blocks import BLOCK_EVENTS, Block, BoolArray, Column, Int32Array, Int64Array
@@ -209,13 +210,9 @@ def column_to_arrow(column: Column, kind: AttributeType) -> "pa.Array":
     if kind.is_text:
         assert column.dictionary is not None, "a string column must have a dictionary"
         offsets, data = expand_strings(column.dictionary, column.values, column.is_null)
-        validity = (
-            None if column.is_null is None else pa.py_buffer(np.packbits(~column.is_null, bitorder="little").data)
-        )
-        return pa.Array.from_buffers(
-            pa.string(), len(column), [validity, pa.py_buffer(offsets.data), pa.py_buffer(data)]
-        )
-    plain = pa.array(column.values, mask=column.is_null, from_pandas=False)
+        buffers = [make_validity(column.is_null), pa.py_buffer(offsets.data), pa.py_buffer(data)]
+        return pa.Array.from_buffers(pa.string(), len(column), buffers)
+    plain = from_numpy(column.values, column.is_null)
     return plain.cast(arrow_type(kind)) if kind.time_unit is not None else plain
 
 
@@ -224,16 +221,13 @@ def arrow_to_column(array: "pa.Array | pa.ChunkedArray") -> Column:
     import pyarrow as pa
 
     contiguous = _contiguous(array)
-    is_null = np.asarray(contiguous.is_null()) if contiguous.null_count else None
+    is_null = find_nulls(contiguous)
     if isinstance(contiguous, pa.DictionaryArray):
         dictionary = cast("list[str]", contiguous.dictionary.to_pylist())
         if pa.types.is_binary(contiguous.dictionary.type):
             dictionary = [key_to_str(word) for word in cast("list[bytes]", dictionary)]
-        return Column(_numbers(contiguous.indices, np.int32(0)), is_null, dictionary)
-    if pa.types.is_timestamp(contiguous.type):
-        contiguous = contiguous.cast(pa.int64())
-    zero = False if pa.types.is_boolean(contiguous.type) else 0
-    return Column(_numbers(contiguous, zero), is_null)
+        return Column(to_numpy(contiguous.indices), is_null, dictionary)
+    return Column(to_numpy(contiguous), is_null)
 
 
 def key_to_str(key: bytes) -> str:
@@ -251,17 +245,13 @@ def to_int64(array: "pa.Array | pa.ChunkedArray") -> Int64Array:
 
 
 def _to_integers(array: "pa.Array | pa.ChunkedArray") -> NDArray[np.generic]:
-    """Expose an integer or timestamp Arrow column as read-only signed integers, of its own width if possible."""
+    """Expose an integer or timestamp Arrow column as signed integers, of its own width if possible."""
     import pyarrow as pa
 
     contiguous = _contiguous(array)
     kind = contiguous.type
     is_plain = pa.types.is_signed_integer(kind) or pa.types.is_timestamp(kind)
-    if not is_plain or contiguous.null_count or not len(contiguous):
-        return _numbers(contiguous.cast(pa.int64()), 0)
-    width = kind.bit_width // 8
-    data = memoryview(cast("pa.Buffer", contiguous.buffers()[1])).toreadonly()
-    return np.frombuffer(data, f"i{width}", len(contiguous), contiguous.offset * width)
+    return to_numpy(contiguous if is_plain else contiguous.cast(pa.int64()))
 
 
 def extract_keys(batch: "pa.RecordBatch | pa.Table") -> Block:
@@ -387,13 +377,14 @@ def _offsets_and_data(column: "pa.Array | pa.ChunkedArray") -> "tuple[Int32Array
     contiguous = _contiguous(column)
     if isinstance(contiguous, pa.DictionaryArray):
         contiguous = contiguous.dictionary_decode()
-    is_null = np.asarray(contiguous.is_null()) if contiguous.null_count else np.zeros(len(contiguous), np.bool_)
-    # Arrow allows any bytes under a null.
-    filled = contiguous.fill_null(b"") if contiguous.null_count else contiguous
-    _, offsets, data = filled.buffers()
-    assert offsets is not None, "a binary array has offsets"
-    numbers = pa.Array.from_buffers(pa.int32(), len(filled) + 1, [None, offsets], offset=filled.offset)
-    return numbers.to_numpy(), data or pa.py_buffer(b""), is_null
+    is_null = find_nulls(contiguous)
+    _, offsets, data = contiguous.buffers()
+    edges = to_numpy(pa.Array.from_buffers(pa.int32(), len(contiguous) + 1, [None, offsets], offset=contiguous.offset))
+    if is_null is None:
+        is_null = np.zeros(len(contiguous), np.bool_)
+    elif np.diff(edges)[is_null].any():  # Arrow allows any bytes under a null.
+        return *_offsets_and_data(contiguous.fill_null(b""))[:2], is_null
+    return edges, data or pa.py_buffer(b""), is_null
 
 
 def _header_crcs(array: "pa.Array | pa.ChunkedArray") -> Int64Array:
@@ -434,8 +425,3 @@ def _contiguous(array: "pa.Array | pa.ChunkedArray") -> "pa.Array":
     if array.num_chunks == 1:
         return cast("pa.Array", array.chunk(0))
     return pa.concat_arrays(array.chunks) if array.num_chunks else pa.array([], array.type)
-
-
-def _numbers(array: "pa.Array", zero: object) -> NDArray[np.generic]:
-    filled = array.fill_null(zero) if array.null_count else array
-    return filled.to_numpy(zero_copy_only=False)

@@ -27,6 +27,7 @@ import msgspec
 import numpy as np
 
 from ..closed_files import ClosedFile, PrefetchableFile
+from ..encoding.arrow_buffers import from_numpy
 from ..encoding.int_columns import unpack_columns
 from ..errors import DamagedIndexError, DamagedRunError
 from ..index.tick_emission import Ledger
@@ -458,7 +459,7 @@ class RunFile:
             return table
         back = np.empty(len(rows), np.int64)
         back[order] = np.arange(len(rows))
-        return table.take(pa.array(back, pa.int64()))
+        return table.take(from_numpy(back))
 
     def raw_groups(self) -> Iterator[pa.Table]:
         """Yield each row group as a table with all stored columns, for rewrites, exports and checks."""

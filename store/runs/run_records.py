@@ -9,8 +9,10 @@ from typing import TYPE_CHECKING, cast
 
 import numpy as np
 
+from ..encoding.arrow_buffers import from_numpy, to_numpy
 from ..limits.lazy import lazy_property
 from ..model.byte_spans import Spans
+from ..model.dictionaries import expand_strings
 from .format import column_to_spans
 
 if TYPE_CHECKING:
@@ -35,12 +37,14 @@ class RunRecords:
         import pyarrow.compute as pc
 
         entries = cast("pa.StructArray", self._headers.flatten())
-        hits = np.flatnonzero(np.asarray(pc.equal(entries.field("key"), pa.scalar(name))))
+        offsets, text = expand_strings([name], None, None)
+        wanted = pa.Array.from_buffers(pa.string(), 1, [None, pa.py_buffer(offsets.data), pa.py_buffer(text)])[0]
+        hits = np.flatnonzero(to_numpy(pc.equal(entries.field("key"), wanted)))
         if not len(hits):
             return None
-        rows = np.asarray(pc.list_parent_indices(self._headers))[hits]
+        rows = to_numpy(pc.list_parent_indices(self._headers))[hits]
         is_last = np.append(rows[1:] != rows[:-1], True)
-        values = column_to_spans(entries.field("value").take(hits[is_last]))
+        values = column_to_spans(entries.field("value").take(from_numpy(hits[is_last])))
         starts, ends = np.full((2, self.count), -1, np.int64)
         starts[rows[is_last]], ends[rows[is_last]] = values.starts, values.ends
         return Spans(values.data, starts, ends)

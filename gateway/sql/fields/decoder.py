@@ -24,6 +24,7 @@ from store.decoding.attributes import AttributeDecoder, DecodedAttributes
 from store.decoding.outlines import Outline, Writer
 from store.decoding.registry_framing import all_null_mask
 from store.decoding.schema_cache import SchemaId
+from store.encoding.arrow_buffers import from_numpy
 from store.errors import RegistryAwayError
 from store.inspection.causes import Unreadable
 from store.inspection.field_binder import load_roots
@@ -145,7 +146,7 @@ class RecordDecoder:
 
         yield from self._iter_rounded(batch, fields, decoded)
         for name, is_mistyped in decoded.is_mistyped.items():
-            field, misfits = fields[name], batch.filter(pa.array(is_mistyped))
+            field, misfits = fields[name], batch.filter(from_numpy(is_mistyped))
             if len(misfits) and field.kind in _NUMBERS:
                 misfits = misfits.filter(pa.array([one not in _NON_FINITE for one in self._read_json(misfits, field)]))
             if not len(misfits):
@@ -168,7 +169,7 @@ class RecordDecoder:
         for name, field in () if self.reads_lines else fields.items():
             if field.kind is not AttributeType.DOUBLE or field.is_logical:
                 continue
-            numbers = to_arrow_array(decoded.columns[name]).to_numpy(zero_copy_only=False)
+            numbers = decoded.columns[name].values.view(np.float64)
             if not len(rows := np.flatnonzero(np.abs(numbers) >= _EXACT_MAX)):
                 continue
             for row, text in zip(rows.tolist(), self._read_json(batch.take(rows), field), strict=True):

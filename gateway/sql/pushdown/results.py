@@ -117,8 +117,10 @@ def finish_rows(
     output = bound.plan.output
     assert output is not None
     batches = rows.batches
-    if output.order and [*output.order] != [SortKey(one, False) for one in rows.sorted_by[: len(output.order)]]:
-        batches = _sort(rows, output.order, None if bound.limit is None else bound.offset + bound.limit)
+    # The sort is stable, so it need not compare the last keys if the rows already are in their order.
+    order, known = [*output.order], [SortKey(one, False) for one in rows.sorted_by]
+    if count := next(at for at in range(len(order) + 1) if order[at:] == known[: len(order) - at]):
+        batches = _sort(rows, order[:count], None if bound.limit is None else bound.offset + bound.limit)
     return _cut(batches, positions, schema, bound.offset, bound.limit)
 
 
