@@ -15,6 +15,8 @@ from store.errors import InvalidQueryError, QueryTooLargeError
 from store.index.lateness import LatenessClassifier
 from store.index.time_index import TimeIndex
 from store.jobs.seal_job import run as run_job
+from store.model.byte_spans import make_spans
+from store.model.dictionaries import encode_spans, make_table
 from store.model.events import ALL_TIME, Record, TimeRange
 from store.model.queries import (
     AggregateQuery,
@@ -77,12 +79,14 @@ def live_sources(made: list[Trade], unsealed: list[Trade], partition_count: int 
 
     snapshots = []
     for partition in range(partition_count):
-        index, decoder = TimeIndex(partition, SCHEMA), AttributeDecoder(SCHEMA)
+        index, decoder = TimeIndex(partition, SCHEMA, has_keys=partition != 1), AttributeDecoder(SCHEMA)
         mine = sorted((event for event in unsealed if event.partition == partition), key=lambda event: event.offset)
         for start in range(0, len(mine), 37):
             some = mine[start : start + 37]
             columns, _ = decode_values(decoder, [event.value for event in some])
             ts, offsets = (np.array([getattr(e, name) for e in some], np.int64) for name in ("timestamp_ms", "offset"))
+            if partition != 1:  # That partition's keys come from its records, as those of packs do.
+                columns["_key"] = encode_spans(make_table(), [make_spans([event.record().key for event in some])])
             index.insert(ts, offsets, columns)
         snapshots.append(index.snapshot(read))
     return snapshots
