@@ -93,7 +93,8 @@ def plan_fields(
 # Decode fields from JSON values into `cells`, which has one row per field. A value is payload[start:end], or null if
 # start is -1. `codes` has a mapping that assigns codes for each string or `json` field. A double is stored as its bits,
 # a string as its code, a null as 0, and other types as integers. Return each field's (null mask, mistyped mask), which
-# are None if no row is set, and the number of values that are not JSON.
+# are None if no row is set, and the number of values that are not JSON. With `binary`, which is
+# `store.decoding.compiled_plans.BinaryRows`, the values are Avro or Protobuf.
 def extract(
     plan: object,
     payload: Buffer,
@@ -101,8 +102,26 @@ def extract(
     ends: Int64Array | array[int],
     codes: tuple[Sequence[str] | None, ...],
     cells: Int64Array | array[int],
+    binary: tuple[object, ...] | None = None,
     /,
 ) -> tuple[list[tuple[bytearray | None, bytearray | None]], int]: ...
+
+# Prepare an opaque plan for the Avro or Protobuf records of one root, which follows `head_bytes` and any message
+# indexes. `types` are `store.decoding.wire_types.WireType`, and `encode` turns an object into JSON.
+def plan_binary(
+    is_avro: bool,
+    head_bytes: int,
+    has_indexes: bool,
+    types: tuple[tuple[object, ...], ...],
+    fields: tuple[tuple[object, ...], ...],
+    encode: object,
+    /,
+) -> object: ...
+
+# Decode whole records into plain objects, with None for a declined one. `finish` converts the unusual scalars.
+def read_documents(
+    payload: Buffer, starts: Int64Array, ends: Int64Array, binary: tuple[object, ...], finish: object, /
+) -> list[dict[str, object] | None]: ...
 
 # Write the CRC-32 of each row's key followed by its value to `crcs` (uint32[n]). A null (start -1) has no bytes.
 def row_crcs(

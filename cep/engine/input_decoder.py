@@ -20,9 +20,9 @@ from typing import Final, cast
 import numpy as np
 
 from store.decoding.attributes import AttributeDecoder, DecodedAttributes
-from store.decoding.documents import find_record_frame, read_document
+from store.decoding.documents import find_record_frame, read_binary_documents, read_document
 from store.decoding.record_parts import EncodedRecords
-from store.decoding.registry_framing import SCHEMA_ID_HEADERS, find_json_lookalikes
+from store.decoding.registry_framing import SCHEMA_ID_HEADERS, find_json_lookalikes, take_spans
 from store.decoding.schema_cache import SchemaCache, SchemaId, is_built_in_form
 from store.errors import DamagedValueError, MissingSchemaError, UnreadableSchemaError
 from store.model.blocks import Column
@@ -34,7 +34,7 @@ from ..model.events import Attributes, Value
 from ..model.filled_attributes import FilledAttributes, with_fills
 from ..operators.table_keys import DecodedKey
 from .attribute_usage import AttributeUsage
-from .columns import Columns
+from .columns import Columns, decode_attributes
 from .pins import Pin, list_fillable
 
 _KEY_SCHEMA: Final = Schema.of({"key": "string from _key"})
@@ -88,11 +88,12 @@ class InputDecoder:
         if not self.is_used:
             records.attributes = list[Attributes](repeat({}, len(records)))
             return set()
-        members = records.parse_values(reads_lines=self.reads_lines) if self._needs_members else None
+        members, binary_rows = self._read_members(records) if self._needs_members else (None, [])
         if members is not None and self._has_registry:
             self._clear_lookalikes(records, members)
         missing = set[SchemaId]()
-        binary_rows = [] if members is None or all(members) else self._read_binary_values(records, members, missing)
+        if members is not None and not all(members):
+            binary_rows += self._read_binary_values(records, members, missing)
         is_typed = self.is_strict or bool(binary_rows)
         decoded = None
         if (decoder := self._declared if is_typed else self._fillable) is not None:
@@ -124,6 +125,19 @@ class InputDecoder:
                 records.keys[row] = decoded = DecodedKey(key)
                 decoded.text = text
         return self._select_fetchable(decoder.missing_schemas)
+
+    def _read_members(self, records: Columns) -> tuple[list[Attributes], list[int]]:
+        """Return the members of all records, and the rows that the C extension has read as Avro or Protobuf."""
+        if self._has_registry and self.registered.kinds and not self.reads_lines:
+            parts = EncodedRecords(records.value_spans, None, records.header_spans if self._reads_header_ids else None)
+            values, headers = parts.read_values(), parts.find_header(SCHEMA_ID_HEADERS[RecordPart.VALUE])
+            members = cast("list[Attributes]", read_binary_documents(values, headers, self.registered))
+            if rows := [row for row, one in enumerate(members) if one]:
+                others = [row for row, one in enumerate(members) if not one]
+                for row, value in zip(others, take_spans(values, others).to_list(), strict=True):
+                    members[row] = decode_attributes(value)
+                return members, rows
+        return records.parse_values(reads_lines=self.reads_lines), []
 
     def _clear_lookalikes(self, records: Columns, members: list[Attributes]) -> None:
         """Remove the members of values that pass for JSON, but may be Avro or Protobuf."""

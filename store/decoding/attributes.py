@@ -1,6 +1,6 @@
 """Decodes the attributes that a schema declares from records, for live indexes, runs, queries and `cep` alike.
 
-`store.decoding.json_fields` states the rules. Avro and Protobuf fields, keys and headers are converted to JSON first
+`store.decoding.json_fields` states the rules. Avro and Protobuf fields, keys and headers are read as if they were JSON
 (`store.decoding.part_readers`), and so is line protocol (`store.decoding.line_protocol`). A part of the records that no
 attribute uses is not read.
 """
@@ -109,7 +109,7 @@ class AttributeDecoder:
         return self.decode_parts(EncodedRecords(values, keys, headers), is_brief=is_brief)
 
     def decode_parts(self, records: RecordParts, *, is_brief: bool = False) -> DecodedAttributes:
-        """Decode records. Raises LongCheckError if `is_brief` is set and Avro or Protobuf has to be decoded."""
+        """Decode records. Raises LongCheckError if `is_brief` is set and Avro or Protobuf needs slow work."""
         columns: dict[str, Column] = {}
         is_mistyped: dict[str, BoolArray] = {}
         missing: set[SchemaId] = set()

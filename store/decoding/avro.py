@@ -14,19 +14,23 @@ import json
 import struct
 from base64 import b64encode
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from math import log10
 from typing import Final, TypeVar, cast
 from uuid import UUID
 
 from ..encoding.float32 import widen_float32
+from ..encoding.varints import encode_varint
 from ..errors import DamagedValueError, UnreadableSchemaError
 from ..extras import describe_extra
 from ..model.field_paths import Step
 from ..model.fields import TimeUnit
+from . import wire_types
 from .avro_outline import DEFAULT_KEY, AvroOutline, list_branches
 from .connect_types import CONNECT_TIMES, ISO_DATE, read_iso_date
 from .lenient_json import JSON_DEPTH_MAX, is_too_deep
 from .selection import DAY_NS, MS_NS, UNUSABLE, Branch, Instant, Selection, read_decimal, read_utf8
+from .wire_types import PREFIXED, VARINT, Form, TypeTable, WireMember, WireType
 
 Read = Callable[[bytes, int], tuple[object, int]]
 Skip = Callable[[bytes, int], int]
@@ -53,6 +57,15 @@ _MALFORMED: Final = (IndexError, struct.error, RecursionError)
 _SIZES: Final[Mapping[str, int]] = {"null": 0, "boolean": 1, "float": 4, "double": 8}
 # The values of one-byte zigzag varints, which covers most lengths, union indexes and counts.
 _SHORT: Final = tuple((byte >> 1) ^ -(byte & 1) for byte in range(0x80))
+_WIRE_SCALARS: Final[Mapping[str, WireType]] = {
+    "null": WireType(Form.NOTHING, 0),
+    "boolean": WireType(Form.BOOLEAN, 1),
+    "int": WireType(Form.ZIGZAG, VARINT),
+    "long": WireType(Form.ZIGZAG, VARINT),
+    "float": wire_types.FLOAT,
+    "double": wire_types.DOUBLE,
+    "string": wire_types.STRING,
+}
 _FLOAT, _DOUBLE = struct.Struct("<f"), struct.Struct("<d")
 
 
@@ -76,6 +89,7 @@ class AvroReader:
         self._fields: dict[str, list[Skip]] = {}
         self._records: dict[tuple[str, Selection], Read] = {}
         self._empty_counts: dict[str, int | None] = {}
+        self._has_unreadable_field = False
         try:
             # fastavro's schema parser also recurses without a limit.
             if any(is_too_deep(one.encode()) for one in (*references, text)):
@@ -83,6 +97,7 @@ class AvroReader:
             documents = [json.loads(one, object_hook=_sanitize) for one in (*references, text)]
             self._alias_global_types(documents, "", set())
             parsed = [parse_schema(one, self._named) for one in documents]  # pyright: ignore[reportArgumentType] - a dict of schemas
+            self._root: object = parsed[-1]
             self._read = self._top_level(parsed[-1], selection)
             self.outline: Final = AvroOutline(parsed[-1], self._schema, _find_scalar_reader)
         except (ValueError, KeyError, TypeError, RecursionError, SchemaParseException) as error:
@@ -97,6 +112,46 @@ class AvroReader:
         if end != len(value):
             raise DamagedValueError(f"{len(value) - end} bytes are left over")
         return found
+
+    def list_wire_types(self, root: str) -> tuple[WireType, ...]:
+        del root
+        table = TypeTable()
+        self._add_type(table, self._root)
+        return () if self._has_unreadable_field else table.describe_all()
+
+    def _add_type(self, table: TypeTable, kind: object) -> int:
+        if isinstance(kind, list):
+            return table.add(id(kind), partial(self._describe_union, table, kind))
+        schema = self._schema(kind)
+        is_named = schema["type"] in _RECORDS
+        key = schema["name"] if is_named else (kind,) if isinstance(kind, str) else id(kind)
+        return table.add(key, partial(self._describe_type, table, schema))
+
+    def _describe_union(self, table: TypeTable, branches: list[object]) -> WireType:
+        is_tagged, members = self._is_tagged(branches), list[WireMember]()
+        for one in branches:
+            has_tag = is_tagged and not isinstance(one, list) and self._schema(one)["type"] in _RECORDS
+            members.append(WireMember(str(self._schema(one)["name"]) if has_tag else "", self._add_type(table, one)))
+        return WireType(Form.UNION, members=tuple(members))
+
+    def _describe_type(self, table: TypeTable, schema: Mapping[str, object]) -> WireType:
+        match schema["type"]:
+            case "record" | "error" if not self._is_oversized(schema):
+                fields = (WireMember(str(one["name"]), self._add_type(table, one["type"])) for one in _fields(schema))
+                return WireType(Form.RECORD, members=tuple(fields))
+            case "array":
+                # The limit for items without bytes is left to `_whole_array`.
+                is_empty = self._count_empty_values(items := schema["items"]) is not None
+                item = WireMember("", table.add_unusual() if is_empty else self._add_type(table, items))
+                return WireType(Form.ARRAY, members=(item,))
+            case "map":
+                key = WireMember("", table.add(Form.STRING, lambda: wire_types.STRING))
+                return WireType(Form.MAP, members=(key, WireMember("", self._add_type(table, schema["values"]))))
+            case _:
+                return _describe_scalar(schema)
+
+    def _is_tagged(self, union: list[object]) -> bool:
+        return sum(self._schema(one)["type"] in {"map", *_RECORDS} for one in list_branches(union)) > 1
 
     def _alias_global_types(self, node: object, namespace: str, defined: set[str]) -> None:
         """Let a short name that its namespace lacks mean a type without a namespace, as in Java but not in fastavro."""
@@ -140,9 +195,7 @@ class AvroReader:
 
     def _reader(self, kind: object, selection: Selection) -> Read:
         if isinstance(kind, list):
-            types = [self._schema(one)["type"] for one in list_branches(kind)]
-            is_tagged = sum(one in {"map", *_RECORDS} for one in types) > 1
-            return self._branch_reader(kind, selection, is_tagged=is_tagged)
+            return self._branch_reader(kind, selection, is_tagged=self._is_tagged(kind))
         schema = self._schema(kind)
         if (read := _find_scalar_reader(schema)) is not None:
             return read
@@ -201,6 +254,7 @@ class AvroReader:
         try:
             read_field = self._reader(kind, selection)
         except RecursionError:
+            self._has_unreadable_field = True
             return _unusable(skip)
 
         def read(data: bytes, at: int) -> tuple[object, int]:
@@ -531,6 +585,34 @@ def _find_scalar_reader(schema: Mapping[str, object]) -> Read | None:
             return _bytes_reader(_bytes_converter(schema), cast("int", schema["size"]) if name == "fixed" else None)
         case name:
             return _SCALARS.get(str(name))
+
+
+def _describe_scalar(schema: Mapping[str, object]) -> WireType:
+    """Describe a type as `_find_scalar_reader` reads it."""
+    if (read := _find_scalar_reader(schema)) is None:
+        return wire_types.UNUSUAL
+
+    def convert(data: bytes) -> object:
+        return read(encode_varint(len(data)) + data if schema["type"] == "string" else data, 0)[0]
+
+    match schema["type"]:
+        case "int" | "long" if read is not _long:
+            time = LOGICAL_TIMES.get(str(schema.get("logicalType")))
+            unit_ns, _ = time or CONNECT_TIMES[str(schema["connect.name"])]
+            return WireType(Form.TIME if time else Form.CONNECT_TIME, VARINT, unit_ns, convert)
+        case "string" if read is not _text:
+            return WireType(Form.CONVERTED, convert=convert)
+        case "enum":
+            return WireType(Form.SYMBOL, VARINT, convert=dict(enumerate(cast("list[str]", schema[_SYMBOLS]))))
+        case "bytes" | "fixed" as name:
+            size, scale = schema["size"] if name == "fixed" else PREFIXED, schema.get("scale", 0)
+            if not isinstance(size, int) or (name == "fixed" and not 0 <= size < 1 << 31):
+                return wire_types.UNUSUAL
+            if schema.get("logicalType") == "decimal" and isinstance(scale, int) and 0 <= scale < 1 << 31:
+                return WireType(Form.DECIMAL, size, scale, _bytes_converter(schema))
+            return WireType(Form.CONVERTED, size, convert=_bytes_converter(schema))
+        case name:
+            return _WIRE_SCALARS[str(name)]
 
 
 def _time_reader(unit_ns: int, precision: TimeUnit, *, is_connect_type: bool) -> Read:

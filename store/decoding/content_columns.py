@@ -6,7 +6,6 @@ follow the same conversion rules, and two attributes can read one field in diffe
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
-from functools import partial
 from math import isfinite, isnan
 from typing import Final, cast
 
@@ -18,12 +17,12 @@ from ..model.byte_spans import Spans
 from ..model.field_paths import FieldPath, RecordPart
 from ..model.fields import AttributeType, Field, TimeUnit
 from .json_fields import FieldColumns, JsonFieldReader
-from .selection import MS_NS, SECOND_NS, UNUSABLE, Instant
+from .selection import SECOND_NS, UNUSABLE, Instant
 
 # The limit for a `json` attribute, well below the depth at which the readers reach Python's recursion limit.
 SUBTREE_DEPTH_MAX: Final = 100
 
-_ENCODE: Final = msgspec.json.Encoder().encode
+ENCODE: Final = msgspec.json.Encoder().encode
 # A string with a lone surrogate is mistyped for every attribute type, and so is a `json` subtree that contains one.
 _MISTYPED: Final = msgspec.Raw(b'"\\ud800"')
 _UNCHANGED: Final = frozenset({type(None), bool, int, str, msgspec.Raw})
@@ -44,10 +43,14 @@ class ContentReader:
 
     def read(self, contents: Sequence[Sequence[object]]) -> FieldColumns:
         """Decode the contents of each field, which has one for each record."""
-        texts = list(map(_ENCODE, zip(*map(_to_json_values, self._fields, contents), strict=True)))
+        texts = list(map(ENCODE, zip(*map(_to_json_values, self._fields, contents), strict=True)))
         sizes = np.fromiter(map(len, texts), np.int64, len(texts))
         ends = sizes.cumsum()
         return self._reader.read(Spans(b"".join(texts), ends - sizes, ends))
+
+    def read_binary(self, data: Spans, binary: tuple[object, ...]) -> FieldColumns:
+        """Let the C extension decode the records themselves (`store.decoding.compiled_plans.BinaryRows`)."""
+        return self._reader.read(data, binary)
 
     def release_dictionaries(self) -> None:
         self._reader.release_dictionaries()
@@ -55,7 +58,7 @@ class ContentReader:
 
 def to_json_text(content: object) -> object:
     """Return a record, list or map as JSON text, or UNUSABLE."""
-    text = _ENCODE(_to_subtree(content))
+    text = ENCODE(_to_subtree(content))
     try:
         msgspec.json.decode(text)
     except msgspec.DecodeError:
@@ -65,37 +68,37 @@ def to_json_text(content: object) -> object:
 
 def to_json_value(field: Field, content: object) -> str:
     """Return JSON from which `field` reads the same value as from this content."""
-    return _ENCODE(_to_json_values(field, [content])[0]).decode()
+    return ENCODE(make_converter(field)(content)).decode()
 
 
 def _to_json_values(field: Field, contents: Sequence[object]) -> Sequence[object]:
     types = set(map(type, contents)) - _UNCHANGED
     if not types or (types == {float} and isfinite(sum([one for one in contents if type(one) is float]))):
         return contents
+    return list(map(make_converter(field), contents))
+
+
+def make_converter(field: Field) -> Callable[[object], object]:
+    """Return a function that converts a content to an object from whose JSON `field` reads it."""
     if field.kind is AttributeType.JSON:
-        return list(map(_to_subtree, contents))
-    convert = _choose_time_conversion(field)
-    return [convert(one) if type(one) is Instant else _to_scalar(one) for one in contents]
+        return _to_subtree
+    unit_ns, is_in_seconds = find_time_unit_ns(field), field.unit is TimeUnit.s
+
+    def convert(content: object) -> object:
+        if type(content) is not Instant:
+            return _to_scalar(content)
+        if not unit_ns:
+            return _to_scalar(content.plain)
+        return msgspec.Raw(f"{content.ns // unit_ns}e-3") if is_in_seconds else content.ns // unit_ns
+
+    return convert
 
 
-def _choose_time_conversion(field: Field) -> Callable[[Instant], object]:
-    """Return a function that expresses a time in the unit in which `field` reads numbers."""
-    if field.kind is not AttributeType.TIMESTAMP:
-        return _to_plain
-    if field.unit is TimeUnit.s:
-        return lambda time: msgspec.Raw(f"{time.ns // MS_NS}e-3")
-    if field.unit is None and len(field.path.steps) == 1 and field.path.part is RecordPart.VALUE:
-        # Stored results depend on a plain top-level `timestamp` reading Connect's types as they are written.
-        return _to_plain
-    return partial(_to_count, SECOND_NS // field.cell_unit.per_second)
-
-
-def _to_plain(time: Instant) -> object:
-    return _MISTYPED if time.plain is UNUSABLE else time.plain
-
-
-def _to_count(unit_ns: int, time: Instant) -> int:
-    return time.ns // unit_ns
+def find_time_unit_ns(field: Field) -> int:
+    """Return the unit of the cells that a field makes of times, or 0 if it reads their plain contents."""
+    # Stored results depend on a plain top-level `timestamp` reading Connect's types as they are written.
+    is_plain = field.unit is None and len(field.path.steps) == 1 and field.path.part is RecordPart.VALUE
+    return 0 if field.kind is not AttributeType.TIMESTAMP or is_plain else SECOND_NS // field.cell_unit.per_second
 
 
 def _to_scalar(content: object) -> object:

@@ -10,15 +10,20 @@ from math import isfinite
 from typing import Final, cast
 
 import msgspec
+import numpy as np
 
+from .. import kernel
 from ..errors import DamagedValueError, MissingSchemaError
+from ..model.blocks import Int64Array
+from ..model.byte_spans import Spans
 from ..model.field_paths import RecordPart
 from ..records.tables import Headers
+from .compiled_plans import BinaryRows, try_compile
 from .content_columns import SUBTREE_DEPTH_MAX
 from .lenient_json import JSON_DEPTH_MAX, is_too_deep, parse_json, strip_prefix
 from .line_protocol import try_convert_point
 from .record_parts import last_header
-from .registry_framing import SCHEMA_ID_HEADERS, Frame, find_frame, is_json_lookalike
+from .registry_framing import SCHEMA_ID_HEADERS, Frame, find_frame, group_by_frame, is_json_lookalike, may_be_json
 from .schema_cache import SchemaCache, SchemaKind
 from .selection import UNUSABLE, WHOLE_TARGETS, Instant
 
@@ -54,7 +59,25 @@ def read_document(
                 return cast("object", found)
     if kind is None:
         raise MissingSchemaError(frame.schema_id)
-    return _to_plain(frame.read(registered.reader(frame.schema_id, WHOLE_TARGETS), data), 0)
+    return _to_plain(frame.read(registered.reader(frame.schema_id, WHOLE_TARGETS), data))
+
+
+def read_binary_documents(
+    values: Spans, headers: Spans | None, registered: SchemaCache
+) -> list[dict[str, object] | None]:
+    """Return what `read_document` does for the Avro and Protobuf records that the C extension reads, and else None.
+
+    `headers` are the values of the schema id headers.
+    """
+    groups: list[tuple[object | None, Int64Array]] = []
+    if kernel.compiled is None:
+        return [None] * len(values.starts)
+    for frame, all_rows in group_by_frame(values, headers, np.flatnonzero(~may_be_json(values))).items():
+        with suppress(MissingSchemaError):
+            if (reader := frame.try_reader(registered, WHOLE_TARGETS)) is not None:
+                for root, rows in frame.group_by_root(reader, values, all_rows).items():
+                    groups.append((try_compile(reader, root, (), has_prefix=frame.header_rest is None), rows))
+    return kernel.compiled.read_documents(*values, BinaryRows.of(groups, len(values.starts)), _to_plain)
 
 
 def find_record_frame(data: bytes, headers: Headers, part: RecordPart = RecordPart.VALUE) -> Frame | None:
@@ -71,7 +94,7 @@ def _read_json(data: bytes) -> object:
         raise DamagedValueError("not JSON") from error
 
 
-def _to_plain(content: object, depth: int) -> object:
+def _to_plain(content: object, depth: int = 0) -> object:
     if type(content) in _SCALARS:
         return content
     if isinstance(content, float):

@@ -73,7 +73,7 @@ class EventTimeReader:
         self._idle: deque[AttributeDecoder] = deque()
 
     def read(self, values: Spans, keys: Spans, headers: Spans, *, is_brief: bool = False) -> EventTimes:
-        """Read the records' times. With `is_brief`, raise LongCheckError if there are Avro or Protobuf records."""
+        """Read the records' times. With `is_brief`, raise LongCheckError if Avro or Protobuf needs slow work."""
         # This avoids converting the points to JSON, which takes three times as long.
         if self.reads_point_times and (times_ns := try_read_times(values)) is not None:
             return EventTimes(times_ns // 1_000_000, frozenset())

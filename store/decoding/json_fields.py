@@ -74,14 +74,15 @@ class JsonFieldReader:
         self._plan: object | None = None
         self._finder: PythonFieldFinder | None = None
 
-    def read(self, values: Spans) -> FieldColumns:
+    def read(self, values: Spans, binary: tuple[object, ...] | None = None) -> FieldColumns:
+        """Decode JSON values, or with `binary` (`store.decoding.compiled_plans.BinaryRows`), Avro and Protobuf."""
         dictionaries = (self._sharing or self).prepare_dictionaries() if self._has_text else self._dictionaries
         if (compiled := kernel.compiled) is None:
             return self._read_in_python(values, dictionaries)
         if self._plan is None:
             self._plan = compiled.plan_fields(*_describe_fields(self._fields))
         cells = np.empty((len(self._fields), len(values.starts)), np.int64)
-        masks, not_json_count = compiled.extract(self._plan, *values, dictionaries, cells)
+        masks, not_json_count = compiled.extract(self._plan, *values, dictionaries, cells, binary)
         found = FieldColumns([], [], not_json_count)
         for number, (nulls, mistyped) in enumerate(masks):
             is_null = None if nulls is None else np.frombuffer(nulls, np.bool_)

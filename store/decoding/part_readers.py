@@ -1,18 +1,19 @@
 """Readers for the fields of one part of a record: a JSON, Avro or Protobuf document, a whole key, or a header."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
-from typing import Final, Protocol, cast
+from typing import Final, NamedTuple, Protocol, cast
 
 import msgspec
 import numpy as np
 
-from ..errors import DamagedValueError, MissingSchemaError
+from ..errors import DamagedValueError, LongCheckError, MissingSchemaError
 from ..model.blocks import BoolArray, Column, Int64Array
 from ..model.byte_spans import Spans
 from ..model.dictionaries import unify_dictionaries
 from ..model.field_paths import RecordPart
 from ..model.fields import AttributeType, Field
+from .compiled_plans import BinaryRows, try_compile
 from .content_columns import ContentReader, to_json_text
 from .json_document import try_parse_document
 from .json_fields import FieldColumns, JsonFieldReader
@@ -21,6 +22,7 @@ from .outlines import Outline, TypeKind, Writer
 from .record_parts import RecordParts
 from .registry_framing import (
     SCHEMA_ID_HEADERS,
+    TOO_SLOW,
     Frame,
     all_null_mask,
     find_json_lookalikes,
@@ -36,7 +38,22 @@ from .selection import UNUSABLE, WHOLE_TARGETS, Target, follow, read_utf8
 # None is the null branch of a top-level Avro union.
 _DOCUMENT_TYPES: Final = frozenset({dict, list, type(None)})
 _NO_ROOT: Final = Outline(TypeKind.ANY)
-_NO_PLAN: Final = Plan((), {})
+_DECODINGS_MAX: Final = 64
+
+
+class _Decoding(NamedTuple):
+    """How to decode one root of a writer schema. `compiled` is the plan of the C extension, if it has one."""
+
+    plan: Plan
+    reader: ValueReader
+    compiled: object | None
+
+
+class _Group(NamedTuple):
+    frame: Frame
+    root: str
+    decoding: _Decoding
+    rows: Int64Array
 
 
 class PartReader(Protocol):
@@ -45,7 +62,7 @@ class PartReader(Protocol):
     def read(self, records: RecordParts, missing: set[SchemaId], *, is_brief: bool) -> FieldColumns:
         """Decode a column for each field, and add the schemas that are needed but unavailable to `missing`.
 
-        Raises LongCheckError if `is_brief` is set and Avro or Protobuf has to be decoded.
+        Raises LongCheckError if `is_brief` is set and Avro or Protobuf has to be compiled, or decoded in Python.
         """
         ...
 
@@ -58,7 +75,7 @@ class DocumentReader:
     The writers of the Avro and Protobuf documents are added to `writers`.
     """
 
-    __slots__ = ("_contents", "_fields", "_json", "_part", "_registered", "_writers")
+    __slots__ = ("_contents", "_decodings", "_fields", "_json", "_part", "_registered", "_writers")
 
     def __init__(
         self, fields: Sequence[Field], registered: SchemaCache, writers: dict[Writer, None] | None = None
@@ -69,6 +86,7 @@ class DocumentReader:
         self._registered = registered
         self._json = JsonFieldReader(fields)
         self._contents: ContentReader | None = None
+        self._decodings: dict[tuple[ValueReader, str, bool], _Decoding] = {}
 
     def read(self, records: RecordParts, missing: set[SchemaId], *, is_brief: bool) -> FieldColumns:
         data = records.read_values() if self._part is RecordPart.VALUE else records.read_keys()
@@ -77,53 +95,65 @@ class DocumentReader:
         if not found.not_json_count and not may_be_binary(data):
             return found
         lookalikes = set(find_json_lookalikes(data))
-        frames = self._find_frames(records, data, found, lookalikes)
-        documents: dict[int, object] = {}
+        groups: list[_Group] = []
         damaged: list[int] = []
+        for frame, all_rows in self._find_frames(records, data, found, lookalikes).items():
+            base = _try_reader(frame, self._registered, (), missing, is_brief=is_brief)
+            for root, rows in ({"": all_rows} if base is None else frame.group_by_root(base, data, all_rows)).items():
+                if base and (decoding := self._try_plan(frame, base, root, missing, is_brief=is_brief)):
+                    groups.append(_Group(frame, root, decoding, rows))
+                elif lookalikes and self._registered.kinds.get(frame.schema_id) is not SchemaKind.JSON:
+                    damaged += lookalikes.intersection(rows.tolist())
+        binary = BinaryRows.of([(one.decoding.compiled, one.rows) for one in groups], records.count, is_brief=is_brief)
+        compiled = self._get_contents().read_binary(data, binary) if any(binary.plans) else None
+        if is_brief and groups and binary.choices.min() < 0:
+            raise LongCheckError(TOO_SLOW)
+        documents: dict[int, object] = {}
         resolved: list[tuple[Plan, list[int]]] = []
-        for frame, all_rows in frames.items():
-            for root, plan, reader, rows, pieces in self._plan_frame(frame, all_rows, data, missing, is_brief=is_brief):
-                if reader is None:
-                    if lookalikes and self._registered.kinds.get(frame.schema_id) is not SchemaKind.JSON:
-                        damaged += lookalikes.intersection(rows)
-                    continue
-                has_prefix, count = frame.header_rest is None, len(documents)
-                for row, piece in zip(rows, pieces, strict=True):
-                    try:
-                        # This loop is hot, so the usual case saves the call of `Frame.read`.
-                        document = (
-                            reader.read(piece, REGISTRY_PREFIX_BYTES) if has_prefix else frame.read(reader, piece)
-                        )
-                    except DamagedValueError:
-                        document = UNUSABLE
-                    if type(document) in _DOCUMENT_TYPES:
-                        documents[row] = document
-                    elif has_prefix or row in lookalikes:
-                        damaged.append(row)
-                if len(documents) > count:
-                    self._writers[Writer(self._part is RecordPart.KEY, frame.schema_id, root)] = None
-                    if plan.resolved:
-                        resolved.append((plan, [row for row in rows if row in documents]))
-        return self._combine(data, documents, damaged, resolved) if documents or damaged else found
+        for frame, root, (plan, reader, _), rows in groups:
+            declined = rows[binary.choices[rows] < 0]
+            own = _read_documents(frame, reader, data, declined) if len(declined) else {}
+            damaged += [
+                row for row in declined.tolist() if row not in own and (frame.header_rest is None or row in lookalikes)
+            ]
+            if own or len(declined) < len(rows):
+                self._writers[Writer(self._part is RecordPart.KEY, frame.schema_id, root)] = None
+            if own and plan.resolved:
+                resolved.append((plan, [*own]))
+            documents |= own
+        layers: list[tuple[Int64Array, FieldColumns]] = []
+        if compiled is not None and len(rows := np.flatnonzero(binary.choices >= 0)):
+            layers.append((rows, _take_rows(compiled, rows) if compiled.not_json_count else compiled))
+        if documents:
+            layers.append(self._convert_documents(documents, resolved))
+        return self._combine(data, layers, damaged) if layers or damaged else found
 
-    def _plan_frame(
-        self, frame: Frame, rows: list[int], data: Spans, missing: set[SchemaId], *, is_brief: bool
-    ) -> Iterator[tuple[str, Plan, ValueReader | None, list[int], Sequence[bytes]]]:
-        """Yield each root that the rows have, with its plan, its reader if there is one, and its rows and data."""
-        if (base := _try_reader(frame, self._registered, (), missing, is_brief=is_brief)) is None:
-            yield "", _NO_PLAN, None, rows, ()
-            return
-        pieces = cast("list[bytes]", take_spans(data, rows).to_list())
-        for root, group in frame.group_by_root(base, rows, pieces).items():
-            plan = make_plan(self._fields, base.outline.roots.get(root, _NO_ROOT))
-            yield root, plan, _try_reader(frame, self._registered, plan.targets, missing, is_brief=False), *group
+    def _try_plan(
+        self, frame: Frame, base: ValueReader, root: str, missing: set[SchemaId], *, is_brief: bool
+    ) -> _Decoding | None:
+        if (found := self._decodings.get(key := (base, root, frame.header_rest is None))) is not None:
+            return found
+        if is_brief:
+            raise LongCheckError(TOO_SLOW)
+        plan = make_plan(self._fields, base.outline.roots.get(root, _NO_ROOT))
+        if (reader := _try_reader(frame, self._registered, plan.targets, missing, is_brief=False)) is None:
+            return None
+        if len(self._decodings) >= _DECODINGS_MAX:
+            self._decodings.clear()
+        compiled = try_compile(reader, root, self._fields, has_prefix=frame.header_rest is None)
+        return self._decodings.setdefault(key, _Decoding(plan, reader, compiled))
+
+    def _get_contents(self) -> ContentReader:
+        if self._contents is None:
+            self._contents = ContentReader(self._fields, self._json)
+        return self._contents
 
     def release_dictionaries(self) -> None:
         self._json.release_dictionaries()
 
     def _find_frames(
         self, records: RecordParts, data: Spans, as_json: FieldColumns, lookalikes: set[int]
-    ) -> dict[Frame, list[int]]:
+    ) -> dict[Frame, Int64Array]:
         """Group the rows that may be Avro or Protobuf. One with fields as JSON needs a prefix or is a lookalike."""
         is_candidate = all_null_mask(as_json.columns, len(data.starts)) & (data.starts >= 0)
         is_candidate[[*lookalikes]] = True
@@ -138,16 +168,10 @@ class DocumentReader:
                 is_candidate[prefixed.rows[np.isin(prefixed.schema_ids, ids)]] = True
         return group_by_frame(data, headers, np.flatnonzero(is_candidate)) if is_candidate.any() else {}
 
-    def _combine(
-        self,
-        data: Spans,
-        documents: dict[int, object],
-        damaged: Sequence[int],
-        resolved: Sequence[tuple[Plan, list[int]]],
-    ) -> FieldColumns:
-        """Decode the selected documents of some rows, and the other rows as JSON unless they are damaged."""
-        if self._contents is None:
-            self._contents = ContentReader(self._fields, self._json)
+    def _convert_documents(
+        self, documents: dict[int, object], resolved: Sequence[tuple[Plan, list[int]]]
+    ) -> tuple[Int64Array, FieldColumns]:
+        """Return the rows of some selected documents, and their columns."""
         rows = sorted(documents)
         ordered = [documents[row] for row in rows]
         contents = [follow(ordered, field.path.steps) for field in self._fields]
@@ -161,18 +185,26 @@ class DocumentReader:
             for index, resolution in plan.resolved.items():
                 for position, content in zip(positions, resolution.read(own), strict=True):
                     contents[index][position] = content
-        binary = self._contents.read(contents)
-        if len(rows) == len(data.starts):
-            return binary
-        starts, ends, taken = data.starts.copy(), data.ends.copy(), [*rows, *damaged]
-        starts[taken] = ends[taken] = -1
-        others, indexes = self._json.read(Spans(data.data, starts, ends)), np.array(rows, np.int64)
-        masks = zip(others.is_mistyped, binary.is_mistyped, strict=True)
-        return FieldColumns(
-            [overlay_column(base, indexes, top) for base, top in zip(others.columns, binary.columns, strict=True)],
-            [overlay_mask(base, indexes, top, len(starts)) for base, top in masks],
-            others.not_json_count - len(rows),
-        )
+        return np.array(rows, np.int64), self._get_contents().read(contents)
+
+    def _combine(
+        self, data: Spans, layers: Sequence[tuple[Int64Array, FieldColumns]], damaged: Sequence[int]
+    ) -> FieldColumns:
+        """Combine the columns of some rows with the other rows, which are decoded as JSON unless they are damaged."""
+        if layers and len(layers[0][0]) == len(data.starts):
+            return layers[0][1]
+        starts, ends = data.starts.copy(), data.ends.copy()
+        for taken in (*(rows for rows, _ in layers), [*damaged]):
+            starts[taken] = ends[taken] = -1
+        found = self._json.read(Spans(data.data, starts, ends))
+        for rows, layer in layers:
+            masks = zip(found.is_mistyped, layer.is_mistyped, strict=True)
+            found = FieldColumns(
+                [overlay_column(base, rows, top) for base, top in zip(found.columns, layer.columns, strict=True)],
+                [overlay_mask(base, rows, top, len(starts)) for base, top in masks],
+                found.not_json_count - len(rows),
+            )
+        return found
 
 
 class _TextReader:
@@ -219,7 +251,9 @@ class WholeKeyReader(_TextReader):
             is_json = self._registered.kinds.get(frame.schema_id) is SchemaKind.JSON
             unavailable: set[SchemaId] = set()
             reader = _try_reader(frame, self._registered, WHOLE_TARGETS, unavailable, is_brief=is_brief)
-            for row in rows:
+            if reader is not None and is_brief:
+                raise LongCheckError(TOO_SLOW)
+            for row in cast("list[int]", rows.tolist()):
                 key = keys[row] or b""
                 text = keys[row] = key if frame.header_rest is not None else strip_prefix(key)
                 if is_json or is_json_payload(text):
@@ -249,6 +283,29 @@ def _try_reader(
     except MissingSchemaError:
         missing.add(frame.schema_id)
         return None
+
+
+def _read_documents(frame: Frame, reader: ValueReader, data: Spans, rows: Int64Array) -> dict[int, object]:
+    """Decode rows with the Python reader. Return the selected documents of those that are not damaged."""
+    documents: dict[int, object] = {}
+    has_prefix = frame.header_rest is None
+    for row, piece in zip(rows.tolist(), cast("list[bytes]", take_spans(data, rows).to_list()), strict=True):
+        try:
+            # This loop is hot, so the usual case saves the call of `Frame.read`.
+            document = reader.read(piece, REGISTRY_PREFIX_BYTES) if has_prefix else frame.read(reader, piece)
+        except DamagedValueError:
+            continue
+        if type(document) in _DOCUMENT_TYPES:
+            documents[row] = document
+    return documents
+
+
+def _take_rows(found: FieldColumns, rows: Int64Array) -> FieldColumns:
+    def take(mask: BoolArray | None) -> BoolArray | None:
+        return None if mask is None else mask[rows]
+
+    columns = [Column(one.values[rows], take(one.is_null), one.dictionary) for one in found.columns]
+    return FieldColumns(columns, [*map(take, found.is_mistyped)], 0)
 
 
 def _read_texts(field: Field, texts: Sequence[bytes | None]) -> list[object]:

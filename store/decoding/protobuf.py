@@ -29,9 +29,11 @@ from ..encoding.varints import read_varint
 from ..errors import CorruptBatchError, DamagedValueError, UnreadableSchemaError
 from ..extras import describe_extra
 from ..model.fields import TimeUnit
+from . import wire_types
 from .outlines import Member, Outline, TypeKind
 from .protobuf_imports import GOOGLE_FILES, load_google_file
 from .selection import DAY_NS, MS_NS, SECOND_NS, UNUSABLE, WHOLE, Instant, Selection, read_decimal, read_utf8
+from .wire_types import VARINT, Form, TypeTable, WireMember, WireType
 
 if TYPE_CHECKING:
     from google.protobuf.descriptor_pb2 import (
@@ -65,6 +67,40 @@ _ENCODINGS: Final = {
         "bytes": (9, 12),
     }.items()
     for kind in kinds
+}
+_WIRE_SCALARS: Final[Mapping[int, WireType]] = {
+    1: wire_types.DOUBLE,
+    2: wire_types.FLOAT,
+    3: WireType(Form.SIGNED, VARINT, 64),
+    4: WireType(Form.UNSIGNED, VARINT, 64),
+    5: WireType(Form.SIGNED, VARINT, 32),
+    6: WireType(Form.UNSIGNED, 8, 64),
+    7: WireType(Form.UNSIGNED, 4, 32),
+    8: WireType(Form.BOOLEAN, VARINT),
+    9: wire_types.STRING,
+    12: WireType(Form.CONVERTED, convert=lambda data: b64encode(data).decode()),
+    13: WireType(Form.UNSIGNED, VARINT, 32),
+    15: WireType(Form.SIGNED, 4, 32),
+    16: WireType(Form.SIGNED, 8, 64),
+    17: WireType(Form.ZIGZAG, VARINT, 32),
+    18: WireType(Form.ZIGZAG, VARINT, 64),
+}
+_WRAPPED = {
+    "Double": 1,
+    "Float": 2,
+    "Int64": 3,
+    "UInt64": 4,
+    "Int32": 5,
+    "Bool": 8,
+    "String": 9,
+    "Bytes": 12,
+    "UInt32": 13,
+}
+# The well-known messages that C unwraps, with the scalar type of each field number.
+_WIRE_MESSAGES: Final[Mapping[str, tuple[Form, Mapping[int, int]]]] = {
+    "google.protobuf.Timestamp": (Form.TIME_MESSAGE, {1: 3, 2: 5}),
+    "confluent.type.Decimal": (Form.DECIMAL_MESSAGE, {1: 12, 3: 5}),
+    **{f"google.protobuf.{name}Value": (Form.WRAPPER, {1: kind}) for name, kind in _WRAPPED.items()},
 }
 
 # Converts a parsed field, which is nested in the given number of messages, to its content.
@@ -193,6 +229,56 @@ class ProtobufReader:
     def find_root(self, value: bytes, position: int) -> tuple[str, int]:
         indexes, end = _read_message_indexes(value, position)
         return self._find_message(indexes).name, end
+
+    def list_wire_types(self, root: str) -> tuple[WireType, ...]:
+        table = TypeTable()
+        table.add(None, partial(self._describe_message, table, self._messages[root]))
+        return table.describe_all()
+
+    def _describe_message(self, table: TypeTable, message: MessageType) -> WireType:
+        fields, members = message.descriptor.field, list[WireMember]()
+        if min(len({one.name for one in fields}), len({one.number for one in fields})) < len(fields):
+            return wire_types.UNUSUAL
+        sizes = Counter(one.oneof_index for one in fields if one.HasField("oneof_index"))
+        for field in fields:
+            oneof = field.oneof_index if field.HasField("oneof_index") and sizes[field.oneof_index] > 1 else -1
+            is_group, absent = self._is_delimited(field, message), None
+            index = table.add_unusual() if is_group else self._add_type(table, field, message.name)
+            if field.label == field.LABEL_REPEATED:
+                index = table.add(
+                    (message.name, field.number), partial(self._describe_repeated, table, field, message, index)
+                )
+            elif _has_implicit_presence(field, message.file):
+                absent = self._plan_single(field, message.name, WHOLE).default
+            members.append(WireMember(field.name, index, field.number, oneof, absent))
+        return WireType(Form.RECORD, members=tuple(members))
+
+    def _describe_repeated(
+        self, table: TypeTable, field: FieldDescriptorProto, message: MessageType, item: int
+    ) -> WireType:
+        entry = self._messages.get(self._full_name(field.type_name, message.name)) if field.type_name else None
+        if entry is None or not _is_map_entry(entry):
+            return WireType(Form.ARRAY, members=(WireMember("", item),))
+        pair = enumerate(sorted(entry.descriptor.field, key=lambda one: one.number), 1)
+        members = (WireMember("", self._add_type(table, one, entry.name), number) for number, one in pair)
+        return WireType(Form.MAP, members=tuple(members))
+
+    def _add_type(self, table: TypeTable, field: FieldDescriptorProto, scope: str) -> int:
+        if not field.type_name:
+            return _add_scalar(table, field.type)
+        name = self._full_name(field.type_name, scope)
+        return table.add(name, partial(self._describe_named, table, name))
+
+    def _describe_named(self, table: TypeTable, name: str) -> WireType:
+        """Describe a type as `_plan_single` reads it."""
+        if (enum := self._enums.get(name)) is not None:
+            symbols = {one.number: one.name or str(one.number) for one in reversed(enum.value)}
+            return WireType(Form.SYMBOL, VARINT, convert=symbols)
+        if (unwrap := _find_unwrapper(name)) is not None:
+            form, kinds = _WIRE_MESSAGES.get(name, (Form.CONVERTED, {}))
+            members = tuple(WireMember("", _add_scalar(table, kind), number) for number, kind in kinds.items())
+            return WireType(form, convert=lambda data: unwrap(data, 0), members=members)
+        return self._describe_message(table, self._messages[name]) if name in self._messages else wire_types.UNUSUAL
 
     def _outline_message(self, message: MessageType) -> Outline:
         def get_members() -> Mapping[str, Member]:
@@ -411,6 +497,10 @@ class ProtobufReader:
                 return found
             scope = scope.rpartition(".")[0]
         return name
+
+
+def _add_scalar(table: TypeTable, kind: int) -> int:
+    return table.add((kind,), lambda: _WIRE_SCALARS.get(kind, wire_types.UNUSUAL))
 
 
 def _is_map_entry(message: MessageType) -> bool:

@@ -9,7 +9,6 @@ only the payload. As in Confluent's deserializers, a header wins over a prefix, 
 
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
-from operator import methodcaller
 from typing import Final, NamedTuple
 from uuid import UUID
 
@@ -31,13 +30,17 @@ SCHEMA_ID_HEADERS: Final[Mapping[RecordPart, str]] = {
     RecordPart.VALUE: "__value_schema_id",
     RecordPart.KEY: "__key_schema_id",
 }
+TOO_SLOW: Final = "These Avro or Protobuf records are too slow to decode in a quick check."
 
 # A length that is JSON whitespace is at most 32. This leaves room for a prefix and other such bytes.
 LOOKALIKE_BYTES_MAX: Final = 64
 
 _GUID_END: Final = 17
+# After this many passes over the rows, each of which finds those of one root, the rest is grouped row by row.
+_PASSES_MAX: Final = 32
 _JSON_SPACE: Final = b" \t\r\n"
 _IS_SPACE: Final = np.array([one in _JSON_SPACE for one in range(256)])
+_MAY_START_JSON: Final = np.array([one in _JSON_SPACE + b"{[\xef" for one in range(256)])
 _MAY_END_JSON: Final = np.array([one in _JSON_SPACE + b"}]" for one in range(256)])
 
 
@@ -57,39 +60,45 @@ class Frame(NamedTuple):
             return reader.read(data, REGISTRY_PREFIX_BYTES)
         return reader.read((self.header_rest or b"\0") + data if reader.has_message_indexes else data, 0)
 
-    def group_by_root(
-        self, reader: ValueReader, rows: list[int], pieces: list[bytes]
-    ) -> dict[str, tuple[list[int], list[bytes]]]:
-        """Group rows and their data by the name of their root, which is empty for damaged ones."""
+    def group_by_root(self, reader: ValueReader, data: Spans, rows: Int64Array) -> dict[str, Int64Array]:
+        """Group rows by the name of their root, which is empty for damaged ones."""
         outline, start = reader.outline, REGISTRY_PREFIX_BYTES if self.header_rest is None else 0
-        if len(outline.roots) <= 1:
-            return {next(iter(outline.roots), ""): (rows, pieces)}
         if self.header_rest is not None and reader.has_message_indexes:
-            return {_find_root(outline, self.header_rest or b"\0", 0)[0]: (rows, pieces)}
-        name, end = _find_root(outline, pieces[0], start)
-        if name and all(map(methodcaller("startswith", pieces[0][:end]), pieces)):
-            return {name: (rows, pieces)}
-        groups: dict[str, tuple[list[int], list[bytes]]] = {}
-        for row, piece in zip(rows, pieces, strict=True):
-            same_rows, same_pieces = groups.setdefault(_find_root(outline, piece, start)[0], ([], []))
-            same_rows.append(row)
-            same_pieces.append(piece)
-        return groups
+            return {_find_root(outline, self.header_rest or b"\0", 0)[0]: rows}
+        if len(outline.roots) <= 1 and not reader.has_message_indexes:
+            return {next(iter(outline.roots), ""): rows}
+        groups: defaultdict[str, list[Int64Array]] = defaultdict(list)
+        passes_left, buffer = _PASSES_MAX, np.frombuffer(data.data, np.uint8)
+        while len(rows):
+            first = bytes(data.data[data.starts[rows[0]] : data.ends[rows[0]]])
+            name, end = _find_root(outline, first, start)
+            same, others = rows[:1], rows[1:]
+            if name and passes_left and len(others):
+                starts, passes_left = data.starts[rows], passes_left - 1
+                is_same = data.ends[rows] - starts >= end
+                for at in range(start, end):
+                    is_same &= buffer.take(starts + at, mode="clip") == first[at]
+                same, others = rows[is_same], rows[~is_same]
+            groups[name].append(same)
+            rows = others
+        return {name: one[0] if len(one) == 1 else np.sort(np.concatenate(one)) for name, one in groups.items()}
 
     def try_reader(
         self, schemas: SchemaCache, targets: tuple[Target, ...], *, is_brief: bool = False
     ) -> ValueReader | None:
         """Return a reader, or None if the schema is JSON.
 
-        Raises MissingSchemaError if the schema is unknown or unusable, and LongCheckError instead of returning a reader
-        if `is_brief` is set.
+        Raises MissingSchemaError if the schema is unknown or unusable, and LongCheckError if `is_brief` is set and the
+        reader is not in memory.
         """
         if (kind := schemas.kinds.get(self.schema_id)) is None:
             raise MissingSchemaError(self.schema_id)
         if kind is SchemaKind.JSON:
             return None
         if is_brief:
-            raise LongCheckError("Avro and Protobuf values are too slow to decode in a quick check.")
+            if (reader := schemas.get_compiled_reader(self.schema_id, targets)) is None:
+                raise LongCheckError(TOO_SLOW)
+            return reader
         try:
             return schemas.reader(self.schema_id, targets)
         except UnreadableSchemaError as error:
@@ -149,22 +158,34 @@ def find_json_lookalikes(values: Spans) -> list[int]:
     return [row for row, piece in pieces if is_json_lookalike(piece or b"")]
 
 
-def group_by_frame(data: Spans, headers: Spans | None, rows: Int64Array) -> dict[Frame, list[int]]:
+def may_be_json(values: Spans) -> BoolArray:
+    """Return a mask of the values that start and end as a JSON object or list may."""
+    if not len(data := np.frombuffer(values.data, np.uint8)):
+        return np.zeros(len(values.starts), np.bool_)
+    starts = values.starts + REGISTRY_PREFIX_BYTES * (data.take(values.starts, mode="clip") == 0)
+    return _MAY_START_JSON[data.take(starts, mode="clip")] & _MAY_END_JSON[data.take(values.ends - 1, mode="clip")]
+
+
+def group_by_frame(data: Spans, headers: Spans | None, rows: Int64Array) -> dict[Frame, Int64Array]:
     """Group those of `rows` that have a frame. `headers` are the values of the schema id headers of all rows."""
-    groups: dict[Frame, list[int]] = {}
+    groups: dict[Frame, Int64Array] = {}
     if headers is not None:
         rows = rows[data.starts[rows] >= 0]
         others: list[int] = []
         for header, same in _group_equal(rows, take_spans(headers, rows)).items():
-            frame = None if header is None else parse_header(header)
-            (others if frame is None else groups.setdefault(frame, [])).extend(same)
+            if header is None or (frame := parse_header(header)) is None:
+                others += same
+            else:
+                groups[frame] = np.array(same, np.int64)
         rows = np.array(others, np.int64)
-    if (prefixed := find_registry_rows(take_spans(data, rows))) is not None:
-        by_id: defaultdict[int, list[int]] = defaultdict(list)
-        for row, schema_id in zip(rows[prefixed.rows].tolist(), prefixed.schema_ids.tolist(), strict=True):
-            by_id[schema_id].append(row)
-        groups |= {Frame(schema_id): same for schema_id, same in by_id.items()}
-    return groups
+    if (prefixed := find_registry_rows(take_spans(data, rows))) is None:
+        return groups
+    rows, ids = rows[prefixed.rows], prefixed.schema_ids
+    if (ids == ids[0]).all():
+        return groups | {Frame(int(ids[0])): rows}
+    order = ids.argsort(kind="stable")
+    parts = np.split(order, np.flatnonzero(np.diff(ids[order])) + 1)
+    return groups | {Frame(int(ids[one[0]])): rows[one] for one in sorted(parts, key=lambda one: one[0])}
 
 
 def find_registry_rows(values: Spans) -> RegistryRows | None:

@@ -7,7 +7,7 @@ Sources: protobuf.dev, "Updating A Message Type" and "Default Field Values"; Avr
 """
 
 from base64 import b64decode
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import lru_cache
@@ -61,17 +61,29 @@ class Resolution(NamedTuple):
     def is_base64(self) -> bool:
         return TypeKind.BYTES in self.kinds and TypeKind.TEXT not in self.kinds and not self.is_utf8
 
+    @property
+    def has_default(self) -> bool:
+        return self.default not in {None, NULL}
+
+    def make_text_converter(self) -> Callable[[object], object] | None:
+        """Return a function that applies `utf8` and the renamed symbols to a content, if either is needed."""
+        is_utf8, renames = self.is_utf8, self.renames
+
+        def convert(content: object) -> object:
+            content = decode_base64(content) if is_utf8 else content
+            return renames.get(content, content) if isinstance(content, str) else content
+
+        return convert if is_utf8 or renames else None
+
     def read(self, documents: Sequence[object]) -> list[object]:
         """Return the field's content in each selected document."""
         parents = follow(documents, self.steps[:-1])
         found = follow(parents, self.steps[-1:])
-        if self.is_utf8:
-            found = [*map(decode_base64, found)]
-        if renames := self.renames:
-            found = [renames.get(one, one) if isinstance(one, str) else one for one in found]
-        if self.default is None or self.default == NULL:
+        if (convert := self.make_text_converter()) is not None:
+            found = [*map(convert, found)]
+        if not self.has_default:
             return found
-        default = msgspec.Raw(self.default)
+        default = msgspec.Raw(self.default or NULL)
         pairs = zip(found, parents, strict=True)
         return [default if one is None and isinstance(parent, dict) else one for one, parent in pairs]
 
@@ -118,7 +130,7 @@ def _is_plain(field: Field, found: Resolution) -> bool:
     if not found.is_found:
         # Without a binding, a path that the schema lacks selects nothing anyway.
         return field.binding is None
-    return found.steps == field.path.steps and found.default in {None, NULL} and not (found.is_utf8 or found.renames)
+    return found.steps == field.path.steps and not (found.has_default or found.is_utf8 or found.renames)
 
 
 def is_bound_to(field: Field, root: Outline) -> bool:

@@ -24,6 +24,7 @@ from .avro import AvroReader
 from .outlines import SchemaOutline
 from .protobuf import ProtobufReader
 from .selection import Selection, Target
+from .wire_types import WireType
 
 SchemaId = int | str
 """The number of a registry schema, or its GUID in the form of `SCHEMA_GUID`."""
@@ -67,6 +68,10 @@ class ValueReader(Protocol):
 
     def read(self, value: bytes, position: int) -> object:
         """Decode the selected fields of the value that begins at `position`. Raises DamagedValueError."""
+        ...
+
+    def list_wire_types(self, root: str) -> tuple[WireType, ...]:
+        """Return the type of the values with this root, and then the types inside it, or none if C cannot read it."""
         ...
 
 
@@ -153,6 +158,10 @@ class SchemaCache:
         if isinstance(found, str):
             raise UnreadableSchemaError(found)
         return found
+
+    def get_compiled_reader(self, schema_id: SchemaId, targets: tuple[Target, ...]) -> ValueReader | None:
+        """Return a reader only if it is in memory. This never blocks."""
+        return None if isinstance(found := self._readers.get((schema_id, targets)), str) else found
 
     def find_outline(self, schema_id: SchemaId) -> SchemaOutline | None:
         """Return the outline of a schema, or None unless it is a usable Avro or Protobuf schema. This blocks."""

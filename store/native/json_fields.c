@@ -2,7 +2,9 @@
  *
  * `plan_fields` stores the tree of all paths once. For each document, `extract` walks that tree in one pass and notes
  * the value at each node. It converts the values only after the whole document has proved to be valid JSON.
+ * For Avro and Protobuf records, `binary_fields.c` supplies the values instead.
  */
+#include "binary_fields.h"
 #include "json_syntax.h"
 #include "timestamps.h"
 
@@ -202,6 +204,7 @@ static inline Outcome convert(const Field *field, const Column *column, const Va
         if (field->type == 't' && parse_timestamp(text.at, text.end - text.at, field->per_second, cell)) return IS_SET;
         return field->is_lenient ? convert_quoted(field, text, scratch, cell) : IS_MISTYPED;
     }
+    if (from->kind == CELL) return *cell = from->cell, IS_SET;
     if (from->kind == NOT_FINITE || from->kind == CONTAINER) return IS_MISTYPED;
     if (field->type == 's') return field->is_lenient ? find_code(column, written_text(from), cell) : IS_MISTYPED;
     if (from->kind == NUMBER) return convert_number(field, from, scratch, cell);
@@ -281,6 +284,7 @@ typedef struct {
     const Plan *plan;
     Walk walk;
     Spans documents;
+    BinarySource *binary; /* NULL for JSON */
     Py_buffer cells;
     Column *columns;
     Py_ssize_t rows, scratch_bytes, json_bytes; /* json: the room that `json` fields need in `walk.scratch` */
@@ -313,21 +317,24 @@ static inline bool set_mask(PyObject **mask, Py_ssize_t row, Py_ssize_t rows) {
 static bool extract_row(Extraction *to, Py_ssize_t row, bool *is_json) {
     Cursor document;
     if (!find_piece(&to->documents, row, &document)) return false;
-    if (document.end - document.at >= to->scratch_bytes) {
-        to->scratch_bytes = 2 * (document.end - document.at) + 64 + to->json_bytes;
+    Py_ssize_t text_bytes = document.end - document.at;
+    const Value *decoded = to->binary ? read_binary(to->binary, row, document, &text_bytes) : NULL;
+    if (to->binary && !decoded && PyErr_Occurred()) return false;
+    if (text_bytes >= to->scratch_bytes) {
+        to->scratch_bytes = 2 * text_bytes + 64 + to->json_bytes;
         PyMem_Free(to->walk.scratch);
         if (!(to->walk.scratch = PyMem_Malloc((size_t)to->scratch_bytes))) return PyErr_NoMemory(), false;
     }
     to->turn_bytes += document.end - document.at;
     PyThreadState *paused = to->turn_bytes > TURN_BYTES ? PyEval_SaveThread() : NULL;
-    *is_json = read_document(document, to->plan, &to->walk);
+    *is_json = to->binary ? decoded != NULL : read_document(document, to->plan, &to->walk);
     if (paused) {
         PyEval_RestoreThread(paused);
         to->turn_bytes = 0;
     }
     for (int i = 0; i < to->plan->field_count; i++) {
         const Field *field = &to->plan->fields[i];
-        const Value *value = &to->walk.values[field->flat_node];
+        const Value *value = decoded ? &decoded[i] : &to->walk.values[field->flat_node];
         if (value->kind == ABSENT) value = &to->walk.values[field->node];
         Column *column = &to->columns[i];
         int64_t *cell = (int64_t *)to->cells.buf + i * to->rows + row;
@@ -352,15 +359,16 @@ static PyObject *list_masks(const Extraction *from) {
 }
 
 PyObject *kernel_extract(PyObject *module, PyObject *args) {
-    PyObject *capsule, *documents[3], *codes, *cells, *result = NULL;
+    PyObject *capsule, *documents[3], *codes, *cells, *binary = Py_None, *result = NULL;
     (void)module;
-    if (!PyArg_ParseTuple(args, "OOOOO!O:extract", &capsule, &documents[0], &documents[1], &documents[2], &PyTuple_Type,
-                          &codes, &cells))
+    if (!PyArg_ParseTuple(args, "OOOOO!O|O:extract", &capsule, &documents[0], &documents[1], &documents[2],
+                          &PyTuple_Type, &codes, &cells, &binary))
         return NULL;
     const Plan *plan = PyCapsule_GetPointer(capsule, PLAN_NAME);
     if (!plan) return NULL;
     Extraction to = {.plan = plan, .walk.nodes = plan->nodes, .rows = PyObject_Size(documents[1])};
     if (to.rows >= 0 && get_spans(documents, to.rows, &to.documents) && prepare_columns(&to, codes) &&
+        (binary == Py_None || (to.binary = open_binary(binary, to.rows, plan->field_count))) &&
         get_array(cells, &to.cells, PyBUF_WRITABLE, to.rows * plan->field_count, sizeof(int64_t))) {
         Py_ssize_t row = 0, not_json_count = 0;
         for (bool is_json = false; row < to.rows && extract_row(&to, row, &is_json); row++) not_json_count += !is_json;
@@ -370,6 +378,7 @@ PyObject *kernel_extract(PyObject *module, PyObject *args) {
         Py_XDECREF(to.columns[i].nulls);
         Py_XDECREF(to.columns[i].mistyped);
     }
+    close_binary(to.binary);
     PyBuffer_Release(&to.cells);
     release_spans(&to.documents);
     PyMem_Free(to.walk.scratch);

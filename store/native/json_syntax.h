@@ -5,7 +5,7 @@
 /* The maximum nesting depth of objects and arrays, including the outermost one. */
 enum { DEPTH_MAX = 512 };
 
-typedef enum { ABSENT, NULL_WORD, TRUE_WORD, FALSE_WORD, NUMBER, TEXT, NOT_FINITE, CONTAINER } Kind;
+typedef enum { ABSENT, NULL_WORD, TRUE_WORD, FALSE_WORD, NUMBER, TEXT, NOT_FINITE, CONTAINER, CELL } Kind;
 
 /* The contents of a JSON string. It is "sound" if it can be encoded as UTF-8. */
 typedef struct {
@@ -18,7 +18,7 @@ typedef struct {
     Kind kind;
     bool is_negative, is_whole, is_long; /* long: `digits` overflowed */
     uint64_t digits;
-    int64_t exponent;
+    union { int64_t exponent, cell; }; /* a CELL comes from a binary format, and needs no conversion */
     Text text;
 } Value;
 

@@ -21,6 +21,8 @@ PyObject *kernel_encode(PyObject *module, PyObject *args);
 PyObject *kernel_retime(PyObject *module, PyObject *args);
 PyObject *kernel_plan_fields(PyObject *module, PyObject *args);
 PyObject *kernel_extract(PyObject *module, PyObject *args);
+PyObject *kernel_plan_binary(PyObject *module, PyObject *args);
+PyObject *kernel_read_documents(PyObject *module, PyObject *args);
 PyObject *kernel_row_crcs(PyObject *module, PyObject *args);
 PyObject *kernel_header_crcs(PyObject *module, PyObject *args);
 PyObject *kernel_fill_masks(PyObject *module, PyObject *args);

@@ -25,6 +25,7 @@
  * `StringTable` is the dictionary of a string column, whose strings `expand_strings`, `measure_texts` and
  * `hash_strings` read (store/model/dictionaries.py).
  * `find_points`, `convert_points` and `append_times` read InfluxDB line protocol (store/decoding/line_protocol.py).
+ * `plan_binary` lets `extract` and `read_documents` decode Avro and Protobuf (store/decoding/compiled_plans.py).
  * `format_rows` writes Arrow columns as JSON or CSV (gateway/http/python_rows.py).
  *
  * `newest_rows` finds the newest row of each key, and `keep_latest` and `find_oldest` maintain the latest event of each
@@ -56,6 +57,8 @@ static PyMethodDef FUNCTIONS[] = {
     {"retime", kernel_retime, METH_VARARGS, NULL},
     {"plan_fields", kernel_plan_fields, METH_VARARGS, NULL},
     {"extract", kernel_extract, METH_VARARGS, NULL},
+    {"plan_binary", kernel_plan_binary, METH_VARARGS, NULL},
+    {"read_documents", kernel_read_documents, METH_VARARGS, NULL},
     {"row_crcs", kernel_row_crcs, METH_VARARGS, NULL},
     {"header_crcs", kernel_header_crcs, METH_VARARGS, NULL},
     {"fill_masks", kernel_fill_masks, METH_VARARGS, NULL},

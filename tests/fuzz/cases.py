@@ -21,6 +21,7 @@ from store.model.segment_sums import sum_segments
 from store.records import batches
 from store.records.retiming import PRODUCED_HEADER, retime_batch
 from store.runs.parquet_pages import list_pages
+from tests.fuzz.binary_values import binary_differences
 from tests.fuzz.dictionary_pages import dictionary_differences
 from tests.fuzz.gathered_rows import gather_differences
 from tests.fuzz.group_folds import fold_differences, pass_invalid_arguments
@@ -104,6 +105,8 @@ def differences(seed: int, compiled: ModuleType) -> Iterator[str]:
         intact = [document.encode() for document in rng.choices(documents, k=40)]
         broken = [_damaged_value(rng, document) for document in rng.choices(documents, k=20)]
         yield from Decoders(compiled, random_fields(rng)).differences([*intact, *broken])
+    for _ in range(3):
+        yield from binary_differences(rng, compiled, _copy_exact)
     yield from line_differences(rng, compiled, _copy_exact)
     yield from dictionary_differences(rng, compiled, _copy_exact)
     yield from table_differences(rng, compiled, _copy_exact)
