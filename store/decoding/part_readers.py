@@ -25,9 +25,11 @@ from .registry_framing import (
     TOO_SLOW,
     Frame,
     all_null_mask,
+    find_frame,
     find_json_lookalikes,
     find_registry_rows,
     group_by_frame,
+    have_head,
     may_be_binary,
     take_spans,
 )
@@ -90,21 +92,31 @@ class DocumentReader:
 
     def read(self, records: RecordParts, missing: set[SchemaId], *, is_brief: bool) -> FieldColumns:
         data = records.read_values() if self._part is RecordPart.VALUE else records.read_keys()
+        if (frames := self._find_only_frame(records, data)) is not None:
+            return self._read_frames(data, frames, missing, is_brief=is_brief) or self._json.read(data)
         # JSON comes first, so that JSON topics never pay for a search of their headers. Binary data fails at once.
         found = self._json.read(data)
         if not found.not_json_count and not may_be_binary(data):
             return found
-        lookalikes = set(find_json_lookalikes(data))
+        frames = self._find_frames(records, data, found)
+        return (self._read_frames(data, frames, missing, is_brief=is_brief) if frames else None) or found
+
+    def _read_frames(
+        self, data: Spans, frames: dict[Frame, Int64Array], missing: set[SchemaId], *, is_brief: bool
+    ) -> FieldColumns | None:
+        """Decode all rows, given those that may be Avro or Protobuf. Return None if all are to be read as JSON."""
         groups: list[_Group] = []
         damaged: list[int] = []
-        for frame, all_rows in self._find_frames(records, data, found, lookalikes).items():
+        for frame, all_rows in frames.items():
             base = _try_reader(frame, self._registered, (), missing, is_brief=is_brief)
             for root, rows in ({"": all_rows} if base is None else frame.group_by_root(base, data, all_rows)).items():
                 if base and (decoding := self._try_plan(frame, base, root, missing, is_brief=is_brief)):
                     groups.append(_Group(frame, root, decoding, rows))
-                elif lookalikes and self._registered.kinds.get(frame.schema_id) is not SchemaKind.JSON:
-                    damaged += lookalikes.intersection(rows.tolist())
-        binary = BinaryRows.of([(one.decoding.compiled, one.rows) for one in groups], records.count, is_brief=is_brief)
+                elif self._registered.kinds.get(frame.schema_id) is not SchemaKind.JSON:
+                    damaged += _select_lookalikes(data, rows)
+        binary = BinaryRows.of(
+            [(one.decoding.compiled, one.rows) for one in groups], len(data.starts), is_brief=is_brief
+        )
         compiled = self._get_contents().read_binary(data, binary) if any(binary.plans) else None
         if is_brief and groups and binary.choices.min() < 0:
             raise LongCheckError(TOO_SLOW)
@@ -113,9 +125,9 @@ class DocumentReader:
         for frame, root, (plan, reader, _), rows in groups:
             declined = rows[binary.choices[rows] < 0]
             own = _read_documents(frame, reader, data, declined) if len(declined) else {}
-            damaged += [
-                row for row in declined.tolist() if row not in own and (frame.header_rest is None or row in lookalikes)
-            ]
+            if len(own) < len(declined):
+                others = declined[~np.isin(declined, [*own])]
+                damaged += others.tolist() if frame.header_rest is None else _select_lookalikes(data, others)
             if own or len(declined) < len(rows):
                 self._writers[Writer(self._part is RecordPart.KEY, frame.schema_id, root)] = None
             if own and plan.resolved:
@@ -126,7 +138,7 @@ class DocumentReader:
             layers.append((rows, _take_rows(compiled, rows) if compiled.not_json_count else compiled))
         if documents:
             layers.append(self._convert_documents(documents, resolved))
-        return self._combine(data, layers, damaged) if layers or damaged else found
+        return self._combine(data, layers, damaged) if layers or damaged else None
 
     def _try_plan(
         self, frame: Frame, base: ValueReader, root: str, missing: set[SchemaId], *, is_brief: bool
@@ -151,12 +163,23 @@ class DocumentReader:
     def release_dictionaries(self) -> None:
         self._json.release_dictionaries()
 
-    def _find_frames(
-        self, records: RecordParts, data: Spans, as_json: FieldColumns, lookalikes: set[int]
-    ) -> dict[Frame, Int64Array]:
+    def _find_only_frame(self, records: RecordParts, data: Spans) -> dict[Frame, Int64Array] | None:
+        """Group the rows quickly if all have the prefix of one Avro or Protobuf schema, or are null."""
+        if not self._registered.kinds or not len(data.starts) or (start := int(data.starts[0])) < 0:
+            return None
+        head = bytes(data.data[start : start + REGISTRY_PREFIX_BYTES + 1])
+        if (frame := find_frame(head, None)) is None or not frame.is_binary(self._registered):
+            return None
+        rows = np.flatnonzero(data.ends - data.starts > REGISTRY_PREFIX_BYTES)
+        if not len(rows) or not have_head(data, head[:-1], len(rows)):
+            return None
+        headers = records.find_header(SCHEMA_ID_HEADERS[self._part])
+        return {frame: rows} if headers is None or headers.starts.max() < 0 else None
+
+    def _find_frames(self, records: RecordParts, data: Spans, as_json: FieldColumns) -> dict[Frame, Int64Array]:
         """Group the rows that may be Avro or Protobuf. One with fields as JSON needs a prefix or is a lookalike."""
         is_candidate = all_null_mask(as_json.columns, len(data.starts)) & (data.starts >= 0)
-        is_candidate[[*lookalikes]] = True
+        is_candidate[find_json_lookalikes(data)] = True
         if (prefixed := find_registry_rows(data)) is None and not is_candidate.any():
             return {}
         headers = records.find_header(SCHEMA_ID_HEADERS[self._part])
@@ -298,6 +321,10 @@ def _read_documents(frame: Frame, reader: ValueReader, data: Spans, rows: Int64A
         if type(document) in _DOCUMENT_TYPES:
             documents[row] = document
     return documents
+
+
+def _select_lookalikes(data: Spans, rows: Int64Array) -> list[int]:
+    return rows[find_json_lookalikes(take_spans(data, rows))].tolist()
 
 
 def _take_rows(found: FieldColumns, rows: Int64Array) -> FieldColumns:

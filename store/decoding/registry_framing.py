@@ -72,6 +72,8 @@ class Frame(NamedTuple):
         while len(rows):
             first = bytes(data.data[data.starts[rows[0]] : data.ends[rows[0]]])
             name, end = _find_root(outline, first, start)
+            if name and not groups and have_head(take_spans(data, rows), first[:end], len(rows)):
+                return {name: rows}
             same, others = rows[:1], rows[1:]
             if name and passes_left and len(others):
                 starts, passes_left = data.starts[rows], passes_left - 1
@@ -156,6 +158,12 @@ def find_json_lookalikes(values: Spans) -> list[int]:
     rows = rows[_IS_SPACE[firsts] & _MAY_END_JSON[data[values.ends[rows] - 1]]]
     pieces = zip(rows.tolist(), take_spans(values, rows).to_list(), strict=True)
     return [row for row, piece in pieces if is_json_lookalike(piece or b"")]
+
+
+def have_head(values: Spans, head: bytes, count: int) -> bool:
+    """Return whether all values that are not null or empty start with `head`. `count` is their number."""
+    heads = Spans(values.data, values.starts, np.minimum(values.starts + len(head), values.ends))
+    return heads.to_bytes() == head * count
 
 
 def may_be_json(values: Spans) -> BoolArray:

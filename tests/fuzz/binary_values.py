@@ -338,6 +338,9 @@ def binary_differences(rng: random.Random, compiled: ModuleType, copy_exact: Cal
     for schema_id, writer in writers.items():
         schemas.add(schema_id, writer.kind, SchemaText(writer.text))
     records = [draw_record(rng, writers[one], one) for one in rng.choices([*writers], k=60)]
+    if rng.random() < 0.3:  # Records that all have the same prefix take a shortcut.
+        head = prefix(rng.choice([*writers]))
+        records = [one for one in records if one.value is None or one.value.startswith(head)]
     for writer in writers.values():
         paths = [*dict.fromkeys(filter(None, writer.paths))] or [("a",)]
         fields = [draw_field(rng, paths) for _ in range(rng.choice((1, 4, 12)))]

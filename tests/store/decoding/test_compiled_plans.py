@@ -65,6 +65,12 @@ def test_only_a_damaged_record_is_left_to_python(declaration, expected, declined
     assert declined == [1]
 
 
+@pytest.mark.parametrize("other", [None, b"", prefix(7), prefix(7)[:2], prefix(7) + b'{"id": 5}', b'{"id": 5}'])
+def test_a_record_is_read_alike_whether_or_not_the_others_have_its_prefix(other):
+    value = avro(ORDER, CONTENT)
+    assert decode("long from id", [value, other]) == decode("long from id", [value, other, b"{}"])[:2]
+
+
 def test_whole_documents_are_read_unless_they_may_be_json():
     values = make_spans([avro(ORDER, CONTENT), prefix(7) + b'{"id": 1}', None, prefix(9) + b"\2", order(id=3)])
     *first, last = read_binary_documents(values, None, make_schemas())
