@@ -24,7 +24,7 @@ from ..operators.tumbling_windows import TumblingPlan, TumblingWindows
 from ..operators.window_base import WINDOW_COLUMNS, AggregationPlan
 
 if TYPE_CHECKING:
-    from ..engine.semantics import OperatorContext
+    from ..engine.operator_context import OperatorContext
 
 Duration = str | int | timedelta
 W = TypeVar("W")

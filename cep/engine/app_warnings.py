@@ -4,6 +4,14 @@ from collections.abc import Callable, Hashable, Mapping
 from typing import Final, NamedTuple
 
 WARNINGS_MAX: Final = 256
+NEW_VERSION: Final = (
+    "give the app a new version, as in faust.App(…, version=2), with new output topics or with"
+    ' merge(…, on_change="continue")'
+)
+OUTDATED: Final = (
+    "The app keeps the behaviour of the release that first started it, so that a replay gives the same rows. To get the"
+    f" results of SQL, {NEW_VERSION}."
+)
 
 
 class QuotingWarning(NamedTuple):

@@ -15,7 +15,7 @@ from store.model.schema import Schema
 
 from ..model.conversions import find_parser
 from ..model.events import Attributes
-from .app_warnings import QuotingWarning
+from .app_warnings import NEW_VERSION, QuotingWarning
 from .attribute_usage import AttributeUsage
 from .column_types import get_operand_types
 from .columns import Columns
@@ -23,14 +23,6 @@ from .input_decoder import InputDecoder, to_rows
 
 SAMPLE_RECORDS: Final = 1_000
 DIAGNOSED_MAX: Final = 20
-NEW_VERSION: Final = (
-    "give the app a new version, as in faust.App(…, version=2), with new output topics or with"
-    ' merge(…, on_change="continue")'
-)
-OUTDATED: Final = (
-    "The app keeps the behaviour of the release that first started it, so that a replay gives the same rows. To get the"
-    f" results of SQL, {NEW_VERSION}."
-)
 
 
 class InputSample:

@@ -16,7 +16,7 @@ from .column_types import ColumnTypes, InputTypes, TypeRule, combine_types
 from .resume_points import ResumePoints
 
 if TYPE_CHECKING:
-    from .semantics import OperatorContext
+    from .operator_context import OperatorContext
 
 PLACES_MAX: Final = 1_024
 """The number of resume points kept per operator. With fewer, a replay starts earlier."""

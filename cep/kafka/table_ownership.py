@@ -11,7 +11,7 @@ from typing import Any, cast
 import faust
 from faust.types import TP
 
-from ..engine.attribute_checks import NEW_VERSION
+from ..engine.app_warnings import NEW_VERSION
 from ..errors import PlanError
 from .clients import Topics
 

@@ -14,8 +14,8 @@ from store.decoding.schema_cache import SchemaId, sort_schema_ids
 from store.inspection.fix_commands import topics_command
 
 from ..dsl.streams import MergeOutputs
-from ..engine.app_warnings import AppWarnings
-from ..engine.attribute_checks import NEW_VERSION, SAMPLE_RECORDS, InputSample, find_null_attributes, find_warnings
+from ..engine.app_warnings import NEW_VERSION, AppWarnings
+from ..engine.attribute_checks import SAMPLE_RECORDS, InputSample, find_null_attributes, find_warnings
 from ..engine.column_types import ColumnTypes, get_operand_types
 from ..engine.columns import Columns
 from ..engine.commit_metadata import compute_schema_chars_max

@@ -10,7 +10,7 @@ import pytest
 
 import cep
 from cep.dsl.running import to_running_value
-from cep.engine.semantics import OperatorContext
+from cep.engine.operator_context import OperatorContext
 from cep.model.events import Batch, Event
 from cep.operators.crossover import Crossing
 from cep.operators.running_values import RunningValues
