@@ -1,25 +1,29 @@
 """The DuckDB databases of the SQL worker process, one for each sandbox.
 
 DuckDB applies file permissions to a whole database, and its catalog and caches are shared by all of its connections.
-Each sandbox therefore has a database of its own, whose configuration is locked before it runs a statement.
+Each sandbox therefore has a database of its own, whose configuration is locked before it runs a statement. Each
+database also spills into a folder of its own, because DuckDB lets statements open the files in that folder.
 """
 
 import resource
 import threading
 from collections import Counter
 from collections.abc import Generator, Iterable
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from itertools import count
 from pathlib import Path
 from typing import Final
 
 import duckdb
+from msgspec.structs import replace
 
 from oscompat.memory import adjust_memory_limit
 
 from .json_arguments import MACROS
 from .quoting import quote_literal
+from .spill import measure_spilled_bytes
 from .time_macros import TIME_MACROS
-from .worker_messages import Sandbox
+from .worker_messages import SPILL_LIMIT, Sandbox
 
 MIB: Final = 1 << 20
 IDLE_MAX: Final = 16
@@ -27,16 +31,41 @@ IDLE_MAX: Final = 16
 EMPTY_DATABASE_BYTES: Final = 8 * MIB
 STACK_BYTES: Final = 8 * MIB
 """The assumed stack size of a thread if the stack size has no limit."""
+SPILL_SHARE: Final = 2
+"""The unrestricted database may spill into half of the room, and the running restricted ones share the other half."""
+
+
+class _Database:
+    """A database that can open only the files in `folders`, and may spill into 1/`share` of the node's room."""
+
+    def __init__(self, folders: Iterable[Path], config: dict[str, str | int], spill: Path | None, share: int) -> None:
+        self.connection = _open(folders, config, spill)
+        self._spill = spill
+        self._share = share
+        self._room_mib = 0
+
+    @contextmanager
+    def connect(self, room_bytes: int) -> Generator[duckdb.DuckDBPyConnection]:
+        with self.connection.cursor() as cursor:
+            if self._spill is not None and room_bytes // MIB != self._room_mib:
+                # Running statements have the same limit, and what they have spilled is missing from the room.
+                limit_bytes = (room_bytes + measure_spilled_bytes(self._spill)) // self._share
+                with suppress(duckdb.OutOfMemoryException):  # They have spilled more than that already.
+                    cursor.execute(f"SET GLOBAL {SPILL_LIMIT} = '{limit_bytes}B'")
+                    self._room_mib = room_bytes // MIB
+            yield cursor
 
 
 class Databases:
     """The worker's databases, shared by all of its threads. `folder` has one subfolder of runs for each topic."""
 
-    def __init__(self, folder: Path, memory_mib: int, threads: int) -> None:
+    def __init__(self, folder: Path, memory_mib: int, threads: int, spill_folder: Path | None = None) -> None:
         self._folder = folder
+        self._spill_folders = (spill_folder and spill_folder / str(number) for number in count())
+        self._restricted_share = SPILL_SHARE * threads  # The node runs as many statements as there are threads.
         self._config: dict[str, str | int] = {"memory_limit": f"{memory_mib}MiB", "threads": threads}
-        self._unrestricted = _open([folder], self._config)
-        self._restricted: dict[Sandbox, duckdb.DuckDBPyConnection] = {}
+        self._unrestricted = _Database([folder], self._config, next(self._spill_folders), SPILL_SHARE)
+        self._restricted: dict[Sandbox, _Database] = {}
         """Ordered from least to most recently used."""
         self._use_counts = Counter[Sandbox]()
         self._lock = threading.Lock()
@@ -48,8 +77,9 @@ class Databases:
     @contextmanager
     def connect(self, sandbox: Sandbox) -> Generator[duckdb.DuckDBPyConnection]:
         """Open a connection that can read only the sandbox's folders. Raises: MemoryError, duckdb.Error."""
+        room_bytes, sandbox = sandbox.room_bytes, replace(sandbox, room_bytes=0)
         if sandbox.folders is None:
-            with self._unrestricted.cursor() as cursor:
+            with self._unrestricted.connect(room_bytes) as cursor:
                 yield cursor
             return
         with self._lock:
@@ -57,7 +87,7 @@ class Databases:
             self._restricted[sandbox] = database
             self._use_counts[sandbox] += 1
         try:
-            with database.cursor() as cursor:
+            with database.connect(room_bytes) as cursor:
                 yield cursor
         finally:
             with self._lock:
@@ -71,20 +101,21 @@ class Databases:
             idle = [sandbox for sandbox in reversed(self._restricted) if sandbox not in self._use_counts]
             retained = [sandbox for sandbox in idle if latest[sandbox.user] == sandbox][:keep_count]
             for sandbox in set(idle).difference(retained):
-                self._restricted.pop(sandbox).close()
+                self._restricted.pop(sandbox).connection.close()
                 adjust_memory_limit(-self._overhead_bytes)
 
-    def _open_restricted(self, folders: Iterable[str]) -> duckdb.DuckDBPyConnection:
+    def _open_restricted(self, folders: Iterable[str]) -> _Database:
         adjust_memory_limit(self._overhead_bytes)
         try:
             # The asynchronous I/O threads serve remote files, and each would reserve another stack.
-            return _open([self._folder / name for name in folders], self._config | {"async_threads": 0})
+            paths, config = [self._folder / name for name in folders], self._config | {"async_threads": 0}
+            return _Database(paths, config, next(self._spill_folders), self._restricted_share)
         except BaseException:
             adjust_memory_limit(-self._overhead_bytes)
             raise
 
 
-def _open(folders: Iterable[Path], config: dict[str, str | int]) -> duckdb.DuckDBPyConnection:
+def _open(folders: Iterable[Path], config: dict[str, str | int], spill: Path | None) -> duckdb.DuckDBPyConnection:
     # Without replacement scans, a table name never resolves to a Python variable of this process.
     database = duckdb.connect(":memory:", config={**config, "python_enable_replacements": "false"})
     for macro in (*MACROS, *TIME_MACROS):
@@ -92,7 +123,9 @@ def _open(folders: Iterable[Path], config: dict[str, str | int]) -> duckdb.DuckD
     for name, value in (
         ("TimeZone", quote_literal("UTC")),
         ("allowed_directories", f"[{', '.join(quote_literal(f'{folder}/') for folder in folders)}]"),
-        ("temp_directory", quote_literal("")),
+        ("temp_directory", quote_literal(str(spill or ""))),
+        (SPILL_LIMIT, quote_literal("0B")),
+        ("allowed_configs", f"[{quote_literal(SPILL_LIMIT)}]"),
         ("parquet_metadata_cache", "true"),
         ("autoinstall_known_extensions", "false"),
         ("autoload_known_extensions", "false"),

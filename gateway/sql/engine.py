@@ -10,6 +10,7 @@ from typing import Final
 
 from .errors import SqlEndedError, SqlMissingError
 from .process import SqlProcess
+from .spill import SpillArea
 
 MIB: Final = 1 << 20
 
@@ -29,9 +30,13 @@ class SqlSettings:
 
 
 class SqlEngine:
-    """Owns the SQL worker process, and starts it on first use. `folder` is the directory that contains the runs."""
+    """Owns the SQL worker process, and starts it on first use. `folder` is the directory that contains the runs.
 
-    def __init__(self, folder: Path, settings: SqlSettings) -> None:
+    Without `spill`, a statement that does not fit in memory fails.
+    """
+
+    def __init__(self, folder: Path, settings: SqlSettings, spill: SpillArea | None = None) -> None:
+        self.spill = spill
         self._folder = folder
         self.settings = settings
         self._process: SqlProcess | None = None
@@ -52,7 +57,7 @@ class SqlEngine:
             if self._process is None:
                 if find_spec("duckdb") is None:
                     raise SqlMissingError
-                self._process = SqlProcess(self._folder, self.settings.memory_bytes, self.settings.threads)
+                self._process = SqlProcess(self._folder, self.settings.memory_bytes, self.settings.threads, self.spill)
             return self._process
 
     def close(self) -> None:

@@ -33,7 +33,7 @@ from .process import SqlConnection
 from .pushdown.rewriting import PushedTable
 from .tables import TopicTable
 from .views import ViewTable
-from .worker_messages import BATCH_ROWS, CHUNK_BYTES, Sandbox
+from .worker_messages import BATCH_ROWS, CHUNK_BYTES, SPILL_LIMIT, Sandbox
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -58,6 +58,7 @@ class StatementExecutor:
         self._snapshots: Sequence[StreamSnapshot] = ()
         self.matches: Mapping[str, MatchTable] = {}
         self._connection = SqlConnection(engine.ensure_process)
+        self._spill = engine.spill
         self._limiter = limiter
         self._is_cancelled = False
         self._seconds_max = engine.settings.seconds_max
@@ -69,6 +70,11 @@ class StatementExecutor:
     def use_sandbox(self, sandbox: Sandbox) -> None:
         """Run the following steps in this sandbox. Without one, they can open no file."""
         self._connection.use_sandbox(sandbox)
+
+    def watch_erasures(self, topics: Sequence[str]) -> None:
+        """Have spilled rows deleted after an erasure in one of these topics. Call it before taking the snapshots."""
+        if self._spill is not None:
+            self._connection.watch_erasures({name: self._spill.read_mark(name) for name in topics})
 
     def use_snapshots(self, snapshots: Sequence[StreamSnapshot]) -> None:
         """Read these snapshots from now on, and release the earlier ones."""
@@ -136,6 +142,11 @@ class StatementExecutor:
                 for table in self.tables:
                     if (cause := table.find_cause(message)) is not None:
                         raise cause from error
+                if error.fault is SqlFault.MEMORY and SPILL_LIMIT in message:
+                    raise QueryTooLargeError(
+                        "The statement needs more memory than is available for SQL, and more disk space than it may"
+                        " use for the rest. Narrow the query, free disk space, or raise sql_memory_bytes."
+                    ) from error
                 if error.fault is SqlFault.MEMORY:
                     raise QueryTooLargeError(
                         "The statement needs more memory than is available for SQL. Narrow the query, or raise"

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import select
+import shutil
 import socket
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
@@ -14,15 +15,19 @@ from pathlib import Path
 from threading import Lock
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, TypeVar, cast
 
+from msgspec.structs import replace
+
 from sharding.runtime.workers import SOCKET, WorkerProcess, WorkerProgram
 
 from ..worker_processes.frames import EMPTY, FrameChannel, encode_ipc_stream, open_ipc_stream
 from .errors import DuckDbError, SqlEndedError, SqlFault
 from .parameters import encode_parameter
+from .spill import ErasureMarks, SpillArea, SpillGuard
 from .worker_messages import (
     ACCEPT_FLAG,
     ACCEPTED,
     CONTROL_MESSAGE,
+    SPILL_OPTION,
     EndSession,
     ExecuteStatement,
     NextChunk,
@@ -50,6 +55,7 @@ ACCEPT_POLL_S: Final = 0.1
 """How often to check that the worker still runs while it has not accepted a connection."""
 IDLE_CHANNELS_MAX: Final = 2
 """How many connections stay open for later statements. Each has a thread in the worker."""
+SPILL_POLL_MS: Final = 200
 NO_FILES: Final = Sandbox("", frozenset())
 A = TypeVar("A", bound=SqlResponse)
 
@@ -67,15 +73,45 @@ class RowSource(Protocol):
 
 
 class SqlProcess(WorkerProcess):
-    def __init__(self, folder: Path, memory_bytes: int, threads: int) -> None:
+    def __init__(self, folder: Path, memory_bytes: int, threads: int, spill: SpillArea | None) -> None:
         """Start the worker without waiting until it is ready. `folder` contains the runs. Raises: OSError."""
-        super().__init__(WORKER, folder.absolute(), memory_bytes // MIB, threads, SOCKET, os.getpid(), ACCEPT_FLAG)
+        flags, self._guard = [ACCEPT_FLAG], None
+        if spill is not None:
+            with suppress(OSError):  # SQL must also work on a full disk.
+                spill.folder.mkdir(mode=0o700, exist_ok=True)
+                flags.append(f"{SPILL_OPTION}{spill.folder.absolute()}")
+                self._guard = SpillGuard(spill)
+        super().__init__(WORKER, folder.absolute(), memory_bytes // MIB, threads, SOCKET, os.getpid(), *flags)
         self.pid = self.wait_for_start()
         self.socket.setblocking(False)
         self._lock = Lock()
         self._count = 0
         self._idle: list[_Channel] = []
         self._users: set[SqlConnection] = set()
+        if (guard := self._guard) is not None:
+            self.submit(lambda: self._watch_spill(guard))
+
+    def _watch_spill(self, guard: SpillGuard) -> None:
+        """Kill the worker when its spilled rows must go, and delete them however it ends."""
+        exits = select.poll()
+        exits.register(self.socket, select.POLLIN)  # The worker never writes to this socket.
+        try:
+            while self.is_running and not exits.poll(SPILL_POLL_MS):
+                if reason := guard.find_reason_to_kill():
+                    self.kill_reason = reason
+                    break
+        finally:
+            self.kill()
+            self.wait_for_exit(None)
+            shutil.rmtree(guard.area.folder, ignore_errors=True)
+
+    def measure_room(self) -> int:
+        return 0 if self._guard is None else self._guard.area.measure_room()
+
+    def watch_erasures(self, user: SqlConnection, marks: ErasureMarks) -> None:
+        """Record the topics that a user of the worker reads, until `unpin`."""
+        if self._guard is not None and marks:
+            self._guard.add(user, marks)
 
     def pin(self, user: SqlConnection) -> bool:
         """Count the worker as busy until `unpin`, or return False if it has just been stopped."""
@@ -87,6 +123,8 @@ class SqlProcess(WorkerProcess):
             return True
 
     def unpin(self, user: SqlConnection) -> None:
+        if self._guard is not None:
+            self._guard.remove(user)
         with self._lock:
             self._users.discard(user)
             if not self._users:
@@ -176,6 +214,7 @@ class SqlConnection:
         """
         self._process = process
         self._sandbox = NO_FILES
+        self._marks: ErasureMarks = {}
         self._channel: _Channel | None = None
         self._pinned: SqlProcess | None = None
         self._is_finished = False
@@ -189,6 +228,12 @@ class SqlConnection:
         if sandbox != self._sandbox:
             self.close()
             self._sandbox, self._channel = sandbox, None
+
+    def watch_erasures(self, marks: ErasureMarks) -> None:
+        """Name the topics whose rows the following requests may spill. Does not block."""
+        self._marks = marks
+        if self._pinned is not None:
+            self._pinned.watch_erasures(self, marks)
 
     def compute(self, text: str, parameters: Sequence[object] = ()) -> str | int | None:
         """Run a query and return the first value of its first row. Raises: the same errors as `query`."""
@@ -262,6 +307,7 @@ class SqlConnection:
         if not (process := self._process()).pin(self):
             (process := self._process()).pin(self)  # The memory guard has just stopped the idle worker.
         self._pinned = process
+        process.watch_erasures(self, self._marks)
         self._channel = channel = process.take_idle()
         if channel is None:
             # The channel is set before the wait, so that `kill_worker` can end it.
@@ -272,7 +318,7 @@ class SqlConnection:
                     FrameChannel(requests, cast("type[SqlResponse]", SqlResponse)),
                     FrameChannel(pulls, PullRows),
                 )
-        channel.requests.send(self._sandbox)
+        channel.requests.send(replace(self._sandbox, room_bytes=process.measure_room()))
         return channel
 
     def _request(self, message: msgspec.Struct, kind: type[A]) -> tuple[A, memoryview]:

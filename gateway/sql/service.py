@@ -322,9 +322,10 @@ class SqlService:
         reads_attributes = matches or statement.columns is None or not statement.columns <= RECORD_COLUMNS
         finality = Finality.IF_PASSED if reads_attributes else Finality.NO_ATTRIBUTES
         merged = self._merge_spans(statement, spans, matches)
+        topics = _list_topics(statement, matches)
+        executor.watch_erasures(topics)
         by_topic = await take_snapshots(self._node, merged, finality)
         executor.use_snapshots([*by_topic.values()])
-        topics = _list_topics(statement, matches)
         executor.use_sandbox(self._sandboxes.authorize(requester, topics))
         if fields is not None:
             statement, spans = await fields.resolve(by_topic, merged, inputs, executor)

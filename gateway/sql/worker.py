@@ -15,7 +15,7 @@ import os
 import socket
 import sys
 import threading
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -40,6 +40,7 @@ from .worker_messages import (
     CHUNK_BYTES,
     CONTROL_MESSAGE,
     ROW_BYTES_MAX,
+    SPILL_OPTION,
     EndSession,
     ExecuteStatement,
     NextChunk,
@@ -70,11 +71,12 @@ FAULTS: Final[Mapping[str, SqlFault]] = {
 """Error categories by the prefix of DuckDB's message. All other errors are blamed on the statement."""
 
 
-def main(folder: Path, memory_mib: int, threads: int, control: socket.socket, *, acknowledges: bool) -> None:
+def main(folder: Path, memory_mib: int, threads: int, control: socket.socket, flags: Sequence[str]) -> None:
     block_pandas()
     exit_with_launcher()
     raise_open_files_limit()
-    databases = Databases(folder, memory_mib, threads)
+    spill_folder = next((Path(one.removeprefix(SPILL_OPTION)) for one in flags if one.startswith(SPILL_OPTION)), None)
+    databases = Databases(folder, memory_mib, threads, spill_folder)
     limit_memory(int(memory_mib * MIB * (1 + VALUES_SHARE)))
     connections: dict[int, duckdb.DuckDBPyConnection] = {}
     control.settimeout(None)
@@ -88,7 +90,7 @@ def main(folder: Path, memory_mib: int, threads: int, control: socket.socket, *,
                 interrupt(connection)
             continue
         request_socket, pull_socket = (socket.socket(fileno=end) for end in ends)
-        if acknowledges:
+        if ACCEPT_FLAG in flags:
             with suppress(OSError):  # The node may already have closed the connection.
                 request_socket.send(ACCEPTED)
         try:
@@ -336,5 +338,5 @@ def _split_batch(batch: pa.RecordBatch) -> Iterator[pa.RecordBatch]:
 if __name__ == "__main__":
     runs_folder, memory, threads, descriptor, *flags = sys.argv[1:]
     node_socket = socket.socket(fileno=int(descriptor))
-    main(Path(runs_folder), int(memory), int(threads), node_socket, acknowledges=ACCEPT_FLAG in flags)
+    main(Path(runs_folder), int(memory), int(threads), node_socket, flags)
     os._exit(0)  # Do not wait for the threads of abandoned statements.

@@ -14,7 +14,11 @@ CHUNK_BYTES: Final = 1 << 20
 ROW_BYTES_MAX: Final = 64 << 20
 """The maximum size of a result row. The node holds each row in memory in several forms."""
 ACCEPT_FLAG: Final = "--acknowledge"
-"""The last argument of a worker whose node expects `ACCEPTED`. Nodes of earlier releases do not pass it."""
+"""An argument of a worker whose node expects `ACCEPTED`. Nodes of earlier releases do not pass it."""
+SPILL_OPTION: Final = "--spill="
+"""The prefix of the argument that names the folder for spilled rows. Without it, the worker does not spill."""
+SPILL_LIMIT: Final = "max_temp_directory_size"
+"""DuckDB's setting for the size of the spilled rows, which its error names when a statement exceeds it."""
 ACCEPTED: Final = b"\x01"
 """The first byte that the worker sends on a request socket, as soon as it has received the socket."""
 CONTROL_MESSAGE: Final = struct.Struct("!?I")
@@ -25,10 +29,12 @@ class Sandbox(msgspec.Struct, frozen=True, tag=True):
     """The first message of a session, which gets no response: the files that its statement may open.
 
     `folders`: the names of topic folders, or None for all of them. Different users never share a restricted database.
+    `room_bytes`: the free disk space that all databases together may spill into. It does not identify the sandbox.
     """
 
     user: str
     folders: frozenset[str] | None
+    room_bytes: int = 0
 
 
 class RegisterTable(msgspec.Struct, frozen=True, tag="Table"):

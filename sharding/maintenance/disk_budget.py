@@ -206,6 +206,11 @@ class DiskBudget:
     def usable_bytes(self) -> int:
         return max(0, self.space.free_bytes - self.seal_bytes)
 
+    @property
+    def room_bytes(self) -> int:
+        """The bytes that may be written before the disk is short of space."""
+        return max(0, self.usable_bytes - 2 * self.reserve_bytes)
+
     async def check(self) -> None:
         """Measure the free space, and update the disk state and the shards' write limits. Raises: OSError."""
         self.space = await anyio.to_thread.run_sync(self._measure, limiter=self._check_limiter)

@@ -71,7 +71,7 @@ class WorkerProcess:
         self.busy_since_s = time.monotonic()
         self.evict: Callable[[], bool] | None = None
         self.kill_reason = ""
-        """Why the memory guard has killed the process, if it has, without a final period."""
+        """Why a guard has killed the process, if one has, without a final period."""
         self.socket, worker_end = socket.socketpair()
         for end in self.socket, worker_end:
             end.settimeout(None)  # The host of an embedded database may have set a default.

@@ -1,14 +1,19 @@
 """Wiring of the SQL service, for both the server and the embedded database."""
 
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from gateway.history.worker_pool import HistoryWorkerPool
 from gateway.sql.engine import SqlEngine, SqlSettings
 from gateway.sql.service import SqlService
+from gateway.sql.spill import SpillArea
+from sharding.cluster.view_names import split_view_name
+from sharding.node import Node
+from store.records.erasure_ledger import LEDGER_MIN_FORMAT
 
 from ..config.settings import SQL_BYTES_MIN, Settings
-from .wiring import NodeAssembly
+from .wiring import SPILL_NAME, NodeAssembly
 
 NODE_SHARE: Final = 4
 """SQL may use at most the node's memory limit divided by this number."""
@@ -24,4 +29,19 @@ def make_sql_service(settings: Settings, assembly: NodeAssembly, processes: Hist
         statements_max=settings.query_threads,
         seconds_max=settings.sql_deadline_ms / 1_000,
     )
-    return SqlService(assembly.node, SqlEngine(Path(settings.data) / "topics", sql_settings), processes)
+    node, data = assembly.node, Path(settings.data).absolute()
+    spill = SpillArea(data / SPILL_NAME, partial(_measure_room, node), partial(_read_erasure_mark, node))
+    return SqlService(node, SqlEngine(data / "topics", sql_settings, spill), processes)
+
+
+def _measure_room(node: Node) -> int:
+    # A node learns of erasures from their ledgers, which a read-only node does not follow.
+    if node.is_read_only or not node.shard_access.may_use(LEDGER_MIN_FORMAT):
+        return 0
+    return node.maintenance.disk.room_bytes
+
+
+def _read_erasure_mark(node: Node, name: str) -> object:
+    catalog, view = node.shard_access.catalog, split_view_name(name)
+    topic = catalog.find_topic(name) or (view and catalog.find_topic(view[0]))
+    return topic and (topic.topic_id, catalog.get_ledger(topic.topic_id).number)

@@ -6,6 +6,7 @@
 directory and the host.
 """
 
+import shutil
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -60,6 +61,7 @@ SHARD_SHARE = 64
 SHARD_BYTES_MIN = 2 << 20
 # Longer than the interval between the read barriers of a follower that serves consumers (`follower_partition`).
 COMMIT_NOTICE_MS = 5_000
+SPILL_NAME = "sql-spill"
 
 
 @dataclass(slots=True)
@@ -103,9 +105,12 @@ def open_directory(settings: Settings, *, may_bootstrap: bool = True) -> DataDir
     """
     struct_types.prepare_decoders()
     try:
-        return open_data_directory(settings.data, NodeId(settings.node_id), bootstraps_alone=may_bootstrap)
+        directory = open_data_directory(settings.data, NodeId(settings.node_id), bootstraps_alone=may_bootstrap)
     except (RaftDirectoryError, OSError) as error:
         raise DataDirectoryError(str(error)) from error
+    # A killed node may have left spilled rows, which no erasure would find.
+    shutil.rmtree(Path(directory.path, SPILL_NAME), ignore_errors=True)
+    return directory
 
 
 def wire_node(settings: Settings, environment: Environment) -> NodeAssembly:
