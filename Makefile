@@ -167,7 +167,7 @@ study: $(STAMPS)/dev
 	$(BIN)/python -m benchmarks study $(if $(ANEW),--anew); code=$$?; \
 		$(BIN)/python -m benchmarks curves $(if $(ANEW),--anew) && exit $$code
 
-headlines: $(STAMPS)/dev $(addprefix $(STAMPS)/installed/,kafka questdb quix seaweedfs)
+headlines: $(STAMPS)/dev $(addprefix $(STAMPS)/installed/,clickhouse kafka questdb quix seaweedfs)
 	$(BIN)/python -m benchmarks headlines $(STAMPS)/headlines/$$(git rev-parse --short HEAD)
 
 messages: $(STAMPS)/dev

@@ -26,6 +26,8 @@ COMMANDS: Mapping[str, str] = {
     "sql": "benchmarks against_questdb --runs 21",
     "sql-large": "benchmarks against_questdb --events 100000000 --split-bytes 268435456 --memory-bytes-max 1073741824"
     " --states sealed --runs 5",
+    "realistic-events": "benchmarks against_clickhouse",
+    "sustained-ingest": "benchmarks sustained_ingest",
     "queries-large": "benchmarks queries --events 100000000",
     "inserts": "benchmarks inserts",
     "loading": "benchmarks load_rate",

@@ -17,7 +17,7 @@ import random
 import socket
 import struct
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
@@ -172,9 +172,9 @@ def feed(address: str, rate: float, count: int) -> None:
 class TimestampedFrame:
     """A prebuilt produce request whose timestamps are set when it is sent."""
 
-    def __init__(self, number: int, *, partition: int = 0) -> None:
+    def __init__(self, number: int, *, partition: int = 0, rows: Sequence[Record] = ()) -> None:
         rng = random.Random(number)
-        rows = [
+        rows = rows or [
             Record(
                 row,
                 LATE_MS if row % 100 else 0,

@@ -16,6 +16,7 @@ from tests.support.markdown import DOCS, ROOT
 
 # Each command is the benchmark's name and its options. TMP is a temporary folder.
 TINY = [
+    "against_clickhouse --scale 0.005",
     "against_kafka --rf 3 --runs 1 --mb 1",
     "against_kafka --tls --runs 1 --mb 1",
     "against_quix --events 15000 --rounds 1",
@@ -65,6 +66,7 @@ TINY = [
     "scale_out --events 12000 --rounds 1",
     "sealing_rate --events 10000 --split-mib 1 --splits 2 --low 5000 --high 6000",
     "sizing --measure --events 400000",
+    "sustained_ingest --mb-per-s 1 --seconds 6 --distinct 1000 --split-mib 1",
     "sync_idle --topics 2 --partitions 2 --rounds 1",
     "transactions --rf 1 --runs 1 --seconds 0.2",
     "workers --rounds 1 --seconds 1",

@@ -93,7 +93,9 @@ EVIDENCE = (
         "kafka shell_clients java debezium mirror flink spark iceberg jdbc python seaweedfs",
     ),
     FLINK,
-    Group("benchmarks", "Every benchmark at a tiny size", "benchmarks", "kafka questdb quix seaweedfs chromium"),
+    Group(
+        "benchmarks", "Every benchmark at a tiny size", "benchmarks", "clickhouse kafka questdb quix seaweedfs chromium"
+    ),
     Group(
         "processes",
         "Node processes that crash, join, drain or run out of space under load",
