@@ -2,9 +2,9 @@
 
 For each shape of `workloads/event_shapes.py`, a node receives the events through Kafka and seals them in eight splits.
 It then restarts with the shortest log, so that it packs them, and merges the splits after a minute unless they are
-large. The costs of a node that does all this with 800 events are subtracted. ClickHouse decodes the same values from
-files into the same columns, also stores the key, value and headers, syncs its parts, and merges them once. It has the
-same order, Bloom filters and compression, but it is no broker.
+large. ClickHouse decodes the same values from files into the same columns, also stores the key, value and headers,
+syncs its parts, and merges them once. It has the same order, Bloom filters and compression, but it is no broker. Each
+system's costs for doing all this with 800 events are subtracted.
 
 Queries run *live* on another node that has sealed only its full splits, *cold* for the first time after the restart,
 and then *warm*, each time with other constants. All results must equal ClickHouse's. Costs are CPU time, including
@@ -49,7 +49,7 @@ OPTIONS = [
 ]
 LOG_BYTES, PARTITIONS, DEADLINE_S = 4 << 20, 4, 3_600
 RUNS = {"cold": [0], "warm": [1, 2, 3], "live": [1, 2, 3]}
-STAGES = ("ingest", "seal", "pack and merge")
+STAGES = ("ingest", "seal", "pack and merge", "ClickHouse")
 DIALECT = {
     r"decode\(": "(",
     r"epoch_ms\(": "toUnixTimestamp64Milli(",
@@ -240,6 +240,8 @@ def run(args: argparse.Namespace) -> None:
                 print(f"Loading {count:,} events of {name}.", flush=True)
                 with TemporaryDirectory(dir=folder) as inputs:
                     runs.append(one := ShapeRun(name, EventFiles(shape, count, Path(inputs)), start))
+                    for statement in () if name in sizes else one.files.list_clickhouse_statements("warmup"):
+                        clickhouse[1](statement)
                     one.load_clickhouse(*clickhouse)
                     one.load(nodes)
                     if shape.queries and name in sizes:
@@ -256,11 +258,12 @@ def print_costs(control: ShapeRun, *runs: ShapeRun) -> None:
     rows = []
     for one in runs:
         count, facts = one.files.count, one.facts
-        costs_us = [max(0, one.cpu_s[stage] - control.cpu_s[stage]) / count * 1e6 for stage in STAGES]
-        peer_us = one.cpu_s["ClickHouse"] / count * 1e6
+        # A tiny run may cost less than the control.
+        *costs_us, peer_us = (max(0.001, one.cpu_s[stage] - control.cpu_s[stage]) / count * 1e6 for stage in STAGES)
+        stored_bytes = max(0, facts["bytes"] - control.facts["bytes"]) / count
         row = [one.name, f"{count:,}", *map(number, (one.files.size_bytes / count, *costs_us))]
         row += [with_ratio(sum(costs_us), peer_us), number(peer_us)]
-        row += [with_ratio(facts["bytes"] / count, facts["ClickHouse bytes"] / count), f"{facts['splits']}"]
+        row += [with_ratio(stored_bytes, facts["ClickHouse bytes"] / count), f"{facts['splits']}"]
         rows.append([*row, number(facts["node"]), number(facts["with workers"])])
     head = ["Shape", "Events", "Bytes each", "Ingest, µs", "Seal", "Pack and merge", "Total", "ClickHouse"]
     print(f"\n{table([*head, 'Bytes stored', 'Splits', 'Peak MiB', 'With workers'], rows)}")

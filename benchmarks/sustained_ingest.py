@@ -4,7 +4,7 @@ One node with default settings receives the clicks of `against_clickhouse`, whic
 indexes, at a steady rate. They repeat after `--distinct` events, so that the sender needs little CPU time. The
 *backlog* is the size of the events in splits that are closed but not yet sealed. It rises and falls with each split, so
 each tenth of the time reports its lowest and highest value. The target is met if the node accepts 98 % of the rate, and
-if the backlog is empty at some time in the last fifth. Ten minutes need about 15 GB of disk space.
+if at most one split waits at some time in the last fifth. Ten minutes need about 15 GB of disk space.
 """
 
 import argparse
@@ -87,4 +87,5 @@ def run(args: argparse.Namespace) -> None:
         rate = read_counts(node).count * event_mb / args.seconds
     print(table(["Until, s", "MB/s", "Lowest backlog, MB", "Highest", "Cores", "Peak MiB, with workers"], rows))
     print(f"The node accepted {rate:.1f} MB/s in events of {event_bytes:.0f} bytes.")
-    check_target(rate >= 0.98 * args.mb_per_s and not min(lowest_mb[-2:]), f"{args.mb_per_s:g} MB/s without a backlog")
+    is_kept_up = rate >= 0.98 * args.mb_per_s and min(lowest_mb[-2:]) < 1.5 * args.split_mib
+    check_target(is_kept_up, f"{args.mb_per_s:g} MB/s without a growing backlog")

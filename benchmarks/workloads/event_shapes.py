@@ -74,7 +74,7 @@ def make_trade(rng: Random, _: int) -> tuple[str, dict]:
 
 
 def make_click(rng: Random, number: int) -> tuple[str, dict]:
-    visitor, article = int(rng.triangular(0, 50_000, 0)), int(rng.triangular(0, 30_000, 0))
+    visitor, article = int(50_000 * rng.betavariate(0.8, 1.2)), int(rng.triangular(0, 30_000, 0))
     words, visitor_id = Random(article).choices(VOCABULARY, k=6), make_id(visitor)
     agent = f"Mozilla/5.0 (X11; Linux x86_64; rv:{90 + visitor % 50}.0) Gecko/20100101 Firefox/{90 + visitor % 50}.0"
     return visitor_id, {
