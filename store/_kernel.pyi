@@ -20,6 +20,11 @@ def scan(
     payload: Buffer, record_count: int, last_offset_delta: int, rows: Int64Array | array[int] | None, /
 ) -> tuple[int, int] | None: ...
 
+# Locate the records of several batches. `headers` has `count` rows of `BatchHeader`, whose lengths are those of their
+# records in `payload`. `rows` is int64[8, room] as for `scan`, but gets offsets and timestamps instead of their deltas.
+# An invalid batch gets no rows, and its record count is set to 0.
+def scan_batches(payload: Buffer, headers: Int64Array, count: int, rows: Int64Array, room: int, /) -> None: ...
+
 # Locate the headers in records' header sections, or return None if one is invalid. The result is int64[4, headers]: the
 # start and end of each name and value. Section i has the headers [edges[i], edges[i + 1]).
 def scan_headers(data: Buffer, starts: Int64Array, ends: Int64Array, edges: Int64Array, /) -> bytearray | None: ...

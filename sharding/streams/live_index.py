@@ -36,7 +36,7 @@ from store.model.dictionaries import DICTIONARY_SIZE_MAX, encode_spans, make_tab
 from store.model.events import Record
 from store.model.schema import Schema
 from store.model.ticks import Tick, no_tick
-from store.records.batches import INFLATED_BYTES_MAX, BatchHeader, RecordPositions, locate_records, locate_small_batches
+from store.records.batches import INFLATED_BYTES_MAX, BatchHeader, RecordPositions, locate_batches, read_payload
 from store.records.erasures import Erasure, erasure_end_offset
 from store.records.picker import PartsReader
 from store.records.tables import Headers, RecordTable
@@ -649,12 +649,9 @@ def _locate_chunk(chunk: Chunk, inflated_bytes_max: int) -> tuple[list[RecordPos
 
     Return None if the chunk exceeds a limit that is lower than INFLATED_BYTES_MAX.
     """
-    visible = [(batch, header) for batch, header in chunk if batch is not None]
-    if (joined := locate_small_batches(visible, min(inflated_bytes_max, DECOMPRESSED_BYTES_MAX))) is not None:
-        return [joined], 0, chunk[-1][1].last_offset + 1
     is_brief = inflated_bytes_max < INFLATED_BYTES_MAX
-    located: list[RecordPositions] = []
-    unreadable_count = decompressed_bytes = 0
+    payloads: list[tuple[memoryview, BatchHeader]] = []
+    record_count = decompressed_bytes = 0
     end_offset = chunk[0][1].base_offset
     for batch, header in chunk:
         if is_brief and decompressed_bytes > inflated_bytes_max:
@@ -664,16 +661,18 @@ def _locate_chunk(chunk: Chunk, inflated_bytes_max: int) -> tuple[list[RecordPos
         end_offset = header.last_offset + 1
         if batch is None:
             continue
+        record_count += header.record_count
         try:
-            located.append(locate_records(batch, header, inflated_bytes_max))
+            payload = read_payload(batch, header, inflated_bytes_max)
         except BatchError as error:
             if is_brief and isinstance(error, InflatedTooLargeError):
                 return None
-            # Such a batch can exist only if its records were not validated when it was produced.
-            unreadable_count += header.record_count
             continue
-        decompressed_bytes += len(located[-1].payload)
-    return located, unreadable_count, end_offset
+        payloads.append((payload, header))
+        decompressed_bytes += len(payload)
+    located, _ = locate_batches(payloads)
+    # A batch can be unreadable only if its records were not validated when it was produced.
+    return [located], record_count - len(located.offsets), end_offset
 
 
 def _concatenate(parts: Sequence[Int64Array]) -> Int64Array:

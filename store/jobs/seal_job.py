@@ -30,7 +30,6 @@ from __future__ import annotations
 import shutil
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
-from itertools import accumulate
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -51,7 +50,15 @@ from ..model.byte_spans import Spans
 from ..model.schema import Schema
 from ..model.ticks import Tick, no_tick
 from ..records.aborted_transactions import AbortedRanges
-from ..records.batches import BatchHeader, Buffer, RecordPositions, check_crc, locate_records, split_batches
+from ..records.batches import (
+    INFLATED_BYTES_MAX,
+    BatchHeader,
+    Buffer,
+    check_crc,
+    locate_batches,
+    read_payload,
+    split_batches,
+)
 from ..runs.external_sort import SortedChunk, merge_chunks
 from ..runs.format import LEDGER_KEY, compute_digest, extract_keys, headers_to_arrow, record_schema, spans_to_arrow
 from ..runs.manifest import FORMAT, PartitionPart, RunDescription, RunKind, SplitManifest, TickValue, TotalsValue
@@ -227,23 +234,27 @@ class SplitWriter:
         """Read all slices, append their fresh events to `main`, and leave the late ones in chunks."""
         bytes_max, events_max = scale_buffer(CHUNK_BYTES_MAX), scale_buffer(CHUNK_EVENTS_MAX)
         seen = _Coverage(self._partition_count)
-        pending = _PendingBatches()
+        pending: list[tuple[int, BatchHeader, memoryview]] = []
+        size_bytes = event_count = 0
         for passed, partition, header, batch in _batches(self._job.slices, [self._job.boundary.tick(), *self._ticks]):
             seen.add(partition, header)
             if self._has_events(partition, header):
+                # A topic without a schema accepts batches unparsed. An unparsable one must not prevent sealing, so
+                # records count as unreadable until they are located.
+                self._unreadable_count += header.record_count
                 try:
-                    pending.add(partition, header, locate_records(batch, header))
+                    payload = read_payload(batch, header, INFLATED_BYTES_MAX)
                 except BatchError:
-                    # A topic without a schema accepts batches unparsed. An unparsable one must not prevent sealing.
-                    self._unreadable_count += header.record_count
-            if pending.size_bytes >= bytes_max or pending.event_count >= events_max:
-                self._add_chunk(pending)
-                pending = _PendingBatches()
+                    continue
+                pending.append((partition, header, payload))
+                size_bytes, event_count = size_bytes + len(payload), event_count + header.record_count
+            if size_bytes >= bytes_max or event_count >= events_max:
+                self._add_chunk(_Records(pending))
+                size_bytes = event_count = 0
                 seen.check(self._job.first_offsets, passed)
                 for fresh in merge_chunks(self._chunks[0], passed.watermark_ms):
                     main.append(fresh)
-        self._add_chunk(pending)
-        del pending
+        self._add_chunk(_Records(pending))
         seen.check(self._job.first_offsets, self._ticks[-1])
         for fresh in merge_chunks(self._chunks[0]):
             main.append(fresh)
@@ -257,11 +268,11 @@ class SplitWriter:
             or (header.is_transactional and self._aborted[partition].is_aborted(header.producer_id, header.base_offset))
         )
 
-    def _add_chunk(self, pending: _PendingBatches) -> None:
+    def _add_chunk(self, records: _Records) -> None:
         """Sort the decoded events that the split's ticks emit into chunks, and count them and the carried ones."""
-        if not pending.event_count:
+        if not len(keys := records.keys):
             return
-        keys = pending.keys()
+        self._unreadable_count -= len(keys)
         ticks, is_late = self._table.classify(keys.timestamps, keys.partitions, keys.offsets)
         ticks[self._find_excluded(keys)] = -1
         self._count_carried(keys, ticks)
@@ -276,7 +287,7 @@ class SplitWriter:
         is_late = is_late[order]
         for kind, chosen in enumerate((order[~is_late], order[is_late])):
             if len(chosen):
-                self._keep(kind, pending.batch(keys, chosen))
+                self._keep(kind, records.to_arrow(chosen))
 
     def _find_excluded(self, keys: Block) -> BoolArray:
         # A first offset may be inside a batch. The records before it are deleted, and the live index does not count
@@ -353,76 +364,49 @@ class SplitWriter:
             run.check()
 
 
-class _PendingBatches:
-    """Parsed batches whose records are not sorted yet."""
+class _Records:
+    """The records of a chunk of batches, numbered in (partition, offset) order. Invalid batches have none."""
 
-    def __init__(self) -> None:
-        self.size_bytes = 0
-        self.event_count = 0
-        self._batches: list[tuple[int, BatchHeader, RecordPositions]] = []
+    def __init__(self, batches: list[tuple[int, BatchHeader, memoryview]]) -> None:
+        """Take over the (partition, header, payload) in `batches`, and empty the list to free their memory."""
+        batches.sort(key=lambda one: (one[0], one[1].base_offset))
+        self._found, headers = locate_batches([(payload, header) for _, header, payload in batches])
+        self._headers = dict(zip(BatchHeader._fields, headers.T, strict=True))
+        partitions = np.array([partition for partition, _, _ in batches], np.int32)
+        self.keys = Block(self._found.timestamps, partitions.repeat(self._headers["record_count"]), self._found.offsets)
+        batches.clear()
 
-    def add(self, partition: int, header: BatchHeader, found: RecordPositions) -> None:
-        self._batches.append((partition, header, found))
-        self.size_bytes += len(found.payload)
-        self.event_count += len(found.offsets)
-
-    def keys(self) -> Block:
-        """Number the rows in (partition, offset) order, and return their keys."""
-        self._batches.sort(key=lambda one: (one[0], one[1].base_offset))
-        return Block(
-            np.concatenate([found.timestamps for _, _, found in self._batches]),
-            np.repeat(np.array([partition for partition, _, _ in self._batches], np.int32), self._count_records()),
-            np.concatenate([found.offsets for _, _, found in self._batches]),
-        )
-
-    def batch(self, keys: Block, order: Rows) -> pa.RecordBatch:
+    def to_arrow(self, order: Rows) -> pa.RecordBatch:
         """Build an Arrow batch of the rows in `order`, with the built-in columns of a run."""
         import pyarrow as pa
 
-        schema = record_schema(is_late=False)
-        sources = np.repeat(np.arange(len(self._batches)), self._count_records()).take(order)
+        schema, found, counts = record_schema(is_late=False), self._found, self._headers["record_count"]
+        sources = np.arange(len(counts)).repeat(counts).take(order)
 
         def spread(field: str, dtype: type[np.signedinteger[Any]]) -> NDArray[np.signedinteger[Any]]:
             """Return a field of each row's batch header."""
-            values = [getattr(header, field) for _, header, _ in self._batches]
-            if min(values) == max(values):
-                return np.full(len(order), values[0], dtype)
-            return np.array(values, dtype).take(sources)
+            values = self._headers[field].astype(dtype)
+            return np.full(len(order), values[0]) if values.min() == values.max() else values.take(sources)
 
-        offsets = keys.offsets.take(order)
-        if all(header.base_sequence < 0 for _, header, _ in self._batches):
-            sequences = np.full(len(order), -1, np.int32)
-        else:
-            bases = spread("base_sequence", np.int64)
-            sequences = np.where(bases < 0, -1, (bases + offsets - spread("base_offset", np.int64)) & SEQUENCE_MASK)
-        found = [one for _, _, one in self._batches]
-        payload = b"".join([one.payload for one in found])
-        shifts = np.array([0, *accumulate(len(one.payload) for one in found[:-1])], np.int64).take(sources)
+        def gather(spans: Spans) -> Spans:
+            return Spans(spans.data, spans.starts.take(order), spans.ends.take(order))
+
+        offsets, bases = found.offsets.take(order), spread("base_sequence", np.int64)
+        sequences = np.where(bases < 0, -1, (bases + offsets - spread("base_offset", np.int64)) & SEQUENCE_MASK)
         columns = [
-            pa.array(keys.timestamps.take(order)).view(schema.field("_ts").type),
-            pa.array(keys.partitions.take(order)),
+            pa.array(found.timestamps.take(order)).view(schema.field("_ts").type),
+            pa.array(self.keys.partitions.take(order)),
             pa.array(offsets),
-            spans_to_arrow(_gather(payload, [one.key_spans() for one in found], order, shifts)),
-            spans_to_arrow(_gather(payload, [one.value_spans() for one in found], order, shifts)),
-            headers_to_arrow(_gather(payload, [one.header_spans() for one in found], order, shifts)),
+            spans_to_arrow(gather(found.key_spans())),
+            spans_to_arrow(gather(found.value_spans())),
+            headers_to_arrow(gather(found.header_spans())),
             pa.array(spread("producer_id", np.int64)),
             pa.array(spread("producer_epoch", np.int16)),
-            pa.array(sequences.astype(np.int32, copy=False)),
+            pa.array(sequences.astype(np.int32)),
             pa.array(spread("leader_epoch", np.int32)),
             pa.array(spread("attributes", np.int16)),
         ]
         return pa.RecordBatch.from_arrays(columns, schema=schema)
-
-    def _count_records(self) -> list[int]:
-        return [len(found.offsets) for _, _, found in self._batches]
-
-
-def _gather(payload: bytes, parts: Sequence[Spans], order: Rows, shifts: Int64Array) -> Spans:
-    """Return the rows of `parts` in `order`, as ranges of their concatenated `payload` that begin at `shifts`."""
-    starts = np.concatenate([part.starts for part in parts]).take(order)
-    ends = np.concatenate([part.ends for part in parts]).take(order)
-    shifts = np.where(starts < 0, 0, shifts)
-    return Spans(payload, starts + shifts, ends + shifts)
 
 
 class _Coverage:

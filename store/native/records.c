@@ -180,7 +180,7 @@ enum {
     BASE_OFFSET, LENGTH, LEADER_EPOCH, MAGIC, CRC, ATTRIBUTES, LAST_OFFSET_DELTA, BASE_TIMESTAMP, MAX_TIMESTAMP,
     PRODUCER_ID, PRODUCER_EPOCH, BASE_SEQUENCE, RECORD_COUNT, HEADER_FIELDS
 };
-enum { PREFIX_BYTES = 12, CRC_FROM = 21, RECORD_BYTES_MIN = 7, TRANSACTIONAL = 0x10 };
+enum { PREFIX_BYTES = 12, CRC_FROM = 21, RECORD_BYTES_MIN = 7, LOG_APPEND_TIME = 0x08, TRANSACTIONAL = 0x10 };
 /* For a larger batch, the hardware CRC of the Python twin saves more than the interpreter costs. */
 enum { SMALL_BATCH_BYTES_MAX = 2048 };
 
@@ -233,6 +233,56 @@ PyObject *kernel_bound_times(PyObject *module, PyObject *batch) {
                     !__builtin_add_overflow(bounds[1], header[BASE_TIMESTAMP], &bounds[1]);
     PyBuffer_Release(&view);
     return is_valid ? make_numbers(bounds, 2) : Py_NewRef(Py_None);
+}
+
+/* Validate a batch's records, and write them to columns of `room` rows, with absolute offsets and timestamps. */
+static bool read_batch(Cursor from, const uint8_t *payload, const int64_t *header, int64_t *rows, int64_t room) {
+    int64_t row[FIELDS], previous = -1;
+    for (int64_t i = 0; i < header[RECORD_COUNT]; i++) {
+        if (!read_record(&from, payload, row)) return false;
+        if (row[OFFSET_DELTA] <= previous || row[OFFSET_DELTA] > header[LAST_OFFSET_DELTA]) return false;
+        previous = row[OFFSET_DELTA];
+        row[OFFSET_DELTA] = (int64_t)((uint64_t)previous + (uint64_t)header[BASE_OFFSET]);
+        if (header[ATTRIBUTES] & LOG_APPEND_TIME)
+            row[TIMESTAMP_DELTA] = header[MAX_TIMESTAMP];
+        else if (__builtin_add_overflow(row[TIMESTAMP_DELTA], header[BASE_TIMESTAMP], &row[TIMESTAMP_DELTA]))
+            return false;
+        for (int field = 0; field < FIELDS; field++) rows[field * room + i] = row[field];
+    }
+    return from.at == from.end;
+}
+
+/* Each header's LENGTH is the size of its records in `payload`. Return false if they or their rows are out of bounds. */
+static bool read_batches(Cursor payload, int64_t *header, Py_ssize_t count, int64_t *rows, int64_t room) {
+    const uint8_t *at = payload.at;
+    for (int64_t written = 0; count--; header += HEADER_FIELDS) {
+        if (header[LENGTH] < 0 || header[LENGTH] > payload.end - at) return false;
+        if (header[RECORD_COUNT] < 0 || header[RECORD_COUNT] > room - written) return false;
+        if (!read_batch((Cursor){at, at + header[LENGTH]}, payload.at, header, rows + written, room))
+            header[RECORD_COUNT] = 0;
+        at += header[LENGTH], written += header[RECORD_COUNT];
+    }
+    return true;
+}
+
+PyObject *kernel_scan_batches(PyObject *module, PyObject *args) {
+    Py_buffer payload = {0}, headers = {0}, rows = {0};
+    PyObject *arrays[2], *answer = NULL;
+    int count, room;
+    (void)module;
+    if (!PyArg_ParseTuple(args, "y*OiOi:scan_batches", &payload, &arrays[0], &count, &arrays[1], &room)) return NULL;
+    if (get_array(arrays[0], &headers, PyBUF_WRITABLE, (Py_ssize_t)count * HEADER_FIELDS, 8) &&
+        get_array(arrays[1], &rows, PyBUF_WRITABLE, (Py_ssize_t)room * FIELDS, 8)) {
+        const uint8_t *start = payload.buf;
+        PyThreadState *paused = payload.len > TURN_BYTES ? PyEval_SaveThread() : NULL;
+        bool is_inside = read_batches((Cursor){start, start + payload.len}, headers.buf, count, rows.buf, room);
+        if (paused) PyEval_RestoreThread(paused);
+        answer = is_inside ? Py_NewRef(Py_None) : PyErr_Format(PyExc_ValueError, "a batch lies outside of the buffers");
+    }
+    PyBuffer_Release(&rows);
+    PyBuffer_Release(&headers);
+    PyBuffer_Release(&payload);
+    return answer;
 }
 
 /* Get an item of a list. These functions return false with an exception set on failure. */

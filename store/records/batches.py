@@ -17,6 +17,7 @@ determines an allocation.
 import struct
 from array import array
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from functools import lru_cache, partial
 from itertools import chain, repeat
 from typing import Final, NamedTuple, cast
@@ -66,8 +67,6 @@ INFLATED_BYTES_MAX: Final = 128 << 20
 # FEW_CHECKED for validation alone.
 FEW_RECORDS: Final = 24
 FEW_CHECKED: Final = 150
-# Up to this mean number of records, joining batches costs less than the array operations for each of them.
-JOINED_RECORDS_MAX: Final = 256
 # Python parses record headers one by one, at 2 us each. These limits apply to the plain loop and to a quick check.
 FEW_HEADERS_BYTES: Final = 4096
 BRIEF_HEADERS_MAX: Final = 1000
@@ -337,7 +336,7 @@ def time_bounds(
         return _make_bounds(bounds)
     if not header.record_count:
         raise InvalidRecordError("The batch has no records, so it has no timestamps.")
-    payload = _payload(batch, header, inflated_bytes_max)
+    payload = read_payload(batch, header, inflated_bytes_max)
     if kernel.compiled is not None:
         deltas = kernel.compiled.scan(payload, header.record_count, header.last_offset_delta, None)
     elif header.record_count <= FEW_CHECKED:
@@ -399,7 +398,7 @@ def locate_records(
     raises LongCheckError instead of diagnosing an invalid batch that the C extension has found.
     """
     header = header or read_header(batch)
-    payload = _payload(batch, header, inflated_bytes_max)
+    payload = read_payload(batch, header, inflated_bytes_max)
     if kernel.compiled is not None and header.record_count:
         rows = np.empty((8, header.record_count), np.int64)
         if (extremes := kernel.compiled.scan(payload, header.record_count, header.last_offset_delta, rows)) is not None:
@@ -409,47 +408,40 @@ def locate_records(
         if is_brief:
             raise LongCheckError("The batch is invalid, and diagnosing it needs a full check.")
         # The batch is invalid. The Python code below raises the specific error.
+    return _parse(payload, header)
+
+
+def _parse(payload: memoryview, header: BatchHeader) -> RecordPositions:
     if header.record_count <= FEW_RECORDS:
         columns = np.array(_parse_rows(payload, header), np.int64).reshape(-1, 8).T
         return RecordPositions(payload, *columns)
     return _parse_columns(payload, header)
 
 
-def locate_small_batches(batches: Sequence[tuple[Buffer, BatchHeader]], bytes_max: int) -> RecordPositions | None:
-    """Locate the records of several batches in one joined payload, paying numpy's fixed cost only once.
+def locate_batches(batches: Sequence[tuple[memoryview, BatchHeader]]) -> tuple[RecordPositions, Int64Array]:
+    """Locate the records of many batches in one joined payload, paying numpy's fixed cost only once.
 
-    Return None if each batch needs `locate_records`: they are large, one is empty or invalid, they decompress to more
-    than `bytes_max` together, or there is no C extension.
+    Each batch is given as the result of `read_payload` and its header. Also return the headers as a matrix, with the
+    payloads' lengths. An invalid batch is left out, and its record count there is 0.
     """
-    counts = [header.record_count for _, header in batches]
-    if kernel.compiled is None or len(counts) < 2 or min(counts) < 1 or sum(counts) > JOINED_RECORDS_MAX * len(counts):
-        return None
-    payloads: list[memoryview] = []
-    parts: list[Int64Array] = []
-    bases = array("q")
-    size = 0
-    try:
-        for batch, header in batches:
-            payloads.append(payload := _payload(batch, header, bytes_max - size))
-            parts.append(rows := np.empty((8, header.record_count), np.int64))
-            deltas = kernel.compiled.scan(payload, header.record_count, header.last_offset_delta, rows)
-            if deltas is None:
-                return None
-            base_ms = header.base_timestamp_ms
-            if header.attributes & LOG_APPEND_TIME:
-                rows[1], base_ms = 0, header.max_timestamp_ms
-            elif deltas != (0, 0):
-                _bounds(header, *deltas)
-            bases.extend((header.base_offset, base_ms, size))
-            if (size := size + len(payload)) >= bytes_max:
-                return None
-    except BatchError:
-        return None
-    rows = np.concatenate(parts, axis=1)
-    shifts = np.frombuffer(bases, np.int64).reshape(-1, 3).T.repeat(counts, axis=1)
-    ranges = rows[2:]
-    np.add(ranges, shifts[2], out=ranges, where=ranges >= 0)
-    return RecordPositions(memoryview(b"".join(payloads)), rows[0] + shifts[0], rows[1] + shifts[1], *ranges)
+    payloads, width = [payload for payload, _ in batches], len(BatchHeader._fields)
+    fields = chain.from_iterable([header for _, header in batches])
+    headers = np.fromiter(fields, np.int64, width * len(batches)).reshape(-1, width)
+    headers[:, 1], counts = [*map(len, payloads)], headers[:, -1]
+    joined = payloads[0] if len(payloads) == 1 else memoryview(b"".join(payloads))
+    rows = np.empty((8, int(counts.sum())), np.int64)
+    if kernel.compiled is not None:
+        kernel.compiled.scan_batches(joined, headers, len(headers), rows, rows.shape[1])
+        return RecordPositions(joined, *rows[:, : counts.sum()]), headers
+    counts[:] = first = shift = 0
+    for number, (payload, header) in enumerate(batches):
+        with suppress(BatchError):
+            found = rows[:, first : first + header.record_count]
+            found[:] = _parse(payload, header)[1:]
+            np.add(found[2:], shift, out=found[2:], where=found[2:] >= 0)
+            counts[number], first = header.record_count, first + header.record_count
+        shift += len(payload)
+    return RecordPositions(joined, *rows[:, :first]), headers
 
 
 def locate_only_value(
@@ -462,7 +454,7 @@ def locate_only_value(
     """
     if kernel.compiled is None or header.record_count != 1 or header.attributes & LOG_APPEND_TIME:
         return None
-    payload, row = _payload(batch, header, inflated_bytes_max), array("q", bytes(64))
+    payload, row = read_payload(batch, header, inflated_bytes_max), array("q", bytes(64))
     if kernel.compiled.scan(payload, 1, header.last_offset_delta, row) != (0, 0):
         return None
     _, _, key_start, _, value_start, value_end, _, _ = row
@@ -604,7 +596,7 @@ def _check_rules(header: BatchHeader) -> None:
         raise InvalidRecordError("The batch is transactional, but has no producer id.")
 
 
-def _payload(batch: Buffer, header: BatchHeader, inflated_bytes_max: int) -> memoryview:
+def read_payload(batch: Buffer, header: BatchHeader, inflated_bytes_max: int) -> memoryview:
     """Return a batch's decompressed records, after checking that they are long enough for the record count."""
     if not HEADER_BYTES <= header.length_bytes <= len(batch):
         raise CorruptBatchError(f"The batch declares {header.length_bytes} bytes, but has {len(batch)}.")

@@ -87,6 +87,7 @@ def differences(seed: int, compiled: ModuleType) -> Iterator[str]:
             yield from _batch_differences(_overlong_batch(rng), compiled)
             yield from _retiming_differences(rng, _damaged_batch(rng, batch), compiled)
             yield from _retiming_differences(rng, _overlong_batch(rng), compiled)
+        yield from _joined_differences([_damaged_batch(rng, batch), _overlong_batch(rng), batch], compiled)
         yield from _piece_differences(rng, batch, compiled)
         yield from _encoding_differences(rng, compiled)
         yield from _column_differences(rng, compiled)
@@ -217,6 +218,21 @@ def _picking_differences(payload: memoryview, rows: list[list[int]] | None, comp
         expected = Spans(payload, *np.array(rows[2 + at : 4 + at])[:, ::2]).to_list()
         if count != len(offsets) or Spans(bytes(data), *ranges[at : at + 2]).to_list() != expected:
             yield f"records {payload.hex()}: the picked parts differ"
+
+
+def _joined_differences(some: Sequence[bytes], compiled: ModuleType) -> Iterator[str]:
+    payloads, results = [], []
+    for batch in some:
+        with suppress(BatchError):
+            header = batches.read_header(batch)
+            payloads.append((_copy_exact(batches.read_payload(batch, header, 1 << 20)), header))
+    for twin in (compiled, None):
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(kernel, "compiled", twin)
+            located = map(batches.locate_batches, (payloads, payloads[:1]))
+            results.append([[one.tolist() for one in (*found[1:], headers)] for found, headers in located])
+    if results[0] != results[1]:
+        yield f"batches {some!r}: kernel {results[0]}, Python {results[1]}"
 
 
 def _encoding_differences(rng: random.Random, compiled: ModuleType) -> Iterator[str]:

@@ -4,7 +4,6 @@ import random
 
 import pytest
 
-from store import kernel
 from store.encoding.compression import Compression
 from store.model.events import Record
 from store.records.batches import (
@@ -12,12 +11,17 @@ from store.records.batches import (
     Producer,
     decode_records,
     encode_batch,
-    locate_small_batches,
+    locate_batches,
     read_header,
+    read_payload,
     stamp_append_time,
 )
 
-pytestmark = pytest.mark.skipif(kernel.compiled is None, reason="Batches are joined only with the C extension.")
+pytestmark = pytest.mark.usefixtures("twin")
+
+
+def locate(batches):
+    return locate_batches([(read_payload(batch, header, 1 << 20), header) for batch, header in batches])
 
 
 def make_batch(rows, **options):
@@ -39,19 +43,20 @@ def test_joined_batches_have_the_same_records_as_each_batch_alone():
         ]
         batch, header = make_batch(rows, compression=draw.choice([*Compression]), producer=Producer(7, 0, number))
         batches.append((batch, header if number % 5 else stamp_append_time(batch, header, 99)))
-    joined = locate_small_batches(batches, 1 << 20)
+    joined, _ = locate(batches)
     expected = [record for batch, _ in batches for record in decode_records(batch)]
     assert [*map(joined.record, range(len(joined.offsets)))] == expected
 
 
-@pytest.mark.parametrize("compression", Compression)
-def test_the_size_limit_applies_to_all_batches_together(compression):
-    batches = [make_batch([Record(at, 0, None, bytes(1_000), ())], compression=compression) for at in range(3)]
-    assert locate_small_batches(batches, 2_500) is None
-    assert locate_small_batches(batches, 3_500).offsets.tolist() == [0, 1, 2]
+@pytest.mark.parametrize("invalid", [0, 1, 2])
+def test_an_invalid_batch_is_left_out(invalid):
+    rows = [Record(at, at, None, b"%d" % at, ()) for at in range(3)]
+    batches = [make_batch([row]) for row in rows]
+    batches[invalid][0][HEADER_BYTES] += 2
+    joined, headers = locate(batches)
+    assert headers[:, -1].tolist() == [at != invalid for at in range(3)]
+    assert [*map(joined.record, range(len(joined.offsets)))] == rows[:invalid] + rows[invalid + 1 :]
 
 
-def test_batches_are_not_joined_if_one_is_invalid():
-    batches = [make_batch([Record(at, 0, None, b"value", ())]) for at in range(3)]
-    batches[1][0][HEADER_BYTES] += 2
-    assert locate_small_batches(batches, 1 << 20) is None
+def test_no_batches_have_no_records():
+    assert locate([])[0].values() == []
