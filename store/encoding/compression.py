@@ -35,6 +35,9 @@ MEASURED_PIECE_BYTES: Final = 1 << 20
 ZSTD_MAGIC: Final = 0xFD2FB528
 LZ4_MAGIC: Final = b"\x04\x22\x4d\x18"
 LZ4_INDEPENDENT: Final = 0x20  # a bit in the flags byte, which follows the magic
+# Kafka's clients write this frame header: independent blocks of up to 64 KiB, without sizes or checksums.
+LZ4_PLAIN_HEADER: Final = LZ4_MAGIC + b"\x60\x40\x82"
+LZ4_BLOCK_BYTES_MAX: Final = 64 * 1024
 WHOLE_BYTES_MAX: Final = 8 << 20
 WINDOW_BYTES_MIN: Final = 8 << 20  # every zstd decoder must accept windows up to this size (RFC 8878)
 
@@ -76,7 +79,9 @@ def decompress(codec: Compression, data: Buffer, limit_bytes: int) -> Buffer:
             return data
         case Compression.SNAPPY:
             return _decompress_snappy(memoryview(data), limit_bytes)
-        case Compression.GZIP | Compression.LZ4 | Compression.ZSTD:
+        case Compression.LZ4:
+            return _try_single_block(data, limit_bytes) or _decompress_frames(codec, data, limit_bytes)
+        case Compression.GZIP | Compression.ZSTD:
             return _decompress_frames(codec, data, limit_bytes)
 
 
@@ -144,6 +149,23 @@ def check_lz4_blocks(data: Buffer) -> None:
         raise InvalidRecordError(
             "The batch uses dependent lz4 blocks, but Kafka allows only independent ones (KIP-57)."
         )
+
+
+def _try_single_block(data: Buffer, limit_bytes: int) -> bytes | None:
+    """Decompress a valid lz4 frame of one block, or return None. Setting up a frame decoder costs more than this."""
+    start = len(LZ4_PLAIN_HEADER) + 4
+    size = len(data) - start - 4
+    if size <= 0 or size > LZ4_BLOCK_BYTES_MAX:
+        return None
+    if data[:start] != LZ4_PLAIN_HEADER + size.to_bytes(4, "little") or data[-4:] != bytes(4):
+        return None
+    # cramjam accepts a block with or without a leading size. This size cannot begin a block, which leaves one reading.
+    block, output = LZ4_BLOCK_BYTES_MAX.to_bytes(4, "little") + data[start:-4], _allocate(LZ4_BLOCK_BYTES_MAX)
+    try:
+        written = cramjam.lz4.decompress_block_into(block, output)
+    except cramjam.DecompressionError:
+        return None
+    return bytes(output[:written]) if written <= limit_bytes else None
 
 
 def _decompress_frames(codec: Compression, data: Buffer, limit_bytes: int) -> Buffer:
