@@ -35,8 +35,8 @@ FRAME_BYTES_MAX: Final = 256 << 20
 FRAMES_MAX: Final = 1 << 24
 # Compression is used only if it reaches this ratio, because producers often have compressed already.
 COMPRESSION_RATIO_MAX: Final = 0.95
-# zstd levels. The lower one takes half the time and up to 10% more space.
-DEFAULT_LEVEL: Final = 3
+# zstd levels. Level 3 takes up to twice the time of level 2, and makes only long text smaller, by about 6%.
+DEFAULT_LEVEL: Final = 2
 FAST_LEVEL: Final = 1
 
 NEVER: Final = -1
