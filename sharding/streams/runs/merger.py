@@ -1,8 +1,8 @@
 """Background compaction of runs: merges historic splits, and rewrites runs after a schema change.
 
 The leader of a topic's partition 0 does three kinds of work, in this order. It rewrites runs from their values, newest
-first, if attributes have changed or values can now be decoded better. It merges eight adjacent splits into one.
-Finally, it adds missing indexes and, on request, field ids.
+first, if attributes have changed or values can now be decoded better. It merges eight adjacent splits into one,
+large ones only in a long history. Finally, it adds missing indexes and, on request, field ids.
 
 Without merging, one split per hour would give 8,760 runs a year, each with a manifest in the catalog, and slow down
 every start and query. A merge runs in its own process (`store.jobs.run_merge_job`) and starts only while nothing is
@@ -67,6 +67,9 @@ from .transfer import RunReplicator
 
 CHECK_S: Final = 60.0
 RUN_BYTES_MAX: Final = 1 << 30
+# A merge costs as much as a seal, so larger splits are merged only while their topic has more than this many splits.
+SMALL_SPLIT_BYTES_MAX: Final = 4 << 20
+FEW_SPLITS_MAX: Final = 100
 # A split with its own holders is at most this share of a disk. Its merge needs twice that, with the fetched inputs.
 DISK_SHARE_MAX: Final = 0.05
 # Before data format 8, a view loads the ledger of an entire split, which takes about 100 MB for this many ticks.
@@ -573,16 +576,21 @@ def choose_merge_inputs(
     """Return the oldest eight adjacent splits that should be merged, or an empty sequence.
 
     `splits` describes the same splits for `retention`. The newest split is never merged, and neither are splits with
-    different attributes or those in `skipped`.
+    different attributes or those in `skipped`. Large splits are merged last, and only in a topic with many splits.
     """
     sizes = _compute_effective_sizes(manifests, splits, bounds, partition_count, limits)
     sizes = [RUN_BYTES_MAX if one.key in skipped else size for one, size in zip(manifests, sizes, strict=True)]
-    first = 0
-    for _, group in groupby(manifests[:-1], key=lambda manifest: manifest.column_definitions):
-        end = first + len([*group])
-        if (chosen := choose_merge_range(sizes[first:end], RUN_BYTES_MAX)) is not None:
-            return manifests[first + chosen.start : first + chosen.stop]
-        first = end
+    small = [
+        RUN_BYTES_MAX if one.size_bytes > SMALL_SPLIT_BYTES_MAX else size
+        for one, size in zip(manifests, sizes, strict=True)
+    ]
+    for candidates in (small, sizes) if len(manifests) > FEW_SPLITS_MAX else (small,):
+        first = 0
+        for _, group in groupby(manifests[:-1], key=lambda manifest: manifest.column_definitions):
+            end = first + len([*group])
+            if (chosen := choose_merge_range(candidates[first:end], RUN_BYTES_MAX)) is not None:
+                return manifests[first + chosen.start : first + chosen.stop]
+            first = end
     return ()
 
 

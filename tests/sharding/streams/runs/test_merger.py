@@ -14,7 +14,7 @@ from sharding.cluster.view_names import view_name
 from sharding.errors import UnknownTopicIdError
 from sharding.packs import compactor as pack_rewriting
 from sharding.streams.runs import merger as run_merges
-from sharding.streams.runs.merger import RUN_BYTES_MAX, MergeLimits, choose_merge_inputs
+from sharding.streams.runs.merger import FEW_SPLITS_MAX, RUN_BYTES_MAX, MergeLimits, choose_merge_inputs
 from sharding.streams.runs.retention import HistoryBounds, SealedSplit, find_first_retained
 from store.index.tick_emission import ViewKind
 from store.jobs.run_merge_job import RunMergeJob
@@ -92,7 +92,7 @@ def sealed_of(manifests: list[SplitManifest]) -> list[SealedSplit]:
 
 @pytest.mark.parametrize(
     ("size_bytes", "ticks", "count_max"),
-    [(1 << 20, 60, 25), (1 << 16, 60, 20), (64 << 20, 3600, 135), (1 << 18, 14_400, 20)],
+    [(1 << 20, 60, FEW_SPLITS_MAX), (1 << 16, 60, 25), (64 << 20, 3600, 135), (1 << 18, 14_400, 50)],
 )
 def test_hourly_splits_become_few_runs_and_each_byte_is_written_a_few_times(
     size_bytes: int, ticks: int, count_max: int
@@ -127,6 +127,19 @@ def test_merged_splits_are_kept_at_most_a_tenth_longer(days: int, size_bytes: in
     first = find_first_retained(sealed_of(manifests), HistoryBounds(bounds.retention_ms, -1), 1, now_ms)
     oldest = next(one for one in manifests if one.number == first)
     assert oldest.number == 199 or now_ms - oldest.span.first_ms <= max(1.1 * bounds.retention_ms, HOUR_MS) + HOUR_MS
+
+
+def test_large_splits_are_merged_only_in_a_topic_with_many_splits() -> None:
+    def choose(sizes: list[int]) -> list[int]:
+        manifests = [manifest_of(number, size_bytes=size) for number, size in enumerate(sizes)]
+        return [
+            one.number for one in choose_merge_inputs(manifests, sealed_of(manifests), UNLIMITED_RETENTION, 1, LIMITS)
+        ]
+
+    large = [20 << 20] * FEW_SPLITS_MAX
+    assert choose(large) == choose([*[1] * 7, 20 << 20, 1]) == []
+    assert choose([*large, 1]) == [*range(8)]
+    assert choose([*large, *[1] * 9]) == [*range(FEW_SPLITS_MAX, FEW_SPLITS_MAX + 8)]
 
 
 def test_splits_with_different_schemas_are_not_merged() -> None:
