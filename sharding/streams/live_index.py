@@ -220,13 +220,12 @@ class LivePartition:
         if (found := _locate_chunk(chunk, inflated_bytes_max)) is None:
             return None
         located, unreadable_count, end_offset = found
-        timestamps, offsets = [one.timestamps for one in located], [one.offsets for one in located]
         if self._must_reset_dictionaries:
             self._release_dictionaries()
         if self._keys is not None and len(self._keys) > DICTIONARY_SIZE_MAX:
             self._keys = make_table()
-        keys = {} if self._keys is None else {KEY: encode_spans(self._keys, [one.key_spans() for one in located])}
-        events = DecodedEvents(_concatenate(timestamps), _concatenate(offsets), keys, 0, unreadable_count, end_offset)
+        keys = {} if self._keys is None else {KEY: encode_spans(self._keys, [located.key_spans()])}
+        events = DecodedEvents(located.timestamps, located.offsets, keys, 0, unreadable_count, end_offset)
         if self._decoder is None:
             return events
         try:
@@ -237,13 +236,12 @@ class LivePartition:
             return None
 
     def _add_attributes(
-        self, events: DecodedEvents, located: Sequence[RecordPositions], decoder: AttributeDecoder, *, is_brief: bool
+        self, events: DecodedEvents, located: RecordPositions, decoder: AttributeDecoder, *, is_brief: bool
     ) -> DecodedEvents:
         """Decode the records into attribute columns and add them to `events`. Raises: LongCheckError."""
         decoder.missing_schemas = set()
         decoder.writers.clear()
-        values = [one.value_spans() for one in located]
-        keys, headers = [one.key_spans() for one in located], [one.header_spans() for one in located]
+        values, keys, headers = [located.value_spans()], [located.key_spans()], [located.header_spans()]
         columns, is_mistyped, not_json_count, multiline_rows = decoder.decode_records(
             values, keys, headers, is_brief=is_brief
         )
@@ -644,7 +642,7 @@ class LiveTopic:
         self.notify_watchers()
 
 
-def _locate_chunk(chunk: Chunk, inflated_bytes_max: int) -> tuple[list[RecordPositions], int, int] | None:
+def _locate_chunk(chunk: Chunk, inflated_bytes_max: int) -> tuple[RecordPositions, int, int] | None:
     """Return the records of a chunk's first batches, the number of unreadable records, and the offset after them.
 
     Return None if the chunk exceeds a limit that is lower than INFLATED_BYTES_MAX.
@@ -672,10 +670,4 @@ def _locate_chunk(chunk: Chunk, inflated_bytes_max: int) -> tuple[list[RecordPos
         decompressed_bytes += len(payload)
     located, _ = locate_batches(payloads)
     # A batch can be unreadable only if its records were not validated when it was produced.
-    return [located], record_count - len(located.offsets), end_offset
-
-
-def _concatenate(parts: Sequence[Int64Array]) -> Int64Array:
-    if len(parts) == 1:
-        return parts[0]
-    return np.concatenate(parts) if parts else np.empty(0, np.int64)
+    return located, record_count - len(located.offsets), end_offset

@@ -1,21 +1,15 @@
 """The values, keys and headers of a sequence of records, each of which is prepared only if a decoder requests it."""
 
 from collections.abc import Sequence
-from typing import Final, Protocol
+from typing import Protocol
 
 import numpy as np
 
-from ..encoding.varints import read_varints
-from ..model.blocks import Int64Array
+from .. import kernel
 from ..model.byte_spans import Spans, concat_spans, make_spans
 from ..model.events import Record
-from ..records.headers import locate_headers
+from ..records.headers import scan_headers
 from ..records.tables import Headers
-
-# A pass over all records with numpy costs as much as parsing this many headers one by one.
-_VECTOR_ROWS_MIN: Final = 128
-# Records with more headers are parsed one by one, because each header position takes a pass.
-_VECTOR_HEADERS_MAX: Final = 32
 
 
 class RecordParts(Protocol):
@@ -130,35 +124,20 @@ def last_header(headers: Headers, name: str) -> bytes | None:
 
 def _find_in_sections(sections: Spans, name: bytes) -> Spans | None:
     # A section without headers is a single byte.
-    rows = np.flatnonzero(sections.ends - sections.starts > 1)
-    if not len(rows) or name not in bytes(sections.data):
+    if not len(rows := np.flatnonzero(sections.ends - sections.starts > 1)):
         return None
-    found = Spans(sections.data, np.full_like(sections.starts, -1), np.full_like(sections.ends, -1))
-    if len(rows) >= _VECTOR_ROWS_MIN:
-        counts, positions = read_varints(np.frombuffer(sections.data, np.uint8), sections.starts[rows])
-        has_few = (counts > 0) & (counts <= _VECTOR_HEADERS_MAX)
-        _find_with_numpy(found, name, rows[has_few], counts[has_few], positions[has_few])
-        rows = rows[~has_few]
-    data = memoryview(sections.data)
-    for row, start, end in zip(
-        rows.tolist(), sections.starts[rows].tolist(), sections.ends[rows].tolist(), strict=True
-    ):
-        for name_start, name_end, value_start, value_end in locate_headers(data, start, end):
-            if bytes(data[name_start:name_end]) == name:
-                found.starts[row], found.ends[row] = value_start, value_end
-    return found
-
-
-def _find_with_numpy(found: Spans, name: bytes, rows: Int64Array, counts: Int64Array, positions: Int64Array) -> None:
-    """Fill in these rows of `found`, whose headers begin at `positions`. Each pass examines one header of every row."""
-    data, wanted = np.frombuffer(found.data, np.uint8), np.frombuffer(name, np.uint8)
-    while len(rows):
-        name_sizes, name_starts = read_varints(data, positions)
-        sizes, starts = read_varints(data, name_starts + name_sizes)
-        hits = np.flatnonzero(name_sizes == len(name))
-        hits = hits[(data[name_starts[hits, None] + np.arange(len(name))] == wanted).all(axis=1)]
-        positions, is_null = starts + np.maximum(sizes, 0), sizes[hits] < 0
-        found.starts[rows[hits]] = np.where(is_null, -1, starts[hits])
-        found.ends[rows[hits]] = np.where(is_null, -1, positions[hits])
-        has_more = counts > 1
-        rows, counts, positions = rows[has_more], counts[has_more] - 1, positions[has_more]
+    # Without the C extension, searching all bytes is much faster than parsing the headers.
+    if kernel.compiled is None and name not in bytes(sections.data):
+        return None
+    edges, names, values = scan_headers(Spans(sections.data, sections.starts[rows], sections.ends[rows]))
+    if not len(hits := np.flatnonzero(names.ends - names.starts == len(name))):
+        return None
+    spelled = np.frombuffer(Spans(names.data, names.starts[hits], names.ends[hits]).to_bytes(), np.uint8)
+    hits = hits[(spelled.reshape(len(hits), len(name)) == np.frombuffer(name, np.uint8)).all(axis=1)]
+    if not len(hits):
+        return None
+    rows = rows[edges.searchsorted(hits, "right") - 1]
+    is_last = np.append(rows[1:] != rows[:-1], True)
+    starts, ends = np.full((2, len(sections.starts)), -1, np.int64)
+    starts[rows[is_last]], ends[rows[is_last]] = values.starts[hits[is_last]], values.ends[hits[is_last]]
+    return Spans(sections.data, starts, ends)
