@@ -23,6 +23,7 @@ from sharding.shards.admission import TopicPolicy, check_records
 from sharding.shards.event_time_rules import EventTimeRule
 from sharding.shards.retimer import Retimer
 from sharding.shards.write_split import SplitState, WriteSplit
+from store.decoding.schema_cache import NO_SCHEMAS
 from store.encoding.compression import Compression
 from store.records.batches import build_plain, locate_records, read_header, validate_batch
 from store.records.retiming import retime_batch
@@ -87,7 +88,7 @@ def measure_sealing(count, with_header):
 
 
 def make_check(configs, lookup=None):
-    schemas = RegistrySchemas(lookup or SimpleNamespace(registered=None))
+    schemas = RegistrySchemas(lookup or SimpleNamespace(registered=NO_SCHEMAS))
     retimer = Retimer(EventTimeRule.from_configs(configs), schemas, lambda: NOW_MS)
     split = WriteSplit(bytes(16), 0, 0, SplitState())
     return partial(retimer.check_records, TopicPolicy.from_configs(configs), split=split, leader_epoch=0)
