@@ -7,7 +7,8 @@ from store.inspection.attribute_warnings import inspect_sample
 from store.inspection.causes import Cause, CauseKind, diagnose, infer_field
 from store.inspection.documents import show_value
 from store.inspection.fix_commands import fix_command
-from store.inspection.samples import Sample, SampledRecord
+from store.inspection.located_records import SampledRecord
+from store.inspection.samples import Sample
 from store.model.field_paths import FieldPath
 from store.model.fields import AttributeType, Field
 from store.model.name_suggestions import find_closest_name

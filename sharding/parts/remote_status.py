@@ -15,8 +15,8 @@ from raft.tasks import TaskSet, start_task
 from store.decoding.decode_failures import FAILURES_MAX
 from store.errors import StoreError
 from store.inspection.attribute_warnings import NOTHING_INSPECTED, Inspection
+from store.inspection.located_records import SampledRecord
 from store.inspection.range_warnings import MistypedValues, merge_warnings
-from store.inspection.samples import SampledRecord
 from store.inspection.topic_warnings import TopicWarning, select_warnings
 from store.inspection.value_counts import ValueCounts, list_sources
 from store.model.events import TIMESTAMP_MS_MAX

@@ -277,7 +277,7 @@ class PartServer:
                 await wait_for_barriers(
                     self._streams.topics.shard_and_chain(local.topic, one)[0] for one in request.partitions
                 )
-        return await self._streams.monitor.sampler.read_logs(local, request.partitions, request.number)
+        return list(await self._streams.monitor.sampler.read_logs(local, request.partitions, request.number))
 
     def _describe_partition(self, local: LocalTopic, number: int) -> PartitionStatus:
         _, chain = self._streams.topics.shard_and_chain(local.topic, number)

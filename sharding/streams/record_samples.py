@@ -13,15 +13,14 @@ from typing import Final, NamedTuple, TypeVar
 
 import numpy as np
 
-from store.inspection.samples import Sample, SampledRecord
+from store.inspection.located_records import BatchRows, LocatedRecords, SampledRecord
+from store.inspection.samples import Sample
 from store.model.events import ALL_TIME, TimeRange
 from store.model.queries import EventsQuery, Order
 from store.query.event_executor import scan_events
 from store.query.planner import ScanPlan
 from store.records.batches import RecordPositions, locate_records
-from store.records.tables import table_to_records
 
-from ..shards.partition_log import extract_records
 from .local_topics import LocalTopic
 from .log_scans import PartitionPieceReader
 from .query_snapshots import QuerySnapshots
@@ -69,7 +68,7 @@ class RecordSampler:
             return await self.snapshots.run_in_thread(local, partial(work, make_sample()))
         return result
 
-    async def read(self, local: LocalTopic, count: int) -> list[SampledRecord]:
+    async def read(self, local: LocalTopic, count: int) -> Sequence[SampledRecord]:
         """Return up to `count` of the newest records, spread over the partitions, in offset order within each."""
         snapshots = self.snapshots
         chains = snapshots.topics.shards_and_chains(local.topic)
@@ -94,7 +93,7 @@ class RecordSampler:
             ranges.append(_PartitionRange(partition, reader, first_offset, chain.last_stable_offset))
         return await self.snapshots.run_in_thread(local, lambda: [*filter(None, map(_read_first, ranges))])
 
-    async def read_logs(self, local: LocalTopic, partitions: Sequence[int], count: int) -> list[SampledRecord]:
+    async def read_logs(self, local: LocalTopic, partitions: Sequence[int], count: int) -> LocatedRecords:
         """Return up to `count` of the newest records in the logs and packs of these local partitions."""
         ranges: list[_PartitionRange] = []
         for partition in partitions:
@@ -105,20 +104,21 @@ class RecordSampler:
         return await self.snapshots.run_in_thread(local, partial(_read_partitions, ranges, count))
 
 
-def _read_partitions(ranges: Sequence[_PartitionRange], count: int) -> list[SampledRecord]:
-    found: list[SampledRecord] = []
-    bytes_left = SAMPLE_BYTES_MAX
+def _read_partitions(ranges: Sequence[_PartitionRange], count: int) -> LocatedRecords:
+    found: list[BatchRows] = []
+    bytes_left, records_left = SAMPLE_BYTES_MAX, count
     # The small partitions come first, so that the large ones make up for them.
     ordered = sorted(ranges, key=lambda one: one.end_offset - one.first_offset)
     for index, one in enumerate(ordered):
-        if bytes_left <= 0 or len(found) >= count:
+        if bytes_left <= 0 or records_left <= 0:
             break
         partitions_left = len(ordered) - index
         bytes_max = max(PARTITION_BYTES_MIN, bytes_left // partitions_left)
-        records, size_bytes = _read_tail(one, max(1, (count - len(found)) // partitions_left), bytes_max)
-        found += records
+        parts, size_bytes = _read_tail(one, max(1, records_left // partitions_left), bytes_max)
+        found += parts
+        records_left -= sum(part.end - part.start for part in parts)
         bytes_left -= size_bytes
-    return found
+    return LocatedRecords(found)
 
 
 def _read_first(part: _PartitionRange) -> SampledRecord | None:
@@ -126,20 +126,21 @@ def _read_first(part: _PartitionRange) -> SampledRecord | None:
     for first, end in islice(zip(pieces.first_offsets.tolist(), pieces.end_offsets.tolist(), strict=True), PIECES_MAX):
         for positions in (locate_records(*one) for one in part.reader.read(first, end) if not one[1].is_control):
             if len(rows := np.flatnonzero(positions.offsets >= part.first_offset)):
-                return SampledRecord(part.partition, table_to_records(extract_records(positions, rows[:1]))[0])
+                return SampledRecord(part.partition, positions.record(rows.item(0)))
     return None
 
 
-def _read_tail(part: _PartitionRange, count: int, bytes_max: int) -> tuple[list[SampledRecord], int]:
+def _read_tail(part: _PartitionRange, count: int, bytes_max: int) -> tuple[list[BatchRows], int]:
     """Return a partition's last records, and the decompressed size of the batches that were read for them."""
-    found: list[SampledRecord] = []
+    found: list[BatchRows] = []
     size_bytes = 0
     for positions in _iter_batches_backwards(part, count + SKIPPED_OFFSETS_MAX):
-        rows = np.flatnonzero((positions.offsets >= part.first_offset) & (positions.offsets < part.end_offset))
-        records = table_to_records(extract_records(positions, rows[len(found) - count :]))
-        found += [SampledRecord(part.partition, one) for one in reversed(records)]
+        start, end = positions.offsets.searchsorted([part.first_offset, part.end_offset]).tolist()
+        if (start := max(start, end - count)) < end:
+            found.append(BatchRows(part.partition, positions, start, end))
+            count -= end - start
         size_bytes += len(positions.payload)
-        if len(found) >= count or size_bytes >= bytes_max:
+        if not count or size_bytes >= bytes_max:
             break
     return found[::-1], size_bytes
 

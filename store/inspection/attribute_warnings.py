@@ -127,7 +127,7 @@ class _Inspector:
         names = list_value_columns(self._schema)
         if not names or not self._decoded.not_json_count:
             return None
-        has_value = np.array([one.record.value is not None for one in self._sample.records])
+        has_value = self._sample.has_value
         count = self._decoded.not_json_count - int(np.count_nonzero(~has_value))
         is_empty = np.logical_and.reduce([has_value, *map(self._find_nulls, names)])
         for row in _spread(is_empty, ALL_EXAMPLES_MAX) if count > 0 else ():

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Final, NamedTuple
+from typing import Final
 
 import numpy as np
 
@@ -13,12 +13,13 @@ from ..decoding.event_times import EventTimeReader
 from ..decoding.lenient_json import REGISTRY_PREFIX_BYTES
 from ..decoding.line_protocol import try_convert_point
 from ..decoding.protobuf import ProtobufReader
-from ..decoding.record_parts import ParsedRecords
+from ..decoding.record_parts import EncodedRecords, ParsedRecords
 from ..decoding.registry_framing import Frame
 from ..decoding.schema_cache import NO_SCHEMAS, SchemaCache, SchemaId, SchemaKind
 from ..decoding.selection import WHOLE_TARGETS
 from ..decoding.stated_types import StatedType
 from ..errors import DamagedValueError, MissingSchemaError, UnreadableSchemaError
+from ..limits.lazy import lazy_property
 from ..model.blocks import BoolArray, Int64Array
 from ..model.byte_spans import make_spans
 from ..model.events import Record
@@ -28,21 +29,11 @@ from ..model.time_formats import TimeFormat
 from ..records.batches import encode_headers
 from .causes import Unreadable
 from .documents import as_list, as_object
+from .located_records import LocatedRecords, SampledRecord
 from .schema_types import read_avro_type, read_json_schema_type, read_protobuf_type
 
 # Producers stamp a record shortly after its event, and so small a difference is not worth a copy of the topic.
 TIME_DIFFERENCE_MAX_MS: Final = 2_000
-
-
-class SampledRecord(NamedTuple):
-    partition: int
-    record: Record
-
-    @property
-    def size_bytes(self) -> int:
-        record = self.record
-        size_bytes = len(record.key or b"") + len(record.value or b"")
-        return size_bytes + sum(len(value or b"") for _, value in record.headers) if record.headers else size_bytes
 
 
 class Sample:
@@ -74,7 +65,25 @@ class Sample:
     @property
     def size_bytes(self) -> int:
         """The total size of the keys, values and header values."""
-        return sum(one.size_bytes for one in self.records)
+        records = self.records
+        return records.size_bytes if isinstance(records, LocatedRecords) else sum(one.size_bytes for one in records)
+
+    @lazy_property
+    def timestamps(self) -> Int64Array:
+        if isinstance(self.records, LocatedRecords):
+            return self.records.positions.timestamps
+        return np.array([one.record.timestamp_ms for one in self.records], np.int64)
+
+    @property
+    def has_value(self) -> BoolArray:
+        return self._parts.read_values().starts >= 0
+
+    @lazy_property
+    def _parts(self) -> EncodedRecords | ParsedRecords:
+        if not isinstance(self.records, LocatedRecords):
+            return ParsedRecords([one.record for one in self.records])
+        positions = self.records.positions
+        return EncodedRecords([positions.value_spans()], [positions.key_spans()], [positions.header_spans()])
 
     def as_lines(self) -> "Sample":
         """Return the same records as a topic with `value.format=line` reads them."""
@@ -82,25 +91,25 @@ class Sample:
 
     def decode(self, schema: Schema) -> DecodedAttributes:
         decoder = AttributeDecoder(schema, self._registered)
-        decoded = decoder.decode_parts(ParsedRecords([one.record for one in self.records]))
+        decoded = decoder.decode_parts(self._parts)
         self.missing_schemas.update(decoder.missing_schemas)
         return decoded
 
     def read_event_times(self, path: FieldPath, time_format: TimeFormat | None) -> Int64Array:
         """Return the time at a path in each record, which is negative if the record has none."""
-        records = [one.record for one in self.records]
+        if isinstance(self.records, LocatedRecords):
+            headers = self.records.positions.header_spans()
+        else:
+            headers = make_spans([encode_headers(one.record.headers) for one in self.records])
         found = EventTimeReader(path, time_format, self._registered, reads_lines=self.reads_lines).read(
-            make_spans([one.value for one in records]),
-            make_spans([one.key for one in records]),
-            make_spans([encode_headers(one.headers) for one in records]),
+            self._parts.read_values(), self._parts.read_keys(), headers
         )
         self.missing_schemas.update(found.missing_schemas)
         return found.times_ms
 
     def find_mistimed(self, times_ms: Int64Array) -> BoolArray:
         """Return a mask of the records whose timestamp differs clearly from their time from `read_event_times`."""
-        timestamps = np.array([one.record.timestamp_ms for one in self.records], np.int64)
-        return (times_ms >= 0) & (np.abs(times_ms - timestamps) > TIME_DIFFERENCE_MAX_MS)
+        return (times_ms >= 0) & (np.abs(times_ms - self.timestamps) > TIME_DIFFERENCE_MAX_MS)
 
     def read_for(self, row: int, path: FieldPath) -> object:
         """Return the document of a record at which a path starts, in the form that `causes.diagnose` takes."""

@@ -34,8 +34,8 @@ class TimeInspector:
         self._path = path
         self._format = time_format
         self._times = sample.read_event_times(path, time_format)
-        self._timestamps = np.array([one.record.timestamp_ms for one in sample.records], np.int64)
-        self._has_value = np.array([one.record.value is not None for one in sample.records], np.bool_)
+        self._timestamps = sample.timestamps
+        self._has_value = sample.has_value
         # The bounds move with the clock, so a time that became the record's timestamp was within them.
         is_in_bounds = (self._times >= bounds.least_ms) & (self._times <= bounds.greatest_ms)
         self._is_usable = self._has_value & (self._times >= 0) & (is_in_bounds | (self._times == self._timestamps))

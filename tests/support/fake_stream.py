@@ -24,8 +24,9 @@ from sharding.api.streams import (
 )
 from sharding.api.topics import Topic
 from store.inspection.attribute_warnings import NOTHING_INSPECTED, Inspection
+from store.inspection.located_records import SampledRecord
 from store.inspection.proposal import Proposal, propose
-from store.inspection.samples import Sample, SampledRecord
+from store.inspection.samples import Sample
 from store.inspection.time_survey import TimeSurvey
 from store.model.events import Record, TimeRange
 from store.model.queries import AggregateQuery, EventsQuery

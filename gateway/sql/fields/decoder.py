@@ -29,7 +29,8 @@ from store.errors import RegistryAwayError
 from store.inspection.causes import Unreadable
 from store.inspection.field_binder import load_roots
 from store.inspection.field_inference import FoundField, find_fields
-from store.inspection.samples import Sample, SampledRecord
+from store.inspection.located_records import SampledRecord
+from store.inspection.samples import Sample
 from store.limits.nonblocking import before_long_work
 from store.model.events import Record
 from store.model.fields import AttributeType, Field

@@ -22,7 +22,7 @@ from store.inspection.causes import infer_field
 from store.inspection.documents import as_number, as_object, is_declarable, show_value
 from store.inspection.field_binder import bind_field
 from store.inspection.field_inference import guess_field
-from store.inspection.samples import SampledRecord
+from store.inspection.located_records import SampledRecord
 from store.model.declarations import implied_path
 from store.model.events import TimeRange
 from store.model.field_paths import PATH_STEPS_MAX, FieldPath, Step

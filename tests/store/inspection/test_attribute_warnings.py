@@ -6,8 +6,9 @@ import shlex
 import pytest
 
 from store.inspection.attribute_warnings import inspect_sample
+from store.inspection.located_records import SampledRecord
 from store.inspection.proposal import propose
-from store.inspection.samples import Sample, SampledRecord
+from store.inspection.samples import Sample
 from store.inspection.topic_warnings import select_warnings
 from store.model.events import Record
 from store.model.schema import Schema, alter_schema

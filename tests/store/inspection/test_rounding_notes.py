@@ -7,8 +7,9 @@ from decimal import Decimal
 from google.protobuf.descriptor_pb2 import FieldDescriptorProto, FileDescriptorProto
 
 from store.decoding.schema_cache import SchemaKind
+from store.inspection.located_records import SampledRecord
 from store.inspection.proposal import propose
-from store.inspection.samples import Sample, SampledRecord
+from store.inspection.samples import Sample
 from store.model.schema import Schema
 from tests.support.registry_fixtures import avro, decode_cells, make_record, prefix, protobuf, registered, serialized
 

@@ -17,8 +17,9 @@ from store.errors import InvalidSchemaError
 from store.inspection.attribute_warnings import inspect_sample
 from store.inspection.evolution_warnings import find_evolution_warnings
 from store.inspection.field_binder import bind_schema, load_roots
+from store.inspection.located_records import SampledRecord
 from store.inspection.range_warnings import explain_examples
-from store.inspection.samples import Sample, SampledRecord
+from store.inspection.samples import Sample
 from store.model.declarations import Declaration, expand_names
 from store.model.field_ids import list_digests
 from store.model.schema import Schema, alter_schema

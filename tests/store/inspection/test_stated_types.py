@@ -9,8 +9,9 @@ from google.protobuf.descriptor_pb2 import FieldDescriptorProto
 from store.decoding.schema_cache import NO_SCHEMAS, SchemaKind
 from store.inspection.attribute_warnings import inspect_sample
 from store.inspection.field_inference import find_fields
+from store.inspection.located_records import SampledRecord
 from store.inspection.proposal import propose
-from store.inspection.samples import Sample, SampledRecord
+from store.inspection.samples import Sample
 from store.model.declarations import expand_names
 from store.model.schema import Schema
 from tests.support.connect_records import decimal, envelope, struct, temporal, variable_decimal

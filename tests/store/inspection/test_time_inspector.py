@@ -4,7 +4,8 @@ import json
 
 import pytest
 
-from store.inspection.samples import Sample, SampledRecord
+from store.inspection.located_records import SampledRecord
+from store.inspection.samples import Sample
 from store.inspection.time_inspector import TimeInspector
 from store.inspection.time_survey import TimeSurvey
 from store.model.events import Record
