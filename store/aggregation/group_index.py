@@ -16,6 +16,7 @@ from ..model.blocks import Int32Array, Int64Array
 from .growable_columns import grow_column
 
 INITIAL_GROUPS: Final = 128
+# Small tables grow by this factor. Large ones double, because clearing their unused rows would cost more than copying.
 GROWTH: Final = 8
 # Creating and sorting more groups takes too long for the event loop.
 INLINE_GROUPS_MAX: Final = 8192
@@ -65,7 +66,7 @@ class GroupIndex:
             )
         if size >= INLINE_GROUPS_MAX:
             before_long_work()
-        capacity = min(GROWTH * size, self._groups_max + 1)
+        capacity = min((GROWTH if size < INLINE_GROUPS_MAX else 2) * size, self._groups_max + 1)
         self.keys, self.counts = grow_column(self.keys, capacity), grow_column(self.counts, capacity)
         if kernel.compiled is not None:
             self._slots, self.size = np.zeros(2 << (capacity - 1).bit_length(), np.int32), 0

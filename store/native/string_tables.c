@@ -313,7 +313,7 @@ static PyObject *table_find(PyObject *self, PyObject *string) {
     return number ? PyLong_FromUnsignedLong(number - 1) : Py_NewRef(Py_None);
 }
 
-/* A string to sort. `word` has its first 8 bytes after the prefix that all strings share, in big-endian order. */
+/* A string to sort. `word` has 8 of its bytes in big-endian order, from where it may differ from its neighbors. */
 typedef struct {
     uint64_t word;
     size_t code;
@@ -327,8 +327,8 @@ static inline bool is_before(const Table *table, SortItem left, SortItem right) 
     return order ? order < 0 : a_size < b_size;
 }
 
-/* Merge-sort the items, with room for as many in `spare`. Return whichever of the two arrays has the result. */
-static SortItem *sort_items(const Table *table, SortItem *items, SortItem *spare, size_t count) {
+/* `spare` has room for as many items. */
+static void merge_sort(const Table *table, SortItem *items, SortItem *spare, size_t count) {
     for (size_t width = 1; width < count; width *= 2) {
         for (size_t to = 0; to < count;) {
             size_t left = to, middle = Py_MIN(to + width, count), right = middle, end = Py_MIN(middle + width, count);
@@ -340,14 +340,36 @@ static SortItem *sort_items(const Table *table, SortItem *items, SortItem *spare
             while (left < middle) spare[to++] = items[left++];
             while (right < end) spare[to++] = items[right++];
         }
-        SortItem *merged = spare;
-        spare = items, items = merged;
+        memcpy(items, spare, count * sizeof *items);
     }
-    return items;
+}
+
+enum { RADIX_ITEMS_MIN = 24, RADIX_DEPTH_MAX = 48 };
+
+/* Sort items that agree in their first `shared + depth` bytes, by the next byte and then recursively. */
+static void radix_sort(const Table *table, SortItem *items, SortItem *spare, size_t count, size_t shared, int depth) {
+    for (size_t row = 0; depth % 8 == 0 && row < count; row++) {
+        Cursor text = get_text(table, items[row].code);
+        size_t size = (size_t)(text.end - text.at), first = shared + (size_t)depth;
+        for (size_t at = first; at < first + 8; at++)
+            items[row].word = items[row].word << 8 | (at < size ? text.at[at] : 0);
+    }
+    if (count < RADIX_ITEMS_MIN || depth == RADIX_DEPTH_MAX) {
+        merge_sort(table, items, spare, count);
+        return;
+    }
+    uint32_t ends[257] = {0};
+    int shift = 56 - depth % 8 * 8;
+    for (size_t row = 0; row < count; row++) ends[(items[row].word >> shift & 0xFF) + 1]++;
+    for (int byte = 1; byte < 256; byte++) ends[byte] += ends[byte - 1];
+    for (size_t row = 0; row < count; row++) spare[ends[items[row].word >> shift & 0xFF]++] = items[row];
+    memcpy(items, spare, count * sizeof *items);
+    for (uint32_t byte = 0, start = 0; byte < 256; start = ends[byte++])
+        if (ends[byte] - start > 1) radix_sort(table, items + start, spare, ends[byte] - start, shared, depth + 1);
 }
 
 static bool is_utf8(Cursor text) {
-    uint64_t bits = 0;
+    uint8_t bits = 0;
     for (const uint8_t *at = text.at; at < text.end; at++) bits |= *at;
     for (int byte; bits >= 0x80 && (byte = take(&text)) != END;)
         if (byte >= 0x80 && !skip_character(&text, byte)) return false;
@@ -358,7 +380,8 @@ static PyObject *table_sort(PyObject *self, PyObject *codes) {
     const Table *table = (Table *)self;
     Selection from;
     int32_t *sorted = NULL;
-    SortItem *items = get_selection(self, codes, Py_None, &from) ? allocate(from.rows, 2 * sizeof *items) : NULL;
+    if (!get_selection(self, codes, Py_None, &from)) return finish(&from, NULL);
+    SortItem *items = from.rows > STRINGS_MAX ? (void *)PyErr_NoMemory() : allocate(from.rows, 2 * sizeof *items);
     if (!items) return finish(&from, NULL);
     size_t count = (size_t)from.rows, shared = SIZE_MAX;
     for (size_t row = 0; row < count; row++) {
@@ -371,14 +394,9 @@ static PyObject *table_sort(PyObject *self, PyObject *codes) {
         while (same < shared && text.at + same < text.end && text.at[same] == first.at[same]) same++;
         shared = same;
     }
-    for (size_t row = 0; row < count; row++) {
-        Cursor text = get_text(table, items[row].code);
-        text.at += shared;
-        for (int i = 0; i < 8; i++) items[row].word = items[row].word << 8 | (text.at < text.end ? *text.at++ : 0);
-    }
-    const SortItem *found = sort_items(table, items, items + count, count);
+    radix_sort(table, items, items + count, count, shared, 0);
     PyObject *result = make_array(from.rows, sizeof *sorted, &sorted);
-    for (size_t row = 0; result && row < count; row++) sorted[row] = (int32_t)found[row].code;
+    for (size_t row = 0; result && row < count; row++) sorted[row] = (int32_t)items[row].code;
     PyMem_Free(items);
     return finish(&from, result);
 }

@@ -9,7 +9,7 @@ from store import kernel
 from store.model import dictionaries
 from store.model.byte_spans import Spans, make_spans
 
-PIECES = (b"", b"a", b"b", b"\0", "é".encode(), "\U0001f600".encode(), "\uffff".encode(), b"x" * 7, b"y" * 17)
+PIECES = (b"", b"a", b"b", b"\0", "é".encode(), "\U0001f600".encode(), "\uffff".encode(), b"x" * 7, b"y" * 57)
 
 
 def table_differences(rng, compiled, copy_exact):
