@@ -98,7 +98,7 @@ def add_strings(
     table: StringTable, strings: Sequence[str], codes: Codes | None = None, is_null: BoolArray | None = None
 ) -> Int32Array:
     """Return the table's codes of the selected strings, or of all without `codes`, adding the new ones."""
-    return _view_codes(table.add(_to_argument(strings), codes, is_null))
+    return _view_codes(table.add(strings, codes, is_null))
 
 
 def encode_spans(table: StringTable, parts: Sequence[Spans]) -> Column:
@@ -142,7 +142,7 @@ def expand_strings(
 ) -> tuple[Int32Array, bytes]:
     """Return the offsets and the concatenated texts of the selected strings. Raises OverflowError from 2 GiB on."""
     if kernel.compiled is not None:
-        offsets, data = kernel.compiled.expand_strings(_to_argument(dictionary), codes, is_null)
+        offsets, data = kernel.compiled.expand_strings(dictionary, codes, is_null)
         return np.frombuffer(offsets, np.int32), data
     texts = [(one or "").encode("utf-8", "surrogateescape") for one in _select(dictionary, codes, is_null)]
     return np.array([0, *accumulate(map(len, texts))], np.int32), b"".join(texts)
@@ -151,24 +151,20 @@ def expand_strings(
 def measure_texts(dictionary: Sequence[str], codes: Codes | None, is_null: BoolArray | None) -> int:
     """Return the bytes of the texts that `expand_strings` would return."""
     if kernel.compiled is not None:
-        return kernel.compiled.measure_texts(_to_argument(dictionary), codes, is_null)
+        return kernel.compiled.measure_texts(dictionary, codes, is_null)
     return sum(len(one.encode("utf-8", "surrogateescape")) for one in _select(dictionary, codes, is_null) if one)
 
 
 def hash_strings(dictionary: Sequence[str], codes: Codes) -> Int64Array:
     """Return a hash of each selected string, which is valid only in this process."""
     if kernel.compiled is not None:
-        return np.frombuffer(kernel.compiled.hash_strings(_to_argument(dictionary), codes, None), np.int64)
+        return np.frombuffer(kernel.compiled.hash_strings(dictionary, codes, None), np.int64)
     return np.fromiter(map(hash, _select(dictionary, codes, None)), np.int64, len(codes))
 
 
 def _view_codes(buffer: bytearray) -> Int32Array:
     # An empty bytearray is not aligned, which the kernel would reject.
     return np.frombuffer(buffer, np.int32) if buffer else np.empty(0, np.int32)
-
-
-def _to_argument(dictionary: Sequence[str]) -> Sequence[str]:
-    return dictionary if isinstance(dictionary, list) or try_as_table(dictionary) is not None else list(dictionary)
 
 
 def _select(dictionary: Sequence[str], codes: Codes | None, is_null: BoolArray | None) -> Sequence[str | None]:

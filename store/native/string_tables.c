@@ -131,7 +131,7 @@ static bool encode_text(PyObject *string, PyObject **owner, Cursor *text) {
 
 /* --------------------------------------------------------------------------------------------- selected strings -- */
 
-/* The arguments (strings, codes, is_null). Without codes, row i has string i. `strings` is a table or a list. */
+/* The arguments (strings, codes, is_null). Without codes, row i has string i. `strings` is any sequence of str. */
 typedef struct {
     PyObject *strings, *owner;
     const Table *table;
@@ -142,10 +142,7 @@ typedef struct {
 /* Read the arguments. The caller releases the selection in any case. */
 static bool get_selection(PyObject *strings, PyObject *codes, PyObject *is_null, Selection *to) {
     *to = (Selection){.strings = strings, .table = is_string_table(strings) ? (const Table *)strings : NULL};
-    if ((to->rows = to->string_count = to->table ? (Py_ssize_t)to->table->count : PyList_Size(strings)) < 0) {
-        PyErr_SetString(PyExc_TypeError, "the strings must be a StringTable or a list");
-        return false;
-    }
+    if ((to->rows = to->string_count = PySequence_Size(strings)) < 0) return false;
     if (codes != Py_None) {
         if (PyObject_GetBuffer(codes, &to->codes, PyBUF_STRIDES)) return false;
         if (to->codes.ndim != 1 || !to->codes.strides || (to->codes.itemsize != 4 && to->codes.itemsize != 8))
@@ -189,8 +186,10 @@ static inline bool read_row(Selection *from, Py_ssize_t row, Cursor *text) {
     int64_t code = get_code(from, row);
     if (code < 0) return false;
     if (from->table) return *text = get_text(from->table, (size_t)code), true;
-    PyObject *string = PyList_GetItem(from->strings, (Py_ssize_t)code);
-    return string && encode_text(string, &from->owner, text);
+    PyObject *string = PySequence_GetItem(from->strings, (Py_ssize_t)code);
+    bool is_read = string && encode_text(string, &from->owner, text);
+    Py_XDECREF(string);
+    return is_read;
 }
 
 /* Create a bytearray for `count` items, and point `items` at them. */

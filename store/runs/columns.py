@@ -56,6 +56,8 @@ ENTRY_BYTES = 512
 WHOLE_RUN = -1
 # The estimated size of a column chunk's page list, about a hundredth of its data.
 PAGES_BYTES = 1_024
+# A dictionary page that is full with fewer strings than this has long ones, which may well recur.
+OVERFLOW_STRINGS_MIN = 4_096
 # The record key, which can be read like a string attribute.
 KEY_COLUMN = "_key"
 TIMES = "_ts"
@@ -174,6 +176,7 @@ class RunColumns:
         self._dictionaries_lock = Lock()
         # The string columns with too many values for a shared dictionary.
         self._unshared: set[str] = set()
+        self._has_overflow: dict[str, bool] = {}
 
     @lazy_property
     def file(self) -> pq.ParquetFile:
@@ -254,6 +257,16 @@ class RunColumns:
         """Return a column's shared dictionary if it is in memory and has the strings of all row groups."""
         shared = self._dictionaries.get(name)
         return shared.strings if shared and len(shared.groups) == self.file.metadata.num_row_groups else None
+
+    def has_many_strings(self, name: str) -> bool:
+        """Return True if a string column is known to have tens of thousands of values. Raises DamagedRunError."""
+        if (has_overflow := self._has_overflow.get(name)) is None:
+            before_long_work()
+            chunk = self._dictionary_pages.read_chunk(0, name)
+            has_overflow = self._has_overflow[name] = (
+                chunk is not None and not chunk.is_coded and chunk.dictionary_page.value_count >= OVERFLOW_STRINGS_MIN
+            )
+        return has_overflow or name in self._unshared
 
     def row_at(self, group: int, ms: int) -> int:
         """Return the first row of a row group with a timestamp at or after `ms`. There must be one."""

@@ -306,6 +306,10 @@ class RunFile:
         """Return all strings of a column if they are known without reading the file."""
         return self._columns.find_dictionary(name)
 
+    def has_many_strings(self, name: str) -> bool:
+        """Return True if a string column is known to have tens of thousands of values. Raises DamagedRunError."""
+        return self._columns.has_many_strings(name)
+
     def _lacks_string(self, group: int, attributes: Sequence[str], conditions: Conditions) -> bool:
         """Return True if a row group lacks a required string, which saves decoding its other columns."""
         if self._columns.are_cached(group, (TIMES, *attributes)):

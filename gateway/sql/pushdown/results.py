@@ -13,12 +13,14 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 from store.errors import InvalidQueryError, InvalidTimeError, QueryTooLargeError
 from store.limits.nonblocking import before_import, before_long_work
+from store.model.blocks import BLOCK_EVENTS
 from store.model.events import TimeRange
 from store.model.queries import AggregateQuery, EventsQuery, Function, Measure
 from store.model.schema import AttributeType
 from store.query.arrow_results import BATCH_BYTES, EventsStream, aggregate_table
 from store.query.edge_windows import aggregate_edge_windows
 from store.query.planner import ScanPlan, data_span, intersect
+from store.runs.reader import RunFile
 
 from ..infinite_times import FINITE_MS_MAX, to_timestamps
 from ..worker_messages import BATCH_ROWS
@@ -35,6 +37,8 @@ SORTED_BYTES_MAX: Final = 64 << 20
 """The maximum size of the events that the node sorts. DuckDB sorts more, within its own memory limit."""
 GROUP_BYTES_MAX: Final = 64 << 20
 """The maximum size of the groups that the node holds for a SELECT. DuckDB computes larger ones."""
+DIVERSE_EVENTS_MAX: Final = 1 << 16
+"""The maximum number of sealed events that the node groups by a column with mostly different strings."""
 _MILLISECONDS: Final = "milliseconds"
 _TIME_COLUMN: Final = TopicColumn(TIME, TIME, AttributeType.TIMESTAMP)
 
@@ -178,6 +182,7 @@ def _aggregate(
     bound: BoundSelect, aggregation: Aggregation, layout: ResultLayout, query: AggregateQuery, scan: ScanPlan
 ) -> StoreRows:
     if aggregation.window is None:
+        _check_group_count(aggregation, query, scan)
         table = aggregate_table(scan, query)
     else:
         inside = intersect(query.span, data_span(scan.sources_in(query.span)))
@@ -194,6 +199,23 @@ def _aggregate(
     by = takewhile(lambda name: name != "_key" and not arrays[fields.index(name)].null_count, query.by)
     converted = [*map(_convert, arrays, layout.columns)]
     return StoreRows(fields, layout.types, iter([converted]), [*window, *by])
+
+
+def _check_group_count(aggregation: Aggregation, query: AggregateQuery, scan: ScanPlan) -> None:
+    """Raise NotPushableError if the groups are many strings in files. Unlike the store, DuckDB need not sort them."""
+    names = [one.stored for one in aggregation.by if one.kind in {None, AttributeType.STRING}]
+    if query.conditions or not names:
+        return
+    balance = 0.0
+    for source in scan.sources_in(query.span):
+        whole, inside = source.span, intersect(source.span, query.span)
+        event_count = source.count * (inside.end_ms - inside.first_ms) / (whole.end_ms - whole.first_ms)
+        if not isinstance(source, RunFile) or not source.is_local:
+            balance -= event_count  # The node would have to stream them.
+        elif event_count >= BLOCK_EVENTS:
+            balance += event_count if any(map(source.has_many_strings, names)) else -event_count
+    if balance > DIVERSE_EVENTS_MAX:
+        raise NotPushableError("DuckDB is faster for groups of so many different strings")
 
 
 def _to_array(column: pa.ChunkedArray[Any]) -> pa.Array[Any]:

@@ -23,8 +23,11 @@ from sharding.streams.views.visible_ticks import VisibleTicks
 from store.encoding.compression import Compression
 from store.index.tick_emission import Ledger, Totals, ViewKind, empty_ledger
 from store.model.events import ALL_TIME
+from store.model.queries import Condition, EventsQuery
 from store.model.schema import Schema
 from store.model.ticks import LatePolicy, Tick, no_tick
+from store.query.event_executor import scan_events
+from store.query.planner import ScanPlan
 from store.records.batches import read_header, stamp
 from tests.support.emissions import Event, view
 from tests.support.memory_group import MemoryDisk
@@ -352,6 +355,17 @@ async def test_the_appends_between_two_queries_become_one_chunk(monkeypatch) -> 
                 await node.append(1, [time_ms])
             await partition.wait_indexed(22)
         assert insert.call_count == 1
+
+
+async def test_a_condition_on_the_key_reads_no_record(monkeypatch) -> None:
+    async with deferring(monkeypatch) as (node, topic, _):
+        monkeypatch.setattr(PartitionLog, "records", pytest.fail)
+        await node.append(1, [5, 4, 6])
+        await (partition := topic.partitions[1]).wait_indexed(partition.log.stable_offset)
+        plan = ScanPlan(sources=[partition.snapshot()], schema=SCHEMA)
+        for key, count in (("k", partition.event_count), ("other", 0)):
+            query = EventsQuery(columns=["n"], conditions=[Condition("_key", "=", key)])
+            assert sum(map(len, scan_events(plan, query))) == count
 
 
 def test_a_busy_topic_defers_briefly_and_only_without_readers() -> None:
