@@ -127,6 +127,8 @@ def _open(folders: Iterable[Path], config: dict[str, str | int], spill: Path | N
         (SPILL_LIMIT, quote_literal("0B")),
         ("allowed_configs", f"[{quote_literal(SPILL_LIMIT)}]"),
         ("parquet_metadata_cache", "true"),
+        # DuckDB takes a streamed table for a single row, and would join it in quadratic time.
+        ("asof_loop_join_threshold", "0"),
         ("autoinstall_known_extensions", "false"),
         ("autoload_known_extensions", "false"),
         ("allow_community_extensions", "false"),
