@@ -321,3 +321,6 @@ def sum_column(values: NDArray[np.generic], is_double: bool, /) -> tuple[float, 
 def sum_leaves(
     rows: NDArray[np.void], is_double: bool, /
 ) -> tuple[int, int, int, tuple[float, float, float, float, float]] | None: ...
+
+# Return a byte of 1 for each range that contains a non-empty text, and 0 for the others.
+def find_text(data: Buffer, starts: Int64Array, ends: Int64Array, text: bytes, /) -> bytes: ...

@@ -7,7 +7,7 @@ from typing import NamedTuple
 import numpy as np
 
 from .. import kernel
-from .blocks import Int64Array
+from .blocks import BoolArray, Int64Array
 
 
 class Spans(NamedTuple):
@@ -33,6 +33,12 @@ class Spans(NamedTuple):
         data = memoryview(self.data)
         ranges = zip(self.starts.tolist(), self.ends.tolist(), strict=True)
         return b"".join([data[start:end] for start, end in ranges if start >= 0])
+
+    def find_text(self, text: bytes) -> BoolArray:
+        """Return a mask of the rows that contain a non-empty text. A long text can take quadratic time."""
+        if kernel.compiled is not None:
+            return np.frombuffer(kernel.compiled.find_text(*self, text), np.bool_)
+        return np.array([text in (one or b"") for one in self.to_list()], np.bool_)
 
     def compact(self) -> "Spans":
         """Copy the rows, none of which may be null, into a buffer that has nothing else."""

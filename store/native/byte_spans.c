@@ -1,4 +1,4 @@
-/* Concatenates or lists byte ranges of a buffer. The Python twin is in `store/model/byte_spans.py`. */
+/* Concatenates, searches or lists byte ranges of a buffer. The Python twin is in `store/model/byte_spans.py`. */
 #include "kernel.h"
 
 /* Return the total size of all rows, copying them to `to` unless it is NULL. If a row is out of bounds, return a
@@ -30,6 +30,49 @@ PyObject *kernel_join(PyObject *module, PyObject *args) {
     if (joined) join_pieces(&pieces, rows, (uint8_t *)PyBytes_AsString(joined));
     release_spans(&pieces);
     return joined;
+}
+
+/* Compare the first and the last byte of a non-empty text at 16 places at once. For short strings, that is several times
+ * faster than `memmem`, which builds a table in every call. */
+static bool contains(Cursor piece, const uint8_t *text, Py_ssize_t bytes) {
+    typedef uint8_t Lanes __attribute__((vector_size(16)));
+    Py_ssize_t places = piece.end - piece.at - bytes + 1;
+    for (Py_ssize_t next = 0; next < places; next += 16) {
+        Py_ssize_t at = next, end = places;
+        if (places >= 16) {
+            Lanes firsts, lasts;
+            uint64_t hits[2];
+            at = next < places - 16 ? next : places - 16, end = at + 16;
+            memcpy(&firsts, piece.at + at, 16), memcpy(&lasts, piece.at + at + bytes - 1, 16);
+            firsts = (Lanes)((firsts == text[0]) & (lasts == text[bytes - 1]));
+            memcpy(hits, &firsts, 16);
+            if (!(hits[0] | hits[1])) continue;
+        }
+        for (; at < end; at++)
+            if (piece.at[at] == text[0] && !memcmp(piece.at + at, text, (size_t)bytes)) return true;
+    }
+    return false;
+}
+
+PyObject *kernel_find_text(PyObject *module, PyObject *args) {
+    PyObject *parts[3];
+    Spans pieces = {0};
+    const char *text;
+    Py_ssize_t bytes;
+    (void)module;
+    if (!PyArg_ParseTuple(args, "OOOy#:find_text", &parts[0], &parts[1], &parts[2], &text, &bytes)) return NULL;
+    Py_ssize_t rows = PyObject_Size(parts[1]);
+    PyObject *flags = rows >= 0 && get_spans(parts, rows, &pieces) ? PyBytes_FromStringAndSize(NULL, rows) : NULL;
+    char *to = flags ? PyBytes_AsString(flags) : NULL;
+    for (Py_ssize_t row = 0; flags && row < rows; row++) {
+        Cursor piece;
+        if (find_piece(&pieces, row, &piece))
+            to[row] = bytes && contains(piece, (const uint8_t *)text, bytes);
+        else
+            Py_CLEAR(flags);
+    }
+    release_spans(&pieces);
+    return flags;
 }
 
 PyObject *kernel_split(PyObject *module, PyObject *args) {

@@ -31,6 +31,7 @@ PyObject *kernel_mix(PyObject *module, PyObject *args);
 PyObject *kernel_classify(PyObject *module, PyObject *args);
 PyObject *kernel_sum_tree(PyObject *module, PyObject *array);
 PyObject *kernel_join(PyObject *module, PyObject *args);
+PyObject *kernel_find_text(PyObject *module, PyObject *args);
 PyObject *kernel_split(PyObject *module, PyObject *args);
 PyObject *kernel_format_rows(PyObject *module, PyObject *args);
 PyObject *kernel_find_points(PyObject *module, PyObject *args);

@@ -12,6 +12,7 @@
  *     classify   find the tick that emits each event                            store/index/tick_emission.py
  *     sum_tree   sum doubles with their rounding error                          store/model/summaries.py
  *     join       concatenate byte ranges of a buffer                            store/model/byte_spans.py
+ *     find_text  find the byte ranges that contain a text                       store/model/byte_spans.py
  *     split      copy byte ranges of a buffer into a list                       store/model/byte_spans.py
  *     pages      locate the pages of a column in a Parquet file                 store/runs/parquet_pages.py
  *     deltas     decode Parquet's delta-encoded integers                        store/runs/parquet_pages.py
@@ -68,6 +69,7 @@ static PyMethodDef FUNCTIONS[] = {
     {"classify", kernel_classify, METH_VARARGS, NULL},
     {"sum_tree", kernel_sum_tree, METH_O, NULL},
     {"join", kernel_join, METH_VARARGS, NULL},
+    {"find_text", kernel_find_text, METH_VARARGS, NULL},
     {"split", kernel_split, METH_VARARGS, NULL},
     {"format_rows", kernel_format_rows, METH_VARARGS, NULL},
     {"find_points", kernel_find_points, METH_VARARGS, NULL},

@@ -17,9 +17,10 @@ from numpy.typing import NDArray
 from .. import kernel
 from ..limits.nonblocking import before_long_work
 from ..model.blocks import Block, BoolArray, Column, Int64Array
-from ..model.dictionaries import find_members, try_as_table
+from ..model.byte_spans import Spans
+from ..model.dictionaries import expand_strings, find_members, try_as_table
 from ..model.schema import AttributeType
-from .predicates import IN, IS_NULL, NOT_IN, ORDERINGS, Disjunction, Predicate, Term, is_string_lookup
+from .predicates import CONTAINS, IN, IS_NULL, NOT_IN, ORDERINGS, Disjunction, Predicate, Term, is_string_lookup
 
 INT64_MIN: Final = -(1 << 63)
 INT64_MAX: Final = (1 << 63) - 1
@@ -29,6 +30,8 @@ COMPARED_CODES_MAX: Final = 8
 ENTRIES_PER_EVENT: Final = 8
 # The number of dictionary entries that are tested in one step. A step holds the GIL for about a millisecond.
 STEP_ENTRIES: Final = 1 << 15
+# The number of strings that are copied at once for a search of substrings.
+COPIED_ENTRIES: Final = 1_024
 DICTIONARIES_MAX: Final = 16
 # The limit on the product of predicates and blocks in one call, for each of which the kernel holds three buffers.
 OPERANDS_MAX: Final = 1 << 14
@@ -202,8 +205,8 @@ class _StringBinder:
     def __init__(self, predicate: Predicate) -> None:
         self._name = predicate.name
         self._is_negated = predicate.operator == NOT_IN
-        self._wanted = None if predicate.operator in ORDERINGS else frozenset(map(str, predicate.values))
-        self._find = partial(_find_ordered, predicate) if self._wanted is None else partial(find_members, self._wanted)
+        self._wanted = frozenset(map(str, predicate.values)) if predicate.operator in {IN, NOT_IN} else None
+        self._find = partial(_find_matches, predicate) if self._wanted is None else partial(find_members, self._wanted)
         self._translations: dict[int, _Translation] = {}
         # The dictionaries of a `json` attribute are large, and blocks rarely share them.
         self._translations_max = 1 if predicate.kind is AttributeType.JSON else DICTIONARIES_MAX
@@ -260,7 +263,15 @@ class _StringBinder:
         return Comparison(CellType.INT32, Opcode.MEMBER, self._is_negated, np.array(codes, np.int32).tobytes())
 
 
-def _find_ordered(predicate: Predicate, strings: Sequence[str], start: int, end: int) -> list[int]:
+def _find_matches(predicate: Predicate, strings: Sequence[str], start: int, end: int) -> list[int]:
+    if predicate.operator == CONTAINS:
+        found, text = list[int](), str(predicate.values[0]).encode("utf-8", "surrogateescape")
+        for first in range(start, end, COPIED_ENTRIES):
+            codes = np.arange(first, min(first + COPIED_ENTRIES, end), dtype=np.int32)
+            offsets, data = expand_strings(strings, codes, None)
+            edges = offsets.astype(np.int64)
+            found += codes[Spans(data, edges[:-1], edges[1:]).find_text(text)].tolist()
+        return found
     matches = map(ORDERINGS[predicate.operator], strings[start:end], [predicate.values[0]] * (end - start))
     return list(compress(range(start, end), matches))
 

@@ -20,10 +20,12 @@ from ..model.summaries import AttributeSummary, Summary, Value
 from ..model.timestamps import parse_timestamp
 from .predicate_masks import MaskEvaluator, Matches
 from .predicates import (
+    CONTAINS,
     IN,
     IS_NULL,
     NOT_IN,
     ORDERINGS,
+    SUBSTRING_LENGTH_MAX,
     Predicate,
     Term,
     drop_predicates,
@@ -180,6 +182,9 @@ def _compile_condition(condition: Condition, schema: Schema | None) -> Sequence[
     name, sign, given = condition.attribute, condition.operator, condition.value
     if name == TEXT:
         raise InvalidQueryError(f"{TEXT} cannot be used with `or` or `in`. Search for one text with `find`.")
+    is_substring = sign == CONTAINS and isinstance(given, str) and 0 < len(given) <= SUBSTRING_LENGTH_MAX
+    if is_substring and (kind := column_type(name, schema)).is_text:
+        return [Predicate(name, kind, CONTAINS, [str(given)])]
     if sign not in {*OPERATORS, IN, NOT_IN}:
         raise InvalidQueryError(f"Unknown operator {sign!r}. Use one of: {', '.join((*OPERATORS, IN, NOT_IN))}")
     if isinstance(given, tuple) == (sign in OPERATORS) or given == ():

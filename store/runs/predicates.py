@@ -11,6 +11,9 @@ from ..model.summaries import AttributeSummary, Summary, Value
 IN: Final = "in"
 NOT_IN: Final = "not in"
 IS_NULL: Final = "is null"
+CONTAINS: Final = "contains"
+"""A string has a substring. Only SQL uses this, and never sends it to other nodes, which may be older."""
+SUBSTRING_LENGTH_MAX: Final = 32
 # The operands are two scalars of one type, or an array and a scalar.
 ORDERINGS: Final[Mapping[str, Callable[[Any, Any], Any]]] = {
     "<": operator.lt,
@@ -23,8 +26,8 @@ ORDERINGS: Final[Mapping[str, Callable[[Any, Any], Any]]] = {
 class Predicate(NamedTuple):
     """A test of one column. A null passes only IS_NULL.
 
-    An ordering has one value. IN and NOT_IN have any number of distinct values in ascending order, so they also express
-    `=`, `!=` and `!= null`. Every value fits the column's type, and none is NaN.
+    An ordering and CONTAINS have one value. IN and NOT_IN have any number of distinct values in ascending order, so
+    they also express `=`, `!=` and `!= null`. Every value fits the column's type, and none is NaN.
     """
 
     name: str
@@ -41,7 +44,7 @@ class Predicate(NamedTuple):
             return known.count < event_count
         if known.count == 0:
             return False
-        if known.min is None or known.max is None:
+        if known.min is None or known.max is None or sign == CONTAINS:
             return True
         if sign == IN:
             at = bisect_left(values, known.min)

@@ -89,6 +89,7 @@ def differences(seed: int, compiled: ModuleType) -> Iterator[str]:
             yield from _retiming_differences(rng, _overlong_batch(rng), compiled)
         yield from _joined_differences([_damaged_batch(rng, batch), _overlong_batch(rng), batch], compiled)
         yield from _piece_differences(rng, batch, compiled)
+        yield from _search_differences(rng, compiled)
         yield from _encoding_differences(rng, compiled)
         yield from _column_differences(rng, compiled)
         _pass_invalid_rows(rng, batch, compiled)
@@ -233,6 +234,15 @@ def _joined_differences(some: Sequence[bytes], compiled: ModuleType) -> Iterator
             results.append([[one.tolist() for one in (*found[1:], headers)] for found, headers in located])
     if results[0] != results[1]:
         yield f"batches {some!r}: kernel {results[0]}, Python {results[1]}"
+
+
+def _search_differences(rng: random.Random, compiled: ModuleType) -> Iterator[str]:
+    for _ in range(20):
+        text = bytes(rng.choices(b"a\xff", k=rng.randint(1, 6)))
+        rows = [rng.choice((None, *[bytes(rng.choices(b"a\xffcc", k=rng.randrange(60)))] * 9)) for _ in range(4)]
+        data, starts, ends = make_spans(rows)
+        if [*compiled.find_text(_copy_exact(data), starts, ends, text)] != [text in (one or b"") for one in rows]:
+            yield f"the search for {text} in {rows} differs"
 
 
 def _encoding_differences(rng: random.Random, compiled: ModuleType) -> Iterator[str]:

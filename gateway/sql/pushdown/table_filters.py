@@ -1,10 +1,12 @@
 """Filters for the topics that DuckDB scans itself, so that the node streams only the events that can matter.
 
 The statement is not changed, and DuckDB evaluates its whole WHERE again. A filter therefore only has to keep every
-event that can affect the result. It consists of those conjuncts that the store evaluates as DuckDB does. They reach a
-topic through joins and subqueries whose other rows do not depend on the omitted event.
+event that can affect the result. It consists of those conjuncts that the store evaluates as DuckDB does, and of the
+substrings that LIKE requires. They reach a topic through joins and subqueries whose other rows do not depend on the
+omitted event.
 """
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -14,19 +16,20 @@ from typing import Final, NamedTuple
 from store.errors import InvalidQueryError
 from store.limits.nonblocking import before_long_work
 from store.model.events import ALL_TIME, TimeRange
-from store.model.queries import AnyOf, Filter
+from store.model.queries import AnyOf, Condition, Filter
 from store.query.planner import ScanPlan, intersect
 from store.runs.predicate_pushdown import Conditions
+from store.runs.predicates import CONTAINS, SUBSTRING_LENGTH_MAX
 
 from ..column_origins import get_alias, get_result_name, has_star, iter_joins, list_expressions
-from ..constant_times import StatementInputs
+from ..constant_times import StatementInputs, get_arguments
 from ..cte_scopes import fold_name
 from ..fields.source import FieldSource
 from ..syntax_tree import Json, get_node, get_nodes, get_strings, get_text, walk
 from ..time_pruning import cover_ranges
 from .binding import bind_filter
 from .constants import Constants
-from .expressions import PER_ROW_FUNCTIONS, find_column, get_function
+from .expressions import PER_ROW_FUNCTIONS, find_column, get_function, is_plain_call
 from .filters import iter_comparisons, read_filter
 from .plans import NotPushableError, Scope, TopicColumn
 from .scopes import DEPTH_MAX, ScopeResolver, expand_star, is_projection
@@ -37,6 +40,8 @@ _FILTERED_SIDES: Final = {
     "INNER": ("left", "right"), "LEFT": ("left",), "SEMI": ("left",), "ANTI": ("left",), "RIGHT": ("right",),
 }  # fmt: skip
 """The sides of each type of join from which an omitted row removes only the result rows that it is part of."""
+_LIKE: Final = "~~"
+_SUBSTRING_FUNCTIONS: Final = frozenset((_LIKE, "contains", "starts_with", "ends_with"))
 
 
 class TableFilter(NamedTuple):
@@ -59,12 +64,14 @@ def find_table_filters(tree: Json, scans: Mapping[str, ScanPlan], inputs: Statem
     constants, filters = Constants(replace(inputs, now_us=None)), {id(one): TableFilter() for one in tables}
     for select in selects:
         for table, scope in _iter_scopes(select, resolver, DEPTH_MAX):
-            source = scans[scope.table].remote
-            fields = source.fields if isinstance(source, FieldSource) else {}
-            stored = replace(
-                scope, columns={name: one for name, one in scope.columns.items() if one.stored not in fields}
-            )
-            for span, conditions in _bind_conjuncts(get_node(select, "where_clause"), stored, constants):
+            scan, columns = scans[scope.table], scope.columns
+            if isinstance(source := scan.remote, FieldSource):
+                scan, columns = (
+                    source.inner,
+                    {name: one for name, one in columns.items() if one.stored not in source.fields},
+                )
+            where, stored = get_node(select, "where_clause"), replace(scope, columns=columns)
+            for span, conditions in _bind_conjuncts(where, stored, constants, is_local=scan.remote is None):
                 known = filters[id(table)]
                 filters[id(table)] = TableFilter(intersect(known.span, span), [*known.conditions, *conditions])
     by_name: dict[str, list[TableFilter]] = {}
@@ -73,7 +80,9 @@ def find_table_filters(tree: Json, scans: Mapping[str, ScanPlan], inputs: Statem
     return {key: _unite(by_name[key], scan) for name, scan in scans.items() if (key := name.lower()) in by_name}
 
 
-def _bind_conjuncts(where: Json, scope: Scope, constants: Constants) -> Iterator[tuple[TimeRange, Sequence[Filter]]]:
+def _bind_conjuncts(
+    where: Json, scope: Scope, constants: Constants, *, is_local: bool
+) -> Iterator[tuple[TimeRange, Sequence[Filter]]]:
     pending = [where]
     while pending:
         before_long_work()
@@ -81,10 +90,25 @@ def _bind_conjuncts(where: Json, scope: Scope, constants: Constants) -> Iterator
             pending += reversed(get_nodes(condition, "children"))
             continue
         with suppress(NotPushableError, RecursionError):
+            if is_local and get_function(condition) in _SUBSTRING_FUNCTIONS:
+                yield ALL_TIME, _bind_substring(condition, scope, constants)
+                continue
             predicates = read_filter(condition, scope)
             # The epoch of an infinite time is null, but the store's time is not.
             if all(one.operands or one.unit_us is None for one in iter_comparisons(predicates)):
                 yield bind_filter(predicates, constants)
+
+
+def _bind_substring(call: Json, scope: Scope, constants: Constants) -> list[Condition]:
+    """Return a condition on a text that every match of LIKE or a similar function has. Raises: NotPushableError."""
+    arguments = get_arguments(call)
+    column = find_column(arguments[0], scope) if len(arguments) == 2 and is_plain_call(call) else None
+    if column is None or column.kind is None or not column.kind.is_text:
+        return []
+    if not isinstance(pattern := constants.evaluate_scalar(arguments[1]), str):
+        return []
+    text = max(re.split("[%_]", pattern), key=len) if get_function(call) == _LIKE else pattern
+    return [Condition(column.stored, CONTAINS, text[:SUBSTRING_LENGTH_MAX])] if text else []
 
 
 def _unite(filters: Sequence[TableFilter], scan: ScanPlan) -> TableFilter:

@@ -136,6 +136,7 @@ ON_PLACE = "ON a._offset = b._offset AND a._partition = b._partition"
 FILTERED = (
     "SELECT decode(_value), _key FROM t WHERE host = 'h1' AND word LIKE 'a%' AND _key != 'h2'",
     "SELECT median(n) FROM t WHERE host = 'h1' UNION ALL SELECT median(n) FROM T WHERE n > 3",
+    "SELECT n FROM t WHERE word LIKE '_本%' UNION ALL SELECT n FROM u WHERE contains(label, '-30') AND word LIKE '2%'",
     "SELECT median(n) FROM t AS a(n, x) WHERE x = 1",
     f"SELECT a.n, b.n FROM t a JOIN u b {ON_PLACE} WHERE a.host = 'h1' AND b.flag AND a.n < b.n",
     f"SELECT a.n, b.n FROM t a LEFT JOIN u b {ON_PLACE} WHERE a.flag AND b.n IS NULL",

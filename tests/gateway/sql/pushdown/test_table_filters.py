@@ -19,6 +19,8 @@ SCAN = ScanPlan(sources=[], schema=Schema.of({"n": "long", "word": "string", "du
     ("text", "expected"),
     [
         ("FROM t WHERE n > $1 AND abs(n) < 9 AND (word = 'a' AND _key = 'k')", "n > 5 AND word = 'a' AND _key = 'k'"),
+        ("FROM t WHERE word LIKE 'a%b c_d' AND ends_with(word, '%')", "word CONTAINS 'b c' AND word CONTAINS '%'"),
+        ("FROM t WHERE word NOT LIKE 'a' AND word ILIKE 'a' AND word LIKE 'a!%' ESCAPE '!' AND word LIKE '_%'", ""),
         ("FROM t WHERE n = 1 OR abs(n) < 9", ""),
         ("FROM t WHERE due < now() AND epoch(_ts) IS NULL", ""),
         ("FROM t a JOIN t b ON a.n = b.n WHERE a.n = 1 AND b.word = 'a'", "(n = 1 OR word = 'a')"),
