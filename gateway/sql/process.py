@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from sharding.runtime.workers import SOCKET, WorkerProcess, WorkerProgram
 
-from ..worker_processes.frames import EMPTY, FrameChannel, encode_ipc_stream, open_ipc_stream
+from ..worker_processes.frames import EMPTY, FrameChannel, encode_ipc_stream, open_ipc_stream, split_ipc_stream
 from .errors import DuckDbError, SqlEndedError, SqlFault
 from .parameters import encode_parameter
 from .spill import ErasureMarks, SpillArea, SpillGuard
@@ -359,7 +359,7 @@ class SqlConnection:
             del self._scans[request.scan]
             pulls.send(ResultChunk(is_all=True), encode_ipc_stream(rows.schema))
         else:
-            pulls.send(ResultChunk(is_all=False), encode_ipc_stream(batch.schema, [batch]))
+            pulls.send(ResultChunk(is_all=False), *split_ipc_stream(batch))
 
 
 def _poll(channel: _Channel, timeout_ms: int | None = None) -> set[int]:

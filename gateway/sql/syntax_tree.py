@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from typing import Final, cast
 
 Json = dict[str, object]
+_CONTAINERS: Final = frozenset((dict, list))
 _IGNORED_FIELDS: Final = frozenset(("query_location", "query_location_length", "alias"))
 
 
@@ -16,7 +17,7 @@ def walk(value: object) -> Iterator[Json]:
         if isinstance(item, dict):
             node = cast("Json", item)
             yield node
-            pending += [child for child in reversed(node.values()) if isinstance(child, dict | list)]
+            pending += [child for child in reversed(node.values()) if type(child) in _CONTAINERS]
         elif isinstance(item, list):
             pending += reversed(cast("list[object]", item))
 

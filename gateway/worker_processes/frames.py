@@ -9,7 +9,7 @@ import socket
 import struct
 from collections.abc import Iterable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, Generic, TypeVar
+from typing import IO, TYPE_CHECKING, Final, Generic, TypeVar, cast
 
 import msgspec
 
@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 FRAME_BYTES_MAX: Final = 1 << 28
 EMPTY: Final = memoryview(b"")
 BUFFER_BYTES: Final = 4_096
+COPIED_BYTES_MAX: Final = 16 << 10
 _LENGTHS: Final = struct.Struct("!II")
 """The frame header: the byte lengths of the message and of the rows after it."""
 T = TypeVar("T")
@@ -37,14 +38,14 @@ class FrameChannel(Generic[T]):
     def fileno(self) -> int:
         return self._socket.fileno()
 
-    def send(self, message: msgspec.Struct, rows: memoryview = EMPTY) -> None:
-        """Send a message and its rows, blocking until they are written. Raises OSError."""
+    def send(self, message: msgspec.Struct, *rows: memoryview) -> None:
+        """Send a message and the pieces of its rows, blocking until they are written. Raises OSError."""
         self._encoder.encode_into(message, self._buffer)
-        if len(rows) > FRAME_BYTES_MAX:
-            raise OSError(f"The rows have {len(rows)} bytes, but the frame limit is {FRAME_BYTES_MAX}.")
-        self._socket.sendall(_LENGTHS.pack(len(self._buffer), len(rows)) + self._buffer)
-        if rows:
-            self._socket.sendall(rows)
+        if (size := sum(map(len, rows))) > FRAME_BYTES_MAX:
+            raise OSError(f"The rows have {size} bytes, but the frame limit is {FRAME_BYTES_MAX}.")
+        self._socket.sendall(_LENGTHS.pack(len(self._buffer), size) + self._buffer)
+        for piece in filter(None, rows):
+            self._socket.sendall(piece)
 
     def receive(self) -> tuple[T, memoryview]:
         """Block until a message arrives, and return it with its rows.
@@ -90,3 +91,28 @@ def encode_ipc_stream(schema: pa.Schema, batches: Iterable[pa.RecordBatch] = ())
         for batch in batches:
             writer.write_batch(batch)
     return memoryview(sink.getvalue())
+
+
+def split_ipc_stream(batch: pa.RecordBatch) -> list[memoryview]:
+    """Serialize a batch as the pieces of an Arrow IPC stream, without copying its large buffers."""
+    import pyarrow as pa
+
+    sink = _PieceSink()
+    with pa.ipc.new_stream(cast("IO[bytes]", sink), batch.schema) as writer:
+        writer.write_batch(batch)
+    return [memoryview(one).cast("B") for one in sink.pieces]
+
+
+class _PieceSink:
+    closed = False
+
+    def __init__(self) -> None:
+        self.pieces: list[bytearray | memoryview] = []
+
+    def write(self, data: memoryview) -> None:
+        if len(data) > COPIED_BYTES_MAX:
+            self.pieces.append(memoryview(data))
+        elif self.pieces and isinstance(last := self.pieces[-1], bytearray):
+            last.extend(memoryview(data))
+        else:
+            self.pieces.append(bytearray(memoryview(data)))
