@@ -46,7 +46,7 @@ from .event_executor import (
     scan_events,
 )
 from .latest_per_group import try_aggregate_latest
-from .payloads import read_payload
+from .payloads import fetch_payload
 from .planner import KEY, ScanPlan
 from .remote_source import read_event_keys
 
@@ -160,7 +160,7 @@ class EventsStream(EventsProgress):
                 tables.append(source.rows(rows.rows[source_rows], names))
             else:
                 tables.append(
-                    read_payload(source, rows.block.partitions[source_rows], rows.block.offsets[source_rows], names)
+                    fetch_payload(source, rows.block.partitions[source_rows], rows.block.offsets[source_rows], names)
                 )
             positions.append(source_rows)
         arrays = {name: _concat([one for table in tables for one in table.column(name).chunks]) for name in names}

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     import pyarrow as pa
 
 
-def read_payload(source: Source, partitions: Int32Array, offsets: Int64Array, names: Sequence[str]) -> pa.Table:
+def fetch_payload(source: Source, partitions: Int32Array, offsets: Int64Array, names: Sequence[str]) -> pa.Table:
     """Read only the named columns of `RECORD_COLUMNS` for the events at these places, in the given order."""
     import pyarrow as pa
 

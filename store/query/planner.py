@@ -30,7 +30,7 @@ from ..runs.predicate_pushdown import KEY, Conditions
 from ..runs.reader import ROW_NUMBER
 from ..runs.schema_evolution import StoredRun
 from ..runs.text_search import COLUMNS, TextSearch
-from .payloads import read_payload
+from .payloads import fetch_payload
 from .remote_source import RemoteSource
 
 # The number of records fetched at once to get the keys of a source that has no column of them.
@@ -340,12 +340,12 @@ def search_text(source: Source, block: Block, rows: NDArray[np.intp], search: Te
             stored = block.columns[ROW_NUMBER].values[some].astype(np.int64, copy=False)
             parts.append(search.in_rows(source.rows(stored, COLUMNS)))
         else:
-            parts.append(search.in_rows(read_payload(source, block.partitions[some], block.offsets[some], COLUMNS)))
+            parts.append(search.in_rows(fetch_payload(source, block.partitions[some], block.offsets[some], COLUMNS)))
     return np.concatenate(parts)
 
 
 def _keys(source: Source, partitions: Int32Array, offsets: np.ndarray[tuple[int], np.dtype[np.int64]]) -> Column:
     before_long_work()
     pieces = (slice(start, start + KEY_FETCH_EVENTS) for start in range(0, len(offsets), KEY_FETCH_EVENTS))
-    keys = [column_to_spans(read_payload(source, partitions[at], offsets[at], [KEY])[KEY]) for at in pieces]
+    keys = [column_to_spans(fetch_payload(source, partitions[at], offsets[at], [KEY])[KEY]) for at in pieces]
     return encode_spans(make_table(), keys)

@@ -7,10 +7,9 @@ from typing import Final
 import numpy as np
 
 from .. import kernel
-from ..encoding.compression import decompress
 from ..model.blocks import Int64Array
 from ..model.byte_spans import Spans
-from .batches import CODEC_MASK, HEADER_BYTES, INFLATED_BYTES_MAX, RecordPositions, read_header
+from .batches import CODEC_MASK, INFLATED_BYTES_MAX, RecordPositions, read_header, read_payload
 
 # Decompressing a batch of up to this size again costs less than caching it.
 UNCACHED_BYTES_MAX: Final = 8 << 10
@@ -53,9 +52,7 @@ class RecordPicker:
         before, header = self._count, read_header(batch)
         is_compressed = header.attributes & CODEC_MASK
         if kernel.compiled is not None and not (is_compressed and len(batch) > UNCACHED_BYTES_MAX):
-            payload = batch[HEADER_BYTES : header.length_bytes]
-            if is_compressed and payload:
-                payload = decompress(header.codec, payload, INFLATED_BYTES_MAX)
+            payload = read_payload(batch, header, INFLATED_BYTES_MAX)
             self._count = kernel.compiled.pick_records(
                 payload, header.base_offset, self._offsets, before, self._mask, self._data, self._ranges
             )
