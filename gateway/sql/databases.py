@@ -33,6 +33,8 @@ STACK_BYTES: Final = 8 * MIB
 """The assumed stack size of a thread if the stack size has no limit."""
 SPILL_SHARE: Final = 2
 """The unrestricted database may spill into half of the room, and the running restricted ones share the other half."""
+ROOM_STEPS: Final = 32
+"""Setting a limit takes a millisecond, so it follows only changes of more than 1/32 of the room."""
 
 
 class _Database:
@@ -42,17 +44,17 @@ class _Database:
         self.connection = _open(folders, config, spill)
         self._spill = spill
         self._share = share
-        self._room_mib = 0
+        self._room_bytes = 0
 
     @contextmanager
     def connect(self, room_bytes: int) -> Generator[duckdb.DuckDBPyConnection]:
         with self.connection.cursor() as cursor:
-            if self._spill is not None and room_bytes // MIB != self._room_mib:
+            if self._spill is not None and abs(room_bytes - self._room_bytes) > room_bytes // ROOM_STEPS:
                 # Running statements have the same limit, and what they have spilled is missing from the room.
                 limit_bytes = (room_bytes + measure_spilled_bytes(self._spill)) // self._share
                 with suppress(duckdb.OutOfMemoryException):  # They have spilled more than that already.
                     cursor.execute(f"SET GLOBAL {SPILL_LIMIT} = '{limit_bytes}B'")
-                    self._room_mib = room_bytes // MIB
+                    self._room_bytes = room_bytes
             yield cursor
 
 
