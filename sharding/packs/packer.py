@@ -330,8 +330,10 @@ class Packer:
         chains = dict(shard.state.chains)
         indexes = {key: chain.index for key, chain in chains.items()}
         level = FAST_LEVEL if self._has_backlog(shard) else DEFAULT_LEVEL
+        # Looking up a topic's sealed offsets may create its live index, which only the event loop may do.
+        kept = {key: (chain, self._kept_from(key, chain)) for key, chain in chains.items()}
         job = await anyio.to_thread.run_sync(
-            self._make_job, shard, chains, new_start, self._now_ms(), level, limiter=self._limiter
+            self._make_job, shard, kept, new_start, self._now_ms(), level, limiter=self._limiter
         )
         if job.topics:
             async with self._temporary.reserve(Path(job.folder), [one.name for one in job.topics]):
@@ -367,14 +369,19 @@ class Packer:
         free_bytes = sum(size for first, size in shard.group.segments() if first <= free)
         return free_bytes >= BACKLOG_FACTOR * self._normal_settings.log_bytes_max
 
-    def _make_job(self, shard: Shard, chains: Mapping[Key, Chain], new_start: int, now_ms: int, level: int) -> PackJob:
-        """Build the job that packs all batches before segment `new_start` that are still needed and not packed yet."""
+    def _make_job(
+        self, shard: Shard, kept: Mapping[Key, tuple[Chain, int]], new_start: int, now_ms: int, level: int
+    ) -> PackJob:
+        """Build the job that packs all batches before segment `new_start` that are still needed and not packed yet.
+
+        `kept` has each partition's chain and the first offset that is needed.
+        """
         clocks = shard.state.clocks
         topics: dict[bytes, list[PartitionRows]] = {}
         segments: set[int] = set()
-        for (topic_id, partition), chain in sorted(chains.items()):
+        for (topic_id, partition), (chain, kept_from) in sorted(kept.items()):
             key = topic_id, partition
-            rows = find_unpacked(shard.history, key, chain.index, new_start, self._kept_from(key, chain))
+            rows = find_unpacked(shard.history, key, chain.index, new_start, kept_from)
             if len(rows):
                 arrived = clocks.find_arrival_times(rows[:, 0], rows[:, 1], now_ms)
                 parts = topics.setdefault(topic_id, [])

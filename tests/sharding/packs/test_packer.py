@@ -2,6 +2,7 @@
 
 import random
 import shutil
+import threading
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -103,6 +104,17 @@ async def check_partitions(node: TimeNode, topic: Topic, workload: Workload) -> 
         latest = await partition.find_max_timestamp()
         greatest_ms = max(ts for _, ts in wanted)
         assert (latest.offset, latest.timestamp_ms) == next(row for row in wanted if row[1] == greatest_ms)
+
+
+async def test_packing_looks_up_topics_only_on_the_event_loop(tmp_path, monkeypatch):
+    """A lookup in a thread would race with the start of the node, which creates the same live indexes."""
+    async with packing_node(tmp_path, FakeClock()) as node:
+        topics, threads = node.node.time.topics, set()
+        find = topics.find_local
+        monkeypatch.setattr(topics, "find_local", lambda one: threads.add(threading.get_ident()) or find(one))
+        await Workload(0).append(node, await node.create(**CONFIGS), 90)
+        await node.until(lambda: is_log_truncated(node), what="the log is truncated")
+        assert threads == {threading.get_ident()}
 
 
 async def test_a_search_by_time_fails_instead_of_skipping_packs_that_are_not_loaded(tmp_path, monkeypatch):
