@@ -48,8 +48,11 @@ if TYPE_CHECKING:
     import pyarrow as pa
 
 MIB: Final = 1 << 20
-ENVIRONMENT: Final = {"DUCKDB_JE_MALLOC_CONF": "retain:false"}
-"""Makes DuckDB's allocator return unused memory to the system, because the process has a memory limit."""
+ENVIRONMENT: Final = {"DUCKDB_JE_MALLOC_CONF": "retain:false", "ARROW_DEFAULT_MEMORY_POOL": "system"}
+"""Keeps the allocators from holding unused memory, which counts against the limit of the process.
+
+Arrow's own allocator would reserve 128 MiB for the first result, and DuckDB would then fail instead of spilling.
+"""
 WORKER: Final = WorkerProgram(f"{__name__.rpartition('.')[0]}.worker", variables=ENVIRONMENT)
 ACCEPT_POLL_S: Final = 0.1
 """How often to check that the worker still runs while it has not accepted a connection."""

@@ -11,7 +11,8 @@ from tests.support.polling import wait_until
 from tests.support.server_process import NodeProcess
 from timesplit.errors import InvalidQueryError
 
-pytestmark = pytest.mark.system
+# A forked worker lacks the settings with which its allocators stay within the memory limit.
+pytestmark = [pytest.mark.system, pytest.mark.real_exec]
 
 MEMORY_BYTES = 128 << 20
 LAGGED = (
@@ -29,6 +30,7 @@ def test_an_embedded_database_spills_and_its_statements_cannot_open_the_files(tm
     (spill / "0" / "duckdb_temp_block-1.block").write_text("left by a killed node")
     with timesplit.open(tmp_path, settings=timesplit.Settings(sql_memory_bytes=MEMORY_BYTES)) as database:
         assert not spill.exists()
+        assert len(database.sql("FROM range(3)")) == 3, "an earlier result must not use up the worker's memory"
         found = database.sql(f"SELECT count(*) AS n FROM ({LAGGED.format('t')}) WHERE text > earlier")
         assert found.to_pylist() == [{"n": 799_000}]
         assert (spill / "0").exists(), "DuckDB creates the folder when it spills"

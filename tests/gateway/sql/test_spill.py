@@ -97,6 +97,7 @@ def test_the_rows_of_an_ended_statement_count_until_the_folder_is_empty(disk, wa
 
 
 @pytest.mark.system
+@pytest.mark.real_exec
 async def test_the_limit_follows_the_room_and_the_end_of_the_worker_empties_the_folder(disk, tmp_path):
     def keep_rows(connection):
         connection.run(KEEP_ROWS.format(100_000))
