@@ -35,7 +35,7 @@ FRAME_BYTES_MAX: Final = 256 << 20
 FRAMES_MAX: Final = 1 << 24
 # Compression is used only if it reaches this ratio, because producers often have compressed already.
 COMPRESSION_RATIO_MAX: Final = 0.95
-# zstd levels. Level 3 takes up to twice the time of level 2, and makes only long text smaller, by about 6%.
+# zstd levels. Level 3 takes up to twice the time of level 2. It makes long text about 6% smaller, and JSON no smaller.
 DEFAULT_LEVEL: Final = 2
 FAST_LEVEL: Final = 1
 

@@ -107,6 +107,8 @@ def _pass_invalid_arrays(rng: random.Random, compiled: ModuleType) -> None:
             table = make("i8"), make("i8", 6), rng.choice((2, 2, 2, -1, 0, 3, 2**62))
             compiled.classify(*table, make("i8"), make("i4"), make("i8"), make("i8"), make("?"))
         with suppress(ValueError):
+            compiled.scan_batches(make("i1"), make("i8", 26), 2, make("i8", 16), rng.choice((2, 2, -1, 3)))
+        with suppress(ValueError):
             compiled.scan_headers(make("i1"), make("i8", 2), make("i8", 2), make("i8"))
         with suppress(ValueError):
             spans = make("i1"), make("i8", 1), make("i8", 1)
