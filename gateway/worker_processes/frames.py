@@ -9,7 +9,7 @@ import socket
 import struct
 from collections.abc import Iterable
 from contextlib import suppress
-from typing import IO, TYPE_CHECKING, Final, Generic, TypeVar, cast
+from typing import TYPE_CHECKING, Final, Generic, TypeVar, cast
 
 import msgspec
 
@@ -98,7 +98,7 @@ def split_ipc_stream(batch: pa.RecordBatch) -> list[memoryview]:
     import pyarrow as pa
 
     sink = _PieceSink()
-    with pa.ipc.new_stream(cast("IO[bytes]", sink), batch.schema) as writer:
+    with pa.ipc.new_stream(cast("pa.NativeFile", sink), batch.schema) as writer:
         writer.write_batch(batch)
     return [memoryview(one).cast("B") for one in sink.pieces]
 

@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING
 
 from ..index.filtered_source import FilteredSource
 from ..model.blocks import Int32Array, Int64Array
-from ..model.byte_spans import make_spans
+from ..model.byte_spans import Spans, make_spans
 from ..model.sources import Source
 from ..records.batches import encode_headers
 from ..records.picker import Part, PartsReader
-from ..runs.format import RECORD_COLUMNS, headers_to_arrow, spans_to_arrow
+from ..runs.format import RECORD_COLUMNS, column_to_spans, headers_to_arrow, spans_to_arrow
 from ..runs.schema_evolution import StoredRun
 
 if TYPE_CHECKING:
@@ -43,3 +43,7 @@ def fetch_payload(source: Source, partitions: Int32Array, offsets: Int64Array, n
         for part, one in zip(parts, found, strict=True)
     ]
     return pa.Table.from_arrays(arrays, names=list(names))
+
+
+def fetch_keys(source: Source, partitions: Int32Array, offsets: Int64Array) -> Spans:
+    return column_to_spans(fetch_payload(source, partitions, offsets, ["_key"]).column(0))

@@ -25,12 +25,11 @@ from ..model.schema import Schema
 from ..model.sources import Source, get_lateness
 from ..model.summaries import Summary
 from ..model.ticks import Tick
-from ..runs.format import column_to_spans
 from ..runs.predicate_pushdown import KEY, Conditions
 from ..runs.reader import ROW_NUMBER
 from ..runs.schema_evolution import StoredRun
 from ..runs.text_search import COLUMNS, TextSearch
-from .payloads import fetch_payload
+from .payloads import fetch_keys, fetch_payload
 from .remote_source import RemoteSource
 
 # The number of records fetched at once to get the keys of a source that has no column of them.
@@ -347,5 +346,5 @@ def search_text(source: Source, block: Block, rows: NDArray[np.intp], search: Te
 def _keys(source: Source, partitions: Int32Array, offsets: np.ndarray[tuple[int], np.dtype[np.int64]]) -> Column:
     before_long_work()
     pieces = (slice(start, start + KEY_FETCH_EVENTS) for start in range(0, len(offsets), KEY_FETCH_EVENTS))
-    keys = [column_to_spans(fetch_payload(source, partitions[at], offsets[at], [KEY])[KEY]) for at in pieces]
+    keys = [fetch_keys(source, partitions[at], offsets[at]) for at in pieces]
     return encode_spans(make_table(), keys)
