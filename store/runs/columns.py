@@ -1,7 +1,7 @@
 """Decodes the columns of a run file, through size-bounded caches that all runs of a process share.
 
-Entire columns of a row group are kept in a scan-resistant cache. Numeric columns can also be read page by page, as
-values always are. Those pages and the record payloads have an LRU cache of their own, so that a consumer
+Entire columns of a row group are kept in a scan-resistant cache. Numbers and values can also be read page by page when
+only some events are needed. Those pages and the record payloads have an LRU cache of their own, so that a consumer
 of old records does not displace the columns of queries. A run's entries are dropped when its reader is released.
 """
 
@@ -313,7 +313,9 @@ class RunColumns:
             column = self.read(group, [name]).column(name)
             return column.cast(column.type.value_type) if pa.types.is_dictionary(column.type) else column
 
-        if name == VALUE and (parts := self._take_values(group, rows)):
+        # For most of a row group, copying the values out of their pages costs more than it saves.
+        is_paged = name == VALUE and 2 * len(rows) <= self.file.metadata.row_group(group).num_rows
+        if is_paged and (parts := self._take_values(group, rows)):
             return pa.chunked_array(parts)
         column = self.cached(group, f"={name}", _size_bytes, read)
         if bool((np.diff(rows) == 1).all()):

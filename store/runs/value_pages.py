@@ -28,7 +28,6 @@ from .parquet_pages import (
     PAGE_MAX,
     PLAIN,
     DataPage,
-    decompress_pages,
     parse_header,
     split_levels,
 )
@@ -83,10 +82,14 @@ class ValuePageReader:
     def read(self, page: DataPage) -> Spans:
         assert kernel.compiled is not None, "pages are decoded only with the C extension"
         before_long_work()
+        import pyarrow as pa
+
         packed, count = memoryview(self._read_bytes(page.start, page.packed_bytes)), page.end - page.first
         try:
-            is_null, plain = split_levels(decompress_pages([packed], page.plain_bytes), count, has_levels=True)
-        except DECODE_ERRORS as error:
+            # Arrow checks the size too, and is faster than `decompress_pages` for a large page.
+            whole = np.frombuffer(memoryview(pa.Codec("zstd").decompress(packed, page.plain_bytes)), np.uint8)
+            is_null, plain = split_levels(whole, count, has_levels=True)
+        except (OSError, *DECODE_ERRORS) as error:
             raise DamagedRunError(f"Cannot decode a page of column {VALUE}: {error}") from error
         present = np.empty((2, count - (0 if is_null is None else np.count_nonzero(is_null))), np.int64)
         if not kernel.compiled.plain_spans(plain.data, *present):

@@ -43,7 +43,15 @@ def test_any_rows_have_the_values_that_were_written(tmp_path, options):
     rng = random.Random(1)
     values = [None] * 20 + [b"a"] * 30 + [rng.choice((None, b"", rng.randbytes(300))) for _ in range(99)]
     path = write(tmp_path / "run", values, **options)
-    for rows in ([0], [148], [15, 16], [60, 60, 62], [*range(149)], sorted(rng.sample(range(149), 30))):
+    for rows in (
+        [0],
+        [148],
+        [15, 16],
+        [60, 60, 62],
+        [*range(149)],
+        [*range(10, 80)],
+        sorted(rng.sample(range(149), 30)),
+    ):
         assert take(path, rows) == [values[row] for row in rows]
 
 
