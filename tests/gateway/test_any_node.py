@@ -88,6 +88,10 @@ async def test_a_node_without_replicas_answers_every_kind_of_query(tmp_path: Pat
             await known.insert(client, name, 50)
         checks = QueryChecks(client, 3, known)
         await checks.check_all()
+        filtered = "SELECT sum(price % 7) AS total FROM trades WHERE symbol LIKE 'A%' AND {} = 'ACME'"
+        assert await checks.sql(filtered.format("symbol")) == await checks.sql(filtered.format("upper(symbol)"))
+        [explained, *_] = await checks.sql(f"EXPLAIN {filtered.format('symbol')}")
+        assert "replicas, filtered by symbol = 'ACME'" in explained["explain_value"]
         [explained, *_] = await checks.sql("EXPLAIN ANALYZE SELECT sum(price % 7) FROM trades")
         assert re.search(r"fetches from the topic's replicas.* replicas sent \d+ bytes", explained["explain_value"])
         # `logs` has no schema, so its fields are undeclared.
