@@ -48,7 +48,8 @@ def make_frames(count: int) -> tuple[list[TimestampedFrame], float]:
     return frames, size_bytes / len(frames) / BATCH_EVENTS
 
 
-def send(address: str, frames: Sequence[TimestampedFrame], batches_per_s: float, seconds: float) -> None:
+def send(address: str, frames: Sequence[TimestampedFrame], batches_per_s: float, seconds: float) -> int:
+    """Send batches for this long, as far as the node keeps up, and return their number."""
     host, port = address.rsplit(":", 1)
     with socket.create_connection((host, int(port)), timeout=120) as connection, connection.makefile("rb") as responses:
         start_s, count = time.perf_counter(), 0
@@ -58,6 +59,7 @@ def send(address: str, frames: Sequence[TimestampedFrame], batches_per_s: float,
                 read_response(responses)
             connection.sendall(frames[count % len(frames)].at(time.time_ns() // 1_000_000))
             count += 1
+    return count
 
 
 def run(args: argparse.Namespace) -> None:
@@ -83,8 +85,7 @@ def run(args: argparse.Namespace) -> None:
             rows.append([*map(number, values)])
             lowest_mb.append(min(backlogs))
             before = now
-        sender.result()
-        rate = read_counts(node).count * event_mb / args.seconds
+        rate = sender.result() * BATCH_EVENTS * event_mb / args.seconds
     print(table(["Until, s", "MB/s", "Lowest backlog, MB", "Highest", "Cores", "Peak MiB, with workers"], rows))
     print(f"The node accepted {rate:.1f} MB/s in events of {event_bytes:.0f} bytes.")
     is_kept_up = rate >= 0.98 * args.mb_per_s and min(lowest_mb[-2:]) < 1.5 * args.split_mib
