@@ -43,8 +43,8 @@ def header_crcs(
 ) -> None: ...
 
 # Append parts of the records at `offsets[at:]`, which ascend, to `data`, and return the index of the first one that is
-# absent or invalid. Bits 0 to 2 of `parts` select key, value and headers. `ranges` is int64[3, 2, len(offsets)], and gets
-# the starts and ends of each part in `data`.
+# absent or invalid. Bits 0 to 2 of `parts` select key, value and headers. `ranges` is int64[3, 2, len(offsets)], and
+# gets the starts and ends of each part in `data`.
 def pick_records(
     payload: Buffer, base_offset: int, offsets: Int64Array, at: int, parts: int, data: bytearray, ranges: Int64Array, /
 ) -> int: ...
