@@ -61,7 +61,8 @@ def scan_headers(sections: Spans) -> tuple[Int64Array, Spans, Spans]:
     """
     edges = np.zeros(len(sections.starts) + 1, np.int64)
     if kernel.compiled is not None and (found := kernel.compiled.scan_headers(*sections, edges)) is not None:
-        spans = np.frombuffer(found, np.int64).reshape(4, -1)
+        # An empty bytearray may not be aligned, which the kernel would reject.
+        spans = np.frombuffer(found or b"", np.int64).reshape(4, -1)
     else:
         data, located = memoryview(sections.data), list[tuple[int, int, int, int]]()
         for row, (start, end) in enumerate(zip(sections.starts.tolist(), sections.ends.tolist(), strict=True)):
