@@ -143,7 +143,7 @@ class AttributeState:
             has_values = counts > other.states[Accumulator.NULLS][:, 0]
             timestamps, partitions, offsets, values = other.states[one][has_values].T
             if self._strings is not None:
-                values = self._strings.number_codes(other.strings, values)
+                values = self._strings.number_codes(other.strings, values).astype(np.int64)
             serial = references.add([Block(timestamps, partitions.astype(np.int32), offsets)])
             edges = np.column_stack([timestamps, (serial << ROW_BITS) + np.arange(len(values)), values])
             references.merge(one, state, groups[has_values], edges)
