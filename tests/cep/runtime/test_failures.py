@@ -17,7 +17,7 @@ from aiokafka import errors
 import cep
 from cep.engine import readers
 from cep.engine.app_changes import TopicRows
-from cep.kafka import changelog, delivery
+from cep.kafka import changelog, deleted_topics, delivery
 from cep.kafka.clients import (
     Brokers,
     OffsetCommit,
@@ -95,7 +95,8 @@ class Broker:
         monkeypatch.setattr(shell, "new_consumer", lambda *_, **__: consumer(self))
         monkeypatch.setattr(delivery, "new_producer", lambda *_: MemoryProducer(self))
         monkeypatch.setattr(delivery, "new_transactional_producer", lambda *_: MemoryProducer(self))
-        monkeypatch.setattr(shell, "Topics", AllTopics)
+        for module in (shell, changes, deleted_topics):
+            monkeypatch.setattr(module, "Topics", AllTopics)
         monkeypatch.setattr(shell, "subscribe", lambda *_: None)
         monkeypatch.setattr(shell, "staying_in_group", nullcontext)
         monkeypatch.setattr(delivery, "commit", self.commit)

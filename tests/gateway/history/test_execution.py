@@ -89,8 +89,7 @@ def test_pruning_skips_irrelevant_events_without_changing_results(
     seed_count: int,
 ) -> None:
     monkeypatch.setattr(search_module, "iter_time_slices", lambda *spec: iter_time_slices(*spec, event_count=400))
-    live_count = sum(source.count for source in world.sources if not source.is_historic)
-    read, read_unpruned, found = list[int](), 0, 0
+    read, read_unpruned, found = [], 0, 0
     for seed in range(seed_count):
         rng = random.Random(seed)
         query = random_query(rng, world.events[0].timestamp_ms)
@@ -100,12 +99,11 @@ def test_pruning_skips_irrelevant_events_without_changing_results(
         everything = replace(plan, scan_filters=dict.fromkeys(plan.scan_filters), start_filters=None)
         assert rows == run_query(query, everything, unpruned), (seed, query)
         found += len(rows)
-        # The live events are in tails, which have no bounds and are filtered even where the runs are skipped.
-        read.append(pruned.counts.events - (live_count if pruned.counts.skipped else 0))
+        read.append(pruned.counts)
         read_unpruned += unpruned.counts.events
     assert found > seed_count
-    assert sum(read) < read_unpruned
-    assert min(read) == 0
+    assert sum(counts.events for counts in read) < read_unpruned
+    assert any(counts.skipped and not counts.row_groups for counts in read), "no query skipped all runs"
 
 
 def test_ranges_are_contiguous_and_cover_all_events(world: World) -> None:  # noqa: F811 - the fixture
