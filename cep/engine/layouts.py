@@ -115,7 +115,7 @@ def match_records(outputs: Sequence[Output], layout: Layout) -> list[int | None]
     counts, committed_counts = Counter(keys), Counter(committed)
     found: list[int | None] = []
     for (node, _), key in zip(outputs, keys, strict=True):
-        # Outputs that differ only inside their functions are told apart by their order, unless their number changed.
+        # Outputs that differ only inside their functions are matched by their order, unless their number changed.
         is_ambiguous = counts[key] != committed_counts[key] and any(
             one.written.has_function for one in list_operators([node])
         )

@@ -27,7 +27,7 @@ class Leases:
     """The leases of one topic.
 
     A lease holds as soon as the leader has appended it, so that no later fence can pass the watermark that its writer
-    is told.
+    receives.
     """
 
     __slots__ = ("_admitted", "_committed")

@@ -90,7 +90,7 @@ async def test_the_cloud_binds_to_the_schemas_of_an_edge(mode):
         assert await total(in_cloud) == (42, [])
 
 
-async def test_a_restore_keeps_bindings_and_binds_nothing_anew(tmp_path):
+async def test_a_restore_keeps_bindings_and_adds_no_new_ones(tmp_path):
     async with backup_nodes(tmp_path / "old") as source, backup_nodes(tmp_path / "new", seed=1) as target:
         target.backup_storage = source.backup_storage
         client, restored = (RegistryClient(one[1].assembly) for one in (source, target))
