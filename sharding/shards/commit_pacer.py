@@ -4,12 +4,15 @@ A commit costs a sync, thread switches and messages to the followers, which toge
 batch. On a fast disk, group commit alone would combine such batches only once the node is out of CPU.
 
 Clients that wait for each response would only be slowed down. They show in rounds whose last part has no arrival,
-unless other clients fill that part. Each of their requests then takes one round.
+unless other clients fill that part. Each of their requests then takes one round. Outside these rounds,
+`pipeline_pacer` decides.
 """
 
 import asyncio
 from collections.abc import Callable, Hashable
 from typing import Final
+
+from .pipeline_pacer import PipelinePacer
 
 ROUND_S: Final = 0.01
 # A shard commits at once when its queue reaches one of these sizes.
@@ -28,6 +31,7 @@ class CommitPacer:
     """All shards of a node share one pacer, so that their syncs and messages coincide."""
 
     def __init__(self) -> None:
+        self.pipelines = PipelinePacer()
         self._held: dict[Callable[[], None], None] = {}
         self._is_pacing = False
         self._window_end_s = self._round_end_s = self._arrived_s = 0.0
@@ -47,7 +51,7 @@ class CommitPacer:
         if len(self._partitions) < PARTITIONS_MIN:
             self._partitions.add(partition)
         if not self._is_pacing:
-            return False
+            return self.pipelines.is_holding(propose)
         if not self._held:
             self._round_end_s = now_s + ROUND_S
             loop.call_later(ROUND_S, self._end_round)

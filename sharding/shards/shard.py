@@ -442,7 +442,10 @@ class Shard:
         split.admit(append)
         self.disk_allowance.remaining_bytes -= len(batch) * self.disk_allowance.record_cost
         parts = append.encode_head(), batch
+        is_overlapping = not self.is_idle
         self._enqueue(_PendingCommand(append, acks, on_done, parts, len(parts[0]) + len(batch)))
+        if self._pacer is not None:
+            self._pacer.pipelines.count_arrival(self._end_round, is_overlapping=is_overlapping)
 
     @contextmanager
     def one_entry(self) -> Generator[None]:
