@@ -21,7 +21,7 @@ from ..model.blocks import BoolArray
 from ..model.field_paths import FieldPath, RecordPart
 from ..model.fields import AttributeType, Field, TimeUnit
 from ..model.schema import Schema
-from .causes import Cause, CauseKind, Unreadable, diagnose
+from .causes import Cause, CauseKind, Unreadable, diagnose, explain_mistyped
 from .documents import to_printable
 from .fix_commands import LINE_FORMAT_OPTIONS, fix_command, topics_command
 from .samples import Sample
@@ -155,7 +155,8 @@ class _Inspector:
         if not faults.mistyped:
             return None
         row, cause = self._diagnose(name, self._decoded.is_mistyped[name], has_values=self._count_set(faults) > 0)
-        cause = find_range_cause(self._schema.field(name), self._sample, row) or cause
+        field = self._schema.field(name)
+        cause = find_range_cause(field, self._sample, row) or explain_mistyped(field, cause)
         return self._make_warning(
             "mistyped", name, [name], faults.mistyped, row, cause, advise_on_mistyped(self._schema, name)
         )

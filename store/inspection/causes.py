@@ -83,6 +83,14 @@ def diagnose(
     return index, replace(causes[index], fix=fix)
 
 
+def explain_mistyped(field: Field, cause: Cause) -> Cause:
+    """Correct the cause of a value that is known to be mistyped. A document has None for some such values."""
+    if cause.kind is not CauseKind.NULL:
+        return cause
+    is_text = field.kind is AttributeType.STRING
+    return Cause(CauseKind.WRONG_TYPE, f"it is {'not valid UTF-8 text' if is_text else 'NaN, infinite or damaged'}")
+
+
 def infer_field(path: FieldPath, value: object) -> Field:
     """Return the field that reads a value in its own type."""
     if isinstance(value, bool):

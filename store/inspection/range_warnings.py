@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from ..model.schema import Schema
 from .attribute_warnings import advise_on_mistyped, find_range_cause
-from .causes import diagnose
+from .causes import diagnose, explain_mistyped
 from .documents import to_printable
 from .fix_commands import fix_command
 from .samples import Sample
@@ -41,7 +41,7 @@ def explain_examples(topic: str, schema: Schema, name: str, sample: Sample) -> E
     field, rows = schema.field(name), range(len(sample))[::-1]
     documents = [sample.read_for(row, field.path) for row in rows]
     index, cause = diagnose(field, documents, has_values=True)
-    cause = find_range_cause(field, sample, rows[index]) or cause
+    cause = find_range_cause(field, sample, rows[index]) or explain_mistyped(field, cause)
     widening, replacement = (
         None if fix is None else fix_command(topic, schema, schema.key_of(name), fix)
         for fix in (cause.fix, diagnose(field, documents)[1].fix)

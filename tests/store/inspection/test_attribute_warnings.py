@@ -5,13 +5,16 @@ import shlex
 
 import pytest
 
+from store.decoding.schema_cache import SchemaKind
 from store.inspection.attribute_warnings import inspect_sample
 from store.inspection.located_records import SampledRecord
 from store.inspection.proposal import propose
+from store.inspection.range_warnings import explain_examples
 from store.inspection.samples import Sample
 from store.inspection.topic_warnings import select_warnings
 from store.model.events import Record
 from store.model.schema import Schema, alter_schema
+from tests.support.registry_fixtures import avro, registered
 
 T = 1_767_605_400_000
 
@@ -189,3 +192,18 @@ def test_a_field_of_one_measurement_among_others_gives_no_warning():
     schema = Schema.of({"used": "double", "free": "double"}).with_lines(is_read=True)
     warnings = inspect_sample("t", schema, Sample(records, reads_lines=True)).warnings
     assert [(one.attribute, one.problem) for one in warnings] == [("free", "missing")]
+
+
+@pytest.mark.parametrize(("name", "kind", "fact"), [("note", "string", "UTF-8"), ("price", "double", "NaN")])
+def test_an_unusable_avro_field_is_not_said_to_be_null(tmp_path, name, kind, fact):
+    writer = {
+        "type": "record",
+        "name": "R",
+        "fields": [{"name": "note", "type": "string"}, {"name": "price", "type": "double"}],
+    }
+    value = avro(writer, {"note": "abc", "price": float("nan")}).replace(b"abc", b"a\xffc")
+    sample = Sample(make_sample([value]).records, registered(tmp_path, {7: (SchemaKind.AVRO, json.dumps(writer), ())}))
+    schema = Schema.of({name: kind})
+    [warning] = inspect_sample("t", schema, sample).warnings
+    assert fact in warning.cause
+    assert fact in explain_examples("t", schema, name, sample).cause
