@@ -11,7 +11,19 @@ _TIME_AND_NUMBER: Final = (
     r"|Conversion Error: Unimplemented type for cast \({number} -> {time}\)"
 )
 _BLOB_HINT: Final = "_key and _value are BLOBs. To use one as text, write decode(_key), as in "
+HEADER_HINT: Final = (
+    "_headers is a list. For the text of one header, write decode(list_filter(_headers, lambda h: h.key = 'NAME')[-1]"
+    ".value), or declare an attribute: timesplit topics alter TOPIC --attribute 'NAME=string from _headers.NAME'"
+)
+_FIELD_HINT: Final = (
+    "To read a field of an Avro or Protobuf value, use its name as a column. For a field of a key, declare an"
+    " attribute: timesplit topics alter TOPIC --attribute 'NAME=long from _key.NAME'"
+)
+_MEMBER_OF: Final = r"Binder Error: Cannot extract field '[^']*' from expression \"(?:.*\.)?(?i:{})\""
 _HINTS: Final = (
+    (re.compile(_MEMBER_OF.format("_headers")), HEADER_HINT),
+    (re.compile(_MEMBER_OF.format("_key|_value")), "For a field of JSON, write _key->>'NAME'. " + _FIELD_HINT),
+    (re.compile(r"Conversion Error: Failure in decode: could not convert blob to UTF8"), _FIELD_HINT),
     (
         re.compile(r"Conversion Error: Invalid (?:byte|hex escape code) encountered in (?i:string -> blob)"),
         _BLOB_HINT + "decode(_key) = 'Zürich'.",

@@ -150,7 +150,7 @@ class StatementExecutor:
                 if error.fault is SqlFault.MEMORY:
                     raise QueryTooLargeError(
                         "The statement needs more memory than is available for SQL. Narrow the query, or raise"
-                        " sql_memory_bytes."
+                        " sql_memory_bytes. Each partition of a window function must fit in memory."
                     ) from error
                 if error.fault is SqlFault.SIZE:
                     raise QueryTooLargeError(message) from error

@@ -5,9 +5,11 @@ binder knows which expressions are BLOBs. Each argument that takes a JSON docume
 gives its JSON text: a BLOB is decoded, and any other type is converted as DuckDB would convert it.
 """
 
+import re
 from collections.abc import Callable, Container, Iterator
 from typing import Final
 
+from .constant_times import get_arguments
 from .syntax_tree import Json, get_node, get_nodes, get_strings, get_text, walk
 
 _STRICT: Final = "json_input"
@@ -46,6 +48,7 @@ _SEVERAL_DOCUMENTS: Final = frozenset({
 })  # fmt: skip
 """Functions whose arguments are all documents or paths."""
 FUNCTIONS: Final = _ONE_DOCUMENT | _SEVERAL_DOCUMENTS
+_MEMBER_PATH: Final = re.compile(r'(?:\$\.|/)?(?!\d)["\w]')
 _SCHEMAS: Final = frozenset(("main", "system"))
 _LAMBDA_FUNCTIONS: Final = frozenset(
     prefix + name for prefix in ("", "list_", "array_") for name in ("apply", "filter", "reduce", "transform")
@@ -82,6 +85,18 @@ def decode_json_arguments(tree: Json, format_name: Callable[[Json], str]) -> boo
                 "arguments": [{"expression": holder[field]}],
             }
     return True
+
+
+def get_member_document(node: Json) -> Json | None:
+    """Return the document of `document->>'name'`, or None unless the node reads a member by its name."""
+    if node.get("syntax_type") == "SINGLE_ARROW":
+        arguments = [get_node(node, "lhs"), get_node(node, "expr")]
+    else:
+        arguments = get_arguments(node) if _function_name(node) in _ONE_DOCUMENT else []
+    if len(arguments) != 2:
+        return None
+    is_member = _MEMBER_PATH.match(get_text(get_node(arguments[1], "literal"), "text"))
+    return arguments[0] if is_member else None
 
 
 def _choose_macro(node: Json, document: Json, affected_ids: Container[int]) -> str:

@@ -3,10 +3,12 @@ import pytest
 
 from gateway.sql.error_hints import find_error_hint
 
+COLUMNS = r"'a'::BLOB AS _key, '\xFF'::BLOB AS _value, [{'key': 'a', 'value': 'b'::BLOB}] AS _headers"
+
 
 def find_hint(clause: str, *parameters: object) -> str | None:
     with duckdb.connect() as connection, pytest.raises(duckdb.Error) as raised:
-        connection.execute(f"FROM (SELECT now() AS _ts, 'a'::BLOB AS _key) {clause}", parameters).fetchall()
+        connection.execute(f"FROM (SELECT now() AS _ts, {COLUMNS}) t {clause}", parameters).fetchall()
     return find_error_hint(str(raised.value))
 
 
@@ -22,6 +24,10 @@ def find_hint(clause: str, *parameters: object) -> str | None:
         (["WHERE _ts = 1792800000000"], "epoch_ms"),
         (["WHERE ? < _ts", 1792800000000], "epoch_ms"),
         (["WHERE _ts BETWEEN 1 AND 2"], "epoch_ms"),
+        (["WHERE _key.id = 7"], "from _key.NAME"),
+        (["WHERE t._VALUE.id = 7"], "its name as a column"),
+        (["WHERE decode(_value) LIKE '%a%'"], "its name as a column"),
+        (["WHERE _headers.trace = 'a'"], "list_filter(_headers"),
         (["LIMIT -5"], "ORDER BY _ts DESC"),
         (["WHERE _ts IN '2026-10-24'"], "_ts >= "),
     ],

@@ -21,6 +21,7 @@ CASES = {
     "SELECT decode(_value)::JSON->>'n' FROM t": "1",
     "SELECT _key->>'id' FROM t": "7",
     "SELECT _headers[1].value->>'h' FROM t": "3",
+    "SELECT decode(list_filter(_headers, lambda h: h.key = 'h')[-1].value) FROM t": '{"h":3}',
     "SELECT word->>'a' FROM t": "2",
     "SELECT json_extract_string(_value, '$.tags[1]') FROM t": "y",
     "SELECT JSON_ARRAY_LENGTH(_value, 'tags') FROM t": 2,

@@ -267,6 +267,22 @@ async def test_a_json_attribute_that_is_used_as_a_list_gets_a_warning(tmp_path):
         assert (await topics.rows(advised), await topics.warnings(advised)) == ([(1, "a", 5, 2)], [])
 
 
+async def test_a_header_that_is_read_as_a_json_member_gets_a_warning(tmp_path):
+    async with open_topics(tmp_path) as topics:
+        await topics.produce("t", [{"a": 1}])
+        for text in (
+            "_headers->>'a' FROM t",
+            "_headers->'a' FROM t",
+            "json_value(h, '$.a') FROM (SELECT _headers h FROM t)",
+        ):
+            assert [one.attribute for one in await topics.warnings(f"SELECT {text}")] == ["_headers"]
+        for text in (
+            "_headers->>'$[0].key', _value->>'a' FROM t",
+            "_headers->>'a' FROM (SELECT _value _headers FROM t)",
+        ):
+            assert await topics.warnings(f"SELECT {text}") == []
+
+
 async def test_a_nanosecond_time_that_is_compared_with_a_number_gets_advice_in_its_unit(tmp_path):
     async with open_topics(tmp_path) as topics:
         await topics.produce("t", [{"seen": "2023-11-14T22:13:20.000000001Z"}])
