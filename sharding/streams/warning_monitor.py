@@ -2,6 +2,7 @@
 
 Warnings come from an inspection of the newest records, which is made on demand and cached. The live index counts the
 faults of every new record anyway, so a query whose attributes have had no new fault needs no new inspection.
+After a restart, the statistics of the runs show the same for the sealed records (`clean_columns`).
 
 A query waits for a new inspection if the schema or event time has changed, a quoted record may have been removed, a
 writer schema has arrived, or an attribute has its first fault of a kind. Other new records cause one only after a
@@ -14,8 +15,10 @@ A query's warnings about mistyped values come from its time range instead (`mist
 import asyncio
 import logging
 from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from enum import IntEnum
+from functools import partial
 from typing import Final, NamedTuple
 from weakref import WeakKeyDictionary
 
@@ -33,12 +36,14 @@ from store.inspection.time_inspector import TimeInspector
 from store.inspection.time_survey import TimeSurvey
 from store.inspection.topic_warnings import TopicWarning, select_warnings
 from store.inspection.value_counts import NO_FAULTS, Faults, ValueCounts, list_sources
+from store.model.schema import Schema
 
 from ..errors import ShardingError
 from ..shards.event_time_rules import EventTimeRule
+from .clean_columns import check_columns, select_runs
 from .local_topics import LocalTopic
 from .mistyped_monitor import MistypedMonitor
-from .record_samples import RecordSampler
+from .record_samples import SKIPPED_OFFSETS_MAX, RecordSampler
 
 SAMPLE_RECORDS: Final = 10_000
 SMALL_RECORDS_MAX: Final = 1_000
@@ -85,6 +90,8 @@ class _CachedInspection:
 @dataclass(slots=True)
 class _TopicState:
     cached: _CachedInspection | None = None
+    # Whether each column is clean in the newest runs, for these splits and this schema.
+    clean: tuple[object, Schema | None, dict[str, bool]] | None = None
     generation: int = 0
     refresh: asyncio.Task[None] | None = None
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
@@ -115,18 +122,47 @@ class WarningMonitor:
 
     async def find_warnings(self, local: LocalTopic, columns: Collection[str] | None) -> list[TopicWarning]:
         """Return the warnings for a query that has taken its snapshot and uses these columns, or all if None."""
-        schema, counts = local.topic.schema, _get_counts(local)
+        schema = local.topic.schema
         decoded = set[str]() if schema is None else list_sources(schema, columns)
         # The live index has no counts of unusable times, because only the leader sees them.
-        if local.topic.event_time is None:
-            is_all_counted = counts is not None and (not local.history.splits or counts.record_count >= SAMPLE_RECORDS)
-            if not decoded or (counts is not None and is_all_counted and decoded.isdisjoint(counts.faults)):
-                return []
+        if local.topic.event_time is None and (
+            schema is None or not decoded or await self._are_clean(local, schema, decoded)
+        ):
+            return []
         return select_warnings((await self._get_inspection(local, decoded, _Validity.DUE)).warnings, columns)
 
     async def inspect(self, local: LocalTopic) -> Inspection:
         """Return a current inspection of all columns. It is empty if reading fails."""
         return await self._get_inspection(local, None, _Validity.CURRENT)
+
+    async def _are_clean(self, local: LocalTopic, schema: Schema, names: set[str]) -> bool:
+        """Return True if the newest records are known to have no fault in these decoded columns."""
+        live, counts, splits = local.live_index, _get_counts(local), local.history.splits
+        if live is None or counts is None or not names.isdisjoint(counts.faults):
+            return False
+        if not splits or counts.record_count >= SAMPLE_RECORDS:
+            return True
+        if live.lag:
+            return False
+        state = self._states.setdefault(local, _TopicState())
+        if state.clean is None or state.clean[0] is not splits or state.clean[1] is not schema:
+            state.clean = splits, schema, {}
+        is_clean = state.clean[2]
+        if unknown := names - is_clean.keys():
+            checked = dict.fromkeys(unknown, False)
+            with suppress(ShardingError, StoreError, OSError):  # The sample or the query itself reports these.
+                if (runs := select_runs(local.history, schema, self._list_sample_starts(local))) is not None:
+                    checked = await self.sampler.snapshots.run_in_thread(
+                        local, partial(check_columns, runs, schema, unknown)
+                    )
+            is_clean |= checked
+        return all(is_clean[name] for name in names)
+
+    def _list_sample_starts(self, local: LocalTopic) -> list[int]:
+        """Return the lowest offset that a sample may have in each partition. That of a short log also reads runs."""
+        chains = [chain for _, chain in self._topics.shards_and_chains(local.topic)]
+        starts = [(one.last_stable_offset - SAMPLE_RECORDS - SKIPPED_OFFSETS_MAX, one.newest) for one in chains]
+        return [start if start >= newest.log_start else newest.deleted_end for start, newest in starts]
 
     async def _get_inspection(
         self, local: LocalTopic, columns: Collection[str] | None, accepted: _Validity

@@ -27,7 +27,7 @@ def declared_unit(field: Field) -> TimeUnit:
 def find_other_units(field: Field, column: Column) -> BoolArray | None:
     """Return a mask of a timestamp column's cells that are plausible only in another unit, or None if none is."""
     cells, per_second = column.values.view(np.int64), field.cell_unit.per_second
-    if not len(cells) or _is_plausible(int(cells.min()), int(cells.max()), per_second):
+    if not len(cells) or is_plausible(int(cells.min()), int(cells.max()), per_second):
         return None
     declared = declared_unit(field)
     numbers = cells * (declared.per_second / per_second)
@@ -38,5 +38,5 @@ def find_other_units(field: Field, column: Column) -> BoolArray | None:
     return found if found.any() else None
 
 
-def _is_plausible(least: int, greatest: int, per_second: int) -> bool:
+def is_plausible(least: int, greatest: int, per_second: int) -> bool:
     return least >= INFERRED_SECONDS_MIN * per_second and greatest < INFERRED_SECONDS_END * per_second

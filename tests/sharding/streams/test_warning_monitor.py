@@ -253,3 +253,27 @@ async def test_a_query_succeeds_if_its_sample_cannot_be_read(tmp_path, monkeypat
         await send(node, [QUOTED])
         assert await query(node) == [("price", 1, 1, 0)]
         assert "bad sector" in caplog.text
+
+
+async def test_after_a_restart_only_a_column_with_a_fault_needs_a_sample(tmp_path, samples):
+    clock, good = FakeClock(), {"n": 1, "s": "a", "at": 1_700_000_000_000}
+    others = {"no_n": 1, "no_s": "a", "seconds": good["at"]}
+    kinds = {"n": "long", "s": "string", "at": "timestamp", "no_n": "long", "no_s": "string", "seconds": "timestamp"}
+    faults = [*others, "live"]
+    async with time_node(tmp_path, clock) as node:
+        topic = await create(node, Schema.of({**kinds, "live": "long"}), partitions=2)
+        await send(node, [{**good, "seconds": 1_700_000_000, "live": 1}] * 20, partition=1)
+        await node.seal(topic)
+        await send(node, [{**good, **others, "live": 1}])
+        await node.seal(topic)
+        await send(node, [{**good, **others, "live": "x"}])
+    async with time_node(tmp_path, clock) as node:
+        await node.ready(topic)
+        stream = node.node.streams.get("t")
+        await stream.aggregate(AggregateQuery())
+        samples.clear()
+        assert await stream.warnings([*good]) == samples == []
+        for name in faults:
+            stream._streams.monitor.invalidate(stream._local)
+            assert [one.attribute for one in await stream.warnings([name])] == [name]
+        assert len(samples) == len(faults)
