@@ -11,15 +11,19 @@ from functools import cache
 from itertools import chain, islice, takewhile
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
+from store.aggregation.windows import make_windows
 from store.errors import InvalidQueryError, InvalidTimeError, QueryTooLargeError
 from store.limits.nonblocking import before_import, before_long_work
 from store.model.blocks import BLOCK_EVENTS
 from store.model.events import TimeRange
 from store.model.queries import AggregateQuery, EventsQuery, Function, Measure
 from store.model.schema import AttributeType
+from store.query.aggregate_executor import CACHED_EVENTS_MAX
 from store.query.arrow_results import BATCH_BYTES, EventsStream, aggregate_table
 from store.query.edge_windows import aggregate_edge_windows
+from store.query.group_estimate import ALL_DIFFERENT, measure_diversity, measure_selectivity
 from store.query.planner import ScanPlan, data_span, intersect
+from store.runs.predicate_pushdown import KEY, Conditions, column_type
 from store.runs.reader import RunFile
 
 from ..infinite_times import FINITE_MS_MAX, to_timestamps
@@ -38,7 +42,14 @@ SORTED_BYTES_MAX: Final = 64 << 20
 GROUP_BYTES_MAX: Final = 64 << 20
 """The maximum size of the groups that the node holds for a SELECT. DuckDB computes larger ones."""
 DIVERSE_EVENTS_MAX: Final = 1 << 16
-"""The maximum number of sealed events that the node groups by a column with mostly different strings."""
+"""The maximum number of sealed events that the node groups without estimating the number of groups."""
+GROUPS_MIN: Final = 50_000
+GROUP_SHARE_MAX: Final = 1 / 7
+"""DuckDB is faster if there are more than GROUPS_MIN groups, and more than this many for each event in the range."""
+WINDOWED_GROUP_SHARE_MAX: Final = 0.55
+"""The same with windows, which DuckDB computes slowly."""
+UNCACHED_NEW_SHARE_MAX: Final = 0.4
+"""DuckDB reads a string column faster than the store if a larger share of neighboring values is distinct."""
 _MILLISECONDS: Final = "milliseconds"
 _TIME_COLUMN: Final = TopicColumn(TIME, TIME, AttributeType.TIMESTAMP)
 
@@ -182,7 +193,7 @@ def _aggregate(
     bound: BoundSelect, aggregation: Aggregation, layout: ResultLayout, query: AggregateQuery, scan: ScanPlan
 ) -> StoreRows:
     if aggregation.window is None:
-        _check_group_count(aggregation, query, scan)
+        _check_group_count(query, scan)
         table = aggregate_table(scan, query)
     else:
         inside = intersect(query.span, data_span(scan.sources_in(query.span)))
@@ -201,21 +212,51 @@ def _aggregate(
     return StoreRows(fields, layout.types, iter([converted]), [*window, *by])
 
 
-def _check_group_count(aggregation: Aggregation, query: AggregateQuery, scan: ScanPlan) -> None:
-    """Raise NotPushableError if the groups are many strings in files. Unlike the store, DuckDB need not sort them."""
-    names = [one.stored for one in aggregation.by if one.kind in {None, AttributeType.STRING}]
-    if query.conditions or not names:
+def _check_group_count(query: AggregateQuery, scan: ScanPlan) -> None:
+    """Raise NotPushableError if the events are in files and have many groups. DuckDB need not sort or copy those."""
+    if not (names := [name for name in query.by if name == KEY or not name.startswith("_")]):
         return
-    balance = 0.0
-    for source in scan.sources_in(query.span):
+    counts: dict[RunFile, float] = {}
+    streamed_count = 0.0
+    sources = scan.sources_in(query.span)
+    for source in sources:
         whole, inside = source.span, intersect(source.span, query.span)
-        event_count = source.count * (inside.end_ms - inside.first_ms) / (whole.end_ms - whole.first_ms)
-        if not isinstance(source, RunFile) or not source.is_local:
-            balance -= event_count  # The node would have to stream them.
-        elif event_count >= BLOCK_EVENTS:
-            balance += event_count if any(map(source.has_many_strings, names)) else -event_count
-    if balance > DIVERSE_EVENTS_MAX:
-        raise NotPushableError("DuckDB is faster for groups of so many different strings")
+        count = source.count * (inside.end_ms - inside.first_ms) / (whole.end_ms - whole.first_ms)
+        if isinstance(source, RunFile) and source.is_local:
+            counts[source] = count
+        else:
+            streamed_count += count
+    if (event_count := sum(counts.values())) - streamed_count <= DIVERSE_EVENTS_MAX:
+        return
+    run = max(counts, key=counts.__getitem__)
+    if counts[run] < BLOCK_EVENTS or not (row_groups := run.groups_in(query.span)):
+        return
+    window_count, groups_max = 1, max(GROUPS_MIN, event_count * GROUP_SHARE_MAX)
+    if (windows := make_windows(query)) is not None:
+        inside = intersect(query.span, data_span(sources))
+        window_count = max(1, (inside.end_ms - inside.first_ms) / windows.nominal_ms)
+        groups_max = max(GROUPS_MIN, event_count * WINDOWED_GROUP_SHARE_MAX)
+
+    def is_rehashed(name: str) -> bool:
+        """Return whether every query hashes many strings for each row group, because no cache keeps their codes."""
+        if run.has_many_strings(name):
+            return True
+        is_uncached = event_count > CACHED_EVENTS_MAX and column_type(name, scan.schema).is_text
+        return is_uncached and measure_diversity(run, name, row_groups).new_share > UNCACHED_NEW_SHARE_MAX
+
+    if windows is None and any(map(is_rehashed, names)):
+        columns = [ALL_DIFFERENT]
+    else:
+        columns = [measure_diversity(run, name, row_groups) for name in names]
+
+    def has_many_groups(share: float) -> bool:
+        per_window = share * event_count / window_count
+        return window_count * max(one.estimate_values(per_window) for one in columns) > groups_max
+
+    if has_many_groups(1) and has_many_groups(
+        measure_selectivity(run, query.span, Conditions(query.conditions, scan.schema))
+    ):
+        raise NotPushableError("DuckDB is faster for groups of so many different values")
 
 
 def _to_array(column: pa.ChunkedArray[Any]) -> pa.Array[Any]:
@@ -263,6 +304,7 @@ def _aggregate_windows(bound: BoundSelect, query: AggregateQuery, scan: ScanPlan
     order = () if bound.plan.output is None else bound.plan.output.order
     if bound.limit and order and order[0].field == TIME:
         return aggregate_edge_windows(scan, query, bound.offset + bound.limit, descending=order[0].is_descending)
+    _check_group_count(query, scan)
     return aggregate_table(scan, query)
 
 
