@@ -10,7 +10,7 @@ from typing import Final
 
 from .errors import SqlEndedError, SqlMissingError
 from .process import SqlProcess
-from .spill import SpillArea
+from .spill import ErasureMarks, SpillArea
 
 MIB: Final = 1 << 20
 
@@ -37,6 +37,8 @@ class SqlEngine:
 
     def __init__(self, folder: Path, settings: SqlSettings, spill: SpillArea | None = None) -> None:
         self.spill = spill
+        self.statement_marks: dict[object, ErasureMarks] = {}
+        """The marks of each running statement, which may not have reached the worker yet."""
         self._folder = folder
         self.settings = settings
         self._process: SqlProcess | None = None
@@ -59,6 +61,14 @@ class SqlEngine:
                     raise SqlMissingError
                 self._process = SqlProcess(self._folder, self.settings.memory_bytes, self.settings.threads, self.spill)
             return self._process
+
+    def list_marks(self) -> list[tuple[str, object]]:
+        """List the topics and marks of running statements, and with None those with erased rows on disk. Blocks."""
+        # In this order, a statement that ends meanwhile is not missed.
+        marks = [item for one in self.statement_marks.copy().values() for item in one.items()]
+        with self._lock:
+            spilled = () if self._process is None else self._process.list_spilled_topics()
+        return [*marks, *((name, None) for name in spilled)]
 
     def close(self) -> None:
         with self._lock:

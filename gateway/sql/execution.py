@@ -59,6 +59,7 @@ class StatementExecutor:
         self.matches: Mapping[str, MatchTable] = {}
         self._connection = SqlConnection(engine.ensure_process)
         self._spill = engine.spill
+        self._statement_marks = engine.statement_marks
         self._limiter = limiter
         self._is_cancelled = False
         self._seconds_max = engine.settings.seconds_max
@@ -74,7 +75,8 @@ class StatementExecutor:
     def watch_erasures(self, topics: Sequence[str]) -> None:
         """Have spilled rows deleted after an erasure in one of these topics. Call it before taking the snapshots."""
         if self._spill is not None:
-            self._connection.watch_erasures({name: self._spill.read_mark(name) for name in topics})
+            marks = self._statement_marks[self] = {name: self._spill.read_mark(name) for name in topics}
+            self._connection.watch_erasures(marks)
 
     def use_snapshots(self, snapshots: Sequence[StreamSnapshot]) -> None:
         """Read these snapshots from now on, and release the earlier ones."""
@@ -126,6 +128,7 @@ class StatementExecutor:
     def close(self) -> None:
         release_snapshots(self._snapshots)
         self._connection.close()
+        self._statement_marks.pop(self, None)
         self._cancel_matches()
 
     def _cancel_matches(self) -> None:

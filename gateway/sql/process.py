@@ -111,6 +111,9 @@ class SqlProcess(WorkerProcess):
     def measure_room(self) -> int:
         return 0 if self._guard is None else self._guard.area.measure_room()
 
+    def list_spilled_topics(self) -> set[str]:
+        return set() if self._guard is None else self._guard.list_spilled_topics()
+
     def watch_erasures(self, user: SqlConnection, marks: ErasureMarks) -> None:
         """Record the topics that a user of the worker reads, until `unpin`."""
         if self._guard is not None and marks:

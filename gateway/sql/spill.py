@@ -37,6 +37,8 @@ class SpillGuard:
         self._running: dict[object, ErasureMarks] = {}
         self._ended: dict[str, object] = {}
         """The oldest marks of the statements that have ended since the folder was last empty."""
+        self._checked: ErasureMarks = {}
+        """The marks that `find_reason_to_kill` has taken out of `_ended` while it measures the folder."""
 
     def add(self, statement: object, marks: ErasureMarks) -> None:
         with self._lock:
@@ -49,19 +51,31 @@ class SpillGuard:
     def find_reason_to_kill(self) -> str:
         """Return why the spilled rows must be deleted now, or an empty string. Blocks."""
         with self._lock:
-            ended, self._ended = self._ended, {}
-            is_used = bool(self._running or ended)
-        if not is_used or not measure_spilled_bytes(self.area.folder):
-            return ""
+            self._checked, self._ended = self._ended, {}
+            is_used = bool(self._running or self._checked)
+        has_files = is_used and measure_spilled_bytes(self.area.folder) > 0
         with self._lock:
-            self._keep(ended)
-            marks = [item for one in (self._ended, *self._running.values()) for item in one.items()]
+            if has_files:
+                self._keep(self._checked)
+            self._checked = {}
+        if not has_files:
+            return ""
         # The message reaches all users of the worker, so it names no topic.
-        if any(self.area.read_mark(name) != mark for name, mark in marks):
+        if self._list_outdated():
             return "The SQL worker process was stopped, because it may have spilled erased or deleted records to disk"
         if not self.area.measure_room():
             return "The SQL worker process was stopped, because the node needs the disk space of its spilled rows"
         return ""
+
+    def list_spilled_topics(self) -> set[str]:
+        """Return the topics whose erased or deleted rows may be in the folder. Blocks."""
+        names = self._list_outdated()
+        return names if names and measure_spilled_bytes(self.area.folder) else set()
+
+    def _list_outdated(self) -> set[str]:
+        with self._lock:
+            marks = [item for one in (self._checked, self._ended, *self._running.values()) for item in one.items()]
+        return {name for name, mark in marks if self.area.read_mark(name) != mark}
 
     def _keep(self, marks: ErasureMarks) -> None:
         for name, mark in marks.items():

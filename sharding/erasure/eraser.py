@@ -27,6 +27,7 @@ from .locations.local_files import LocalFiles
 from .locations.log import LogLocation
 from .locations.old_objects import OldObjects
 from .locations.replicas import Replicas
+from .locations.spilled_rows import SpilledRows
 from .locations.uploaded_packs import UploadedPacks
 from .locations.uploaded_runs import UploadedRuns
 from .match_counts import MatchCounts
@@ -53,6 +54,7 @@ class Eraser:
         self._work = work = BackgroundWork()
         self.replicas = Replicas(context, self._jobs)
         self.former_replicas = FormerReplicas(context)
+        self.spilled_rows = SpilledRows(context)
         log, files, objects = LogLocation(context), LocalFiles(context), OldObjects(context)
         held, packs, runs = HeldRuns(context, work), UploadedPacks(context, work), UploadedRuns(context, work)
         self.returned_files = ReturnedFiles(context, packs.rewrite_returned)
@@ -76,6 +78,7 @@ class Eraser:
             Phase.UPLOADED_RUNS: runs.search,
             Phase.REWRITE_RUNS: held.rewrite,
             Phase.FORMER_REPLICAS: self.former_replicas.check,
+            Phase.SPILLED_ROWS: self.spilled_rows.check,
             Phase.PLACEMENT: self.replicas.check_placement,
             Phase.FIRST_UPLOAD: objects.check_bucket,
             Phase.PURGE: objects.request_purge,

@@ -41,6 +41,7 @@ class Phase(IntEnum):
     UPLOADED_RUNS = auto()  # This follows each round, for the runs that no node has reported as clean.
     REWRITE_RUNS = auto()
     FORMER_REPLICAS = auto()  # The request also speeds up their deletions, so even a blocked pass sends it.
+    SPILLED_ROWS = auto()  # A statement that began before the erasure may write its rows to any node's disk.
     PLACEMENT = auto()  # The reports do not cover a node that became a replica or a holder during the pass.
     FIRST_UPLOAD = auto()  # A topic without objects may have begun an upload during the pass.
     PURGE = auto()  # Later objects are clean, so a busy topic does not prolong the wait for the old ones.
@@ -164,6 +165,8 @@ def _advance_nodes(state: Pass, report: Report) -> Pass:
             state = replace(state, blocked=frozenset(report.left))
         case Phase.HANDOVER | Phase.FORMER_REPLICAS:
             state = replace(state, has_stale_data=state.has_stale_data or bool(report.left))
+        case Phase.SPILLED_ROWS:
+            state = replace(state, blocked=state.blocked.union(report.left))
         case Phase.PLACEMENT if report.left or state.has_stale_data or state.progress.awaits_runs:
             return _give_up(state)
         case _:

@@ -160,8 +160,10 @@ class ErasureService:
         shards = self._cluster.catalog.shards
         replicas = {shard_id: shards[shard_id].replicas for shard_id in record.shards}
         node_ids = sorted({node_id for nodes in replicas.values() for node_id in nodes})
-        others, responses = await asyncio.gather(
+        spilled = self.eraser.spilled_rows
+        others, oldest, responses = await asyncio.gather(
             self.eraser.former_replicas.find(record.topic_id, replicas),
+            spilled.find_oldest(record.topic_id),
             asyncio.gather(*(self.eraser.replicas.fetch_report(node_id, record.topic_id) for node_id in node_ids)),
         )
         reports = dict(zip(node_ids, responses, strict=True))
@@ -186,7 +188,10 @@ class ErasureService:
                 f"partitions responds (nodes {', '.join(map(str, silent))}). Check `timesplit cluster`."
             )
         empty = {node_id: report and report[:0] for node_id, report in reports.items()}
-        found = [describe(digest, empty | own, others, is_reported=is_reported) for digest, own in digests.items()]
+        found: list[ErasureDescription] = []
+        for digest, own in digests.items():
+            in_sql = spilled.select_nodes(record.topic_id, digest, oldest)
+            found.append(describe(digest, empty | own, others, in_sql, is_reported=is_reported))
         return await self._add_unreached_files(record.topic_id, found) if found else []
 
     async def _add_unreached_files(self, topic_id: bytes, found: list[ErasureDescription]) -> list[ErasureDescription]:

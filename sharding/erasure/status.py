@@ -42,6 +42,7 @@ RESIDUE_TEXTS: Final[Mapping[int, str]] = {
     ResidueLocation.UNSEARCHABLE: "possibly records in temporary files or unreadable packs",
 }
 STALE_DATA: Final = "files of a former replica that are not deleted yet"
+SQL_ROWS: Final = "SQL statements that began before the erasure, or their spilled rows"
 
 
 class ErasureStatus(msgspec.Struct, array_like=True, frozen=True):
@@ -71,12 +72,14 @@ def describe(
     digest: bytes,
     reports: Mapping[int, Sequence[ErasureStatus] | None],
     others: Mapping[int, bool | None],
+    in_sql: Mapping[int, bool | None] = {},
     *,
     is_reported: bool,
 ) -> ErasureDescription:
     """Combine the nodes' reports on one erasure into a description.
 
-    `others` is the result of `FormerReplicas.find`. `is_reported` means that a replica of each partition has responded.
+    `others` is the result of `FormerReplicas.find`, and `in_sql` of `SpilledRows.select_nodes`. `is_reported` means
+    that a replica of each partition has responded.
     """
     entries = {
         node_id: [one for one in report or () if one.erasure.digest == digest] for node_id, report in reports.items()
@@ -88,9 +91,9 @@ def describe(
     ended = {(one.partition, one.erasure.end_offset) for one in chain.from_iterable(entries.values()) if one.is_over}
     # A node that was unreachable may have returned with its old files since the leader last asked.
     has_returned = any(others.values()) and any(one.awaits_unreachable for one in chain.from_iterable(entries.values()))
-    is_over = is_reported and ended >= ends.items() and not has_returned
+    is_over = is_reported and ended >= ends.items() and not has_returned and not any(in_sql.values())
     nodes: list[ErasureOnNode] = []
-    for node_id in sorted({*reports, *others}):
+    for node_id in sorted({*reports, *others, *in_sql}):
         own = entries.get(node_id, ())
         left = [
             RESIDUE_TEXTS.get(kind, "records in other locations")
@@ -99,7 +102,9 @@ def describe(
         left += sorted({one.remote_wait for one in own if one.remote_wait})
         if others.get(node_id):
             left.append(STALE_DATA)
-        is_live = reports.get(node_id, ()) is not None and others.get(node_id, False) is not None
+        if in_sql.get(node_id):
+            left.append(SQL_ROWS)
+        is_live = all(one.get(node_id, False) is not None for one in (reports, others, in_sql))
         found = sum(one.found for one in own)
         nodes.append(ErasureOnNode(node_id=node_id, is_live=is_live, found=found, left=[] if is_over else left))
     return ErasureDescription(

@@ -51,6 +51,7 @@ def test_an_erasure_deletes_the_spilled_rows_of_an_unfinished_statement(tmp_path
             assert measure_spilled_bytes(spill)
             node.post_json("/api/v1/topics/t/erasures", {"key": "ada"})
             wait_until(lambda: not spill.exists(), what="the deletion")
+        wait_until(lambda: node.get_json("/api/v1/topics/t/erasures")["erasures"][0]["is_over"], what="the end")
         assert node.post_json("/api/v1/sql", {"q": "SELECT median(_offset) AS n FROM t"})["rows"] == [{"n": None}]
     finally:
         node.kill()

@@ -2,7 +2,7 @@
 
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, cast
 
 from gateway.history.worker_pool import HistoryWorkerPool
 from gateway.sql.engine import SqlEngine, SqlSettings
@@ -31,7 +31,9 @@ def make_sql_service(settings: Settings, assembly: NodeAssembly, processes: Hist
     )
     node, data = assembly.node, Path(settings.data).absolute()
     spill = SpillArea(data / SPILL_NAME, partial(_measure_room, node), partial(_read_erasure_mark, node))
-    return SqlService(node, SqlEngine(data / "topics", sql_settings, spill), processes)
+    engine = SqlEngine(data / "topics", sql_settings, spill)
+    node.erasures.eraser.spilled_rows.list_numbers = partial(_list_ledger_numbers, node, engine)
+    return SqlService(node, engine, processes)
 
 
 def _measure_room(node: Node) -> int:
@@ -41,7 +43,16 @@ def _measure_room(node: Node) -> int:
     return node.maintenance.disk.room_bytes
 
 
-def _read_erasure_mark(node: Node, name: str) -> object:
+def _list_ledger_numbers(node: Node, engine: SqlEngine, topic_id: bytes) -> list[int]:
+    numbers: list[int] = []
+    for name, mark in engine.list_marks():
+        if (current := _read_erasure_mark(node, name)) and current[0] == topic_id and mark != current:
+            earlier = cast("tuple[bytes, int] | None", mark)
+            numbers.append(earlier[1] if earlier and earlier[0] == topic_id else 0)
+    return numbers
+
+
+def _read_erasure_mark(node: Node, name: str) -> tuple[bytes, int] | None:
     catalog, view = node.shard_access.catalog, split_view_name(name)
     topic = catalog.find_topic(name) or (view and catalog.find_topic(view[0]))
-    return topic and (topic.topic_id, catalog.get_ledger(topic.topic_id).number)
+    return None if not topic else (topic.topic_id, catalog.get_ledger(topic.topic_id).number)

@@ -94,6 +94,26 @@ def test_the_rows_of_an_ended_statement_count_until_the_folder_is_empty(disk, wa
     guard.add("later", {"a": 1})
     guard.remove("later")
     assert bool(guard.find_reason_to_kill()) != was_empty
+    assert guard.list_spilled_topics() == (set() if was_empty else {"a"})
+    disk.file.unlink()
+    assert not guard.list_spilled_topics()
+
+
+def test_an_ended_statement_is_reported_while_the_guard_measures_the_folder(disk, monkeypatch):
+    guard, listed = SpillGuard(disk.area), []
+    guard.add("ended", {"a": 0})
+    guard.remove("ended")
+    disk.spill()
+    disk.marks["a"] = 1
+
+    def measure(_folder):
+        monkeypatch.undo()
+        listed.append(guard.list_spilled_topics())
+        return 1
+
+    monkeypatch.setattr("gateway.sql.spill.measure_spilled_bytes", measure)
+    assert guard.find_reason_to_kill()
+    assert listed == [{"a"}]
 
 
 @pytest.mark.system

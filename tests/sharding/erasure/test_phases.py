@@ -26,6 +26,7 @@ SEEN_PLACES = {
     Phase.HANDOVER: {"former home node"},
     Phase.UPLOADED_RUNS: {"uploaded run"},
     Phase.FORMER_REPLICAS: {"former home node", "former replica"},
+    Phase.SPILLED_ROWS: {"statement", "spill file"},
     Phase.PLACEMENT: {"new replica"},
     Phase.FIRST_UPLOAD: BUCKET,
     Phase.OLD_OBJECTS: {"old object"},
@@ -45,6 +46,7 @@ JOURNEYS = [
     (Phase.SECOND_ROUND, "holder 2", "holder 1"),
     (Phase.UPLOADED_RUNS, "holder 1", "uploaded run", "old object"),
     (Phase.FORMER_REPLICAS, "holder 1", "former replica"),
+    (Phase.SPILLED_ROWS, "statement", "spill file"),
     (Phase.PLACEMENT, "former replica", "new replica"),
     (Phase.FIRST_UPLOAD, "follower", "old object"),
     (Phase.OLD_OBJECTS, "uploaded run", "old object"),
@@ -138,7 +140,7 @@ def run_pass(previous=None, erasures=(A, B), **reports):
     return Outcome(state, phases, state.candidates if Phase.END in phases else ())
 
 
-@pytest.mark.parametrize("phase", ["LEADER", "UPLOADED_PACKS", "REPLICAS", "OLD_OBJECTS"])
+@pytest.mark.parametrize("phase", ["LEADER", "UPLOADED_PACKS", "REPLICAS", "SPILLED_ROWS", "OLD_OBJECTS"])
 def test_an_erasure_does_not_wait_for_another(phase):
     assert run_pass(BUCKET=Report([A, B]), **{phase: Report([A])}).ended == (B,)
 
@@ -169,10 +171,11 @@ def test_a_missing_run_counts_as_lost_only_if_every_node_has_searched_all_its_fi
 
 def test_a_blocked_pass_still_has_runs_rewritten_and_stale_data_deleted_but_purges_nothing():
     blocked = {"BUCKET": Report([A, B]), "REPLICAS": Report([A, B]), "FIRST_ROUND": Report([A, B], dirty_runs=[RUN])}
-    assert run_pass(**blocked).phases[-4:] == [
+    assert run_pass(**blocked).phases[-5:] == [
         Phase.FIRST_ROUND,
         Phase.REWRITE_RUNS,
         Phase.FORMER_REPLICAS,
+        Phase.SPILLED_ROWS,
         Phase.PLACEMENT,
     ]
 

@@ -1,0 +1,77 @@
+"""An erasure waits for older SQL statements and their spilled rows, also on a node without a replica of the topic."""
+
+from contextlib import closing
+from types import SimpleNamespace
+
+import anyio
+import pytest
+
+from gateway.sql.execution import StatementExecutor
+from gateway.sql.spill import SpillGuard
+from sharding.api.topics import NewTopic
+from sharding.erasure.locations.spilled_rows import SpilledRows
+from sharding.erasure.status import SQL_ROWS
+from tests.sharding.erasure.test_erasures import KEY
+from tests.sharding.erasure.test_erasures_on_nodes import describe_erasure
+from tests.sharding.erasure.test_former_replicas import shard_of, wait_for_erasure
+from tests.support.node_cluster import NodeCluster
+from timesplit.assembly.sql import make_sql_service
+from timesplit.config.settings import Settings
+
+
+@pytest.fixture
+def checks(monkeypatch):
+    """The reports of the visits."""
+    reports, check = [], SpilledRows.check
+
+    async def record(self, job):
+        reports.append(await check(self, job))
+        return reports[-1]
+
+    monkeypatch.setattr(SpilledRows, "check", record)
+    monkeypatch.setattr("sharding.erasure.eraser.POLL_MAX_S", 0.25)
+    return reports
+
+
+def begin_statement(engine, topic):
+    executor = StatementExecutor(engine, anyio.CapacityLimiter(1))
+    executor.watch_erasures([topic])
+    return closing(executor)
+
+
+async def test_an_erasure_waits_for_older_statements_on_its_topic_and_then_for_their_files(tmp_path, checks):
+    cluster = NodeCluster(folder=tmp_path)
+    try:
+        await cluster.start(1, 2)
+        topic, _ = [
+            await cluster.node(1).topic_admin.create_topic(NewTopic(name=name, replication_factor=1)) for name in "tu"
+        ]
+        (replica,) = shard_of(cluster, topic).replicas
+        other = cluster.node(3 - replica)
+        engine = make_sql_service(Settings(data=tmp_path), SimpleNamespace(node=other), None)._engine
+        # The files of a worker that was killed stay until it has exited.
+        guard, file = SpillGuard(engine.spill), engine.spill.folder / "0" / "duckdb_temp_block-1.block"
+        engine._process = guard
+
+        async def check_open():
+            await cluster.node(replica).erasures.eraser.run_pass()
+            await cluster.until(lambda: checks and checks[-1].left, what="the erasure waits for SQL")
+            found = await describe_erasure(cluster, "t")
+            assert not found.is_over
+            assert [one.node_id for one in found.nodes if SQL_ROWS in one.left] == [3 - replica]
+
+        with begin_statement(engine, "u"):
+            with begin_statement(engine, "t") as older:
+                await cluster.node(replica).erasures.erase("t", KEY)
+                await other.erasures.list_ledgers("t")  # This waits until the node's catalog is current.
+                await check_open()
+                guard.add(older, engine.statement_marks[older])
+                file.parent.mkdir(parents=True)
+                file.write_bytes(KEY)
+            with begin_statement(engine, "t"):
+                checks.clear()
+                await check_open()
+                file.unlink()
+                await wait_for_erasure(cluster)
+    finally:
+        await cluster.close()
