@@ -26,7 +26,7 @@ _Case = tuple[tuple[_Step, ...], Callable[[object], object] | None, bytes | None
 class BinaryRows(NamedTuple):
     """The index of each row's plan in `choices`, or -1. The extension sets it to -1 for the rows that it declines.
 
-    With `is_brief`, it also declines those for which it would have to call Python.
+    With `is_brief`, it also declines those for which it would have to call Python, and all after a budget of work.
     """
 
     plans: tuple[object, ...]

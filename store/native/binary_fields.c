@@ -248,11 +248,15 @@ PyObject *kernel_plan_binary(PyObject *module, PyObject *args) {
 
 /* ---------------------------------------------------------------------------------------------- reading records -- */
 
+/* A brief call runs on the event loop. After this many steps, a few milliseconds, it declines its remaining rows. */
+enum { BRIEF_STEPS_MAX = 1 << 20 };
+
 struct BinarySource {
     Decoder decoder;
     PyObject *plans;
     Py_buffer choices;
     int field_count;
+    int64_t steps;
     Value *values;
     uint8_t *digits; /* NUMBER_BYTES for each field */
 };
@@ -287,6 +291,7 @@ BinarySource *open_binary(PyObject *binary_rows, Py_ssize_t rows, int field_coun
 /* Find a row's plan and return the root of its record. */
 static Node *start_record(BinarySource *source, Py_ssize_t row, Cursor record, const Plan **found) {
     Decoder *decoder = &source->decoder;
+    if (decoder->is_brief && source->steps > BRIEF_STEPS_MAX) return NULL;
     int32_t choice = ((const int32_t *)source->choices.buf)[row];
     PyObject *capsule = choice < 0 ? NULL : PyTuple_GetItem(source->plans, choice);
     const Plan *plan = *found = capsule ? PyCapsule_GetPointer(capsule, PLAN_NAME) : NULL;
@@ -302,7 +307,17 @@ static Node *start_record(BinarySource *source, Py_ssize_t row, Cursor record, c
     return read_root(&decoder->tree, plan->types, record);
 }
 
-const Value *read_binary(BinarySource *source, Py_ssize_t row, Cursor record, Py_ssize_t *text_bytes) {
+/* Count the steps of the last record, and return the bytes that they are worth. */
+static Py_ssize_t end_record(BinarySource *source) {
+    Tree *tree = &source->decoder.tree;
+    Py_ssize_t steps = tree->steps_given - Py_MAX(tree->steps_left, 0);
+    tree->steps_given = tree->steps_left = 0;
+    source->steps += steps;
+    return steps * STEP_TURN_BYTES;
+}
+
+const Value *read_binary(BinarySource *source, Py_ssize_t row, Cursor record, Py_ssize_t *text_bytes,
+                         Py_ssize_t *turn_bytes) {
     const Plan *plan;
     Node *root = start_record(source, row, record, &plan);
     *text_bytes = 0;
@@ -313,6 +328,7 @@ const Value *read_binary(BinarySource *source, Py_ssize_t row, Cursor record, Py
         else if (value->text.span.at)
             *text_bytes = Py_MAX(*text_bytes, value->text.span.end - value->text.span.at);
     }
+    *turn_bytes += end_record(source);
     if (!root) ((int32_t *)source->choices.buf)[row] = -1;
     return root ? source->values : NULL;
 }
@@ -326,7 +342,7 @@ PyObject *kernel_read_documents(PyObject *module, PyObject *args) {
     Py_ssize_t rows = PyObject_Size(parts[1]);
     BinarySource *source = rows >= 0 && get_spans(parts, rows, &records) ? open_binary(binary_rows, rows, 0) : NULL;
     PyObject *list = source ? PyList_New(0) : NULL;
-    for (Py_ssize_t row = 0; list && row < rows; row++) {
+    for (Py_ssize_t row = 0, turn_bytes = 0; list && row < rows; row++) {
         const Plan *plan;
         Cursor record;
         Node *root = find_piece(&records, row, &record) ? start_record(source, row, record, &plan) : NULL;
@@ -334,6 +350,7 @@ PyObject *kernel_read_documents(PyObject *module, PyObject *args) {
         PyObject *document = is_record ? make_container(&source->decoder, root, (Style){finish, true}, 0) : NULL;
         if (PyErr_Occurred() || PyList_Append(list, document ? document : Py_None)) Py_CLEAR(list);
         Py_XDECREF(document);
+        if ((turn_bytes += end_record(source)) > TURN_BYTES) turn_bytes = 0, PyEval_RestoreThread(PyEval_SaveThread());
     }
     close_binary(source);
     release_spans(&records);

@@ -49,7 +49,7 @@ typedef struct Node {
 typedef struct {
     bool is_avro;
     Node *nodes;
-    Py_ssize_t node_count, steps_left;
+    Py_ssize_t node_count, steps_given, steps_left;
 } Tree;
 
 static inline bool spend(Tree *tree, Py_ssize_t steps) { return (tree->steps_left -= steps) >= 0; }
@@ -228,7 +228,7 @@ static Node *read_root(Tree *tree, const Type *type, Cursor from) {
     Py_ssize_t size = from.end - from.at;
     if (size > RECORD_BYTES_MAX) return NULL;
     tree->node_count = 1;
-    tree->steps_left = Py_MIN(STEPS_MAX, STEPS_MIN + STEPS_PER_BYTE * size);
+    tree->steps_left = tree->steps_given = Py_MIN(STEPS_MAX, STEPS_MIN + STEPS_PER_BYTE * size);
     Node *root = tree->nodes;
     *root = (Node){type, .bytes = from};
     if (!tree->is_avro) return type->form == RECORD && expand(tree, root) ? root : NULL;

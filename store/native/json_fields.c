@@ -288,7 +288,7 @@ typedef struct {
     Py_buffer cells;
     Column *columns;
     Py_ssize_t rows, scratch_bytes, json_bytes; /* json: the room that `json` fields need in `walk.scratch` */
-    Py_ssize_t turn_bytes;                      /* bytes read since the GIL was last released */
+    Py_ssize_t turn_bytes;                      /* the work since the GIL was last released, in bytes */
 } Extraction;
 
 static bool prepare_columns(Extraction *to, PyObject *codes) {
@@ -318,14 +318,14 @@ static bool extract_row(Extraction *to, Py_ssize_t row, bool *is_json) {
     Cursor document;
     if (!find_piece(&to->documents, row, &document)) return false;
     Py_ssize_t text_bytes = document.end - document.at;
-    const Value *decoded = to->binary ? read_binary(to->binary, row, document, &text_bytes) : NULL;
+    const Value *decoded = to->binary ? read_binary(to->binary, row, document, &text_bytes, &to->turn_bytes) : NULL;
     if (to->binary && !decoded && PyErr_Occurred()) return false;
     if (text_bytes >= to->scratch_bytes) {
         to->scratch_bytes = 2 * text_bytes + 64 + to->json_bytes;
         PyMem_Free(to->walk.scratch);
         if (!(to->walk.scratch = PyMem_Malloc((size_t)to->scratch_bytes))) return PyErr_NoMemory(), false;
     }
-    to->turn_bytes += document.end - document.at;
+    to->turn_bytes += document.end - document.at + (Py_ssize_t)to->plan->field_count * STEP_TURN_BYTES;
     PyThreadState *paused = to->turn_bytes > TURN_BYTES ? PyEval_SaveThread() : NULL;
     *is_json = to->binary ? decoded != NULL : read_document(document, to->plan, &to->walk);
     if (paused) {

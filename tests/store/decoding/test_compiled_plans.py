@@ -121,3 +121,13 @@ def test_a_quick_check_decodes_only_what_is_compiled_and_needs_no_python():
     assert column_cells(decode_spans(decoder, [make_spans([value])], is_brief=True)[0]["id"]) == [1]
     with pytest.raises(LongCheckError):
         decode_spans(decoder, [make_spans([value, value[:-1]])], is_brief=True)
+
+
+def test_a_quick_check_is_bounded_by_the_fields_of_tiny_records(declined):
+    schema = record("Wide", id="long", **{f"f{number}": "null" for number in range(1_000)})
+    decoder, value = AttributeDecoder(Schema.of({"id": "long"}), make_schemas(schema)), prefix(7) + b"\2"
+    assert column_cells(decode_spans(decoder, [make_spans([value] * 1_000)])[0]["id"]) == [1] * 1_000
+    assert column_cells(decode_spans(decoder, [make_spans([value] * 100)], is_brief=True)[0]["id"]) == [1] * 100
+    with pytest.raises(LongCheckError):
+        decode_spans(decoder, [make_spans([value] * 1_000)], is_brief=True)
+    assert not declined
