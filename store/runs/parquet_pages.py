@@ -214,7 +214,7 @@ def _nulls(levels: bytes, count: int) -> BoolArray | None:
             parts.append(np.unpackbits(packed, bitorder="little") == 0)
             at += head >> 1
         else:
-            if levels[at] and head >> 1 >= count:
+            if levels[at] and not have and head >> 1 >= count:
                 return None
             parts.append(np.full(min(head >> 1, count), not levels[at]))
             at += 1

@@ -12,6 +12,7 @@ from sharding.remote.block_cache import BlockCache, RemoteFile
 from store import kernel
 from store.errors import DamagedRunError
 from store.runs.columns import DecodedCache, RunColumns
+from store.runs.parquet_pages import split_levels
 from store.runs.value_pages import ValuePageReader
 from tests.support.kernel import built_kernel
 
@@ -87,3 +88,9 @@ def test_a_flipped_bit_in_a_page_header_never_gives_the_value_of_another_row(tmp
             except DamagedRunError:
                 detected_count += 1
     assert detected_count > 10
+
+
+def test_a_run_of_levels_that_is_longer_than_its_page_keeps_the_nulls_before_it():
+    levels = bytes([2 << 1, 0, 9 << 1, 1])
+    is_null, _ = split_levels(np.frombuffer(b"\4\0\0\0" + levels, np.uint8), 5, has_levels=True)
+    assert is_null.tolist() == [True, True, False, False, False]
