@@ -26,6 +26,7 @@ import numpy as np
 
 from ..aggregation.result_columns import AggregateColumn
 from ..limits.nonblocking import before_import, before_long_work
+from ..limits.payload_size import check_payload_size
 from ..model.blocks import BLOCK_EVENTS, Column
 from ..model.dictionaries import measure_texts
 from ..model.events import EventKey
@@ -116,7 +117,12 @@ class EventsStream(EventsProgress):
             start, step = 0, step or (FIRST_BATCH_EVENTS if has_payload else _estimate_batch_events(rows))
             while start < len(rows):
                 part = rows.slice_rows(start, min(start + step, len(rows)))
-                batch = self._batch(part)
+                try:
+                    batch = self._batch(part)
+                except OverflowError:  # These rows are much larger than the earlier ones.
+                    if not (step := len(part) // 2):
+                        raise
+                    continue
                 start += len(part)
                 self.row_count += len(part)
                 block = part.block
@@ -153,16 +159,19 @@ class EventsStream(EventsProgress):
             return {}
         tables: list[pa.Table] = []
         positions: list[np.ndarray[tuple[int], np.dtype[np.intp]]] = []
+        size_bytes = 0
         for number in np.unique(rows.sources).tolist():
             source_rows = np.flatnonzero(rows.sources == number)
             source = self._scan_plan.sources[number]
             if isinstance(source, StoredRun):
-                tables.append(source.rows(rows.rows[source_rows], names))
+                tables.append(source.rows(rows.rows[source_rows], names, is_bounded=True))
             else:
                 tables.append(
                     fetch_payload(source, rows.block.partitions[source_rows], rows.block.offsets[source_rows], names)
                 )
             positions.append(source_rows)
+            if len(tables) > 1:
+                check_payload_size(size_bytes := (size_bytes or tables[0].nbytes) + tables[-1].nbytes, len(rows))
         arrays = {name: _concat([one for table in tables for one in table.column(name).chunks]) for name in names}
         if len(tables) == 1:
             return arrays

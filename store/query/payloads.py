@@ -6,37 +6,44 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Iterator, Sequence
+from typing import TYPE_CHECKING, Final
 
 from ..index.filtered_source import FilteredSource
+from ..limits.payload_size import check_payload_size
 from ..model.blocks import Int32Array, Int64Array
-from ..model.byte_spans import Spans, make_spans
+from ..model.byte_spans import make_spans
 from ..model.sources import Source
 from ..records.batches import encode_headers
 from ..records.picker import Part, PartsReader
-from ..runs.format import RECORD_COLUMNS, column_to_spans, headers_to_arrow, spans_to_arrow
+from ..runs.format import RECORD_COLUMNS, headers_to_arrow, spans_to_arrow
 from ..runs.schema_evolution import StoredRun
 
 if TYPE_CHECKING:
     import pyarrow as pa
 
+FETCH_EVENTS_MAX: Final = 1024
+
 
 def fetch_payload(source: Source, partitions: Int32Array, offsets: Int64Array, names: Sequence[str]) -> pa.Table:
-    """Read only the named columns of `RECORD_COLUMNS` for the events at these places, in the given order."""
+    """Read only the named columns of `RECORD_COLUMNS` for the events at these places, in the given order.
+
+    Raises OverflowError if they are too large together.
+    """
     import pyarrow as pa
 
     stored = source
     while isinstance(stored, FilteredSource):
         stored = stored.unfiltered
     if isinstance(stored, StoredRun):
-        return stored.rows(stored.rows_at(partitions, offsets), names)
+        return stored.rows(stored.rows_at(partitions, offsets), names, is_bounded=True)
     parts = [Part(RECORD_COLUMNS.index(name)) for name in names]
     read_parts: PartsReader | None = getattr(stored, "read_parts", None)
     if read_parts is not None:
         found = read_parts(offsets, parts)
     else:  # The records are on other nodes.
         rows = [(one.key, one.value, encode_headers(one.headers)) for one in source.records(partitions, offsets)]
+        check_payload_size(sum(len(row[part] or b"") for row in rows for part in parts), len(rows))
         found = [make_spans([row[part] for row in rows]) for part in parts]
     arrays = [
         (headers_to_arrow if part is Part.HEADERS else spans_to_arrow)(one)
@@ -45,5 +52,15 @@ def fetch_payload(source: Source, partitions: Int32Array, offsets: Int64Array, n
     return pa.Table.from_arrays(arrays, names=list(names))
 
 
-def fetch_keys(source: Source, partitions: Int32Array, offsets: Int64Array) -> Spans:
-    return column_to_spans(fetch_payload(source, partitions, offsets, ["_key"]).column(0))
+def fetch_pieces(count: int, fetch: Callable[[slice], pa.Table]) -> Iterator[pa.Table]:
+    """Fetch `count` rows in consecutive pieces, which become smaller whenever `fetch` raises OverflowError."""
+    start, step = 0, FETCH_EVENTS_MAX
+    while (step := min(step, count - start)) > 0:
+        try:
+            table = fetch(slice(start, start + step))
+        except OverflowError:
+            if not (step := step // 2):
+                raise
+        else:
+            start += step
+            yield table

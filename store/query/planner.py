@@ -6,7 +6,7 @@ A `ScanPlan` is fixed when the query begins, and consists of disjoint sources an
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Final, Protocol, cast
+from typing import TYPE_CHECKING, Protocol, cast
 
 import numpy as np
 from numpy.typing import NDArray
@@ -25,17 +25,16 @@ from ..model.schema import Schema
 from ..model.sources import Source, get_lateness
 from ..model.summaries import Summary
 from ..model.ticks import Tick
+from ..runs.format import column_to_spans
 from ..runs.predicate_pushdown import KEY, Conditions
 from ..runs.reader import ROW_NUMBER
 from ..runs.schema_evolution import StoredRun
 from ..runs.text_search import COLUMNS, TextSearch
-from .payloads import fetch_keys, fetch_payload
+from .payloads import fetch_payload, fetch_pieces
 from .remote_source import RemoteSource
 
-# The number of records fetched at once to get the keys of a source that has no column of them.
-KEY_FETCH_EVENTS: Final = 1024
-# The number of records fetched at once for a text search.
-TEXT_FETCH_EVENTS: Final = 1024
+if TYPE_CHECKING:
+    import pyarrow as pa
 
 SummarizedSource = IndexSnapshot | StoredRun
 
@@ -332,19 +331,19 @@ def required_columns(attributes: Sequence[str], conditions: Conditions) -> list[
 
 def search_text(source: Source, block: Block, rows: NDArray[np.intp], search: TextSearch) -> BoolArray:
     """Return a mask of the given rows whose records contain the search text."""
-    parts = [np.zeros(0, np.bool_)]
-    for start in range(0, len(rows), TEXT_FETCH_EVENTS):
-        some = rows[start : start + TEXT_FETCH_EVENTS]
+
+    def fetch(piece: slice) -> "pa.Table":
+        some = rows[piece]
         if isinstance(source, StoredRun):
             stored = block.columns[ROW_NUMBER].values[some].astype(np.int64, copy=False)
-            parts.append(search.in_rows(source.rows(stored, COLUMNS)))
-        else:
-            parts.append(search.in_rows(fetch_payload(source, block.partitions[some], block.offsets[some], COLUMNS)))
-    return np.concatenate(parts)
+            return source.rows(stored, COLUMNS, is_bounded=True)
+        return fetch_payload(source, block.partitions[some], block.offsets[some], COLUMNS)
+
+    return np.concatenate([np.zeros(0, np.bool_), *map(search.in_rows, fetch_pieces(len(rows), fetch))])
 
 
 def _keys(source: Source, partitions: Int32Array, offsets: np.ndarray[tuple[int], np.dtype[np.int64]]) -> Column:
     before_long_work()
-    pieces = (slice(start, start + KEY_FETCH_EVENTS) for start in range(0, len(offsets), KEY_FETCH_EVENTS))
-    keys = [fetch_keys(source, partitions[at], offsets[at]) for at in pieces]
+    pieces = fetch_pieces(len(offsets), lambda at: fetch_payload(source, partitions[at], offsets[at], [KEY]))
+    keys = [column_to_spans(one.column(0)) for one in pieces]
     return encode_spans(make_table(), keys)

@@ -7,6 +7,7 @@ from typing import Final
 import numpy as np
 
 from .. import kernel
+from ..limits.payload_size import check_payload_size
 from ..model.blocks import Int64Array
 from ..model.byte_spans import Spans
 from .batches import CODEC_MASK, INFLATED_BYTES_MAX, RecordPositions, read_header, read_payload
@@ -45,9 +46,10 @@ class RecordPicker:
         return self._offsets.item(self._count) if self._count < len(self._offsets) else None
 
     def add(self, batch: memoryview, locate: Callable[[], RecordPositions]) -> bool:
-        """Copy the wanted records of a batch, and return whether it has `next_offset`. Raises BatchError.
+        """Copy the wanted records of a batch, and return whether it has `next_offset`.
 
-        `locate` decodes the batch, which is necessary if it is large and compressed, or invalid.
+        `locate` decodes the batch, which is necessary if it is large and compressed, or invalid. Raises BatchError, or
+        OverflowError if the records are too large together.
         """
         before, header = self._count, read_header(batch)
         is_compressed = header.attributes & CODEC_MASK
@@ -58,6 +60,7 @@ class RecordPicker:
             )
         if self._count == before:
             self._add_located(locate())
+        check_payload_size(len(self._data), len(self._offsets))
         return self._count > before
 
     def finish(self) -> list[Spans]:

@@ -33,6 +33,7 @@ from ..errors import DamagedIndexError, DamagedRunError
 from ..index.tick_emission import Ledger
 from ..limits.lazy import lazy_property
 from ..limits.nonblocking import before_long_work
+from ..limits.payload_size import check_payload_size
 from ..limits.read_limit import charge_read
 from ..model import summaries as aggregates
 from ..model.block_merge import is_sorted, slice_column
@@ -439,8 +440,11 @@ class RunFile:
         """Return these rows as the input of an attribute decoder."""
         return RunRecords(len(rows), lambda name: self.rows(rows, [name]).column(name))
 
-    def rows(self, rows: Int64Array, names: Sequence[str]) -> pa.Table:
-        """Read the named columns of these rows, in the given order. Raises BeyondAllowanceError."""
+    def rows(self, rows: Int64Array, names: Sequence[str], *, is_bounded: bool = False) -> pa.Table:
+        """Read the named columns of these rows, in the given order.
+
+        Raises BeyondAllowanceError, and with `is_bounded` OverflowError if the rows are too large together.
+        """
         import pyarrow as pa
 
         order = np.argsort(rows, kind="stable")
@@ -448,12 +452,15 @@ class RunFile:
         groups = self._starts.searchsorted(ordered, "right") - 1
         ends = np.append(np.flatnonzero(np.diff(groups)) + 1, len(rows))
         parts: list[pa.Table] = []
-        start = 0
+        start = total_bytes = 0
         for end in ends.tolist() if len(rows) else []:
             group = int(groups[start])
             inside = (ordered[start:end] - self._starts[group]).astype(np.int64, copy=False)
             taken = [self._columns.take(group, name, inside) for name in names]
-            charge_read(sum(one.nbytes for name, one in zip(names, taken, strict=True) if name in RECORD_COLUMNS))
+            size_bytes = sum(one.nbytes for name, one in zip(names, taken, strict=True) if name in RECORD_COLUMNS)
+            charge_read(size_bytes)
+            if is_bounded:
+                check_payload_size(total_bytes := total_bytes + size_bytes, len(rows))
             parts.append(pa.table(taken, names=list(names)))
             start = end
         if not parts:

@@ -147,8 +147,8 @@ class EvolvedRun:
     def rows_at(self, partitions: Int32Array, offsets: Int64Array) -> Int64Array:
         return self._run.rows_at(partitions, offsets)
 
-    def rows(self, rows: Int64Array, names: Sequence[str]) -> pa.Table:
-        return self._run.rows(rows, names)
+    def rows(self, rows: Int64Array, names: Sequence[str], *, is_bounded: bool = False) -> pa.Table:
+        return self._run.rows(rows, names, is_bounded=is_bounded)
 
 
 StoredRun = RunFile | EvolvedRun

@@ -34,6 +34,7 @@ from store.model.ticks import Tick
 from store.model.time_zones import load_zone
 from store.query import arrow_results as answers
 from store.query import event_executor as event_queries
+from store.query import payloads
 from store.query.arrow_results import EventsStream, aggregate_table, events_table
 from store.query.event_executor import EventCursor
 from store.query.planner import PlanCounts, ScanPlan
@@ -368,6 +369,25 @@ def test_batches_stay_small_whatever_the_payload(world, monkeypatch):
     sizes = [batch.nbytes for batch in EventsStream(world.scan_plan(), EventsQuery())]
     assert max(sizes[4:]) < 40_000
     assert len(sizes) > len(world.events) * 100 // 40_000
+
+
+@pytest.mark.parametrize("condition", [None, Condition(TEXT, "=", "true"), Condition("_key", "!=", "x")])
+def test_rows_that_are_too_large_together_are_fetched_in_pieces(world, monkeypatch, condition):
+    query = EventsQuery(conditions=[condition] if condition else [])
+    expected, sizes = events_table(world.scan_plan(), query), []
+    convert = payloads.spans_to_arrow
+
+    def measure(spans):
+        sizes.append((spans.ends - spans.starts).sum())
+        return convert(spans)
+
+    monkeypatch.setattr("store.limits.payload_size.PAYLOAD_BYTES_MAX", 20_000)
+    monkeypatch.setattr(payloads, "spans_to_arrow", measure)
+    batches = [*EventsStream(world.scan_plan(), query)]
+    assert len(expected) > 1_000
+    assert pa.Table.from_batches(batches) == expected
+    assert max(sizes) <= 20_000
+    assert max(one.column("_value").nbytes for one in batches) <= 20_000
 
 
 def test_a_limit_reads_no_more_than_the_first_row_groups(world):
