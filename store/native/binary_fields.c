@@ -248,7 +248,7 @@ PyObject *kernel_plan_binary(PyObject *module, PyObject *args) {
 
 /* ---------------------------------------------------------------------------------------------- reading records -- */
 
-/* A brief call runs on the event loop. After this many steps, a few milliseconds, it declines its remaining rows. */
+/* A brief call runs on the event loop. After this many steps, about 10 ms, it declines its remaining rows. */
 enum { BRIEF_STEPS_MAX = 1 << 20 };
 
 struct BinarySource {
