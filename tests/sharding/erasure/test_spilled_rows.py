@@ -10,11 +10,11 @@ from gateway.sql.execution import StatementExecutor
 from gateway.sql.spill import SpillGuard
 from sharding.api.topics import NewTopic
 from sharding.erasure.locations.spilled_rows import SpilledRows
-from sharding.erasure.status import SQL_ROWS
+from sharding.erasure.status import SQL_ROWS, ErasureStatus, describe
+from store.records.erasures import SALT_BYTES, Erasure
 from tests.sharding.erasure.test_erasures import KEY
-from tests.sharding.erasure.test_erasures_on_nodes import describe_erasure
+from tests.sharding.erasure.test_erasures_on_nodes import ErasingNodes, describe_erasure
 from tests.sharding.erasure.test_former_replicas import shard_of, wait_for_erasure
-from tests.support.node_cluster import NodeCluster
 from timesplit.assembly.sql import make_sql_service
 from timesplit.config.settings import Settings
 
@@ -40,7 +40,7 @@ def begin_statement(engine, topic):
 
 
 async def test_an_erasure_waits_for_older_statements_on_its_topic_and_then_for_their_files(tmp_path, checks):
-    cluster = NodeCluster(folder=tmp_path)
+    cluster = ErasingNodes(tmp_path, 2)
     try:
         await cluster.start(1, 2)
         topic, _ = [
@@ -48,13 +48,13 @@ async def test_an_erasure_waits_for_older_statements_on_its_topic_and_then_for_t
         ]
         (replica,) = shard_of(cluster, topic).replicas
         other = cluster.node(3 - replica)
+        await cluster.until(lambda: all(cluster.node(one).catalog.format >= 8 for one in (1, 2)))
         engine = make_sql_service(Settings(data=tmp_path), SimpleNamespace(node=other), None)._engine
         # The files of a worker that was killed stay until it has exited.
         guard, file = SpillGuard(engine.spill), engine.spill.folder / "0" / "duckdb_temp_block-1.block"
         engine._process = guard
 
         async def check_open():
-            await cluster.node(replica).erasures.eraser.run_pass()
             await cluster.until(lambda: checks and checks[-1].left, what="the erasure waits for SQL")
             found = await describe_erasure(cluster, "t")
             assert not found.is_over
@@ -69,9 +69,17 @@ async def test_an_erasure_waits_for_older_statements_on_its_topic_and_then_for_t
                 file.parent.mkdir(parents=True)
                 file.write_bytes(KEY)
             with begin_statement(engine, "t"):
-                checks.clear()
+                await cluster.node(replica).erasures.eraser.run_pass()  # An earlier pass may have seen `older`.
                 await check_open()
                 file.unlink()
                 await wait_for_erasure(cluster)
     finally:
         await cluster.close()
+
+
+def test_an_unreachable_node_is_named_but_only_a_reachable_one_delays_the_completion():
+    erasure = Erasure.of(KEY, bytes(SALT_BYTES), 1)
+    reports = {1: [ErasureStatus(0, erasure, 1, (), is_over=True)]}
+    found = describe(erasure.digest, reports, {}, {2: None}, is_reported=True)
+    assert (found.is_over, [one.is_live for one in found.nodes]) == (True, [True, False])
+    assert not describe(erasure.digest, reports, {}, {2: True}, is_reported=True).is_over
