@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING, Final
 from ..index.filtered_source import FilteredSource
 from ..limits.payload_size import check_payload_size
 from ..model.blocks import Int32Array, Int64Array
-from ..model.byte_spans import make_spans
+from ..model.byte_spans import Spans, make_spans
 from ..model.sources import Source
 from ..records.batches import encode_headers
 from ..records.picker import Part, PartsReader
-from ..runs.format import RECORD_COLUMNS, headers_to_arrow, spans_to_arrow
+from ..runs.format import RECORD_COLUMNS, column_to_spans, headers_to_arrow, spans_to_arrow
 from ..runs.schema_evolution import StoredRun
 
 if TYPE_CHECKING:
@@ -50,6 +50,11 @@ def fetch_payload(source: Source, partitions: Int32Array, offsets: Int64Array, n
         for part, one in zip(parts, found, strict=True)
     ]
     return pa.Table.from_arrays(arrays, names=list(names))
+
+
+def fetch_keys(source: Source, partitions: Int32Array, offsets: Int64Array) -> list[Spans]:
+    pieces = fetch_pieces(len(offsets), lambda at: fetch_payload(source, partitions[at], offsets[at], ["_key"]))
+    return [column_to_spans(one.column(0)) for one in pieces]
 
 
 def fetch_pieces(count: int, fetch: Callable[[slice], pa.Table]) -> Iterator[pa.Table]:

@@ -25,12 +25,11 @@ from ..model.schema import Schema
 from ..model.sources import Source, get_lateness
 from ..model.summaries import Summary
 from ..model.ticks import Tick
-from ..runs.format import column_to_spans
 from ..runs.predicate_pushdown import KEY, Conditions
 from ..runs.reader import ROW_NUMBER
 from ..runs.schema_evolution import StoredRun
 from ..runs.text_search import COLUMNS, TextSearch
-from .payloads import fetch_payload, fetch_pieces
+from .payloads import fetch_keys, fetch_payload, fetch_pieces
 from .remote_source import RemoteSource
 
 if TYPE_CHECKING:
@@ -344,6 +343,4 @@ def search_text(source: Source, block: Block, rows: NDArray[np.intp], search: Te
 
 def _keys(source: Source, partitions: Int32Array, offsets: np.ndarray[tuple[int], np.dtype[np.int64]]) -> Column:
     before_long_work()
-    pieces = fetch_pieces(len(offsets), lambda at: fetch_payload(source, partitions[at], offsets[at], [KEY]))
-    keys = [column_to_spans(one.column(0)) for one in pieces]
-    return encode_spans(make_table(), keys)
+    return encode_spans(make_table(), fetch_keys(source, partitions, offsets))
