@@ -4,6 +4,8 @@ from functools import partial
 from pathlib import Path
 from typing import Final, cast
 
+import anyio.to_thread
+
 from gateway.history.worker_pool import HistoryWorkerPool
 from gateway.sql.engine import SqlEngine, SqlSettings
 from gateway.sql.service import SqlService
@@ -32,7 +34,7 @@ def make_sql_service(settings: Settings, assembly: NodeAssembly, processes: Hist
     node, data = assembly.node, Path(settings.data).absolute()
     spill = SpillArea(data / SPILL_NAME, partial(_measure_room, node), partial(_read_erasure_mark, node))
     engine = SqlEngine(data / "topics", sql_settings, spill)
-    node.erasures.eraser.spilled_rows.list_numbers = partial(_list_ledger_numbers, node, engine)
+    node.erasures.eraser.spilled_rows.on_search.subscribe(partial(_list_ledger_numbers, node, engine))
     return SqlService(node, engine, processes)
 
 
@@ -43,9 +45,9 @@ def _measure_room(node: Node) -> int:
     return node.maintenance.disk.room_bytes
 
 
-def _list_ledger_numbers(node: Node, engine: SqlEngine, topic_id: bytes) -> list[int]:
+async def _list_ledger_numbers(node: Node, engine: SqlEngine, topic_id: bytes) -> list[int]:
     numbers: list[int] = []
-    for name, mark in engine.list_marks():
+    for name, mark in await anyio.to_thread.run_sync(engine.list_marks):
         if (current := _read_erasure_mark(node, name)) and current[0] == topic_id and mark != current:
             earlier = cast("tuple[bytes, int] | None", mark)
             numbers.append(earlier[1] if earlier and earlier[0] == topic_id else 0)

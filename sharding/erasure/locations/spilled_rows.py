@@ -6,12 +6,10 @@ of the entry or restarts, so an erasure does not stay open for a node that is un
 """
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from typing import Final
 
-import anyio
-import anyio.to_thread
-
+from raft.observers import AsyncObservers
 from store.records.erasure_ledger import LEDGER_MIN_FORMAT
 
 from ...runtime.rpc import Call, CallFailedError
@@ -23,15 +21,15 @@ from ..phases import Report
 FIND_OLDEST_SQL: Final = Call(
     191, BYTES, list[int], timeout_ms=3_000, is_idempotent=True, min_format=8, allows_read_only=True
 )
-"""The request is a topic id. The response has the lowest of `SpilledRows.list_numbers`, or is empty."""
+"""The request is a topic id. The response has the lowest number of `SpilledRows.on_search`, or is empty."""
 
 
 class SpilledRows:
     def __init__(self, context: ErasureContext) -> None:
         self._context = context
         self._cluster = context.cluster
-        self.list_numbers: Callable[[bytes], list[int]] = lambda _topic_id: []
-        """Lists the outdated ledger numbers of a topic's statements and spilled rows, and blocks. SQL sets it."""
+        self.on_search = AsyncObservers[[bytes], list[int]]()
+        """SQL responds with the outdated ledger numbers of a topic's statements and spilled rows."""
         self._cluster.rpc.serve(FIND_OLDEST_SQL, self._report, (OSError,))
 
     async def check(self, job: ErasureJob) -> Report:
@@ -65,4 +63,4 @@ class SpilledRows:
             return [None] if error.is_unreachable else [0]
 
     async def _report(self, topic_id: bytes) -> list[int]:
-        return sorted(await anyio.to_thread.run_sync(self.list_numbers, topic_id))[:1]
+        return sorted(one for numbers in await self.on_search(topic_id) for one in numbers)[:1]
