@@ -165,7 +165,9 @@ async def test_a_returning_uploaded_pack_is_not_read_before_it_is_rewritten(tmp_
 
 
 @pytest.mark.parametrize("erases_again", [False, True])
-async def test_a_returning_evicted_run_is_filtered_and_then_replaced(tmp_path, erases_again):
+async def test_a_returning_evicted_run_is_filtered_and_then_replaced(tmp_path, monkeypatch, erases_again):
+    # A repair that runs while the object is missing would record the split as lost, and fail the queries.
+    monkeypatch.setattr("sharding.streams.runs.split_repair.SplitRepairer._lacks_source", AsyncMock(return_value=False))
     async with spread_cluster(tmp_path, 1, (bucket := MemoryBucket()).settings()) as nodes:
         topic = await create_history(nodes, 2, local_retention_ms="0", segment_ms="1")
         await wait_for_storage(nodes, "remote", "uploaded")
