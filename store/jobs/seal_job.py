@@ -69,7 +69,8 @@ from .base import WorkerJob
 if TYPE_CHECKING:
     import pyarrow as pa
 
-CHUNK_BYTES_MAX: Final = 32 << 20
+# A chunk stays in memory until the next one has been read, so several must fit in BUFFERED_BYTES_MAX to avoid spills.
+CHUNK_BYTES_MAX: Final = 16 << 20
 CHUNK_EVENTS_MAX: Final = 131_072
 BUFFERED_BYTES_MAX: Final = 64 << 20
 SEQUENCE_MASK: Final = (1 << 31) - 1

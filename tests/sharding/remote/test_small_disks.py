@@ -8,7 +8,7 @@ import pytest
 from sharding.api.topics import NewTopic
 from sharding.cluster.remote_catalog import RemoteCatalog
 from sharding.maintenance.disk_budget import DiskSettings
-from sharding.maintenance.disk_rules import GIB, MIB, DiskSpace, DiskState, compute_seal_bytes
+from sharding.maintenance.disk_rules import GIB, MIB, SEAL_UNSPILLED_BYTES, DiskSpace, DiskState, compute_seal_bytes
 from sharding.remote import pack_uploader
 from store.jobs.seal_job import BUFFERED_BYTES_MAX, CHUNK_BYTES_MAX
 from store.worker import NICE
@@ -120,7 +120,8 @@ async def test_a_seal_keeps_its_space_from_new_records_and_from_packing(tmp_path
 
 @pytest.mark.parametrize("size_mib", [1, 60, 120, 512])
 def test_the_space_for_a_seal_includes_what_its_sort_may_spill(size_mib):
-    spilled_bytes = max(0, size_mib * MIB - (BUFFERED_BYTES_MAX - CHUNK_BYTES_MAX))
+    assert SEAL_UNSPILLED_BYTES <= BUFFERED_BYTES_MAX - CHUNK_BYTES_MAX
+    spilled_bytes = max(0, size_mib * MIB - SEAL_UNSPILLED_BYTES)
     assert compute_seal_bytes(size_mib * MIB, 0) == size_mib * MIB + spilled_bytes
 
 
