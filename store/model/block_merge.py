@@ -183,10 +183,10 @@ class _Cursor:
             if self._block is None:
                 return False
             if len(self._block):
-                self.last = _key(self._block, len(self._block) - 1)
-                first = _key(self._block, 0)
+                self.last = get_key(self._block, len(self._block) - 1)
+                first = get_key(self._block, 0)
                 assert before is None or before < first, f"blocks overlap: {before} before {first}"
-        self.head = _key(self._block, self._start)
+        self.head = get_key(self._block, self._start)
         return True
 
     def take(self, bound: Key) -> BlockSlice | None:
@@ -205,7 +205,7 @@ class _Cursor:
         yield from (block for block in self._blocks if len(block))
 
 
-def _key(block: Block, i: int) -> Key:
+def get_key(block: Block, i: int) -> Key:
     return int(block.timestamps[i]), int(block.partitions[i]), int(block.offsets[i])
 
 

@@ -52,6 +52,8 @@ CACHE_BYTES_MAX = 96 << 20
 RECENT_BYTES_MAX = 64 << 20
 # The estimated memory of a cache entry without its data.
 ENTRY_BYTES = 512
+# The approximate size of the parts of `RunColumns.scan`.
+SCAN_BYTES = 4 << 20
 # The row group number under which a column's `StringValues` are cached.
 WHOLE_RUN = -1
 # The estimated size of a column chunk's page list, about a hundredth of its data.
@@ -218,6 +220,21 @@ class RunColumns:
         if names and len(rows) != (expected := self.file.metadata.row_group(group).num_rows):
             raise DamagedRunError(f"Row group {group} of {self._path.name} has {len(rows)} of its {expected} rows.")
         return rows
+
+    def scan(self, group: int, names: Sequence[str]) -> Iterator[pa.Table]:
+        """Yield columns of a local row group in parts that fit the CPU's cache. Raises DamagedRunError."""
+        before_long_work()
+        import pyarrow as pa
+        import pyarrow.parquet as pq
+
+        stored = self.file.metadata.row_group(group)
+        row_count = max(1, SCAN_BYTES * stored.num_rows // max(SCAN_BYTES, stored.total_byte_size))
+        try:
+            with pq.ParquetFile(self._path, metadata=self.file.metadata, pre_buffer=False) as file:
+                for batch in file.iter_batches(row_count, [group], list(names), use_threads=False):
+                    yield in_milliseconds(pa.Table.from_batches([batch]))
+        except (OSError, pa.ArrowException) as error:
+            raise DamagedRunError(f"Cannot read row group {group} of {self._path.name}: {error}") from error
 
     def decode(self, group: int, names: Sequence[str]) -> list[Column]:
         """Return entire columns of a row group, through the cache. Raises InvalidQueryError or DamagedRunError."""

@@ -36,7 +36,7 @@ from ..limits.nonblocking import before_long_work
 from ..limits.payload_size import check_payload_size
 from ..limits.read_limit import charge_read
 from ..model import summaries as aggregates
-from ..model.block_merge import is_sorted, slice_column
+from ..model.block_merge import get_key, is_sorted, slice_column
 from ..model.blocks import Block, Column, Int32Array, Int64Array, StringValues
 from ..model.dictionaries import find_members
 from ..model.events import Record, TimeRange
@@ -182,11 +182,14 @@ class RunFile:
             )
         digest = count = 0
         for group in range(self.group_count):
-            rows = self._columns.read(group, [*KEY_COLUMNS, *RECORD_COLUMNS, *BATCH_COLUMNS])
-            if not is_sorted(extract_keys(rows)):
-                raise DamagedRunError(f"{self._path.name}: row group {group} is out of order.")
-            digest = (digest + compute_digest(rows)) & DIGEST_MASK
-            count += rows.num_rows
+            last: tuple[int, int, int] | None = None
+            for rows in self._columns.scan(group, [*KEY_COLUMNS, *RECORD_COLUMNS, *BATCH_COLUMNS]):
+                keys = extract_keys(rows)
+                if not is_sorted(keys) or (last is not None and last >= get_key(keys, 0)):
+                    raise DamagedRunError(f"{self._path.name}: row group {group} is out of order.")
+                last = get_key(keys, -1)
+                digest = (digest + compute_digest(rows)) & DIGEST_MASK
+                count += rows.num_rows
         if (count, digest) != (self.count, self._description.digest):
             raise DamagedRunError(
                 f"{self._path.name}: the file has {count} rows with digest {digest:#x}, but the manifest says"

@@ -31,7 +31,7 @@ from ..errors import DamagedRunError
 from ..limits.job_buffers import scale_buffer
 from ..limits.read_throttle import Throttle, no_throttle
 from ..model import summaries as aggregates
-from ..model.block_merge import is_sorted, slice_block
+from ..model.block_merge import get_key, is_sorted, slice_block
 from ..model.blocks import Block, BoolArray, Int64Array
 from ..model.field_ids import GUARD
 from ..model.schema import Schema
@@ -230,7 +230,7 @@ class RunWriter:
         keys = extract_keys(rows)
         assert is_sorted(keys), "events must be in event order"
         last = self._groups[-1].last if self._groups else None
-        assert last is None or last < _key(keys, 0), f"row groups in order: {last} before {_key(keys, 0)}"
+        assert last is None or last < get_key(keys, 0), f"row groups in order: {last} before {get_key(keys, 0)}"
         summarised = [name for name, kind in self._types.items() if not kind.is_text]
         if self._decoder is None:
             columns = {name: arrow_to_column(rows.column(name)) for name in summarised}
@@ -251,7 +251,7 @@ class RunWriter:
         self._summary = aggregates.merge(self._summary, summary)
         self._intervals.append(_group_intervals(keys, len(self._groups)))
         self._groups.append(
-            FooterGroup(count, _key(keys, 0), _key(keys, count - 1), summary.pack(), pack_leaves(leaves))
+            FooterGroup(count, get_key(keys, 0), get_key(keys, count - 1), summary.pack(), pack_leaves(leaves))
         )
 
     def _count_mistyped(self, is_mistyped: Mapping[str, BoolArray], keys: Block) -> None:
@@ -330,10 +330,6 @@ def compute_sha256(path: Path, throttle: Throttle = no_throttle) -> str:
             digest.update(piece)
             throttle(len(piece))
     return digest.hexdigest()
-
-
-def _key(block: Block, row: int) -> tuple[int, int, int]:
-    return int(block.timestamps[row]), int(block.partitions[row]), int(block.offsets[row])
 
 
 def _group_intervals(keys: Block, group: int) -> Int64Array:

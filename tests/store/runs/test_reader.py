@@ -286,6 +286,17 @@ def test_a_flipped_bit_anywhere_is_detected(run, tmp_path, where):
         RunFile(path, run.description).check()
 
 
+def test_a_check_in_parts_covers_every_row_and_the_order_between_parts(run, events, tmp_path, monkeypatch):
+    monkeypatch.setattr("store.runs.columns.SCAN_BYTES", 20_000)
+    assert len([*run._columns.scan(0, ["_ts"])]) > 1
+    run.check()
+    monkeypatch.setattr("store.runs.columns.SCAN_BYTES", 1)
+    monkeypatch.setattr(run_writer, "is_sorted", lambda _: True)
+    path = tmp_path / "main.parquet"
+    with pytest.raises(DamagedRunError, match="out of order"):
+        RunFile(path, write_run(path, RunKind.MAIN, SCHEMA, [raw_batch([events[1], events[0]])])).check()
+
+
 def test_a_file_of_the_wrong_size_or_format_does_not_open(run, tmp_path):
     path = tmp_path / "main.parquet"
     path.write_bytes(run.path.read_bytes() + b"x")
