@@ -2,6 +2,10 @@
 #pragma once
 #include "kernel.h"
 
+#ifdef __SSE2__
+#include <emmintrin.h>
+#endif
+
 /* The maximum nesting depth of objects and arrays, including the outermost one. */
 enum { DEPTH_MAX = 512 };
 
@@ -74,8 +78,21 @@ static int unescaped(int byte) {
     }
 }
 
-/* Skip eight bytes at a time to the next quote, backslash, control character or non-ASCII byte. */
+/* Skip 16 or 8 bytes at a time to the next quote, backslash, control character or non-ASCII byte. */
 static inline void skip_plain(Cursor *from) {
+#ifdef __SSE2__
+    for (; from->end - from->at >= 16; from->at += 16) {
+        __m128i bytes = _mm_loadu_si128((const __m128i *)from->at);
+        /* The comparison is signed, so non-ASCII bytes are less than a space too. */
+        int found = _mm_movemask_epi8(_mm_cmplt_epi8(bytes, _mm_set1_epi8(' ')) |
+                                      _mm_cmpeq_epi8(bytes, _mm_set1_epi8('"')) |
+                                      _mm_cmpeq_epi8(bytes, _mm_set1_epi8('\\')));
+        if (found) {
+            from->at += __builtin_ctz((unsigned)found);
+            return;
+        }
+    }
+#endif
     const uint64_t ones = 0x0101010101010101;
     uint64_t word;
     for (; from->end - from->at >= 8; from->at += 8) {
