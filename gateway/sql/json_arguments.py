@@ -88,7 +88,7 @@ def decode_json_arguments(tree: Json, format_name: Callable[[Json], str]) -> boo
 
 
 def get_member_document(node: Json) -> Json | None:
-    """Return the document of `document->>'name'`, or None unless the node reads a member by its name."""
+    """Return the document of `document->>'name'`, or None unless the node may read a member by its name."""
     if node.get("syntax_type") == "SINGLE_ARROW":
         arguments = [get_node(node, "lhs"), get_node(node, "expr")]
     else:
@@ -96,7 +96,7 @@ def get_member_document(node: Json) -> Json | None:
     if len(arguments) != 2:
         return None
     is_member = _MEMBER_PATH.match(get_text(get_node(arguments[1], "literal"), "text"))
-    return arguments[0] if is_member else None
+    return arguments[0] if is_member or arguments[1].get("class") == "PARAMETER" else None
 
 
 def _choose_macro(node: Json, document: Json, affected_ids: Container[int]) -> str:

@@ -129,8 +129,8 @@ class Topics:
     async def rows(self, text: str) -> list[tuple]:
         return to_rows(await run_query(self.sql, text))
 
-    async def warnings(self, text: str) -> list:
-        result = await self.sql.query(text, (), REQUESTER)
+    async def warnings(self, text: str, *parameters) -> list:
+        result = await self.sql.query(text, parameters, REQUESTER)
         await result.batches.aclose()
         return [*result.meta.warnings]
 
@@ -276,6 +276,7 @@ async def test_a_header_that_is_read_as_a_json_member_gets_a_warning(tmp_path):
             "json_value(h, '$.a') FROM (SELECT _headers h FROM t)",
         ):
             assert [one.attribute for one in await topics.warnings(f"SELECT {text}")] == ["_headers"]
+        assert [one.attribute for one in await topics.warnings("SELECT _headers->>? FROM t", "a")] == ["_headers"]
         for text in (
             "_headers->>'$[0].key', _value->>'a' FROM t",
             "_headers->>'a' FROM (SELECT _value _headers FROM t)",
