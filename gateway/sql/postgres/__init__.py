@@ -1,0 +1,1 @@
+"""The types, catalog and dialect that PostgreSQL clients see."""
