@@ -1,0 +1,1 @@
+"""The PostgreSQL listener, which serves read-only SQL queries to PostgreSQL clients."""

@@ -1,0 +1,12 @@
+"""Metrics of the PostgreSQL listener. `timesplit.observability.metrics` exports them at /metrics."""
+
+from dataclasses import dataclass
+
+
+@dataclass(slots=True)
+class PostgresMetrics:
+    """Open connections, connections that ended with a fatal error, and Query and Execute messages."""
+
+    connections: int = 0
+    connections_rejected: int = 0
+    queries: int = 0
