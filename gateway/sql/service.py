@@ -53,6 +53,7 @@ from .match_recognize_table import MatchTable, PlannedMatch, plan_match
 from .parameter_types import ParameterType, create_empty_table, find_cast_parameters, infer_parameter_types
 from .parser import CHARACTERS_MAX, SqlParser, check_formattable
 from .plan_cache import DirectPlan, PlanCache
+from .postgres.dialect import PostgresDialect
 from .process import SqlConnection
 from .pushdown.binding import bind_plan
 from .pushdown.constants import Constants
@@ -102,17 +103,24 @@ class SqlService:
         self._limiter = anyio.CapacityLimiter(engine.settings.statements_max)
 
     async def query(
-        self, text: str, parameters: Parameters, requester: Requester | None, *, is_announced: bool = False
+        self,
+        text: str,
+        parameters: Parameters,
+        requester: Requester | None,
+        *,
+        is_announced: bool = False,
+        dialect: PostgresDialect | None = None,
     ) -> BatchedResult:
         """Plan and start a SQL statement, and return its result as a stream of Arrow batches.
 
         `requester` is None for the program that embeds the node, which may read every topic. `is_announced` means that
         the client has the schema from `plan`, so a value that would widen an undeclared field fails the statement.
+        `dialect` is the session of a PostgreSQL client.
 
         Raises: InvalidQueryError, QueryTooLargeError, TimedOutError, ForbiddenError, SqlMissingError, and any error of
         a query on one of the statement's topics.
         """
-        start = partial(self._start_statement, text, parameters, requester)
+        start = partial(self._start_statement, text, parameters, requester, dialect)
         try:
             return await retry_after_damage(start)
         except MisfitError as error:
@@ -121,7 +129,13 @@ class SqlService:
         return await retry_after_damage(partial(start, is_exhaustive=True))
 
     async def _start_statement(
-        self, text: str, parameters: Parameters, requester: Requester | None, *, is_exhaustive: bool = False
+        self,
+        text: str,
+        parameters: Parameters,
+        requester: Requester | None,
+        dialect: PostgresDialect | None,
+        *,
+        is_exhaustive: bool = False,
     ) -> BatchedResult:
         """`is_exhaustive` checks the types of undeclared fields against all records of the time range."""
         inputs, executor = _make_inputs(parameters), StatementExecutor(self._engine, self._limiter)
@@ -130,7 +144,9 @@ class SqlService:
             if (found := self._plans.get(text, partial(self._is_current, requester))) is None:
                 # A direct plan is bound on the event loop, which takes too long for a very long IN list.
                 is_short = len(text) <= CHARACTERS_MAX
-                analyzed = await self._parse_statement(text, requester, executor, inputs, plans_direct=is_short)
+                analyzed = await self._parse_statement(
+                    text, requester, executor, inputs, dialect=dialect, plans_direct=is_short
+                )
                 found = await self._plan_directly(text, analyzed, requester, executor)
             may_push_down = True
             if found is not None:
@@ -140,7 +156,7 @@ class SqlService:
                     result, may_push_down = None, False
                 if result is not None:
                     return result
-            analyzed = analyzed or await self._parse_statement(text, requester, executor, inputs)
+            analyzed = analyzed or await self._parse_statement(text, requester, executor, inputs, dialect=dialect)
             fields = self._make_resolver(analyzed, is_exhaustive=is_exhaustive)
             return await self._run_in_duckdb(
                 analyzed, parameters, inputs, requester, executor, fields=fields, may_push_down=may_push_down
@@ -150,7 +166,13 @@ class SqlService:
             raise
 
     async def plan(
-        self, text: str, parameters: Parameters | None, requester: Requester | None, *, infer_types: bool = False
+        self,
+        text: str,
+        parameters: Parameters | None,
+        requester: Requester | None,
+        *,
+        infer_types: bool = False,
+        dialect: PostgresDialect | None = None,
     ) -> SqlPlan:
         """Return the result schema and parameter names of a statement. Only undeclared fields make it read events.
 
@@ -161,7 +183,7 @@ class SqlService:
         executor = StatementExecutor(self._engine, self._limiter)
         try:
             known = StatementInputs(None, _name_parameters(parameters or ()))
-            analyzed = await self._parse_statement(text, requester, executor, known)
+            analyzed = await self._parse_statement(text, requester, executor, known, dialect=dialect)
             statement, matches = analyzed.statement, self._plan_matches(analyzed.clauses, requester, _make_inputs(()))
             topics = _list_topics(statement, matches)
             executor.use_sandbox(self._sandboxes.authorize(requester, topics))
@@ -395,6 +417,7 @@ class SqlService:
         executor: StatementExecutor,
         inputs: StatementInputs,
         *,
+        dialect: PostgresDialect | None,
         plans_direct: bool = False,
     ) -> _AnalyzedStatement:
         """Parse and analyze a statement, on the event loop if its tree is cached and small, otherwise in a thread.
@@ -402,7 +425,7 @@ class SqlService:
         `plans_direct` also checks whether the store can compute all of it. Raises: InvalidQueryError, ForbiddenError.
         """
         text, clauses = extract_match_clauses(text)
-        analyze = partial(self._analyze, text, requester, inputs, clauses, plans_direct=plans_direct)
+        analyze = partial(self._analyze, text, requester, inputs, clauses, dialect=dialect, plans_direct=plans_direct)
         cached = self._parser.get_cached(text)
         if cached is not None and len(cached) <= INLINE_CHARACTERS_MAX:
             return analyze(lambda _: cached)
@@ -417,6 +440,7 @@ class SqlService:
         clauses: Mapping[str, MatchClause],
         parse: Callable[[str], str],
         *,
+        dialect: PostgresDialect | None,
         plans_direct: bool,
     ) -> _AnalyzedStatement:
         names, paths, trees = TableResolver(self._node, requester), list[Path](), list[str]()

@@ -1,0 +1,55 @@
+"""The state of a PostgreSQL session that its statements can read."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Final
+
+DATABASE: Final = "timesplit"
+SCHEMA: Final = "public"
+SERVER_VERSION: Final = "14.0"
+"""Clients choose their catalog queries by this version."""
+DEFAULT_SETTINGS: Final[Mapping[str, str]] = {
+    "application_name": "",
+    "bytea_output": "hex",
+    "client_encoding": "UTF8",
+    "client_min_messages": "notice",
+    "DateStyle": "ISO, MDY",
+    "default_transaction_isolation": "read committed",
+    "default_transaction_read_only": "off",
+    "extra_float_digits": "1",
+    "integer_datetimes": "on",
+    "IntervalStyle": "postgres",
+    "is_superuser": "off",
+    "jit": "off",
+    "max_identifier_length": "255",
+    "max_index_keys": "32",
+    "search_path": '"$user", public',
+    "server_encoding": "UTF8",
+    "server_version": SERVER_VERSION,
+    "server_version_num": "140000",
+    "standard_conforming_strings": "on",
+    "statement_timeout": "0",
+    "TimeZone": "UTC",
+    "transaction_isolation": "read committed",
+    "transaction_read_only": "off",
+}
+"""The settings of a new session, spelled as PostgreSQL reports them. Their names are case-insensitive."""
+
+
+@dataclass(frozen=True, slots=True)
+class PostgresDialect:
+    """Makes `SqlService` treat a statement as one from a PostgreSQL client.
+
+    `settings` has the session's values, which take precedence over `DEFAULT_SETTINGS`.
+    """
+
+    user: str
+    settings: Mapping[str, str] = field(default_factory=dict[str, str])
+
+    def list_settings(self) -> dict[str, str]:
+        """Return all settings by name."""
+        names = {name.lower(): name for name in DEFAULT_SETTINGS}
+        return {**DEFAULT_SETTINGS, **{names.get(name.lower(), name): one for name, one in self.settings.items()}}
+
+    def find_setting(self, name: str) -> str | None:
+        return next((value for one, value in self.list_settings().items() if one.lower() == name.lower()), None)
