@@ -12,7 +12,7 @@ from store.model.schema import AttributeType
 from store.model.time_zones import DAY_MS, load_zone
 
 from ..time_pruning import to_time_range
-from .constants import Constants, Scalar
+from .constants import Constants, Scalar, check_exact
 from .plans import (
     TIME,
     Aggregation,
@@ -114,6 +114,8 @@ def _bind_predicates(predicates: Sequence[Predicate], constants: Constants) -> l
 def _evaluate_operands(comparison: Comparison, constants: Constants) -> Sequence[Scalar]:
     """Evaluate the constants of a comparison to values of the column's stored type."""
     column, is_equality = comparison.column, comparison.operator in _EQUALITIES
+    if comparison.is_list:
+        return _evaluate_list(comparison, constants)
     if column.kind in {AttributeType.LONG, AttributeType.DOUBLE}:
         return constants.evaluate_numbers(comparison.operands, is_double=column.kind is AttributeType.DOUBLE)
     if column.kind is AttributeType.TIMESTAMP_US:
@@ -132,6 +134,18 @@ def _evaluate_operands(comparison: Comparison, constants: Constants) -> Sequence
     if not is_exact:
         raise NotPushableError(f"the store does not compare {column.stored} with such a value as DuckDB does")
     return values
+
+
+def _evaluate_list(comparison: Comparison, constants: Constants) -> Sequence[Scalar]:
+    """Evaluate the list of `= ANY(list)`. Unlike the literals of IN, its strings do not take the column's type."""
+    kind, values = comparison.column.kind, constants.evaluate_list(comparison.operands[0])
+    if kind is not None and kind.is_text and isinstance(values[0], str):
+        return values
+    numbers = [one for one in values if not isinstance(one, str | bool)]
+    if not numbers or kind not in {AttributeType.LONG, AttributeType.DOUBLE}:
+        raise NotPushableError(f"the store does not compare {comparison.column.stored} with such a list")
+    check_exact(numbers, is_double=kind is AttributeType.DOUBLE)
+    return numbers
 
 
 def _evaluate_times_us(comparison: Comparison, constants: Constants) -> list[int]:

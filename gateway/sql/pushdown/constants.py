@@ -4,10 +4,10 @@ import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from decimal import Decimal
-from typing import Final
+from typing import Final, cast
 
 from ..constant_times import StatementInputs, fold_timestamp_us, get_cast_type
-from ..syntax_tree import Json, get_node, get_text
+from ..syntax_tree import Json, get_node, get_nodes, get_text
 from .plans import NotPushableError, WindowWidth
 
 Scalar = str | int | float | bool
@@ -15,6 +15,7 @@ EXACT_MAX: Final = 1 << 53
 """Integers below this bound are the same as doubles."""
 DIGITS_MAX: Final = 15
 """A decimal with this many digits converts to a double without changing how it compares."""
+LIST_LENGTH_MAX: Final = 10_000
 TIMESTAMP_SQL: Final = (
     "SELECT if(instant <= ({0}) AND instant >= ({0}), epoch_us(instant), NULL)"
     " FROM (SELECT CAST({0} AS TIMESTAMPTZ) AS instant)"
@@ -80,10 +81,26 @@ class Constants:
             if isinstance(value, str | bool):
                 raise NotPushableError(_UNSUPPORTED)
             numbers.append(value)
-        is_rounded = is_double or any(isinstance(one, float) for one in numbers)
-        if not all(abs(one) < (EXACT_MAX if is_rounded else 1 << 63) for one in numbers):
-            raise NotPushableError("a number is too large to be compared exactly, or is not finite")
+        check_exact(numbers, is_double=is_double)
         return numbers
+
+    def evaluate_list(self, expression: Json) -> list[Scalar]:
+        """Evaluate a list literal or a list parameter, or a cast of one. The list is not empty and has no nulls."""
+        kind = get_node(expression, "type_expr")
+        value = self.inputs.parameters.get(get_text(expression, "identifier"))
+        if get_text(kind, "type_name") == "list" and len(elements := get_nodes(kind, "children")) == 1:
+            type_name = get_cast_type(expression | {"type_expr": elements[0]})
+            return [_cast(one, type_name) for one in self.evaluate_list(get_node(expression, "child"))]
+        if expression.get("type") == "ARRAY_CONSTRUCTOR":
+            values = [self.evaluate_scalar(one) for one in get_nodes(expression, "children")]
+        elif isinstance(value, list) and len(items := cast("list[object]", value)) <= LIST_LENGTH_MAX:
+            values = [_convert_parameter(one) for one in items]
+        else:
+            values = list[Scalar]()
+        # DuckDB converts a mixed list to a type of its choice.
+        if len({type(one) for one in values}) != 1:
+            raise NotPushableError(f"a list is computed, or does not have 1 to {LIST_LENGTH_MAX} values of one type")
+        return values
 
     def evaluate_scalar(self, expression: Json) -> Scalar:
         """Evaluate a literal or a parameter, or a cast of one that keeps its value."""
@@ -102,6 +119,13 @@ class Constants:
         if value is None:
             raise NotPushableError("a constant is not a time, or not an interval for which the store has windows")
         return value
+
+
+def check_exact(numbers: Sequence[int | float], *, is_double: bool) -> None:
+    """Raise NotPushableError if converting the numbers to their common type may change one."""
+    is_rounded = is_double or any(isinstance(one, float) for one in numbers)
+    if not all(abs(one) < (EXACT_MAX if is_rounded else 1 << 63) for one in numbers):
+        raise NotPushableError("a number is too large to be compared exactly, or is not finite")
 
 
 def _parse_literal(kind: str, text: str) -> Scalar:

@@ -15,9 +15,11 @@ from ..syntax_tree import Json, get_node, get_nodes, get_strings, get_text
 from ..time_pruning import MIRRORED, OPERATORS
 from .expressions import (
     find_column,
+    get_call_orders,
     get_function,
     get_integer,
     is_constant,
+    is_plain_call,
     iter_expressions,
     make_call,
     replace_expressions,
@@ -31,6 +33,9 @@ NEGATED: Final = {
 NAMES_MAX: Final = 4
 _OPERATORS: Final = {**OPERATORS, "COMPARE_NOTEQUAL": "!="}
 _TRUE: Final[Json] = {"class": "CONSTANT", "type": "VALUE_CONSTANT", "literal": {"kind": "BOOLEAN", "text": "true"}}
+_EMPTY_SELECT: Final[Json] = {
+    "type": "SELECT_NODE", "cte_map": {}, "from_table": {"type": "EMPTY"}, "aggregate_handling": "STANDARD_HANDLING",
+}  # fmt: skip
 
 
 def read_filter(condition: Json, scope: Scope, *, is_negated: bool = False) -> list[Predicate]:
@@ -74,11 +79,26 @@ def _read_test(condition: Json, scope: Scope) -> Comparison:
         return _compare(get_node(condition, "input"), "between", bounds, scope)
     if kind == "COMPARE_IN":
         return _compare(children[0], "in", children[1:], scope)
+    if (values := _find_any_list(condition)) is not None:
+        return _compare(get_node(condition, "child"), "in", [values], scope)._replace(is_list=True)
     if kind in {"OPERATOR_IS_NULL", "OPERATOR_IS_NOT_NULL"}:
         return _compare(children[0], "=" if kind == "OPERATOR_IS_NULL" else "!=", [], scope)
     if _find_boolean(condition, scope) is None:
         raise _make_rejection(condition)
     return _compare(condition, "=", [_TRUE], scope)
+
+
+def _find_any_list(condition: Json) -> Json | None:
+    """Return the list of `= ANY(list)`, which the parser turns into the subquery `SELECT unnest(list)`."""
+    if (condition.get("subquery_type"), condition.get("comparison_type")) != ("ANY", "COMPARE_EQUAL"):
+        return None
+    select = get_node(get_node(condition, "subquery"), "node")
+    items = get_nodes(select, "select_list")
+    if len(items) != 1 or select != _EMPTY_SELECT | {"select_list": items}:
+        return None
+    arguments = get_arguments(items[0])
+    is_unnest = get_function(items[0]) == "unnest" and is_plain_call(items[0]) and not get_call_orders(items[0])
+    return arguments[0] if is_unnest and len(arguments) == 1 else None
 
 
 def _read_comparison(operator: str, left: Json, right: Json, scope: Scope) -> Comparison:

@@ -29,13 +29,14 @@ class Comparison(NamedTuple):
     """A test of a column against constants, with the operators of the store, `between` and `not between`.
 
     Without operands, `=` and `!=` test for null. `unit_us` is set if the operands are numbers that count time since the
-    epoch in that unit.
+    epoch in that unit. `is_list` means that the only operand is the list of `= ANY(list)`.
     """
 
     column: TopicColumn
     operator: str
     operands: Sequence[Json] = ()
     unit_us: int | None = None
+    is_list: bool = False
 
 
 class Disjunction(NamedTuple):

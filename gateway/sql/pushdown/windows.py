@@ -1,7 +1,9 @@
 """The rules for time windows: which expressions of `_ts` are constant within windows that the store has."""
 
+import re
 from collections.abc import Sequence
 from datetime import tzinfo
+from fractions import Fraction
 from itertools import pairwise
 from typing import Final
 
@@ -9,7 +11,7 @@ from store.model.events import TimeRange
 from store.model.time_zones import DAY_MS, find_transitions, try_year
 
 from ..constant_times import fold_days, fold_interval_us, fold_months, get_arguments, get_cast_type
-from ..syntax_tree import Json, get_node
+from ..syntax_tree import Json, get_node, get_text
 from ..time_pruning import cover_ranges
 from .expressions import (
     find_column,
@@ -42,6 +44,7 @@ UNITS: Final = {
 DATE_PARTS: Final = UNITS | dict.fromkeys(("dow", "isodow", "doy", "dayofweek", "dayofyear"), UNITS["day"])
 START_FUNCTIONS: Final = frozenset(("time_bucket", "date_trunc", "datetrunc"))
 """The functions that return the start of the window."""
+_FACTOR: Final = re.compile(r"\d{1,10}(\.\d{1,5})?([eE]\+?\d{1,2})?", re.ASCII)
 _EPOCH_UNITS_US: Final = {"epoch": 1_000_000, "epoch_ms": 1_000}
 
 
@@ -65,7 +68,7 @@ def identifies_window(expression: Json, scope: Scope) -> bool:
     function, arguments = _read_call(expression)
     if function == "to_timestamp" and len(arguments) == 1:
         return identifies_window(arguments[0], scope)
-    if function == "*" and len(arguments) == 2 and 0 < (get_integer(arguments[1]) or 0) < FACTOR_MAX:
+    if function == "*" and len(arguments) == 2 and _read_factor(arguments[1]):
         return identifies_window(arguments[0], scope)
     is_unique = function in {*START_FUNCTIONS, "floor", "//"} or get_cast_type(expression) == "DATE"
     return is_unique and find_window(expression, scope) is not None
@@ -153,11 +156,25 @@ def _find_epoch_window(expression: Json, scope: Scope) -> TimeWindow | None:
         return None
     if len(arguments) != 2:
         return None
-    unit_us, count = find_epoch_unit_us(arguments[0], scope), get_integer(arguments[1])
-    # `epoch` is a double, for which `//` does not round.
-    if unit_us is None or not count or count >= FACTOR_MAX or (truncates and unit_us != 1_000):
+    unit_us, count = find_epoch_unit_us(arguments[0], scope), _read_factor(arguments[1])
+    if unit_us is None or count is None or count * unit_us % 1_000:
+        return None
+    # `//` rounds only integers, and `epoch` is a double.
+    if truncates and (unit_us != 1_000 or get_integer(arguments[1]) is None):
         return None
     return TimeWindow(WindowWidth(count * unit_us // 1_000), 0, truncates=truncates)
+
+
+def _read_factor(expression: Json) -> Fraction | None:
+    """Return a positive literal such as `60`, `0.5` or `2.592e+06`, if it is a whole number of eighths.
+
+    Such a number of seconds is exact both in binary and in milliseconds. Dividing by 0.1 instead rounds some times into
+    the neighbouring window.
+    """
+    literal = get_node(expression, "literal")
+    if literal.get("kind") not in {"INTEGER", "NUMERIC"} or not _FACTOR.fullmatch(text := get_text(literal, "text")):
+        return None
+    return factor if 0 < (factor := Fraction(text)) < FACTOR_MAX and 8 % factor.denominator == 0 else None
 
 
 def _find_clock_changes(zone: tzinfo, span: TimeRange) -> Sequence[tuple[int, int, int]] | None:

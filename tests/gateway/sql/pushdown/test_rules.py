@@ -138,8 +138,23 @@ WITH_PARAMETERS = (
     ("SELECT count(*) * $k FROM t WHERE x > $x AND ok = $ok", {"x": Decimal("1.25"), "k": 2, "ok": True}, True),
     ("SELECT count(*) FROM t WHERE x < ?", [float("nan")], False),
     ("SELECT count(*) FROM t WHERE n = ?", [None], False),
-)
+    *(
+        (f"SELECT count(*), sum(whole) FROM t WHERE {condition}", [values], is_pushed)
+        for condition, values, is_pushed in (
+            ("word = ANY($1)", ["a", "é"], True), ("word = ANY($1)", ["b"], True), ("word = ANY($1)", [], False),
+            ("word <> ALL($1::TEXT[])", ["a"], True), ("word <> ALL($1)", ["a", None], False),
+            ("n = ANY($1::BIGINT[])", ["1", "6"], True), ("n = ANY($1::BIGINT[])", [1.4], False),
+            ("x = ANY($1) OR n = ANY(ARRAY[5, 6])", [0.25, 0.5], True), ("n > ANY($1)", [5], False),
+            ("n IN (SELECT unnest($1) LIMIT 1)", [1, 2], False), ("big = ANY($1)", [2.0**63], False),
+        )
+    ),
+    *(
+        (f"SELECT floor(extract(epoch from _ts)/{s})*{s}, sum(n) FROM t GROUP BY 1 ORDER BY 1", [], is_pushed)
+        for s, is_pushed in (("0.5", True), ("90.125", True), ("2.592e+06", True), ("0.1", False), ("0.0625", False))
+    ),
+)  # fmt: skip
 REJECTED = (
+    "SELECT count(*) FROM t WHERE n = ANY(ARRAY['1'])",
     f"SELECT {HOUR} AS n, count(*) FROM t GROUP BY n",
     f"SELECT {HOUR}, max(n) AS n, n + 1 FROM t GROUP BY 1",
     f"SELECT _ts, count(*) FROM t GROUP BY {HOUR}",
