@@ -1,1 +1,1 @@
-"""The client-facing layer: the Kafka, HTTP and Arrow Flight listeners, and the web console."""
+"""The client-facing layer: the Kafka, HTTP, Arrow Flight and PostgreSQL listeners, and the web console."""

@@ -28,12 +28,13 @@ log = logging.getLogger(__name__)
 class ListenerKind(StrEnum):
     KAFKA = "kafka"
     HTTP = "http"
+    POSTGRES = "postgres"
 
 
 def descriptor_ceiling(kind: ListenerKind, limit: int) -> int:
     """Return the lowest descriptor that a connection of this kind may not have.
 
-    Kafka stops earlier than HTTP, so that health checks and metrics still work when Kafka clients are rejected.
+    The others stop earlier than HTTP, so that health checks and metrics still work when their clients are rejected.
     """
     ceiling = limit - min(limit // 2, RESERVE_BASE + limit // 4)
     return ceiling if kind is ListenerKind.HTTP else ceiling - limit // LISTENER_SHARE

@@ -20,7 +20,7 @@ from .sasl_exchange import Accounts, SaslIdentity
 
 # The client-first message without channel binding: authorization identity, user name, nonce and extensions.
 _FIRST: Final = re.compile(
-    r"(?P<head>[ny],(?:a=(?P<acts_as>[^,]*))?,)(?P<bare>n=(?P<user>[^,]+),r=(?P<nonce>[!-+\--~]+)(?:,.*)?)", re.DOTALL
+    r"(?P<head>[ny],(?:a=(?P<acts_as>[^,]*))?,)(?P<bare>n=(?P<user>[^,]*),r=(?P<nonce>[!-+\--~]+)(?:,.*)?)", re.DOTALL
 )
 _FINAL: Final = re.compile(r"(?P<bare>c=(?P<head>[^,]+),r=(?P<nonce>[^,]+)(?:,[^,]*)*),p=(?P<proof>[^,]+)", re.DOTALL)
 _ESCAPES: Final = {"=2C": ",", "=3D": "="}
@@ -29,15 +29,17 @@ _ESCAPES: Final = {"=2C": ",", "=3D": "="}
 class ScramExchange:
     """The server side of one SCRAM login. It implements `sasl_exchange.Exchange`.
 
-    `nonce` is the server's part of the nonce, and must be unpredictable.
+    `nonce` is the server's part of the nonce, and must be unpredictable. `user` replaces the name in the SCRAM message,
+    for protocols that send it earlier, as PostgreSQL's does.
     """
 
-    def __init__(self, mechanism: Mechanism, accounts: Accounts, nonce: str) -> None:
+    def __init__(self, mechanism: Mechanism, accounts: Accounts, nonce: str, *, user: str | None = None) -> None:
         self.claimed = ""
         self.identity: SaslIdentity | None = None
         self._mechanism = mechanism
         self._accounts = accounts
         self._nonce = nonce
+        self._user = user
         self._gs2_header = self._transcript = ""
         self._credential: ScramCredential | None = None
 
@@ -52,13 +54,14 @@ class ScramExchange:
 
     def _handle_first(self, text: str) -> str:
         match = _FIRST.fullmatch(text)
-        if match is None:
+        if match is None or not (match["user"] or self._user):
             raise LoginRefusedError("the first SCRAM message is malformed or requests channel binding")
+        name = _unescape_name(match["user"]) if self._user is None else self._user
         try:
-            self.claimed = user = self._accounts.resolve_user(_unescape_name(match["user"]))
+            self.claimed = user = self._accounts.resolve_user(name)
         except UnfitPasswordError as error:
             raise LoginRefusedError(f"the name has {error}") from error
-        if match["acts_as"] and _unescape_name(match["acts_as"]) != _unescape_name(match["user"]):
+        if match["acts_as"] and _unescape_name(match["acts_as"]) != name:
             raise LoginRefusedError("the authorization id differs from the authenticated user")
         self._gs2_header = match["head"]
         self._nonce = match["nonce"] + self._nonce

@@ -12,8 +12,8 @@ from typing import Final, Literal
 
 PROTOCOL_MAJOR: Final = 3
 CANCEL_REQUEST_CODE: Final = 80877102
-SSL_REQUEST_CODE: Final = 80877103
-GSS_REQUEST_CODE: Final = 80877104
+SSL_REQUEST: Final = struct.pack("!ii", 8, 80877103)
+GSS_REQUEST: Final = struct.pack("!ii", 8, 80877104)
 
 
 class ProtocolError(Exception):
@@ -112,6 +112,14 @@ class _Reader:
     def finish(self) -> None:
         if self._position != len(self._body):
             raise ProtocolError(f"A message has {len(self._body) - self._position} bytes after its last field.")
+
+
+def parse_length(field: bytes, bytes_max: int) -> int:
+    """Return the size of the body that follows a length field."""
+    size = int.from_bytes(field) - len(field)
+    if not 0 <= size <= bytes_max:
+        raise ProtocolError(f"A message announces {size} bytes, but its size must be from 0 to {bytes_max} bytes.")
+    return size
 
 
 def parse_startup(body: bytes) -> Startup | CancelRequest:

@@ -23,6 +23,7 @@ from ..config.settings import Settings, Value, find_misspelled_variables, format
 @click.option("--kafka", help="HOST:PORT of the Kafka listener (default 127.0.0.1:9092).")
 @click.option("--http", help="HOST:PORT of the HTTP listener (default 127.0.0.1:8080).")
 @click.option("--flight", help="HOST:PORT of the Arrow Flight SQL listener (default: none).")
+@click.option("--postgres", help="HOST:PORT of the PostgreSQL listener (default: none).")
 @click.option("--peer", help="HOST:PORT of the listener for other nodes (default 127.0.0.1:9192).")
 @click.option("--advertise", help="HOST or HOST:PORT to advertise to clients.")
 @click.option("--listeners", help="Kafka listeners, instead of --kafka: SASL_SSL://HOST:PORT,…")

@@ -218,11 +218,19 @@ def _check_listeners(settings: Settings) -> None:
         parse_address(cast("str", getattr(settings, name)), name)
     if settings.flight:
         parse_address(settings.flight, "flight")
+    if settings.postgres:
+        parse_address(settings.postgres, "postgres")
     if (typing := settings.flight_parameter_types) not in {"inferred", "typed", "text"}:
         raise SettingsError(f"flight_parameter_types must be inferred, typed or text, not {typing!r}.")
     if settings.flight_tls and not settings.tls_certificate:
         raise SettingsError("flight_tls requires tls_certificate.")
-    if settings.flight_tls and settings.tls_client_auth != "none" and not settings.tls_client_ca:
+    if settings.postgres_tls and not settings.tls_certificate:
+        raise SettingsError("postgres_tls requires tls_certificate.")
+    if (
+        (settings.flight_tls or settings.postgres_tls)
+        and settings.tls_client_auth != "none"
+        and not settings.tls_client_ca
+    ):
         raise SettingsError(
             "tls_client_auth requires tls_client_ca, the CA certificates that sign client certificates."
         )

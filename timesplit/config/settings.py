@@ -79,6 +79,7 @@ class Settings:
     flight_parameter_types: str = _text(
         "inferred", "How Flight SQL declares parameters unless a client chooses: inferred, typed or text."
     )
+    postgres: str = _text("", "Address of the PostgreSQL listener, such as 127.0.0.1:5432. Empty disables it.")
     advertise: str = _text(
         "", "HOST or HOST:PORT advertised to clients. Empty means the listener's address or the host name."
     )
@@ -161,6 +162,9 @@ class Settings:
     http_tls: bool = _flag(default=False, description="Serve HTTPS on the HTTP listener, using tls_certificate.")
     flight_tls: bool = _flag(
         default=False, description="Use TLS on the Arrow Flight SQL listener, with tls_certificate."
+    )
+    postgres_tls: bool = _flag(
+        default=False, description="Require TLS on the PostgreSQL listener, with tls_certificate."
     )
     http_proxies: str = _text("", "Addresses of the HTTP proxies whose X-Forwarded-For header is trusted.")
     tls_certificate: str = _text(

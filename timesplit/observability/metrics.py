@@ -12,6 +12,7 @@ from gateway.flight.metrics import FlightMetrics
 from gateway.http.metrics import HttpMetrics
 from gateway.kafka.dispatch import API_TABLE
 from gateway.kafka.metrics import KafkaMetrics
+from gateway.postgres.metrics import PostgresMetrics
 from gateway.wire.error_codes import ErrorCode
 from sharding.node import Node
 from sharding.runtime.memory_guard import GUARD
@@ -116,6 +117,19 @@ def collect_http_metrics(metrics: HttpMetrics) -> Iterable[MetricSample | Histog
     yield MetricSample(name="http_followers", help="Open streaming responses (follow=true).", value=metrics.followers)
     yield MetricSample(
         name="http_body_bytes", help="Memory held by HTTP request bodies.", value=metrics.body_bytes_buffered
+    )
+
+
+def collect_postgres_metrics(metrics: PostgresMetrics) -> Iterable[MetricSample]:
+    yield MetricSample(name="postgres_connections", help="Logged-in PostgreSQL connections.", value=metrics.connections)
+    yield MetricSample(
+        name="postgres_connections_refused",
+        help="PostgreSQL connections that were closed with an error.",
+        value=metrics.connections_rejected,
+        is_counter=True,
+    )
+    yield MetricSample(
+        name="postgres_queries", help="PostgreSQL Query and Execute messages.", value=metrics.queries, is_counter=True
     )
 
 

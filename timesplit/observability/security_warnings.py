@@ -21,6 +21,15 @@ def find_security_warnings(settings: Settings, *, has_acls: bool, peer_warning: 
     if settings.flight:
         flight = settings.flight
         yield from _check_listener("Arrow Flight", flight, settings, has_tls=settings.flight_tls, has_acls=has_acls)
+    if settings.postgres:
+        yield from _check_listener(
+            "PostgreSQL",
+            settings.postgres,
+            settings,
+            has_tls=settings.postgres_tls,
+            has_acls=has_acls,
+            content="results",
+        )
     yield from _check_super_users(settings)
     yield from _check_jwks(settings)
     if peer_warning:
@@ -44,13 +53,15 @@ def _check_kafka(settings: Settings) -> Iterator[str]:
             yield f"Kafka listens on {one.host}:{one.port} without encryption, so eavesdroppers can read {exposed}."
 
 
-def _check_listener(name: str, listener: str, settings: Settings, *, has_tls: bool, has_acls: bool) -> Iterator[str]:
+def _check_listener(
+    name: str, listener: str, settings: Settings, *, has_tls: bool, has_acls: bool, content: str = "passwords"
+) -> Iterator[str]:
     host, port = parse_address(listener, name)
     if is_loopback(host):
         return
     if not has_tls:
         exposed = (
-            ", so eavesdroppers can read passwords." if has_acls else (", and requires no login until an ACL exists.")
+            f", so eavesdroppers can read {content}." if has_acls else (", and requires no login until an ACL exists.")
         )
         yield f"{name} listens on {host}:{port} without encryption{exposed}"
     elif not has_acls and settings.tls_client_auth != "required":
@@ -60,7 +71,7 @@ def _check_listener(name: str, listener: str, settings: Settings, *, has_tls: bo
 def _check_super_users(settings: Settings) -> Iterator[str]:
     without_login = {SecurityProtocol.PLAINTEXT, SecurityProtocol.SSL}
     hosts = [one.host for one in parse_listeners(settings) if one.protocol in without_login]
-    hosts += [parse_address(one, "address")[0] for one in (settings.http, settings.flight) if one]
+    hosts += [parse_address(one, "address")[0] for one in (settings.http, settings.flight, settings.postgres) if one]
     if ANONYMOUS in parse_principals(settings.super_users) and not all(map(is_loopback, hosts)):
         yield (f"super_users includes {ANONYMOUS}, so unauthenticated clients may do everything, regardless of ACLs.")
 

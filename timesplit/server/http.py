@@ -15,6 +15,7 @@ from gateway.http.server import HttpServer
 from gateway.http.settings import HttpSettings
 from gateway.kafka.server import KafkaServer
 from gateway.kafka.tunnel import serve_request
+from gateway.postgres.metrics import PostgresMetrics
 from gateway.sql.service import SqlService
 from sharding.services.consumer_lag import ConsumerLagTracker
 
@@ -36,6 +37,7 @@ from ..observability.metrics import (
     collect_kafka_metrics,
     collect_memory_metrics,
     collect_peer_metrics,
+    collect_postgres_metrics,
     collect_readiness_metrics,
     collect_scrub_metrics,
     collect_stream_metrics,
@@ -84,6 +86,7 @@ def wire_http(  # noqa: PLR0913 - all but two are keyword-only
     history: CepQueryService,
     lag_tracker: ConsumerLagTracker,
     flight: FlightMetrics,
+    postgres: PostgresMetrics,
     probe: LoopProbe,
     is_ready: Callable[[], bool],
     is_stopping: Callable[[], bool],
@@ -92,7 +95,7 @@ def wire_http(  # noqa: PLR0913 - all but two are keyword-only
 ) -> HttpServer:
     """Build the HTTP server without starting it.
 
-    `is_ready` decides the response of /health/ready, and `flight` holds the counters of the Flight listener.
+    `is_ready` decides the response of /health/ready, and `flight` and `postgres` hold those listeners' counters.
     `middleware` wraps the entire application. `siblings` lists the nodes of this machine if it runs several.
     """
     node = assembly.node
@@ -124,6 +127,7 @@ def wire_http(  # noqa: PLR0913 - all but two are keyword-only
     exposition.add(lambda: collect_scrub_metrics(node))
     exposition.add(lambda: collect_http_metrics(metrics))
     exposition.add(lambda: collect_flight_metrics(flight))
+    exposition.add(lambda: collect_postgres_metrics(postgres))
     http_settings = HttpSettings(
         connections_max=settings.http_connections_max,
         body_bytes_max=settings.http_body_bytes_max,

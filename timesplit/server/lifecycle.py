@@ -350,6 +350,8 @@ async def _open_listeners(settings: Settings, assembly: NodeAssembly, listeners:
     addresses: dict[str, object] = {"kafka": format_address(*kafka), "http": format_address(*http), "pid": os.getpid()}
     if opened.flight is not None:
         addresses["flight"] = format_address(*opened.flight)
+    if opened.postgres is not None:
+        addresses["postgres"] = format_address(*opened.postgres)
     if settings.listeners:
         addresses["listeners"] = {one.name: format_address(*bound) for one, bound in opened.kafka}
     if assembly.peering is not None:
@@ -359,7 +361,8 @@ async def _open_listeners(settings: Settings, assembly: NodeAssembly, listeners:
     (Path(directory.path) / "addresses.json").write_text(json.dumps(addresses))
     kafkas = ", ".join(format_address(*bound) for _, bound in opened.kafka)
     flight = f", Arrow Flight on {addresses['flight']}" if opened.flight else ""
-    log.info("Node %d: Kafka on %s, HTTP on %s%s", directory.node_id, kafkas, addresses["http"], flight)
+    postgres = f", PostgreSQL on {addresses['postgres']}" if opened.postgres else ""
+    log.info("Node %d: Kafka on %s, HTTP on %s%s%s", directory.node_id, kafkas, addresses["http"], flight, postgres)
     for text in find_security_warnings(settings, has_acls=assembly.node.access.has_acls):
         log.warning("%s See docs/security/authentication.md.", text)
 

@@ -1,9 +1,9 @@
-"""The Kafka, HTTP and Arrow Flight listeners of a server, and the order in which they open.
+"""The Kafka, HTTP, Arrow Flight and PostgreSQL listeners of a server, and the order in which they open.
 
 Startup time is mostly spent on imports. So the Kafka modules are imported in a thread while the logs open and the
 catalog elects its leader. The HTTP modules are imported once Kafka serves, and the query modules after that. All ports
 are bound together so that their addresses can be advertised, and an early HTTP request waits for its response. Arrow
-Flight, if enabled, starts last.
+Flight and PostgreSQL, if enabled, start last.
 """
 
 import asyncio
@@ -11,6 +11,7 @@ import socket
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, replace
 from importlib import import_module
+from importlib.util import find_spec
 from typing import TYPE_CHECKING
 
 import anyio.to_thread
@@ -35,6 +36,7 @@ if TYPE_CHECKING:
     from gateway.http.server import HttpServer
     from gateway.kafka.offsets_topic import OffsetsTopic
     from gateway.kafka.server import KafkaServer
+    from gateway.postgres.listener import PostgresListener
     from sharding.services.consumer_lag import ConsumerLagTracker
 
     from ..config.kafka_listeners import ListenerConfig
@@ -48,11 +50,12 @@ Start = Callable[[str, int], Awaitable[tuple[str, int]]]
 
 @dataclass(frozen=True, slots=True)
 class ListenerAddresses:
-    """The bound addresses of the listeners. The primary Kafka listener is first; `flight` is None if disabled."""
+    """The bound addresses of the listeners. The primary Kafka listener is first, and a disabled one is None."""
 
     kafka: "Sequence[tuple[ListenerConfig, tuple[str, int]]]"
     http: tuple[str, int]
     flight: tuple[str, int] | None = None
+    postgres: tuple[str, int] | None = None
 
 
 class Listeners:
@@ -77,6 +80,8 @@ class Listeners:
         self._http: HttpServer | None = None
         self._reservation: socket.socket | None = None
         self._flight: FlightServer | None = None
+        self._postgres_socket: socket.socket | None = None
+        self._postgres: PostgresListener | None = None
         self._startup_task: asyncio.Task[None] | None = None
         self._security: ListenerSecurity | None = None
         self._tracing: Tracing | None = None
@@ -98,6 +103,8 @@ class Listeners:
                 await _import_in_thread("flight")
             except ImportError as error:
                 raise SettingsError(f"The flight setting needs {describe_extra('flight')}.") from error
+        if self._settings.postgres and not all(map(find_spec, ("duckdb", "pyarrow"))):
+            raise SettingsError(f"The postgres setting needs {describe_extra('sql')}.")
         if self._settings.traces:
             try:
                 await _import_in_thread("tracing.tracing")
@@ -135,7 +142,7 @@ class Listeners:
             await self._security.certificate.run()
 
     async def open(self, assembly: NodeAssembly) -> ListenerAddresses:
-        """Bind all listeners and start serving Kafka. HTTP and Flight start in the background.
+        """Bind all listeners and start serving Kafka. The others start in the background.
 
         Raises: PortInUseError, SettingsError.
         """
@@ -151,9 +158,11 @@ class Listeners:
         try:
             kafka = await open_listeners(self._settings, self._kafka, security, self._shared.kafka)
             http = await _bind(self._listen, self._settings.http, "http")
-            flight = None
+            flight = postgres = None
             if self._settings.flight:
                 flight = await _bind(self._reserve, self._settings.flight, "flight")
+            if self._settings.postgres:
+                postgres = await _bind(self._listen_postgres, self._settings.postgres, "postgres")
         except TimesplitError:
             await self._kafka.close(0)
             raise
@@ -163,9 +172,9 @@ class Listeners:
         host, port = http if self._shared.http is None else get_socket_address(self._shared.http)
         self.console_url = f"{scheme}://{format_address('127.0.0.1' if is_wildcard(host) else host, port)}/"
         self._startup_task = start_awaited(
-            "start the http listener", self._start_http_and_flight(assembly, self._kafka, security)
+            "start the http listener", self._start_query_listeners(assembly, self._kafka, security)
         )
-        return ListenerAddresses(kafka, http, flight)
+        return ListenerAddresses(kafka, http, flight, postgres)
 
     async def wait_until_serving(self) -> None:
         assert self._startup_task is not None, "the listeners are not open"
@@ -179,10 +188,11 @@ class Listeners:
             await self._offsets.close()
         if self._startup_task is not None:
             await self._startup_task
-        await asyncio.gather(*(server.close() for server in (self._flight, self._http) if server is not None))
+        servers = (self._postgres, self._flight, self._http)
+        await asyncio.gather(*(server.close() for server in servers if server is not None))
         if self._lag_tracker is not None:
             await self._lag_tracker.close()
-        for one in (self._reservation, self._socket):
+        for one in (self._postgres_socket, self._reservation, self._socket):
             if one is not None:
                 one.close()
         if self._tracing is not None:
@@ -192,18 +202,23 @@ class Listeners:
         self._socket = self._socket or listen(await resolve_listen_host(host), port)
         return get_socket_address(self._socket)
 
+    async def _listen_postgres(self, host: str, port: int) -> tuple[str, int]:
+        self._postgres_socket = listen(await resolve_listen_host(host), port)
+        return get_socket_address(self._postgres_socket)
+
     async def _reserve(self, host: str, port: int) -> tuple[str, int]:
         from gateway.flight.port import reserve_port
 
         self._reservation = reserve_port(await resolve_listen_host(host), port)
         return get_socket_address(self._reservation)
 
-    async def _start_http_and_flight(
+    async def _start_query_listeners(
         self, assembly: NodeAssembly, kafka: "KafkaServer", security: "ListenerSecurity"
     ) -> None:
         await _import_in_thread("http")
         from gateway.flight.metrics import FlightMetrics
         from gateway.history.service import CepQueryService
+        from gateway.postgres.metrics import PostgresMetrics
 
         from ..assembly.cep_queries import make_history_processes
         from ..assembly.sql import make_sql_service
@@ -215,7 +230,7 @@ class Listeners:
             assembly = replace(assembly, node=self._tracing.wrap_node(assembly.node))
         processes = make_history_processes(self._settings)
         logins, sql = get_login_parts(kafka, security), make_sql_service(self._settings, assembly, processes)
-        flight_metrics = FlightMetrics()
+        flight_metrics, postgres_metrics = FlightMetrics(), PostgresMetrics()
         self._lag_tracker = wire_lag_tracker(assembly)
         await self._lag_tracker.start()
         http = wire_http(
@@ -228,6 +243,7 @@ class Listeners:
             history=CepQueryService(assembly.node, processes),
             lag_tracker=self._lag_tracker,
             flight=flight_metrics,
+            postgres=postgres_metrics,
             probe=self.probe,
             is_ready=lambda: self.is_ready,
             middleware=None if self._tracing is None else self._tracing.wrap_http,
@@ -245,6 +261,20 @@ class Listeners:
             )
             await flight.start(self._reservation)
             self._flight = flight
+        if self._postgres_socket is not None:
+            await _import_in_thread("postgres")
+            from .postgres import wire_postgres
+
+            self._postgres = wire_postgres(
+                self._settings,
+                assembly.node.access,
+                sql=sql,
+                logins=logins,
+                tls=security.tls,
+                metrics=postgres_metrics,
+                is_ready=lambda: self.is_ready,
+            )
+            self._postgres.start(self._postgres_socket)
         if any(topic.schema is not None for topic in assembly.node.topics.all()):
             # Preloading spares the first query the imports. It costs memory, so it is skipped if no topic has a schema.
             self._preloaded = _import_in_thread("preload")

@@ -35,7 +35,8 @@ class ListenerSecurity:
 
 def load_listener_security(settings: Settings) -> ListenerSecurity:
     """Load the listeners' TLS and OAuth configuration. Raises SettingsError if a file or rule is unusable."""
-    has_tls = settings.http_tls or settings.flight_tls or any(one.protocol.has_tls for one in parse_listeners(settings))
+    has_tls = settings.http_tls or settings.flight_tls or settings.postgres_tls
+    has_tls = has_tls or any(one.protocol.has_tls for one in parse_listeners(settings))
     has_tokens = bool(settings.oauth_jwks and settings.oauth_audience)
     try:
         tls = _load_tls(settings) if has_tls else None

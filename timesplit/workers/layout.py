@@ -53,6 +53,7 @@ def _derive_settings(settings: Settings, number: int, step: int, first_peer: str
         advertise=_shift_advertise(settings, number * step),
         http=_shift_port(settings.http, number),
         flight=_shift_port(settings.flight, number - 1),
+        postgres=_shift_port(settings.postgres, number - 1),
         peer=format_address(host, port + number - 1),
         members=settings.members if is_first else "",
         join=settings.join if is_first else first_peer,

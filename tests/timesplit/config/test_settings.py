@@ -23,6 +23,7 @@ WIRING = (
     "assembly/remote",
     "assembly/uplink/node_uplink",
     "server/flight",
+    "server/postgres",
     "observability/logs",
     "server/security",
     "observability/security_warnings",

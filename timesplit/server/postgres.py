@@ -1,0 +1,38 @@
+"""Wiring of the PostgreSQL listener."""
+
+from collections.abc import Callable
+
+from gateway.authentication.request_auth import AuthServices
+from gateway.authentication.tls import ReloadingTls
+from gateway.postgres.connection import ConnectionServices
+from gateway.postgres.listener import PostgresListener
+from gateway.postgres.login import PostgresAuthenticator
+from gateway.postgres.metrics import PostgresMetrics
+from gateway.postgres.settings import PostgresSettings
+from gateway.sql.service import SqlService
+from gateway.throttle import Throttle
+from sharding.access.interfaces import AccessApi
+
+from ..config.settings import Settings
+
+
+def wire_postgres(  # noqa: PLR0913 - all but two are keyword-only
+    settings: Settings,
+    access: AccessApi,
+    *,
+    sql: SqlService,
+    logins: AuthServices,
+    tls: ReloadingTls | None,
+    metrics: PostgresMetrics,
+    is_ready: Callable[[], bool],
+) -> PostgresListener:
+    """Build the PostgreSQL listener without starting it."""
+    return PostgresListener(
+        ConnectionServices(
+            sql=sql, access=access, audit=logins.audit, quotas=Throttle(access, logins.now_ms), metrics=metrics
+        ),
+        PostgresAuthenticator(access, logins),
+        PostgresSettings(connections_max=settings.http_connections_max),
+        tls if settings.postgres_tls else None,
+        is_ready,
+    )
