@@ -6,6 +6,8 @@ extended query therefore share one packet.
 
 import asyncio
 import secrets
+from collections.abc import Generator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Final
 
@@ -20,7 +22,7 @@ from .errors import SqlState
 from .messages import AUTHENTICATION_OK, ProtocolError, build_backend_key, build_error, build_ready
 from .metrics import PostgresMetrics
 from .session import Session
-from .settings import MESSAGE_BYTES_MAX
+from .settings import MESSAGE_BYTES_MAX, QUERIES_MAX
 from .stream import MessageStream
 
 SESSION_KINDS: Final = b"QPBDECSHFdcf"
@@ -134,8 +136,9 @@ class PostgresConnection:
             self._stream.write(farewell)
             self._task.cancel()
 
-    def _admit(self) -> None:
-        """Check that the client may start a query. Raises: ForbiddenError, OverloadedError."""
+    @contextmanager
+    def _admit(self) -> Generator[None]:
+        """Admit a query, and count it for as long as it holds a result. Raises: ForbiddenError, OverloadedError."""
         access, requester = self._services.access, self._requester
         if not access.is_allowed_on_any(requester, Operation.READ, ResourceType.TOPIC):
             access.require_allowed(requester, Operation.READ, ResourceType.TOPIC, WILDCARD)
@@ -143,6 +146,16 @@ class PostgresConnection:
             raise OverloadedError(
                 f"{requester.principal} has exceeded the {QuotaKey.CONSUMER_BYTE_RATE} quota. Try again later."
             )
+        metrics = self._services.metrics
+        if metrics.queries_running >= QUERIES_MAX:
+            raise OverloadedError(
+                f"The limit of {QUERIES_MAX} running queries and open cursors has been reached. Try again later."
+            )
+        metrics.queries_running += 1
+        try:
+            yield
+        finally:
+            metrics.queries_running -= 1
 
     def _audit_error(self, error: Exception) -> None:
         if isinstance(error, ForbiddenError):

@@ -258,8 +258,11 @@ def build_row_description(columns: Iterable[tuple[str, int, int, bool]]) -> byte
     return build_message(b"T", len(fields).to_bytes(2) + b"".join(fields))
 
 
-def build_error(sqlstate: str, message: str, severity: Literal["ERROR", "FATAL"] = "ERROR") -> bytes:
-    return _build_report(b"E", {b"S": severity, b"V": severity, b"C": sqlstate, b"M": message})
+def build_error(
+    sqlstate: str, message: str, severity: Literal["ERROR", "FATAL"] = "ERROR", *, routine: str | None = None
+) -> bytes:
+    fields = {b"S": severity, b"V": severity, b"C": sqlstate, b"M": message}
+    return _build_report(b"E", fields if routine is None else {**fields, b"R": routine})
 
 
 def build_notice(sqlstate: str, message: str, severity: Literal["NOTICE", "WARNING"] = "WARNING") -> bytes:

@@ -10,3 +10,4 @@ class PostgresMetrics:
     connections: int = 0
     connections_rejected: int = 0
     queries: int = 0
+    queries_running: int = 0

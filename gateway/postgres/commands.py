@@ -1,0 +1,269 @@
+"""The parser of the statements that a session handles itself: transactions, settings and cursors."""
+
+import re
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass
+from enum import StrEnum
+from itertools import islice
+from typing import Final
+
+from .errors import READ_ONLY_MESSAGE, PostgresError, SqlState
+from .splitter import iter_tokens
+
+TOKENS_MAX: Final = 64
+WRITES: Final = frozenset({
+    "alter", "comment", "create", "delete", "drop", "grant", "import", "insert", "merge", "refresh", "revoke",
+    "truncate", "update",
+})  # fmt: skip
+UNSUPPORTED: Final = frozenset(
+    {"analyze", "call", "checkpoint", "do", "execute", "listen", "lock", "notify", "prepare", "reindex", "vacuum"}
+)
+_SETTING_PHRASES: Final = {
+    "time zone": "timezone",
+    "names": "client_encoding",
+    "schema": "search_path",
+    "transaction isolation level": "transaction_isolation",
+    "session authorization": "session_authorization",
+}
+
+
+class Verb(StrEnum):
+    """The kinds of commands. Most are also the tag of the CommandComplete message."""
+
+    BEGIN = "BEGIN"
+    COMMIT = "COMMIT"
+    ROLLBACK = "ROLLBACK"
+    SAVEPOINT = "SAVEPOINT"
+    RELEASE = "RELEASE"
+    ROLLBACK_TO = "ROLLBACK TO"
+    SET = "SET"
+    RESET = "RESET"
+    SHOW = "SHOW"
+    DISCARD = "DISCARD ALL"
+    DEALLOCATE = "DEALLOCATE"
+    DECLARE = "DECLARE CURSOR"
+    FETCH = "FETCH"
+    MOVE = "MOVE"
+    CLOSE = "CLOSE CURSOR"
+    NOTHING = "NOTHING"
+    """A command that has no effect here, such as UNLISTEN. Its name is its tag."""
+
+
+@dataclass(frozen=True, slots=True)
+class Command:
+    """`name` is None for ALL. `value` is a cursor's query, or the value of a setting, which is None for DEFAULT."""
+
+    verb: Verb
+    name: str | None = None
+    value: str | None = None
+    row_count: int | None = None
+    """The number of rows to fetch, or None for all."""
+    is_local: bool = False
+    is_held: bool = False
+
+
+def check_isolation(level: str) -> None:
+    if level.lower() not in {"read committed", "read uncommitted"}:
+        raise PostgresError(
+            SqlState.NOT_SUPPORTED,
+            f"The isolation level {level.upper()} is not supported, because each statement has its own snapshot. Use"
+            " READ COMMITTED.",
+        )
+
+
+def parse_command(text: str) -> Command | None:
+    """Parse one statement, or return None if it is for the SQL service. Raises: PostgresError."""
+    first = next(iter_tokens(text), None)
+    word = "" if first is None else first[0].lower()
+    if word in WRITES:
+        raise PostgresError(SqlState.READ_ONLY, READ_ONLY_MESSAGE)
+    if word in UNSUPPORTED:
+        raise PostgresError(SqlState.NOT_SUPPORTED, f"{word.upper()} is not supported. Send a query.")
+    if (parse := _PARSERS.get(word)) is None:
+        return None
+    words = _Words(text)
+    words.accept(word)
+    if (command := parse(words)) is not None and words.rest:
+        raise words.make_error()
+    return command
+
+
+class _Words:
+    """The tokens of a command that have not been read yet."""
+
+    def __init__(self, text: str) -> None:
+        self.rest: deque[re.Match[str]] = deque(islice(iter_tokens(text), TOKENS_MAX))
+
+    def accept(self, *phrases: str) -> str | None:
+        """Consume and return the first of these phrases that comes next."""
+        for phrase in phrases:
+            words = phrase.split()
+            if [one[0].lower() for one in islice(self.rest, len(words))] == words:
+                for _ in words:
+                    self.rest.popleft()
+                return phrase
+        return None
+
+    def expect(self, *phrases: str) -> str:
+        if (found := self.accept(*phrases)) is None:
+            raise self.make_error()
+        return found
+
+    def read_word(self) -> str:
+        """Consume a name, a number or a string. Unless it is quoted, it is converted to lower case."""
+        word = self.rest[0][0] if self.rest else " "
+        if word[0] in "'\"" and len(word) > 1 and word[-1] == word[0]:
+            word = word[1:-1].replace(word[0] * 2, word[0])
+        elif re.fullmatch(r"[-+]?\w[\w.$]*", word):
+            word = word.lower()
+        else:
+            raise self.make_error()
+        self.rest.popleft()
+        return word
+
+    def read_name_or_all(self) -> str | None:
+        return None if self.accept("all") else self.read_word()
+
+    def read_setting(self) -> str:
+        if phrase := self.accept(*_SETTING_PHRASES):
+            return _SETTING_PHRASES[phrase]
+        name = self.read_word()
+        while self.accept("."):
+            name += f".{self.read_word()}"
+        return name.lower()
+
+    def make_error(self) -> PostgresError:
+        place = f'or near "{self.rest[0][0][:100]}"' if self.rest else "end of input"
+        return PostgresError(SqlState.SYNTAX, f"syntax error at {place}")
+
+
+def _read_modes(words: _Words) -> None:
+    while words.rest:
+        if words.accept("isolation level"):
+            check_isolation(words.expect("read committed", "read uncommitted", "repeatable read", "serializable"))
+        else:
+            words.expect("read only", "read write", "deferrable", "not deferrable", ",")
+
+
+def _parse_begin(words: _Words) -> Command:
+    words.accept("work", "transaction")
+    _read_modes(words)
+    return Command(Verb.BEGIN)
+
+
+def _parse_commit(words: _Words) -> Command:
+    words.accept("work", "transaction")
+    return Command(Verb.COMMIT)
+
+
+def _parse_rollback(words: _Words) -> Command:
+    words.accept("work", "transaction")
+    if words.accept("to savepoint", "to"):
+        return Command(Verb.ROLLBACK_TO, words.read_word())
+    return Command(Verb.ROLLBACK)
+
+
+def _parse_release(words: _Words) -> Command:
+    words.accept("savepoint")
+    return Command(Verb.RELEASE, words.read_word())
+
+
+def _parse_set(words: _Words) -> Command:
+    if words.accept("transaction", "session characteristics as transaction"):
+        _read_modes(words)
+        return Command(Verb.NOTHING, "SET")
+    if words.accept("role", "session authorization"):
+        raise PostgresError(SqlState.NOT_SUPPORTED, "A session cannot change its user. Connect as the other user.")
+    is_local = words.accept("session", "local") == "local"
+    name = words.read_setting()
+    words.accept("to", "=")
+    if words.accept("default", "local"):
+        return Command(Verb.SET, name, is_local=is_local)
+    values = [words.read_word()]
+    while words.accept(","):
+        values.append(words.read_word())
+    return Command(Verb.SET, name, ", ".join(values), is_local=is_local)
+
+
+def _parse_show(words: _Words) -> Command | None:
+    """Leave `SHOW ALL TABLES` and the like to the SQL service. The session does so for names that are no settings."""
+    try:
+        name = None if words.accept("all") else words.read_setting()
+    except PostgresError:
+        return None
+    return None if words.rest else Command(Verb.SHOW, name)
+
+
+def _parse_discard(words: _Words) -> Command:
+    what = words.expect("all", "plans", "sequences", "temp", "temporary")
+    return Command(Verb.DISCARD) if what == "all" else Command(Verb.NOTHING, f"DISCARD {what.upper()}")
+
+
+def _parse_deallocate(words: _Words) -> Command:
+    words.accept("prepare")
+    return Command(Verb.DEALLOCATE, words.read_name_or_all())
+
+
+def _parse_unlisten(words: _Words) -> Command:
+    if not words.accept("*"):
+        words.read_word()
+    return Command(Verb.NOTHING, "UNLISTEN")
+
+
+def _parse_declare(words: _Words) -> Command:
+    name = words.read_word()
+    while words.accept("insensitive", "asensitive", "no scroll"):
+        pass
+    if option := words.accept("scroll", "binary"):
+        raise PostgresError(SqlState.NOT_SUPPORTED, f"{option.upper()} cursors are not supported. Omit the option.")
+    words.expect("cursor")
+    is_held = words.accept("with hold", "without hold") == "with hold"
+    words.expect("for")
+    if not words.rest:
+        raise words.make_error()
+    query = words.rest[0].string[words.rest[0].start() :]
+    words.rest.clear()
+    return Command(Verb.DECLARE, name, query, is_held=is_held)
+
+
+def _parse_fetch(words: _Words, verb: Verb) -> Command:
+    words.accept("forward", "next")
+    count: int | None = 1
+    if words.accept("all"):
+        count = None
+    elif words.rest and re.fullmatch(r"[-+]?[0-9]{1,18}", words.rest[0][0]):
+        count = int(words.read_word())
+    if (count or 0) < 0 or words.accept("backward", "prior", "first", "last", "absolute", "relative"):
+        raise PostgresError(SqlState.NOT_SUPPORTED, "A cursor can only move forward. Use FETCH FORWARD.")
+    words.accept("from", "in")
+    return Command(verb, words.read_word(), row_count=count)
+
+
+def _reject_copy(words: _Words) -> Command:
+    if words.accept("(") or "from" not in {one[0].lower() for one in words.rest}:
+        raise PostgresError(SqlState.NOT_SUPPORTED, "COPY TO is not supported. Send the query itself.")
+    raise PostgresError(SqlState.READ_ONLY, READ_ONLY_MESSAGE)
+
+
+_PARSERS: Final[dict[str, Callable[[_Words], Command | None]]] = {
+    "begin": _parse_begin,
+    "start": _parse_begin,
+    "commit": _parse_commit,
+    "end": _parse_commit,
+    "rollback": _parse_rollback,
+    "abort": _parse_rollback,
+    "savepoint": lambda words: Command(Verb.SAVEPOINT, words.read_word()),
+    "release": _parse_release,
+    "set": _parse_set,
+    "reset": lambda words: Command(Verb.RESET, None if words.accept("all") else words.read_setting()),
+    "show": _parse_show,
+    "discard": _parse_discard,
+    "deallocate": _parse_deallocate,
+    "declare": _parse_declare,
+    "fetch": lambda words: _parse_fetch(words, Verb.FETCH),
+    "move": lambda words: _parse_fetch(words, Verb.MOVE),
+    "close": lambda words: Command(Verb.CLOSE, words.read_name_or_all()),
+    "unlisten": _parse_unlisten,
+    "copy": _reject_copy,
+}

@@ -1,0 +1,256 @@
+"""Describes and runs portals: queries through the SQL service, and the commands of the session itself."""
+
+# pyarrow has incomplete type stubs:
+# pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from contextlib import AbstractContextManager, aclosing
+from typing import TYPE_CHECKING, Final
+
+import anyio.to_thread
+
+from sharding.access.interfaces import Requester
+
+from ..sql.postgres.types import TEXT
+from ..sql.result_schema import SqlPlan
+from ..sql.service import SqlService
+from . import messages
+from .commands import Command, Verb, parse_command
+from .errors import PostgresError, SqlState, StaleStatementError
+from .portals import Portal, Portals
+from .rows import encode_rows
+from .session_state import SessionState
+from .statements import Column, PreparedStatement, PreparedStatements, list_columns
+
+if TYPE_CHECKING:
+    import pyarrow as pa
+
+INLINE_BYTES_MAX: Final = 1 << 12
+"""The largest batch that is encoded on the event loop."""
+RECOVERING_VERBS: Final = frozenset((Verb.COMMIT, Verb.ROLLBACK, Verb.ROLLBACK_TO))
+
+
+class PortalExecutor:
+    def __init__(
+        self,
+        sql: SqlService,
+        requester: Requester,
+        state: SessionState,
+        statements: PreparedStatements,
+        portals: Portals,
+        *,
+        send: Callable[[bytes], Awaitable[None]],
+        admit: Callable[[], AbstractContextManager[object]],
+    ) -> None:
+        self._sql = sql
+        self._requester = requester
+        self._state = state
+        self._statements = statements
+        self._portals = portals
+        self._send = send
+        self._admit = admit
+
+    def check_runnable(self, statement: PreparedStatement) -> None:
+        verb = statement.command and statement.command.verb
+        if self._state.is_failed and statement.text and verb not in RECOVERING_VERBS:
+            raise PostgresError(
+                SqlState.FAILED_TRANSACTION, "The transaction has failed, and runs no more statements. Send ROLLBACK."
+            )
+
+    async def warn(self, state: SqlState, text: str) -> None:
+        if self._state.settings["client_min_messages"].lower() != "error":
+            await self._send(messages.build_notice(state, text))
+
+    async def plan(self, query: str, values: Sequence[object] | None) -> SqlPlan:
+        with self._admit():
+            dialect = self._state.dialect
+            return await self._sql.plan(query, values, self._requester, infer_types=values is None, dialect=dialect)
+
+    async def describe_statement(self, statement: PreparedStatement) -> None:
+        self.check_runnable(statement)
+        columns = await statement.infer_types(self.plan)
+        if statement.command is not None:
+            columns = self._list_command_columns(statement.command)
+        elif statement.text and columns is None:
+            raise PostgresError(
+                SqlState.UNKNOWN_PARAMETER_TYPE,
+                "The statement's columns depend on the values of its parameters. Cast them, as in $1::bigint.",
+            )
+        statement.columns, statement.is_described = columns, True
+        await self._send(messages.build_parameter_description(statement.inferred_oids or ()))
+        await self._send(messages.NO_DATA if columns is None else _describe_columns(columns, ()))
+
+    async def describe_portal(self, portal: Portal, *, reports_no_data: bool = True) -> None:
+        """Start a portal's query, because only its result has the exact types."""
+        statement = portal.statement
+        await self._start(portal, statement.columns if statement.is_described else None)
+        if portal.columns is not None:
+            statement.columns = portal.columns
+            await self._send(_describe_columns(portal.columns, portal.formats))
+        elif reports_no_data:
+            await self._send(messages.NO_DATA)
+
+    async def execute(self, portal: Portal, rows_max: int | None) -> None:
+        await self._start(portal, portal.statement.columns)
+        command = portal.statement.command
+        if portal.columns is not None:
+            if (count := await self._send_rows(portal, portal.columns, rows_max)) == rows_max:
+                await self._send(messages.PORTAL_SUSPENDED)
+                return
+            tag = f"SELECT {count}" if command is None else "SHOW" if command.verb is Verb.SHOW else f"FETCH {count}"
+        elif command is not None:
+            tag = await self._run_command(command, portal)
+        else:
+            await self._send(messages.EMPTY_QUERY_RESPONSE)
+            return
+        await self._send(messages.build_command_complete(tag))
+
+    async def _start(self, portal: Portal, described: Sequence[Column] | None) -> None:
+        """Give a portal its result, if its statement returns rows. The client expects the `described` columns."""
+        statement, command = portal.statement, portal.statement.command
+        self.check_runnable(statement)
+        portal.check_open()
+        if portal.columns is not None or not statement.text:
+            return
+        try:
+            if command is None:
+                portal.resources.enter_context(self._admit())
+                result = await self._sql.query(
+                    statement.text, portal.values, self._requester, dialect=self._state.dialect
+                )
+                portal.attach(list_columns(result.schema), result.batches)
+                for warning in result.meta.warnings:
+                    await self.warn(SqlState.WARNING, warning.message)
+            elif (columns := self._list_command_columns(command)) is not None:
+                is_show = command.verb is Verb.SHOW
+                portal.attach(columns, self._show(command.name) if is_show else self._read_cursor(command))
+            if described is not None and portal.columns is not None:
+                _check_columns(statement, described, portal.columns)
+                portal.columns = described
+        except BaseException:
+            await portal.aclose("its query failed")
+            raise
+
+    async def _send_rows(self, portal: Portal, columns: Sequence[Column], rows_max: int | None) -> int:
+        kinds, formats = [one.kind for one in columns], messages.expand_formats(portal.formats, len(columns))
+        count = 0
+        async with aclosing(portal.read(rows_max)) as batches:
+            async for batch in batches:
+                if batch.nbytes <= INLINE_BYTES_MAX:
+                    await self._send(encode_rows(batch, kinds, formats))
+                else:
+                    await self._send(await anyio.to_thread.run_sync(encode_rows, batch, kinds, formats))
+                count += len(batch)
+        return count
+
+    def _list_command_columns(self, command: Command) -> Sequence[Column] | None:
+        if command.verb is Verb.FETCH:
+            return self._get_cursor(command).columns
+        if command.verb is not Verb.SHOW:
+            return None
+        name = command.name and self._state.find_name(command.name)
+        return [Column(one, TEXT) for one in ([name] if name else ["name", "setting"])]
+
+    async def _show(self, name: str | None) -> AsyncGenerator[pa.RecordBatch]:
+        import pyarrow as pa
+
+        settings = self._state.settings
+        if known := name and self._state.find_name(name):
+            yield pa.record_batch({known: [settings[known]]})
+        else:
+            names = sorted(settings, key=str.lower)
+            yield pa.record_batch({"name": names, "setting": [settings[one] for one in names]})
+
+    def _get_cursor(self, command: Command) -> Portal:
+        cursor = self._portals.get(command.name or "")
+        if cursor.statement.command is not None or cursor.columns is None:
+            raise PostgresError(SqlState.NOT_SUPPORTED, f"{command.name!r} is not a running query. Use DECLARE.")
+        return cursor
+
+    def _read_cursor(self, command: Command) -> AsyncGenerator[pa.RecordBatch]:
+        return self._get_cursor(command).read(command.row_count)
+
+    async def _run_command(self, command: Command, portal: Portal) -> str:
+        """Run a command that returns no rows, and return its tag."""
+        match command.verb:
+            case Verb.SET | Verb.RESET if command.name is not None:
+                self._state.set_value(command.name, command.value, is_local=command.is_local)
+            case Verb.RESET:
+                self._state.reset_values()
+            case Verb.DISCARD:
+                if self._state.is_in_transaction:
+                    raise PostgresError(SqlState.ACTIVE_TRANSACTION, "DISCARD ALL cannot run in a transaction.")
+                self._state.reset_values()
+                self._statements.remove_named()
+                await self._portals.close_all(running=portal)
+            case Verb.DEALLOCATE if command.name is None:
+                self._statements.remove_named()
+                return "DEALLOCATE ALL"
+            case Verb.DEALLOCATE:
+                self._statements.get(command.name or "")
+                self._statements.remove(command.name or "")
+            case Verb.DECLARE | Verb.MOVE | Verb.CLOSE:
+                return await self._run_cursor_command(command, portal)
+            case Verb.NOTHING:
+                return command.name or ""
+            case _:
+                return await self._run_transaction_command(command, portal)
+        return command.verb
+
+    async def _run_cursor_command(self, command: Command, portal: Portal) -> str:
+        if command.name is None:
+            await self._portals.close_all(running=portal)
+            return "CLOSE CURSOR ALL"
+        if command.verb is Verb.MOVE:
+            return f"MOVE {sum([len(batch) async for batch in self._read_cursor(command)])}"
+        if command.verb is Verb.CLOSE:
+            self._portals.get(command.name)
+            await self._portals.close(command.name)
+            return command.verb
+        if not command.is_held:
+            self._state.require_transaction("DECLARE CURSOR")
+        if parse_command(query := command.value or "") is not None:
+            raise PostgresError(SqlState.SYNTAX, "A cursor can only be declared for a query.")
+        await self._portals.add(command.name, cursor := Portal(PreparedStatement(query), portal.values))
+        try:
+            await self._start(cursor, None)
+        except BaseException:
+            await self._portals.close(command.name)
+            raise
+        cursor.is_held = command.is_held
+        return command.verb
+
+    async def _run_transaction_command(self, command: Command, portal: Portal) -> str:
+        state = self._state
+        match command.verb:
+            case Verb.BEGIN if state.is_in_transaction:
+                await self.warn(SqlState.ACTIVE_TRANSACTION, "A transaction is already in progress.")
+            case Verb.BEGIN | Verb.SAVEPOINT:
+                state.add_savepoint(command.name)
+            case Verb.RELEASE:
+                state.release(command.name)
+            case Verb.ROLLBACK_TO:
+                state.roll_back_to(command.name)
+                return Verb.ROLLBACK
+            case _:
+                if not state.is_in_transaction:
+                    await self.warn(SqlState.NO_TRANSACTION, "No transaction is in progress.")
+                is_committed = command.verb is Verb.COMMIT and not state.is_failed
+                state.end_transaction(is_committed=is_committed)
+                await self._portals.close_all(keeps_held=True, running=portal)
+                return Verb.COMMIT if is_committed else Verb.ROLLBACK
+        return command.verb
+
+
+def _describe_columns(columns: Sequence[Column], formats: tuple[bool, ...]) -> bytes:
+    pairs = zip(columns, messages.expand_formats(formats, len(columns)), strict=True)
+    return messages.build_row_description((name, kind.oid, kind.size, is_binary) for (name, kind), is_binary in pairs)
+
+
+def _check_columns(statement: PreparedStatement, described: Sequence[Column], actual: Sequence[Column]) -> None:
+    """Fail if a schema change has given `*` other columns. Other types are no fault, because the values are cast."""
+    is_renamed = [one.name for one in described] != [one.name for one in actual]
+    if len(described) != len(actual) or (is_renamed and "*" in statement.text):
+        raise StaleStatementError

@@ -1,0 +1,196 @@
+"""A client's session after its login: the simple and the extended query protocol, with errors and cancellation."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import AbstractContextManager, nullcontext
+from dataclasses import replace
+from typing import Final
+
+import anyio.to_thread
+
+from sharding.access.interfaces import Requester
+
+from ..sql.service import SqlService
+from . import messages
+from .errors import PostgresError, SqlState, StaleStatementError, describe_error
+from .executor import PortalExecutor
+from .portals import Portal, Portals
+from .session_state import REPORTED, SessionState
+from .statements import PreparedStatement, PreparedStatements, parse_statements
+
+INLINE_CHARACTERS_MAX: Final = 1 << 13
+"""The size up to which a query is split, and values are decoded, on the event loop."""
+
+
+class Session:
+    """Handles one connection's messages, one at a time.
+
+    `send` applies backpressure, and cancels the caller if the connection ends. `admit` is entered for as long as a query is planned or
+    holds a result, and may raise to reject it. `on_error` sees each error that the client receives. A result that the
+    client does not read for `stall_s` is closed.
+    """
+
+    def __init__(
+        self,
+        sql: SqlService,
+        requester: Requester,
+        startup: Mapping[str, str],
+        send: Callable[[bytes], Awaitable[None]],
+        *,
+        admit: Callable[[], AbstractContextManager[object]] = nullcontext,
+        on_error: Callable[[Exception], None] = lambda _: None,
+        stall_s: float = 60.0,
+    ) -> None:
+        self._startup = startup
+        self._on_error = on_error
+        self._stall_s = stall_s
+        self._send = send
+        self._state = SessionState(startup.get("user", ""))
+        self._statements = PreparedStatements()
+        self._portals = Portals()
+        self._executor = PortalExecutor(
+            sql, requester, self._state, self._statements, self._portals, send=send, admit=admit
+        )
+        self._reported: dict[str, str] = {}
+        self._deadline: asyncio.Timeout | None = None
+        self._is_cancelled = False
+        self._awaits_sync = False
+        self._handlers: Mapping[bytes, Callable[[bytes], Awaitable[None]]] = {
+            b"Q": self._query,
+            b"P": self._parse,
+            b"B": self._bind,
+            b"D": self._describe,
+            b"E": self._execute,
+            b"C": self._close,
+        }
+
+    async def start(self) -> None:
+        """Apply and report the settings. Raises: PostgresError, for a setting that the client may not have."""
+        notices = self._state.apply_startup(self._startup)
+        await self._report_settings()
+        for text in notices:
+            await self._executor.warn(SqlState.WARNING, text)
+
+    async def handle(self, kind: bytes, body: bytes) -> None:
+        """Handle any message but Terminate. Raises: ProtocolError, which ends the session."""
+        if kind not in self._handlers and kind not in (b"S", b"H"):
+            raise messages.ProtocolError(f"The message type {kind!r} is not supported.")
+        if kind == b"S":
+            self._awaits_sync = False
+        elif self._awaits_sync:
+            return
+        elif kind != b"H":
+            self._awaits_sync = not await self._run(self._handlers[kind], body) and kind != b"Q"
+        if kind in (b"S", b"Q"):
+            if not self._state.is_in_transaction:
+                await self._portals.close_all(keeps_held=True)
+            await self._report_settings()
+            await self._send(messages.build_ready(self._state.status))
+        self._portals.expire_after(self._stall_s)
+
+    def cancel(self) -> None:
+        """Fail the statement that is running, if there is one."""
+        if self._deadline is not None and not self._deadline.expired():
+            self._is_cancelled = True
+            self._deadline.reschedule(0)
+
+    async def aclose(self) -> None:
+        await self._portals.close_all()
+
+    async def _run(self, handler: Callable[[bytes], Awaitable[None]], body: bytes) -> bool:
+        """Run a handler under the statement timeout. Report its error, and return whether it had none."""
+        self._is_cancelled = False
+        deadline = self._deadline = asyncio.timeout(self._state.timeout_s)
+        try:
+            async with deadline:
+                await handler(body)
+        except messages.ProtocolError:
+            raise
+        except Exception as raised:  # noqa: BLE001 - every error becomes an ErrorResponse
+            error = raised
+            if deadline.expired():
+                # Clients look for PostgreSQL's words.
+                cause = "user request" if self._is_cancelled else "statement timeout"
+                error = PostgresError(SqlState.CANCELLED, f"canceling statement due to {cause}")
+            self._state.is_failed = self._state.is_in_transaction
+            self._on_error(error)
+            routine = error.ROUTINE if isinstance(error, StaleStatementError) else None
+            await self._send(messages.build_error(*describe_error(error), routine=routine))
+            return False
+        finally:
+            self._deadline = None
+        return True
+
+    async def _query(self, body: bytes) -> None:
+        self._statements.remove("")
+        for index, statement in enumerate(await self._parse_text(messages.parse_query(body))):
+            if index:
+                await asyncio.sleep(0)  # Commands never wait, and would keep the event loop from other clients.
+                self._restart_timeout()
+            await self._portals.add("", portal := Portal(statement))
+            await self._executor.describe_portal(portal, reports_no_data=False)
+            await self._executor.execute(portal, None)
+
+    async def _parse(self, body: bytes) -> None:
+        parse = messages.parse_parse(body)
+        previous = None if parse.name else self._statements.remove("")
+        statement, *others = await self._parse_text(parse.text)
+        if others:
+            raise PostgresError(
+                SqlState.SYNTAX, "A prepared statement must be a single statement. Send them separately."
+            )
+        statement.declared_oids = parse.oids
+        if previous is not None and (previous.text, previous.declared_oids) == (statement.text, parse.oids):
+            # Without its statement cache, asyncpg parses a statement again, and relies on the earlier description.
+            statement = replace(previous, is_described=False)
+        self._statements.add(parse.name, statement)
+        await self._send(messages.PARSE_COMPLETE)
+
+    async def _bind(self, body: bytes) -> None:
+        bind = messages.parse_bind(body)
+        statement = self._statements.get(bind.statement)
+        self._executor.check_runnable(statement)
+        if statement.needs_types(bind):
+            await statement.infer_types(self._executor.plan)
+        if len(body) <= INLINE_CHARACTERS_MAX:
+            values = statement.decode_values(bind)
+        else:
+            values = await anyio.to_thread.run_sync(statement.decode_values, bind)
+        await self._portals.add(bind.portal, Portal(statement, values, bind.result_formats))
+        await self._send(messages.BIND_COMPLETE)
+
+    async def _describe(self, body: bytes) -> None:
+        target = messages.parse_target(body)
+        if target.is_portal:
+            await self._executor.describe_portal(self._portals.get(target.name))
+        else:
+            await self._executor.describe_statement(self._statements.get(target.name))
+
+    async def _execute(self, body: bytes) -> None:
+        execute = messages.parse_execute(body)
+        await self._executor.execute(self._portals.get(execute.portal), execute.rows_max or None)
+
+    async def _close(self, body: bytes) -> None:
+        target = messages.parse_target(body)
+        if target.is_portal:
+            await self._portals.close(target.name)
+        else:
+            self._statements.remove(target.name)
+        await self._send(messages.CLOSE_COMPLETE)
+
+    async def _parse_text(self, text: str) -> list[PreparedStatement]:
+        if len(text) <= INLINE_CHARACTERS_MAX:
+            return parse_statements(text, self._state.find_name)
+        return await anyio.to_thread.run_sync(parse_statements, text, self._state.find_name)
+
+    def _restart_timeout(self) -> None:
+        if self._deadline is not None and not self._is_cancelled and not self._deadline.expired():
+            timeout_s = self._state.timeout_s
+            self._deadline.reschedule(timeout_s and asyncio.get_running_loop().time() + timeout_s)
+
+    async def _report_settings(self) -> None:
+        settings = self._state.settings
+        for name in REPORTED:
+            if self._reported.get(name) != settings[name]:
+                self._reported[name] = settings[name]
+                await self._send(messages.build_parameter_status(name, settings[name]))

@@ -1,0 +1,162 @@
+"""Prepared statements: their parsing, the types of their parameters and columns, and the values bound to them."""
+
+# pyarrow has incomplete type stubs:
+# pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from decimal import Decimal
+from itertools import islice, zip_longest
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from store.errors import InvalidQueryError
+
+from ..sql.parameter_types import SAMPLE_VALUES
+from ..sql.postgres import types
+from ..sql.result_schema import SqlPlan
+from .commands import Command, Verb, parse_command
+from .errors import PostgresError, SqlState
+from .messages import Bind
+from .parameters import decode_parameter
+from .splitter import split_statements
+
+if TYPE_CHECKING:
+    import pyarrow as pa
+
+STATEMENTS_MAX: Final = 1_024
+CHARACTERS_MAX: Final = 16 << 20
+QUERY_STATEMENTS_MAX: Final = 1_024
+PARAMETERS_MAX: Final = 65_535
+_SAMPLES: Final[dict[int, object]] = {
+    **{types.from_parameter_type(kind).oid: value for kind, value in SAMPLE_VALUES.items()},
+    **{types.INT2.oid: 1, types.INT4.oid: 1, types.FLOAT4.oid: 1.0, types.NUMERIC.oid: Decimal(1)},
+    types.VARCHAR.oid: "",
+}
+
+Planner = Callable[[str, Sequence[object] | None], Awaitable[SqlPlan]]
+"""Plans a query with these parameter values, or infers the types of the parameters if there are none."""
+
+
+class Column(NamedTuple):
+    name: str
+    kind: types.PgType
+
+
+def list_columns(schema: pa.Schema) -> list[Column]:
+    return [Column(name, types.from_arrow(kind)) for name, kind in zip(schema.names, schema.types, strict=True)]
+
+
+@dataclass(slots=True)
+class PreparedStatement:
+    """A query, a command of the session, or an empty statement. An OID of 0 leaves a parameter's type open."""
+
+    text: str
+    command: Command | None = None
+    declared_oids: Sequence[int] = ()
+    inferred_oids: Sequence[int] | None = None
+    columns: Sequence[Column] | None = None
+    """The columns that the client was last given. It decodes rows by them unless it describes the portal."""
+    is_described: bool = False
+    """Whether `columns` is from a description of the statement, which holds for all of its portals."""
+
+    @property
+    def query(self) -> str | None:
+        """The text for the SQL service, if there is any."""
+        if self.command is None:
+            return self.text or None
+        return self.command.value if self.command.verb is Verb.DECLARE else None
+
+    async def infer_types(self, plan: Planner) -> list[Column] | None:
+        """Set `inferred_oids`, and return the query's columns unless they depend on the values of the parameters."""
+        if (query := self.query) is None:
+            self.inferred_oids = [oid or types.TEXT.oid for oid in self.declared_oids]
+            return None
+        found = await plan(query, None)
+        if {*found.parameters} != {str(i + 1) for i in range(min(len(found.parameters), PARAMETERS_MAX))}:
+            raise PostgresError(SqlState.SYNTAX, "Number the parameters $1, $2 and so on, without gaps.")
+        by_number = sorted(zip(map(int, found.parameters), found.parameter_types, strict=True))
+        inferred = [types.from_parameter_type(kind).oid for _, kind in by_number]
+        oids = [one or other or types.TEXT.oid for one, other in zip_longest(self.declared_oids, inferred)]
+        if oids != inferred:
+            # The type of `SELECT $1` is the declared one. A sample may be invalid where the real values are not.
+            with suppress(InvalidQueryError):
+                found = await plan(query, [_SAMPLES.get(oid) for oid in oids])
+        self.inferred_oids = oids
+        return None if found.schema is None else list_columns(found.schema)
+
+    def needs_types(self, bind: Bind) -> bool:
+        """Return whether a value is binary and has no type yet. DuckDB converts text without one by its context."""
+        pairs = zip_longest(bind.parameter_formats, self.declared_oids)
+        return self.inferred_oids is None and any(is_binary and not oid for is_binary, oid in pairs)
+
+    def decode_values(self, bind: Bind) -> list[object]:
+        oids = self.inferred_oids
+        if oids is None:
+            oids = [*self.declared_oids, *[0] * (len(bind.values) - len(self.declared_oids))]
+        if len(oids) != len(bind.values):
+            raise PostgresError(
+                SqlState.PROTOCOL_VIOLATION,
+                f"The statement has {len(oids)} parameters, but {len(bind.values)} values were bound.",
+            )
+        return [
+            None if data is None else decode_parameter(data, oid, is_binary)
+            for data, oid, is_binary in zip(bind.values, oids, bind.parameter_formats, strict=True)
+        ]
+
+
+def parse_statements(text: str, is_setting: Callable[[str], object]) -> list[PreparedStatement]:
+    """Split and parse a query. One without statements gives a single empty one. Raises: PostgresError."""
+    statements: list[PreparedStatement] = []
+    for part in islice(split_statements(text), QUERY_STATEMENTS_MAX + 1):
+        command = parse_command(part)
+        if command is not None and command.verb is Verb.SHOW and command.name and not is_setting(command.name):
+            command = None  # It is SHOW TABLES, or shows a topic.
+        statements.append(PreparedStatement(part, command))
+    if len(statements) > QUERY_STATEMENTS_MAX:
+        raise PostgresError(
+            SqlState.LIMIT_EXCEEDED,
+            f"A query can have {QUERY_STATEMENTS_MAX} statements. Send them in several queries.",
+        )
+    return statements or [PreparedStatement("")]
+
+
+class PreparedStatements:
+    """The prepared statements of a session by name."""
+
+    def __init__(self) -> None:
+        self._statements: dict[str, PreparedStatement] = {}
+        self._size = 0
+
+    def get(self, name: str) -> PreparedStatement:
+        if (statement := self._statements.get(name)) is None:
+            raise PostgresError(SqlState.UNKNOWN_STATEMENT, f"There is no prepared statement {name[:100]!r}.")
+        return statement
+
+    def add(self, name: str, statement: PreparedStatement) -> None:
+        if name in self._statements:
+            raise PostgresError(SqlState.DUPLICATE_STATEMENT, f"The prepared statement {name[:100]!r} already exists.")
+        size = self._size + _measure(name, statement)
+        # The unnamed statement is always accepted, so that a client at the limit can still send DEALLOCATE.
+        if name and (len(self._statements) - ("" in self._statements) >= STATEMENTS_MAX or size > CHARACTERS_MAX):
+            raise PostgresError(
+                SqlState.LIMIT_EXCEEDED,
+                f"A connection can have {STATEMENTS_MAX} prepared statements, with {CHARACTERS_MAX} characters in all."
+                " Close some, or make the driver's statement cache smaller.",
+            )
+        self._statements[name], self._size = statement, size
+
+    def remove(self, name: str) -> PreparedStatement | None:
+        if (statement := self._statements.pop(name, None)) is not None:
+            self._size -= _measure(name, statement)
+        return statement
+
+    def remove_named(self) -> None:
+        for name in self._statements.keys() - {""}:
+            self.remove(name)
+
+
+def _measure(name: str, statement: PreparedStatement) -> int:
+    return len(name) + len(statement.text) + 8 * len(statement.declared_oids)
