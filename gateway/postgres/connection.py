@@ -1,31 +1,28 @@
-"""A logged-in client's connection: the message loop, and the checks that apply around its session.
-
-Output is flushed after Query, Sync and Flush, when no input waits, and when the buffer is full. The responses to an
-extended query therefore share one packet.
-"""
+"""A logged-in client's connection: the message loop, and the checks that apply around its session."""
 
 import asyncio
 import secrets
 from collections.abc import Generator
 from contextlib import contextmanager
+from collections.abc import Generator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Final
 
-from sharding.access.interfaces import WILDCARD, AccessApi, Operation, QuotaKey, Requester, ResourceType
+from sharding.access.interfaces import ANONYMOUS, WILDCARD, AccessApi, Operation, QuotaKey, Requester, ResourceType
 from sharding.errors import ForbiddenError, OverloadedError
 
 from ..audit import AuditLog, AuditOutcome
 from ..authentication.request_auth import RequestIdentity
 from ..sql.service import SqlService
 from ..throttle import Throttle
-from .errors import SqlState
-from .messages import AUTHENTICATION_OK, ProtocolError, build_backend_key, build_error, build_ready
+from .errors import PostgresError, SqlState
+from .messages import AUTHENTICATION_OK, build_backend_key, build_error, build_ready
 from .metrics import PostgresMetrics
 from .session import Session
-from .settings import MESSAGE_BYTES_MAX, QUERIES_MAX
+from .settings import MESSAGE_BYTES_MAX, PostgresSettings, QUERIES_MAX
 from .stream import MessageStream
 
-SESSION_KINDS: Final = b"QPBDECSHFdcf"
 TERMINATE: Final = b"X"
 MESSAGES_PER_TURN: Final = 64
 """A client that pipelines its messages yields to other tasks after this many."""
@@ -40,6 +37,7 @@ class ConnectionServices:
     audit: AuditLog
     quotas: Throttle
     metrics: PostgresMetrics
+    settings: PostgresSettings
 
 
 class PostgresConnection:
@@ -63,8 +61,16 @@ class PostgresConnection:
         self._requester = Requester(identity.principal, host)
         self._task = asyncio.current_task()
         self._is_idle = self._is_draining = self._is_ending = False
+        if identity.principal != ANONYMOUS:
+            startup = startup | {"user": identity.principal.name}
         self.session = Session(
-            services.sql, self._requester, startup, self._send, admit=self._admit, on_error=self._audit_error
+            services.sql,
+            self._requester,
+            startup,
+            self._send,
+            admit=self._admit,
+            on_error=self._audit_error,
+            stall_s=services.settings.stall_s,
         )
 
     async def serve(self, process_id: int) -> None:
@@ -99,36 +105,27 @@ class PostgresConnection:
             kind, body = await stream.read_message(MESSAGE_BYTES_MAX)
             if kind == TERMINATE:
                 return
-            if kind not in SESSION_KINDS:
-                raise ProtocolError(f"The message type {kind!r} is unknown.")
             self._is_idle = False
             self._services.metrics.queries += kind in b"QE"
             self._check_login()
             await self.session.handle(kind, body)
-            if kind in b"QSH" or not stream.has_input:
-                await stream.flush()
             self._is_idle = kind in b"QS"
             if not (count := (count + 1) % MESSAGES_PER_TURN):
                 await asyncio.sleep(0)
 
     async def _send(self, data: bytes) -> None:
         self._check_login()
-        self._stream.write(data)
         self._services.quotas.charge(self._requester, QuotaKey.CONSUMER_BYTE_RATE, len(data))
-        if self._stream.is_full:
-            try:
-                await self._stream.flush()
-            except OSError:
-                self._end()
-                raise asyncio.CancelledError from None
+        self._stream.write(data)
+        await self._stream.flush()
 
     def _check_login(self) -> None:
-        if self._identity.is_revoked() and not self._is_ending:
-            self._services.metrics.connections_rejected += 1
-            text = f"{self._requester.principal} was removed or has a new password. Log in again."
-            self._end(build_error(SqlState.LOGIN_REJECTED, text, "FATAL"))
-        if self._is_ending:
-            raise asyncio.CancelledError
+        if self._is_ending:  # The session may have taken the cancellation for that of a statement.
+            raise ConnectionAbortedError
+        if self._identity.is_revoked():
+            raise PostgresError(
+                SqlState.LOGIN_REJECTED, f"{self._requester.principal} was removed or has a new password. Log in again."
+            )
 
     def _end(self, farewell: bytes = b"") -> None:
         if not self._is_ending and self._task is not None:
@@ -146,6 +143,16 @@ class PostgresConnection:
             raise OverloadedError(
                 f"{requester.principal} has exceeded the {QuotaKey.CONSUMER_BYTE_RATE} quota. Try again later."
             )
+        metrics, limit = self._services.metrics, self._services.settings.queries_max
+        if metrics.queries_running >= limit:
+            raise OverloadedError(
+                f"The limit of {limit} running queries and open cursors has been reached. Try again later."
+            )
+        metrics.queries_running += 1
+        try:
+            yield
+        finally:
+            metrics.queries_running -= 1
         metrics = self._services.metrics
         if metrics.queries_running >= QUERIES_MAX:
             raise OverloadedError(

@@ -31,7 +31,7 @@ from .messages import (
     build_protocol_negotiation,
     parse_startup,
 )
-from .settings import LOGIN_BYTES_MAX, PostgresSettings
+from .settings import LOGIN_BYTES_MAX
 from .stream import MessageStream
 
 SPARE_SOCKETS: Final = 64
@@ -48,13 +48,12 @@ class PostgresListener:
         self,
         services: ConnectionServices,
         authenticator: PostgresAuthenticator,
-        settings: PostgresSettings,
         tls: ReloadingTls | None,
         is_ready: Callable[[], bool],
     ) -> None:
         self._services = services
         self._authenticator = authenticator
-        self._settings = settings
+        self._settings = services.settings
         self._tls = tls
         self._is_ready = is_ready
         self._background = TaskSet()

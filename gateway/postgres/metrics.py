@@ -5,9 +5,10 @@ from dataclasses import dataclass
 
 @dataclass(slots=True)
 class PostgresMetrics:
-    """Open connections, connections that ended with a fatal error, and Query and Execute messages."""
+    """`connections_rejected` ended with a fatal error, and `queries` counts Query and Execute messages."""
 
     connections: int = 0
     connections_rejected: int = 0
     queries: int = 0
+    queries_running: int = 0
     queries_running: int = 0

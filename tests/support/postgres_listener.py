@@ -78,9 +78,16 @@ async def postgres_listener(
     async with time_node(folder, FakeClock()) as node:
         access, sql = node.node.access, SqlService(node.node, SqlEngine(folder / "topics", SqlSettings()))
         metrics, quotas = PostgresMetrics(), Throttle(access, logins.now_ms)
-        services = ConnectionServices(sql=sql, access=access, audit=logins.audit, quotas=quotas, metrics=metrics)
+        services = ConnectionServices(
+            sql=sql,
+            access=access,
+            audit=logins.audit,
+            quotas=quotas,
+            metrics=metrics,
+            settings=settings or PostgresSettings(),
+        )
         authenticator = PostgresAuthenticator(access, logins)
-        listener = PostgresListener(services, authenticator, settings or PostgresSettings(), tls, is_ready)
+        listener = PostgresListener(services, authenticator, tls, is_ready)
         with listen("127.0.0.1", 0) as listening:
             listener.start(listening)
             try:

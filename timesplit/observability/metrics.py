@@ -121,6 +121,11 @@ def collect_http_metrics(metrics: HttpMetrics) -> Iterable[MetricSample | Histog
 
 
 def collect_postgres_metrics(metrics: PostgresMetrics) -> Iterable[MetricSample]:
+    yield MetricSample(
+        name="postgres_queries_running",
+        help="PostgreSQL queries in progress and open cursors.",
+        value=metrics.queries_running,
+    )
     yield MetricSample(name="postgres_connections", help="Logged-in PostgreSQL connections.", value=metrics.connections)
     yield MetricSample(
         name="postgres_connections_refused",

@@ -27,12 +27,19 @@ def wire_postgres(  # noqa: PLR0913 - all but two are keyword-only
     is_ready: Callable[[], bool],
 ) -> PostgresListener:
     """Build the PostgreSQL listener without starting it."""
+    limits = PostgresSettings(
+        connections_max=settings.http_connections_max, queries_max=settings.query_threads + settings.query_waiting_max
+    )
     return PostgresListener(
         ConnectionServices(
-            sql=sql, access=access, audit=logins.audit, quotas=Throttle(access, logins.now_ms), metrics=metrics
+            sql=sql,
+            access=access,
+            audit=logins.audit,
+            quotas=Throttle(access, logins.now_ms),
+            metrics=metrics,
+            settings=limits,
         ),
         PostgresAuthenticator(access, logins),
-        PostgresSettings(connections_max=settings.http_connections_max),
         tls if settings.postgres_tls else None,
         is_ready,
     )
