@@ -1,9 +1,11 @@
-"""A logged-in client's connection: the message loop, and the checks that apply around its session."""
+"""A logged-in client's connection: the message loop, and the checks that apply around its session.
+
+Output is flushed after Query, Sync and Flush, when no input waits, and when the buffer is full. The responses to an
+extended query therefore share one packet.
+"""
 
 import asyncio
 import secrets
-from collections.abc import Generator
-from contextlib import contextmanager
 from collections.abc import Generator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -16,11 +18,11 @@ from ..audit import AuditLog, AuditOutcome
 from ..authentication.request_auth import RequestIdentity
 from ..sql.service import SqlService
 from ..throttle import Throttle
-from .errors import PostgresError, SqlState
+from .errors import SqlState
 from .messages import AUTHENTICATION_OK, build_backend_key, build_error, build_ready
 from .metrics import PostgresMetrics
 from .session import Session
-from .settings import MESSAGE_BYTES_MAX, PostgresSettings, QUERIES_MAX
+from .settings import MESSAGE_BYTES_MAX, PostgresSettings
 from .stream import MessageStream
 
 TERMINATE: Final = b"X"
@@ -109,23 +111,30 @@ class PostgresConnection:
             self._services.metrics.queries += kind in b"QE"
             self._check_login()
             await self.session.handle(kind, body)
+            if kind in b"QSH" or not stream.has_input:
+                await stream.flush()
             self._is_idle = kind in b"QS"
             if not (count := (count + 1) % MESSAGES_PER_TURN):
                 await asyncio.sleep(0)
 
     async def _send(self, data: bytes) -> None:
         self._check_login()
-        self._services.quotas.charge(self._requester, QuotaKey.CONSUMER_BYTE_RATE, len(data))
         self._stream.write(data)
-        await self._stream.flush()
+        self._services.quotas.charge(self._requester, QuotaKey.CONSUMER_BYTE_RATE, len(data))
+        if self._stream.is_full:
+            try:
+                await self._stream.flush()
+            except OSError:
+                self._end()
+                raise asyncio.CancelledError from None
 
     def _check_login(self) -> None:
-        if self._is_ending:  # The session may have taken the cancellation for that of a statement.
-            raise ConnectionAbortedError
-        if self._identity.is_revoked():
-            raise PostgresError(
-                SqlState.LOGIN_REJECTED, f"{self._requester.principal} was removed or has a new password. Log in again."
-            )
+        if self._identity.is_revoked() and not self._is_ending:
+            self._services.metrics.connections_rejected += 1
+            text = f"{self._requester.principal} was removed or has a new password. Log in again."
+            self._end(build_error(SqlState.LOGIN_REJECTED, text, "FATAL"))
+        if self._is_ending:
+            raise asyncio.CancelledError
 
     def _end(self, farewell: bytes = b"") -> None:
         if not self._is_ending and self._task is not None:
@@ -147,16 +156,6 @@ class PostgresConnection:
         if metrics.queries_running >= limit:
             raise OverloadedError(
                 f"The limit of {limit} running queries and open cursors has been reached. Try again later."
-            )
-        metrics.queries_running += 1
-        try:
-            yield
-        finally:
-            metrics.queries_running -= 1
-        metrics = self._services.metrics
-        if metrics.queries_running >= QUERIES_MAX:
-            raise OverloadedError(
-                f"The limit of {QUERIES_MAX} running queries and open cursors has been reached. Try again later."
             )
         metrics.queries_running += 1
         try:

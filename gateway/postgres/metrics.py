@@ -11,4 +11,3 @@ class PostgresMetrics:
     connections_rejected: int = 0
     queries: int = 0
     queries_running: int = 0
-    queries_running: int = 0

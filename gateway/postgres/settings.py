@@ -7,8 +7,6 @@ LOGIN_BYTES_MAX: Final = 10_000
 """The size limit of a message before the login, as in PostgreSQL."""
 MESSAGE_BYTES_MAX: Final = 4 << 20
 """The size limit of a message after the login, such as a statement or its parameter values."""
-QUERIES_MAX: Final = 128
-"""The limit on running queries and open cursors of all connections. Each may hold files and a worker connection."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

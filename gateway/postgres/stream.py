@@ -31,6 +31,14 @@ class MessageStream(asyncio.Protocol):
         self._is_lost = asyncio.Event()
         self._is_reading_paused = False
 
+    @property
+    def has_input(self) -> bool:
+        return bool(self._input)
+
+    @property
+    def is_full(self) -> bool:
+        return len(self._output) >= WRITE_BYTES
+
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast("asyncio.Transport", transport)
 
