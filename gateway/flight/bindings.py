@@ -42,7 +42,8 @@ ARROW_TYPES: Final[Mapping[ParameterType, pa.DataType]] = {
 
 def make_parameter_schema(plan: SqlPlan, parameter_typing: ParameterTyping) -> pa.Schema:
     """Return the declared schema of parameters, which are text if the plan has no types. Clients may bind others."""
-    types = dict(zip(plan.parameters, plan.parameter_types, strict=False))
+    inferred = zip(plan.parameters, plan.parameter_types, strict=False)
+    types = {name: kind for name, kind in inferred if kind in ARROW_TYPES}  # Lists and intervals are declared as text.
     if parameter_typing is ParameterTyping.INFERRED:
         types |= dict.fromkeys(plan.cast_parameters, ParameterType.TEXT)
     return pa.schema([pa.field(name, ARROW_TYPES[types.get(name, ParameterType.TEXT)]) for name in plan.parameters])

@@ -7,7 +7,7 @@ others, and each gets the first of `CANDIDATES` with which the statement is vali
 
 import json
 from collections.abc import Iterator, Mapping, Sequence
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from enum import StrEnum
 from typing import TYPE_CHECKING, Final
 
@@ -33,10 +33,21 @@ class ParameterType(StrEnum):
     TIME = "TIME"
     TIMESTAMP = "TIMESTAMP"
     TIMESTAMP_UTC = "TIMESTAMP WITH TIME ZONE"
+    INTERVAL = "INTERVAL"
+    TEXT_LIST = "VARCHAR[]"
+    INTEGER_LIST = "BIGINT[]"
+    DOUBLE_LIST = "DOUBLE[]"
+    BOOLEAN_LIST = "BOOLEAN[]"
+    BINARY_LIST = "BLOB[]"
+    DATE_LIST = "DATE[]"
+    TIME_LIST = "TIME[]"
+    TIMESTAMP_LIST = "TIMESTAMP[]"
+    TIMESTAMP_UTC_LIST = "TIMESTAMP WITH TIME ZONE[]"
+    INTERVAL_LIST = "INTERVAL[]"
 
 
 _SAMPLE_TIME: Final = datetime(2000, 1, 1, tzinfo=UTC)
-SAMPLE_VALUES: Final[Mapping[ParameterType, object]] = {
+_SCALAR_SAMPLES: Final[Mapping[ParameterType, object]] = {
     ParameterType.TEXT: "",
     ParameterType.INTEGER: 1,
     ParameterType.DOUBLE: 1.0,
@@ -46,9 +57,21 @@ SAMPLE_VALUES: Final[Mapping[ParameterType, object]] = {
     ParameterType.TIME: _SAMPLE_TIME.time(),
     ParameterType.TIMESTAMP: _SAMPLE_TIME.replace(tzinfo=None),
     ParameterType.TIMESTAMP_UTC: _SAMPLE_TIME,
+    ParameterType.INTERVAL: timedelta(days=1),
+}
+_LISTS: Final = {one: ParameterType(f"{one}[]") for one in _SCALAR_SAMPLES}
+SAMPLE_VALUES: Final[Mapping[ParameterType, object]] = {
+    **_SCALAR_SAMPLES,
+    **{_LISTS[kind]: [value] for kind, value in _SCALAR_SAMPLES.items()},
 }
 """A value of each type, for inferring the result schema before the real values are known."""
-CANDIDATES: Final = (ParameterType.TEXT, ParameterType.DOUBLE, ParameterType.INTEGER, ParameterType.TIMESTAMP_UTC)
+CANDIDATES: Final = (
+    ParameterType.TEXT,
+    ParameterType.DOUBLE,
+    ParameterType.INTEGER,
+    ParameterType.TIMESTAMP_UTC,
+    ParameterType.INTERVAL,
+)
 """DOUBLE precedes INTEGER, because JDBC drops the fraction of a value that is bound to an integer parameter."""
 INTEGER_OPERATORS: Final = frozenset(("//", "%"))
 """Operators that accept a DOUBLE too, but whose ambiguous operands are meant to be integers."""
@@ -82,7 +105,7 @@ def infer_parameter_types(
 ) -> list[ParameterType]:
     """Return the type of each parameter of a statement whose tables come from `create_empty_table`. Blocks.
 
-    A parameter is text if its context accepts text, or needs a type that `ParameterType` lacks, such as an interval.
+    A parameter is text if its context accepts text, or needs a type that `ParameterType` lacks, such as a struct.
     """
     inference = _TypeInference(connection, tree, parser)
     partners = _find_null_tests(tree)
@@ -94,7 +117,10 @@ def infer_parameter_types(
         if len(omitted) == len(pending):
             inference.try_candidates(omitted.pop(0))
         pending = omitted if inference.can_plan else []
-    return [inference.types.get(partners.get(name, name), ParameterType.TEXT) for name in names]
+    types = inference.types | {
+        name: _to_list(inference.types.get(name, ParameterType.TEXT)) for name in inference.lists
+    }
+    return [types.get(partners.get(name, name), ParameterType.TEXT) for name in names]
 
 
 def find_cast_parameters(tree: Json) -> frozenset[str]:
@@ -126,6 +152,18 @@ def _get_null_tested(node: Json) -> Json | None:
     return next((child for child in children if child.get("class") == "PARAMETER"), None)
 
 
+def _get_quantified(node: Json) -> Json | None:
+    """Return the parameter of `n = ANY(?)`, which is parsed as `n = ANY(SELECT unnest(?))`, or None."""
+    if node.get("subquery_type") != "ANY":
+        return None
+    match get_nodes(get_node(get_node(node, "subquery"), "node"), "select_list"):
+        case [call] if call.get("function_name") == "unnest":
+            arguments = (get_node(one, "expression") for one in get_nodes(call, "arguments"))
+            return next((one for one in arguments if one.get("class") == "PARAMETER"), None)
+        case _:
+            return None
+
+
 def _list_uses(tree: Json) -> list[Json]:
     return [node for node in walk(tree) if node.get("class") == "PARAMETER"]
 
@@ -145,7 +183,15 @@ def _iter_alternatives(expression: Json) -> Iterator[Json]:
 
 
 def _get_type(expression: Json) -> ParameterType:
-    return _BY_DUCKDB_TYPE.get(get_text(get_node(expression, "return_type"), "id"), ParameterType.TEXT)
+    kind = get_node(expression, "return_type")
+    if kind.get("id") != "LIST":
+        return _BY_DUCKDB_TYPE.get(get_text(kind, "id"), ParameterType.TEXT)
+    element = _BY_DUCKDB_TYPE.get(get_text(get_node(get_node(kind, "type_info"), "child_type"), "id"))
+    return ParameterType.TEXT if element is None else _to_list(element)
+
+
+def _to_list(element: ParameterType) -> ParameterType:
+    return _LISTS.get(element, element)
 
 
 def _read_types(plan: Json) -> dict[str, ParameterType]:
@@ -171,6 +217,8 @@ class _TypeInference:
 
     def __init__(self, connection: SqlConnection, tree: Json, parser: SqlParser) -> None:
         self.types: dict[str, ParameterType] = {}
+        self.lists: set[str] = set()
+        """The parameters in `ANY(?)`. They are planned as one of their elements, whose type `types` has."""
         self._connection = connection
         self._parser = parser
         serialized = json.dumps(tree)
@@ -180,6 +228,11 @@ class _TypeInference:
             # A null test accepts any type, which would make the parameter ambiguous.
             if _get_null_tested(node) is not None:
                 node["children"] = [_NULL]
+            elif (parameter := _get_quantified(node)) is not None:
+                self.lists.add(get_text(parameter, "identifier"))
+                operands = {"left": node.pop("child"), "right": parameter}
+                node.update({"class": "COMPARISON", "type": node.pop("comparison_type"), **operands})
+                del node["subquery"], node["subquery_type"]
         self._uses = [(node, {**node}) for node in _list_uses(self._tree)]
         self._arguments = {
             get_text(get_node(argument, "expression"), "identifier"): get_text(node, "function_name")

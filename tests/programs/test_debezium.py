@@ -1,19 +1,14 @@
 """With PostgreSQL, Debezium and Kafka Connect in their default settings, `__latest` equals the source table."""
 
 import json
-import os
-import shutil
 import subprocess
 import sys
-import tempfile
-from contextlib import contextmanager
-from pathlib import Path
 
 import pytest
 
 from tests.support.markdown import DOCS
-from tests.support.polling import wait_until
 from tests.support.ports import free_ports
+from tests.support.postgresql_server import run_postgresql
 
 from .java_programs import JavaProgram, jars, write_properties
 
@@ -52,35 +47,6 @@ COPY = f"""
         strftime("payload.after.due", '%Y-%m-%d'), epoch_us("payload.after.paid"), "payload.after.is_refund"
     FROM "{TOPIC}.__latest" ORDER BY 1
 """
-
-
-@contextmanager
-def run_postgresql():
-    """Yield the port of a new server and a function that runs SQL on it. PostgreSQL does not run as root."""
-    programs = max(Path("/usr/lib/postgresql").glob("*/bin/initdb")).parent
-    user, (port,) = "nobody" if os.geteuid() == 0 else None, free_ports(1)
-    client = ["-h", "127.0.0.1", "-p", str(port), "-U", "postgres"]
-
-    def run(statement):
-        command = [programs / "psql", *client, "-AtX", "-c", statement]
-        return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout
-
-    with tempfile.TemporaryDirectory() as folder:
-        if user:
-            shutil.chown(folder, user)
-        initialize = [programs / "initdb", "-U", "postgres", "-A", "trust", "-E", "UTF8", "--no-sync", folder]
-        subprocess.run(initialize, check=True, user=user, cwd=folder)
-        serve = [programs / "postgres", "-D", folder, "-k", folder, *client[:4], "-c", "wal_level=logical"]
-        with subprocess.Popen(serve, user=user, cwd=folder) as server:
-            try:
-                wait_until(
-                    lambda: subprocess.call([programs / "pg_isready", "-q", *client]) == 0,
-                    deadline_s=120,
-                    what="PostgreSQL",
-                )
-                yield port, run
-            finally:
-                server.terminate()
 
 
 def start_debezium(node, folder, port):

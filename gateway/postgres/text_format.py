@@ -1,0 +1,180 @@
+"""PostgreSQL's text format of scalar columns, with `DateStyle=ISO`, `IntervalStyle=postgres` and `TimeZone=UTC`.
+
+Arrow formats whole columns. Python then replaces the few values that PostgreSQL writes differently.
+"""
+
+# pyarrow has incomplete type stubs:
+# pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
+# pyright: reportCallIssue=false, reportArgumentType=false
+
+from __future__ import annotations
+
+import binascii
+import math
+from collections.abc import Callable, Mapping
+from datetime import date, timedelta
+from decimal import Decimal
+from functools import partial
+from typing import Final, cast
+
+import numpy as np
+import orjson
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from ..http.out_of_range_times import ERA_DAYS, ERA_YEARS, INFINITE, column_to_list
+from ..http.python_rows import to_json_value
+from ..sql.postgres import types
+from .cells import (
+    Cells,
+    Column,
+    concatenate,
+    encode_each,
+    get_bytes,
+    get_numbers,
+    get_offsets,
+    make_cells,
+    replace_cells,
+)
+
+DAY_US: Final = 86_400_000_000
+_EPOCH: Final = date(1970, 1, 1)
+# Arrow and PostgreSQL agree on the years 1 to 9999.
+_FIRST_DAY: Final = (date.min - _EPOCH).days
+_END_DAY: Final = (date.max - _EPOCH).days + 1
+_NON_FINITE: Final = {"nan": "NaN", "inf": "Infinity", "-inf": "-Infinity"}
+_TRUE, _FALSE = pa.scalar(b"t"), pa.scalar(b"f")
+
+
+def _format_plainly(column: Column) -> Cells:
+    return column.cast(pa.string()).view(pa.binary())
+
+
+def _format_booleans(column: Column) -> Cells:
+    return pc.if_else(column, _TRUE, _FALSE)
+
+
+def _format_bytes(column: Column) -> Cells:
+    offsets = get_offsets(column)
+    return concatenate(b"\\x", make_cells((offsets - offsets[0]) * 2, binascii.hexlify(get_bytes(column)), column))
+
+
+def _format_floats(column: Column, *, plain_digits: int) -> Cells:
+    """Format floats. PostgreSQL uses an exponent from 10^`plain_digits` on, Arrow from 10^10 on."""
+    text = column.cast(pa.string())
+    sizes = np.abs(get_numbers(column, f"f{column.type.byte_width}"))
+    with np.errstate(invalid="ignore"):  # a signalling NaN
+        is_same = ((sizes >= 1e-4) & (sizes < 10.0 ** min(plain_digits, 10))) | (sizes == 0)
+    return replace_cells(text.view(pa.binary()), ~is_same, text, partial(_format_float, plain_digits=plain_digits))
+
+
+def _format_float(text: str, *, plain_digits: int) -> bytes:
+    if text in _NON_FINITE:
+        return _NON_FINITE[text].encode()
+    number = Decimal(text).normalize()
+    if -4 <= (exponent := number.adjusted()) < plain_digits:
+        return f"{number:f}".encode()
+    return f"{number.scaleb(-exponent):f}e{exponent:+03}".encode()
+
+
+def _format_numerics(column: Column) -> Cells:
+    """Format numbers of any type without an exponent."""
+    text = column.cast(pa.string())
+    if not get_bytes(cells := text.view(pa.binary())).translate(None, b"0123456789.-"):
+        return cells
+    return encode_each(text, lambda one: f"{Decimal(one):f}".encode())
+
+
+def _format_dates(column: Column) -> Cells:
+    days = get_numbers(column, "i4")
+    is_unusual = (days < _FIRST_DAY) | (days >= _END_DAY)
+    return replace_cells(_format_plainly(column), is_unusual, column.view(pa.int32()), _format_date)
+
+
+def _format_date(days: int) -> bytes:
+    return (INFINITE.get(days) or _format_day(days, "")).encode()
+
+
+def _format_day(days: int, time: str) -> str:
+    eras, within = divmod(days, ERA_DAYS)
+    found = _EPOCH + timedelta(days=within)
+    year = found.year + eras * ERA_YEARS
+    return f"{year:04}-{found:%m-%d}{time}" if year > 0 else f"{1 - year:04}-{found:%m-%d}{time} BC"
+
+
+def _format_clock(us: int) -> str:
+    seconds, fraction = divmod(us, 1_000_000)
+    return f"{seconds // 3_600:02}:{seconds // 60 % 60:02}:{seconds % 60:02}" + f".{fraction:06}".rstrip("0").rstrip(
+        "."
+    )
+
+
+def _trim_fractions(column: Column) -> Cells:
+    return pc.ascii_rtrim(pc.ascii_rtrim(column.cast(pa.string()), "0"), ".").view(pa.binary())
+
+
+def _format_times(column: Column) -> Cells:
+    is_midnight = get_numbers(column, "i8") == DAY_US
+    return replace_cells(_trim_fractions(column), is_midnight, column.view(pa.int64()), lambda _: b"24:00:00")
+
+
+def _format_timestamps(column: Column, *, zone: str) -> Cells:
+    def format_one(us: int) -> bytes:
+        if abs(us) == np.iinfo(np.int64).max:
+            return INFINITE[us].encode()
+        return _format_day(us // DAY_US, f" {_format_clock(us % DAY_US)}{zone}").encode()
+
+    counts, cells = get_numbers(column, "i8"), _trim_fractions(column)
+    is_unusual = (counts < _FIRST_DAY * DAY_US) | (counts >= _END_DAY * DAY_US)
+    cells = concatenate(cells, zone.encode()) if zone else cells
+    return replace_cells(cells, is_unusual, column.view(pa.int64()), format_one)
+
+
+def _format_interval(interval: tuple[int, int, int]) -> bytes:
+    """Format months, days and nanoseconds. A positive field after a negative one has a plus sign."""
+    months, days, nanoseconds = interval
+    years = int(months / 12)
+    words: list[str] = []
+    plus = ""
+    for count, unit in ((years, "year"), (months - years * 12, "mon"), (days, "day")):
+        if count:
+            words.append(f"{plus if count > 0 else ''}{count} {unit}{'' if count == 1 else 's'}")
+            plus = "+" if count < 0 else ""
+    if (us := nanoseconds // 1_000) or not words:
+        words.append(f"{'-' if us < 0 else plus}{_format_clock(abs(us))}")
+    return " ".join(words).encode()
+
+
+def _format_json(column: Column) -> Cells:
+    """Format values as the HTTP API does, except that infinity and NaN are strings, as in PostgreSQL's `to_json`."""
+    values = column_to_list(column)
+    if any(name in str(column.type) for name in ("float", "double")):
+        values = map(_name_non_finite, values)
+    # A result of orjson keeps a buffer of several KiB, so only a copy is retained.
+    cells = [None if one is None else bytes(memoryview(orjson.dumps(to_json_value(one)))) for one in values]
+    return pa.array(cells, pa.binary())
+
+
+def _name_non_finite(value: object) -> object:
+    if isinstance(value, float):
+        return value if math.isfinite(value) else _NON_FINITE[repr(value)]
+    if isinstance(value, dict):
+        return {name: _name_non_finite(one) for name, one in value.items()}
+    return [*map(_name_non_finite, cast("list[object]", value))] if type(value) in {list, tuple} else value
+
+
+FORMATTERS: Final[Mapping[int, Callable[[Column], Cells]]] = {
+    types.BOOL.oid: _format_booleans,
+    types.BYTEA.oid: _format_bytes,
+    **{one.oid: _format_plainly for one in (types.INT2, types.INT4, types.INT8, types.TEXT)},
+    types.FLOAT4.oid: partial(_format_floats, plain_digits=6),
+    types.FLOAT8.oid: partial(_format_floats, plain_digits=15),
+    types.NUMERIC.oid: _format_numerics,
+    types.DATE.oid: _format_dates,
+    types.TIME.oid: _format_times,
+    types.TIMESTAMP.oid: partial(_format_timestamps, zone=""),
+    types.TIMESTAMPTZ.oid: partial(_format_timestamps, zone="+00"),
+    types.INTERVAL.oid: partial(encode_each, encode=_format_interval),
+    types.JSON.oid: _format_json,
+}
+"""The formatter of each type, for a column that `cast_column` has returned."""
