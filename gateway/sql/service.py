@@ -53,7 +53,9 @@ from .match_recognize_table import MatchTable, PlannedMatch, plan_match
 from .parameter_types import ParameterType, create_empty_table, find_cast_parameters, infer_parameter_types
 from .parser import CHARACTERS_MAX, SqlParser, check_formattable
 from .plan_cache import DirectPlan, PlanCache
+from .postgres.catalog import Catalog
 from .postgres.dialect import PostgresDialect
+from .postgres.macros import define_macros, list_macros
 from .process import SqlConnection
 from .pushdown.binding import bind_plan
 from .pushdown.constants import Constants
@@ -73,7 +75,7 @@ from .result_schema import (
 )
 from .sandboxes import Sandboxes
 from .shadowed_keys import check_statement
-from .statement import LISTINGS, NoTableError, Path, Statement, analyze_statement
+from .statement import NoTableError, Path, Statement, analyze_statement, is_listing
 from .syntax_tree import Json, get_text, walk
 from .table_names import LATEST_SUFFIX, TableResolver
 from .tables import COLUMNS, TopicTable, deduplicate_names
@@ -99,6 +101,7 @@ class SqlService:
         self._pool = pool or HistoryWorkerPool(HistorySettings())
         self._parser = SqlParser()
         self._plans = PlanCache()
+        self._postgres_plans = PlanCache()
         self._sandboxes = Sandboxes(node)
         self._limiter = anyio.CapacityLimiter(engine.settings.statements_max)
 
@@ -141,7 +144,8 @@ class SqlService:
         inputs, executor = _make_inputs(parameters), StatementExecutor(self._engine, self._limiter)
         try:
             analyzed = None
-            if (found := self._plans.get(text, partial(self._is_current, requester))) is None:
+            plans = self._select_plans(text, dialect)
+            if (found := plans and plans.get(text, partial(self._is_current, requester, dialect))) is None:
                 # A direct plan is bound on the event loop, which takes too long for a very long IN list.
                 is_short = len(text) <= CHARACTERS_MAX
                 analyzed = await self._parse_statement(
@@ -199,13 +203,19 @@ class SqlService:
             read = {
                 name: extended.get(name) or self._node.topics.get(one)
                 for name, one in statement.tables.items()
-                if one not in LISTINGS and name not in matches
+                if not is_listing(one) and name not in matches
             }
             schemas = {name: one.schema for name, one in read.items()}
             if parameters is not None:
                 matched = [self._node.topics.get(one.topic).schema for one in matches.values()]
                 parameters = _keep_nanoseconds(parameters, [*schemas.values(), *matched])
-            tables = {name: build_listing(one, {}) for name, one in statement.tables.items() if one in LISTINGS}
+            if (catalog := self._open_catalog(analyzed, requester)) is not None:
+                await executor.run(partial(define_macros, names=analyzed.macros, catalog=catalog))
+            tables = {
+                name: Catalog(dialect, {}).build_table(one) if dialect else build_listing(one, {})
+                for name, one in statement.tables.items()
+                if is_listing(one)
+            }
             tables |= {name: one.schema.empty_table() for name, one in matches.items()}
             tables |= {
                 name: (view_schema() if one.is_view else table_schema(one)).empty_table() for name, one in read.items()
@@ -265,9 +275,24 @@ class SqlService:
         self._engine.close()
         self._pool.close()
 
-    def _is_current(self, requester: Requester | None, plan: DirectPlan) -> bool:
+    def _select_plans(self, text: str, dialect: PostgresDialect | None) -> PlanCache | None:
+        """Return the cache for a statement's plan, or None if it must not be cached."""
+        if dialect is None:
+            return self._plans
+        # A cached plan would take another statement's literals as they are, although the dialect rewrites these.
+        return self._postgres_plans if text.isascii() and "\\" not in text and "'{" not in text else None
+
+    def _open_catalog(self, analyzed: _AnalyzedStatement, requester: Requester | None) -> Catalog | None:
+        """Return PostgreSQL's catalog if the statement uses its tables or functions."""
+        if analyzed.dialect is None or not (
+            analyzed.macros or any(map(is_listing, analyzed.statement.tables.values()))
+        ):
+            return None
+        return Catalog(analyzed.dialect, list_readable_topics(self._node, requester))
+
+    def _is_current(self, requester: Requester | None, dialect: PostgresDialect | None, plan: DirectPlan) -> bool:
         """Return whether a cached plan reads the topic that its table name means to this requester now."""
-        names = TableResolver(self._node, requester)
+        names = TableResolver(self._node, requester, is_postgres=dialect is not None)
         if {*map(names.resolve, plan.paths)} - {plan.topic}:
             return False
         return (topic := self._node.topics.find(plan.topic)) is not None and plan.has_schema(topic.schema)
@@ -281,8 +306,9 @@ class SqlService:
 
         def build_and_cache(connection: SqlConnection) -> DirectPlan:
             plan = build(partial(self._parser.format_expression, connection))
-            if (parsed_text := self._parser.get_parsed_text(text, analyzed.serialized)) is not None:
-                self._plans.put(text, parsed_text, plan)
+            plans = self._select_plans(text, analyzed.dialect)
+            if plans and (parsed_text := self._parser.get_parsed_text(text, analyzed.serialized)) is not None:
+                plans.put(text, parsed_text, plan)
             return plan
 
         executor.use_sandbox(self._sandboxes.authorize(requester))
@@ -360,10 +386,13 @@ class SqlService:
             name: TopicTable(one, statement.columns, spans[name.lower()]) for name, one in scans.items()
         }
         others = {name: one for name, one in statement.tables.items() if name not in {*scans, *matches}}
+        catalog = self._open_catalog(analyzed, requester)
         listings = {
-            name: partial(build_listing, one, list_readable_topics(self._node, requester))
+            name: partial(catalog.build_table, one)
+            if catalog
+            else partial(build_listing, one, list_readable_topics(self._node, requester))
             for name, one in others.items()
-            if one in LISTINGS
+            if is_listing(one)
         }
         tables |= {
             name: await ViewTable.open(self._node.partition_reads, self._node.topics.get(one))
@@ -383,6 +412,8 @@ class SqlService:
         }
 
         def start(connection: SqlConnection) -> _StartedQuery:
+            if catalog is not None:
+                define_macros(connection, analyzed.macros, catalog)
             warnings.extend(
                 check_subscripts(statement.tree, {name: one.schema for name, one in scans.items()}, declared)
             )
@@ -432,7 +463,7 @@ class SqlService:
         executor.use_sandbox(self._sandboxes.authorize(requester))
         return await executor.run(lambda connection: analyze(partial(self._parser.parse, connection)))
 
-    def _analyze(
+    def _analyze(  # noqa: PLR0913 - a statement and its context
         self,
         text: str,
         requester: Requester | None,
@@ -443,7 +474,13 @@ class SqlService:
         dialect: PostgresDialect | None,
         plans_direct: bool,
     ) -> _AnalyzedStatement:
-        names, paths, trees = TableResolver(self._node, requester), list[Path](), list[str]()
+        is_postgres = dialect is not None
+        names, paths, trees = TableResolver(self._node, requester, is_postgres=is_postgres), list[Path](), list[str]()
+        if is_postgres:  # A pattern's input may be in the schema `public` too.
+            inputs_by_name = {name: names.resolve(one.table) for name, one in clauses.items()}
+            clauses = {**clauses} | {
+                name: replace(clauses[name], table=(topic,)) for name, topic in inputs_by_name.items() if topic
+            }
 
         def parse_and_keep(query: str) -> str:
             trees.append(parse(query))
@@ -454,11 +491,13 @@ class SqlService:
             return path[0] if path[0] in clauses else names.resolve(path)
 
         with self._hide_missing_topics(requester):
-            statement = analyze_statement(text, parse_and_keep, resolve, names.resolve_latest, inputs.parameters)
+            statement = analyze_statement(
+                text, parse_and_keep, resolve, names.resolve_latest, inputs.parameters, is_postgres
+            )
             topics = {
                 name: self._node.topics.get(one)
                 for name, one in statement.tables.items()
-                if one not in LISTINGS and name not in clauses
+                if not is_listing(one) and name not in clauses
             }
             check_statement(statement.tree, {name: one.schema for name, one in topics.items()})
         schemas = {name: one.schema for name, one in topics.items() if not one.is_view}
@@ -478,7 +517,8 @@ class SqlService:
             )
         build = select and partial(build_direct_plan, statement, select, paths, schemas[select.scope.table])
         spans = find_time_ranges(statement.tree, inputs)
-        return _AnalyzedStatement(statement, spans, clauses, trees[-1], build, unresolved)
+        macros = list_macros(statement.tree) if is_postgres else frozenset[str]()
+        return _AnalyzedStatement(statement, spans, clauses, trees[-1], build, unresolved, dialect, macros)
 
     @contextmanager
     def _hide_missing_topics(self, requester: Requester | None) -> Generator[None]:
@@ -497,7 +537,7 @@ class SqlService:
         named = [
             (topic, ALL_TIME if name in statement.latest else spans[name.lower()])
             for name, topic in statement.tables.items()
-            if topic not in LISTINGS and name not in matches and not self._node.topics.get(topic).is_view
+            if not is_listing(topic) and name not in matches and not self._node.topics.get(topic).is_view
         ]
         merged: dict[str, TimeRange] = {}
         for topic, span in [*named, *((one.topic, one.selection.span) for one in matches.values())]:
@@ -518,6 +558,8 @@ class _AnalyzedStatement(NamedTuple):
     serialized: str
     build_direct: Callable[[Callable[[Json], str]], DirectPlan] | None
     names: StatementNames
+    dialect: PostgresDialect | None
+    macros: frozenset[str]
 
 
 @dataclass(frozen=True, slots=True)
@@ -548,7 +590,7 @@ class _StartedQuery:
 
 def _list_topics(statement: Statement, matches: Mapping[str, PlannedMatch]) -> list[str]:
     """Return every topic and view whose records or schema the node gives to the statement."""
-    tables = [topic for name, topic in statement.tables.items() if topic not in LISTINGS and name not in matches]
+    tables = [topic for name, topic in statement.tables.items() if not is_listing(topic) and name not in matches]
     return [*tables, *(one.topic for one in matches.values())]
 
 

@@ -17,6 +17,8 @@ from store.errors import InvalidQueryError
 
 from .constant_times import StatementInputs, read_text
 from .cte_scopes import table_references
+from .postgres.rewriting import rewrite_statement
+from .postgres.system_tables import MARK, find_system_table
 from .syntax_tree import Json, get_node, get_nodes, get_strings, get_text, walk
 
 STATEMENT_CHARACTERS_MAX: Final = 1 << 20
@@ -84,7 +86,7 @@ class Statement:
     tree: Json
     text: str | None
     tables: Mapping[str, str]
-    """The topic or `information_schema` table behind each table name in the tree."""
+    """The topic or listing behind each table name in the tree."""
     explain_prefix: str
     """The statement's `EXPLAIN ` or `EXPLAIN ANALYZE ` prefix, or an empty string."""
     columns: frozenset[str] | None
@@ -93,18 +95,24 @@ class Statement:
     """The names in `tables` that stand for only the last record of each key of their topic."""
 
 
+def is_listing(topic: str) -> bool:
+    """Return whether a value of `Statement.tables` is a table that describes the topics."""
+    return topic in LISTINGS or topic.startswith(MARK)
+
+
 def analyze_statement(
     text: str,
     parse: Callable[[str], str],
     find: Callable[[Path], str | None],
     find_latest: Callable[[Path], str | None] = lambda _: None,
     parameters: Mapping[str, object] | None = None,
+    is_postgres: bool = False,
 ) -> Statement:
     """Parse a statement, check that it is read-only, and resolve its tables.
 
     `parse` returns the syntax tree as JSON. `find` resolves a table name to a topic that the requester may read, and
     `find_latest` does so for the remaining names of the form `topic.__latest`. `parameters` has the values that
-    are known. Raises: InvalidQueryError.
+    are known. `is_postgres` adds PostgreSQL's system tables and syntax. Raises: InvalidQueryError.
     """
     if len(text) > STATEMENT_CHARACTERS_MAX:
         raise InvalidQueryError(
@@ -114,7 +122,7 @@ def analyze_statement(
     query = text if explain is None else text[explain.end() :]
     tree = _validate_tree(json.loads(parse(query)), query)
     tables: dict[str, str] = {}
-    is_changed, paths, is_latest = False, set[Path](), dict[str, bool]()
+    is_changed, paths, is_latest = is_postgres and rewrite_statement(tree), set[Path](), dict[str, bool]()
     for node in walk(tree):
         is_changed |= _rewrite_show(node)
     all_nodes = [*walk(tree)]
@@ -129,7 +137,8 @@ def analyze_statement(
         if ctes.defines(path):
             continue
         name, last = ".".join(path), path[-1]
-        whole = name.lower() if name.lower() in LISTINGS else find(path)
+        system = find_system_table(path) if is_postgres else None
+        whole = system or (name.lower() if name.lower() in LISTINGS else find(path))
         if (topic := whole or find_latest(path)) is None:
             raise NoTableError(name)
         topics = {one.lower(): other for one, other in tables.items()}

@@ -9,25 +9,29 @@ from sharding.api.node import NodeApi
 from sharding.errors import UnknownTopicError
 
 from .information_schema import CATALOG, SCHEMA, list_readable_topics
+from .postgres import dialect
 
 PREFIXES: Final = ((), (SCHEMA,), (CATALOG, SCHEMA))
+POSTGRES_PREFIXES: Final = ((dialect.SCHEMA,), (dialect.DATABASE, dialect.SCHEMA), *PREFIXES)
+"""`public.t` means the topic `t` first, because clients generate that name from the catalog."""
 LATEST_SUFFIX: Final = ".__latest"
 
 
 class TableResolver:
     """Resolves the table names of one statement. It scans all topics only if a name has no exact match."""
 
-    def __init__(self, node: NodeApi, requester: Requester | None) -> None:
+    def __init__(self, node: NodeApi, requester: Requester | None, *, is_postgres: bool = False) -> None:
         """Create a resolver. If `requester` is None, all topics are visible."""
         self._node = node
         self._requester = requester
+        self._prefixes = POSTGRES_PREFIXES if is_postgres else PREFIXES
 
     def resolve(self, path: Sequence[str]) -> str | None:
         """Return the readable topic that a table name refers to, or None.
 
         The name may be qualified with the catalog and schema, as it is in generated SQL.
         """
-        return self._find_any(_list_names(path))
+        return self._find_any(_list_names(path, self._prefixes))
 
     def resolve_latest(self, path: Sequence[str]) -> str | None:
         """Return the readable topic `t` for a table name `t.__latest`, or None.
@@ -35,7 +39,11 @@ class TableResolver:
         A real topic of that name hides the table even if the requester may not read it, so that a name means the same
         to all users.
         """
-        names = [name[: -len(LATEST_SUFFIX)] for name in _list_names(path) if name.lower().endswith(LATEST_SUFFIX)]
+        names = [
+            name[: -len(LATEST_SUFFIX)]
+            for name in _list_names(path, self._prefixes)
+            if name.lower().endswith(LATEST_SUFFIX)
+        ]
         if (topic := self._find_any(names)) is None or self._node.topics.get(topic).is_view:
             return None
         return topic if self._node.topics.find(topic + LATEST_SUFFIX) is None else None
@@ -70,10 +78,10 @@ class TableResolver:
         return names
 
 
-def _list_names(path: Sequence[str]) -> list[str]:
+def _list_names(path: Sequence[str], prefixes: Sequence[tuple[str, ...]]) -> list[str]:
     """Return the topic names that a table name may stand for, with and without its catalog and schema."""
     return [
         ".".join(path[len(prefix) :])
-        for prefix in PREFIXES
+        for prefix in prefixes
         if len(path) > len(prefix) and tuple(map(str.lower, path[: len(prefix)])) == prefix
     ]

@@ -1,0 +1,256 @@
+"""Rewrites the syntax tree of a PostgreSQL client's statement into one that means the same to DuckDB. Pure.
+
+This happens before the statement is checked, so the result is subject to the same rules as any other statement. The
+functions that it introduces are in `macros.py`.
+"""
+
+import re
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from ..syntax_tree import Json, get_node, get_nodes, get_strings, get_text, walk
+
+_FUNCTIONS: Final = {
+    "~": "regexp_matches",
+    "current_setting": "postgres_current_setting",
+    "json_agg": "json_group_array",
+    "json_build_array": "json_array",
+    "json_build_object": "json_object",
+    "pg_get_viewdef": "postgres_pg_get_viewdef",
+}
+_LIKE_FUNCTIONS: Final = {
+    "~~": "like_escape",
+    "!~~": "not_like_escape",
+    "~~*": "ilike_escape",
+    "!~~*": "not_ilike_escape",
+}
+_TYPES: Final = {"name": "VARCHAR", "oid": "UINTEGER"}
+_OID_TYPES: Final = frozenset(("regclass", "regnamespace", "regtype"))
+_TEXT_TYPES: Final = frozenset(("name", "text", "varchar"))
+_BINARY_COLUMNS: Final = frozenset(("_key", "_value"))
+_RESULT_NAMES: Final = {"count_star": "count", "OPERATOR_COALESCE": "coalesce"}
+_HEX: Final = re.compile(r"\\x((?:\s*[0-9a-fA-F]{2})*+)\s*")
+_ESCAPED: Final = re.compile(r"(?:[^\\]|\\\\|\\[0-3][0-7]{2})*+")
+_ESCAPE: Final = re.compile(rb"\\(\\|[0-7]{3})")
+_ELEMENT: Final = re.compile(r'\s*+(?:"((?:[^"\\]|\\.)*+)"\s*+|([^"{},\\]++))', re.DOTALL)
+_ARRAY: Final = re.compile(rf"\{{(?:{_ELEMENT.pattern}(?:,{_ELEMENT.pattern})*+)?\}}", re.DOTALL)
+
+
+def rewrite_statement(tree: Json) -> bool:
+    """Rewrite a statement in place, and return whether it changed."""
+    is_changed = False
+    for select in _iter_named_selects(tree):
+        is_changed |= _name_results(select)
+    for node in walk(tree):  # The walk descends into what a rewrite leaves in the node.
+        is_changed |= _remove_collation(node)
+        is_changed |= _remove_schema(node)
+        for item in get_nodes(node, "select_list"):
+            is_changed |= _show_name(item)
+        match node.get("class") or node.get("type"):
+            case "FUNCTION":
+                is_changed |= _rewrite_function(node)
+            case "CAST":
+                is_changed |= _rewrite_cast(node)
+            case "TYPE" if name := _TYPES.get(get_text(node, "type_name").lower()):
+                node.update(type_name=name, qualified_name={"path": [name]})
+                is_changed = True
+            case "SUBQUERY":
+                is_changed |= _rewrite_any(node)
+            case "TABLE_FUNCTION":
+                is_changed |= _rewrite_table_function(node)
+            case _:
+                pass
+        is_changed |= _rewrite_binary_comparison(node)
+    return is_changed
+
+
+def _iter_named_selects(tree: Json) -> Iterator[Json]:
+    """Yield each SELECT whose column names matter, which excludes a subquery that is an expression."""
+    unnamed = set[int]()
+    for node in walk(tree):
+        if node.get("class") == "SUBQUERY":
+            unnamed.add(id(get_node(get_node(node, "subquery"), "node")))
+        elif "select_list" in node and id(node) not in unnamed:
+            yield node
+
+
+def _name_results(select: Json) -> bool:
+    """Name the result of a function after the function, unless that alias would capture a reference to a field."""
+    items = [(one, name) for one in get_nodes(select, "select_list") if (name := _derive_name(one))]
+    if not items:
+        return False
+    clauses = [select.get(one) for one in ("select_list", "where_clause", "having", "qualify")]
+    used = {path[0].lower() for node in walk(clauses) if (path := get_strings(node, "column_names"))}
+    for item, name in items:
+        if name not in used:
+            item["alias"] = name
+    return any("alias" in item for item, _ in items)
+
+
+def _derive_name(item: Json) -> str | None:
+    # These take the names of their results from the columns that they expand to.
+    if "alias" in item or any(one.get("class") == "STAR" for one in walk(item)):
+        return None
+    while item.get("class") == "CAST":
+        item = get_node(item, "child")
+    name = "" if item.get("is_operator") else get_text(item, "function_name").lower()
+    return _RESULT_NAMES.get(name or get_text(item, "type"), name)
+
+
+def _remove_collation(node: Json) -> bool:
+    is_changed = False
+    while get_text(node, "collation").lower().removeprefix("pg_catalog.") in {"default", "c", "posix"}:
+        _replace(node, get_node(node, "child"))
+        is_changed = True
+    return is_changed
+
+
+def _remove_schema(node: Json) -> bool:
+    """Remove the system schema from the name of a function, an operator or a type."""
+    path = get_strings(get_node(node, "qualified_name"), "path")
+    if "class" not in node or len(path) != 2 or path[0].lower() not in {"pg_catalog", "information_schema"}:
+        return False
+    node.pop("schema", None)
+    node["qualified_name"] = {"path": path[1:]}
+    return True
+
+
+def _rewrite_function(node: Json) -> bool:
+    name, arguments = get_text(node, "function_name").lower(), _get_arguments(node)
+    if "schema" in node or (name == "~" and len(arguments) != 2):
+        return False
+    if name == "!~":
+        _replace(node, {"class": "OPERATOR", "type": "OPERATOR_NOT", "children": [_call("~", arguments)]})
+        return True
+    if name in _LIKE_FUNCTIONS and len(arguments) == 2:
+        if (pattern := _read_string(arguments[1])) is not None and "\\" not in pattern:
+            return False
+        _replace(node, _call(_LIKE_FUNCTIONS[name], [*arguments, _make_string("\\")]))
+        return True
+    if name not in _FUNCTIONS:
+        return False
+    node.pop("is_operator", None)
+    node.update(function_name=_FUNCTIONS[name], qualified_name={"path": [_FUNCTIONS[name]]})
+    return True
+
+
+def _rewrite_cast(node: Json) -> bool:
+    kind, child = _get_cast_type(node), get_node(node, "child")
+    if kind in _TEXT_TYPES:
+        return _show_name(child)
+    if kind == "list" and (elements := _read_array(child)) is not None:
+        node["child"] = _call("list_value", elements)
+        return True
+    if kind == "bytea" and child.get("class") in {"CONSTANT", "PARAMETER"}:
+        return _rewrite_bytes(child)
+    if kind in {*_OID_TYPES, "regproc", "bytea"}:
+        _replace(node, _call(f"postgres_{kind}", [child]))
+        return True
+    return False
+
+
+def _show_name(node: Json) -> bool:
+    """Make a cast such as `oid::regclass` give the object's name. Where it is not shown, it gives the OID."""
+    if (kind := _get_cast_type(node)) not in _OID_TYPES:
+        return False
+    _replace(node, _call(f"postgres_{kind}_name", [_call(f"postgres_{kind}", [get_node(node, "child")])]))
+    return True
+
+
+def _rewrite_any(node: Json) -> bool:
+    """Rewrite `x = ANY('{a,b}')` to IN, whose literals take the type of `x`. `<> ALL` parses as its negation."""
+    items = get_nodes(get_node(get_node(node, "subquery"), "node"), "select_list")
+    if node.get("comparison_type") != "COMPARE_EQUAL" or len(items) != 1 or items[0].get("function_name") != "unnest":
+        return False
+    if len(arguments := _get_arguments(items[0])) != 1 or (elements := _read_array(arguments[0])) is None:
+        return False
+    is_in: Json = {"class": "OPERATOR", "type": "COMPARE_IN", "children": [node["child"], *elements]}
+    _replace(node, is_in if elements else _make_constant({"kind": "BOOLEAN", "text": "false"}))
+    return True
+
+
+def _rewrite_table_function(node: Json) -> bool:
+    """Rewrite `FROM string_to_array(…) s` to a table of one row whose column is `s`."""
+    function = get_node(node, "function")
+    if get_text(function, "function_name").lower() != "string_to_array":
+        return False
+    node["function"] = _call("unnest", [_call("list_value", [function])])
+    node.setdefault("column_name_alias", [node.get("alias") or "string_to_array"])
+    return True
+
+
+def _rewrite_binary_comparison(node: Json) -> bool:
+    """Read the literals that a record's key or value is compared with as `bytea`."""
+    if not get_text(node, "type").startswith("COMPARE_"):
+        return False
+    operands = get_nodes(node, "children") or [
+        get_node(node, one) for one in ("left", "right", "input", "lower", "upper")
+    ]
+    if not any(name.lower() in _BINARY_COLUMNS for one in operands for name in get_strings(one, "column_names")[-1:]):
+        return False
+    return sum(map(_rewrite_bytes, operands)) > 0
+
+
+def _rewrite_bytes(constant: Json) -> bool:
+    r"""Convert a literal in one of the formats of `bytea` to that of a BLOB, in which `\x` starts a single byte."""
+    if (text := _read_string(constant)) is None or (text.isascii() and "\\" not in text):
+        return False
+    if found := _HEX.fullmatch(text):
+        data = bytes.fromhex("".join(found[1].split()))
+    elif _ESCAPED.fullmatch(text):
+        data = _ESCAPE.sub(lambda one: b"\\" if one[1] == b"\\" else bytes([int(one[1], 8)]), text.encode())
+    else:
+        return False
+    _replace(constant, _make_string("".join(f"\\x{byte:02X}" for byte in data)))
+    return True
+
+
+def _read_array(node: Json) -> list[Json] | None:
+    """Return the elements of a literal such as `'{1,"a b",NULL}'`, or None for any other expression."""
+    if (text := _read_string(node)) is None or not _ARRAY.fullmatch(text):
+        return None
+    return [
+        _make_constant({"kind": "NULL_LITERAL"})
+        if bare.strip().upper() == "NULL"
+        else _make_string(bare.strip() or re.sub(r"(?s)\\(.)", r"\1", quoted))
+        for quoted, bare in _ELEMENT.findall(text[1:-1])
+    ]
+
+
+def _get_cast_type(node: Json) -> str:
+    return get_text(get_node(node, "type_expr"), "type_name").lower()
+
+
+def _get_arguments(function: Json) -> list[Json]:
+    return [get_node(one, "expression") for one in get_nodes(function, "arguments")]
+
+
+def _read_string(node: Json) -> str | None:
+    literal = get_node(node, "literal")
+    return get_text(literal, "text") if literal.get("kind") == "STRING" else None
+
+
+def _make_constant(literal: Json) -> Json:
+    return {"class": "CONSTANT", "type": "VALUE_CONSTANT", "literal": literal}
+
+
+def _make_string(text: str) -> Json:
+    return _make_constant({"kind": "STRING", "text": text})
+
+
+def _call(name: str, arguments: Sequence[Json]) -> Json:
+    return {
+        "class": "FUNCTION",
+        "type": "FUNCTION",
+        "function_name": name,
+        "order_bys": {"type": "ORDER_MODIFIER"},
+        "arguments": [{"expression": one} for one in arguments],
+        "qualified_name": {"path": [name]},
+    }
+
+
+def _replace(node: Json, other: Json) -> None:
+    """Replace an expression in place, and keep its alias."""
+    alias = {"alias": node["alias"]} if "alias" in node else {}
+    node.clear()
+    node.update(other | alias)
