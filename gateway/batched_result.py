@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -19,3 +19,5 @@ class BatchedResult:
     schema: pa.Schema
     batches: AsyncGenerator[pa.RecordBatch]
     meta: ResultMetadata
+    check_access: Callable[[], None] = lambda: None
+    """Raises ForbiddenError once access is revoked. It is for readers that keep part of a batch for later."""

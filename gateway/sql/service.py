@@ -352,7 +352,7 @@ class SqlService:
             executor.close()
             batches = _yield_batches(rows, check_access)
         meta = _merge_metadata(self._node, [snapshot], 1, warnings)
-        return BatchedResult(schema=plan.schema, batches=batches, meta=meta)
+        return BatchedResult(schema=plan.schema, batches=batches, meta=meta, check_access=check_access)
 
     async def _run_in_duckdb(  # noqa: PLR0913 - a statement and its context
         self,
@@ -424,8 +424,9 @@ class SqlService:
         if fields is not None:
             warnings += await executor.run(lambda _: fields.finish_start(is_complete=started.first.is_last))
         meta = _merge_metadata(self._node, [*by_topic.values()], started.pushed_count + len(latest), warnings)
-        batches = ResultStream(started, executor, partial(self._check_access, requester, topics))
-        return BatchedResult(schema=started.schema, batches=batches, meta=meta)
+        check_access = partial(self._check_access, requester, topics)
+        batches = ResultStream(started, executor, check_access)
+        return BatchedResult(schema=started.schema, batches=batches, meta=meta, check_access=check_access)
 
     def _check_access(self, requester: Requester | None, topics: Sequence[str]) -> None:
         """Raise ForbiddenError unless the requester may read all of these topics."""
