@@ -33,7 +33,7 @@ RECOVERING_VERBS: Final = frozenset((Verb.COMMIT, Verb.ROLLBACK, Verb.ROLLBACK_T
 
 
 class PortalExecutor:
-    def __init__(
+    def __init__(  # noqa: PLR0913 - the parts of a session
         self,
         sql: SqlService,
         requester: Requester,
@@ -95,6 +95,8 @@ class PortalExecutor:
     async def execute(self, portal: Portal, rows_max: int | None) -> None:
         await self._start(portal, portal.statement.columns)
         command = portal.statement.command
+        if command is not None and command.row_count == rows_max:
+            rows_max = None  # The FETCH completes, because closing a suspended one would close its cursor.
         if portal.columns is not None:
             if (count := await self._send_rows(portal, portal.columns, rows_max)) == rows_max:
                 await self._send(messages.PORTAL_SUSPENDED)
@@ -121,6 +123,7 @@ class PortalExecutor:
                     statement.text, portal.values, self._requester, dialect=self._state.dialect
                 )
                 portal.attach(list_columns(result.schema), result.batches)
+                portal.check_access = result.check_access
                 for warning in result.meta.warnings:
                     await self.warn(SqlState.WARNING, warning.message)
             elif (columns := self._list_command_columns(command)) is not None:

@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import AsyncExitStack
 from typing import TYPE_CHECKING, Final
 
@@ -25,13 +25,16 @@ SLICE_ROWS: Final = 16_384
 class Portal:
     """`columns` is None until the portal has a result. `resources` is released when the result ends or is closed."""
 
-    def __init__(self, statement: PreparedStatement, values: Sequence[object] = (), formats: tuple[bool, ...] = ()):
+    def __init__(
+        self, statement: PreparedStatement, values: Sequence[object] = (), formats: tuple[bool, ...] = ()
+    ) -> None:
         self.statement = statement
         self.values = values
         self.formats = formats
         self.columns: Sequence[Column] | None = None
         self.resources = AsyncExitStack()
         self.is_held = False
+        self.check_access: Callable[[], None] = lambda: None
         self._batches: AsyncGenerator[pa.RecordBatch] | None = None
         self._rest: pa.RecordBatch | None = None
         self._close_reason: str | None = None
@@ -49,6 +52,7 @@ class Portal:
         count = 0
         try:
             while self._batches is not None and count != rows_max:
+                self.check_access()
                 batch = await anext(self._batches, None) if self._rest is None else self._rest
                 if batch is None:
                     self._batches = None

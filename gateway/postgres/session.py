@@ -25,12 +25,12 @@ INLINE_CHARACTERS_MAX: Final = 1 << 13
 class Session:
     """Handles one connection's messages, one at a time.
 
-    `send` applies backpressure, and cancels the caller if the connection ends. `admit` is entered for as long as a query is planned or
-    holds a result, and may raise to reject it. `on_error` sees each error that the client receives. A result that the
-    client does not read for `stall_s` is closed.
+    `send` applies backpressure, and cancels the caller if the connection ends. `admit` is entered for as long as a
+    query is planned or holds a result, and may raise to reject it. `on_error` sees each error that the client receives.
+    A result that the client does not read for `stall_s` is closed.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - a client and the hooks of its connection
         self,
         sql: SqlService,
         requester: Requester,
@@ -82,6 +82,7 @@ class Session:
         elif kind != b"H":
             self._awaits_sync = not await self._run(self._handlers[kind], body) and kind != b"Q"
         if kind in (b"S", b"Q"):
+            self._is_cancelled = False
             if not self._state.is_in_transaction:
                 await self._portals.close_all(keeps_held=True)
             await self._report_settings()
@@ -99,8 +100,8 @@ class Session:
 
     async def _run(self, handler: Callable[[bytes], Awaitable[None]], body: bytes) -> bool:
         """Run a handler under the statement timeout. Report its error, and return whether it had none."""
-        self._is_cancelled = False
-        deadline = self._deadline = asyncio.timeout(self._state.timeout_s)
+        # A cancel request that came as the previous message ended is meant for the rest of its query.
+        deadline = self._deadline = asyncio.timeout(0 if self._is_cancelled else self._state.timeout_s)
         try:
             async with deadline:
                 await handler(body)

@@ -32,7 +32,10 @@ QUERY_STATEMENTS_MAX: Final = 1_024
 PARAMETERS_MAX: Final = 65_535
 _SAMPLES: Final[dict[int, object]] = {
     **{types.from_parameter_type(kind).oid: value for kind, value in SAMPLE_VALUES.items()},
-    **{types.INT2.oid: 1, types.INT4.oid: 1, types.FLOAT4.oid: 1.0, types.NUMERIC.oid: Decimal(1)},
+    types.INT2.oid: 1,
+    types.INT4.oid: 1,
+    types.FLOAT4.oid: 1.0,
+    types.NUMERIC.oid: Decimal(1),
     types.VARCHAR.oid: "",
 }
 
