@@ -6,7 +6,7 @@ from typing import Final
 
 _NAME: Final = r"[^\W\d]"
 _QUOTED: Final = rf"""
-    (?<![\w$])[eE]'(?:[^'\\]++|\\.|'')*+'? | '(?:[^']++|'')*+'? | "(?:[^"]++|"")*+"?
+    (?<![\w$])[eE]'(?>[^'\\]++|\\.|'')*+'? | '(?>[^']++|'')*+'? | "(?>[^"]++|"")*+"?
     | (?<![\w$])(?P<tag>\$(?:{_NAME}\w*+)?\$) (?:.*?(?P=tag)|.*+)
 """
 """Strings and quoted names. One without an end reaches to the end of the text, and DuckDB reports it."""
