@@ -91,9 +91,11 @@ class PreparedStatement:
         return None if found.schema is None else list_columns(found.schema)
 
     def needs_types(self, bind: Bind) -> bool:
-        """Return whether a value is binary and has no type yet. DuckDB converts text without one by its context."""
-        pairs = zip_longest(bind.parameter_formats, self.declared_oids)
-        return self.inferred_oids is None and any(is_binary and not oid for is_binary, oid in pairs)
+        """Return whether a value without a type is binary or may be an array. DuckDB converts any other text itself."""
+        return self.inferred_oids is None and any(
+            not oid and (is_binary or (data and data[:1] == b"{"))
+            for data, is_binary, oid in zip_longest(bind.values, bind.parameter_formats, self.declared_oids)
+        )
 
     def decode_values(self, bind: Bind) -> list[object]:
         oids = self.inferred_oids
