@@ -40,7 +40,7 @@ _TIMESTAMP: Final = re.compile(
 _INTERVAL: Final = re.compile(r"(?:([+-]?\d+) days?,? ?)?(?:([+-]?)(\d+):([0-5]\d):([0-5]\d(?:\.\d+)?))?", re.ASCII)
 _BYTEA_ESCAPE: Final = re.compile(rb"\\(\\|[0-3][0-7][0-7]|)")
 _ARRAY_TOKEN: Final = re.compile(
-    r'\s*+(?:([{},])|"((?:[^"\\]|\\.)*+)"|((?:\s*+(?:[^{},"\\\s]|\\.))++))', re.DOTALL | re.ASCII
+    r'\s*+(?:([{},])|"((?>[^"\\]|\\.)*+)"|((?>\s*+(?:[^{},"\\\s]|\\.))++))', re.DOTALL | re.ASCII
 )
 
 
