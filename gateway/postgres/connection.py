@@ -78,7 +78,8 @@ class PostgresConnection:
     async def serve(self, process_id: int) -> None:
         """Handle messages until the client leaves. Raises: PostgresError, ProtocolError, OSError."""
         stream = self._stream
-        stream.on_lost = self._end
+        stream.lost.add_done_callback(lambda _: self._end())
+        stream.stall_s = self._services.settings.stall_s
         try:
             stream.write(AUTHENTICATION_OK)
             await self.session.start()

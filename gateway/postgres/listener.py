@@ -34,6 +34,8 @@ from .messages import (
 from .settings import LOGIN_BYTES_MAX
 from .stream import MessageStream
 
+FAREWELL_S: Final = 0.5
+"""How long a client whose query was interrupted by a shutdown has to receive the error."""
 SPARE_SOCKETS: Final = 64
 """Sockets beyond `connections_max`, so that a full listener still takes cancel requests and explains its rejections."""
 
@@ -73,11 +75,12 @@ class PostgresListener:
         await self._background.close()
         for task in self._logins:
             task.cancel()
-        for end in (PostgresConnection.drain, PostgresConnection.shut_down):
+        steps = (PostgresConnection.drain, self._settings.close_s), (PostgresConnection.shut_down, FAREWELL_S)
+        for end, timeout_s in steps:
             for connection in self._connections.values():
                 end(connection)
             if self._clients:
-                await asyncio.wait(self._clients, timeout=self._settings.close_s)
+                await asyncio.wait(self._clients, timeout=timeout_s)
         for task in self._clients:
             task.cancel()
         await asyncio.gather(*self._clients, return_exceptions=True)
@@ -134,9 +137,12 @@ class PostgresListener:
                 head, context = b"", self._tls.context
                 break
             await loop.sock_sendall(accepted, b"N")
-        stream = MessageStream(head, self._settings.stall_s)
+        stream = MessageStream(head)
+        # The transport owns the descriptor from here on, so closing `accepted` must no longer affect it.
+        owned = socket.socket(fileno=accepted.detach())
+        owned.setblocking(False)
         try:
-            await loop.connect_accepted_socket(lambda: stream, accepted, ssl=context)
+            await loop.connect_accepted_socket(lambda: stream, owned, ssl=context)
         except ssl.SSLError as error:
             self._services.metrics.connections_rejected += 1
             reason = (error.reason or str(error)).replace("_", " ").lower()

@@ -1,7 +1,6 @@
 """A client's byte stream, with framing, buffered output and backpressure in both directions."""
 
 import asyncio
-from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, cast
 
@@ -14,21 +13,20 @@ WRITE_BYTES: Final = 256 << 10
 class MessageStream(asyncio.Protocol):
     """Reads and writes the messages of one connection. `received` is the input that was read before it was created.
 
-    Reads and flushes raise ConnectionError once the client has disconnected, and TimeoutError if it stalls.
-    `on_lost` is called when the client disconnects.
+    Reads and flushes raise ConnectionError once the client has disconnected, and TimeoutError if it stalls for
+    `stall_s`. `lost` completes when the client disconnects.
     """
 
     transport: asyncio.Transport
 
-    def __init__(self, received: bytes, stall_s: float) -> None:
-        self.on_lost: Callable[[], object] = lambda: None
-        self._stall_s = stall_s
+    def __init__(self, received: bytes) -> None:
+        self.lost: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self.stall_s: float | None = None
         self._input = bytearray(received)
         self._output = bytearray()
         self._has_input = asyncio.Event()
         self._is_writable = asyncio.Event()
         self._is_writable.set()
-        self._is_lost = asyncio.Event()
         self._is_reading_paused = False
 
     @property
@@ -51,9 +49,9 @@ class MessageStream(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         del exc
-        for event in (self._is_lost, self._has_input, self._is_writable):
-            event.set()
-        self.on_lost()
+        self._has_input.set()
+        self._is_writable.set()
+        self.lost.set_result(None)
 
     def pause_writing(self) -> None:
         self._is_writable.clear()
@@ -82,7 +80,7 @@ class MessageStream(asyncio.Protocol):
         """Pass the buffered output to the transport. If this is cancelled, the rest stays in the buffer."""
         while self._output:
             if not self._is_writable.is_set():
-                async with asyncio.timeout(self._stall_s):
+                async with asyncio.timeout(self.stall_s):
                     await self._is_writable.wait()
             if self.transport.is_closing():
                 raise ConnectionResetError
@@ -96,14 +94,14 @@ class MessageStream(asyncio.Protocol):
                 async with asyncio.timeout(timeout_s):
                     await self.flush()
                     self.transport.close()
-                    await self._is_lost.wait()
+                    await asyncio.shield(self.lost)
         finally:
-            if not self._is_lost.is_set():
+            if not self.lost.done():
                 self.transport.abort()
 
     async def _read(self, count: int) -> bytes:
         if len(self._input) < count:
-            async with asyncio.timeout(self._stall_s):
+            async with asyncio.timeout(self.stall_s):
                 while len(self._input) < count:
                     await self._receive()
         data = bytes(self._input[:count])
@@ -111,7 +109,7 @@ class MessageStream(asyncio.Protocol):
         return data
 
     async def _receive(self) -> None:
-        if self._is_lost.is_set():
+        if self.lost.done():
             raise ConnectionResetError
         if self._is_reading_paused:
             self._is_reading_paused = False

@@ -286,7 +286,11 @@ class Settings:
     )
 
     http_connections_max: int = _count(
-        1_024, "connections", 2, 1_000_000, "Maximum number of open HTTP connections. Further ones get status 503."
+        1_024,
+        "connections",
+        2,
+        1_000_000,
+        "Maximum number of open HTTP connections, and separately of PostgreSQL ones. Further ones are rejected.",
     )
     http_keep_alive_ms: int = _count(
         75_000,

@@ -13,6 +13,7 @@ from timesplit.observability.security_warnings import find_security_warnings
         ({"kafka": "0.0.0.0:9092"}, ["Kafka listens on 0.0.0.0:9092 without encryption or authentication"]),
         ({"http": "10.0.0.1:80"}, ["HTTP listens on 10.0.0.1:80 without encryption, and requires no login"]),
         ({"http": "10.0.0.1:80", "http_tls": True, **TLS}, ["HTTP listens on 10.0.0.1:80 and requires no login"]),
+        ({"postgres": "10.0.0.1:80"}, ["PostgreSQL listens on 10.0.0.1:80 without encryption"]),
         ({"flight": "10.0.0.1:80"}, ["Arrow Flight listens on 10.0.0.1:80 without encryption, and requires no login"]),
         (
             {"flight": "10.0.0.1:80", "flight_tls": True, **TLS},

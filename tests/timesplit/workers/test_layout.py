@@ -11,13 +11,22 @@ from timesplit.workers.layout import make_worker_settings
 
 def test_nodes_of_a_machine_have_data_and_ports_of_their_own() -> None:
     first, second, third = make_worker_settings(
-        Settings(data="data", workers=3, node_id=4, disk_bytes_max=9, sync_bytes_per_s=3_000, flight="[::1]:8815")
+        Settings(
+            data="data",
+            workers=3,
+            node_id=4,
+            disk_bytes_max=9,
+            sync_bytes_per_s=3_000,
+            flight="[::1]:8815",
+            postgres="h:5432",
+        )
     )
     assert [one.node_id for one in (first, second, third)] == [4, 5, 6]
     assert [one.data for one in (first, second, third)] == ["data", "data/workers/2", "data/workers/3"]
     assert [one.kafka for one in (first, second, third)] == ["127.0.0.1:9093", "127.0.0.1:9094", "127.0.0.1:9095"]
     assert [one.http for one in (first, second, third)] == ["127.0.0.1:8081", "127.0.0.1:8082", "127.0.0.1:8083"]
     assert [one.peer for one in (first, second, third)] == ["127.0.0.1:9192", "127.0.0.1:9193", "127.0.0.1:9194"]
+    assert [one.postgres for one in (first, second, third)] == ["h:5432", "h:5433", "h:5434"]
     assert [one.flight for one in (first, second, third)] == ["[::1]:8815", "[::1]:8816", "[::1]:8817"]
     assert [one.join for one in (first, second, third)] == ["", "127.0.0.1:9192", "127.0.0.1:9192"]
     assert (third.disk_bytes_max, third.sync_bytes_per_s) == (3, 1_000)
