@@ -13,6 +13,7 @@ from typing import Final
 import numpy as np
 import pyarrow as pa
 
+from ..sql.infinite_times import INFINITE_US
 from ..sql.postgres import types
 from .cells import Cells, Column, encode_each, get_numbers, pack_numbers
 from .text_format import DAY_US, FORMATTERS
@@ -38,6 +39,10 @@ def _pack_times(column: Column, *, epoch: int) -> Cells:
     packed[counts == limits.max] = limits.max
     packed[counts <= limits.min + epoch] = limits.min
     return pack_numbers(packed, column)
+
+
+def pack_timestamp(us: int) -> bytes:
+    return struct.pack("!q", us if us == INFINITE_US else max(us - EPOCH_DAYS * DAY_US, -INFINITE_US - 1))
 
 
 def _pack_intervals(column: Column) -> Cells:

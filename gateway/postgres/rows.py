@@ -1,4 +1,7 @@
-"""Encoding of Arrow batches as DataRow messages, column by column."""
+"""Encoding of Arrow batches as DataRow messages, column by column.
+
+Arrow's kernels have a fixed cost of about 0.2 ms per column, so the common types of a few rows are encoded in Python.
+"""
 
 # pyarrow has incomplete type stubs:
 # pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
@@ -7,23 +10,37 @@
 from __future__ import annotations
 
 import struct
-from collections.abc import Sequence
-from typing import Final
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from typing import Any, Final
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from ..sql.postgres.types import TEXT, PgType, from_arrow
-from .binary_format import PACKERS
+from ..sql.postgres.types import BOOL, FLOAT8, INT4, INT8, TEXT, TIMESTAMP, TIMESTAMPTZ, PgType, from_arrow
+from .binary_format import PACKERS, pack_timestamp
 from .casts import cast_column
 from .cells import Cells, Column, concatenate, find_valid, get_bytes, measure_cells, pack_numbers
 from .errors import PostgresError, SqlState
-from .text_format import FORMATTERS
+from .text_format import FORMATTERS, format_double, format_timestamp
 
+FEW_ROWS_MAX: Final = 32
 _ROW_HEADER: Final = np.dtype([("kind", "S1"), ("length", ">i4"), ("columns", ">u2")])
 _ARRAY_HEADER: Final = np.dtype([(name, ">i4") for name in ("dimensions", "has_null", "element", "length", "first")])
 _NEEDS_QUOTES: Final = r'^$|^[Nn][Uu][Ll][Ll]$|[{}",\\ \t\n\r\x0b\f]'
+_INT32: Final = struct.Struct("!i")
+_NULL: Final = _INT32.pack(-1)
+_VALUE_ENCODERS: Final[Mapping[int, tuple[Callable[[Any], bytes], Callable[[Any], bytes]]]] = {
+    BOOL.oid: (lambda value: b"t" if value else b"f", struct.Struct("?").pack),
+    INT4.oid: (b"%d".__mod__, _INT32.pack),
+    INT8.oid: (b"%d".__mod__, struct.Struct("!q").pack),
+    FLOAT8.oid: (format_double, struct.Struct("!d").pack),
+    TEXT.oid: (str.encode, str.encode),
+    TIMESTAMP.oid: (partial(format_timestamp, zone=""), pack_timestamp),
+    TIMESTAMPTZ.oid: (partial(format_timestamp, zone="+00"), pack_timestamp),
+}
+"""The text and binary encoders of single values."""
 
 
 def encode_rows(batch: pa.RecordBatch, types: Sequence[PgType], formats: Sequence[int]) -> bytes:
@@ -39,22 +56,46 @@ def encode_rows(batch: pa.RecordBatch, types: Sequence[PgType], formats: Sequenc
         )
     if not batch.num_rows:
         return b""
-    sizes = np.full(batch.num_rows, 6 + 4 * len(types), np.int32)
-    parts: list[Cells] = []
+    encode, frame = (
+        (_encode_values, _frame_values) if batch.num_rows <= FEW_ROWS_MAX else (_encode_column, _frame_cells)
+    )
+    columns: list[Any] = []
     for number, (column, kind, code) in enumerate(zip(batch.columns, types, formats, strict=True)):
         try:
-            cells = _encode_column(column, kind, is_binary=bool(code))
+            columns.append(encode(column, kind, is_binary=bool(code)))
         except (ValueError, pa.ArrowNotImplementedError) as error:
             raise PostgresError(
                 SqlState.DATA_EXCEPTION,
                 f"Column '{batch.schema.names[number]}' has the type {column.type} and cannot be sent as"
                 f" {kind.sql_name}: {error}. Cast it in the statement, or prepare the statement again.",
             ) from error
+    return frame(columns)
+
+
+def _encode_values(column: Column, described: PgType, *, is_binary: bool) -> list[bytes | None]:
+    if described.oid not in _VALUE_ENCODERS or from_arrow(column.type) is not described:
+        return _encode_column(column, described, is_binary=is_binary).to_pylist()
+    if described.category == "D":
+        column = cast_column(column, described, described).view(pa.int64())
+    encode = _VALUE_ENCODERS[described.oid][is_binary]
+    return [None if one is None else encode(one) for one in column.to_pylist()]
+
+
+def _frame_values(columns: Sequence[Sequence[bytes | None]]) -> bytes:
+    fields = [[_NULL if one is None else _INT32.pack(len(one)) + one for one in column] for column in columns]
+    rows = map(b"".join, zip(*fields, strict=True))
+    return b"".join([struct.pack("!ciH", b"D", 6 + len(row), len(columns)) + row for row in rows])
+
+
+def _frame_cells(columns: Sequence[Cells]) -> bytes:
+    sizes = np.full(len(columns[0]), 6 + 4 * len(columns), np.int32)
+    parts: list[Cells] = []
+    for cells in columns:
         lengths = measure_cells(cells)
         sizes += np.maximum(lengths, 0)
         parts += (pack_numbers(lengths.astype(">i4")), cells)
-    headers = np.empty(batch.num_rows, _ROW_HEADER)
-    headers["kind"], headers["length"], headers["columns"] = b"D", sizes, len(types)
+    headers = np.empty(len(sizes), _ROW_HEADER)
+    headers["kind"], headers["length"], headers["columns"] = b"D", sizes, len(columns)
     return get_bytes(concatenate(pack_numbers(headers), *parts, is_null_empty=True))
 
 

@@ -24,6 +24,7 @@ import pyarrow.compute as pc
 
 from ..http.out_of_range_times import ERA_DAYS, ERA_YEARS, INFINITE, column_to_list
 from ..http.python_rows import to_json_value
+from ..sql.infinite_times import INFINITE_US
 from ..sql.postgres import types
 from .cells import (
     Cells,
@@ -68,6 +69,12 @@ def _format_floats(column: Column, *, plain_digits: int) -> Cells:
     return replace_cells(text.view(pa.binary()), ~is_same, text, partial(_format_float, plain_digits=plain_digits))
 
 
+def format_double(number: float) -> bytes:
+    if 1e-4 <= abs(number) < 1e15:
+        return repr(number).removesuffix(".0").encode()
+    return _format_float(repr(number), plain_digits=15)
+
+
 def _format_float(text: str, *, plain_digits: int) -> bytes:
     if text in _NON_FINITE:
         return _NON_FINITE[text].encode()
@@ -98,8 +105,8 @@ def _format_date(days: int) -> bytes:
 def _format_day(days: int, time: str) -> str:
     eras, within = divmod(days, ERA_DAYS)
     found = _EPOCH + timedelta(days=within)
-    year = found.year + eras * ERA_YEARS
-    return f"{year:04}-{found:%m-%d}{time}" if year > 0 else f"{1 - year:04}-{found:%m-%d}{time} BC"
+    year, rest = found.year + eras * ERA_YEARS, found.isoformat()[5:] + time
+    return f"{year:04}-{rest}" if year > 0 else f"{1 - year:04}-{rest} BC"
 
 
 def _format_clock(us: int) -> str:
@@ -119,15 +126,16 @@ def _format_times(column: Column) -> Cells:
 
 
 def _format_timestamps(column: Column, *, zone: str) -> Cells:
-    def format_one(us: int) -> bytes:
-        if abs(us) == np.iinfo(np.int64).max:
-            return INFINITE[us].encode()
-        return _format_day(us // DAY_US, f" {_format_clock(us % DAY_US)}{zone}").encode()
-
     counts, cells = get_numbers(column, "i8"), _trim_fractions(column)
     is_unusual = (counts < _FIRST_DAY * DAY_US) | (counts >= _END_DAY * DAY_US)
     cells = concatenate(cells, zone.encode()) if zone else cells
-    return replace_cells(cells, is_unusual, column.view(pa.int64()), format_one)
+    return replace_cells(cells, is_unusual, column.view(pa.int64()), partial(format_timestamp, zone=zone))
+
+
+def format_timestamp(us: int, *, zone: str) -> bytes:
+    if abs(us) == INFINITE_US:
+        return INFINITE[us].encode()
+    return _format_day(us // DAY_US, f" {_format_clock(us % DAY_US)}{zone}").encode()
 
 
 def _format_interval(interval: tuple[int, int, int]) -> bytes:

@@ -24,6 +24,11 @@ def compute():
         yield lambda *expressions: database.sql(make_query(expressions)).to_arrow_table()[0].combine_chunks()
 
 
+@pytest.fixture(autouse=True, params=[0, 100], ids=["columns", "values"])
+def _use_each_path(request, monkeypatch):
+    monkeypatch.setattr("gateway.postgres.rows.FEW_ROWS_MAX", request.param)
+
+
 def encode(column, kind, code=0):
     return [cell for (cell,) in split_rows(encode_rows(pa.record_batch([column], ["qty"]), [kind], [code]))]
 
