@@ -71,6 +71,7 @@ def _pack_numeric(text: bytes) -> bytes:
 PACKERS: Final[Mapping[int, Callable[[Column], Cells]]] = {
     types.BOOL.oid: lambda column: _pack_fixed(column.cast(pa.uint8())),
     types.BYTEA.oid: lambda column: column,
+    types.OID.oid: _pack_fixed,
     **{one.oid: _pack_fixed for one in (types.INT2, types.INT4, types.INT8, types.FLOAT4, types.FLOAT8, types.TIME)},
     **{one.oid: FORMATTERS[one.oid] for one in (types.TEXT, types.JSON)},
     types.NUMERIC.oid: lambda column: encode_each(FORMATTERS[types.NUMERIC.oid](column), _pack_numeric),

@@ -26,6 +26,7 @@ _ARROW_TYPES: Final[Mapping[int, pa.DataType]] = {
     types.INT2.oid: pa.int16(),
     types.INT4.oid: pa.int32(),
     types.INT8.oid: pa.int64(),
+    types.OID.oid: pa.uint32(),
     types.FLOAT4.oid: pa.float32(),
     types.FLOAT8.oid: pa.float64(),
     types.TIME.oid: pa.time64("us"),

@@ -91,9 +91,9 @@ class PreparedStatement:
         return None if found.schema is None else list_columns(found.schema)
 
     def needs_types(self, bind: Bind) -> bool:
-        """Return whether a value without a type is binary or may be an array. DuckDB converts any other text itself."""
+        """Return whether a value without a type is binary, or may be an array or `bytea`. DuckDB converts the rest."""
         return self.inferred_oids is None and any(
-            not oid and (is_binary or (data and data[:1] == b"{"))
+            not oid and (is_binary or (data and (data[:1] == b"{" or b"\\" in bytes(data))))
             for data, is_binary, oid in zip_longest(bind.values, bind.parameter_formats, self.declared_oids)
         )
 

@@ -174,7 +174,7 @@ def _name_non_finite(value: object) -> object:
 FORMATTERS: Final[Mapping[int, Callable[[Column], Cells]]] = {
     types.BOOL.oid: _format_booleans,
     types.BYTEA.oid: _format_bytes,
-    **{one.oid: _format_plainly for one in (types.INT2, types.INT4, types.INT8, types.TEXT)},
+    **{one.oid: _format_plainly for one in (types.INT2, types.INT4, types.INT8, types.OID, types.TEXT)},
     types.FLOAT4.oid: partial(_format_floats, plain_digits=6),
     types.FLOAT8.oid: partial(_format_floats, plain_digits=15),
     types.NUMERIC.oid: _format_numerics,

@@ -27,6 +27,7 @@ class ParameterType(StrEnum):
     TEXT = "VARCHAR"
     INTEGER = "BIGINT"
     DOUBLE = "DOUBLE"
+    DECIMAL = "DECIMAL"
     BOOLEAN = "BOOLEAN"
     BINARY = "BLOB"
     DATE = "DATE"
@@ -37,6 +38,7 @@ class ParameterType(StrEnum):
     TEXT_LIST = "VARCHAR[]"
     INTEGER_LIST = "BIGINT[]"
     DOUBLE_LIST = "DOUBLE[]"
+    DECIMAL_LIST = "DECIMAL[]"
     BOOLEAN_LIST = "BOOLEAN[]"
     BINARY_LIST = "BLOB[]"
     DATE_LIST = "DATE[]"
@@ -44,6 +46,7 @@ class ParameterType(StrEnum):
     TIMESTAMP_LIST = "TIMESTAMP[]"
     TIMESTAMP_UTC_LIST = "TIMESTAMP WITH TIME ZONE[]"
     INTERVAL_LIST = "INTERVAL[]"
+    OID_LIST = "UINTEGER[]"
 
 
 _SAMPLE_TIME: Final = datetime(2000, 1, 1, tzinfo=UTC)
@@ -51,6 +54,7 @@ _SCALAR_SAMPLES: Final[Mapping[ParameterType, object]] = {
     ParameterType.TEXT: "",
     ParameterType.INTEGER: 1,
     ParameterType.DOUBLE: 1.0,
+    ParameterType.DECIMAL: 1.0,  # A decimal sample would fix the scale of the result.
     ParameterType.BOOLEAN: True,
     ParameterType.BINARY: b"",
     ParameterType.DATE: _SAMPLE_TIME.date(),
@@ -63,6 +67,7 @@ _LISTS: Final = {one: ParameterType(f"{one}[]") for one in _SCALAR_SAMPLES}
 SAMPLE_VALUES: Final[Mapping[ParameterType, object]] = {
     **_SCALAR_SAMPLES,
     **{_LISTS[kind]: [value] for kind, value in _SCALAR_SAMPLES.items()},
+    ParameterType.OID_LIST: [1],
 }
 """A value of each type, for inferring the result schema before the real values are known."""
 CANDIDATES: Final = (
@@ -87,7 +92,7 @@ _INTEGERS: Final = ("TINYINT", "SMALLINT", "INTEGER", "BIGINT", "HUGEINT")
 _BY_DUCKDB_TYPE: Final[Mapping[str, ParameterType]] = {
     **{one.value: one for one in ParameterType},
     **{sign + name: ParameterType.INTEGER for name in _INTEGERS for sign in ("", "U")},
-    **dict.fromkeys(("FLOAT", "DECIMAL"), ParameterType.DOUBLE),
+    "FLOAT": ParameterType.DOUBLE,
     **dict.fromkeys(("TIMESTAMP_S", "TIMESTAMP_MS", "TIMESTAMP_NS"), ParameterType.TIMESTAMP),
 }
 _NULL: Final[Json] = {"class": "CONSTANT", "type": "VALUE_CONSTANT", "literal": {"kind": "NULL_LITERAL"}}
@@ -186,7 +191,9 @@ def _get_type(expression: Json) -> ParameterType:
     kind = get_node(expression, "return_type")
     if kind.get("id") != "LIST":
         return _BY_DUCKDB_TYPE.get(get_text(kind, "id"), ParameterType.TEXT)
-    element = _BY_DUCKDB_TYPE.get(get_text(get_node(get_node(kind, "type_info"), "child_type"), "id"))
+    if (name := get_text(get_node(get_node(kind, "type_info"), "child_type"), "id")) == "UINTEGER":
+        return ParameterType.OID_LIST
+    element = _BY_DUCKDB_TYPE.get(name)
     return ParameterType.TEXT if element is None else _to_list(element)
 
 
@@ -204,7 +211,7 @@ def _read_types(plan: Json) -> dict[str, ParameterType]:
     for node in walk(plan):
         if node.get("expression_class") == "BOUND_PARAMETER":
             types.setdefault(get_text(node, "identifier"), _get_type(node))
-        elif node.get("type") == "OPERATOR_CAST" and _get_type(node) is ParameterType.DOUBLE:
+        elif node.get("type") == "OPERATOR_CAST" and _get_type(node) in {ParameterType.DOUBLE, ParameterType.DECIMAL}:
             for child in get_nodes(node, "children"):
                 for one in _iter_alternatives(child):
                     if one.get("expression_class") == "BOUND_PARAMETER" and _get_type(one) is ParameterType.INTEGER:

@@ -26,6 +26,7 @@ FIRST_OID: Final = 16_384
 OID_COUNT: Final = (1 << 31) - FIRST_OID
 """Some clients read an OID as a signed integer."""
 _OWNER_OID: Final = 10
+_TABLESPACE_OID: Final = 1663
 _UTF8: Final = 6
 _DEFAULTS: Final[Mapping[str, object]] = {"bool": False, "char": "", "oid": 0, "int2": 0, "int4": 0, "int8": 0}
 """The value of a column that a row leaves out, by its type. That of any other type is null."""
@@ -66,6 +67,7 @@ class Catalog:
             "pg_catalog.pg_namespace": _list_namespaces,
             "pg_catalog.pg_settings": self._list_settings,
             "pg_catalog.pg_tables": self._list_pg_tables,
+            "pg_catalog.pg_tablespace": lambda: iter([{"oid": _TABLESPACE_OID, "spcname": "pg_default"}]),
             "pg_catalog.pg_type": _list_types,
         }
         rows = [*sources[name]()] if name in sources else []
@@ -141,7 +143,7 @@ def _list_schemata() -> Rows:
 def _list_databases() -> Rows:
     yield {
         "oid": FIRST_OID - 1, "datname": DATABASE, "datdba": _OWNER_OID, "encoding": _UTF8, "datcollate": "C",
-        "datctype": "C", "datallowconn": True, "datconnlimit": -1,
+        "datctype": "C", "datallowconn": True, "datconnlimit": -1, "dattablespace": _TABLESPACE_OID,
     }  # fmt: skip
 
 

@@ -109,12 +109,13 @@ MACROS: Final[Mapping[str, str | Callable[[Catalog], str]]] = {
     "parse_ident": f"(x) AS {_PARTS}",
     "array_lower": "(a, dimension) AS CASE WHEN array_length(a, dimension) > 0 THEN 1 END",
     "array_upper": "(a, dimension) AS nullif(array_length(a, dimension), 0)",
-    # There are no defaults, indexes, constraints, sequences, comments, publications or locks, and sizes are unknown.
+    # The catalog has no objects of the kinds that these describe, and no sizes.
     **dict.fromkeys(
         (
             "col_description", "obj_description", "shobj_description", "pg_advisory_unlock_all", "pg_get_constraintdef",
             "pg_get_expr", "pg_get_indexdef", "pg_get_serial_sequence", "pg_get_statisticsobjdef_columns",
-            "pg_get_triggerdef", "pg_tablespace_location", "postgres_pg_get_viewdef",
+            "pg_get_function_arguments", "pg_get_function_result", "pg_get_triggerdef", "pg_tablespace_location",
+            "postgres_pg_get_viewdef",
         ),
         f"(a := NULL, b := NULL, c := NULL) AS {_NO_TEXT}",
     ),

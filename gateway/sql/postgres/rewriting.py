@@ -29,6 +29,7 @@ _OID_TYPES: Final = frozenset(("regclass", "regnamespace", "regtype"))
 _TEXT_TYPES: Final = frozenset(("name", "text", "varchar"))
 _BINARY_COLUMNS: Final = frozenset(("_key", "_value"))
 _RESULT_NAMES: Final = {"count_star": "count", "OPERATOR_COALESCE": "coalesce"}
+_BARE_SELECT: Final = frozenset(("type", "cte_map", "select_list", "from_table", "aggregate_handling"))
 _HEX: Final = re.compile(r"\\x((?:\s*[0-9a-fA-F]{2})*+)\s*")
 _ESCAPED: Final = re.compile(r"(?:[^\\]|\\\\|\\[0-3][0-7]{2})*+")
 _ESCAPE: Final = re.compile(rb"\\(\\|[0-7]{3})")
@@ -159,7 +160,9 @@ def _show_name(node: Json) -> bool:
 
 def _rewrite_any(node: Json) -> bool:
     """Rewrite `x = ANY('{a,b}')` to IN, whose literals take the type of `x`. `<> ALL` parses as its negation."""
-    items = get_nodes(get_node(get_node(node, "subquery"), "node"), "select_list")
+    select = get_node(get_node(node, "subquery"), "node")
+    is_bare = select.keys() <= _BARE_SELECT and get_node(select, "from_table").get("type") == "EMPTY"
+    items = get_nodes(select, "select_list") if is_bare else []
     if node.get("comparison_type") != "COMPARE_EQUAL" or len(items) != 1 or items[0].get("function_name") != "unnest":
         return False
     if len(arguments := _get_arguments(items[0])) != 1 or (elements := _read_array(arguments[0])) is None:

@@ -89,6 +89,7 @@ _BY_PARAMETER_TYPE: Final[Mapping[str, PgType]] = {
     "VARCHAR": TEXT,
     "BIGINT": INT8,
     "DOUBLE": FLOAT8,
+    "DECIMAL": NUMERIC,
     "BOOLEAN": BOOL,
     "BLOB": BYTEA,
     "DATE": DATE,
@@ -96,6 +97,7 @@ _BY_PARAMETER_TYPE: Final[Mapping[str, PgType]] = {
     "TIMESTAMP": TIMESTAMP,
     "TIMESTAMP WITH TIME ZONE": TIMESTAMPTZ,
     "INTERVAL": INTERVAL,
+    "UINTEGER": OID,
 }
 
 
@@ -108,7 +110,8 @@ def from_arrow(kind: pa.DataType) -> PgType:
     if pa.types.is_timestamp(kind):
         return TIMESTAMP if kind.tz is None else TIMESTAMPTZ
     if pa.types.is_list(kind) or pa.types.is_large_list(kind) or pa.types.is_fixed_size_list(kind):
-        element = from_arrow(kind.value_type)
+        # asyncpg reads the catalog to learn any other array of numbers, with a statement that has arrays of OIDs.
+        element = OID if pa.types.is_uint32(kind.value_type) else from_arrow(kind.value_type)
         return JSON if element is JSON or element.element is not None else element.array
     return _BY_ARROW_NAME.get(str(kind).partition("[")[0].partition("(")[0], JSON)
 

@@ -32,6 +32,7 @@ VALUES = {
     "'ab' OPERATOR(pg_catalog.!~) 'b$'": False,
     "2 = ANY('{1, 2}')": True,
     "2 <> ALL('{}')": True,
+    "'2' = ANY(SELECT unnest(['2']) WHERE false)": False,
     r"""'{a b,"c,\"d",NULL,"NULL",""}'::text[]""": ["a b", 'c,"d', None, "NULL", ""],
     "'{1,2}'::int2[]": [1, 2],
     "[current_user, user, session_user, current_catalog, current_schema]": [*["alice"] * 3, "timesplit", "public"],
