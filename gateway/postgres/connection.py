@@ -82,7 +82,7 @@ class PostgresConnection:
         stream.stall_s = self._services.settings.stall_s
         try:
             stream.write(AUTHENTICATION_OK)
-            await self.session.start()
+            await self.session.start(process_id)
             stream.write(build_backend_key(process_id, self.secret) + build_ready(b"I"))
             await stream.flush()
             await self._handle_messages()

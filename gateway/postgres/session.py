@@ -64,8 +64,9 @@ class Session:
             b"C": self._close,
         }
 
-    async def start(self) -> None:
+    async def start(self, process_id: int = 0) -> None:
         """Apply and report the settings. Raises: PostgresError, for a setting that the client may not have."""
+        self._state.process_id = process_id
         notices = self._state.apply_startup(self._startup)
         await self._report_settings()
         for text in notices:

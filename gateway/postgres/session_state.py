@@ -52,6 +52,7 @@ class SessionState:
 
     def __init__(self, user: str) -> None:
         self.is_failed = False
+        self.process_id = 0
         self._user = user
         self._initial: Mapping[str, str] = _DEFAULTS
         self._values: Mapping[str, str] = _DEFAULTS
@@ -73,7 +74,7 @@ class SessionState:
 
     @property
     def dialect(self) -> PostgresDialect:
-        return PostgresDialect(self._user, self.settings)
+        return PostgresDialect(self._user, self.settings, self.process_id)
 
     @property
     def timeout_s(self) -> float | None:

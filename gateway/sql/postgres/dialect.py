@@ -45,6 +45,7 @@ class PostgresDialect:
 
     user: str
     settings: Mapping[str, str] = field(default_factory=dict[str, str])
+    process_id: int = 0
 
     def list_settings(self) -> dict[str, str]:
         """Return all settings by name."""

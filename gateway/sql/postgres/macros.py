@@ -84,6 +84,7 @@ MACROS: Final[Mapping[str, str | Callable[[Catalog], str]]] = {
     "current_schema": f"() AS '{SCHEMA}'",
     "current_schemas": f"(x) AS CASE WHEN x THEN ['pg_catalog', '{SCHEMA}'] ELSE ['{SCHEMA}'] END",
     "version": f"() AS 'PostgreSQL {SERVER_VERSION} (Timesplit)'",
+    "pg_backend_pid": lambda catalog: f"() AS {catalog.dialect.process_id}",
     "postgres_current_setting": _read_setting,
     "set_config": _confirm_setting,
     "postgres_regclass": lambda catalog: f"(x) AS {_require(_find_relation(catalog), 'relation')}",

@@ -64,6 +64,7 @@ async def test_psycopg_runs_the_same_sql_as_the_other_listeners(tmp_path):
             text = "SELECT n, _ts FROM t WHERE _ts <= %s AND word = %s AND n = ANY(%s)"
             assert await query(text, start, "w0", [0, 5], **options) == [(0, start)]
         assert await query("SELECT n, %s FROM t WHERE n = ANY(%s)", '{"a": 1}', "{5,50}") == [(5, '{"a": 1}')]
+        assert await query("SELECT pg_backend_pid()") == [(connection.info.backend_pid,)]
         assert await query("SELECT count(*), min(n) FROM t.__latest") == [(7, 13)]
         assert "t" in (await query("SHOW TABLES"))[0]
 
