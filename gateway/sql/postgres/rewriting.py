@@ -30,11 +30,11 @@ _TEXT_TYPES: Final = frozenset(("name", "text", "varchar"))
 _BINARY_COLUMNS: Final = frozenset(("_key", "_value"))
 _RESULT_NAMES: Final = {"count_star": "count", "OPERATOR_COALESCE": "coalesce"}
 _BARE_SELECT: Final = frozenset(("type", "cte_map", "select_list", "from_table", "aggregate_handling"))
-_HEX: Final = re.compile(r"\\x((?:\s*[0-9a-fA-F]{2})*+)\s*")
-_ESCAPED: Final = re.compile(r"(?:[^\\]|\\\\|\\[0-3][0-7]{2})*+")
+_HEX: Final = re.compile(r"\\x((?>\s*[0-9a-fA-F]{2})*+)\s*")
+_ESCAPED: Final = re.compile(r"(?>[^\\]|\\\\|\\[0-3][0-7]{2})*+")
 _ESCAPE: Final = re.compile(rb"\\(\\|[0-7]{3})")
-_ELEMENT: Final = re.compile(r'\s*+(?:"((?:[^"\\]|\\.)*+)"\s*+|([^"{},\\]++))', re.DOTALL)
-_ARRAY: Final = re.compile(rf"\{{(?:{_ELEMENT.pattern}(?:,{_ELEMENT.pattern})*+)?\}}", re.DOTALL)
+_ELEMENT: Final = re.compile(r'\s*+(?:"((?>[^"\\]|\\.)*+)"\s*+|([^"{},\\]++))', re.DOTALL)
+_ARRAY: Final = re.compile(rf"\{{(?:{_ELEMENT.pattern}(?>,{_ELEMENT.pattern})*+)?\}}", re.DOTALL)
 
 
 def rewrite_statement(tree: Json) -> bool:
