@@ -30,6 +30,7 @@ ARROW_TYPES: Final[Mapping[ParameterType, pa.DataType]] = {
     ParameterType.TEXT: pa.string(),
     ParameterType.INTEGER: pa.int64(),
     ParameterType.DOUBLE: pa.float64(),
+    ParameterType.DECIMAL: pa.float64(),
     ParameterType.BOOLEAN: pa.bool_(),
     ParameterType.BINARY: pa.binary(),
     ParameterType.DATE: pa.date32(),

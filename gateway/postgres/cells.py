@@ -7,7 +7,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias, cast
 
 import numpy as np
 import pyarrow as pa
@@ -33,7 +33,7 @@ def get_offsets(cells: Cells) -> NDArray[np.int32]:
 def get_bytes(cells: Cells) -> bytes:
     """Return all cells as one string of bytes."""
     offsets = get_offsets(cells)
-    return cells.buffers()[2][int(offsets[0]) : int(offsets[-1])].to_pybytes()
+    return cast("pa.Buffer", cells.buffers()[2])[int(offsets[0]) : int(offsets[-1])].to_pybytes()
 
 
 def find_valid(column: Column) -> NDArray[np.bool_]:

@@ -232,7 +232,7 @@ _NUMBER_LAYOUTS: Final = {
     types.FLOAT8.oid: "!d",
 }
 _UNPACKERS: Final[Mapping[int, Callable[[bytes], object]]] = {
-    types.BYTEA.oid: bytes,
+    types.BYTEA.oid: lambda data: data,
     types.NUMERIC.oid: _unpack_numeric,
     **{one.oid: partial(_unpack_time, kind=one) for one in (*_DATES, types.TIME)},
     types.INTERVAL.oid: _unpack_interval,

@@ -5,7 +5,7 @@ Arrow's kernels have a fixed cost of about 0.2 ms per column, so the common type
 
 # pyarrow has incomplete type stubs:
 # pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
-# pyright: reportCallIssue=false, reportArgumentType=false, reportAttributeAccessIssue=false
+# pyright: reportCallIssue=false, reportArgumentType=false, reportAttributeAccessIssue=false, reportReturnType=false
 
 from __future__ import annotations
 

@@ -57,7 +57,7 @@ CASES = [
     ("FROM t WHERE n > ? AND ? = x AND word LIKE ? AND ok = ? AND _key = ?", "INTEGER DOUBLE TEXT BOOLEAN BINARY"),
     ("FROM t WHERE _ts BETWEEN ? AND ? AND ns < ? AND _ts::DATE = ?", "TIMESTAMP_UTC TIMESTAMP_UTC TIMESTAMP DATE"),
     ("FROM t WHERE n IN (?, ?) AND word NOT IN (?) LIMIT ? OFFSET ?", "INTEGER INTEGER TEXT INTEGER INTEGER"),
-    ("SELECT ?::DECIMAL(9, 2), ?::TIME, ?::INT, ?::INTERVAL", "DOUBLE TIME INTEGER INTERVAL"),
+    ("SELECT ?::DECIMAL(9, 2), ?::TIME, ?::INT, ?::INTERVAL", "DECIMAL TIME INTEGER INTERVAL"),
     ("SELECT substr(word, ?, ?), round(x, ?), coalesce(n, ?) FROM t", "INTEGER INTEGER INTEGER INTEGER"),
     ("SELECT n * ?, ? + 1, n // ?, n % ?, word || ? FROM t", "DOUBLE DOUBLE INTEGER INTEGER TEXT"),
     ("SELECT ? AS a, ? * ? FROM t ORDER BY a", "TEXT DOUBLE DOUBLE"),
