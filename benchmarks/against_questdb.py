@@ -139,12 +139,12 @@ class Comparison:
     def seal(self) -> None:
         self._our_client.request(f"{self._topic_path}/splits/seal", b"")
 
-    def warm_up_questdb(self) -> None:
+    def warm_up_questdb(self, send: Callable[[str], object]) -> None:
         for query in self._workload.queries:
             end = time.monotonic() + WARM_UP_S
             for _ in range(WARM_UP_RUNS):
                 if time.monotonic() < end:
-                    self.query_questdb(self._workload.draw_statements(query, self._random)[1])
+                    send(self._workload.draw_statements(query, self._random)[1])
 
     def time_warm(self, query: Query, run_count: int) -> Timing:
         timings = [self._time_once(query, is_first=run == 0) for run in range(UNTIMED_RUNS + run_count)]
@@ -281,7 +281,7 @@ def compare(
     questdb_s = measure_cpu_s(questdb.pid, comparison.load_questdb)
     with report_peak_memory(node, "during ingest"):
         ingest_s = measure_cpu_s(node.pid, lambda: comparison.load_ours(args.split_bytes))
-    comparison.warm_up_questdb()
+    comparison.warm_up_questdb(comparison.query_questdb)
     if "live" in args.states and comparison.is_live():
         report_queries("live", workload.queries, time_warm)
     total_s = ingest_s + measure_cpu_s(node.pid, comparison.seal)

@@ -1,7 +1,7 @@
 """A real QuestDB server on loopback, as the baseline of query benchmarks.
 
 `tests/programs/install_questdb.sh` fetches the jar. The server has its default settings, except that it syncs each
-commit to disk, as Timesplit does, and opens no port besides HTTP.
+commit to disk, as Timesplit does, and opens no port besides HTTP and, on request, PostgreSQL's.
 """
 
 import os
@@ -30,15 +30,18 @@ def find_jar() -> Path:
 class QuestDb:
     """One server with its data and its log in `folder`."""
 
-    def __init__(self, folder: Path) -> None:
-        self.http = f"127.0.0.1:{free_ports(1)[0]}"
-        self._folder = folder
+    def __init__(self, folder: Path, *, has_postgres: bool = False) -> None:
+        self.http, self._postgres = (f"127.0.0.1:{port}" for port in free_ports(2))
+        self.postgres_url = f"postgresql://admin:quest@{self._postgres}/qdb"  # QuestDB's default login
+        self._folder, self._has_postgres = folder, has_postgres
 
     def __enter__(self) -> Self:
         settings = {
             "HTTP_BIND_TO": self.http,
+            "PG_ENABLED": str(self._has_postgres).lower(),
+            "PG_NET_BIND_TO": self._postgres,
             "CAIRO_COMMIT_MODE": "sync",
-            **{f"{name}_ENABLED": "false" for name in ("HTTP_MIN", "PG", "LINE_TCP", "LINE_UDP", "TELEMETRY")},
+            **{f"{name}_ENABLED": "false" for name in ("HTTP_MIN", "LINE_TCP", "LINE_UDP", "TELEMETRY")},
         }
         environment = os.environ | {f"QDB_{name}": value for name, value in settings.items()}
         command = ["java", "-XX:+UseParallelGC", "-Xmx2g", "-p", str(find_jar())]

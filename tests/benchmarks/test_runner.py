@@ -51,6 +51,7 @@ TINY = [
     "patterns --events 10000 --shares 0.1",
     "peer_transport --rounds 1",
     "pipelined_requests --rounds 1",
+    "postgres_wire --events 20000 --rows 5000 --runs 1 --seconds 0.5 --topics 2 --rate 50",
     "produce_rate --rounds 1 --loads 1 --seconds 0.1",
     "queries --events 1100000 --pair-events 2000 --rounds 2 --starts 1",
     "raft_cluster --only 16groups --times 1 --seconds 1",
