@@ -2,6 +2,7 @@
 #   docker compose up --detach                      one node: Kafka on localhost:9092, HTTP on localhost:8080
 #   docker compose --profile three up --detach      three nodes: 9092 and 8080, 9093 and 8081, 9094 and 8082
 #   docker compose --profile bucket up --detach     one node, with an S3 bucket for history: 9092 and 8080
+# PostgreSQL clients connect to localhost:8432, or to 8433 and 8434 for the second and third node.
 #
 # .env sets the advertised host and the addresses on which ports are published. A Kafka client connects to the
 # advertised address, so a published port must match the advertised port. Nodes report the HTTP ports on which they
@@ -27,6 +28,7 @@ x-node: &node
 
 x-member: &member
   TIMESPLIT_PEER: 0.0.0.0:9192
+  TIMESPLIT_POSTGRES: 0.0.0.0:8432
   TIMESPLIT_MEMBERS: 1@timesplit-1:9192,2@timesplit-2:9192,3@timesplit-3:9192
   # PLAINTEXT serves clients on the host. INSIDE serves containers, in which `localhost` does not reach other nodes.
   TIMESPLIT_LISTENERS: PLAINTEXT://0.0.0.0:9092,INSIDE://0.0.0.0:19092
@@ -46,8 +48,9 @@ services:
     build: *build
     profiles: [one]
     environment:
+      TIMESPLIT_POSTGRES: 0.0.0.0:8432
       TIMESPLIT_ADVERTISE: ${ADVERTISE}:9092
-    ports: ["${PUBLISH}:9092:9092", "${PUBLISH}:8080:8080"]
+    ports: ["${PUBLISH}:9092:9092", "${PUBLISH}:8080:8080", "${PUBLISH}:8432:8432"]
     volumes: ["alone:/var/lib/timesplit"]
 
   timesplit-1:
@@ -61,7 +64,7 @@ services:
       TIMESPLIT_HTTP: timesplit-1:8080
       TIMESPLIT_ADVERTISE: ${ADVERTISE}:9092
       TIMESPLIT_ADVERTISED_LISTENERS: INSIDE://timesplit-1:19092
-    ports: ["${PUBLISH}:9092:9092", "${PUBLISH}:8080:8080"]
+    ports: ["${PUBLISH}:9092:9092", "${PUBLISH}:8080:8080", "${PUBLISH}:8432:8432"]
     volumes: ["node-1:/var/lib/timesplit", "./commands.properties:/etc/timesplit/commands.properties:ro"]
 
   timesplit-2:
@@ -75,7 +78,7 @@ services:
       TIMESPLIT_HTTP: timesplit-2:8081
       TIMESPLIT_ADVERTISE: ${ADVERTISE}:9093
       TIMESPLIT_ADVERTISED_LISTENERS: INSIDE://timesplit-2:19092
-    ports: ["${PUBLISH}:9093:9092", "${PUBLISH}:8081:8081"]
+    ports: ["${PUBLISH}:9093:9092", "${PUBLISH}:8081:8081", "${PUBLISH}:8433:8432"]
     volumes: ["node-2:/var/lib/timesplit", "./commands.properties:/etc/timesplit/commands.properties:ro"]
 
   timesplit-3:
@@ -89,7 +92,7 @@ services:
       TIMESPLIT_HTTP: timesplit-3:8082
       TIMESPLIT_ADVERTISE: ${ADVERTISE}:9094
       TIMESPLIT_ADVERTISED_LISTENERS: INSIDE://timesplit-3:19092
-    ports: ["${PUBLISH}:9094:9092", "${PUBLISH}:8082:8082"]
+    ports: ["${PUBLISH}:9094:9092", "${PUBLISH}:8082:8082", "${PUBLISH}:8434:8432"]
     volumes: ["node-3:/var/lib/timesplit", "./commands.properties:/etc/timesplit/commands.properties:ro"]
 
   timesplit-tiered:
@@ -101,10 +104,11 @@ services:
     networks: {default: {aliases: [timesplit]}}
     environment:
       <<: *keys
+      TIMESPLIT_POSTGRES: 0.0.0.0:8432
       TIMESPLIT_ADVERTISE: ${ADVERTISE}:9092
       TIMESPLIT_REMOTE_URL: s3://history/timesplit
       TIMESPLIT_REMOTE_ENDPOINT: http://seaweedfs:8333
-    ports: ["${PUBLISH}:9092:9092", "${PUBLISH}:8080:8080"]
+    ports: ["${PUBLISH}:9092:9092", "${PUBLISH}:8080:8080", "${PUBLISH}:8432:8432"]
     volumes: ["tiered:/var/lib/timesplit"]
 
   # SeaweedFS creates the bucket at the first write. Its other APIs have no authentication, so they stay on loopback.

@@ -58,6 +58,7 @@ def test_a_client_on_the_host_reaches_each_node_at_its_advertised_address(profil
         assert published[str(advertised_port)] == (name, kafka_port)
         # A node reports the HTTP port that it listens on.
         assert published[http_port] == (name, http_port)
+        assert (name, str(parse_address(settings.postgres, name)[1])) in published.values()
 
 
 @pytest.mark.parametrize("profile", ["one", "three", "bucket"])
@@ -139,7 +140,7 @@ def test_every_mounted_path_exists() -> None:
 @pytest.mark.clients
 def test_commands_in_each_of_the_three_containers_reach_the_other_nodes(tmp_path: Path) -> None:
     """Each container is a loopback address of its own, so the advertised `localhost` is closed, as it is inside one."""
-    ports = dict(zip(("8080", "8081", "8082", "9092", "9093", "9094", "19092"), free_ports(7), strict=True))
+    ports = dict(zip(("8080", "8081", "8082", "8432", "9092", "9093", "9094", "19092"), free_ports(8), strict=True))
 
     def to_loopback(text: str) -> str:
         text = re.sub(r"timesplit-(\d)", r"127.0.0.1\1", text)

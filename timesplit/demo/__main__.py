@@ -57,7 +57,7 @@ class Demo:
     def __init__(self, console: Console, nodes: Sequence[DemoNode]) -> None:
         self.console = console
         self.kafka = ",".join(node.kafka for node in nodes)
-        self._http = nodes[0].http
+        self._http, self._postgres = nodes[0].http, nodes[0].postgres
         self.replicas = min(REPLICAS_MAX, len(nodes))
         self.clients = cycle(
             httpx.Client(base_url=f"http://{node.http}/api/v1", timeout=HTTP_DEADLINE_S, follow_redirects=True)
@@ -117,6 +117,7 @@ class Demo:
         compare("SQL over all of 2013", self._get("/sql", {"q": HOURLY, "format": "json"})["rows"], expected)
         self.console.print("\n[bold]the same in SQL[/]")
         self._print_command(f'{format_program(self._http)} query "{LATEST_HOURS}"')
+        self._print_command(f'psql postgresql://{self._postgres}/timesplit -c "{LATEST_HOURS}"')
         self.console.print(f"  [green]verified[/]: all {len(expected):,} windows of the year match pandas")
 
     def show_events(self, frame: pd.DataFrame) -> None:
@@ -217,7 +218,8 @@ def run(console: Console, *, is_once: bool, node_count: int) -> None:
             )
             console.print(f"{description}; data in {folder}")
             for node in nodes:
-                console.print(f"  Kafka on {node.kafka}, HTTP and console on http://{node.http}/", highlight=False)
+                listeners = f"Kafka on {node.kafka}, PostgreSQL on {node.postgres}, HTTP and console on"
+                console.print(f"  {listeners} http://{node.http}/", highlight=False, soft_wrap=True)
             demo = Demo(console, nodes)
             demo.create_topics()
             with console.status("reading 336,776 flights of 2013"):

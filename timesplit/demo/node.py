@@ -55,6 +55,7 @@ class DemoNode:
     process: ChildProcess
     kafka: str
     http: str
+    postgres: str
 
 
 def start_nodes(folder: Path, count: int, running: ExitStack) -> list[DemoNode]:
@@ -69,6 +70,7 @@ def start_nodes(folder: Path, count: int, running: ExitStack) -> list[DemoNode]:
         data = folder / (f"node{index + 1}" if count > 1 else "data")
         kafka, http = _pick_address(9092 + index), _pick_address(8080 + index)
         arguments = ["-m", "timesplit", "serve", "--data", str(data), "--kafka", kafka, "--http", http, "--peer", peer]
+        arguments += ["--postgres", _pick_address(8432 + index)]
         if count > 1:
             arguments += ["--node-id", str(index + 1), "--host", f"machine{index + 1}", "--members", members]
         children.append((running.enter_context(ChildProcess(arguments, folder / f"{data.name}.log")), data))
@@ -82,7 +84,7 @@ def _wait_until_ready(child: ChildProcess, data: Path) -> DemoNode:
     if line != b"ready\n":
         raise RuntimeError(f"the node did not start: {child.tail()}")
     addresses = json.loads((data / "addresses.json").read_text())
-    return DemoNode(child, addresses["kafka"], addresses["http"])
+    return DemoNode(child, addresses["kafka"], addresses["http"], addresses["postgres"])
 
 
 def start_app(folder: Path, broker: str) -> ChildProcess:
