@@ -232,9 +232,12 @@ _NUMBER_LAYOUTS: Final = {
     types.FLOAT8.oid: "!d",
 }
 _UNPACKERS: Final[Mapping[int, Callable[[bytes], object]]] = {
-    types.BYTEA.oid: lambda data: data,
+    types.BYTEA.oid: bytes,
     types.NUMERIC.oid: _unpack_numeric,
-    **{one.oid: partial(_unpack_time, kind=one) for one in (*_DATES, types.TIME)},
+    types.DATE.oid: partial(_unpack_time, kind=types.DATE),
+    types.TIME.oid: partial(_unpack_time, kind=types.TIME),
+    types.TIMESTAMP.oid: partial(_unpack_time, kind=types.TIMESTAMP),
+    types.TIMESTAMPTZ.oid: partial(_unpack_time, kind=types.TIMESTAMPTZ),
     types.INTERVAL.oid: _unpack_interval,
     types.UUID.oid: lambda data: UUID(bytes=data),
     types.JSONB.oid: lambda data: data[1:].decode(),  # The first byte is a version.
