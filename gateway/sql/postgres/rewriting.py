@@ -8,6 +8,7 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from ..pushdown.expressions import make_cast
 from ..syntax_tree import Json, get_node, get_nodes, get_strings, get_text, walk
 
 _FUNCTIONS: Final = {
@@ -24,6 +25,12 @@ _LIKE_FUNCTIONS: Final = {
     "~~*": "ilike_escape",
     "!~~*": "not_ilike_escape",
 }
+_ISO_FORMATS: Final = {
+    ("to_date", "YYYY-MM-DD"): "DATE",
+    ("to_timestamp", "YYYY-MM-DD HH24:MI:SS"): "TIMESTAMPTZ",
+    ("to_timestamp", "YYYY-MM-DD HH24:MI:SS.US"): "TIMESTAMPTZ",
+}
+"""The calls that are casts, which can be pushed down. Superset writes its time ranges with them."""
 _TYPES: Final = {"name": "VARCHAR", "oid": "UINTEGER"}
 _OID_TYPES: Final = frozenset(("regclass", "regnamespace", "regtype"))
 _TEXT_TYPES: Final = frozenset(("name", "text", "varchar"))
@@ -127,6 +134,9 @@ def _rewrite_function(node: Json) -> bool:
         if (pattern := _read_string(arguments[1])) is not None and "\\" not in pattern:
             return False
         _replace(node, _call(_LIKE_FUNCTIONS[name], [*arguments, _make_string("\\")]))
+        return True
+    if len(arguments) == 2 and (kind := _ISO_FORMATS.get((name, _read_string(arguments[1]) or ""))):
+        _replace(node, make_cast(arguments[0], kind))
         return True
     if name not in _FUNCTIONS:
         return False

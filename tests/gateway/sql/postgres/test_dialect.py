@@ -34,6 +34,8 @@ VALUES = {
     "2 <> ALL('{}')": True,
     "'2' = ANY(SELECT unnest(['2']) WHERE false)": False,
     r"""'{a b,"c,\"d",NULL,"NULL",""}'::text[]""": ["a b", 'c,"d', None, "NULL", ""],
+    "epoch(TO_TIMESTAMP('1970-01-01 00:01:02.500000', 'YYYY-MM-DD HH24:MI:SS.US'))": 62.5,
+    "epoch(to_date('1970-01-02', 'YYYY-MM-DD'))": 86_400,
     "'{1,2}'::int2[]": [1, 2],
     "[current_user, user, session_user, current_catalog, current_schema]": [*["alice"] * 3, "timesplit", "public"],
     "current_database() || pg_catalog.current_schema()": "timesplitpublic",
