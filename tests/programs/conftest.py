@@ -2,4 +2,6 @@
 
 from tests.clients.conftest import node, own_node
 
-__all__ = ["node", "own_node"]
+from .postgres_node import postgres_address
+
+__all__ = ["node", "own_node", "postgres_address"]
