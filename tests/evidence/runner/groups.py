@@ -92,6 +92,12 @@ EVIDENCE = (
         "programs",
         "kafka shell_clients java debezium mirror flink spark iceberg jdbc python seaweedfs",
     ),
+    Group(
+        "postgres",
+        "pgjdbc, pgx and Superset on the PostgreSQL listener",
+        "programs/test_postgres_drivers.py programs/test_superset.py",
+        "kafka pgjdbc pgx superset",
+    ),
     FLINK,
     Group(
         "benchmarks", "Every benchmark at a tiny size", "benchmarks", "clickhouse kafka questdb quix seaweedfs chromium"
