@@ -13,14 +13,13 @@ import base64
 import re
 from collections.abc import Iterable, Sequence
 from datetime import date, datetime, time
-from decimal import Decimal
 from enum import IntEnum
 from typing import TYPE_CHECKING, Any, Final, cast
 
 import orjson
 
 from ..files.records import BASE64_OBJECT
-from .out_of_range_times import column_to_list
+from ..python_values import column_to_list, to_json_value
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -108,33 +107,6 @@ def _to_csv_value(value: object) -> object:
     found = to_json_value(value)
     is_mistakable = isinstance(value, bytes) and isinstance(found, str) and BASE64_OBJECT.fullmatch(found) is not None
     return {"base64": base64.b64encode(cast("bytes", value)).decode()} if is_mistakable else found
-
-
-def to_json_value(value: object) -> object:
-    """Convert a value for JSON: bytes to text or base64, intervals to ISO 8601, and decimals to exact numbers."""
-    match value:
-        case bytes():
-            try:
-                return value.decode()
-            except UnicodeDecodeError:
-                return {"base64": base64.b64encode(value).decode()}
-        case Decimal():
-            return orjson.Fragment(f"{value:f}")  # JSON numbers have unlimited precision
-        case datetime():
-            return value.isoformat()  # a subclass with nanoseconds
-        case tuple() if hasattr(value, "nanoseconds"):
-            return _format_interval(*cast("tuple[int, int, int]", value))
-        case list() | tuple():
-            return [to_json_value(item) for item in value]  # pyright: ignore[reportUnknownVariableType] - a list of anything
-        case dict():
-            return {str(name): to_json_value(item) for name, item in value.items()}  # pyright: ignore[reportUnknownVariableType, reportUnknownArgumentType] - a map of anything
-        case _:
-            return value
-
-
-def _format_interval(months: int, days: int, nanoseconds: int) -> str:
-    seconds = Decimal(nanoseconds) / 10**9
-    return f"P{months}M{days}DT{seconds.normalize():f}S"
 
 
 def _format_cell(value: object, style: RowStyle) -> str:

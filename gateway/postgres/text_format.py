@@ -22,8 +22,7 @@ import orjson
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from ..http.out_of_range_times import ERA_DAYS, ERA_YEARS, INFINITE, column_to_list
-from ..http.python_rows import to_json_value
+from ..python_values import ERA_DAYS, ERA_YEARS, INFINITE, column_to_list, to_json_value
 from ..sql.infinite_times import INFINITE_US
 from ..sql.postgres import types
 from .cells import (

@@ -12,8 +12,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from gateway.http.python_rows import to_json_value
 from gateway.http.result_formats import ResultFormat, Rows, encode
+from gateway.python_values import to_json_value
 from sharding.api.streams import ResultMetadata
 
 T = TypeVar("T")

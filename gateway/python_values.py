@@ -1,15 +1,19 @@
-"""Converts Arrow columns to Python values, including dates outside the range of `datetime`.
+"""Converts Arrow columns to Python values, and those to values that JSON can hold.
 
-Those become text such as `+20000-01-01T00:00:00Z`. A record may have any timestamp, and one such record must not make
-the entire query fail.
+Dates outside the range of `datetime` become text such as `+20000-01-01T00:00:00Z`. A record may have any timestamp, and
+one such record must not make the entire query fail.
 """
 
 # pyarrow carries partial types:
 # pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
 
+import base64
 from collections.abc import Sequence
 from datetime import UTC, date, datetime, timedelta
-from typing import TYPE_CHECKING, Any, Final
+from decimal import Decimal
+from typing import TYPE_CHECKING, Any, Final, cast
+
+import orjson
 
 from store.errors import InvalidQueryError
 
@@ -40,6 +44,33 @@ def column_to_list(column: "pa.Array[Any]") -> Sequence[object]:
         return column.to_pylist()
     except OverflowError:
         return [_to_python(cell) for cell in column]
+
+
+def to_json_value(value: object) -> object:
+    """Convert a value for JSON: bytes to text or base64, intervals to ISO 8601, and decimals to exact numbers."""
+    match value:
+        case bytes():
+            try:
+                return value.decode()
+            except UnicodeDecodeError:
+                return {"base64": base64.b64encode(value).decode()}
+        case Decimal():
+            return orjson.Fragment(f"{value:f}")  # JSON numbers have unlimited precision
+        case datetime():
+            return value.isoformat()  # a subclass with nanoseconds
+        case tuple() if hasattr(value, "nanoseconds"):
+            return _format_interval(*cast("tuple[int, int, int]", value))
+        case list() | tuple():
+            return [to_json_value(item) for item in value]  # pyright: ignore[reportUnknownVariableType] - a list of anything
+        case dict():
+            return {str(name): to_json_value(item) for name, item in value.items()}  # pyright: ignore[reportUnknownVariableType, reportUnknownArgumentType] - a map of anything
+        case _:
+            return value
+
+
+def _format_interval(months: int, days: int, nanoseconds: int) -> str:
+    seconds = Decimal(nanoseconds) / 10**9
+    return f"P{months}M{days}DT{seconds.normalize():f}S"
 
 
 def _to_python(cell: "pa.Scalar[Any]") -> object:

@@ -6,9 +6,9 @@ import duckdb
 import pyarrow as pa
 import pytest
 
-from gateway.http.out_of_range_times import column_to_list
 from gateway.http.python_rows import RowStyle, format_csv
 from gateway.http.text_rows import format_rows
+from gateway.python_values import column_to_list
 from store.errors import InvalidQueryError
 
 FAR = {
