@@ -152,5 +152,5 @@ def _to_arrow(kind: str) -> pa.DataType:
 
     if kind.endswith("[]"):
         return pa.list_(_to_arrow(kind.removesuffix("[]")))
-    names = {"oid": "uint32", "int2": "int16", "int4": "int32", "cardinal": "int32", "int8": "int64", "float4": "float"}
-    return pa.type_for_alias("bool" if kind == "bool" else names.get(kind, "string"))
+    integers = {"oid": pa.uint32(), "int2": pa.int16(), "int4": pa.int32(), "cardinal": pa.int32(), "int8": pa.int64()}
+    return {**integers, "float4": pa.float32(), "bool": pa.bool_()}.get(kind, pa.string())

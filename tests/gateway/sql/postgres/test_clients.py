@@ -37,7 +37,17 @@ async def test_sqlalchemy_reflects_a_topic_for_pandas(tmp_path):
             assert inspector.get_view_names() == []
             assert not inspector.has_table("payroll")
             types = [type(one["type"]).__name__ for one in inspector.get_columns("web.Orders")]
-            assert types == "TIMESTAMP INTEGER BIGINT BYTEA BYTEA JSON BIGINT DOUBLE_PRECISION TEXT".split()
+            assert types == [
+                "TIMESTAMP",
+                "INTEGER",
+                "BIGINT",
+                "BYTEA",
+                "BYTEA",
+                "JSON",
+                "BIGINT",
+                "DOUBLE_PRECISION",
+                "TEXT",
+            ]
             for schema in (None, "public"):
                 frame = pd.read_sql_table("web.Orders", engine, schema=schema)
                 assert ([*frame.columns], frame["_offset"].tolist()) == (COLUMNS, [0])
