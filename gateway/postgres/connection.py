@@ -6,7 +6,7 @@ extended query therefore share one packet.
 
 import asyncio
 import secrets
-from collections.abc import Generator
+from collections.abc import Callable, Generator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Final
@@ -18,7 +18,7 @@ from ..audit import AuditLog, AuditOutcome
 from ..authentication.request_auth import RequestIdentity
 from ..sql.service import SqlService
 from ..throttle import Throttle
-from .errors import SqlState
+from .errors import PostgresError, SqlState
 from .messages import AUTHENTICATION_OK, build_backend_key, build_error, build_ready
 from .metrics import PostgresMetrics
 from .session import Session
@@ -55,11 +55,14 @@ class PostgresConnection:
         identity: RequestIdentity,
         host: str,
         startup: dict[str, str],
+        *,
+        has_expired: Callable[[], bool],
     ) -> None:
         self.secret = secrets.token_bytes(4)
         self._services = services
         self._stream = stream
         self._identity = identity
+        self._has_expired = has_expired
         self._requester = Requester(identity.principal, host)
         self._task = asyncio.current_task()
         self._is_idle = self._is_draining = self._is_ending = False
@@ -105,9 +108,13 @@ class PostgresConnection:
         while not self._is_ending:
             if self._is_idle and self._is_draining:
                 self.shut_down()
+                return
+            await self._wait_for_message()
             kind, body = await stream.read_message(MESSAGE_BYTES_MAX)
             if kind == TERMINATE:
                 return
+            if kind in b"QPBE" and self._has_expired():
+                raise PostgresError(SqlState.LOGIN_REJECTED, "The login is older than reauthenticate_ms. Log in again.")
             self._is_idle = False
             self._services.metrics.queries += kind in b"QE"
             self._check_login()
@@ -117,6 +124,13 @@ class PostgresConnection:
             self._is_idle = kind in b"QS"
             if not (count := (count + 1) % MESSAGES_PER_TURN):
                 await asyncio.sleep(0)
+
+    async def _wait_for_message(self) -> None:
+        timeout_s, state, setting = self._services.settings.idle_s, SqlState.IDLE, "connection_idle_ms"
+        if (own_s := self.session.idle_timeout_s) is not None and own_s < timeout_s:
+            timeout_s, state, setting = own_s, SqlState.IDLE_IN_TRANSACTION, "idle_in_transaction_session_timeout"
+        if not await self._stream.wait_for_input(timeout_s):
+            raise PostgresError(state, f"The connection was idle for {timeout_s:g} s ({setting}). Connect again.")
 
     async def _send(self, data: bytes) -> None:
         self._check_login()
@@ -133,6 +147,8 @@ class PostgresConnection:
         if self._identity.is_revoked() and not self._is_ending:
             self._services.metrics.connections_rejected += 1
             text = f"{self._requester.principal} was removed or has a new password. Log in again."
+            if self._requester.principal == ANONYMOUS:
+                text = "The cluster now has users or ACLs. Log in as a user."
             self._end(build_error(SqlState.LOGIN_REJECTED, text, "FATAL"))
         if self._is_ending:
             raise asyncio.CancelledError
@@ -141,7 +157,9 @@ class PostgresConnection:
         if not self._is_ending and self._task is not None:
             self._is_ending = True
             self._stream.write(farewell)
-            self._task.cancel()
+            # The task itself stops at once, and a pending cancellation would interrupt the release of its portals.
+            if self._task is not asyncio.current_task():
+                self._task.cancel()
 
     @contextmanager
     def _admit(self) -> Generator[None]:

@@ -9,6 +9,7 @@ from store import errors as store
 
 from ..sql.errors import SqlEndedError, SqlMissingError
 from ..sql.statement import NoTableError
+from .messages import ProtocolError
 
 TEXT_CHARACTERS_MAX: Final = 8_000
 READ_ONLY_MESSAGE: Final = (
@@ -30,6 +31,7 @@ class SqlState(StrEnum):
     READ_ONLY = "25006"
     NO_TRANSACTION = "25P01"
     FAILED_TRANSACTION = "25P02"
+    IDLE_IN_TRANSACTION = "25P03"
     UNKNOWN_STATEMENT = "26000"
     LOGIN_REJECTED = "28000"
     WRONG_PASSWORD = "28P01"  # noqa: S105 - a code, not a password
@@ -49,6 +51,7 @@ class SqlState(StrEnum):
     CANCELLED = "57014"
     SHUTDOWN = "57P01"
     UNAVAILABLE = "57P03"
+    IDLE = "57P05"
     INTERNAL = "XX000"
 
 
@@ -72,6 +75,7 @@ class StaleStatementError(PostgresError):
 
 # The first matching class wins, so subclasses come before their base classes.
 STATES: Final[tuple[tuple[type[Exception], SqlState], ...]] = (
+    (ProtocolError, SqlState.PROTOCOL_VIOLATION),
     (SqlMissingError, SqlState.NOT_SUPPORTED),
     (SqlEndedError, SqlState.UNAVAILABLE),
     (NoTableError, SqlState.UNKNOWN_TABLE),

@@ -93,8 +93,11 @@ class PortalExecutor:
             await self._send(messages.NO_DATA)
 
     async def execute(self, portal: Portal, rows_max: int | None) -> None:
-        await self._start(portal, portal.statement.columns)
-        command = portal.statement.command
+        statement, command = portal.statement, portal.statement.command
+        if command is None and statement.columns is None and any(portal.formats):
+            # The client decodes by the description of an earlier statement with this text, as asyncpg does.
+            statement.columns = await statement.infer_types(self.plan)
+        await self._start(portal, statement.columns)
         if command is not None and command.row_count == rows_max:
             rows_max = None  # The FETCH completes, because closing a suspended one would close its cursor.
         if portal.columns is not None:
@@ -108,6 +111,13 @@ class PortalExecutor:
             await self._send(messages.EMPTY_QUERY_RESPONSE)
             return
         await self._send(messages.build_command_complete(tag))
+
+    async def end_transaction(self, *, may_commit: bool = True, running: Portal | None = None) -> bool:
+        """Commit the transaction unless it has failed, and return whether it was committed."""
+        is_committed = may_commit and not self._state.is_failed
+        self._state.end_transaction(is_committed=is_committed)
+        await self._portals.end_transaction(is_committed=is_committed, running=running)
+        return is_committed
 
     async def _start(self, portal: Portal, described: Sequence[Column] | None) -> None:
         """Give a portal its result, if its statement returns rows. The client expects the `described` columns."""
@@ -130,7 +140,9 @@ class PortalExecutor:
                 is_show = command.verb is Verb.SHOW
                 portal.attach(columns, self._show(command.name) if is_show else self._read_cursor(command))
             if described is not None and portal.columns is not None:
-                _check_columns(statement, described, portal.columns)
+                # Other types are no fault, because the values are cast.
+                if [one.name for one in described] != [one.name for one in portal.columns]:
+                    raise StaleStatementError  # noqa: TRY301 - the handler closes the portal
                 portal.columns = described
         except BaseException:
             await portal.aclose("its query failed")
@@ -231,18 +243,16 @@ class PortalExecutor:
             case Verb.BEGIN if state.is_in_transaction:
                 await self.warn(SqlState.ACTIVE_TRANSACTION, "A transaction is already in progress.")
             case Verb.BEGIN | Verb.SAVEPOINT:
-                state.add_savepoint(command.name)
+                state.add_savepoint(command.name, self._portals.created_count)
             case Verb.RELEASE:
                 state.release(command.name)
             case Verb.ROLLBACK_TO:
-                state.roll_back_to(command.name)
+                await self._portals.close_all(first_number=state.roll_back_to(command.name), running=portal)
                 return Verb.ROLLBACK
             case _:
                 if not state.is_in_transaction:
                     await self.warn(SqlState.NO_TRANSACTION, "No transaction is in progress.")
-                is_committed = command.verb is Verb.COMMIT and not state.is_failed
-                state.end_transaction(is_committed=is_committed)
-                await self._portals.close_all(keeps_held=True, running=portal)
+                is_committed = await self.end_transaction(may_commit=command.verb is Verb.COMMIT, running=portal)
                 return Verb.COMMIT if is_committed else Verb.ROLLBACK
         return command.verb
 
@@ -250,10 +260,3 @@ class PortalExecutor:
 def _describe_columns(columns: Sequence[Column], formats: tuple[bool, ...]) -> bytes:
     pairs = zip(columns, messages.expand_formats(formats, len(columns)), strict=True)
     return messages.build_row_description((name, kind.oid, kind.size, is_binary) for (name, kind), is_binary in pairs)
-
-
-def _check_columns(statement: PreparedStatement, described: Sequence[Column], actual: Sequence[Column]) -> None:
-    """Fail if a schema change has given `*` other columns. Other types are no fault, because the values are cast."""
-    is_renamed = [one.name for one in described] != [one.name for one in actual]
-    if len(described) != len(actual) or (is_renamed and "*" in statement.text):
-        raise StaleStatementError

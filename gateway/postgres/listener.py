@@ -11,6 +11,8 @@ import socket
 import ssl
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
+from operator import countOf
 from typing import Final
 
 from raft.tasks import TaskSet, start_service, start_task
@@ -60,7 +62,8 @@ class PostgresListener:
         self._is_ready = is_ready
         self._background = TaskSet()
         self._clients: set[asyncio.Task[None]] = set()
-        self._logins: set[asyncio.Task[None]] = set()
+        self._logins: dict[asyncio.Task[None] | None, str] = {}
+        """The address of each client that has not logged in yet."""
         self._connections: dict[int, PostgresConnection] = {}
 
     def start(self, listening: socket.socket) -> None:
@@ -73,7 +76,7 @@ class PostgresListener:
     async def close(self) -> None:
         """Close all connections. Queries in progress have `close_s` to finish."""
         await self._background.close()
-        for task in self._logins:
+        for task in self._clients.intersection(self._logins):
             task.cancel()
         steps = (PostgresConnection.drain, self._settings.close_s), (PostgresConnection.shut_down, FAREWELL_S)
         for end, timeout_s in steps:
@@ -86,22 +89,31 @@ class PostgresListener:
         await asyncio.gather(*self._clients, return_exceptions=True)
 
     async def _accept(self, listening: socket.socket) -> None:
-        while True:
-            with suppress(ConnectionError):  # The client has already disconnected.
-                accepted, address = await asyncio.get_running_loop().sock_accept(listening)
-                self._admit(accepted, str(address[0]))
-            await asyncio.sleep(0)
+        # `sock_accept` leaks the socket and logs an error if it is cancelled just as a client connects.
+        loop, is_readable = asyncio.get_running_loop(), asyncio.Event()
+        loop.add_reader(listening, is_readable.set)
+        try:
+            while await is_readable.wait():
+                is_readable.clear()
+                with suppress(BlockingIOError, ConnectionError):  # The client has already disconnected.
+                    accepted, address = listening.accept()
+                    self._admit(accepted, str(address[0]))
+        finally:
+            loop.remove_reader(listening)
 
     def _admit(self, accepted: socket.socket, host: str) -> None:
-        is_full = len(self._clients) >= self._settings.connections_max + SPARE_SOCKETS
+        # The logins of one address get at most half of the sockets that are left, so that others can still log in.
+        free_count = self._settings.connections_max + SPARE_SOCKETS - len(self._clients)
+        is_full = countOf(self._logins.values(), host) >= free_count
         if is_full or not RESERVE.admits(ListenerKind.POSTGRES, accepted.fileno()):
             self._services.metrics.connections_rejected += 1
             accepted.close()
             return
         task = start_task("PostgreSQL connection", self._serve(accepted, host), expected=(OSError,))
-        for tasks in (self._clients, self._logins):
-            tasks.add(task)
-            task.add_done_callback(tasks.discard)
+        self._clients.add(task)
+        self._logins[task] = host
+        task.add_done_callback(self._clients.discard)
+        task.add_done_callback(lambda _: self._logins.pop(task, None))
         task.add_done_callback(lambda _: accepted.close())
 
     async def _serve(self, accepted: socket.socket, host: str) -> None:
@@ -170,10 +182,11 @@ class PostgresListener:
                 f"The limit of {limit} PostgreSQL connections has been reached. Close some, or raise"
                 " http_connections_max.",
             )
-        return PostgresConnection(self._services, stream, identity, host, parameters)
+        has_expired = partial(self._authenticator.has_expired, identity)
+        return PostgresConnection(self._services, stream, identity, host, parameters, has_expired=has_expired)
 
     async def _run_connection(self, connection: PostgresConnection) -> None:
-        self._logins.difference_update({asyncio.current_task()})
+        del self._logins[asyncio.current_task()]
         # The id is random too, which makes a cancel key 63 bits long instead of 32.
         while not (process_id := secrets.randbits(31)) or process_id in self._connections:
             pass

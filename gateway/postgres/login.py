@@ -1,7 +1,8 @@
 """Authenticates PostgreSQL clients by client certificate or by SCRAM-SHA-256, without channel binding.
 
 No login is needed while the cluster has neither users nor ACLs. The protocol has no reauthentication, so a connection
-instead ends when its user is removed or gets a new password.
+instead ends when its login expires, when its user is removed or gets a new password, or, if it is anonymous, when
+logins become necessary.
 """
 
 import asyncio
@@ -28,7 +29,10 @@ ACTION: Final = "login by PostgreSQL"
 
 
 class PostgresAuthenticator:
-    def __init__(self, access: AccessApi, services: AuthServices) -> None:
+    """A login by password lasts for `session_ms`, or without limit if that is 0."""
+
+    def __init__(self, access: AccessApi, services: AuthServices, session_ms: int = 0) -> None:
+        self._session_ms = session_ms
         self._access = access
         self._services = services
         self._accounts = Accounts(access, secrets.token_bytes(32))
@@ -40,8 +44,8 @@ class PostgresAuthenticator:
         certificate = None if tls is None else tls.getpeercert(binary_form=True)
         if certificate is not None:
             identity = self._map_certificate(parse_subject(certificate), host)
-        elif not self._access.has_users and not self._access.has_acls:
-            return RequestIdentity(ANONYMOUS)
+        elif not self._needs_login():
+            return RequestIdentity(ANONYMOUS, self._needs_login)
         else:
             try:
                 async with asyncio.timeout_at(deadline_s):
@@ -59,6 +63,12 @@ class PostgresAuthenticator:
                 ) from error
         audit.record(str(identity.principal), host, ACTION, AuditOutcome.DONE)
         return identity
+
+    def has_expired(self, identity: RequestIdentity) -> bool:
+        return identity.expires_ms is not None and self._services.now_ms() >= identity.expires_ms
+
+    def _needs_login(self) -> bool:
+        return self._access.has_users or self._access.has_acls
 
     def _map_certificate(self, subject: str, host: str) -> RequestIdentity:
         try:
@@ -79,7 +89,11 @@ class PostgresAuthenticator:
             raise PostgresError(SqlState.OVERLOADED, "Too many failed logins from this address. Try again later.")
         stream.write(build_sasl_challenge(await exchange.step(proof), is_final=True))
         name = exchange.claimed
-        return RequestIdentity(Principal(name), lambda: self._access.find_credential(name, MECHANISM) != credential)
+        return RequestIdentity(
+            Principal(name),
+            lambda: self._access.find_credential(name, MECHANISM) != credential,
+            self._services.now_ms() + self._session_ms if self._session_ms else None,
+        )
 
 
 async def _prompt(stream: MessageStream, request: bytes) -> bytes:

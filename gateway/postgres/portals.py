@@ -33,6 +33,7 @@ class Portal:
         self.formats = formats
         self.columns: Sequence[Column] | None = None
         self.resources = AsyncExitStack()
+        self.number = 0
         self.is_held = False
         self.check_access: Callable[[], None] = lambda: None
         self._batches: AsyncGenerator[pa.RecordBatch] | None = None
@@ -103,9 +104,14 @@ class Portal:
 
 
 class Portals:
-    """The portals of a session by name. The cursors of DECLARE are portals too."""
+    """The portals of a session by name. The cursors of DECLARE are portals too.
+
+    Portals are numbered in the order of their creation, so that a rollback finds the ones that it undoes.
+    """
 
     def __init__(self) -> None:
+        self.created_count = 0
+        self._committed_count = 0
         self._portals: dict[str, Portal] = {}
 
     def get(self, name: str) -> Portal:
@@ -125,6 +131,8 @@ class Portals:
             raise PostgresError(
                 SqlState.LIMIT_EXCEEDED, f"A connection can have {PORTALS_MAX} open cursors. Close one first."
             )
+        portal.number = self.created_count
+        self.created_count += 1
         self._portals[name] = portal
 
     async def close(self, name: str) -> None:
@@ -132,9 +140,17 @@ class Portals:
             await portal.aclose("the client closed it")
             del self._portals[name]
 
-    async def close_all(self, *, keeps_held: bool = False, running: Portal | None = None) -> None:
+    async def close_all(self, *, first_number: int = 0, running: Portal | None = None) -> None:
         for name, portal in [*self._portals.items()]:
-            if portal is not running and not (keeps_held and portal.is_held):
+            if portal is not running and portal.number >= first_number:
+                await self.close(name)
+
+    async def end_transaction(self, *, is_committed: bool, running: Portal | None) -> None:
+        """Close all portals, except the cursors WITH HOLD whose own transaction has committed."""
+        if is_committed:
+            self._committed_count = self.created_count
+        for name, portal in [*self._portals.items()]:
+            if portal is not running and not (portal.is_held and portal.number < self._committed_count):
                 await self.close(name)
 
     def expire_after(self, stall_s: float) -> None:

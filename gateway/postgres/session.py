@@ -64,6 +64,12 @@ class Session:
             b"C": self._close,
         }
 
+    @property
+    def idle_timeout_s(self) -> float | None:
+        """How long the client allows itself to be idle now."""
+        state = self._state
+        return state.get_duration_s("idle_in_transaction_session_timeout") if state.is_in_transaction else None
+
     async def start(self, process_id: int = 0) -> None:
         """Apply and report the settings. Raises: PostgresError, for a setting that the client may not have."""
         self._state.process_id = process_id
@@ -74,6 +80,8 @@ class Session:
 
     async def handle(self, kind: bytes, body: bytes) -> None:
         """Handle any message but Terminate. Raises: ProtocolError, which ends the session."""
+        if kind in b"dcf":
+            return  # A client may send the data of a COPY before it sees the error.
         if kind not in self._handlers and kind not in (b"S", b"H"):
             raise messages.ProtocolError(f"The message type {kind!r} is not supported.")
         if kind == b"S":
@@ -85,7 +93,7 @@ class Session:
         if kind in (b"S", b"Q"):
             self._is_cancelled = False
             if not self._state.is_in_transaction:
-                await self._portals.close_all(keeps_held=True)
+                await self._executor.end_transaction()  # The messages up to here were an implicit transaction.
             await self._report_settings()
             await self._send(messages.build_ready(self._state.status))
         self._portals.expire_after(self._stall_s)
@@ -106,15 +114,14 @@ class Session:
         try:
             async with deadline:
                 await handler(body)
-        except messages.ProtocolError:
-            raise
         except Exception as raised:  # noqa: BLE001 - every error becomes an ErrorResponse
+            self._deadline = None  # It cannot be rescheduled while the error is being sent.
             error = raised
             if deadline.expired():
                 # Clients look for PostgreSQL's words.
                 cause = "user request" if self._is_cancelled else "statement timeout"
                 error = PostgresError(SqlState.CANCELLED, f"canceling statement due to {cause}")
-            self._state.is_failed = self._state.is_in_transaction
+            self._state.is_failed = True
             self._on_error(error)
             routine = error.ROUTINE if isinstance(error, StaleStatementError) else None
             await self._send(messages.build_error(*describe_error(error), routine=routine))

@@ -1,6 +1,7 @@
 """The settings and the transaction status of a session. It does no I/O.
 
-A transaction holds no snapshot and no lock. It is only a status, and the scope of changes to the settings.
+A transaction holds no snapshot and no lock. It is only a status, and the scope of cursors and of changes to the
+settings. Without BEGIN, a simple query or the messages up to a Sync are a transaction.
 """
 
 import re
@@ -22,6 +23,7 @@ _DEFAULTS: Final = {"idle_in_transaction_session_timeout": "0", "lock_timeout": 
 _NAMES: Final = {name.lower(): name for name in _DEFAULTS}
 _BOOLEAN: Final = "on|off|true|false|yes|no|1|0"
 _DURATION: Final = r"([0-9]{1,10}) ?(ms|s|min|h|d)?"
+_OPTION: Final = re.compile(r"(?<!\S)(?:-c\s*|--)([\w.-]+)=((?:\\.|\S)*)")
 _UNITS_S: Final = {"ms": 0.001, "s": 1, "min": 60, "h": 3_600, "d": 86_400}
 _VARIABLE: Final = {
     "application_name": "(?s).*",
@@ -43,6 +45,7 @@ _SPELLINGS: Final = {
 
 class _Savepoint(NamedTuple):
     name: str | None
+    portal_count: int
     values: Mapping[str, str]
     local_values: Mapping[str, str]
 
@@ -55,6 +58,7 @@ class SessionState:
         self.process_id = 0
         self._user = user
         self._initial: Mapping[str, str] = _DEFAULTS
+        self._committed: Mapping[str, str] = _DEFAULTS
         self._values: Mapping[str, str] = _DEFAULTS
         self._local_values: Mapping[str, str] = {}
         self._savepoints: list[_Savepoint] = []
@@ -78,16 +82,22 @@ class SessionState:
 
     @property
     def timeout_s(self) -> float | None:
-        found = re.fullmatch(_DURATION, self.settings["statement_timeout"].lower())
+        return self.get_duration_s("statement_timeout")
+
+    def get_duration_s(self, name: str) -> float | None:
+        """Return the value of a timeout, or None if it is off."""
+        found = re.fullmatch(_DURATION, self.settings[name].lower())
         return (found and int(found[1]) * _UNITS_S[found[2] or "ms"]) or None
 
     def apply_startup(self, startup: Mapping[str, str]) -> list[str]:
         """Apply the settings of the startup message, and return notices. Raises: PostgresError."""
-        options = re.findall(r"(?:-c\s*|--)([\w.-]+)=((?:\\.|\S)*)", startup.get("options", ""))
+        if rest := _OPTION.sub("", startup.get("options", "")).strip():
+            raise PostgresError(SqlState.SYNTAX, f"The option {rest[:100]!r} is not supported. Use -c name=value.")
+        options = _OPTION.findall(startup.get("options", ""))
         given = {name.replace("-", "_"): re.sub(r"\\(.)", r"\1", value) for name, value in options} | {**startup}
         notices: list[str] = []
         for name, value in given.items():
-            if name in {"user", "database", "options"} or name.startswith("_pq_."):
+            if name in {"user", "database", "options"}:
                 continue
             try:
                 self.set_value(name, value)
@@ -97,7 +107,7 @@ class SessionState:
                     raise
                 if value.upper() != "SQL_ASCII":
                     notices.append(str(error))
-        self._initial = self._values
+        self._initial = self._committed = self._values
         return notices
 
     def find_name(self, name: str) -> str | None:
@@ -112,14 +122,14 @@ class SessionState:
         if not is_local:
             self._values = {**self._values, known: value}
             self._local_values = {one: other for one, other in self._local_values.items() if one != known}
-        elif self._savepoints:
+        else:
             self._local_values = {**self._local_values, known: value}
 
     def reset_values(self) -> None:
         self._values, self._local_values = self._initial, {}
 
-    def add_savepoint(self, name: str | None) -> None:
-        """Add a savepoint, or begin a transaction if `name` is None."""
+    def add_savepoint(self, name: str | None, portal_count: int = 0) -> None:
+        """Add a savepoint, or begin a transaction if `name` is None. `portal_count` counts all portals so far."""
         if name is not None:
             self.require_transaction("SAVEPOINT")
             if len(self._savepoints) > SAVEPOINTS_MAX or len(name) > VALUE_CHARACTERS_MAX:
@@ -128,19 +138,20 @@ class SessionState:
                     f"A transaction can have {SAVEPOINTS_MAX} savepoints, with names of {VALUE_CHARACTERS_MAX}"
                     " characters. Release some, or use a shorter name.",
                 )
-        self._savepoints.append(_Savepoint(name, self._values, self._local_values))
+        self._savepoints.append(_Savepoint(name, portal_count, self._values, self._local_values))
 
     def release(self, name: str | None) -> None:
         del self._savepoints[self._find_savepoint(name) :]
 
-    def roll_back_to(self, name: str | None) -> None:
+    def roll_back_to(self, name: str | None) -> int:
+        """Return to a savepoint, and return its count of portals."""
         del self._savepoints[self._find_savepoint(name) + 1 :]
-        _, self._values, self._local_values = self._savepoints[-1]
+        _, portal_count, self._values, self._local_values = self._savepoints[-1]
         self.is_failed = False
+        return portal_count
 
     def end_transaction(self, *, is_committed: bool) -> None:
-        if self._savepoints and not is_committed:
-            self._values = self._savepoints[0].values
+        self._values = self._committed = self._values if is_committed else self._committed
         self._savepoints, self._local_values, self.is_failed = [], {}, False
 
     def require_transaction(self, action: str) -> None:

@@ -14,11 +14,13 @@ class PostgresSettings:
     """Limits of the PostgreSQL listener. `queries_max` bounds the running queries and open cursors of all clients.
 
     A connection is closed if its login takes longer than `login_s`, or if its client reads nothing or does not finish
-    a message for `stall_s`. Statements in progress have `close_s` to finish when the node stops.
+    a message for `stall_s`. It is also closed after `idle_s` without a message. Statements in progress have `close_s`
+    to finish when the node stops.
     """
 
     connections_max: int = 1_024
     queries_max: int = 66
     login_s: float = 10.0
     stall_s: float = 60.0
+    idle_s: float = 600.0
     close_s: float = 3.0

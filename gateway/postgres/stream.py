@@ -59,10 +59,17 @@ class MessageStream(asyncio.Protocol):
     def resume_writing(self) -> None:
         self._is_writable.set()
 
+    async def wait_for_input(self, timeout_s: float) -> bool:
+        """Return whether the next message begins within this time."""
+        if not self._input:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(timeout_s):
+                    while not self._input:
+                        await self._receive()
+        return self.has_input
+
     async def read_message(self, bytes_max: int) -> tuple[bytes, bytes]:
         """Return the kind and the body of the next message. Raises ProtocolError before it reads an oversized body."""
-        while not self._input:  # An idle client may stay, because pools keep their connections.
-            await self._receive()
         kind = await self._read(1)
         if not kind.isalpha():
             raise ProtocolError(f"The message type {kind!r} is unknown.")

@@ -72,6 +72,7 @@ async def postgres_listener(
     tls: ReloadingTls | None = None,
     logins: AuthServices | None = None,
     is_ready: Callable[[], bool] = lambda: True,
+    session_ms: int = 0,
 ) -> AsyncIterator[RunningPostgres]:
     audit_lines: list[str] = []
     logins = logins or AuthServices(throttle=LoginThrottle(first_delay_ms=0), audit=AuditLog(audit_lines.append))
@@ -86,7 +87,7 @@ async def postgres_listener(
             metrics=metrics,
             settings=settings or PostgresSettings(),
         )
-        authenticator = PostgresAuthenticator(access, logins)
+        authenticator = PostgresAuthenticator(access, logins, session_ms)
         listener = PostgresListener(services, authenticator, tls, is_ready)
         with listen("127.0.0.1", 0) as listening:
             listener.start(listening)

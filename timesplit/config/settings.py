@@ -144,7 +144,7 @@ class Settings:
         2_048, "connections", 1, 1_000_000, "Maximum number of open Kafka connections from one IP address."
     )
     connection_idle_ms: int = _count(
-        600_000, "ms", 1_000, 86_400_000, "Idle time after which a Kafka connection is closed, as in Kafka."
+        600_000, "ms", 1_000, 86_400_000, "Idle time after which a Kafka or PostgreSQL connection is closed."
     )
     frame_deadline_ms: int = _count(
         30_000,

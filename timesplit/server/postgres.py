@@ -28,7 +28,9 @@ def wire_postgres(  # noqa: PLR0913 - all but two are keyword-only
 ) -> PostgresListener:
     """Build the PostgreSQL listener without starting it."""
     limits = PostgresSettings(
-        connections_max=settings.http_connections_max, queries_max=settings.query_threads + settings.query_waiting_max
+        connections_max=settings.http_connections_max,
+        queries_max=settings.query_threads + settings.query_waiting_max,
+        idle_s=settings.connection_idle_ms / 1000,
     )
     return PostgresListener(
         ConnectionServices(
@@ -39,7 +41,7 @@ def wire_postgres(  # noqa: PLR0913 - all but two are keyword-only
             metrics=metrics,
             settings=limits,
         ),
-        PostgresAuthenticator(access, logins),
+        PostgresAuthenticator(access, logins, settings.reauthenticate_ms),
         tls if settings.postgres_tls else None,
         is_ready,
     )

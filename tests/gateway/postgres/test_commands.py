@@ -81,6 +81,11 @@ def test_startup_settings_are_what_reset_returns_to():
     assert (state.timeout_s, state.settings["application_name"], state.settings["TimeZone"]) == (2, "a b", "UTC")
 
 
+def test_an_unknown_startup_option_is_rejected():
+    with pytest.raises(PostgresError, match="-e"):
+        SessionState("al").apply_startup({"options": "-c jit=off -e"})
+
+
 def test_settings_follow_transactions_and_savepoints():
     state = SessionState("al")
     for is_committed, expected in ((False, ""), (True, "kept")):

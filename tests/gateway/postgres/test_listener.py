@@ -3,11 +3,12 @@
 import asyncio
 import random
 import struct
-from contextlib import asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 
 import psycopg
 import pytest
 
+from gateway.postgres.listener import SPARE_SOCKETS
 from gateway.postgres.messages import CANCEL_REQUEST_CODE, GSS_REQUEST, SSL_REQUEST, build_message
 from gateway.postgres.settings import MESSAGE_BYTES_MAX, PostgresSettings
 from tests.support.postgres_listener import postgres_listener
@@ -87,6 +88,30 @@ async def test_a_login_has_a_deadline(tmp_path):
             with suppress(ConnectionResetError):
                 assert await read_response(server, data) == b""
         assert server.metrics.connections == 0
+
+
+async def test_the_logins_of_one_address_get_only_half_of_the_sockets(tmp_path):
+    settings = PostgresSettings(connections_max=2, login_s=60)
+    async with postgres_listener(tmp_path, settings=settings) as server, AsyncExitStack() as sockets:
+        for _ in range((2 + SPARE_SOCKETS) // 2):
+            reader, _ = await sockets.enter_async_context(open_socket(server, SSL_REQUEST))
+            assert await reader.readexactly(1) == b"N"
+        assert await read_response(server, b"") == b""
+        assert server.metrics.connections_rejected == 1
+
+
+async def test_an_idle_connection_is_closed(tmp_path):
+    async with postgres_listener(tmp_path, settings=PostgresSettings(idle_s=0.02)) as server:
+        startup = build_startup(options=b"idle_in_transaction_session_timeout\0" + b"1\0")
+        assert b"C57P05" in await read_response(server, startup)
+        assert b"C25P03" in await read_response(server, startup + build_message(b"Q", b"BEGIN\0"))
+
+
+async def test_an_invalid_statement_and_the_data_of_a_rejected_copy_leave_the_connection_open(tmp_path):
+    sent = ((b"Q", b"SELECT '\xff'\0"), (b"Q", b"COPY t FROM STDIN\0"), (b"d", b"1"), (b"c", b""), (b"X", b""))
+    async with postgres_listener(tmp_path) as server:
+        response = await read_response(server, build_startup() + b"".join(build_message(*one) for one in sent))
+    assert (b"C08P01" in response, b"C25006" in response, b"FATAL" in response) == (True, True, False)
 
 
 async def test_a_client_that_stalls_is_disconnected(tmp_path):

@@ -17,6 +17,7 @@ from sharding.access.interfaces import Operation, QuotaEntity, QuotaKey
 from tests.gateway.postgres.test_listener import build_startup, open_socket
 from tests.sharding.access.samples import acl
 from tests.support.certificates import Authority
+from tests.support.fake_clock import FakeClock
 from tests.support.postgres_listener import postgres_listener
 
 ALICE = {"user": "alice", "password": "wonderland"}
@@ -33,7 +34,7 @@ async def test_users_log_in_and_every_denial_is_audited(tmp_path):
     async with postgres_listener(tmp_path) as server:
         async with await server.connect() as anonymous:
             await allow_alice(server)
-            with pytest.raises(psycopg.errors.InsufficientPrivilege):
+            with pytest.raises(psycopg.OperationalError, match="now has users"):
                 await anonymous.execute(COUNT)
         assert await server.rows(COUNT, **ALICE) == [(0,)]
         connection = await asyncpg.connect(server.uri(**ALICE))
@@ -46,7 +47,6 @@ async def test_users_log_in_and_every_denial_is_audited(tmp_path):
             with pytest.raises(psycopg.errors.InsufficientPrivilege):
                 await server.rows(text, **login)
         assert {(one["who"], one["outcome"]) for one in map(json.loads, server.audit_lines)} == {
-            ("User:ANONYMOUS", "denied"),
             *(("User:alice", outcome) for outcome in ("done", "failed", "denied")),
             ("User:nobody", "failed"),
             ("User:bob", "done"),
@@ -87,6 +87,18 @@ async def test_a_new_password_ends_idle_connections_and_results(tmp_path):
                 await idle.execute(COUNT)
             with pytest.raises(psycopg.OperationalError, match="new password"):
                 [row async for row in rows]
+
+
+async def test_a_login_by_password_expires(tmp_path):
+    clock = FakeClock()
+    async with postgres_listener(tmp_path, logins=AuthServices(now_ms=clock.now_ms), session_ms=1_000) as server:
+        await allow_alice(server)
+        async with await server.connect(**ALICE) as connection:
+            clock.advance(999)
+            await connection.execute("SHOW jit")
+            clock.advance(1)
+            with pytest.raises(psycopg.OperationalError, match="reauthenticate_ms"):
+                await connection.execute("SHOW jit")
 
 
 async def test_tls_is_required_and_a_certificate_identifies_its_client(tmp_path):

@@ -1,6 +1,7 @@
 """Sessions with psycopg and asyncpg: queries, transactions, cursors, cancellation and pools."""
 
 import asyncio
+from contextlib import nullcontext, suppress
 from datetime import UTC, datetime
 from functools import partial
 
@@ -129,6 +130,42 @@ async def test_a_failed_transaction_runs_nothing_and_its_cursors_end_with_it(tmp
         assert (await read_error(connection.execute("DECLARE more CURSOR FOR SELECT 1"))).sqlstate == "54000"
         await connection.close()
         await wait_for_queries(server, 0)
+
+
+async def test_a_rollback_undoes_the_cursors_and_settings_of_its_transaction(tmp_path):
+    declare = "DECLARE c CURSOR WITH HOLD FOR SELECT 1; SET application_name = 'mine'"
+    async with postgres_listener(tmp_path) as server, await server.connect() as connection:
+        for texts, is_kept in (
+            ([f"BEGIN; SAVEPOINT s; {declare}; ROLLBACK TO s; COMMIT"], False),
+            ([f"BEGIN; {declare}; SAVEPOINT s; ROLLBACK TO s; COMMIT"], True),
+            ([f"BEGIN; {declare}; ROLLBACK"], False),
+            ([f"{declare}; CLOSE nothing"], False),
+            ([declare, "BEGIN; ROLLBACK", "CLOSE nothing"], True),
+        ):
+            for text in texts:
+                with suppress(psycopg.errors.InvalidCursorName):
+                    await connection.execute(text)
+            assert await fetch(connection, "SHOW application_name") == [("mine" if is_kept else "",)], texts
+            with nullcontext() if is_kept else pytest.raises(psycopg.errors.InvalidCursorName):
+                assert await fetch(connection, "FETCH c") == [(1,)]
+            await connection.execute("DISCARD ALL")
+
+        assert (await read_error(fetch(connection, f"SET LOCAL statement_timeout = 20; {ENDLESS}"))).sqlstate == "57014"
+        assert await fetch(connection, "SHOW statement_timeout") == [("0",)]
+
+
+async def test_rows_have_the_described_columns_or_the_statement_fails(tmp_path):
+    async with postgres_listener(tmp_path) as server:
+        await fill(server, a="long")
+        connection = await asyncpg.connect(server.uri(), statement_cache_size=0)
+        named = await connection.prepare("FROM t", name="named")
+        # asyncpg replaces the unnamed statement to look up the array type, and then does not describe it again.
+        text = "SELECT coalesce($1, 1), $2 * 2 WHERE 1 = ANY($3)"
+        assert [*await connection.fetchrow(text, 5, 1.5, [1])] == [5, 3]
+        await server.node.node.topic_admin.delete_topic("t")
+        await fill(server, b="long")
+        assert (await read_error(named.fetch())).sqlstate == "0A000"
+        await connection.close()
 
 
 async def fetch_in_savepoint(connection, text):
