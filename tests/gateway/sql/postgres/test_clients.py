@@ -1,6 +1,7 @@
 """The catalog statements of real PostgreSQL clients."""
 
 import asyncio
+import os
 import shutil
 from contextlib import asynccontextmanager
 
@@ -70,7 +71,7 @@ async def test_asyncpg_learns_array_types_from_the_catalog(tmp_path):
 
 
 @pytest.mark.system
-@pytest.mark.skipif(shutil.which("psql") is None, reason="psql is not installed")
+@pytest.mark.skipif(not (shutil.which("psql") or os.environ.get("CI")), reason="no psql: run tests/install_tools.sh")
 async def test_psql_describes_the_readable_topics(tmp_path):
     async with run_server(tmp_path) as server:
 
