@@ -26,12 +26,12 @@ def test_the_readme_commands_run_and_print_the_documented_output(tmp_path: Path)
     copy = tmp_path / "timesplit"
     ignored = [line.strip("/") for line in (ROOT / ".gitignore").read_text().split()]
     shutil.copytree(ROOT, copy, ignore=shutil.ignore_patterns(".git", *ignored))
-    kafka, http = (f"127.0.0.1:{port}" for port in free_ports(2))
+    kafka, http, postgres = (f"127.0.0.1:{port}" for port in free_ports(3))
     environment = {name: os.environ[name] for name in ("PATH", "HOME")}
     environment |= {"TIMESPLIT_KAFKA": kafka, "TIMESPLIT_HTTP": http}
     environment["PIP_COMPILE"] = "false"  # Most of the installed modules are never imported here.
     log, output_path = tmp_path / "log", tmp_path / "said"
-    install, *later = find_code_blocks(README, "bash")
+    install, *later = find_code_blocks(README.replace("127.0.0.1:8432", postgres), "bash")
     (expected,) = re.findall(r"prints the row `(.+?)`", README)
     with log.open("wb") as errors, output_path.open("wb") as output:
         shell = subprocess.Popen(
