@@ -140,9 +140,7 @@ class PortalExecutor:
                 is_show = command.verb is Verb.SHOW
                 portal.attach(columns, self._show(command.name) if is_show else self._read_cursor(command))
             if described is not None and portal.columns is not None:
-                # Other types are no fault, because the values are cast.
-                if [one.name for one in described] != [one.name for one in portal.columns]:
-                    raise StaleStatementError  # noqa: TRY301 - the handler closes the portal
+                _check_columns(described, portal.columns)
                 portal.columns = described
         except BaseException:
             await portal.aclose("its query failed")
@@ -260,3 +258,9 @@ class PortalExecutor:
 def _describe_columns(columns: Sequence[Column], formats: tuple[bool, ...]) -> bytes:
     pairs = zip(columns, messages.expand_formats(formats, len(columns)), strict=True)
     return messages.build_row_description((name, kind.oid, kind.size, is_binary) for (name, kind), is_binary in pairs)
+
+
+def _check_columns(described: Sequence[Column], actual: Sequence[Column]) -> None:
+    """Fail if a schema change has given the statement other columns. Values of other types are cast."""
+    if [one.name for one in described] != [one.name for one in actual]:
+        raise StaleStatementError
