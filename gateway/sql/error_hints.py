@@ -40,6 +40,9 @@ _HINTS: Final = (
         re.compile(_TIME_AND_NUMBER.format(time=_TIME, number=_NUMBER)),
         "To compare a timestamp with epoch milliseconds, write epoch_ms(_ts) > 1792800000000.",
     ),
+    (re.compile(r"Catalog Error: .* name to_char "), "To format a time, write strftime(_ts, '%Y-%m-%d %H:%M')."),
+    (re.compile(r"Catalog Error: .* name convert_from "), _BLOB_HINT + "decode(_key) = 'Zürich'."),
+    (re.compile(r"Catalog Error: .* name jsonb"), "Use json instead of jsonb, as in _value::json->>'NAME'."),
     (
         re.compile(r"Binder Error: LIMIT/OFFSET cannot be negative"),
         "For the newest rows, write ORDER BY _ts DESC LIMIT 5 instead of LIMIT -5.",

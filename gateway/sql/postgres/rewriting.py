@@ -8,7 +8,9 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from ..pushdown.expressions import make_cast
+from store.errors import InvalidQueryError
+
+from ..pushdown.expressions import make_cast, make_integer
 from ..syntax_tree import Json, get_node, get_nodes, get_strings, get_text, walk
 
 _FUNCTIONS: Final = {
@@ -32,6 +34,10 @@ _ISO_FORMATS: Final = {
 }
 """The calls that are casts, which can be pushed down. Superset writes its time ranges with them."""
 _TYPES: Final = {"name": "VARCHAR", "oid": "UINTEGER"}
+_NUMERIC_DIGITS: Final = (38, 10)
+"""The precision and scale of a plain `numeric`. A product of two such values still has 18 digits before the point."""
+_US_PER_PART: Final = {"second": 1_000_000, "millisecond": 1_000}
+"""The parts of a time that have a fraction in PostgreSQL."""
 _OID_TYPES: Final = frozenset(("regclass", "regnamespace", "regtype"))
 _TEXT_TYPES: Final = frozenset(("name", "text", "varchar"))
 _BINARY_COLUMNS: Final = frozenset(("_key", "_value"))
@@ -53,15 +59,14 @@ def rewrite_statement(tree: Json) -> bool:
         is_changed |= _remove_collation(node)
         is_changed |= _remove_schema(node)
         for item in get_nodes(node, "select_list"):
-            is_changed |= _show_name(item)
+            is_changed |= _show_name(item) | _unnest_series(item)
         match node.get("class") or node.get("type"):
             case "FUNCTION":
-                is_changed |= _rewrite_function(node)
+                is_changed |= _rewrite_function(node) or _rewrite_namesake(node)
             case "CAST":
                 is_changed |= _rewrite_cast(node)
-            case "TYPE" if name := _TYPES.get(get_text(node, "type_name").lower()):
-                node.update(type_name=name, qualified_name={"path": [name]})
-                is_changed = True
+            case "TYPE":
+                is_changed |= _rewrite_type(node)
             case "SUBQUERY":
                 is_changed |= _rewrite_any(node)
             case "TABLE_FUNCTION":
@@ -142,6 +147,46 @@ def _rewrite_function(node: Json) -> bool:
         return False
     node.pop("is_operator", None)
     node.update(function_name=_FUNCTIONS[name], qualified_name={"path": [_FUNCTIONS[name]]})
+    return True
+
+
+def _rewrite_namesake(node: Json) -> bool:
+    """Rewrite a call that DuckDB accepts, but for which it returns another result. Raises: InvalidQueryError."""
+    name, arguments = get_text(node, "function_name").lower(), _get_arguments(node)
+    if name == "regexp_full_match" and _is_infix(node):
+        raise InvalidQueryError("SIMILAR TO is not supported. Use LIKE, or ~ with a regular expression.")
+    if len(arguments) < 2 or (first := _read_string(arguments[0])) is None:
+        return False
+    if name == "format" and "{" not in first:
+        _replace(node, _call("printf", [arguments[0], *(_call("concat", [one]) for one in arguments[1:])]))
+        return True
+    if name == "date_part" and (unit_us := _US_PER_PART.get(first.lower().removesuffix("s"))):
+        us = _call(name, [_make_string("microseconds"), *arguments[1:]])
+        _replace(node, _call("/", [us, make_integer(unit_us)]) | {"is_operator": True})
+        return True
+    return False
+
+
+def _unnest_series(item: Json) -> bool:
+    """Make `generate_series` in a select list return rows instead of a list."""
+    while item.get("class") == "CAST":
+        item = get_node(item, "child")
+    if get_text(item, "function_name").lower() != "generate_series":
+        return False
+    _replace(item, _call("unnest", [_call("generate_series", _get_arguments(item))]))
+    return True
+
+
+def _rewrite_type(node: Json) -> bool:
+    name = get_text(node, "type_name").lower()
+    if name == "decimal" and "children" not in node:
+        node["children"] = [*map(make_integer, _NUMERIC_DIGITS)]
+        return True
+    # `float` and `real` differ in the tree only by the length of their text.
+    is_double = name == "float" and node.get("query_location_length") == len("float")
+    if (other := "DOUBLE" if is_double else _TYPES.get(name)) is None:
+        return False
+    node.update(type_name=other, qualified_name={"path": [other]})
     return True
 
 
@@ -232,6 +277,12 @@ def _read_array(node: Json) -> list[Json] | None:
 
 def _get_cast_type(node: Json) -> str:
     return get_text(get_node(node, "type_expr"), "type_name").lower()
+
+
+def _is_infix(call: Json) -> bool:
+    """Return whether a call was written as an operator, which follows its first argument in the text."""
+    positions = [at for one in walk(call) if isinstance(at := one.get("query_location"), int)]
+    return bool(positions) and min(positions) != call.get("query_location")
 
 
 def _get_arguments(function: Json) -> list[Json]:

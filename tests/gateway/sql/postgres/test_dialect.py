@@ -1,6 +1,7 @@
 """Statements of PostgreSQL clients: their syntax, functions and catalog, and that other clients see none of these."""
 
 from dataclasses import replace
+from decimal import Decimal
 from uuid import UUID
 
 import pyarrow as pa
@@ -36,6 +37,13 @@ VALUES = {
     r"""'{a b,"c,\"d",NULL,"NULL",""}'::text[]""": ["a b", 'c,"d', None, "NULL", ""],
     "epoch(TO_TIMESTAMP('1970-01-01 00:01:02.500000', 'YYYY-MM-DD HH24:MI:SS.US'))": 62.5,
     "epoch(to_date('1970-01-02', 'YYYY-MM-DD'))": 86_400,
+    "[typeof(1::float), typeof(CAST(1 AS real )), typeof([1]::float[])]": ["DOUBLE", "FLOAT", "DOUBLE[]"],
+    "round((1 / 7)::numeric, 5)": Decimal("0.14286"),
+    "1000000.5::numeric * 1000000::numeric + 0.26::numeric(2, 1)": Decimal("1000000500000.3"),
+    "[extract(second FROM TIME '00:01:02.5'), date_part('milliseconds', INTERVAL '1500 us')]": [2.5, 1.5],
+    "[format('%s-%s%s%%', 'a', 1, NULL), format('{}%', 1)]": ["a-1%", "1%"],
+    "(SELECT list(n ORDER BY n) FROM (SELECT generate_series(1, 2)::text AS n))": ["1", "2"],
+    "regexp_full_match('a' || 'b', 'a.')": True,
     "'{1,2}'::int2[]": [1, 2],
     "[current_user, user, session_user, current_catalog, current_schema]": [*["alice"] * 3, "timesplit", "public"],
     "current_database() || pg_catalog.current_schema()": "timesplitpublic",
@@ -75,6 +83,10 @@ async def test_postgres_syntax_applies_only_with_the_dialect(tmp_path):
             ("system.main.current_setting('temp_directory')", "not allowed"),
             ("set_config('jit', 'on', false)", "SET"),
             ("'missing'::regclass", "missing"),
+            ("'ab' NOT SIMILAR TO 'a%'", "SIMILAR TO"),
+            ("to_char(now(), 'YYYY')", "strftime"),
+            ("convert_from('a', 'UTF8')", "decode"),
+            ("'1'::jsonb", "json instead"),
         ):
             with pytest.raises(InvalidQueryError, match=fact):
                 await read(sql, f"SELECT {expression}")
