@@ -184,6 +184,8 @@ class SqlService:
 
         Raises: the same errors as `query`, except those that arise from computing the rows.
         """
+        if dialect and not parameters and (schema := self._find_direct_schema(text, requester, dialect)) is not None:
+            return SqlPlan(schema, [])
         executor = StatementExecutor(self._engine, self._limiter)
         try:
             known = StatementInputs(None, _name_parameters(parameters or ()))
@@ -228,6 +230,24 @@ class SqlService:
                 return await self._infer_plan(statement, tables, parameters, executor, infer_types=infer_types)
         finally:
             executor.close()
+
+    def _find_direct_schema(self, text: str, requester: Requester | None, dialect: PostgresDialect) -> pa.Schema | None:
+        """Return the result schema of a statement without parameters, if it has a cached plan. Raises: ForbiddenError.
+
+        Many PostgreSQL drivers describe each new text, which takes DuckDB longer than the store takes to compute it.
+        """
+        plans = self._select_plans(text, dialect)
+        if (found := plans and plans.get(text, partial(self._is_current, requester, dialect))) is None:
+            return None
+        plan, literals = found
+        if plan.parameters:
+            return None
+        self._check_access(requester, [plan.topic])
+        try:
+            bind_plan(plan.select, Constants(replace(_make_inputs(()), literals=literals)))
+        except NotPushableError:
+            return None  # DuckDB reports the invalid literal.
+        return plan.schema
 
     async def _infer_plan(
         self,
