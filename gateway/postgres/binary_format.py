@@ -51,7 +51,7 @@ def _pack_intervals(column: Column) -> Cells:
     return pack_numbers(packed, column)
 
 
-def _pack_numeric(text: bytes) -> bytes:
+def pack_numeric(text: bytes) -> bytes:
     """Pack the count of base-10,000 digits, the weight of the first, the sign, the decimal scale and the digits."""
     if text in NUMERIC_NON_FINITE:
         return struct.pack("!hhHH", 0, 0, NUMERIC_NON_FINITE[text], 0)
@@ -74,7 +74,7 @@ PACKERS: Final[Mapping[int, Callable[[Column], Cells]]] = {
     types.OID.oid: _pack_fixed,
     **{one.oid: _pack_fixed for one in (types.INT2, types.INT4, types.INT8, types.FLOAT4, types.FLOAT8, types.TIME)},
     **{one.oid: FORMATTERS[one.oid] for one in (types.TEXT, types.JSON)},
-    types.NUMERIC.oid: lambda column: encode_each(FORMATTERS[types.NUMERIC.oid](column), _pack_numeric),
+    types.NUMERIC.oid: lambda column: encode_each(FORMATTERS[types.NUMERIC.oid](column), pack_numeric),
     types.DATE.oid: partial(_pack_times, epoch=EPOCH_DAYS),
     **{one.oid: partial(_pack_times, epoch=EPOCH_DAYS * DAY_US) for one in (types.TIMESTAMP, types.TIMESTAMPTZ)},
     types.INTERVAL.oid: _pack_intervals,

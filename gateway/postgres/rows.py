@@ -18,12 +18,12 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from ..sql.postgres.types import BOOL, FLOAT8, INT4, INT8, TEXT, TIMESTAMP, TIMESTAMPTZ, PgType, from_arrow
-from .binary_format import PACKERS, pack_timestamp
+from ..sql.postgres.types import BOOL, FLOAT8, INT4, INT8, NUMERIC, TEXT, TIMESTAMP, TIMESTAMPTZ, PgType, from_arrow
+from .binary_format import PACKERS, pack_numeric, pack_timestamp
 from .casts import cast_column
 from .cells import Cells, Column, concatenate, find_valid, get_bytes, measure_cells, pack_numbers
 from .errors import PostgresError, SqlState
-from .text_format import FORMATTERS, format_double, format_timestamp
+from .text_format import FORMATTERS, format_double, format_numeric, format_timestamp
 
 FEW_ROWS_MAX: Final = 32
 _ROW_HEADER: Final = np.dtype([("kind", "S1"), ("length", ">i4"), ("columns", ">u2")])
@@ -36,6 +36,7 @@ _VALUE_ENCODERS: Final[Mapping[int, tuple[Callable[[Any], bytes], Callable[[Any]
     INT4.oid: (b"%d".__mod__, _INT32.pack),
     INT8.oid: (b"%d".__mod__, struct.Struct("!q").pack),
     FLOAT8.oid: (format_double, struct.Struct("!d").pack),
+    NUMERIC.oid: (format_numeric, lambda value: pack_numeric(format_numeric(value))),
     TEXT.oid: (str.encode, str.encode),
     TIMESTAMP.oid: (partial(format_timestamp, zone=""), pack_timestamp),
     TIMESTAMPTZ.oid: (partial(format_timestamp, zone="+00"), pack_timestamp),

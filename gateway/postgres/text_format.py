@@ -42,6 +42,7 @@ _EPOCH: Final = date(1970, 1, 1)
 # Arrow and PostgreSQL agree on the years 1 to 9999.
 _FIRST_DAY: Final = (date.min - _EPOCH).days
 _END_DAY: Final = (date.max - _EPOCH).days + 1
+_BEYOND_END: Final = 64
 _NON_FINITE: Final = {"nan": "NaN", "inf": "Infinity", "-inf": "-Infinity"}
 _TRUE, _FALSE = pa.scalar(b"t"), pa.scalar(b"f")
 
@@ -88,7 +89,11 @@ def _format_numerics(column: Column) -> Cells:
     text = column.cast(pa.string())
     if not get_bytes(cells := text.view(pa.binary())).translate(None, b"0123456789.-"):
         return cells
-    return encode_each(text, lambda one: f"{Decimal(one):f}".encode())
+    return encode_each(text, format_numeric)
+
+
+def format_numeric(number: Decimal | int | str) -> bytes:
+    return f"{Decimal(number):f}".encode()
 
 
 def _format_dates(column: Column) -> Cells:
@@ -127,7 +132,8 @@ def _format_times(column: Column) -> Cells:
 def _format_timestamps(column: Column, *, zone: str) -> Cells:
     counts, cells = get_numbers(column, "i8"), _trim_fractions(column)
     is_unusual = (counts < _FIRST_DAY * DAY_US) | (counts >= _END_DAY * DAY_US)
-    cells = concatenate(cells, zone.encode()) if zone else cells
+    if zone:  # Replacing a slice beyond the end appends, three times as fast as `concatenate`.
+        cells = pc.binary_replace_slice(cells, _BEYOND_END, _BEYOND_END, zone)
     return replace_cells(cells, is_unusual, column.view(pa.int64()), partial(format_timestamp, zone=zone))
 
 
