@@ -33,7 +33,11 @@ READ_ONLY = {
     "FIND_OLDEST_SQL",
     "FORWARD_HTTP",
 }
-KINDS_BY_FORMAT = {5: {52, 53, 67}, 7: {36, 68, *range(112, 160)}, 8: {160, 180, 213, 206, 207, 208, 229, 230, 190, 191}}
+KINDS_BY_FORMAT = {
+    5: {52, 53, 67},
+    7: {36, 68, *range(112, 160)},
+    8: {160, 180, 213, 206, 207, 208, 229, 230, 190, 191},
+}
 
 
 @pytest.fixture(scope="module")
