@@ -40,7 +40,7 @@ from store.model.schema import Schema
 
 from ..errors import ShardingError
 from ..shards.event_time_rules import EventTimeRule
-from .clean_columns import check_columns, select_runs
+from .clean_columns import RUNS_MAX, check_columns, select_runs
 from .local_topics import LocalTopic
 from .mistyped_monitor import MistypedMonitor
 from .record_samples import SKIPPED_OFFSETS_MAX, RecordSampler
@@ -145,8 +145,10 @@ class WarningMonitor:
         if live.lag:
             return False
         state = self._states.setdefault(local, _TopicState())
-        if state.clean is None or state.clean[0] is not splits or state.clean[1] is not schema:
-            state.clean = splits, schema, {}
+        # A reference to the splits themselves would keep dropped runs and their cached columns alive.
+        versions = [(one.manifest.number, one.manifest.version, type(one)) for one in splits[-RUNS_MAX:]]
+        if state.clean is None or state.clean[0] != versions or state.clean[1] is not schema:
+            state.clean = versions, schema, {}
         is_clean = state.clean[2]
         if unknown := names - is_clean.keys():
             checked = dict.fromkeys(unknown, False)
