@@ -234,8 +234,10 @@ def _parse_fetch(words: _Words, verb: Verb) -> Command:
         count = None
     elif words.rest and re.fullmatch(r"[-+]?[0-9]{1,18}", words.rest[0][0]):
         count = int(words.read_word())
-    if (count or 0) < 0 or words.accept("backward", "prior", "first", "last", "absolute", "relative"):
-        raise PostgresError(SqlState.NOT_SUPPORTED, "A cursor can only move forward. Use FETCH FORWARD.")
+    # FETCH 0 returns the current row again.
+    goes_back = count is not None and (count < 0 or (count == 0 and verb is Verb.FETCH))
+    if goes_back or words.accept("backward", "prior", "first", "last", "absolute", "relative"):
+        raise PostgresError(SqlState.NOT_SUPPORTED, "A cursor can only move forward. Fetch one row or more.")
     words.accept("from", "in")
     return Command(verb, words.read_word(), row_count=count)
 

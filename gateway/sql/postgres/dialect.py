@@ -51,6 +51,3 @@ class PostgresDialect:
         """Return all settings by name."""
         names = {name.lower(): name for name in DEFAULT_SETTINGS}
         return {**DEFAULT_SETTINGS, **{names.get(name.lower(), name): one for name, one in self.settings.items()}}
-
-    def find_setting(self, name: str) -> str | None:
-        return next((value for one, value in self.list_settings().items() if one.lower() == name.lower()), None)
