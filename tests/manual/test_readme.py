@@ -64,7 +64,7 @@ def test_the_readme_commands_run_and_print_the_documented_output(tmp_path: Path)
 
 
 def test_the_readme_measurements_match_the_performance_page() -> None:
-    summary = parse_table((DOCS / "performance.md").read_text(), "| Area | Measurement | Result | Target |")
+    summary = parse_table((DOCS / "performance.md").read_text(), "| Area | Measurement | Result |")
     measured = {f"| {row['Measurement']} | {row['Result']} |".replace("`", "") for row in summary}
     section = README.partition("## Performance\n")[2].partition("\n## ")[0]
     rows = {line.replace("`", "") for line in section.splitlines() if line.startswith("| ")}
