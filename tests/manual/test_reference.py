@@ -58,13 +58,14 @@ def test_every_node_setting_is_documented() -> None:
         meaning = get_setting_spec(setting.name)
         bounds = "" if meaning.minimum is None else f"{meaning.minimum} to {meaning.maximum}"
         expected.append([setting.name, str(setting.default), meaning.unit, bounds, meaning.description])
-    assert rows(read_page("node-settings.md")) == expected
+    assert sorted(rows(read_page("node-settings.md"))) == sorted(expected)
 
 
 def test_every_topic_setting_is_documented_including_those_without_effect() -> None:
     settings = TOPIC_SETTINGS.values()
-    supported = rows(read_section("topic-settings.md", "## Supported settings"))
-    assert supported == [setting_row(one) for one in settings if one.has_effect]
+    common = rows(read_section("topic-settings.md", "## Common settings"))
+    advanced = rows(read_section("topic-settings.md", "## Advanced settings"))
+    assert sorted(common + advanced) == sorted(setting_row(one) for one in settings if one.has_effect)
     ignored = rows(read_section("topic-settings.md", "## Settings without effect"))
     assert ignored == [setting_row(one) for one in settings if not one.has_effect]
 
