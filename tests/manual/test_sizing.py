@@ -1,10 +1,40 @@
-"""The machine sizing table in the manual matches the measurements that it is computed from."""
+"""The machine sizing in the manual matches the measurements that it is computed from."""
 
-from pathlib import Path
+from benchmarks.sizing import CORE_SHARE, MEASURED
+from tests.support.markdown import DOCS, parse_table
 
-from benchmarks.sizing import MEASURED, table
+CAPACITY = (DOCS / "operations" / "capacity.md").read_text()
+PERFORMANCE = (DOCS / "performance.md").read_text()
+PEAKS = "| Nodes | Clients | Peak, records/s | Kafka's peak | Delivered at twice the peak |"
+COSTS = "| Events | Bytes each | Ingest, µs | Seal | Pack and merge | CPU ratio | Disk ratio |"
 
 
-def test_the_manual_contains_the_generated_sizing_table() -> None:
-    page = (Path(__file__).parents[2] / "docs" / "operations" / "capacity.md").read_text()
-    assert "\n".join(table(MEASURED)) in page
+def format_planned_rate(peak_rate: float) -> str:
+    """Format the share of a peak rate that a user should plan for, with two significant digits."""
+    return f"{float(f'{round(peak_rate * CORE_SHARE):.2g}'):,.0f}"
+
+
+def test_the_rates_per_node_follow_from_the_peaks_of_the_mix() -> None:
+    planned = parse_table(CAPACITY, "| Clients | Records/s per node |")
+    assert {row["Clients"]: row["Records/s per node"] for row in planned} == {
+        row["Clients"]: format_planned_rate(float(row["Peak, records/s"].replace(",", "")))
+        for row in parse_table(PERFORMANCE, PEAKS)
+        if row["Nodes"] == "1"
+    }
+
+
+def test_the_rates_per_core_follow_from_the_costs_of_realistic_events() -> None:
+    costs = {row["Events"]: row for row in parse_table(PERFORMANCE, COSTS)}
+    planned = parse_table(CAPACITY, "| Events | Bytes each | Events/s per core |")
+    assert planned
+    for row in planned:
+        cost = costs[row["Events"]]
+        cpu_us = sum(float(cost[step]) for step in ("Ingest, µs", "Seal", "Pack and merge"))
+        assert row["Bytes each"] == cost["Bytes each"]
+        assert row["Events/s per core"] == format_planned_rate(1e6 / cpu_us), row["Events"]
+
+
+def test_the_disk_example_has_the_measured_sizes() -> None:
+    cost = MEASURED["stream"]
+    expected = f"{cost.pack_bytes:.0f} bytes in packs and {cost.run_bytes:.0f} bytes in Parquet"
+    assert expected in " ".join(CAPACITY.split())
