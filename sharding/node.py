@@ -58,6 +58,7 @@ from .remote.service import RemoteService
 from .remote.storage import RemoteSettings, RemoteStorage
 from .services.cluster_info import ClusterService
 from .services.coordinators import CoordinatorService
+from .services.materialized_views import MaterializedViewStore
 from .services.node_configs import NodeConfigService
 from .services.partition_reads import PartitionReads
 from .services.partitions import PartitionService
@@ -193,6 +194,7 @@ class Node:
         self.forwarding = InsertForwarder(self, cluster.rpc)
         self.partition_reads = PartitionReads(self, cluster.rpc, self.maintenance.packer.is_loaded)
         self.iceberg = IcebergService(self.shard_access, self.remote, time)
+        self.materialized = MaterializedViewStore(self.shard_access, core.changes, time)
         self.backups = BackupService(self, core.changes)
         self.sources = SourceService(self, core.changes, core.formats, time, cluster.logger)
         self.sync = SyncService(

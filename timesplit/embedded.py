@@ -34,6 +34,8 @@ from gateway.http.parameters import (
     parse_seal_watermark_ms,
 )
 from gateway.http.result_formats import table_metadata
+from gateway.materialized.service import MaterializedViews
+from gateway.materialized.statements import parse_view_statement
 from gateway.sql.errors import SqlEndedError, SqlMissingError
 from gateway.sql.service import SqlService
 from raft.errors import DirectoryLockedError, SingleMemberOnlyError
@@ -229,6 +231,7 @@ class _Core:
     assembly: NodeAssembly
     inserts: Inserts
     sql_service: SqlService
+    views: MaterializedViews
     failures: list[Exception]
 
     @property
@@ -273,6 +276,9 @@ class _Core:
         import pyarrow as pa
 
         try:
+            if (change := parse_view_statement(statement, has_parameters=bool(parameters))) is not None:
+                await self.views.execute(change, None)
+                return pa.table({})
             result = await self.sql_service.query(statement, parameters, None)
             table = pa.Table.from_batches([batch async for batch in result.batches], result.schema)
             has_gaps = result.meta.freshness.missing_schemas or result.meta.warnings
@@ -282,6 +288,7 @@ class _Core:
 
     async def close(self) -> None:
         """Stop the node. Raises RecordsLostError if buffered records could not be committed."""
+        await self.views.scheduler.close()
         self.sql_service.close()
         before = self.node.buffers.state().lost_records
         try:
@@ -333,7 +340,10 @@ async def _start_core(settings: Settings) -> _Core:
             ) from error
         raise
     inserts = Inserts(assembly.node, now_ms=wall_ms, limiter=anyio.CapacityLimiter(1))
-    return _Core(assembly, inserts, make_sql_service(settings, assembly, make_history_processes(settings)), failures)
+    sql = make_sql_service(settings, assembly, make_history_processes(settings))
+    views = MaterializedViews(assembly.node, sql, now_ms=wall_ms, is_embedded=True)
+    views.scheduler.start()
+    return _Core(assembly, inserts, sql, views, failures)
 
 
 def _to_async(work: Callable[[], T]) -> Callable[[], Awaitable[T]]:

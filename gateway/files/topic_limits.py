@@ -6,7 +6,6 @@ batch, the earlier ones are already stored.
 
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
-from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
 import msgspec
@@ -19,6 +18,7 @@ from sharding.topics.configs import select_event_time_configs
 from store.encoding.compression import Compression
 from store.model.byte_spans import make_spans
 from store.model.events import Record
+from store.model.timestamps import format_timestamp_ms
 from store.records.batches import HEADER_BYTES, encode_batch, encode_headers
 
 from .records import FileRecordBatch
@@ -130,7 +130,7 @@ def _bad_times(limits: TopicLimits, records: FileRecordBatch) -> Iterator[Violat
     if find_time_problem(limits, min(times_ms)) or find_time_problem(limits, max(times_ms)):
         for row, time_ms in enumerate(records.times_ms):
             if time_ms is not None and (problem := find_time_problem(limits, time_ms)):
-                yield Violation(row, f"the timestamp {format_time(time_ms)} {problem}", InvalidTimestampError)
+                yield Violation(row, f"the timestamp {format_timestamp_ms(time_ms)} {problem}", InvalidTimestampError)
 
 
 def find_time_problem(limits: TopicLimits, time_ms: int) -> str | None:
@@ -146,7 +146,8 @@ def find_time_problem(limits: TopicLimits, time_ms: int) -> str | None:
         )
     if limits.watermark_ms is not None and time_ms <= limits.watermark_ms:
         return (
-            f"is late, because the topic is final up to {format_time(limits.watermark_ms)}: remove the record, or "
+            f"is late, because the topic is final up to {format_timestamp_ms(limits.watermark_ms)}: "
+            "remove the record, or "
             "change the topic's late.policy from reject"
         )
     return None
@@ -171,11 +172,3 @@ def _oversized(limits: TopicLimits, records: FileRecordBatch, compression: Compr
             continue
         cause = f"the record {problem}: shorten it, or raise the topic's max.message.bytes"
         yield Violation(row, cause, MessageTooLargeError)
-
-
-def format_time(time_ms: int) -> str:
-    try:
-        text = datetime.fromtimestamp(time_ms / 1000, UTC).isoformat(timespec="milliseconds")
-    except (OverflowError, ValueError, OSError):
-        return str(time_ms)
-    return text.removesuffix("+00:00").removesuffix(".000") + "Z"

@@ -59,7 +59,7 @@ def plan_match_recognize(query: CepQuery, spec: RecognizeSpec, attributes: Mappi
         measures={name: compile_measure(tree) for name, tree in measures.items()},
         skip=skip,
         skip_target=target,
-        within_ms=_parse_within_ms(spec.within, names),
+        within_ms=parse_within_ms(spec.within, names),
         depends_on_match=any(map(depends_on_match, trees.values())),
         first=[compile_expression(trees[one]) for one in first or ()] if can_prefilter else None,
     )
@@ -118,7 +118,7 @@ def _parse_skip(text: str, names: NameScope) -> tuple[AfterMatchSkip, str]:
     return strategy, target
 
 
-def _parse_within_ms(text: str, names: NameScope) -> int | None:
+def parse_within_ms(text: str, names: NameScope) -> int | None:
     """Parse a WITHIN clause into milliseconds, or return None if it is empty. Raises: InvalidQueryError."""
     if not text:
         return None

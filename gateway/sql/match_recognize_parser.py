@@ -82,7 +82,7 @@ def extract_match_clauses(text: str) -> tuple[str, Mapping[str, MatchClause]]:
         raise InvalidQueryError(
             f"The statement has {len(text)} characters, but one with MATCH_RECOGNIZE may have at most {CHARACTERS_MAX}."
         )
-    tokens = list(_tokenize(text))
+    tokens = list(tokenize(text))
     clauses, parts, position = dict[str, MatchClause](), list[str](), 0
     for at, token in enumerate(tokens):
         if not token.is_word(_KEYWORD) or token.start < position or at + 1 == len(tokens) or tokens[at + 1].text != "(":
@@ -106,7 +106,7 @@ def extract_match_clauses(text: str) -> tuple[str, Mapping[str, MatchClause]]:
     return "".join([*parts, text[position:]]), clauses
 
 
-def _tokenize(text: str) -> Iterator[SqlToken]:
+def tokenize(text: str) -> Iterator[SqlToken]:
     depth = 0
     for match in _TOKEN.finditer(text):
         if match.lastgroup == "blank":

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, cast
 
 from sharding.api.topics import Topic
+from store.inspection.topic_warnings import TopicWarning
 from store.runs.format import record_schema, run_schema
 
 from .parameter_types import SAMPLE_VALUES, ParameterType
@@ -29,13 +30,15 @@ class SqlPlan:
 
     `schema` is None if it depends on parameter values that are not known yet. `parameters` is in binding order, and the
     names of `?` and `$1` parameters are numbers. `parameter_types` is in the same order, and empty unless requested.
-    `cast_parameters` has the names of those that the statement casts to a type.
+    `cast_parameters` has the names of those that the statement casts to a type. `undeclared` has a warning for each
+    topic whose undeclared fields it reads.
     """
 
     schema: "pa.Schema | None"
     parameters: Sequence[str]
     parameter_types: Sequence[ParameterType] = ()
     cast_parameters: frozenset[str] = frozenset()
+    undeclared: Sequence[TopicWarning] = ()
 
 
 def table_schema(topic: Topic) -> "pa.Schema":

@@ -11,10 +11,10 @@ from __future__ import annotations
 
 import time
 from collections.abc import AsyncGenerator, Callable, Generator, Iterator, Mapping, Sequence
-from contextlib import contextmanager, nullcontext
+from contextlib import closing, contextmanager, nullcontext
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 import anyio
 
@@ -50,6 +50,7 @@ from .json_subscripts import check_subscripts
 from .latest_tables import open_latest_tables
 from .match_recognize_parser import MatchClause, extract_match_clauses
 from .match_recognize_table import MatchTable, PlannedMatch, plan_match
+from .materialized_listing import MATERIALIZED_VIEWS, build_view_listing, fetch_view_rows
 from .parameter_types import ParameterType, create_empty_table, find_cast_parameters, infer_parameter_types
 from .parser import CHARACTERS_MAX, SqlParser, check_formattable
 from .plan_cache import DirectPlan, PlanCache
@@ -60,7 +61,7 @@ from .process import SqlConnection
 from .pushdown.binding import bind_plan
 from .pushdown.constants import Constants
 from .pushdown.plans import NotPushableError
-from .pushdown.rewriting import Pushdown, push_down
+from .pushdown.rewriting import Pushdown, compute_constant, push_down
 from .pushdown.rules import plan_whole_statement
 from .pushdown.table_filters import find_table_filters
 from .result_schema import (
@@ -87,6 +88,7 @@ from .views import ViewTable
 if TYPE_CHECKING:
     import pyarrow as pa
 
+T = TypeVar("T")
 INLINE_CHARACTERS_MAX: Final = 1 << 15
 """The largest cached syntax tree that is analyzed on the event loop, which takes about two milliseconds."""
 
@@ -216,7 +218,10 @@ class SqlService:
             tables = {
                 name: Catalog(dialect, {}).build_table(one) if dialect else build_listing(one, {})
                 for name, one in statement.tables.items()
-                if is_listing(one)
+                if is_listing(one) and one != MATERIALIZED_VIEWS
+            }
+            tables |= {
+                name: build_view_listing(()) for name, one in statement.tables.items() if one == MATERIALIZED_VIEWS
             }
             tables |= {name: one.schema.empty_table() for name, one in matches.items()}
             tables |= {
@@ -227,9 +232,29 @@ class SqlService:
                 partial(rewrite, matches={name: one.schema for name, one in matches.items()}, may_break_ties=False)
             )
             with nullcontext() if fields is None else fields.explain_errors():
-                return await self._infer_plan(statement, tables, parameters, executor, infer_types=infer_types)
+                plan = await self._infer_plan(statement, tables, parameters, executor, infer_types=infer_types)
+            return plan if fields is None else replace(plan, undeclared=fields.describe_used())
         finally:
             executor.close()
+
+    async def analyze(
+        self, text: str, requester: Requester | None, dialect: PostgresDialect | None
+    ) -> AnalyzedStatement:
+        """Parse a statement and resolve its tables. The caller owns the tree. Raises: the errors of `plan`."""
+        with closing(StatementExecutor(self._engine, self._limiter)) as executor:
+            return await self._parse_statement(text, requester, executor, StatementInputs(None, {}), dialect=dialect)
+
+    async def rewrite(self, tree: Json, change: Callable[[Constants], T], requester: Requester | None) -> tuple[T, str]:
+        """Call `change` in a thread, where it can evaluate constants. Return its result and the new text of `tree`."""
+
+        def change_and_format(connection: SqlConnection) -> tuple[T, str]:
+            inputs = StatementInputs(None, {})
+            result = change(Constants(inputs, partial(compute_constant, connection, self._parser)))
+            return result, self._parser.format_sql(connection, tree)
+
+        with closing(StatementExecutor(self._engine, self._limiter)) as executor:
+            executor.use_sandbox(self._sandboxes.authorize(requester))
+            return await executor.run(change_and_format)
 
     def _find_direct_schema(self, text: str, requester: Requester | None, dialect: PostgresDialect) -> pa.Schema | None:
         """Return the result schema of a statement without parameters, if it has a cached plan. Raises: ForbiddenError.
@@ -285,7 +310,7 @@ class SqlService:
             await executor.run(partial(check_bindable, statement=statement, parser=self._parser))
         return SqlPlan(None, names, types, casts)
 
-    def _make_resolver(self, analyzed: _AnalyzedStatement, *, is_exhaustive: bool = False) -> FieldResolver | None:
+    def _make_resolver(self, analyzed: AnalyzedStatement, *, is_exhaustive: bool = False) -> FieldResolver | None:
         """Return a resolver if the statement has names that may be undeclared fields."""
         if not analyzed.names.references:
             return None
@@ -302,7 +327,7 @@ class SqlService:
         # A cached plan would take another statement's literals as they are, although the dialect rewrites these.
         return self._postgres_plans if text.isascii() and "\\" not in text and "'{" not in text else None
 
-    def _open_catalog(self, analyzed: _AnalyzedStatement, requester: Requester | None) -> Catalog | None:
+    def _open_catalog(self, analyzed: AnalyzedStatement, requester: Requester | None) -> Catalog | None:
         """Return PostgreSQL's catalog if the statement uses its tables or functions."""
         if analyzed.dialect is None or not (
             analyzed.macros or any(map(is_listing, analyzed.statement.tables.values()))
@@ -318,7 +343,7 @@ class SqlService:
         return (topic := self._node.topics.find(plan.topic)) is not None and plan.has_schema(topic.schema)
 
     async def _plan_directly(
-        self, text: str, analyzed: _AnalyzedStatement, requester: Requester | None, executor: StatementExecutor
+        self, text: str, analyzed: AnalyzedStatement, requester: Requester | None, executor: StatementExecutor
     ) -> tuple[DirectPlan, Mapping[int, str]] | None:
         """Complete and cache the plan of a statement that needs no DuckDB, or return None for any other."""
         if (build := analyzed.build_direct) is None:
@@ -376,7 +401,7 @@ class SqlService:
 
     async def _run_in_duckdb(  # noqa: PLR0913 - a statement and its context
         self,
-        analyzed: _AnalyzedStatement,
+        analyzed: AnalyzedStatement,
         parameters: Parameters,
         inputs: StatementInputs,
         requester: Requester | None,
@@ -414,6 +439,8 @@ class SqlService:
             for name, one in others.items()
             if is_listing(one)
         }
+        for name in [name for name, one in others.items() if one == MATERIALIZED_VIEWS]:
+            listings[name] = partial(build_view_listing, await fetch_view_rows(self._node, requester))
         tables |= {
             name: await ViewTable.open(self._node.partition_reads, self._node.topics.get(one))
             for name, one in others.items()
@@ -471,7 +498,7 @@ class SqlService:
         *,
         dialect: PostgresDialect | None,
         plans_direct: bool = False,
-    ) -> _AnalyzedStatement:
+    ) -> AnalyzedStatement:
         """Parse and analyze a statement, on the event loop if its tree is cached and small, otherwise in a thread.
 
         `plans_direct` also checks whether the store can compute all of it. Raises: InvalidQueryError, ForbiddenError.
@@ -494,7 +521,7 @@ class SqlService:
         *,
         dialect: PostgresDialect | None,
         plans_direct: bool,
-    ) -> _AnalyzedStatement:
+    ) -> AnalyzedStatement:
         is_postgres = dialect is not None
         names, paths, trees = TableResolver(self._node, requester, is_postgres=is_postgres), list[Path](), list[str]()
         if is_postgres:  # A pattern's input may be in the schema `public` too.
@@ -539,7 +566,7 @@ class SqlService:
         build = select and partial(build_direct_plan, statement, select, paths, schemas[select.scope.table])
         spans = find_time_ranges(statement.tree, inputs)
         macros = list_macros(statement.tree) if is_postgres else frozenset[str]()
-        return _AnalyzedStatement(statement, spans, clauses, trees[-1], build, unresolved, dialect, macros)
+        return AnalyzedStatement(statement, spans, clauses, trees[-1], build, unresolved, dialect, macros)
 
     @contextmanager
     def _hide_missing_topics(self, requester: Requester | None) -> Generator[None]:
@@ -566,7 +593,7 @@ class SqlService:
         return merged
 
 
-class _AnalyzedStatement(NamedTuple):
+class AnalyzedStatement(NamedTuple):
     """An analyzed statement, with the time range that it can read from each table.
 
     `serialized` is the tree as it was parsed. If the store can compute the whole statement, `build_direct` completes

@@ -17,6 +17,7 @@ from store.errors import InvalidQueryError
 
 from .constant_times import StatementInputs, read_text
 from .cte_scopes import table_references
+from .materialized_listing import MATERIALIZED_VIEWS
 from .postgres.rewriting import rewrite_statement
 from .postgres.system_tables import MARK, find_system_table
 from .syntax_tree import Json, get_node, get_nodes, get_strings, get_text, walk
@@ -34,7 +35,7 @@ FORBIDDEN_FUNCTIONS: Final = frozenset({
 """Scalar functions that read settings or file paths, bind SQL given as text, wait, or have side effects."""
 QUERY_NODES: Final = frozenset(("SELECT_NODE", "SET_OPERATION_NODE", "RECURSIVE_CTE_NODE"))
 """The allowed query node types. They are checked because a CTE can also be COPY, INSERT, UPDATE or DELETE."""
-LISTINGS: Final = frozenset(("information_schema.tables", "information_schema.columns"))
+LISTINGS: Final = frozenset(("information_schema.tables", "information_schema.columns", MATERIALIZED_VIEWS))
 ALL_COLUMNS_SYNTAX: Final = frozenset(("STAR", "POSITIONAL_REFERENCE", "NATURAL", "SHOW_REF", "PIVOT"))
 """Syntax that refers to the columns of a table without naming them."""
 PARTS_MAX: Final = 3

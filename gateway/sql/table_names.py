@@ -31,7 +31,10 @@ class TableResolver:
 
         The name may be qualified with the catalog and schema, as it is in generated SQL.
         """
-        return self._find_any(_list_names(path, self._prefixes))
+        return self._find_any(self.list_names(path))
+
+    def list_names(self, path: Sequence[str]) -> list[str]:
+        return _list_names(path, self._prefixes)
 
     def resolve_latest(self, path: Sequence[str]) -> str | None:
         """Return the readable topic `t` for a table name `t.__latest`, or None.

@@ -19,6 +19,7 @@ from .groups import (
     GroupsApi,
 )
 from .iceberg import IcebergApi
+from .materialized import MaterializedApi
 from .partitions import (
     ForwardingApi,
     LeadersApi,
@@ -72,6 +73,9 @@ class NodeApi(Protocol):
     def backups(self) -> BackupsApi: ...
     @property
     def iceberg(self) -> IcebergApi: ...
+    @property
+    def materialized(self) -> MaterializedApi: ...
+
     @property
     def sources(self) -> SourcesApi: ...
     @property

@@ -264,9 +264,14 @@ class StreamApi(Protocol):
         self, query: AggregateQuery, *, after: str | None = None, consistency: Consistency = LINEARIZABLE
     ) -> AggregateResult: ...
     async def take_snapshot(
-        self, span: TimeRange, *, consistency: Consistency = LINEARIZABLE, finality: Finality = Finality.NEVER
+        self,
+        span: TimeRange,
+        *,
+        consistency: Consistency = LINEARIZABLE,
+        finality: Finality = Finality.NEVER,
+        after: str | None = None,
     ) -> StreamSnapshot:
-        """Return a snapshot of the topic that is complete at least within the time range."""
+        """Return a snapshot of the topic that is complete at least within the time range. See `events` for `after`."""
         ...
 
     async def offsets(self, span: TimeRange, *, consistency: Consistency = LINEARIZABLE) -> OffsetsResult: ...

@@ -13,6 +13,8 @@ from .configs import ConfigEntry
 if TYPE_CHECKING:
     from store.model.schema import Schema
 
+    from .materialized import ViewDefinition
+
 OFFSETS_TOPIC: Final = "__consumer_offsets"
 """The topic with committed offsets in Apache Kafka's format. Only nodes write it, once a client has named it."""
 
@@ -38,6 +40,7 @@ class NewTopic:
     first_offsets: Sequence[int] = ()
     origin: Origin | None = None
     replicas: Sequence[Sequence[int]] = ()
+    materialized: ViewDefinition | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -59,6 +62,7 @@ class Topic:
     history_retention_ms: int = -2
     recovery_ms: int = 0
     reads_header_ids: bool = field(default=True, compare=False)
+    is_materialized: bool = False
 
     @property
     def is_internal(self) -> bool:

@@ -25,7 +25,15 @@ from store.records.erasure_ledger import LEDGER_KEYS_MAX, ErasureLedger, make_sp
 
 from ..api.backups import Origin
 from ..api.cluster import Endpoint
-from ..errors import InvalidConfigError, InvalidReplicasError, InvalidTopicError, ShardingError, TopicExistsError
+from ..api.materialized import ViewDefinition
+from ..errors import (
+    ChangedMeanwhileError,
+    InvalidConfigError,
+    InvalidReplicasError,
+    InvalidTopicError,
+    ShardingError,
+    TopicExistsError,
+)
 from ..topics.configs import (
     HISTORY_REPLICATION,
     REMOTE_STORAGE,
@@ -37,6 +45,7 @@ from ..topics.configs import (
     needs_colocation,
     parse_topic_schema,
 )
+from ..topics.materialized_rules import find_limit_error
 from ..topics.names import INTERNAL_NAMES, check_topic_name
 from .balancing.state import BALANCING_MIN_FORMAT, BalancingState, MoveRecord
 from .remote_catalog import REMOTE_MIN_FORMAT, RemoteCatalog
@@ -173,6 +182,7 @@ class TopicRecord(msgspec.Struct, array_like=True, frozen=True):
     origin: Origin | None = None
     reads_header_ids: bool = False
     field_ids: FieldIds | None = None
+    materialized: ViewDefinition | None = None
 
     @property
     def partition_count(self) -> int:
@@ -611,6 +621,8 @@ class Catalog:
             return error
         if self.has_removed(topic.shards):
             return InvalidReplicasError(f"A shard that was chosen for topic {topic.name!r} has been removed. Retry.")
+        if topic.materialized and (error := self._find_view_error(topic.topic_id, topic.materialized)):
+            return error
         assert topic.topic_id not in self.topics, f"topic id {topic.topic_id.hex()} is used twice"
         self._record_change(topic.topic_id)
         topic = self.assign_field_ids(topic)
@@ -618,6 +630,21 @@ class Catalog:
         self._index(topic)
         self._expect_holders(topic.topic_id, topic.configs)
         return topic
+
+    def replace_view_definition(self, topic_id: bytes, definition: ViewDefinition) -> ShardingError | None:
+        topic = self.topics.get(topic_id)
+        if topic is not None and topic.materialized == definition:
+            return None
+        if topic is None or topic.materialized is None or topic.materialized.version + 1 != definition.version:
+            return ChangedMeanwhileError("A concurrent request has replaced or dropped the materialized view.")
+        if (error := self._find_view_error(topic_id, definition)) is None:
+            self._record_change(topic_id)
+            self._put(msgspec.structs.replace(topic, materialized=definition))
+        return error
+
+    def _find_view_error(self, topic_id: bytes, definition: ViewDefinition) -> ShardingError | None:
+        others = {key: one.materialized for key, one in self.topics.items() if one.materialized}
+        return find_limit_error(others | {topic_id: definition})
 
     def remove_topic(self, topic_id: bytes) -> TopicRecord | None:
         topic = self.topics.pop(topic_id, None)

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, ClassVar
 from raft.configuration import Peer
 from store.records.erasure_ledger import make_split_name
 
+from ..api.materialized import ViewDefinition
 from ..api.sources import CHANNELS_MAX
 from ..errors import ShardingError
 from ..shards.commands.command import CommandPosition, StructCommand
@@ -71,6 +72,18 @@ class DeleteTopic(StructCommand, frozen=True):
         if self.topic_id in catalog.sync.destinations:
             return make_synced_topic_error(catalog.topics[self.topic_id].name)
         return catalog.remove_topic(self.topic_id)
+
+
+class ReplaceViewDefinition(StructCommand, frozen=True):
+    """Store the next version of a materialized view's definition. The result is None or an error. Data format 8."""
+
+    TYPE: ClassVar[int] = 238
+
+    topic_id: bytes
+    definition: ViewDefinition
+
+    def execute(self, state: "ShardState", at: CommandPosition) -> ShardingError | None:
+        return state.section(Catalog).replace_view_definition(self.topic_id, self.definition)
 
 
 class SetConfig(StructCommand, frozen=True):
@@ -335,6 +348,7 @@ CATALOG_COMMANDS: CommandTable = make_table(
         CreateTopic,
         DeleteTopic,
         SetConfig,
+        ReplaceViewDefinition,
         Cut,
         AllocateProducerIds,
         PublishRun,

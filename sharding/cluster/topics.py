@@ -103,4 +103,5 @@ def make_topic(record: TopicRecord) -> Topic:
         history_retention_ms=record.history_retention_ms,
         recovery_ms=record.recovery_ms,
         reads_header_ids=record.reads_header_ids,
+        is_materialized=record.materialized is not None,
     )

@@ -161,15 +161,22 @@ class ClusterStream(TopicStream):
         return OffsetsResult(read.make_metadata(), ranges)
 
     async def take_snapshot(
-        self, span: TimeRange, *, consistency: Consistency = LINEARIZABLE, finality: Finality = Finality.NEVER
+        self,
+        span: TimeRange,
+        *,
+        consistency: Consistency = LINEARIZABLE,
+        finality: Finality = Finality.NEVER,
+        after: str | None = None,
     ) -> StreamSnapshot:
         await self._demand_for_snapshot(consistency, finality)
         if self._prefers_local():
             try:
-                return await super().take_snapshot(span, consistency=consistency, finality=finality)
+                return await super().take_snapshot(span, consistency=consistency, finality=finality, after=after)
             except REPLICA_ERRORS as error:
                 self._on_local_failure(error)
-        options = ReadOptions(topic_id=self._id, span=span, consistency=consistency, finality=finality, is_reused=True)
+        options = ReadOptions(
+            topic_id=self._id, span=span, consistency=consistency, finality=finality, after=after, is_reused=True
+        )
         read, response = await self._open(options, CountEvents())
         extent = await read.count_events() if response is None else merge_extents([response])
         point = read.opened.point

@@ -12,6 +12,7 @@ from store.model.ticks import LatePolicy
 from store.runs.manifest import SplitManifest
 
 from ..api.configs import ConfigEntry
+from ..api.materialized import MATERIALIZED_MIN_FORMAT
 from ..api.sources import CHANNELS_MAX
 from ..api.topics import OFFSETS_TOPIC, NewTopic, Topic
 from ..backups.checks import check_origin, check_restoring_change
@@ -57,6 +58,7 @@ from ..topics.configs import (
     reads_header_ids,
     schema_configs,
 )
+from ..topics.materialized_rules import check_not_materialized, check_view_settings
 from ..topics.schemas_topic import SCHEMAS_TOPIC, check_managed_settings, check_unmanaged
 
 # The partition count is Apache Kafka's default. The size limit is high because one record holds all members of a group.
@@ -123,6 +125,8 @@ class TopicAdmin:
 
     async def create_topic(self, request: NewTopic, *, is_dry_run: bool = False) -> Topic:
         check_new_name(request.name)
+        if request.materialized and not await self._formats.wait_for_format(MATERIALIZED_MIN_FORMAT):
+            raise InvalidRequestError("Materialized views cannot be created until all nodes are upgraded.")
         return await self._create_topic(request, is_dry_run=is_dry_run)
 
     async def supports_paths(self) -> bool:
@@ -153,6 +157,7 @@ class TopicAdmin:
                     " of it."
                 )
             check_unmanaged(name, topic.configs, "add partitions to")
+            check_not_materialized(topic, "add partitions to")
             current_count = topic.partition_count
             # These messages copy Kafka's wording, which tools display.
             if partition_count == current_count:
@@ -232,6 +237,8 @@ class TopicAdmin:
                 f"{name!r} is a view and has no settings of its own. Change the settings of its topic instead."
             )
         after = apply_config_changes(topic.configs, changes)
+        if topic.is_materialized:
+            check_view_settings(name, topic.configs, after)
         if parse_topic_schema(after) != topic.schema and not await self._formats.wait_for_format(4):
             raise InvalidRequestError(
                 "The settings schema and aggregates cannot be changed until all nodes are upgraded."
@@ -310,6 +317,7 @@ class TopicAdmin:
             recovery_ms=await self._default_recovery_ms(),
             origin=request.origin,
             reads_header_ids=await self._default_header_ids(checked),
+            materialized=request.materialized,
         )
         if is_dry_run:
             return make_topic(record)

@@ -19,6 +19,7 @@ from store.records.batches import TRANSACTIONAL
 from store.records.erasures import Erasure, ErasureList
 from store.records.offset_index import OffsetIndex
 
+from ..api.materialized import ViewPosition
 from .aborted_transactions import TransactionSnapshot
 from .arrival_times import ArrivalTimes, ClockState
 from .inbound_channels import InboundChannel, InboundChannels
@@ -73,13 +74,14 @@ class Chain:
     its own position in the cloud. `watchers` are local callbacks (see `Shard.watch`) and are not replicated. Replicas
     need no packs below `local_start`, because the object store has those records. `evicted_compacted_end` is the offset
     below which those were compacted, or 0. `rollbacks` has the ledger number and offset of each `RecordRollback`.
-    Only partition 0 has `leases`.
+    Only partition 0 has `leases`, and only a materialized view has a `view_position`.
     """
 
     __slots__ = (
         "_erasures",
         "_missed_erasures",
         "_open_erasures",
+        "admitted_view_position",
         "applied_erasure_count",
         "erasure_count",
         "evicted_compacted_end",
@@ -94,6 +96,7 @@ class Chain:
         "rollbacks",
         "splits",
         "transactions",
+        "view_position",
         "watchers",
     )
 
@@ -114,6 +117,8 @@ class Chain:
         self.inbound = InboundChannels()
         self.leases = Leases()
         self.outbound: OutboundChannel | None = None
+        self.view_position: ViewPosition | None = None
+        self.admitted_view_position: ViewPosition | None = None
         self.local_start = 0
         self.evicted_compacted_end = 0
         # Set when the topic is deleted. Code that still references the chain must not serve it.
@@ -234,6 +239,7 @@ class Chain:
         self.transactions.reset_admission()
         self.inbound.reset_admission()
         self.leases.reset_admission()
+        self.admitted_view_position = None
 
     def commit(self, append: DataBatch, segment: int, position: int) -> None:
         """Apply a committed data batch that is stored at this segment and position of the log."""
@@ -338,6 +344,7 @@ class _Checkpoint(msgspec.Struct, array_like=True, frozen=True):
     evictions: list[_EvictionState] = []
     forgotten: list[_ForgottenState] = []
     leases: list[tuple[bytes, list[Lease]]] = []
+    view_positions: list[tuple[bytes, ViewPosition]] = []
 
 
 class CapturedState(NamedTuple):
@@ -461,7 +468,11 @@ class ShardState:
         ]
         last_fields: list[object] = [erasures, transactions, inbound, outbound]
         leases = [(key[0], held) for key, one in self.chains.items() if (held := one.leases.snapshot())]
-        last_fields += [evictions, forgotten, leases][: 3 if leases else 2 if forgotten else 1 if evictions else 0]
+        positions = [(key[0], one.view_position) for key, one in self.chains.items() if one.view_position]
+        optional_fields: list[object] = [evictions, forgotten, leases, positions]
+        while optional_fields and not optional_fields[-1]:
+            optional_fields.pop()
+        last_fields += optional_fields
 
         def encode() -> bytes:
             """Encode a `_Checkpoint` in pieces, because msgspec holds the GIL, whereas a large `join` releases it."""
@@ -505,6 +516,7 @@ class ShardState:
         }
         forgotten = {(one.topic_id, one.partition): one.splits for one in checkpoint.forgotten}
         leases = {(topic_id, 0): held for topic_id, held in checkpoint.leases}
+        positions = dict(checkpoint.view_positions)
         self.clocks = ArrivalTimes(checkpoint.clocks)
         previous, self.chains = self.chains, {}
         for key, splits in restored.items():
@@ -523,6 +535,7 @@ class ShardState:
             chain.inbound = InboundChannels(inbound.get(key, ()))
             chain.leases = Leases(leases.get(key, ()))
             chain.outbound = outbound.get(key)
+            chain.view_position, chain.admitted_view_position = positions.get(key[0]), None
             chain.local_start, chain.evicted_compacted_end = evictions.get(key, (0, 0))
             self.chains[key] = chain
         for chain in previous.values():

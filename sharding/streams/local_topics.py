@@ -159,6 +159,7 @@ class StreamTopic:
     is_tiered: bool = False
     has_explicit_tick_ms: bool = False
     field_ids: FieldIds | None = None
+    is_materialized: bool = False
 
     @property
     def is_live(self) -> bool:
@@ -202,6 +203,7 @@ class StreamTopic:
             is_tiered=is_tiered(configs),
             has_explicit_tick_ms="tick.ms" in configs,
             field_ids=record.field_ids,
+            is_materialized=record.materialized is not None,
         )
 
 

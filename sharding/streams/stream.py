@@ -52,6 +52,7 @@ from ..shards.event_time_rules import EventTimeRule
 from ..shards.shard_state import Chain
 from ..shards.write_split import WriteSplit
 from ..topics.configs import apply_config_changes
+from ..topics.materialized_rules import check_not_materialized
 from .arrival_waiters import wait_for_records, wait_for_tick
 from .as_of_tokens import parse_offsets, parse_sealed_ticks
 from .blocking_transaction import find_blocking_transaction, find_last_aborted
@@ -59,6 +60,7 @@ from .catch_up import catch_up
 from .consistency_levels import ConsistencyLevels, ReadableSnapshot
 from .live_indexer import LiveIndexer
 from .local_topics import LocalTopic, LocalTopics
+from .materialized_warnings import list_view_warnings
 from .missing_schemas import MissingSchemas
 from .query_snapshots import QuerySnapshot, QuerySnapshots, overlaps, select_overlapping
 from .runs.merger import RunMerger
@@ -169,11 +171,16 @@ class TopicStream:
         return await wait_for_tick(number, self._topics.shard_and_chain(self._local.topic, 0), wait_s)
 
     async def take_snapshot(
-        self, span: TimeRange, *, consistency: Consistency = LINEARIZABLE, finality: Finality = Finality.NEVER
+        self,
+        span: TimeRange,
+        *,
+        consistency: Consistency = LINEARIZABLE,
+        finality: Finality = Finality.NEVER,
+        after: str | None = None,
     ) -> StreamSnapshot:
         await self._demand_for_snapshot(consistency, finality)
         with self._local.history.pin() as pin:
-            found = await self.take_readable(pin, span, consistency, None, finality)
+            found = await self.take_readable(pin, span, consistency, after, finality)
             meta = partial(self.make_metadata, found, span)
             find_warnings = partial(self.find_warnings, found, span)
             return StreamSnapshot(found.view.reading, meta, self.report_damage, find_warnings, pin.share().release)
@@ -301,12 +308,21 @@ class TopicStream:
 
     async def warnings(self, columns: Collection[str] | None) -> list[TopicWarning]:
         """Return the warnings that the newest records give about these columns, or about all for None."""
+        if self.topic.is_materialized:
+            return self.list_view_warnings(ALL_TIME)
         return await self._streams.monitor.find_warnings(self._local, columns)
+
+    def list_view_warnings(self, span: TimeRange) -> list[TopicWarning]:
+        """Return the warnings of a materialized view, whose own records always fit its schema."""
+        chain = self._topics.find_local_chains(self._local.topic).get(0)
+        return list_view_warnings(self.topic.name, chain.view_position, span) if chain and chain.view_position else []
 
     async def find_warnings(
         self, found: ReadableSnapshot, span: TimeRange, columns: Collection[str] | None
     ) -> list[TopicWarning]:
         """Return the warnings for a query that uses these columns in a range of a pinned snapshot."""
+        if self.topic.is_materialized:
+            return self.list_view_warnings(span)
         source = self._local, self._streams.monitor.sampler
         sampled = await self._streams.writers.add_warnings(await self.warnings(columns), source, span, columns)
         return await self._streams.monitor.mistyped.add_warnings(
@@ -317,6 +333,8 @@ class TopicStream:
         await self._try_catch_up()
         await self.index_deferred()
         found, source = await self._streams.monitor.inspect(self._local), (self._local, self._streams.monitor.sampler)
+        if self.topic.is_materialized:
+            return replace(found, warnings=self.list_view_warnings(ALL_TIME))
         warnings = await self._streams.monitor.mistyped.add_older(found.warnings, self._local)
         return replace(found, warnings=await self._streams.writers.add_warnings(warnings, source, ALL_TIME, None))
 
@@ -350,6 +368,8 @@ class TopicStream:
         return f"{cause.text}: {self._topics.schemas.explain_missing(cause.missing_schema_id)}"
 
     async def seal(self, *, at_least_ms: int | None = None) -> SplitDescription | None:
+        if at_least_ms is not None:
+            check_not_materialized(self.topic, "set the watermark of")
         number = await self._streams.sealer.seal(self.topic.topic_id.bytes, at_least_ms)
         if number is None:
             return None
@@ -394,6 +414,7 @@ class TopicStream:
         return [_describe_tick(one) for one in await self._replay.list_ticks(self._local, after)]
 
     async def tick(self, watermark_ms: int, *, ends_split: bool = False) -> TickDescription:
+        check_not_materialized(self.topic, "set the watermark of")
         topic_id = self.topic.topic_id.bytes
         return _describe_tick(await self._replay.commit_tick(topic_id, watermark_ms, ends_split=ends_split))
 

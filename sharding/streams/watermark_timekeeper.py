@@ -11,6 +11,7 @@ completes a second is made as early as possible, and later ticks are timed from 
 held for a while (`watermark_holds`), and it waits for the edges that deliver to the topic (`shards.source_holds`) and
 for loads (`lease_holds`). A silent topic with `idle.advance.ms` is activated once a second (`silences`).
 
+The watermark of a materialized view follows its position instead of its events.
 With many active streams, those without a reader are checked less often (`tick_deferral`, `watermark_demand`).
 
 Leadership may be lost at any step. That is safe, because a fence without a tick is harmless, a tick commits only as the
@@ -34,7 +35,7 @@ from ..errors import ShardingError, UnknownTopicIdError
 from ..shards.commands.command import Command
 from ..shards.commands.ticks import FENCE_TERMS_MIN_FORMAT, Fence
 from ..shards.commands.ticks import CommitTick as TickCommand
-from ..shards.source_holds import UNLIMITED, SourceHold, find_hold
+from ..shards.source_holds import MARGIN_MS_MIN, UNLIMITED, SourceHold, find_hold
 from ..shards.watermark_hold import EXTENSION_FACTOR
 from ..shards.watermark_rules import (
     CLOCK_STEP_MS,
@@ -248,7 +249,10 @@ class Timekeeper:
         It waits for sources and leases, except up to `at_least_ms`: with that, the caller asserts that event time has
         reached that point, so that later windows can close. Raises: ShardingError if a partition is unavailable.
         """
-        progress.get_all()
+        partitions = progress.get_all()
+        if progress.topic.is_materialized:
+            # All rows are below the position, so the seal may use up the margin.
+            return None if (last_ms := partitions[0].greatest_ms) == TIMESTAMP_MS_MIN else last_ms
         now_ms = self._now_ms()
         seal_ms = compute_seal_watermark(progress.list_activities(now_ms), progress.topic.rule, now_ms, at_least_ms)
         if seal_ms is None:
@@ -318,7 +322,7 @@ class Timekeeper:
 
     def recovery_hold(self, progress: TopicProgress) -> RecoveryHold | None:
         """Return the hold that keeps the watermark of a topic where it is after an outage."""
-        if self._holds is None:
+        if self._holds is None or progress.topic.is_materialized:
             return None
         lifted_until_ms = self._lifted_until_ms.get(progress.topic.topic_id)
         is_lifted = lifted_until_ms is not None and self._monotonic_ms() < lifted_until_ms
@@ -479,7 +483,9 @@ class Timekeeper:
                 return
             target_ms = self._choose_watermark(progress, previous, now_ms)
             if target_ms is None:
-                is_settled = _is_reached(previous, partitions) and _covers(previous, partitions)
+                is_settled = topic.is_materialized or (
+                    _is_reached(previous, partitions) and _covers(previous, partitions)
+                )
                 if topic.rule.idle_advance_ms is not None and self._progress.leases.is_waiting(topic_id):
                     return  # Deactivating a silent topic would restart the bound on its leases.
                 if is_settled and topic_id not in self._requests and not self._expects_appends(topic_id):
@@ -507,6 +513,8 @@ class Timekeeper:
         activities = progress.list_activities(now_ms)
         if topic.is_restoring or (not requests and not topic.is_live):
             return None
+        if topic.is_materialized:
+            return self._follow_position(progress, previous, requests)
         candidate_ms = compute_candidate(activities, topic.rule, now_ms)
         if is_held := self._is_held(progress):
             if not requests:
@@ -536,6 +544,19 @@ class Timekeeper:
         if source_hold is not None and not source_hold.allows_step(previous.watermark_ms, is_requested=bool(requests)):
             return None
         return compute_step_watermark(previous.watermark_ms, topic.rule, now_ms)
+
+    def _follow_position(self, progress: TopicProgress, previous: Tick, requests: Sequence[TickRequest]) -> int | None:
+        """Choose the watermark of a materialized view. Its position holds it as an edge would, with the same margin."""
+        position = self._topics.shard_and_chain(progress.topic, 0)[1].view_position
+        if position is None or not position.has_started:
+            return None
+        hold = SourceHold("", position.complete_before_ms - 1, MARGIN_MS_MIN)
+        sealed = (min(one.seal_ms, hold.watermark_ms) for one in requests if one.seal_ms is not None)
+        if (target_ms := max((hold.limit_ms, *sealed))) > previous.watermark_ms:
+            return target_ms
+        is_needed = bool(requests) or not _covers(previous, progress.partitions)
+        may_step = is_needed and hold.allows_step(previous.watermark_ms, is_requested=bool(requests))
+        return previous.watermark_ms + 1 if may_step else None
 
     def _is_held(self, progress: TopicProgress) -> bool:
         """Return whether a hold applies. Each node limits its own hold, but those of several nodes may overlap."""

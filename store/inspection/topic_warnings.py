@@ -8,8 +8,9 @@ import msgspec
 METADATA_KEY: Final = "warnings"
 
 Problem = Literal[
-    "mistyped", "unchecked", "missing", "sparse", "wrong_unit", "unreadable", "multiline", "event_time", "non_finite"
-]
+    "mistyped", "unchecked", "missing", "sparse", "wrong_unit", "unreadable", "multiline", "event_time", "non_finite",
+    "missed", "skipped",
+]  # fmt: skip
 
 
 class TopicWarning(msgspec.Struct, frozen=True, kw_only=True):

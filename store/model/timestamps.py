@@ -42,6 +42,15 @@ def format_nanoseconds(value: object) -> str | None:
     return f"{in_utc.isoformat(timespec='microseconds')}{nanosecond:03}Z"
 
 
+def format_timestamp_ms(time_ms: int) -> str:
+    """Format a time as RFC 3339 in UTC, or as a number if it is outside the years 1 to 9999."""
+    try:
+        time = datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=time_ms)
+    except OverflowError:
+        return str(time_ms)
+    return time.isoformat(timespec="milliseconds").removesuffix("+00:00").removesuffix(".000") + "Z"
+
+
 def parse_timestamp_ms(text: str) -> int | None:
     """Parse a timestamp to epoch milliseconds, rounding down. Return None if the text is not a valid timestamp."""
     return parse_timestamp(text, 1000)

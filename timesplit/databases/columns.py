@@ -14,7 +14,7 @@ import numpy as np
 from sharding.topics.batch_builder import RecordColumns
 
 from ..errors import InvalidArgumentError
-from .records import EVENT_COLUMNS, to_key
+from .records import EVENT_COLUMNS, encode_json, to_key
 from .tables import select_column, to_naive_utc, to_python_values
 
 if TYPE_CHECKING:
@@ -48,7 +48,7 @@ def _try_convert_slice(part: "pa.Table", time: str | None, key: str | None) -> R
     """
     import pyarrow as pa
 
-    from .json_columns import encode_objects  # imports pyarrow.compute
+    from gateway.json_columns import encode_objects  # imports pyarrow.compute
 
     part = part.combine_chunks()
     arrays = {name: pa.concat_arrays(part[name].chunks) for name in part.schema.names}
@@ -57,7 +57,8 @@ def _try_convert_slice(part: "pa.Table", time: str | None, key: str | None) -> R
     keys = None if key is None else _try_convert_keys(key, select_column(batch, key))
     if (time is not None and timestamps is None) or (key is not None and keys is None):
         return None
-    return RecordColumns(encode_objects(arrays), keys, timestamps)
+    values = encode_objects(arrays, lambda column: map(encode_json, to_python_values(column)))
+    return RecordColumns(values, keys, timestamps)
 
 
 def _try_convert_timestamps(column: "pa.Array[Any]") -> list[int] | None:

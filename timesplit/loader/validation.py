@@ -6,9 +6,10 @@ from itertools import chain
 import numpy as np
 
 from gateway.files.records import FileRecordBatch
-from gateway.files.topic_limits import TopicLimits, Violation, apply_event_times, find_violation, format_time
+from gateway.files.topic_limits import TopicLimits, Violation, apply_event_times, find_violation
 from sharding.errors import InvalidTimestampError
 from store.model.events import TIMESTAMP_MS_MAX
+from store.model.timestamps import format_timestamp_ms
 
 from ..clients.errors import end_sentence
 from ..clients.watermark_lease import PartTimes
@@ -70,7 +71,8 @@ class _OrderCheck:
             return None
         row = int(late[0])
         cause = (
-            f"the timestamp {format_time(int(times_ms[row]))} follows {format_time(int(before_ms[row]))}, so it can "
+            f"the timestamp {format_timestamp_ms(int(times_ms[row]))} follows "
+            f"{format_timestamp_ms(int(before_ms[row]))}, so it can "
             f"become late during the load (lateness.ms is {self._lateness_ms}): sort the records by time, or change "
             "the topic's late.policy from reject"
         )

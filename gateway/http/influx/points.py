@@ -15,8 +15,9 @@ from store.encoding.compression import Compression, decompress
 from store.errors import CorruptBatchError, InflatedTooLargeError
 from store.model.blocks import BoolArray
 from store.model.byte_spans import Spans
+from store.model.timestamps import format_timestamp_ms
 
-from ...files.topic_limits import FRAMING_BYTES, TopicLimits, find_time_problem, format_time
+from ...files.topic_limits import FRAMING_BYTES, TopicLimits, find_time_problem
 from ..problems import HttpError
 from ..record_bodies import OBJECT_BYTES, RECORDS_MAX, is_compressed
 from .line_merge import merge_lines
@@ -93,7 +94,7 @@ def _make_records(text: bytes, points: Points, limits: TopicLimits) -> ParsedWri
         else:
             time_ms = int(points.timestamps_ms[row])
             problem = find_time_problem(limits, time_ms) if time_ms >= 0 else "is before 1970: correct it"
-            cause = f"the timestamp {format_time(time_ms)} {problem}"
+            cause = f"the timestamp {format_timestamp_ms(time_ms)} {problem}"
         causes.append(DroppedLine(int(points.lines[row]), cause, is_malformed=False))
     is_kept = ~is_dropped
     values, keys = _select(points.values, is_kept), _select(points.series, is_kept)

@@ -31,6 +31,7 @@ from sharding.errors import (
     TimedOutError,
 )
 from sharding.topics.batch_validation import check_in_thread
+from sharding.topics.materialized_rules import check_not_materialized
 from sharding.topics.names import NAME_CHARACTERS_MAX
 from sharding.topics.schemas_topic import check_client_write
 from sharding.topics.throttling import BATCH_DELAY_MS_MAX, compute_delay_ms
@@ -180,6 +181,7 @@ class _Batch(msgspec.Struct, eq=False):
         if self.topic == OFFSETS_TOPIC:
             raise InvalidTopicError(f"Cannot produce to the internal topic {self.topic!r}.")
         check_client_write(partition.topic.name, partition.topic.configs)
+        check_not_materialized(partition.topic, "write to")
         header = self._header
         if header is None:
             header = validate_batch(self.content)

@@ -112,6 +112,11 @@ class FieldResolver:
                     warnings.append(warn_slow(search.decoder, fields))
         return warnings
 
+    def describe_used(self) -> list[TopicWarning]:
+        """Return, for each topic whose fields the statement uses, a warning with the command that declares them."""
+        fields = {topic: self._list_topic_fields(topic) for topic in self._searches}
+        return [warn_slow(self._searches[topic].decoder, one) for topic, one in fields.items() if one]
+
     @contextmanager
     def explain_errors(self) -> Generator[None]:
         """Add what is known about the fields to the errors of binding and running the statement."""
@@ -126,8 +131,7 @@ class FieldResolver:
                 raise InvalidQueryError("\n".join([str(error), *notes])) from error
             raise
         except TimedOutError as error:
-            fields = {topic: self._list_topic_fields(topic) for topic in self._searches}
-            notes = [warn_slow(self._searches[topic].decoder, one).message for topic, one in fields.items() if one]
+            notes = [one.message for one in self.describe_used()]
             raise TimedOutError(" ".join([str(error), *notes])) from error
 
     def _find(self, snapshots: Mapping[str, StreamSnapshot], spans: Mapping[str, TimeRange]) -> None:

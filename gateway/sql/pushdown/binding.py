@@ -62,7 +62,7 @@ def bind_plan(plan: SelectPlan, constants: Constants) -> BoundSelect:
     operation = plan.operation
     if isinstance(operation, Aggregation):
         measures, by = [*operation.measures] or [Measure(Function.COUNT)], [one.stored for one in operation.by]
-        windows = _Windows() if operation.window is None else _bind_window(operation.window, constants)
+        windows = _Windows() if operation.window is None else bind_window(operation.window, constants)
         query = AggregateQuery(span=span, measures=measures, by=by, conditions=conditions, **windows)
     else:
         query = EventsQuery(
@@ -159,7 +159,7 @@ def _evaluate_times_us(comparison: Comparison, constants: Constants) -> list[int
     return times
 
 
-def _bind_window(window: TimeWindow, constants: Constants) -> _Windows:
+def bind_window(window: TimeWindow, constants: Constants) -> _Windows:
     width = window.width
     if not isinstance(width, WindowWidth):
         width = constants.evaluate_width(width, has_zone=bool(window.zone))

@@ -120,16 +120,7 @@ def push_down(
     """Run the SELECTs that the store can compute, define their results, and rewrite the tree to read those. Blocks."""
     format_expression = partial(parser.format_expression, connection)
 
-    def compute(template: str, expression: Json) -> int | None:
-        before_long_work()
-        try:
-            return cast("int | None", connection.compute(template.format(format_expression(expression))))
-        except DuckDbError as error:
-            if error.fault is not SqlFault.STATEMENT:
-                raise
-            return None
-
-    outcome, constants = Pushdown([], []), Constants(inputs, compute)
+    outcome, constants = Pushdown([], []), Constants(inputs, partial(compute_constant, connection, parser))
     plans = plan_statement(tree, {name: scan.schema for name, scan in scans.items()})
     if any(isinstance(plan, SelectPlan) for plan in plans):
         _name_subqueries(tree, lambda item: parser.format_sql(connection, make_select(item)).removeprefix("SELECT "))
@@ -201,3 +192,13 @@ def _merge(measure: Measure, parts: list[Json]) -> Json:
     if measure.function is Function.COUNT:
         return make_cast(make_call("ifnull", make_call("sum", *parts), make_integer(0)), "BIGINT")
     return make_call(measure.function.value, *parts)
+
+
+def compute_constant(connection: SqlConnection, parser: SqlParser, template: str, expression: Json) -> int | None:
+    before_long_work()
+    try:
+        return cast("int | None", connection.compute(template.format(parser.format_expression(connection, expression))))
+    except DuckDbError as error:
+        if error.fault is not SqlFault.STATEMENT:
+            raise
+        return None

@@ -15,6 +15,7 @@ from .append import Append
 from .clock import RecordArrivalTime
 from .command import COMMAND_HEAD, Buffer, Command, UnknownCommandError
 from .erase import EndErasures, Erase, RecordRollback, ReopenErasures
+from .materialized import SetViewPosition
 from .outage import ReportOutage, ReportRejections
 from .sources import Delivered, RestoreChannels, SetOutbound
 from .splits import Close, Drop, ForgetSplits, Open, RaiseLocalStart, RaiseLogStart
@@ -35,7 +36,7 @@ COMMANDS: CommandTable = make_table(
         Append, Open, Close, ForgetSplits, Drop, RaiseLogStart, RecordArrivalTime, Begin, Mark,
         Fence, CommitTick, ForgetTicks, WidenTicks, SetLease, ReportOutage, ReportRejections,
         Erase, ReopenErasures, EndErasures, RecordRollback, RaiseLocalStart,
-        Delivered, SetOutbound, RestoreChannels,
+        Delivered, SetOutbound, RestoreChannels, SetViewPosition,
     ]
 )  # fmt: skip
 

@@ -3,6 +3,7 @@
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple, Self
 
+from ...api.topics import Topic
 from ...cluster.catalog import TopicRecord
 from ...topics.configs import get_config, get_int_config
 
@@ -16,7 +17,7 @@ class HistoryBounds(NamedTuple):
     retention_bytes: int
 
     @classmethod
-    def from_record(cls, record: TopicRecord) -> Self:
+    def from_record(cls, record: TopicRecord | Topic) -> Self:
         """Read a topic's history retention. Unless `history.*` overrides it, the topic's own retention applies."""
         configs = record.configs
         if "delete" not in get_config(configs, "cleanup.policy"):

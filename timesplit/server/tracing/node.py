@@ -169,10 +169,15 @@ class _TracedStream:
         return await self._trace_query("aggregate", self._stream.aggregate(query, after=after, consistency=consistency))
 
     async def take_snapshot(
-        self, span: TimeRange, *, consistency: Consistency = LINEARIZABLE, finality: Finality = Finality.NEVER
+        self,
+        span: TimeRange,
+        *,
+        consistency: Consistency = LINEARIZABLE,
+        finality: Finality = Finality.NEVER,
+        after: str | None = None,
     ) -> StreamSnapshot:
         return await self._trace_query(
-            "reading", self._stream.take_snapshot(span, consistency=consistency, finality=finality)
+            "reading", self._stream.take_snapshot(span, consistency=consistency, finality=finality, after=after)
         )
 
     async def _trace_query(self, operation: str, query: Awaitable[T]) -> T:

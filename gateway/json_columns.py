@@ -1,4 +1,4 @@
-"""Encodes the rows of a table as JSON objects column by column, with the same bytes as `records.encode_json`.
+"""Encodes the rows of a table as JSON objects column by column, with the same bytes as orjson.
 
 Numbers, timestamps and plain text never become Python objects: Arrow and orjson read them from the column's memory.
 """
@@ -6,7 +6,7 @@ Numbers, timestamps and plain text never become Python objects: Arrow and orjson
 # pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
 # pyright: reportCallIssue=false, reportArgumentType=false, reportAttributeAccessIssue=false
 
-from collections.abc import Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, cast
 
 import numpy as np
@@ -17,32 +17,32 @@ from numpy.typing import NDArray
 
 from store.encoding.float32 import widen_float32_column
 
-from .records import encode_json
-from .tables import to_naive_utc, to_python_values
-
 TEXT: Final = pa.large_binary()
 # orjson and numpy format a time identically from 1970 until the start of 9999. orjson rejects the last days of that
 # year.
 END_US: Final = 253_370_764_800_000_000
 COMMA, QUOTE, BACKSLASH, SPACE = b',"\\ '
 
+EncodeValues = Callable[["pa.Array[Any]"], Iterable[bytes]]
+"""Encodes a column value by value, if it cannot be encoded as a whole."""
 
-def encode_objects(columns: "Mapping[str, pa.Array[Any]]") -> list[bytes | None]:
-    """Encode each row as a JSON object. There must be at least one column and one row. Raises InvalidArgumentError."""
+
+def encode_objects(columns: "Mapping[str, pa.Array[Any]]", encode_values: EncodeValues) -> list[bytes | None]:
+    """Encode each row as a JSON object. There must be at least one column and one row."""
     parts: list[object] = []
     for name, column in columns.items():
-        parts += (_scalar((b"," if parts else b"{") + orjson.dumps(name) + b":"), _encode_column(column))
+        parts += (_scalar((b"," if parts else b"{") + orjson.dumps(name) + b":"), _encode_column(column, encode_values))
     return pc.binary_join_element_wise(*parts, _scalar(b"}"), _scalar(b"")).to_pylist()
 
 
-def _encode_column(column: "pa.Array[Any]") -> "pa.Array[Any]":
+def _encode_column(column: "pa.Array[Any]", encode_values: EncodeValues) -> "pa.Array[Any]":
     """Encode each value of a column as JSON."""
-    if (texts := _try_encode_column(column)) is None:
-        return pa.array(list(map(encode_json, to_python_values(column))), TEXT)
+    if (texts := _try_encode_column(column, encode_values)) is None:
+        return pa.array(list(encode_values(column)), TEXT)
     return pc.if_else(column.is_valid(), texts, _scalar(b"null")) if column.null_count else texts
 
 
-def _try_encode_column(column: "pa.Array[Any]") -> "pa.Array[Any] | None":
+def _try_encode_column(column: "pa.Array[Any]", encode_values: EncodeValues) -> "pa.Array[Any] | None":
     """Encode a column as JSON with vectorized operations, or return None if it must be encoded value by value.
 
     The entries for null values are arbitrary.
@@ -56,13 +56,13 @@ def _try_encode_column(column: "pa.Array[Any]") -> "pa.Array[Any] | None":
     if is_kind.is_timestamp(kind):
         if kind.unit == "ns" and (pc.fill_null(column.cast(pa.int64()), 0).to_numpy() % 1_000).any():
             return None
-        times_us = pc.fill_null(to_naive_utc(column, "us").cast(pa.int64()), 0).to_numpy()
+        times_us = pc.fill_null(column.cast(pa.timestamp("us", kind.tz), safe=False).cast(pa.int64()), 0).to_numpy()
         return (
             _encode_numpy(times_us.view("datetime64[us]")) if times_us.min() >= 0 and times_us.max() < END_US else None
         )
     if is_kind.is_dictionary(kind) and _is_text(kind.value_type) and not column.dictionary.null_count:
         return (
-            _encode_column(column.dictionary).take(column.indices)
+            _encode_column(column.dictionary, encode_values).take(column.indices)
             if 0 < len(column.dictionary) <= len(column)
             else None
         )

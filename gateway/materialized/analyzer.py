@@ -1,0 +1,284 @@
+"""Decides whether a SELECT can be a materialized view, and rewrites it to the template of its steps. Pure.
+
+A query qualifies if its result over all time is the union of its results over consecutive time ranges. Syntax is
+accepted by name, so whatever a later DuckDB adds is rejected.
+"""
+
+from collections.abc import Sequence
+from itertools import pairwise
+from typing import Final, NamedTuple, cast
+
+from sharding.api.materialized import QueryKind, StepQuery, TimeGrid
+from store.errors import InvalidQueryError
+from store.model.schema import Schema
+
+from ..sql.cte_scopes import fold_name
+from ..sql.match_recognize_parser import MatchClause, tokenize
+from ..sql.pushdown.binding import bind_window
+from ..sql.pushdown.constants import Constants
+from ..sql.pushdown.expressions import find_column, get_function, get_integer, is_aggregate
+from ..sql.pushdown.plans import NotPushableError, Scope, TopicColumn
+from ..sql.pushdown.scopes import SelectItem, expand_star, list_columns, make_column_ref
+from ..sql.pushdown.windows import START_FUNCTIONS, find_window
+from ..sql.statement import Statement
+from ..sql.syntax_tree import Json, get_node, get_nodes, get_strings, get_text, to_canonical_json, walk
+from .errors import UnsupportedQueryError
+from .step_sql import ORDER_COLUMNS, PREFERENCE, RANGE, RESERVED_PREFIX
+
+PATTERN_TABLE: Final = f"{RESERVED_PREFIX}matches"
+STORED_BUILT_INS: Final = ("_ts", "_key")
+UNSTABLE_KEYWORDS: Final = frozenset({
+    "current_catalog", "current_date", "current_role", "current_schema", "current_time", "current_timestamp",
+    "current_user", "localtime", "localtimestamp", "session_user",
+})  # fmt: skip
+UNSTABLE_FUNCTIONS: Final = UNSTABLE_KEYWORDS | {
+    "ago", "current_database", "current_localtime", "current_localtimestamp", "current_schemas", "gen_random_uuid",
+    "get_current_time", "get_current_timestamp", "now", "pg_conf_load_time", "pg_postmaster_start_time", "random",
+    "today", "transaction_timestamp", "user", "uuid", "uuidv4", "uuidv7", "vector_type",
+}  # fmt: skip
+"""The functions of the clock, of chance or of the session. A test compares this list with DuckDB's catalog."""
+
+_LOCATION_FIELDS: Final = frozenset(("type", "query_location", "query_location_length"))
+_TABLE_FIELDS: Final = _LOCATION_FIELDS | {"alias", "table_name", "qualified_name"}
+_SELECT_FIELDS: Final = _LOCATION_FIELDS | {
+    "aggregate_handling", "cte_map", "from_table", "group_expressions", "group_sets", "having", "modifiers",
+    "select_list", "where_clause",
+}  # fmt: skip
+_OTHER_TIMES: Final = "a row would depend on events of other times"
+_IN_READER: Final = "Put it in the queries that read the materialized view."
+_CHAIN: Final = "Build one materialized view on another, or chain operators in a cep app (docs/cep/operators.md)."
+_WINDOW_EXAMPLE: Final = "SELECT time_bucket(INTERVAL 1 minute, _ts) AS began, ... GROUP BY began"
+_UNSUPPORTED: Final = {
+    "JOIN": ("a join", _OTHER_TIMES, "Use a join in a cep app (docs/cep/operators.md). `unnest` works in SELECT."),
+    "SET_OPERATION_NODE": (
+        "UNION, INTERSECT or EXCEPT",
+        "it reads one source once",
+        "Use cep.merge in a cep app (docs/cep/operators.md).",
+    ),
+    "SUBQUERY": ("a subquery", "it reads one source once", _CHAIN),
+    "WINDOW": (
+        "OVER",
+        _OTHER_TIMES,
+        "Use DISTINCT ON (_ts, ...) to remove duplicates, or sliding windows in a cep app (docs/cep/windows.md).",
+    ),
+    "ORDER_MODIFIER": ("ORDER BY", "its rows are in time order", _IN_READER),
+    "LIMIT_MODIFIER": ("LIMIT or OFFSET", _OTHER_TIMES, _IN_READER),
+    "PARAMETER": ("parameters", "its query is stored", "Write the values as literals."),
+    "POSITIONAL_REFERENCE": ("a column number such as #1", "the source's columns may change", "Name the column."),
+}
+
+
+class RewrittenQuery(NamedTuple):
+    """`query` lacks its template, which is the text of the rewritten tree. `names` may mean columns of the source."""
+
+    query: StepQuery
+    names: frozenset[str]
+
+
+def check_form(statement: Statement, text: str) -> None:
+    """Reject all but one SELECT of one table. Raises: InvalidQueryError."""
+    select = _get_select(statement)
+    if RESERVED_PREFIX in text.lower():
+        raise InvalidQueryError(f"The query of a materialized view must not contain {RESERVED_PREFIX!r}.")
+    if get_node(select, "cte_map"):
+        raise UnsupportedQueryError("WITH", "it reads one source once", _CHAIN)
+    table, modifiers = get_node(select, "from_table"), get_nodes(select, "modifiers")
+    kinds = [get_text(one, "type") for one in (select, table, *modifiers)]
+    for kind in (*kinds, *(get_text(one, "class") for one in walk(select))):
+        if kind in _UNSUPPORTED:
+            raise UnsupportedQueryError(*_UNSUPPORTED[kind])
+    if "sample" in select or "sample" in table:
+        raise UnsupportedQueryError("sampling", "its rows would depend on chance", "Filter by hash(_key) instead.")
+    if len(cast("list[object]", select.get("group_sets") or [])) > 1:
+        raise UnsupportedQueryError("ROLLUP, CUBE or GROUPING SETS", _OTHER_TIMES, _IN_READER)
+    is_plain = kinds[:2] == ["SELECT_NODE", "BASE_TABLE"] and kinds[2:] in ([], ["DISTINCT_MODIFIER"])
+    if statement.explain_prefix or not (is_plain and select.keys() <= _SELECT_FIELDS and table.keys() <= _TABLE_FIELDS):
+        raise InvalidQueryError(
+            "The query of a materialized view must be SELECT ... FROM topic, with only WHERE, GROUP BY, HAVING,"
+            " DISTINCT ON or MATCH_RECOGNIZE. For anything else, use a cep app (docs/cep/operators.md)."
+        )
+    if statement.latest:
+        advice = "Read the topic itself, or join its table in a cep app (docs/cep/operators.md)."
+        raise UnsupportedQueryError("__latest", "the rows of that table change", advice)
+    # The tree lacks the expressions of MATCH_RECOGNIZE.
+    calls = {one.text.lower() for one, other in pairwise(tokenize(text)) if other.text == "("}
+    for node in walk(select):
+        calls.add(name := get_text(node, "function_name").lower())
+        if name == "age" and len(get_nodes(node, "arguments")) + ("schema" in node) < 2:
+            raise _make_unstable_error("age() of one time")
+    if unstable := calls & UNSTABLE_FUNCTIONS:
+        raise _make_unstable_error(f"{min(unstable)}()")
+
+
+def rewrite_query(
+    statement: Statement, source: str, schema: Schema, clause: MatchClause | None, constants: Constants
+) -> RewrittenQuery:
+    """Classify a valid statement that has passed `check_form`, and add the placeholders to its tree, in place."""
+    select = _get_select(statement)
+    table = get_node(select, "from_table")
+    columns = list_columns(schema) if clause is None else _list_pattern_columns(clause)
+    alias = get_text(table, "alias") or get_text(table, "table_name")
+    scope = Scope(source, alias, {fold_name(one.name): one for one in columns})
+    items = _list_items(select, scope)
+    results = select["select_list"] = [one.expression | {"alias": one.name} for one in items]
+    names = _list_names(select, scope)
+    kind, time_column, grid = _classify(select, items, scope, constants)
+    if clause is not None and kind is not QueryKind.ROW:
+        raise UnsupportedQueryError("GROUP BY or DISTINCT on a pattern", "it does one of these at a time", _CHAIN)
+    name = source if clause is None else PATTERN_TABLE
+    table.update(table_name=name, qualified_name={"path": [name]}, alias=alias)
+    in_range, where = make_column_ref(RANGE), get_node(select, "where_clause")
+    both = {"class": "CONJUNCTION", "type": "CONJUNCTION_AND", "children": [in_range, where]}
+    select["where_clause"] = both if where else in_range
+    if clause is None and kind is not QueryKind.WINDOW:
+        results += map(make_column_ref, ORDER_COLUMNS)
+    if kind is QueryKind.DEDUPLICATION:
+        keys = map(make_column_ref, (PREFERENCE, *ORDER_COLUMNS))
+        orders = [{"type": "ORDER_DEFAULT", "null_order": "ORDER_DEFAULT", "expression": one} for one in keys]
+        get_nodes(select, "modifiers").append({"type": "ORDER_MODIFIER", "orders": orders})
+    query = StepQuery(
+        kind=kind if clause is None else QueryKind.PATTERN,
+        template="",
+        columns=tuple(one.name for one in items),
+        time_column=time_column,
+        keeps_key=any(one.name == "_key" and _is_column(one.expression, "_key", scope) for one in items),
+        grid=grid,
+    )
+    return RewrittenQuery(query, names)
+
+
+def _get_select(statement: Statement) -> Json:
+    return get_node(get_nodes(statement.tree, "statements")[0], "node")
+
+
+def _list_pattern_columns(clause: MatchClause) -> list[TopicColumn]:
+    """A measure that is called `_key` need not be the source's key."""
+    measures = [TopicColumn(one, "_ts" if fold_name(one) == "_ts" else "", None) for one in clause.measures]
+    return [*(TopicColumn(one, fold_name(one), None) for one in clause.by), *measures]
+
+
+def _list_items(select: Json, scope: Scope) -> list[SelectItem]:
+    items: list[SelectItem] = []
+    for number, item in enumerate(get_nodes(select, "select_list"), 1):
+        if item.get("class") == "STAR":
+            try:
+                columns = [
+                    one for one in expand_star(item, scope) if one.stored[:1] != "_" or one.stored in STORED_BUILT_INS
+                ]
+            except NotPushableError:
+                raise _make_star_error() from None
+            items += [SelectItem(one.name, make_column_ref(one.name)) for one in columns]
+        elif name := get_text(item, "alias") or ((column := find_column(item, scope)) and column.name):
+            items.append(SelectItem(name, item))
+        else:
+            raise InvalidQueryError(f"Column {number} of the materialized view needs a name. Add one with AS.")
+    items = [one._replace(name=fold_name(one.name)) if one.name.startswith("_") else one for one in items]
+    seen = set[str]()
+    for name, expression in items:
+        if fold_name(name) in seen:
+            raise InvalidQueryError(f"The materialized view has two columns called {name!r}. Rename one with AS.")
+        if name.startswith("_") and name != "_key" and not (name == "_ts" and _is_column(expression, name, scope)):
+            raise InvalidQueryError(
+                f"The name {name!r} is reserved in a materialized view. Only _key and the unchanged _ts may begin with"
+                " an underscore. Choose another name with AS."
+            )
+        seen.add(fold_name(name))
+    return items
+
+
+def _list_names(select: Json, scope: Scope) -> frozenset[str]:
+    """Return every name that is a column of the table, or would become one if the source declared it."""
+    names = set[str]()
+    for node in walk(select):
+        path = [*map(fold_name, get_strings(node, "column_names"))]
+        if node.get("class") == "STAR" or (path == [fold_name(scope.alias)] and path[0] not in scope.columns):
+            raise _make_star_error()
+        if len(path) == 1 and path[0] in UNSTABLE_KEYWORDS and path[0] not in scope.columns:
+            raise _make_unstable_error(path[0])
+        if "function_name" in node:  # In `symbol.upper()`, the column parses as the function's schema.
+            path = [*map(fold_name, get_strings(get_node(node, "qualified_name"), "path")[:-1])]
+        names.update(path)
+    return frozenset(names)
+
+
+def _classify(
+    select: Json, items: Sequence[SelectItem], scope: Scope, constants: Constants
+) -> tuple[QueryKind, str, TimeGrid]:
+    modifiers, groups = get_nodes(select, "modifiers"), get_nodes(select, "group_expressions")
+    if select.get("aggregate_handling") != "STANDARD_HANDLING":
+        groups = [one.expression for one in items]
+    if groups or "having" in select or any(map(is_aggregate, walk(select))):
+        if modifiers:
+            raise UnsupportedQueryError("DISTINCT with GROUP BY", "it does one of these at a time", _CHAIN)
+        return QueryKind.WINDOW, *_find_grid([_resolve(one, items, scope) for one in groups], items, scope, constants)
+    targets = (_resolve(one, items, scope) for each in modifiers for one in get_nodes(each, "distinct_on_targets"))
+    if modifiers and not any(_is_column(one, "_ts", scope) for one in targets):
+        raise UnsupportedQueryError(
+            "DISTINCT other than DISTINCT ON (_ts, ...)",
+            _OTHER_TIMES,
+            "To remove duplicates whose times differ, use a Faust table in a cep app (docs/cep/faust.md).",
+        )
+    if (time := next((one.name for one in items if _is_column(one.expression, "_ts", scope)), None)) is None:
+        raise InvalidQueryError("A materialized view without GROUP BY must select _ts, which is the time of its rows.")
+    return QueryKind.DEDUPLICATION if modifiers else QueryKind.ROW, time, TimeGrid()
+
+
+def _resolve(expression: Json, items: Sequence[SelectItem], scope: Scope) -> Json:
+    """Replace a position or an alias by its expression. As in DuckDB's GROUP BY, a column hides an alias."""
+    if (number := get_integer(expression)) is not None and 0 < number <= len(items):
+        return items[number - 1].expression
+    path = [] if find_column(expression, scope) else [*map(fold_name, get_strings(expression, "column_names"))]
+    return next((one.expression for one in items if [fold_name(one.name)] == path), expression)
+
+
+def _find_grid(
+    groups: Sequence[Json], items: Sequence[SelectItem], scope: Scope, constants: Constants
+) -> tuple[str, TimeGrid]:
+    windows = {
+        to_canonical_json(one): window
+        for one in groups
+        if get_function(one) in START_FUNCTIONS and (window := find_window(one, scope)) is not None
+    }
+    name = next((one.name for one in items if to_canonical_json(one.expression) in windows), None)
+    for number, (alias, expression) in enumerate(() if windows else items, 1):
+        if (
+            get_function(expression) in START_FUNCTIONS
+            and find_window(expression, scope)
+            and fold_name(alias) in scope.columns
+        ):
+            raise InvalidQueryError(
+                f"In GROUP BY, {alias!r} means the source's column of that name, and not the window. Write GROUP BY"
+                f" ALL, or use the window's position, {number}."
+            )
+    if name is None or len(windows) > 1:
+        raise InvalidQueryError(
+            "A materialized view with aggregates must select and group by exactly one time_bucket, date_bin or"
+            f" date_trunc of _ts, because other groups never become final: {_WINDOW_EXAMPLE}."
+            " For sessions and sliding windows, use a cep app (docs/cep/windows.md)."
+        )
+    (window,) = windows.values()
+    if window.zone.upper() not in {"", "UTC"}:
+        advice = "Store hours or quarter hours, and combine them to local days when you query."
+        raise UnsupportedQueryError("a time zone", "its windows are in UTC", advice)
+    try:
+        bound = bind_window(window._replace(zone=""), constants)
+    except NotPushableError:
+        raise InvalidQueryError(
+            "The window of a materialized view needs a literal width in whole milliseconds, with an optional literal"
+            f" TIMESTAMPTZ as its origin, or a number of months that divides 360: {_WINDOW_EXAMPLE}"
+        ) from None
+    return name, TimeGrid(bound.get("every_ms", 1), bound.get("origin_ms", 0), bound.get("every_months", 0))
+
+
+def _is_column(expression: Json, stored: str, scope: Scope) -> bool:
+    return (column := find_column(expression, scope)) is not None and column.stored == stored
+
+
+def _make_star_error() -> InvalidQueryError:
+    advice = "Select * or * EXCLUDE (...), or name the columns."
+    return UnsupportedQueryError("COLUMNS, REPLACE or a whole row", "the source's columns may change", advice)
+
+
+def _make_unstable_error(feature: str) -> InvalidQueryError:
+    advice = "Use _ts for the time, or compute the value in a cep app (docs/cep/operators.md)."
+    return UnsupportedQueryError(feature, "its rows must depend only on the source's events", advice)

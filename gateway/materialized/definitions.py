@@ -1,0 +1,137 @@
+"""Builds the definition of a materialized view from its query, and checks that it can replace an earlier one."""
+
+from functools import partial
+from typing import Final
+
+from msgspec.structs import replace
+
+from sharding.access.interfaces import ANONYMOUS, Requester
+from sharding.api.materialized import QueryKind, ViewDefinition
+from sharding.api.node import NodeApi
+from sharding.api.topics import Topic
+from sharding.streams.runs.retention import HistoryBounds
+from sharding.topics.configs import is_compacted
+from store.errors import InvalidQueryError, InvalidSchemaError
+from store.inspection.fix_commands import topics_command
+from store.model.events import TimeRange
+from store.model.schema import Schema
+
+from ..sql.postgres.dialect import PostgresDialect
+from ..sql.service import AnalyzedStatement, SqlService
+from ..sql.table_names import TableResolver
+from .analyzer import PATTERN_TABLE, check_form, rewrite_query
+from .pattern_rules import check_pattern
+from .pins import pin_names
+from .rows import declare_attributes
+from .step_sql import format_range_query
+from .time_grids import compute_longest_ms, consists_of
+
+FORMER_SOURCES_MAX: Final = 32
+_ONLY_DECLARED: Final = "A materialized view may use only declared attributes."
+
+
+async def build_definition(
+    node: NodeApi, sql: SqlService, text: str, requester: Requester | None, dialect: PostgresDialect | None
+) -> tuple[ViewDefinition, Schema]:
+    """Return a definition without a delay, and its attributes. Raises: InvalidQueryError, ForbiddenError."""
+    analyzed = await sql.analyze(text, requester, dialect)
+    check_form(analyzed.statement, text)
+    source = await _find_source(node, sql, analyzed, text, requester)
+    clause = next(iter(analyzed.clauses.values()), None)
+    if clause is not None or source.schema is None or analyzed.names.references:
+        await _check_declared(sql, source, text, requester, dialect)
+    assert source.schema is not None, "`_check_declared` rejects a source without a schema."
+    pattern = clause and check_pattern(clause, source.name, source.schema)
+    change = partial(rewrite_query, analyzed.statement, source.name, source.schema, clause)
+    (query, names), template = await sql.rewrite(analyzed.statement.tree, change, requester)
+    query = replace(query, template=template)
+    if pattern is not None:
+        query = replace(
+            query, template=query.template.replace(PATTERN_TABLE, pattern.text), lookback_ms=pattern.within_ms
+        )
+    try:
+        plan = await sql.plan(format_range_query(query, TimeRange(first_ms=0, end_ms=1)), (), requester)
+        assert plan.schema is not None, "The query has no parameters."
+        schema = declare_attributes(query, plan.schema)
+    except (InvalidQueryError, InvalidSchemaError) as error:
+        # DuckDB's position refers to the generated statement.
+        raise InvalidQueryError(str(error).partition("\n\nLINE ")[0]) from error
+    definition = ViewDefinition(
+        text=text,
+        query=query,
+        source=source.name,
+        source_id=source.topic_id.bytes,
+        pins=pin_names(source, names if pattern is None else pattern.attributes),
+        delay_ms=0,
+        owner=str(ANONYMOUS if requester is None else requester.principal),
+        owner_host="" if requester is None else requester.host,
+    )
+    return definition, schema
+
+
+async def _find_source(
+    node: NodeApi, sql: SqlService, analyzed: AnalyzedStatement, text: str, requester: Requester | None
+) -> Topic:
+    (name,) = analyzed.statement.tables.values()
+    if name in analyzed.clauses and not (name := TableResolver(node, requester).resolve(analyzed.clauses[name].table)):
+        await sql.plan(text, (), requester)  # This reports the table without revealing whether it exists.
+    if (source := node.topics.find(name or "")) is None or is_compacted(source.configs):
+        raise InvalidQueryError(
+            f"The source of a materialized view must be a topic that is not compacted, and {name!r} is not one."
+        )
+    return source
+
+
+async def _check_declared(
+    sql: SqlService, source: Topic, text: str, requester: Requester | None, dialect: PostgresDialect | None
+) -> None:
+    advice = f"Declare one with: {topics_command('alter', source.name, ['--attribute', 'NAME=TYPE'])}"
+    try:
+        undeclared = (await sql.plan(text, (), requester, dialect=dialect)).undeclared
+    except InvalidQueryError as error:
+        if any(words in str(error).lower() for words in ("no such attribute", "unknown attribute")):
+            raise InvalidQueryError(f"{error}\n{_ONLY_DECLARED} {advice}") from error
+        raise
+    for one in undeclared:
+        advice = advice if one.command is None else f"First run: {one.command}"
+        raise InvalidQueryError(f"{_ONLY_DECLARED} Topic {source.name!r} lacks {', '.join(one.columns)}. {advice}")
+    if source.schema is None:
+        raise InvalidQueryError(f"{_ONLY_DECLARED} Topic {source.name!r} has none, and so has no watermark. {advice}")
+
+
+def check_windows(node: NodeApi, definition: ViewDefinition) -> None:
+    """Raise InvalidQueryError if the source could never supply a whole window."""
+    query, source = definition.query, node.topics.get(definition.source)
+    needed_ms = compute_longest_ms(query.grid) + query.lookback_ms + definition.delay_ms
+    if 0 <= (retention_ms := HistoryBounds.from_record(source).retention_ms) < needed_ms:
+        raise InvalidQueryError(
+            f"The window and the delay of the materialized view span {needed_ms} ms, but {source.name!r} keeps its"
+            f" history for only {retention_ms} ms. Raise that retention, or build on one with shorter windows."
+        )
+    upstream = node.materialized.list_definitions().get(source.name)
+    if upstream and query.kind is QueryKind.WINDOW and not consists_of(query.grid, upstream.query.grid):
+        raise InvalidQueryError(
+            f"Each window must consist of whole windows of the materialized view {source.name!r}. Use a multiple of"
+            " its width, with the same origin."
+        )
+
+
+def make_replacement(view: Topic, before: ViewDefinition, after: ViewDefinition, schema: Schema) -> ViewDefinition:
+    """Return `after` as the next version. Raises InvalidQueryError unless its rows can follow the existing ones."""
+    old, new = before.query, after.query
+    columns = {} if view.schema is None else view.schema.declared()
+    changes = {
+        f"kind ({old.kind})": old.kind != new.kind,
+        "window": old.grid != new.grid or old.time_column != new.time_column,
+        "key": old.keeps_key != new.keeps_key or ("_key" in old.columns) != ("_key" in new.columns),
+        f"columns ({', '.join(map(' '.join, columns.items()))})": columns != schema.declared(),
+    }
+    if changed := [name for name, is_changed in changes.items() if is_changed]:
+        raise InvalidQueryError(
+            f"OR REPLACE keeps the rows of the materialized view {view.name!r}, so it cannot change its"
+            f" {' or its '.join(changed)}. Create one with another name, or drop this one first."
+        )
+    former = tuple(sorted({*before.former_sources, before.source} - {after.source}))
+    if len(former) > FORMER_SOURCES_MAX:
+        raise InvalidQueryError(f"A materialized view can change its source at most {FORMER_SOURCES_MAX} times.")
+    return replace(after, version=before.version + 1, former_sources=former, offsets_epoch=before.offsets_epoch)

@@ -1,0 +1,18 @@
+"""The errors of materialized views."""
+
+from store.errors import InvalidQueryError
+
+
+class UnsupportedQueryError(InvalidQueryError):
+    """A valid query that cannot be computed one time range at a time."""
+
+    def __init__(self, feature: str, reason: str, advice: str) -> None:
+        super().__init__(f"A materialized view cannot use {feature}, because {reason}. {advice}")
+
+
+class BlockedError(Exception):
+    """No step can succeed until somebody repairs the cause."""
+
+
+class StaleSnapshotError(Exception):
+    """The source changed between the reads of a step, which must be repeated."""

@@ -1,0 +1,120 @@
+"""Converts the results of a materialized view's query to its attributes and to record batches."""
+# pyarrow carries partial types:
+# pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
+# pyright: reportCallIssue=false, reportArgumentType=false, reportAttributeAccessIssue=false
+
+from collections.abc import Iterator, Sequence
+from typing import Any, Final, NamedTuple
+
+import orjson
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from sharding.api.materialized import StepQuery
+from sharding.topics.batch_builder import RecordColumns, build_batches
+from store.errors import InvalidQueryError
+from store.model.declarations import Declaration
+from store.model.events import TimeRange
+from store.model.field_paths import FieldPath
+from store.model.fields import AttributeType
+from store.model.schema import Schema
+
+from ..files.time_json import format_timestamps
+from ..json_columns import encode_objects
+from .step_sql import END_MS, FIRST_MS, ORDER_COLUMNS
+
+_ARROW_TYPES: Final = {
+    AttributeType.LONG: pa.int64(),
+    AttributeType.DOUBLE: pa.float64(),
+    AttributeType.STRING: pa.large_string(),
+    AttributeType.BOOLEAN: pa.bool_(),
+    AttributeType.TIMESTAMP_US: pa.timestamp("us"),
+    AttributeType.TIMESTAMP_NS: pa.timestamp("ns"),
+}
+_TIME_RANGES: Final = {"us": range(FIRST_MS * 1_000, END_MS * 1_000), "ns": range(2 - (1 << 63), (1 << 63) - 1)}
+
+
+class EncodedRows(NamedTuple):
+    batches: Sequence[memoryview] = ()
+    non_finite_count: int = 0
+
+
+def declare_attributes(query: StepQuery, result: pa.Schema) -> Schema:
+    """Return the schema of a materialized view whose query has this result. Raises: InvalidQueryError."""
+    if [one for one in result.names if one not in ORDER_COLUMNS] != [*query.columns]:
+        raise InvalidQueryError(
+            "Each expression of a materialized view must give one column. Select each field by name."
+        )
+    declarations: dict[str, str] = {}
+    for name in query.columns:
+        kind = _find_attribute_type(found := result.field(name).type)
+        if name == "_key":
+            if kind is not AttributeType.STRING and found not in (pa.binary(), pa.large_binary()):
+                raise InvalidQueryError(f"The _key of a materialized view has the type {found}. Cast it to VARCHAR.")
+        elif kind is None:
+            raise InvalidQueryError(
+                f"The column {name!r} has the type {found}, which a materialized view cannot store. Cast it to"
+                " BIGINT, DOUBLE, VARCHAR, BOOLEAN or TIMESTAMPTZ, or use to_json() or decode()."
+            )
+        elif name != "_ts":
+            declarations[name] = Declaration(kind, path=FieldPath((name,))).text
+    if not declarations:
+        raise InvalidQueryError("A materialized view needs a column other than _ts and _key.")
+    return Schema.of(declarations)
+
+
+def _find_attribute_type(kind: pa.DataType) -> AttributeType | None:
+    types = pa.types
+    if types.is_integer(kind) or (types.is_decimal(kind) and not kind.scale):
+        return AttributeType.LONG
+    if types.is_floating(kind) or types.is_decimal(kind):
+        return AttributeType.DOUBLE
+    if types.is_timestamp(kind) and kind.unit == "ns":
+        return AttributeType.TIMESTAMP_NS
+    if types.is_timestamp(kind) or types.is_date(kind):
+        return AttributeType.TIMESTAMP_US
+    if types.is_string(kind) or types.is_large_string(kind) or types.is_dictionary(kind):
+        return AttributeType.STRING
+    return AttributeType.BOOLEAN if types.is_boolean(kind) else None
+
+
+def encode_rows(table: pa.Table, span: TimeRange, query: StepQuery, schema: Schema, bytes_max: int) -> EncodedRows:
+    """Sort the rows of a time range, and encode them in batches of `bytes_max`. Blocks. Raises: InvalidQueryError."""
+    order = [query.time_column, *(one for one in ORDER_COLUMNS if one in table.schema.names)]
+    # Arrow would read a name that begins with a dot as a path.
+    keys = table.select(order).rename_columns([*map(str, range(len(order)))])
+    table = table.take(pc.sort_indices(keys, [(one, "ascending") for one in keys.schema.names]))
+    times = table[query.time_column].cast(pa.timestamp("ms")).cast(pa.int64()).to_numpy().tolist()
+    if not span.first_ms <= times[0] <= times[-1] < span.end_ms:
+        raise InvalidQueryError("The query has returned a row whose time is outside the range of its step.")
+    columns = {name: _convert(name, table[name].combine_chunks(), kind) for name, kind in schema.members.items()}
+    doubles = (one for one in columns.values() if one.type == pa.float64())
+    non_finite_count = sum(pc.is_finite(one).false_count for one in doubles)
+    record_keys = table["_key"].cast(pa.large_binary()).to_pylist() if "_key" in query.columns else None
+    records = RecordColumns(encode_objects(columns, _encode_values), record_keys, times)
+    built = build_batches(records, {0: range(len(records))}, 0, bytes_max)
+    for _, error in built.rejected:
+        raise InvalidQueryError(str(error))
+    if (size_bytes := max(len(one.content) for one in built.batches)) > bytes_max:
+        raise InvalidQueryError(
+            f"A row has {size_bytes} bytes, but max.message.bytes of the materialized view is {bytes_max}."
+        )
+    return EncodedRows([one.content for one in built.batches], non_finite_count)
+
+
+def _convert(name: str, column: "pa.Array[Any]", kind: AttributeType) -> "pa.Array[Any]":
+    if kind is AttributeType.DOUBLE and column.type != pa.float64():
+        column = column.cast(pa.string())  # A direct cast would not give the double that is nearest to 0.1.
+    try:
+        converted = column.cast(_ARROW_TYPES[kind])
+    except pa.ArrowInvalid as error:
+        raise InvalidQueryError(f"A value of the column {name!r} does not fit the type {kind}: {error}.") from error
+    if kind.time_unit is not None and converted.null_count < len(converted):
+        extremes = pc.min_max(converted.cast(pa.int64())).as_py().values()
+        if not all(one in _TIME_RANGES[kind.time_unit] for one in extremes):
+            raise InvalidQueryError(f"A time in the column {name!r} is outside the years 1 to 9999.")
+    return converted
+
+
+def _encode_values(column: "pa.Array[Any]") -> Iterator[bytes]:
+    return map(orjson.dumps, format_timestamps(column) if pa.types.is_timestamp(column.type) else column.to_pylist())

@@ -1,0 +1,102 @@
+"""Repeats the steps of one materialized view on its leader, and reports why it is blocked."""
+
+import asyncio
+import logging
+from collections.abc import Callable
+from typing import Final
+from uuid import UUID
+
+from raft.errors import RaftError
+from sharding.api.streams import StreamApi
+from sharding.errors import ShardingError
+from sharding.services.stream_access import open_stream
+from sharding.shards.watermark_rules import TickRule
+from store.errors import InvalidQueryError, QueryTooLargeError, StoreError
+
+from ..sql.errors import DuckDbError, SqlEndedError, SqlMissingError
+from .errors import BlockedError, StaleSnapshotError
+from .step import REPAIR, Step, StepContext
+from .time_grids import find_window_end
+
+STEP_INTERVAL_S: Final = 1.0
+CHECK_INTERVAL_S: Final = 0.2
+POLL_S: Final = 5.0
+"""The longest wait before the source is checked for stragglers, and before a failed step is repeated."""
+RETRY_S_MIN: Final = 0.02
+PATIENCE_S: Final = 10.0
+"""How long errors such as an election may last before the materialized view counts as blocked."""
+_PASSING_ERRORS: Final = (ShardingError, StoreError, RaftError, OSError, StaleSnapshotError, SqlEndedError, DuckDbError)
+
+logger = logging.getLogger(__name__)
+
+
+class ViewRunner:
+    """Runs one version of a definition. It needs no recovery, because the committed position is its only state."""
+
+    def __init__(self, context: StepContext, topic_id: UUID, name: str, now_ms: Callable[[], int]) -> None:
+        self._context = context
+        self._topic_id = topic_id
+        self._name = name
+        self._now_ms = now_ms
+        self._error = ""
+
+    async def run(self) -> None:
+        loop = asyncio.get_running_loop()
+        retry_s, healthy_s = RETRY_S_MIN, loop.time()
+        while True:
+            try:
+                await self._step_and_wait()
+            except (BlockedError, SqlMissingError) as error:
+                self._report(str(error))
+            except (InvalidQueryError, QueryTooLargeError) as error:
+                # DuckDB's position refers to the generated statement.
+                cause = str(error).partition("\n\nLINE ")[0].rstrip(".\n")
+                self._report(f"The query fails: {cause}. {REPAIR}")
+            except _PASSING_ERRORS as error:
+                if loop.time() - healthy_s >= PATIENCE_S:
+                    self._report(str(error) or type(error).__name__)
+            except Exception:
+                self._report("A step has failed unexpectedly. See the log of the materialized view's leader.")
+                raise
+            else:
+                retry_s, healthy_s = RETRY_S_MIN, loop.time()
+                continue
+            await asyncio.sleep(retry_s)
+            retry_s = min(2 * retry_s, POLL_S)
+
+    async def _step_and_wait(self) -> None:
+        loop, node = asyncio.get_running_loop(), self._context.node
+        started_s = loop.time()
+        source = await open_stream(node, self._context.get_source().name)
+        view = await open_stream(node, self._name)
+        if view.topic.topic_id != self._topic_id:
+            raise StaleSnapshotError("The materialized view was dropped.")
+        step = Step(self._context, view.topic, source)
+        is_behind = await step.run()
+        # A step that has only reduced its budget has not shown that the error is gone.
+        self._report(self._error if is_behind and not step.has_committed else "")
+        if not is_behind:
+            await self._wait_for_source(source, step)
+        interval_s = 0 if is_behind else STEP_INTERVAL_S if step.has_committed else CHECK_INTERVAL_S
+        await asyncio.sleep(max(0, started_s + interval_s - loop.time()))
+
+    async def _wait_for_source(self, source: StreamApi, step: Step) -> None:
+        """Wait for a tick as a reader of the watermark, but only once the clock allows it to close a window."""
+        definition, ahead_ms = self._context.definition, TickRule.from_configs(source.topic.configs).ahead_ms
+        early_s = 0.0
+        if step.position.has_started and ahead_ms is not None and not source.topic.is_materialized:
+            needed_ms = find_window_end(definition.query.grid, step.position.complete_before_ms) + definition.delay_ms
+            early_s = (needed_ms - ahead_ms - self._now_ms()) / 1_000
+        if early_s > 0:
+            await asyncio.sleep(min(early_s, POLL_S))
+        if early_s < POLL_S:
+            await source.wait_for_tick(step.tick, POLL_S)
+
+    def _report(self, error: str) -> None:
+        if error and not self._error:
+            # The error may quote the source's values, which an erasure could not remove from a log.
+            logger.warning("Materialized view %s is blocked. See information_schema.materialized_views.", self._name)
+        elif self._error and not error:
+            logger.info("Materialized view %s is running again.", self._name)
+        self._error = error
+        self._context.node.materialized.report(self._topic_id.bytes, error, self._context.lag_ms)

@@ -1,0 +1,136 @@
+"""Authorizes and executes CREATE and DROP MATERIALIZED VIEW, for the listeners and the embedded database."""
+
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from typing import Final
+
+from msgspec.structs import replace
+
+from sharding.access.interfaces import CLUSTER_NAME, Operation, Requester, ResourceType
+from sharding.api.materialized import ViewDefinition
+from sharding.api.node import NodeApi
+from sharding.api.topics import NewTopic, Topic
+from sharding.errors import InvalidConfigError, TopicExistsError, UnknownTopicError
+from sharding.topics.configs import schema_configs
+from sharding.topics.materialized_rules import check_view_settings
+from store.errors import InvalidQueryError
+from store.model.schema import Schema
+
+from ..sql.postgres.dialect import PostgresDialect
+from ..sql.service import SqlService
+from ..sql.table_names import TableResolver
+from .scheduler import ViewScheduler
+from .statements import CreateView, DropView, ViewStatement
+
+DELAY: Final = "delay.ms"
+DELAY_DIGITS_MAX: Final = 12
+
+
+class MaterializedViews:
+    """The materialized views of a node. Their steps run between `scheduler.start` and `scheduler.close`."""
+
+    def __init__(self, node: NodeApi, sql: SqlService, *, now_ms: Callable[[], int], is_embedded: bool = False) -> None:
+        self.scheduler = ViewScheduler(node, sql, now_ms=now_ms, is_embedded=is_embedded)
+        self._node = node
+        self._sql = sql
+
+    async def execute(
+        self, statement: ViewStatement, requester: Requester | None, dialect: PostgresDialect | None = None
+    ) -> None:
+        """Execute a statement, without waiting for a backfill. `requester` is None only in an embedded database.
+
+        Raises: InvalidQueryError, ForbiddenError, SqlMissingError, and the errors of creating or deleting a topic.
+        """
+        await self._node.materialized.catch_up()
+        name = self._resolve_name(statement.path, requester, dialect)
+        if isinstance(statement, DropView):
+            await self._drop(name, statement, requester)
+        elif statement.may_replace and (view := self._node.topics.find(name)) is not None and view.is_materialized:
+            await self._replace(view, statement, requester, dialect)
+        else:
+            await self._create(name, statement, requester, dialect)
+        self.scheduler.wake()
+
+    def _resolve_name(self, path: Sequence[str], requester: Requester | None, dialect: PostgresDialect | None) -> str:
+        """Return the topic that a query would read under this name, or else the name without catalog and schema."""
+        tables = TableResolver(self._node, requester, is_postgres=dialect is not None)
+        names = tables.list_names(path)
+        return next(filter(self._node.topics.find, names), None) or tables.resolve(path) or min(names, key=len)
+
+    async def _create(
+        self, name: str, statement: CreateView, requester: Requester | None, dialect: PostgresDialect | None
+    ) -> None:
+        self._authorize(requester, name, Operation.CREATE, Operation.WRITE)
+        if self._node.topics.find(name) is None:
+            settings = _select_topic_settings(statement)
+            check_view_settings(name, {}, settings)
+            definition, schema = await self._define(statement, requester, dialect)
+            request = NewTopic(
+                name=name, partitions=1, configs=schema_configs(schema) | settings, materialized=definition
+            )
+            with suppress(TopicExistsError):
+                await self._node.topic_admin.create_topic(request)
+                return
+        if not self._node.topics.get(name).is_materialized:
+            raise TopicExistsError(f"Topic {name!r} already exists, and is not a materialized view.")
+        if not statement.may_exist:
+            raise TopicExistsError(f"The materialized view {name!r} already exists. Use OR REPLACE to change it.")
+
+    async def _replace(
+        self, view: Topic, statement: CreateView, requester: Requester | None, dialect: PostgresDialect | None
+    ) -> None:
+        from .definitions import make_replacement
+
+        admin, before = self._node.topic_admin, self._node.materialized.list_definitions()[view.name]
+        self._authorize(requester, view.name, Operation.ALTER, Operation.WRITE)
+        changes = {
+            name: one for name, one in _select_topic_settings(statement).items() if view.configs.get(name) != one
+        }
+        if changes:
+            self._authorize(requester, view.name, Operation.ALTER_CONFIGS)
+            await admin.set_topic_configs(view.name, changes, is_dry_run=True)
+        definition = make_replacement(view, before, *await self._define(statement, requester, dialect))
+        await self._node.materialized.replace(view.topic_id.bytes, definition)
+        if changes:
+            await admin.set_topic_configs(view.name, changes)
+
+    async def _define(
+        self, statement: CreateView, requester: Requester | None, dialect: PostgresDialect | None
+    ) -> tuple[ViewDefinition, Schema]:
+        from .definitions import build_definition, check_windows  # imports Arrow
+
+        delay_ms = _parse_delay_ms(statement.settings)
+        definition, schema = await build_definition(self._node, self._sql, statement.query, requester, dialect)
+        check_windows(self._node, definition := replace(definition, delay_ms=delay_ms))
+        return definition, schema
+
+    async def _drop(self, name: str, statement: DropView, requester: Requester | None) -> None:
+        self._authorize(requester, name, Operation.DELETE)
+        if (view := self._node.topics.find(name)) is None:
+            if statement.may_be_missing:
+                return
+            raise UnknownTopicError(f"The materialized view {name!r} does not exist.")
+        if not view.is_materialized:
+            raise InvalidQueryError(f"Topic {name!r} is not a materialized view, so SQL cannot drop it.")
+        await self._node.topic_admin.delete_topic(name)
+
+    def _authorize(self, requester: Requester | None, name: str, *operations: Operation) -> None:
+        """As for other topics, `Create` and `Delete` may also be granted on the cluster."""
+        if requester is None:
+            return
+        access = self._node.access
+        for one in operations:
+            is_general = one in {Operation.CREATE, Operation.DELETE}
+            if not (is_general and access.is_allowed(requester, one, ResourceType.CLUSTER, CLUSTER_NAME)):
+                access.require_allowed(requester, one, ResourceType.TOPIC, name)
+
+
+def _select_topic_settings(statement: CreateView) -> dict[str, str]:
+    return {name: text for name, text in statement.settings.items() if name != DELAY}
+
+
+def _parse_delay_ms(settings: Mapping[str, str]) -> int:
+    text = settings.get(DELAY, "0")
+    if not (text.isascii() and text.isdigit() and len(text) <= DELAY_DIGITS_MAX):
+        raise InvalidConfigError(f"{DELAY} must be a number of milliseconds, such as 60000, but it is {text!r}.")
+    return int(text)

@@ -1,0 +1,99 @@
+"""Reads the times and offsets of a materialized view's source, which decide what a step must query."""
+
+from collections.abc import Callable, Generator, Sequence
+from contextlib import contextmanager
+from itertools import zip_longest
+from typing import TypeVar, cast
+
+import anyio.to_thread
+
+from sharding.api.consistency import Finality
+from sharding.api.materialized import StepQuery
+from sharding.api.streams import ResultMetadata, StreamApi, StreamSnapshot
+from sharding.streams.as_of_tokens import TOKEN_FORMAT, AsOfToken, parse_query_token
+from store.errors import DamagedPackError, DamagedRunError, InvalidQueryError
+from store.limits.nonblocking import WouldWaitError, without_waiting
+from store.model.events import TimeRange
+from store.model.queries import EventsQuery
+from store.query.arrow_results import EventsStream
+
+from .errors import StaleSnapshotError
+from .step_planner import Stragglers, select_stragglers
+
+T = TypeVar("T")
+
+
+class SourceReader:
+    """All reads are linearizable. None of them counts as a reader of the watermark."""
+
+    def __init__(self, stream: StreamApi, query: StepQuery) -> None:
+        self._stream = stream
+        self._query = query
+
+    def read_token(self, meta: ResultMetadata) -> AsOfToken:
+        """Return the token of a result that has exactly the events below its offsets. Raises: StaleSnapshotError."""
+        topic, freshness = self._stream.topic, meta.freshness
+        try:
+            token = parse_query_token(meta.as_of, topic.topic_id.bytes, topic.partition_count, "as_of")
+        except InvalidQueryError as error:
+            raise StaleSnapshotError("The source was replaced, or has new partitions.") from error
+        if token.watermark_ms is None or token.sealed or freshness.incomplete_splits or freshness.missing_partitions:
+            raise StaleSnapshotError("A part of the source is unavailable.")
+        return token
+
+    async def find_stragglers(
+        self, before_ms: int, firsts: Sequence[int], ends: Sequence[int] | None, *, intact_ms: int, count_max: int
+    ) -> tuple[AsOfToken, Stragglers]:
+        """Find the events before a time from the offsets `firsts` up to `ends`, or else up to the returned token."""
+        span, after = (
+            TimeRange(end_ms=before_ms),
+            AsOfToken(TOKEN_FORMAT, self._stream.topic.topic_id.bytes, 0, [*firsts]),
+        )
+        snapshot = await self._stream.take_snapshot(span, finality=Finality.NO_ATTRIBUTES, after=after.pack())
+        with _use(snapshot):
+            token = self.read_token(snapshot.meta())
+            ends = token.offsets if ends is None else ends
+            if not covers_offsets(token.offsets, ends):
+                raise StaleSnapshotError("A replica of the source is behind.")
+            if span.is_empty or covers_offsets(firsts, ends):
+                return token, Stragglers(tuple(ends))
+
+            def select() -> Stragglers:
+                blocks = (block for one in snapshot.scan_plan.sources for block in one.blocks(span, ()))
+                return select_stragglers(blocks, self._query, (firsts, ends), intact_ms=intact_ms, count_max=count_max)
+
+            return token, await anyio.to_thread.run_sync(select)
+
+    async def find_first_ms(self, span: TimeRange) -> int:
+        """Return the time of the first event in a range, or the range's end."""
+        snapshot = await self._stream.take_snapshot(span, finality=Finality.NO_ATTRIBUTES)
+
+        def find() -> int:
+            batches = EventsStream(snapshot.scan_plan, EventsQuery(span=span, columns=["_ts"], limit_count=1))
+            return next((cast("int", one["_ts"][0].value) for one in batches if len(one)), span.end_ms)
+
+        with _use(snapshot):
+            return await _run(find)
+
+
+def covers_offsets(ends: Sequence[int], others: Sequence[int]) -> bool:
+    return all(end >= other for end, other in zip_longest(ends, others, fillvalue=0))
+
+
+async def _run(work: Callable[[], T]) -> T:
+    try:
+        with without_waiting():
+            return work()
+    except WouldWaitError:
+        return await anyio.to_thread.run_sync(work)
+
+
+@contextmanager
+def _use(snapshot: StreamSnapshot) -> Generator[None]:
+    try:
+        yield
+    except (DamagedRunError, DamagedPackError) as error:
+        snapshot.report_damage(error)
+        raise
+    finally:
+        snapshot.release()

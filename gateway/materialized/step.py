@@ -1,0 +1,260 @@
+"""One step of a materialized view: it reads a closed time range and the stragglers, and commits their rows.
+
+The query of the range takes its own snapshot, whose offsets become those of the new position. Every later read of the
+step is limited to these offsets, so the step accounts for each event exactly once. Retention, ACLs and the source's
+schema could change between the reads, so they are checked again before the commit.
+"""
+# pyarrow carries partial types:
+# pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import aclosing
+from dataclasses import dataclass, field
+from typing import Final
+
+import anyio.to_thread
+import pyarrow as pa
+from msgspec.structs import astuple, replace
+
+from sharding.access.interfaces import Operation, Requester, ResourceType
+from sharding.api.materialized import QueryKind, ViewDefinition
+from sharding.api.node import NodeApi
+from sharding.api.streams import StreamApi
+from sharding.api.topics import Topic
+from sharding.errors import TimedOutError
+from sharding.streams.as_of_tokens import AsOfToken
+from sharding.topics.configs import get_int_config
+from store.errors import InvalidQueryError, QueryTooLargeError
+from store.inspection.topic_warnings import TopicWarning
+from store.model.events import TIMESTAMP_MS_MIN, TimeRange
+
+from ..sql.errors import SqlEndedError
+from ..sql.service import SqlService
+from .errors import BlockedError, StaleSnapshotError
+from .pins import find_source_change
+from .rows import encode_rows
+from .source_reader import SourceReader, covers_offsets
+from .step_planner import StepBudget, Stragglers, choose_range, compute_lag_ms, find_intact_ms, find_limit_ms
+from .step_sql import FIRST_MS, format_range_query, format_straggler_query
+from .time_grids import find_window_end
+
+STEP_BYTES_MAX: Final = 16 << 20
+DIVISIBLE_S_MAX: Final = 10.0
+"""The time limit for a range of several windows. A single one has the time limit of SQL."""
+REPAIR: Final = "To continue, run CREATE OR REPLACE MATERIALIZED VIEW."
+_QUERY_ERRORS: Final = (InvalidQueryError, QueryTooLargeError, TimedOutError, TimeoutError, SqlEndedError)
+
+
+@dataclass(slots=True, kw_only=True)
+class StepContext:
+    """What the steps of one definition share. A node's queries take `turns`, and `lag_ms` is set by each step."""
+
+    node: NodeApi
+    sql: SqlService
+    turns: asyncio.Lock
+    definition: ViewDefinition
+    owner: Requester | None
+    budget: StepBudget = field(default_factory=StepBudget)
+    lag_ms: int | None = None
+
+    def get_source(self) -> Topic:
+        """Raises: BlockedError."""
+        source = self.node.topics.find(self.definition.source)
+        if self.definition.suspension:
+            raise BlockedError(self.definition.suspension)
+        if source is None or source.topic_id.bytes != self.definition.source_id:
+            raise BlockedError(f"The source {self.definition.source!r} was deleted or recreated. {REPAIR}")
+        return source
+
+
+class Step:
+    """After `run`, `position` is committed, and `tick` is the source's tick that the step began with."""
+
+    def __init__(self, context: StepContext, view: Topic, source: StreamApi) -> None:
+        self._context = context
+        self._definition = context.definition
+        self._query = context.definition.query
+        self._store = context.node.materialized
+        self._view = view
+        self._source = source.topic
+        self._reader = SourceReader(source, self._query)
+        self._writer = self._store.open_step(view.topic_id.bytes, context.definition)
+        self._before = self.position = self._writer.position
+        self._expired_ms = self._store.get_expired_ms(self._definition.source_id)
+        self._intact_ms = TIMESTAMP_MS_MIN
+        self._batches: list[memoryview] = []
+        self.tick = 0
+        self.has_committed = False
+
+    async def run(self) -> bool:
+        """Return whether another step is due at once. Raises: BlockedError, and errors that a retry may not have."""
+        definition, before = self._definition, self._before
+        upstream = (
+            (await self._store.fetch_status(definition.source_id)).position if self._source.is_materialized else None
+        )
+        retained_ms = max(self._expired_ms + 1, upstream.skipped_before_ms if upstream else TIMESTAMP_MS_MIN)
+        self._intact_ms = find_intact_ms(self._query, retained_ms)
+        is_bound = (before.source_id, before.offsets_epoch) == (definition.source_id, definition.offsets_epoch)
+        if before.has_started and not is_bound:
+            await self._bind_offsets()
+            return True
+        token, stragglers = await self._find_stragglers(None)
+        self.tick = token.tick
+        # The watermark of a materialized view stays a margin below its position.
+        closed_ms = upstream.complete_before_ms if upstream else _get_closed_ms(token)
+        self._context.lag_ms = compute_lag_ms(definition, before.complete_before_ms, closed_ms)
+        self._check_allowed()
+        # Windows and matches would be wrong without some of their events, whereas single rows would only be missing.
+        is_aggregated = self._query.kind in {QueryKind.WINDOW, QueryKind.PATTERN}
+        first_ms = max(before.complete_before_ms, self._intact_ms if is_aggregated else TIMESTAMP_MS_MIN)
+        due = TimeRange(first_ms=first_ms, end_ms=find_limit_ms(definition, closed_ms))
+        if due.is_empty and not stragglers.event_count and not stragglers.missed.count:
+            return False
+        if not await self._compute(due, stragglers):
+            return True
+        if self._intact_ms > max(before.complete_before_ms, before.skipped_before_ms):
+            self._record_gap(before.complete_before_ms, self._intact_ms)
+        await self._commit()
+        self._context.lag_ms = compute_lag_ms(definition, self.position.complete_before_ms, closed_ms)
+        return not stragglers.is_complete or (not due.is_empty and self.position.complete_before_ms < due.end_ms)
+
+    async def _bind_offsets(self) -> None:
+        """Continue at the source's current offsets. Whatever it has below the position is skipped."""
+        token, _ = await self._reader.find_stragglers(TIMESTAMP_MS_MIN, (), None, intact_ms=0, count_max=0)
+        self.position = replace(self.position, offsets=tuple(token.offsets))
+        self._record_gap(self.position.complete_before_ms - 1, self.position.complete_before_ms)
+        await self._commit()
+
+    def _record_gap(self, first_ms: int, end_ms: int) -> None:
+        """History that had expired before the first step is no gap."""
+        gaps = self.position.gaps.add(int(self._before.has_started), first_ms, end_ms)
+        self.position = replace(
+            self.position, gaps=gaps, skipped_before_ms=max(self.position.skipped_before_ms, end_ms)
+        )
+
+    async def _find_stragglers(self, ends: Sequence[int] | None) -> tuple[AsOfToken, Stragglers]:
+        before = self._before
+        return await self._reader.find_stragglers(
+            before.complete_before_ms,
+            before.offsets,
+            ends,
+            intact_ms=max(self._intact_ms, before.skipped_before_ms),
+            count_max=self._context.budget.straggler_count,
+        )
+
+    async def _compute(self, due: TimeRange, stragglers: Stragglers) -> bool:
+        """Compute the rows and the position. Return False if the step must be repeated with its reduced budget."""
+        budget = self._context.budget
+        if stragglers.is_complete and not due.is_empty:
+            if (ends := await self._query_range(due)) is None:
+                return False
+            if ends != stragglers.offsets:
+                _, stragglers = await self._find_stragglers(ends)
+                if not stragglers.is_complete:
+                    return False
+        later, self._batches = self._batches, []
+        try:
+            for span in stragglers.spans:
+                async with self._context.turns:
+                    text = format_straggler_query(self._query, span, self._before.offsets, stragglers.offsets)
+                    token = await self._add_rows(text, span)
+                if not covers_offsets(token.offsets, stragglers.offsets):
+                    raise StaleSnapshotError("A replica of the source is behind.")
+        except _QUERY_ERRORS:
+            budget.straggler_count = max(1, stragglers.event_count // 2)
+            if stragglers.event_count == 1:
+                raise
+            return False
+        if stragglers.event_count:
+            budget.fit_stragglers(stragglers.event_count, sum(map(len, self._batches)))
+        self._batches += later
+        missed = self.position.missed.add(*astuple(stragglers.missed))
+        self.position = replace(self.position, offsets=stragglers.offsets, missed=missed)
+        return True
+
+    async def _query_range(self, due: TimeRange) -> tuple[int, ...] | None:
+        """Advance the time, and return the offsets that the query saw, or None if its range was too large."""
+        budget, loop, first_event_ms = self._context.budget, asyncio.get_running_loop(), due.first_ms
+        if not self._before.has_started or (due.end_ms - due.first_ms > budget.width_ms and self._is_divisible(due)):
+            first_event_ms = await self._reader.find_first_ms(due)
+        filled = choose_range(self._query, first_event_ms, due.end_ms, budget.width_ms)
+        span = TimeRange(first_ms=due.first_ms, end_ms=filled.end_ms)
+        try:
+            async with self._context.turns, asyncio.timeout(DIVISIBLE_S_MAX if self._is_divisible(filled) else None):
+                started_s = loop.time()
+                token = await self._add_rows(format_range_query(self._query, span), span, filled.first_ms)
+        except _QUERY_ERRORS:
+            if not self._is_divisible(filled):
+                raise
+            budget.halve_range(filled)
+            return None
+        budget.fit_range(filled, sum(map(len, self._batches)), loop.time() - started_s)
+        if not covers_offsets(token.offsets, self._before.offsets):
+            raise StaleSnapshotError("The source ends before the offsets that the materialized view has already read.")
+        self.position = replace(self.position, complete_before_ms=span.end_ms)
+        return tuple(token.offsets)
+
+    def _is_divisible(self, span: TimeRange) -> bool:
+        return find_window_end(self._query.grid, span.first_ms) < span.end_ms
+
+    async def _add_rows(self, text: str, span: TimeRange, first_event_ms: int = FIRST_MS) -> AsOfToken:
+        result = await self._context.sql.query(text, (), self._context.owner)
+        batches, size_bytes = list[pa.RecordBatch](), 0
+        async with aclosing(result.batches):
+            async for batch in result.batches:
+                batches.append(batch)
+                _check_size(size_bytes := size_bytes + batch.nbytes)
+        token = self._reader.read_token(result.meta)
+        # SQL waits for missing writer schemas only in a range that its own snapshot shows as final.
+        if not self._source.is_materialized and _get_closed_ms(token) < span.end_ms:
+            raise StaleSnapshotError("The source's watermark has not reached the time of the step.")
+        times, position = (max(span.first_ms, first_event_ms), span.end_ms), self.position
+        if len(table := pa.Table.from_batches(batches, result.schema)):
+            schema, bytes_max = self._view.schema, get_int_config(self._view.configs, "max.message.bytes")
+            assert schema is not None, "A materialized view always has a schema."
+            rows = await anyio.to_thread.run_sync(encode_rows, table, span, self._query, schema, bytes_max)
+            self._batches += rows.batches
+            _check_size(sum(map(len, self._batches)))
+            position = replace(position, non_finite=position.non_finite.add(rows.non_finite_count, *times))
+        mistyped_count = sum(one.count for one in result.meta.warnings if self._is_new_null(one))
+        self.position = replace(position, mistyped=position.mistyped.add(mistyped_count, *times))
+        return token
+
+    def _is_new_null(self, warning: TopicWarning) -> bool:
+        """Mistyped values are counted in the query's range, but unreadable ones in a sample of the newest records."""
+        offsets = self._before.offsets
+        is_new = not 0 <= warning.partition < len(offsets) or warning.offset >= offsets[warning.partition]
+        return warning.problem == "mistyped" or (warning.problem == "unreadable" and is_new)
+
+    def _check_allowed(self) -> None:
+        context = self._context
+        for operation, name in ((Operation.READ, self._source.name), (Operation.WRITE, self._view.name)):
+            if context.owner and not context.node.access.is_allowed(context.owner, operation, ResourceType.TOPIC, name):
+                raise BlockedError(
+                    f"The owner {self._definition.owner} lacks {operation.name.title()} on topic {name!r}. Add that"
+                    " ACL, or become the owner with CREATE OR REPLACE MATERIALIZED VIEW."
+                )
+        if (change := find_source_change(self._definition, context.get_source())) is not None:
+            raise BlockedError(f"{change} {REPAIR}")
+
+    async def _commit(self) -> None:
+        definition = self._definition
+        await self._store.catch_up()
+        self._check_allowed()
+        if self._store.get_expired_ms(definition.source_id) != self._expired_ms:
+            raise StaleSnapshotError("Retention removed events of the source during the step.")
+        self.position = replace(self.position, source_id=definition.source_id, offsets_epoch=definition.offsets_epoch)
+        await self._writer.commit(self._batches, self.position)
+        self.has_committed = True
+
+
+def _get_closed_ms(token: AsOfToken) -> int:
+    return token.watermark_ms + 1 if token.tick and token.watermark_ms is not None else TIMESTAMP_MS_MIN
+
+
+def _check_size(size_bytes: int) -> None:
+    if size_bytes > STEP_BYTES_MAX:
+        raise QueryTooLargeError(
+            f"One window or millisecond has more than {STEP_BYTES_MAX >> 20} MiB of rows. Select fewer rows."
+        )

@@ -1,0 +1,69 @@
+"""The table `information_schema.materialized_views`, whose rows come from the leaders of the materialized views."""
+# pyarrow carries partial types:
+# pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
+
+import asyncio
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Final
+
+from sharding.access.interfaces import Operation, Requester, ResourceType
+from sharding.api.materialized import ViewDefinition
+from sharding.api.node import NodeApi
+from sharding.errors import ShardingError
+from store.model.events import TIMESTAMP_MS_MIN
+
+if TYPE_CHECKING:
+    import pyarrow as pa
+
+MATERIALIZED_VIEWS: Final = "information_schema.materialized_views"
+
+
+async def fetch_view_rows(node: NodeApi, requester: Requester | None) -> list[dict[str, object]]:
+    """Describe the readable materialized views. A query and its errors are shown only with `Read` on the source."""
+
+    def may_read(name: str) -> bool:
+        return requester is None or node.access.is_allowed(requester, Operation.READ, ResourceType.TOPIC, name)
+
+    async def describe(name: str, definition: ViewDefinition) -> dict[str, object]:
+        row: dict[str, object] = {
+            "name": name,
+            "source": definition.source,
+            "kind": definition.query.kind.value,
+            "delay_ms": definition.delay_ms,
+            "owner": definition.owner,
+        }
+        try:
+            status = await node.materialized.fetch_status(node.topics.get(name).topic_id.bytes)
+        except ShardingError as error:
+            cause = f"The leader of the materialized view does not respond. {error}"
+        else:
+            cause, position = status.error, status.position
+            times = {"complete_before": position.complete_before_ms, "skipped_before": position.skipped_before_ms}
+            row |= {column: ms for column, ms in times.items() if ms > TIMESTAMP_MS_MIN}
+            row |= {"lag_ms": status.lag_ms, "missed_count": position.missed.count}
+        row["state"] = "blocked" if cause else "running"
+        return row | {"error": cause or None, "definition": definition.text} if may_read(definition.source) else row
+
+    definitions = node.materialized.list_definitions()
+    return await asyncio.gather(*(describe(name, one) for name, one in definitions.items() if may_read(name)))
+
+
+def build_view_listing(rows: Sequence[dict[str, object]]) -> "pa.Table":
+    import pyarrow as pa
+
+    text, time, number = pa.string(), pa.timestamp("ms", "UTC"), pa.int64()
+    columns = {
+        "name": text,
+        "source": text,
+        "kind": text,
+        "state": text,
+        "complete_before": time,
+        "lag_ms": number,
+        "missed_count": number,
+        "skipped_before": time,
+        "error": text,
+        "owner": text,
+        "delay_ms": number,
+        "definition": text,
+    }
+    return pa.Table.from_pylist([*rows], pa.schema(columns))

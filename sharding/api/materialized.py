@@ -1,0 +1,166 @@
+"""The definitions and positions of materialized views, and the API that stores them. They need data format 8."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from enum import StrEnum
+from typing import Final, Protocol
+
+import msgspec
+
+from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN
+
+MATERIALIZED_MIN_FORMAT: Final = 8
+
+
+class QueryKind(StrEnum):
+    WINDOW = "window"
+    ROW = "row"
+    DEDUPLICATION = "deduplication"
+    PATTERN = "pattern"
+
+
+class TimeGrid(msgspec.Struct, array_like=True, frozen=True):
+    """Consecutive windows in UTC: of `months` counted from 1970, or else of `width_ms` counted from `origin_ms`."""
+
+    width_ms: int = 1
+    origin_ms: int = 0
+    months: int = 0
+
+
+class StepQuery(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
+    """What each step runs. `template` is SQL with the placeholders of `gateway.materialized.step_sql`.
+
+    A step ends on a boundary of `grid`, and a pattern also reads `lookback_ms` before its start. The result's
+    `time_column` is the record timestamp. `keeps_key` means that its column `_key` is the source's key, unchanged.
+    """
+
+    kind: QueryKind
+    template: str
+    columns: tuple[str, ...]
+    time_column: str
+    keeps_key: bool
+    grid: TimeGrid = TimeGrid()
+    lookback_ms: int = 0
+
+
+class ViewDefinition(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
+    """The catalog's record of a materialized view. `text` is its SELECT as the owner wrote it.
+
+    `pins` has what each name of the query meant in the source. Steps are authorized as `owner` from `owner_host`, which
+    is empty for the program of an embedded database. `former_sources` names the other topics that rows came from.
+
+    `suspension` says why no step may run until the definition is replaced. `offsets_epoch` changes whenever the
+    source's offsets may have come to mean other records.
+    """
+
+    text: str
+    query: StepQuery
+    source: str
+    source_id: bytes
+    pins: dict[str, str]
+    delay_ms: int
+    owner: str
+    owner_host: str
+    version: int = 1
+    former_sources: tuple[str, ...] = ()
+    suspension: str = ""
+    offsets_epoch: int = 0
+
+
+class Tally(msgspec.Struct, array_like=True, frozen=True):
+    """A count of faults, and a half-open range of the materialized view's time that covers all of them."""
+
+    count: int = 0
+    first_ms: int = TIMESTAMP_MS_MAX
+    end_ms: int = TIMESTAMP_MS_MIN
+
+    def add(self, count: int, first_ms: int, end_ms: int) -> Tally:
+        return Tally(self.count + count, min(self.first_ms, first_ms), max(self.end_ms, end_ms)) if count else self
+
+
+class ViewPosition(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
+    """A materialized view has accounted for exactly the source's events below both `complete_before_ms` and `offsets`.
+
+    The offsets are valid only while `source_id` and `offsets_epoch` are those of the definition. Rows below
+    `skipped_before_ms` may be missing, and `gaps` counts how often that happened after the first step.
+    """
+
+    complete_before_ms: int = TIMESTAMP_MS_MIN
+    offsets: tuple[int, ...] = ()
+    source_id: bytes = b""
+    offsets_epoch: int = 0
+    skipped_before_ms: int = TIMESTAMP_MS_MIN
+    gaps: Tally = Tally()
+    missed: Tally = Tally()
+    mistyped: Tally = Tally()
+    non_finite: Tally = Tally()
+
+    @property
+    def has_started(self) -> bool:
+        return self.complete_before_ms > TIMESTAMP_MS_MIN
+
+
+class ViewStatus(msgspec.Struct, array_like=True, frozen=True):
+    """A leader's report. `error` is empty unless the materialized view is blocked, and may quote the source's values.
+
+    `lag_ms` is how far the source's watermark, less the delay, has passed the end of the first unwritten window.
+    """
+
+    position: ViewPosition
+    error: str = ""
+    lag_ms: int | None = None
+
+
+class StepWriter(Protocol):
+    """One step's access to a materialized view on its leader. Open it before the step reads the source."""
+
+    @property
+    def position(self) -> ViewPosition: ...
+
+    async def commit(self, batches: Sequence[memoryview], position: ViewPosition) -> None:
+        """Commit record batches and the next position in one log entry.
+
+        Raises ChangedMeanwhileError after a new definition, position, leader or erasure, and the errors of an append.
+        """
+        ...
+
+
+class MaterializedApi(Protocol):
+    """The storage of materialized views. `NewTopic.materialized` creates one, and deleting its topic drops it."""
+
+    def list_definitions(self) -> Mapping[str, ViewDefinition]:
+        """Return the definitions in this node's catalog, sorted by name."""
+        ...
+
+    async def catch_up(self) -> None:
+        """Wait until this node's catalog has all acknowledged changes. Raises: NotLeaderError."""
+        ...
+
+    async def replace(self, topic_id: bytes, definition: ViewDefinition) -> None:
+        """Store the next version of a definition. Afterwards, no step of an earlier version can append."""
+        ...
+
+    async def fetch_status(self, topic_id: bytes) -> ViewStatus:
+        """Ask the leader for the status, with a committed position. Raises: NotLeaderError, UnknownTopicError."""
+        ...
+
+    def list_led(self) -> Mapping[str, ViewStatus]:
+        """Return the status of the materialized views that this node leads, by name."""
+        ...
+
+    def observe(self, on_change: Callable[[], None]) -> Callable[[], None]:
+        """Call `on_change` after topics have changed, until the returned function is called."""
+        ...
+
+    def open_step(self, topic_id: bytes, definition: ViewDefinition) -> StepWriter:
+        """Raises: NotLeaderError, UnknownTopicIdError."""
+        ...
+
+    def report(self, topic_id: bytes, error: str, lag_ms: int | None) -> None:
+        """Set the part of a status that is only in the leader's memory. Without either value, it is deleted."""
+        ...
+
+    def get_expired_ms(self, source_id: bytes) -> int:
+        """Return the event time up to which retention has removed a topic's history. Raises: UnknownTopicIdError."""
+        ...

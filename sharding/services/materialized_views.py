@@ -1,0 +1,160 @@
+"""Stores the definitions, rows and positions of materialized views. `gateway.materialized` computes them."""
+
+import asyncio
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from typing import Final
+from uuid import UUID
+
+from store.records.batches import time_bounds, validate_batch
+
+from ..api.materialized import ViewDefinition, ViewPosition, ViewStatus
+from ..cluster.catalog_commands import ReplaceViewDefinition
+from ..cluster.metadata_changes import MetadataChanges
+from ..cluster.shard_access import ShardAccess
+from ..errors import ChangedMeanwhileError, HandingOverError, NotLeaderError, ShardingError
+from ..runtime.leader_calls import LeaderCall, call_leader, serve_leader, to_partition
+from ..runtime.rpc_codecs import Msgpack
+from ..shards.commands.materialized import SetViewPosition
+from ..shards.read_barriers import wait_for_barrier
+from ..streams.time_services import TimeServices
+
+COMMIT_TIMEOUT_S: Final = 15.0
+READ_VIEW_STATUS: Final = LeaderCall(
+    231, to_partition(Msgpack[int](int)), ViewStatus, timeout_ms=5_000, is_idempotent=True, min_format=8
+)
+"""The payload is a version of the definition, which the leader applies before it responds."""
+
+
+class MaterializedViewStore:
+    """Implements `MaterializedApi`."""
+
+    def __init__(self, access: ShardAccess, changes: MetadataChanges, time: TimeServices) -> None:
+        self._access = access
+        self._changes = changes
+        self._time = time
+        self._definitions: tuple[int, Mapping[str, ViewDefinition]] = -1, {}
+        self._reports: dict[bytes, tuple[str, int | None]] = {}
+        serve_leader(access.rpc, READ_VIEW_STATUS, self._serve_status)
+
+    def list_definitions(self) -> Mapping[str, ViewDefinition]:
+        catalog = self._access.catalog
+        if self._definitions[0] != catalog.topic_change_count:
+            found = {one.name: one.materialized for one in catalog.topics.values() if one.materialized}
+            self._definitions = catalog.topic_change_count, dict(sorted(found.items()))
+        return self._definitions[1]
+
+    async def catch_up(self) -> None:
+        await self._access.catalog_barrier()
+
+    async def replace(self, topic_id: bytes, definition: ViewDefinition) -> None:
+        error = await self._changes.submit(ReplaceViewDefinition(topic_id, definition), may_repeat=True)
+        if isinstance(error, ShardingError):
+            raise error
+        # This fences the current leader. A later one catches up with the catalog before it appends.
+        await self.fetch_status(topic_id)
+
+    async def fetch_status(self, topic_id: bytes) -> ViewStatus:
+        request = UUID(bytes=topic_id), 0, self._get_version(topic_id)
+        find_leader = partial(self._access.find_partition_leader, topic_id, 0)
+        return await call_leader(self._access.rpc, READ_VIEW_STATUS, request, find_leader)
+
+    async def _serve_status(self, topic_id: UUID, _partition: int, version: int) -> ViewStatus:
+        if self._get_version(topic_id.bytes) < version:
+            await self.catch_up()
+        shard, chain = self._access.get_shard_and_chain(topic_id.bytes, 0)
+        await wait_for_barrier(shard)
+        if not shard.is_leader:
+            raise NotLeaderError(is_rejected=True)
+        return self._make_status(topic_id.bytes, chain.view_position)
+
+    def _get_version(self, topic_id: bytes) -> int:
+        definition = _find_definition(self._access, topic_id)
+        return 0 if definition is None else definition.version
+
+    def _make_status(self, topic_id: bytes, position: ViewPosition | None) -> ViewStatus:
+        definition, (error, lag_ms) = _find_definition(self._access, topic_id), self._reports.get(topic_id, ("", None))
+        return ViewStatus(position or ViewPosition(), error or (definition.suspension if definition else ""), lag_ms)
+
+    def list_led(self) -> Mapping[str, ViewStatus]:
+        found: dict[str, ViewStatus] = {}
+        for record in filter(None, map(self._access.catalog.find_topic, self.list_definitions())):
+            shard = self._access.shards.get(record.shards[0])
+            if shard is not None and shard.is_leader and not self._access.is_read_only:
+                chain = shard.state.chains.get((record.topic_id, 0))
+                found[record.name] = self._make_status(record.topic_id, chain and chain.view_position)
+        return found
+
+    def observe(self, on_change: Callable[[], None]) -> Callable[[], None]:
+        return self._access.observe_topics(on_change)
+
+    def open_step(self, topic_id: bytes, definition: ViewDefinition) -> "ShardStepWriter":
+        return ShardStepWriter(self._access, topic_id, definition, self._time.timekeeper.recheck)
+
+    def report(self, topic_id: bytes, error: str, lag_ms: int | None) -> None:
+        self._reports[topic_id] = error, lag_ms
+        if not error and lag_ms is None:
+            del self._reports[topic_id]
+
+    def get_expired_ms(self, source_id: bytes) -> int:
+        return self._time.topics.get_history(self._time.topics.get(source_id)).expired_ms
+
+
+class ShardStepWriter:
+    """Implements `StepWriter`.
+
+    An erasure hides a key in the source before it is appended here. A step that was opened earlier may have read the
+    key, and is rejected. One that is opened later cannot read it.
+    """
+
+    def __init__(
+        self, access: ShardAccess, topic_id: bytes, definition: ViewDefinition, on_commit: Callable[[bytes], None]
+    ) -> None:
+        self._access = access
+        self._topic_id = topic_id
+        self._definition = definition
+        self._on_commit = on_commit
+        self._shard, self._chain = access.get_shard_and_chain(topic_id, 0)
+        if not self._shard.is_leader:
+            raise NotLeaderError(is_rejected=True)
+        self.position = self._chain.view_position or ViewPosition()
+        self._fence = self._read_fence()
+
+    def _read_fence(self) -> tuple[int, int]:
+        return self._shard.term, self._chain.inbound.admitted_erasure_count
+
+    def _is_current(self) -> bool:
+        chain = self._chain
+        return (
+            self._read_fence() == self._fence
+            and (chain.admitted_view_position or chain.view_position or ViewPosition()) == self.position
+            and _find_definition(self._access, self._topic_id) == self._definition
+        )
+
+    async def commit(self, batches: Sequence[memoryview], position: ViewPosition) -> None:
+        shard, chain, now_ms = self._shard, self._chain, self._access.now_ms()
+        if not self._is_current():
+            raise ChangedMeanwhileError("The materialized view had an erasure or another change during the step.")
+        if not chain.newest.is_admitting:
+            raise HandingOverError("The materialized view is between two splits.")
+        headers = [validate_batch(one) for one in batches]
+        times = [time_bounds(one, header, len(one)) for one, header in zip(batches, headers, strict=True)]
+        if batches and shard.is_clock_due(now_ms):
+            shard.append_clock(now_ms)
+        with shard.one_entry():
+            for at, (batch, header, (least_ms, _)) in enumerate(zip(batches, headers, times, strict=True)):
+                # Only the first batch may be rejected, because nothing may separate rows from their position.
+                shard.append(chain, batch, header, least_ms=least_ms, acks=-1, on_done=_ignore, is_promised=at > 0)
+            committed = shard.submit(SetViewPosition(self._topic_id, position))
+        committed.add_done_callback(lambda _: self._on_commit(self._topic_id))
+        await asyncio.wait([committed], timeout=COMMIT_TIMEOUT_S)
+        if not committed.done():
+            raise NotLeaderError(message=f"The step was not committed within {COMMIT_TIMEOUT_S:g} s.")
+        committed.result()
+
+
+def _find_definition(access: ShardAccess, topic_id: bytes) -> ViewDefinition | None:
+    return None if (record := access.catalog.topics.get(topic_id)) is None else record.materialized
+
+
+def _ignore(_result: object) -> None: ...
