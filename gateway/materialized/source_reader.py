@@ -70,7 +70,7 @@ class SourceReader:
 
         def find() -> int:
             batches = EventsStream(snapshot.scan_plan, EventsQuery(span=span, columns=["_ts"], limit_count=1))
-            return next((cast("int", one["_ts"][0].value) for one in batches if len(one)), span.end_ms)
+            return next((cast("int", one["_ts"][0].as_py()) for one in batches if len(one)), span.end_ms)
 
         with _use(snapshot):
             return await _run(find)

@@ -35,7 +35,15 @@ from .errors import BlockedError, StaleSnapshotError
 from .pins import find_source_change
 from .rows import encode_rows
 from .source_reader import SourceReader, covers_offsets
-from .step_planner import StepBudget, Stragglers, choose_range, compute_lag_ms, find_intact_ms, find_limit_ms
+from .step_planner import (
+    StepBudget,
+    Stragglers,
+    choose_range,
+    compute_lag_ms,
+    find_intact_ms,
+    find_limit_ms,
+    inherit_missed,
+)
 from .step_sql import FIRST_MS, format_range_query, format_straggler_query
 from .time_grids import find_window_end
 
@@ -109,7 +117,9 @@ class Step:
         is_aggregated = self._query.kind in {QueryKind.WINDOW, QueryKind.PATTERN}
         first_ms = max(before.complete_before_ms, self._intact_ms if is_aggregated else TIMESTAMP_MS_MIN)
         due = TimeRange(first_ms=first_ms, end_ms=find_limit_ms(definition, closed_ms))
-        if due.is_empty and not stragglers.event_count and not stragglers.missed.count:
+        if upstream is not None:
+            self.position = inherit_missed(before, upstream, self._query)
+        if due.is_empty and not stragglers.event_count and not stragglers.missed.count and self.position is before:
             return False
         if not await self._compute(due, stragglers):
             return True

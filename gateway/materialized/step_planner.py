@@ -5,11 +5,13 @@ A *straggler* is an event below a materialized view's position whose offset the 
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from math import ceil
 from typing import Final, NamedTuple
 
 import numpy as np
+from msgspec.structs import astuple, replace
 
-from sharding.api.materialized import QueryKind, StepQuery, Tally, ViewDefinition
+from sharding.api.materialized import QueryKind, StepQuery, Tally, ViewDefinition, ViewPosition
 from store.model.blocks import Block, Int64Array
 from store.model.events import TIMESTAMP_MS_MIN, TimeRange
 
@@ -18,6 +20,7 @@ from .time_grids import find_window_end, round_down
 
 TARGET_BYTES: Final = 1 << 20
 TARGET_S: Final = 1.0
+OVERHEAD_S_MAX: Final = 5.0
 GROWTH_MAX: Final = 16
 STRAGGLERS_MAX: Final = 1 << 16
 CLUSTERS_MAX: Final = 8
@@ -39,15 +42,25 @@ class Stragglers(NamedTuple):
 
 @dataclass(slots=True)
 class StepBudget:
-    """The size of the next step. It does not grow below `failed_end_ms`, so that failures bisect their range."""
+    """The size of the next step. It does not grow below `failed_end_ms`, so that failures bisect their range.
+
+    `overhead_s` is the time that a narrower range did not save, such as a slow bucket's. Without it, steps would shrink
+    to a millisecond and never catch up. `previous` has the width and the duration of the last range.
+    """
 
     width_ms: int = 4_000
     straggler_count: int = STRAGGLERS_MAX // 8
     failed_end_ms: int = TIMESTAMP_MS_MIN
+    overhead_s: float = 0.0
+    previous: tuple[int, float] = (1, 0.0)
 
     def fit_range(self, span: TimeRange, size_bytes: int, duration_s: float) -> None:
-        factor = _compute_factor(size_bytes, duration_s)
-        width_ms = max(1, int((span.end_ms - span.first_ms) * factor))
+        width_ms, (before_ms, before_s) = span.end_ms - span.first_ms, self.previous
+        is_overhead = width_ms < before_ms and duration_s > max(TARGET_S, before_s * (1 + width_ms / before_ms) / 2)
+        self.overhead_s = min(duration_s, OVERHEAD_S_MAX if is_overhead else self.overhead_s)
+        self.previous = width_ms, duration_s
+        factor = 1 / max(size_bytes / TARGET_BYTES, duration_s / (TARGET_S + self.overhead_s), 1 / GROWTH_MAX)
+        width_ms = ceil(width_ms * factor)
         if factor < 1:
             self.width_ms = width_ms
         elif span.end_ms >= self.failed_end_ms:
@@ -60,10 +73,6 @@ class StepBudget:
         """Their time is that of scanning their range, which fewer stragglers would hardly shorten."""
         fitting = int(count * TARGET_BYTES / max(size_bytes, 1))
         self.straggler_count = max(1, min(fitting, 2 * self.straggler_count, STRAGGLERS_MAX))
-
-
-def _compute_factor(size_bytes: int, duration_s: float) -> float:
-    return 1 / max(size_bytes / TARGET_BYTES, duration_s / TARGET_S, 1 / GROWTH_MAX)
 
 
 def find_limit_ms(definition: ViewDefinition, closed_ms: int) -> int:
@@ -91,6 +100,16 @@ def compute_lag_ms(definition: ViewDefinition, position_ms: int, closed_ms: int)
     if position_ms == TIMESTAMP_MS_MIN:
         return None
     return max(0, closed_ms - definition.delay_ms - find_window_end(definition.query.grid, position_ms))
+
+
+def inherit_missed(position: ViewPosition, upstream: ViewPosition, query: StepQuery) -> ViewPosition:
+    """Return the same position, unless the source is a materialized view that lacks further events."""
+    missed = upstream.missed.add(*astuple(upstream.inherited))
+    if not missed.count:
+        return position
+    inherited = position.inherited.add(1, round_down(query.grid, missed.first_ms), missed.end_ms + query.lookback_ms)
+    inherited = replace(inherited, count=max(missed.count, position.inherited.count))
+    return position if inherited == position.inherited else replace(position, inherited=inherited)
 
 
 def select_stragglers(

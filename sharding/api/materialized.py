@@ -83,7 +83,8 @@ class ViewPosition(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
     """A materialized view has accounted for exactly the source's events below both `complete_before_ms` and `offsets`.
 
     The offsets are valid only while `source_id` and `offsets_epoch` are those of the definition. Rows below
-    `skipped_before_ms` may be missing, and `gaps` counts how often that happened after the first step.
+    `skipped_before_ms` may be missing, and `gaps` counts how often that happened after the first step. `inherited`
+    counts the events that were missed by the materialized views on which this one builds.
     """
 
     complete_before_ms: int = TIMESTAMP_MS_MIN
@@ -95,6 +96,7 @@ class ViewPosition(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
     missed: Tally = Tally()
     mistyped: Tally = Tally()
     non_finite: Tally = Tally()
+    inherited: Tally = Tally()
 
     @property
     def has_started(self) -> bool:

@@ -17,6 +17,12 @@ def list_view_warnings(name: str, position: ViewPosition, span: TimeRange) -> li
             "Replace it with a higher delay.ms to wait for such events, or drop and create it to include these.",
         ),
         (
+            "missed",
+            position.inherited,
+            "builds on another that has missed late events",
+            "See missed_count in information_schema.materialized_views.",
+        ),
+        (
             "skipped",
             position.gaps,
             "may lack rows, because its source's events expired or were replaced before it read them",

@@ -87,6 +87,12 @@ async def test_a_window_includes_late_events_until_it_closes_and_then_counts_the
         assert await one.rows() == [(0, 3), (1_000, 4)]
         assert await one.list_problems() == [("missed", 2)]
         assert await one.list_problems("SELECT n FROM v WHERE _ts >= '2023-11-14 00:00:01Z'") == []
+        await one.define("SELECT _ts, n FROM v", "chained")
+        await one.catch_up("chained")
+        await one.write((1_001, 8))
+        for name in ("v", "chained"):
+            await one.catch_up(name)
+        assert await one.list_problems("FROM chained") == [("missed", 3)]
 
 
 @pytest.mark.parametrize("count_max", [1, 100])

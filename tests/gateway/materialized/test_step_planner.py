@@ -1,0 +1,18 @@
+"""The size of steps adapts to their rows and their time."""
+
+import pytest
+
+from gateway.materialized.step_planner import TARGET_BYTES, StepBudget
+from store.model.events import TimeRange
+
+
+@pytest.mark.parametrize(
+    ("overhead_s", "bytes_per_ms", "expected_ms"),
+    [(0, 0, 100_000), (1.05, 0, 100_000), (3, 0, 100_000), (0, 1_024, TARGET_BYTES // 1_024)],
+)
+def test_a_range_settles_at_a_second_of_work_or_its_size_limit(overhead_s, bytes_per_ms, expected_ms):
+    budget = StepBudget()
+    for _ in range(40):
+        width_ms = budget.width_ms
+        budget.fit_range(TimeRange(first_ms=0, end_ms=width_ms), width_ms * bytes_per_ms, overhead_s + width_ms / 1e5)
+    assert budget.width_ms == pytest.approx(expected_ms, rel=0.1)
