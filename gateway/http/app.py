@@ -22,6 +22,7 @@ from store.errors import StoreError
 from ..authentication.request_auth import AuthServices
 from ..history.errors import HistoryEndedError
 from ..history.service import CepQueryService
+from ..materialized.service import MaterializedViews
 from ..registry.service import RegistryService
 from ..sql.errors import SqlEndedError
 from ..sql.service import SqlService
@@ -103,6 +104,7 @@ def build_app(  # noqa: PLR0913 - all but one are keyword-only
     warnings: Callable[[], Sequence[str]] = tuple,
     reasons: Callable[[], Sequence[Reason]] = tuple,
     sql_service: SqlService | None = None,
+    views: MaterializedViews | None = None,
     history: CepQueryService | None = None,
     lag_tracker: ConsumerLagTracker | None = None,
     rpc: Rpc | None = None,
@@ -116,6 +118,7 @@ def build_app(  # noqa: PLR0913 - all but one are keyword-only
     - `render_metrics` takes an Accept header and returns the body of /metrics and its media type.
     - `http_metrics` receives the listener's own counters.
     - `sql_service` runs SQL, `history` runs pattern and window queries, and `lag_tracker` tracks consumer lag.
+    - `views` creates and drops materialized views.
     - `rpc` reaches the other nodes. Without it, the node forwards nothing and reports only its own groups.
     - `registry` is the built-in schema registry.
     - `serve_kafka` serves the Kafka requests that backups and restores send over HTTP.
@@ -219,7 +222,7 @@ def build_app(  # noqa: PLR0913 - all but one are keyword-only
         preview_handler(node, admission, settings, now_ms),
         body_part_handler(node.access, admission, parts),
         AppEndpoints(node, admission, now_ms),
-        SqlEndpoint(sql_service, node.access, admission, settings, http_metrics),
+        SqlEndpoint(sql_service, node, admission, settings, http_metrics, views=views, audit=logins.audit),
         CepQueryEndpoint(history, node.access, admission, settings, http_metrics, now_ms),
         GroupEndpoints(node, group_calls, lag_tracker),
         ResetOffsetsEndpoint(node, group_calls, lag_tracker, admission, now_ms),

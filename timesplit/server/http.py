@@ -15,6 +15,7 @@ from gateway.http.server import HttpServer
 from gateway.http.settings import HttpSettings
 from gateway.kafka.server import KafkaServer
 from gateway.kafka.tunnel import serve_request
+from gateway.materialized.service import MaterializedViews
 from gateway.postgres.metrics import PostgresMetrics
 from gateway.sql.service import SqlService
 from sharding.services.consumer_lag import ConsumerLagTracker
@@ -83,6 +84,7 @@ def wire_http(  # noqa: PLR0913 - all but two are keyword-only
     security: ListenerSecurity,
     logins: AuthServices,
     sql: SqlService,
+    views: MaterializedViews,
     history: CepQueryService,
     lag_tracker: ConsumerLagTracker,
     flight: FlightMetrics,
@@ -159,6 +161,7 @@ def wire_http(  # noqa: PLR0913 - all but two are keyword-only
             *find_clock_reasons(node),
         ],
         sql_service=sql,
+        views=views,
         history=history,
         lag_tracker=lag_tracker,
         rpc=node.shard_access.rpc,

@@ -247,6 +247,7 @@ class Listeners:
             security=security,
             logins=logins,
             sql=sql,
+            views=self._views,
             history=CepQueryService(assembly.node, processes),
             lag_tracker=self._lag_tracker,
             flight=flight_metrics,

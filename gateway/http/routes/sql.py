@@ -1,7 +1,7 @@
 """GET and POST /sql: runs a SQL statement that is given in `q` or as the request body."""
 
-from collections.abc import Callable
-from typing import Final, TypeVar
+from collections.abc import AsyncGenerator, Callable
+from typing import TYPE_CHECKING, Final, TypeVar
 from urllib.parse import parse_qs
 
 import anyio
@@ -10,8 +10,14 @@ import msgspec
 from starlette.requests import Request
 from starlette.responses import Response
 
-from sharding.access.interfaces import WILDCARD, AccessApi, Operation, QuotaKey, ResourceType
+from sharding.access.interfaces import CLUSTER_NAME, WILDCARD, Operation, QuotaKey, Requester, ResourceType
+from sharding.api.node import NodeApi
+from sharding.api.streams import ResultMetadata
 
+from ...audit import AuditLog
+from ...materialized.audit import audit_statement
+from ...materialized.service import MaterializedViews
+from ...materialized.statements import ViewStatement, parse_view_statement
 from ...sql.errors import SqlMissingError
 from ...sql.service import Parameters, SqlService
 from ..admission import Admission
@@ -24,6 +30,9 @@ from ..response_models import RowsAnswer
 from ..result_formats import ResultFormat, Rows, negotiate_format
 from ..settings import HttpSettings
 from ..streaming_response import ResponseResources, cancel_on_disconnect, start_response
+
+if TYPE_CHECKING:
+    import pyarrow as pa
 
 STATEMENT_BYTES_MAX: Final = 1 << 20
 SQL_NAMES: Final = frozenset(("q", "format", "formulas"))
@@ -38,17 +47,23 @@ class Asked(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class SqlEndpoint:
-    """Serves SQL queries. It responds with 501 if `sql_service` is None."""
+    """Serves SQL statements. It responds with 501 if the service that a statement needs is None."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - two services and the parts of the listener
         self,
         sql_service: SqlService | None,
-        access: AccessApi,
+        node: NodeApi,
         admission: Admission,
         settings: HttpSettings,
         metrics: HttpMetrics,
+        *,
+        views: MaterializedViews | None,
+        audit: AuditLog,
     ) -> None:
-        self._access = access
+        self._access = node.access
+        self._node_id = node.node_id
+        self._views = views
+        self._audit = audit
         self._sql_service = sql_service
         self._admission = admission
         self._settings = settings
@@ -68,29 +83,35 @@ class SqlEndpoint:
     )
     @ApiRoute(
         "POST /sql",
-        "`Read` on each queried topic",
+        "`Read` on each queried topic, or the ACLs to change a materialized view",
         RowsAnswer,
         parameters=SQL_NAMES,
         body=Asked,
         media=ROW_MEDIA_TYPES,
-        other_statuses=(307, 501, 504),
+        other_statuses=(307, 404, 409, 501, 504),
         files=("text/plain",),
         quota=QuotaKey.CONSUMER_BYTE_RATE,
         is_audited=False,
-        summary="Run the SQL query in the request body",
+        summary="Run the SQL statement in the request body",
     )
     async def run_query(self, request: Request) -> Response:
         """Run a SQL statement and stream its result.
 
-        Each topic is authorized by name. A requester who may read no topic is rejected at once.
+        Each topic is authorized by name. A requester who may neither read nor delete any topic is rejected at once.
         """
         requester = get_requester(request)
-        if not self._access.is_allowed_on_any(requester, Operation.READ, ResourceType.TOPIC):
-            self._access.require_allowed(requester, Operation.READ, ResourceType.TOPIC, WILDCARD)
+        access = self._access
+        may_read = access.is_allowed_on_any(requester, Operation.READ, ResourceType.TOPIC)
+        if not (may_read or self._may_delete(requester)):
+            access.require_allowed(requester, Operation.READ, ResourceType.TOPIC, WILDCARD)
         if (sql_service := self._sql_service) is None:
             return problem_response(501, "NOT_IMPLEMENTED", "SQL is not available on this node.")
         form = negotiate_format(request, ResultFormat.JSON)
         text, parameters = await self._read_statement(request)
+        # A GET changes nothing. The SQL service rejects these statements, and says where they work.
+        change = parse_view_statement(text, has_parameters=bool(parameters)) if request.method == "POST" else None
+        if change is None and not may_read:
+            access.require_allowed(requester, Operation.READ, ResourceType.TOPIC, WILDCARD)
         ticket = self._admission.admit_query()
         resources = ResponseResources(ticket, self._metrics, self._settings.stall_deadline_s, reports_errors=True)
 
@@ -100,6 +121,9 @@ class SqlEndpoint:
             return await start_response(request, form, rows, self._in_thread, resources)
 
         try:
+            if change is not None:  # A disconnect must not stop it halfway.
+                rows = await self._change_view(change, requester)
+                return await start_response(request, form, rows, self._in_thread, resources)
             return await cancel_on_disconnect(request, resources, respond)
         except SqlMissingError as error:
             resources.ticket.close()
@@ -107,6 +131,23 @@ class SqlEndpoint:
         except BaseException:
             resources.ticket.close()
             raise
+
+    def _may_delete(self, requester: Requester) -> bool:
+        on_cluster = self._access.is_allowed(requester, Operation.DELETE, ResourceType.CLUSTER, CLUSTER_NAME)
+        return on_cluster or self._access.is_allowed_on_any(requester, Operation.DELETE, ResourceType.TOPIC)
+
+    async def _change_view(self, statement: ViewStatement, requester: Requester) -> Rows:
+        """Execute the statement of a materialized view, and return a result without columns."""
+        import pyarrow as pa
+
+        if self._views is None:
+            raise SqlMissingError
+        with audit_statement(self._audit, statement, requester):
+            await self._views.execute(statement, requester)
+        meta = ResultMetadata(
+            as_of="", watermark_ms=None, live_splits=0, historic_splits=0, served_by=self._node_id, plan={}
+        )
+        return Rows(schema=pa.schema([]), batches=_yield_nothing(), meta=meta)
 
     async def _read_statement(self, request: Request) -> tuple[str, Parameters]:
         """Return the statement and its parameters from `q` or the request body. Raises: HttpError."""
@@ -131,3 +172,8 @@ class SqlEndpoint:
 
     async def _in_thread(self, work: Callable[[], T], /) -> T:
         return await anyio.to_thread.run_sync(work, limiter=self._limiter)
+
+
+async def _yield_nothing() -> AsyncGenerator["pa.RecordBatch"]:
+    for batch in ():
+        yield batch

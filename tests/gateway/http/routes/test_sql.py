@@ -16,6 +16,7 @@ from click.testing import CliRunner
 from starlette.requests import Request
 
 import timesplit
+from gateway.audit import AuditLog
 from gateway.authentication.request_auth import RequestIdentity
 from gateway.batched_result import BatchedResult
 from gateway.http.admission import Admission
@@ -92,7 +93,7 @@ async def test_duckdb_is_interrupted_when_the_client_disconnects(tmp_path: Path)
         request.state.access = RequestAccess(
             node.node.access, RequestIdentity(REQUESTER.principal), REQUESTER.host, int
         )
-        api = SqlEndpoint(sql, node.node.access, Admission(settings, counted), settings, counted)
+        api = SqlEndpoint(sql, node.node, Admission(settings, counted), settings, counted, views=None, audit=AuditLog())
         request_task = asyncio.ensure_future(api.run_query(request))
         await until_true(lambda: counted.queries_running and not messages, what="the statement is running")
         has_left.set()
