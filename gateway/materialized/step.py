@@ -132,8 +132,12 @@ class Step:
     async def _bind_offsets(self) -> None:
         """Continue at the source's current offsets. Whatever it has below the position is skipped."""
         token, _ = await self._reader.find_stragglers(TIMESTAMP_MS_MIN, (), None, intact_ms=0, count_max=0)
-        self.position = replace(self.position, offsets=tuple(token.offsets))
-        self._record_gap(self.position.complete_before_ms - 1, self.position.complete_before_ms)
+        # The position that a recovery derives may lie inside a window.
+        end_ms = find_window_end(self._query.grid, last_ms := self.position.complete_before_ms - 1)
+        self.position = replace(
+            self.position, offsets=tuple(token.offsets), complete_before_ms=end_ms, rebound_ms=end_ms
+        )
+        self._record_gap(last_ms, end_ms)
         await self._commit()
 
     def _record_gap(self, first_ms: int, end_ms: int) -> None:
@@ -145,11 +149,14 @@ class Step:
 
     async def _find_stragglers(self, ends: Sequence[int] | None) -> tuple[AsOfToken, Stragglers]:
         before = self._before
+        # Below this time, an event may be a duplicate whose original is no longer in the source.
+        is_row = self._query.kind is QueryKind.ROW
+        intact_ms = before.rebound_ms if is_row else max(self._intact_ms, before.skipped_before_ms)
         return await self._reader.find_stragglers(
             before.complete_before_ms,
             before.offsets,
             ends,
-            intact_ms=max(self._intact_ms, before.skipped_before_ms),
+            intact_ms=intact_ms,
             count_max=self._context.budget.straggler_count,
         )
 

@@ -122,7 +122,8 @@ def select_stragglers(
 ) -> Stragglers:
     """Select the stragglers between two lists of offsets, of which `blocks` already omits those below the first.
 
-    If more than `count_max` need processing, those with the lowest partitions and offsets are selected.
+    If more than `count_max` need processing, those with the lowest partitions and offsets are selected. Those
+    before `intact_ms` are missed.
     """
     firsts, ends = offsets
     bounds, missed, kept = np.array([*ends, 0], np.int64), Tally(), np.zeros((3, 0), np.int64)
@@ -136,9 +137,7 @@ def select_stragglers(
             _, offset, partition = kept[:, count_max].tolist()
             kept, bounds[partition], bounds[partition + 1 :] = kept[:, :count_max], offset, 0
     times = np.sort(kept[0])
-    if query.kind is QueryKind.DEDUPLICATION:
-        # The original of a duplicate may have expired.
-        missed, times = _add_missed(missed, query, times[times < intact_ms]), times[times >= intact_ms]
+    missed, times = _add_missed(missed, query, times[times < intact_ms]), times[times >= intact_ms]
     reached = tuple(max(int(bounds[at]), firsts[at] if at < len(firsts) else 0) for at in range(len(ends)))
     return Stragglers(reached, missed, _find_clusters(times), len(times), is_complete=reached == tuple(ends))
 

@@ -84,7 +84,8 @@ class ViewPosition(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
 
     The offsets are valid only while `source_id` and `offsets_epoch` are those of the definition. Rows below
     `skipped_before_ms` may be missing, and `gaps` counts how often that happened after the first step. `inherited`
-    counts the events that were missed by the materialized views on which this one builds.
+    counts the events that were missed by the materialized views on which this one builds. Rows below `rebound_ms`
+    were computed under earlier offsets, so an event of that time may repeat one that they have.
     """
 
     complete_before_ms: int = TIMESTAMP_MS_MIN
@@ -97,6 +98,7 @@ class ViewPosition(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
     mistyped: Tally = Tally()
     non_finite: Tally = Tally()
     inherited: Tally = Tally()
+    rebound_ms: int = TIMESTAMP_MS_MIN
 
     @property
     def has_started(self) -> bool:

@@ -107,6 +107,8 @@ def test_a_cluster_of_the_last_release_is_upgraded_node_by_node(tmp_path: Path) 
                 stream.add_split(nodes[node_id])
                 stream.check()
                 assert {*map(reported_format, nodes.values())} == {LAST_FORMAT}
+            create = {"q": "CREATE MATERIALIZED VIEW copied AS FROM s"}
+            assert "upgraded" in call(nodes[1], "POST", "sql", create).text
             erased = [stream.erase(nodes[1], 3)]
             stream.check()
 
@@ -116,6 +118,8 @@ def test_a_cluster_of_the_last_release_is_upgraded_node_by_node(tmp_path: Path) 
                 what="the new format is in use",
             )
             stream.add_split(nodes[3])
+            call(nodes[2], "POST", "sql", create).raise_for_status()
+            wait_until(lambda: read_numbers(nodes[3], "copied") == read_numbers(nodes[3], "s"), what="the backfill")
             erased.append(stream.erase(nodes[3], 4))
             stream.check()
         finally:

@@ -278,11 +278,11 @@ async def test_a_recreated_source_blocks_and_a_replacement_skips_its_past(tmp_pa
             await one.catch_up()
         await one.define(ROWS)
         await one.catch_up()
-        await one.write((5, 5))
+        await one.write((2, 2), (1_005, 5))
         await one.catch_up()
         assert [n for _, n in await one.rows()] == [1, 2, 3, 4, 5]
         assert (await one.position()).skipped_before_ms == START_MS + 1_000
-        assert await one.list_problems() == [("skipped", 1)]
+        assert await one.list_problems() == [("missed", 1), ("skipped", 1)]
 
 
 async def test_only_a_change_to_a_name_of_the_query_blocks(tmp_path):
