@@ -13,7 +13,7 @@ from sharding.api.streams import ResultMetadata, StreamApi, StreamSnapshot
 from sharding.streams.as_of_tokens import TOKEN_FORMAT, AsOfToken, parse_query_token
 from store.errors import DamagedPackError, DamagedRunError, InvalidQueryError
 from store.limits.nonblocking import WouldWaitError, without_waiting
-from store.model.events import TimeRange
+from store.model.events import TIMESTAMP_MS_MAX, TimeRange
 from store.model.queries import EventsQuery
 from store.query.arrow_results import EventsStream
 
@@ -41,28 +41,30 @@ class SourceReader:
             raise StaleSnapshotError("A part of the source is unavailable.")
         return token
 
-    async def find_stragglers(
-        self, before_ms: int, firsts: Sequence[int], ends: Sequence[int] | None, *, intact_ms: int, count_max: int
-    ) -> tuple[AsOfToken, Stragglers]:
-        """Find the events before a time from the offsets `firsts` up to `ends`, or else up to the returned token."""
-        span, after = (
-            TimeRange(end_ms=before_ms),
-            AsOfToken(TOKEN_FORMAT, self._stream.topic.topic_id.bytes, 0, [*firsts]),
+    async def read_ends(self) -> AsOfToken:
+        snapshot = await self._stream.take_snapshot(
+            TimeRange(first_ms=TIMESTAMP_MS_MAX), finality=Finality.NO_ATTRIBUTES
         )
-        snapshot = await self._stream.take_snapshot(span, finality=Finality.NO_ATTRIBUTES, after=after.pack())
         with _use(snapshot):
-            token = self.read_token(snapshot.meta())
-            ends = token.offsets if ends is None else ends
-            if not covers_offsets(token.offsets, ends):
+            return self.read_token(snapshot.meta())
+
+    async def find_stragglers(
+        self, before_ms: int, firsts: Sequence[int], ends: Sequence[int], *, intact_ms: int, count_max: int
+    ) -> Stragglers:
+        """Find the events before a time, from the offsets `firsts` up to `ends`."""
+        if (span := TimeRange(end_ms=before_ms)).is_empty or covers_offsets(firsts, ends):
+            return Stragglers(tuple(ends))
+        after = AsOfToken(TOKEN_FORMAT, self._stream.topic.topic_id.bytes, 0, [*firsts])
+        snapshot = await self._stream.take_snapshot(span, finality=Finality.NO_ATTRIBUTES, after=after.pack())
+
+        def select() -> Stragglers:
+            blocks = (block for one in snapshot.scan_plan.sources for block in one.blocks(span, ()))
+            return select_stragglers(blocks, self._query, (firsts, ends), intact_ms=intact_ms, count_max=count_max)
+
+        with _use(snapshot):
+            if not covers_offsets(self.read_token(snapshot.meta()).offsets, ends):
                 raise StaleSnapshotError("A replica of the source is behind.")
-            if span.is_empty or covers_offsets(firsts, ends):
-                return token, Stragglers(tuple(ends))
-
-            def select() -> Stragglers:
-                blocks = (block for one in snapshot.scan_plan.sources for block in one.blocks(span, ()))
-                return select_stragglers(blocks, self._query, (firsts, ends), intact_ms=intact_ms, count_max=count_max)
-
-            return token, await anyio.to_thread.run_sync(select)
+            return await anyio.to_thread.run_sync(select)
 
     async def find_first_ms(self, span: TimeRange) -> int:
         """Return the time of the first event in a range, or the range's end."""

@@ -104,10 +104,11 @@ class Step:
         retained_ms = max(self._expired_ms + 1, upstream.skipped_before_ms if upstream else TIMESTAMP_MS_MIN)
         self._intact_ms = find_intact_ms(self._query, retained_ms)
         is_bound = (before.source_id, before.offsets_epoch) == (definition.source_id, definition.offsets_epoch)
-        if before.has_started and not is_bound:
-            await self._bind_offsets()
+        token = await self._reader.read_ends()
+        # A source ends too early if all its replicas were put back to older copies of their disks.
+        if before.has_started and not (is_bound and covers_offsets(token.offsets, before.offsets)):
+            await self._bind_offsets(token)
             return True
-        token, stragglers = await self._find_stragglers(None)
         self.tick = token.tick
         # The watermark of a materialized view stays a margin below its position.
         closed_ms = upstream.complete_before_ms if upstream else _get_closed_ms(token)
@@ -117,6 +118,7 @@ class Step:
         is_aggregated = self._query.kind in {QueryKind.WINDOW, QueryKind.PATTERN}
         first_ms = max(before.complete_before_ms, self._intact_ms if is_aggregated else TIMESTAMP_MS_MIN)
         due = TimeRange(first_ms=first_ms, end_ms=find_limit_ms(definition, closed_ms))
+        stragglers = await self._find_stragglers(token.offsets)
         if upstream is not None:
             self.position = inherit_missed(before, upstream, self._query)
         if due.is_empty and not stragglers.event_count and not stragglers.missed.count and self.position is before:
@@ -129,9 +131,8 @@ class Step:
         self._context.lag_ms = compute_lag_ms(definition, self.position.complete_before_ms, closed_ms)
         return not stragglers.is_complete or (not due.is_empty and self.position.complete_before_ms < due.end_ms)
 
-    async def _bind_offsets(self) -> None:
+    async def _bind_offsets(self, token: AsOfToken) -> None:
         """Continue at the source's current offsets. Whatever it has below the position is skipped."""
-        token, _ = await self._reader.find_stragglers(TIMESTAMP_MS_MIN, (), None, intact_ms=0, count_max=0)
         # The position that a recovery derives may lie inside a window.
         end_ms = find_window_end(self._query.grid, last_ms := self.position.complete_before_ms - 1)
         self.position = replace(
@@ -147,7 +148,7 @@ class Step:
             self.position, gaps=gaps, skipped_before_ms=max(self.position.skipped_before_ms, end_ms)
         )
 
-    async def _find_stragglers(self, ends: Sequence[int] | None) -> tuple[AsOfToken, Stragglers]:
+    async def _find_stragglers(self, ends: Sequence[int]) -> Stragglers:
         before = self._before
         # Below this time, an event may be a duplicate whose original is no longer in the source.
         is_row = self._query.kind is QueryKind.ROW
@@ -167,7 +168,7 @@ class Step:
             if (ends := await self._query_range(due)) is None:
                 return False
             if ends != stragglers.offsets:
-                _, stragglers = await self._find_stragglers(ends)
+                stragglers = await self._find_stragglers(ends)
                 if not stragglers.is_complete:
                     return False
         later, self._batches = self._batches, []

@@ -41,6 +41,7 @@ ALL_COLUMNS_SYNTAX: Final = frozenset(("STAR", "POSITIONAL_REFERENCE", "NATURAL"
 PARTS_MAX: Final = 3
 """The maximum number of parts in a table name: catalog, schema and table."""
 _EXPLAIN: Final = re.compile(r"\s*EXPLAIN\s+(ANALYZE\s+)?", re.IGNORECASE)
+_VIEW_STATEMENT: Final = re.compile(r"\b(create|replace|drop|alter|refresh)\s+materialized\s+view\b", re.IGNORECASE)
 _QUOTING_HINT: Final = "put a name in double quotes if it contains a dash or is a SQL keyword"
 _HINTS: Final = (
     (
@@ -168,8 +169,16 @@ def analyze_statement(
 def _validate_tree(tree: Json, text: str) -> Json:
     if tree.get("error"):
         message = get_text(tree, "error_message")
-        if tree.get("error_type") == "not implemented":
-            message = "SQL is read-only. Use SELECT, WITH, SHOW TABLES, DESCRIBE, SUMMARIZE or EXPLAIN."
+        if _VIEW_STATEMENT.search(text):
+            message = (
+                "A query cannot change a materialized view. Send the statement by itself with POST /api/v1/sql,"
+                " `timesplit query`, `Database.sql`, the console or a PostgreSQL client. GET and Flight SQL only read."
+            )
+        elif tree.get("error_type") == "not implemented":
+            message = (
+                "SQL is read-only, apart from materialized views. Use SELECT, WITH, SHOW TABLES, DESCRIBE, SUMMARIZE"
+                " or EXPLAIN."
+            )
         elif message.startswith("syntax error"):
             message += f"; {next((hint for pattern, hint in _HINTS if pattern.search(text)), _QUOTING_HINT)}"
         raise InvalidQueryError(message)

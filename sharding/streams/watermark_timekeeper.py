@@ -554,8 +554,12 @@ class Timekeeper:
         sealed = (min(one.seal_ms, hold.watermark_ms) for one in requests if one.seal_ms is not None)
         if (target_ms := max((hold.limit_ms, *sealed))) > previous.watermark_ms:
             return target_ms
-        is_needed = bool(requests) or not _covers(previous, progress.partitions)
-        may_step = is_needed and hold.allows_step(previous.watermark_ms, is_requested=bool(requests))
+        is_allowed = hold.allows_step(previous.watermark_ms, is_requested=bool(requests))
+        if _covers(previous, progress.partitions):
+            may_step = bool(requests) and is_allowed
+        else:
+            # Without a margin, only the rows of stragglers can be uncovered, and an erasure must be able to seal them.
+            may_step = bool(requests) or is_allowed
         return previous.watermark_ms + 1 if may_step else None
 
     def _is_held(self, progress: TopicProgress) -> bool:

@@ -3,6 +3,7 @@
 from random import Random
 
 import pytest
+from msgspec.structs import replace
 
 from gateway.materialized import step
 from gateway.materialized.errors import BlockedError, StaleSnapshotError
@@ -282,6 +283,19 @@ async def test_a_recreated_source_blocks_and_a_replacement_skips_its_past(tmp_pa
         await one.catch_up()
         assert [n for _, n in await one.rows()] == [1, 2, 3, 4, 5]
         assert (await one.position()).skipped_before_ms == START_MS + 1_000
+        assert await one.list_problems() == [("missed", 1), ("skipped", 1)]
+
+
+async def test_a_source_that_ends_before_the_position_is_reported_as_a_gap(tmp_path):
+    async with view_node(tmp_path) as one:
+        await one.define(ROWS)
+        await one.close_before(1_000)
+        await one.catch_up()
+        writer = one.node.materialized.open_step(one.node.topics.get("v").topic_id.bytes, one.make_context().definition)
+        await writer.commit((), replace(writer.position, offsets=(5, 0)))
+        await one.catch_up()
+        await one.write((1, 1))
+        await one.catch_up()
         assert await one.list_problems() == [("missed", 1), ("skipped", 1)]
 
 
