@@ -195,7 +195,7 @@ class Node:
         self.partition_reads = PartitionReads(self, cluster.rpc, self.maintenance.packer.is_loaded)
         self.iceberg = IcebergService(self.shard_access, self.remote, time)
         self.materialized = MaterializedViewStore(self.shard_access, core.changes, time)
-        self.backups = BackupService(self, core.changes)
+        self.backups = BackupService(self, core.changes, core.formats)
         self.sources = SourceService(self, core.changes, core.formats, time, cluster.logger)
         self.sync = SyncService(
             self,

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from typing import Annotated, Final, Protocol
 
 import msgspec
+from msgspec.structs import replace
 
 from store.index.tick_emission import Totals
 from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN
@@ -11,6 +12,7 @@ from store.model.ticks import LatePolicy, Tick
 from store.records.erasure_ledger import LedgerEntry
 
 from ..access.interfaces import Mechanism, ScramCredential
+from .materialized import StepQuery, ViewPosition
 from .sources import CHANNELS_MAX, GAPS_MAX, Gap
 
 RESTORE_FROM: Final = 7
@@ -76,6 +78,28 @@ class PartitionState(msgspec.Struct, frozen=True):
     tick: int
     has_sources: bool = False
     has_destination: bool = False
+    is_materialized: bool = False
+
+
+class SavedView(msgspec.Struct, frozen=True, kw_only=True):
+    """A materialized view, whose `position` accounts for exactly the rows below `end_offset`.
+
+    `query` has no template. `text` and the position's offsets are empty for a client without `Read` on the source.
+    `other_sources` has its former sources, and the topics whose keys reach it through other materialized views.
+    """
+
+    text: str
+    query: StepQuery
+    source: str
+    other_sources: tuple[str, ...]
+    delay_ms: Count
+    position: ViewPosition
+    end_offset: Count
+
+    def bind(self, source_id: bytes) -> "SavedView":
+        """Assign the offsets to this topic. An empty id removes them, so that the next step takes fresh ones."""
+        offsets = self.position.offsets if source_id else ()
+        return replace(self, position=replace(self.position, source_id=source_id, offsets=offsets, offsets_epoch=0))
 
 
 class SavedChannel(msgspec.Struct, frozen=True, kw_only=True):
@@ -171,6 +195,8 @@ class BackupsApi(Protocol):
 
     async def read_partition_state(self, name: str, index: int) -> PartitionState: ...
     async def read_sources(self, name: str, index: int) -> PartitionSources: ...
+    async def read_view(self, name: str) -> SavedView: ...
+    async def load_view(self, name: str, saved: SavedView, owner: str, restore_id: str = "") -> None: ...
     async def read_history(self, name: str) -> HistoryState: ...
     async def read_ticks(self, name: str, after: int) -> list[TickRecord]: ...
     async def read_hidden_events(self, name: str, index: int, offset: int) -> HiddenEvents: ...

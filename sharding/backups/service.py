@@ -30,11 +30,15 @@ from ..api.backups import (
     PartitionState,
     SavedSource,
     SavedUser,
+    SavedView,
     TickRecord,
 )
 from ..api.erasures import ErasuresApi
+from ..api.materialized import MATERIALIZED_MIN_FORMAT, MaterializedApi, ViewPosition
 from ..api.topics import TopicsApi
 from ..cluster.catalog import TopicRecord
+from ..cluster.catalog_commands import ReplaceViewDefinition
+from ..cluster.format_version import FormatVersion
 from ..cluster.metadata_changes import MetadataChanges
 from ..cluster.shard_access import ShardAccess
 from ..cluster.source_commands import RestoreSources
@@ -46,6 +50,7 @@ from ..errors import (
     ShardingError,
     UnknownPartitionError,
 )
+from ..shards.commands.materialized import SetViewPosition
 from ..shards.commands.sources import RestoreChannels
 from ..shards.commands.splits import RaiseLogStart
 from ..shards.commands.ticks import CommitTick as TickCommand
@@ -61,6 +66,7 @@ from ..topics.configs import get_config, is_compacted, is_restoring, makes_runs
 from .batches import LogBatch, cover_offsets
 from .checks import check_not_restoring
 from .hidden_events import HiddenEventReader, find_first_event_offset
+from .materialized import restore_definition, save_view
 from .sealed_ticks import SealedTicks
 from .sources import restore_channels, restore_records, save_sources
 from .spread_hidden_events import SpreadHiddenEvents
@@ -84,6 +90,8 @@ class BackupNode(Protocol):
     def access(self) -> AccessApi: ...
     @property
     def erasures(self) -> ErasuresApi: ...
+    @property
+    def materialized(self) -> MaterializedApi: ...
 
 
 class BackupService:
@@ -92,9 +100,10 @@ class BackupService:
     Every method may raise UnknownTopicError, InvalidRequestError, NotLeaderError and NotReplicatedHereError.
     """
 
-    def __init__(self, node: BackupNode, changes: MetadataChanges) -> None:
+    def __init__(self, node: BackupNode, changes: MetadataChanges, formats: FormatVersion) -> None:
         self._node = node
         self._changes = changes
+        self._formats = formats
         self._limiter = anyio.CapacityLimiter(1)
         self._time = node.time
         self._spread = SpreadHiddenEvents(self._time)
@@ -117,6 +126,7 @@ class BackupService:
             tick=split.ticks[-1].number if split.ticks else 0,
             has_sources=bool(sync.get_sources(record.topic_id)),
             has_destination=record.topic_id in sync.destinations,
+            is_materialized=record.materialized is not None,
         )
 
     async def read_sources(self, name: str, index: int) -> PartitionSources:
@@ -130,6 +140,15 @@ class BackupService:
         return PartitionSources(
             end_offset, save_sources(index, access.catalog.sync.get_sources(record.topic_id), channels)
         )
+
+    async def read_view(self, name: str) -> SavedView:
+        """Return a materialized view's position and end offset as of one log entry. Only its leader responds."""
+        record, definitions = await self._find_topic(name), self._node.materialized.list_definitions()
+        if record.materialized is None:
+            raise InvalidRequestError(f"Topic {name!r} is not a materialized view.")
+        shard, chain = self._find_led_partition(record, 0)
+        await wait_for_barrier(shard)
+        return save_view(name, definitions, chain.view_position or ViewPosition(), chain.newest.committed_offset)
 
     async def read_history(self, name: str) -> HistoryState:
         record = await self._find_topic(name)
@@ -274,6 +293,23 @@ class BackupService:
         if isinstance(result := await self._changes.submit(command, may_repeat=True), ShardingError):
             raise result
         await shard.submit(RestoreChannels(record.topic_id, index, channels))
+
+    async def load_view(self, name: str, saved: SavedView, owner: str, restore_id: str = "") -> None:
+        """Make a topic a suspended materialized view. The position's offsets are kept if it has the source's id."""
+        if not await self._formats.wait_for_format(MATERIALIZED_MIN_FORMAT):
+            raise InvalidRequestError("Materialized views cannot be restored until all nodes are upgraded.")
+        record = await self._find_restoring_topic(name, restore_id)
+        shard, _ = self._find_led_partition(record, 0)
+        if record.partition_count != 1 or "schema" not in record.configs or is_compacted(record.configs):
+            raise InvalidRequestError(
+                f"The materialized view {name!r} needs one partition, a schema and no compaction."
+            )
+        source = self._node.shard_access.catalog.find_topic(saved.source)
+        source_id = source.topic_id if source and source.topic_id == saved.position.source_id else b""
+        command = ReplaceViewDefinition(record.topic_id, restore_definition(saved, source_id, owner))
+        if isinstance(result := await self._changes.submit(command, may_repeat=True), ShardingError):
+            raise result
+        await shard.submit(SetViewPosition(record.topic_id, saved.bind(source_id).position))
 
     async def read_ledgers(self, name: str, after: int) -> LedgerPage:
         """Return the entries with a number above `after`. This needs only the catalog, and no existing topic."""

@@ -43,6 +43,7 @@ from ..topics.configs import (
     is_tiered,
     late_policy,
     needs_colocation,
+    is_restoring,
     parse_topic_schema,
 )
 from ..topics.materialized_rules import find_limit_error
@@ -635,7 +636,9 @@ class Catalog:
         topic = self.topics.get(topic_id)
         if topic is not None and topic.materialized == definition:
             return None
-        if topic is None or topic.materialized is None or topic.materialized.version + 1 != definition.version:
+        # A restore adds version 1 to the topic that it loads.
+        version = topic.materialized.version if topic and topic.materialized else 0
+        if topic is None or version + 1 != definition.version or not (version or is_restoring(topic.configs)):
             return ChangedMeanwhileError("A concurrent request has replaced or dropped the materialized view.")
         if (error := self._find_view_error(topic_id, definition)) is None:
             self._record_change(topic_id)

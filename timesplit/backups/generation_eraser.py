@@ -25,7 +25,7 @@ from .layout import (
     TopicFolder,
     parse_pack_label,
 )
-from .ledgers import ClusterLedgers, merge_ledgers, read_ledger
+from .ledgers import ClusterLedgers, add_source_ledgers, merge_ledgers, read_ledger
 from .packs import rewrite_pack
 from .storage import BackupStorage
 
@@ -51,7 +51,10 @@ class GenerationEraser:
         ledgers = dict(backup.ledgers)
         for topic in backup.topics:
             self._apply_unrecorded(backup, topic)
-            if (found := cluster.get(topic.name)) is not None and (saved := self._apply_ledger(backup, topic, found)):
+            if (found := cluster.get(topic.name)) is None:
+                continue
+            found = add_source_ledgers(found, [cluster[one] for one in topic.key_sources if one in cluster])
+            if saved := self._apply_ledger(backup, topic, found):
                 ledgers[topic.topic_id] = saved
         return replace(
             backup,

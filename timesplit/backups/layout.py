@@ -32,7 +32,7 @@ from uuid import UUID
 import msgspec
 from msgspec.structs import replace
 
-from sharding.api.backups import Origin, SavedSource
+from sharding.api.backups import Origin, SavedSource, SavedView
 from sharding.topics.configs import HISTORY_REPLICATION, REMOTE_STORAGE
 
 from .errors import BackupError, DamagedBackupError, DeniedRequestError
@@ -165,6 +165,13 @@ class SavedTopic(msgspec.Struct, frozen=True):
     has_hidden_original: bool = False
     is_deleted: bool = False
     last_records: dict[int, tuple[int, int]] = {}
+    materialized: SavedView | None = None
+
+    @property
+    def key_sources(self) -> tuple[str, ...]:
+        """The names of the topics whose erasures continue into this one."""
+        view = self.materialized
+        return (view.source, *view.other_sources) if view and view.query.keeps_key else ()
 
     @property
     def has_events(self) -> bool:

@@ -48,6 +48,12 @@ def read_ledger(storage: BackupStorage, backup: Backup, topic_id: str) -> Erasur
     return ErasureLedger.of([] if saved is None else read_json(storage, saved.file, list[LedgerEntry]))
 
 
+def add_source_ledgers(own: ClusterLedgers, sources: Sequence[ClusterLedgers]) -> ClusterLedgers:
+    """Add the ledgers of a materialized view's `key_sources`, which count like those of a later topic of its name."""
+    entries = {topic_id: found for one in (*sources, own) for topic_id, found in one.entries.items()}
+    return own._replace(entries=entries, forgotten_ms=max(one.forgotten_ms for one in (*sources, own)))
+
+
 def merge_ledgers(ledger: ErasureLedger, topic: SavedTopic, cluster: ClusterLedgers) -> list[LedgerEntry]:
     """Add the cluster's erasures that concern a saved topic to its ledger, and return the changed entries.
 

@@ -35,6 +35,7 @@ from .errors import BackupError, DamagedBackupError, TopicError, is_forbidden
 from .generations import read_generation
 from .layout import Backup, SavedFile, SavedTopic, list_topic_files, read_backup, translate_disk_errors, verify_files
 from .ledgers import fetch_ledgers, link_ledger, merge_ledgers, read_ledger, send_ledger
+from .materialized import restore_view, sort_for_restore
 from .schemas import find_saved_registry, import_saved_schemas
 from .storage import BackupStorage
 from .sync_notes import list_sync_notes
@@ -120,6 +121,7 @@ class _RestoreJob:
         self._cluster = client.request_object("GET", "/cluster")
         self._is_same_cluster = self._cluster["cluster_id"] == newest.cluster_id
         self._nodes = [one for one in get_rows(self._cluster, "nodes") if one["is_live"]]
+        self._new_ids: list[tuple[SavedTopic, str]] = []
         self.warnings: list[str] = []
         self.failures: list[str] = []
 
@@ -149,7 +151,7 @@ class _RestoreJob:
             self._on_topic(RestoredTopic(SCHEMAS_TOPIC, result.imported_count, 0, notes))
             schemas = schemas if result.conflicts else []
         with open_kafka(self._client, self._cluster) as kafka:
-            for name, topic in topics.items():
+            for name, topic in sort_for_restore(topics):
                 try:
                     self._on_topic(self._restore(kafka, topic, name, topic.schemas or schemas))
                 except TopicError as error:
@@ -178,20 +180,60 @@ class _RestoreJob:
         # Keys cannot be erased from the registry.
         is_known = is_managed(topic.name, topic.configs) or self._add_cluster_erasures(ledger, topic, name)
         loader = TopicLoader(self._client, self._storage, topic, name, ledger)
-        restored = _restore_topic(
-            self._client, kafka, loader, len(self._nodes), self._on_unfinished, is_same_cluster=self._is_same_cluster
-        )
+        restored = self._load_topic(kafka, loader)
         # The ledger is read before the topic, long before it if other topics were retried.
         known_ms = min(last.saved_ms, last.ledger_ms or last.saved_ms)
         return restored._replace(notes=[*restored.notes, *notes], unknown_erasures_ms=None if is_known else known_ms)
 
+    def _load_topic(self, kafka: KafkaCluster, loader: TopicLoader) -> RestoredTopic:
+        client, topic, name, notes = self._client, loader.topic, loader.name, list[str]()
+        replicas = min(topic.replication_factor, len(self._nodes))
+        if replicas < topic.replication_factor:
+            notes.append(f"restored with {replicas} replicas instead of {topic.replication_factor}")
+        # Ticks need all partitions on the same nodes. A topic that is sealed only on request is not placed that way by
+        # default.
+        placement = {"runs.enabled": "true"} if topic.ticks and not needs_colocation(topic.configs) else {}
+        # This becomes the topic's default, so records whose schema ids the source ignored keep their null attributes.
+        decoding = {"schema.ids.headers": "false"} if "schema" in topic.configs and not topic.default_header_ids else {}
+        initial = placement | decoding
+        configs = {**topic.configs, **LOAD_CONFIGS, **initial, "restore.id": loader.restore_id}
+        # Outside readers must not see the table while it is incomplete.
+        if has_table := configs.get(ICEBERG, "").lower() == "true":
+            del configs[ICEBERG]
+        if is_tiered(configs):
+            notes += _create_tiered_topic(client, loader, replicas, configs)
+        else:
+            _create_topic(client, loader, replicas, configs)
+        try:
+            if initial:
+                _change_settings(client, name, {setting: topic.configs.get(setting) for setting in initial})
+            topic_id = cast("str", client.request_object("GET", make_path("topics", name))["topic_id"])
+            # Before the load, so that a consumer that starts meanwhile waits at its own offset.
+            group_count = _commit_offsets(kafka, topic, name, topic_id, notes)
+            notes += restore_view(client, loader, self._new_ids)
+            notes += loader.load()
+            notes += _keep_ledger(client, loader, is_same_cluster=self._is_same_cluster)
+            _finish_restore(client, loader)
+        except BaseException:
+            # The id protects a topic that another client has replaced, or whose last request lost only its response.
+            self._on_unfinished(
+                f"Topic {name!r} is left partly restored, and rejects clients and queries. A restore cannot be resumed."
+                f" Check that `timesplit topics describe {name}` shows the restore.id {loader.restore_id}, and run"
+                f" `timesplit topics delete {name}`. Then restore it and the remaining topics by name."
+            )
+            raise
+        self._new_ids.append((topic, topic_id))
+        if has_table:
+            notes += _enable_table(client, name)
+        return RestoredTopic(name, loader.record_count, group_count, [*notes, *list_sync_notes(topic, name)])
+
     def _add_cluster_erasures(self, ledger: ErasureLedger, topic: SavedTopic, name: str) -> bool:
-        """Add the erasures under the topic's saved and new name, and return whether the ledger is now complete."""
+        """Add the erasures of the topic's names and `key_sources`, and return whether the ledger is now complete."""
         if cast("int", self._cluster.get("format", 0)) < LEDGER_MIN_FORMAT:
             return False
         saved_ms = self._newest_topics[topic.topic_id].ledger_ms or 0
         is_complete = self._is_same_cluster
-        for one in dict.fromkeys([topic.name, name]):
+        for one in dict.fromkeys([topic.name, name, *topic.key_sources]):
             try:
                 found = fetch_ledgers(self._client, one)
             except ClientError as error:
@@ -242,55 +284,6 @@ def _select_topics(topics: Sequence[SavedTopic], names: Sequence[str]) -> list[S
         raise BackupError(f"The backup has no topic {unknown[0]!r}.")
     # Only nodes create and write the offsets topic. Its contents are restored through the group offsets.
     return [by_name_or_id[name] for name in dict.fromkeys(names or [one for one in newest if one != OFFSETS_TOPIC])]
-
-
-def _restore_topic(
-    client: NodeClient,
-    kafka: KafkaCluster,
-    loader: TopicLoader,
-    node_count: int,
-    on_unfinished: Callable[[str], None],
-    *,
-    is_same_cluster: bool,
-) -> RestoredTopic:
-    topic, name, notes = loader.topic, loader.name, list[str]()
-    replicas = min(topic.replication_factor, node_count)
-    if replicas < topic.replication_factor:
-        notes.append(f"restored with {replicas} replicas instead of {topic.replication_factor}")
-    # Ticks need all partitions on the same nodes. A topic that is sealed only on request is not placed that way by
-    # default.
-    placement = {"runs.enabled": "true"} if topic.ticks and not needs_colocation(topic.configs) else {}
-    # This becomes the topic's default, so records whose schema ids the source ignored keep their null attributes.
-    decoding = {"schema.ids.headers": "false"} if "schema" in topic.configs and not topic.default_header_ids else {}
-    initial = placement | decoding
-    configs = {**topic.configs, **LOAD_CONFIGS, **initial, "restore.id": loader.restore_id}
-    # Outside readers must not see the table while it is incomplete.
-    if has_table := configs.get(ICEBERG, "").lower() == "true":
-        del configs[ICEBERG]
-    if is_tiered(configs):
-        notes += _create_tiered_topic(client, loader, replicas, configs)
-    else:
-        _create_topic(client, loader, replicas, configs)
-    try:
-        if initial:
-            _change_settings(client, name, {setting: topic.configs.get(setting) for setting in initial})
-        topic_id = cast("str", client.request_object("GET", make_path("topics", name))["topic_id"])
-        # Before the load, so that a consumer that starts meanwhile waits at its own offset.
-        group_count = _commit_offsets(kafka, topic, name, topic_id, notes)
-        notes += loader.load()
-        notes += _keep_ledger(client, loader, is_same_cluster=is_same_cluster)
-        _finish_restore(client, loader)
-    except BaseException:
-        # The id protects a topic that another client has replaced, or whose last request lost only its response.
-        on_unfinished(
-            f"Topic {name!r} is left partly restored, and rejects clients and queries. A restore cannot be resumed."
-            f" Check that `timesplit topics describe {name}` shows the restore.id {loader.restore_id}, and run"
-            f" `timesplit topics delete {name}`. Then restore it and the remaining topics by name."
-        )
-        raise
-    if has_table:
-        notes += _enable_table(client, name)
-    return RestoredTopic(name, loader.record_count, group_count, [*notes, *list_sync_notes(topic, name)])
 
 
 def _keep_ledger(client: NodeClient, loader: TopicLoader, *, is_same_cluster: bool) -> list[str]:

@@ -7,6 +7,7 @@ ahead of its records.
 
 Only committed transactions are saved. A partition ends where its oldest open transaction begins. A partition with
 sources instead ends at the offset that their positions belong to, once the transactions below it have ended.
+A materialized view ends at its position, which is read before the ticks of its source.
 
 A topic that cannot be read keeps its last saved state, and the others are committed.
 """
@@ -29,7 +30,7 @@ from store.records.erasure_ledger import LEDGER_MIN_FORMAT
 from ..clients.errors import RetriesExhaustedError
 from ..clients.kafka import Bounds, CodedKafkaError, Commit, KafkaCluster, TopicPartition
 from ..clients.kafka_tunnel import open_kafka
-from ..clients.node_client import ClientError, NodeClient, fetch_current_topics, get_rows, make_path
+from ..clients.node_client import ClientError, NodeClient, Row, fetch_current_topics, get_rows, make_path
 from ..clients.retry import limit_retries
 from .access import save_access
 from .errors import BackupError, DamagedBackupError, SourceChangedError, TopicError, is_forbidden
@@ -53,6 +54,7 @@ from .layout import (
     translate_disk_errors,
 )
 from .ledgers import ClusterLedgers, check_continuity, fetch_ledgers, read_ledger
+from .materialized import find_related, list_chain
 from .retry_limit import TopicRetryLimit
 from .schemas import find_saved_registry
 from .source import SourceTopic
@@ -193,6 +195,7 @@ class _BackupJob:
         self._changed: dict[str, tuple[str, SourceChangedError]] = {}
         self._failed_topics: set[str] = set()
         self._failed_groups: set[str] = set()
+        self._view_sources: dict[str, str] = {}
         self.saved: dict[str, SavedTopic] = {}
         self.ledgers: dict[str, ClusterLedgers] = {}
         self.failures: list[str] = []
@@ -257,13 +260,21 @@ class _BackupJob:
     def _fetch_ledgers(self, names: Collection[str]) -> None:
         saved_names = {one.name for one in self._known.values() if not is_managed(one.name, one.configs)}
         for name in sorted({*names, *saved_names}) if self._data_format >= LEDGER_MIN_FORMAT else ():
-            try:
-                self.ledgers[name] = fetch_ledgers(self._client, name)
-            except ClientError as error:
-                if not is_forbidden(error):
-                    raise
-                if name in saved_names:
-                    self._on_warning(f"The erasures of topic {name!r} were not applied to the backup: {error}")
+            self._fetch_ledger(name, is_needed=name in saved_names)
+        # Erasures no longer reach the ledger of a dropped materialized view.
+        live_ids = {one.live_id for one in self.ledgers.values()}
+        sources = {name for one in self._known.values() if one.topic_id not in live_ids for name in one.key_sources}
+        for name in sorted(sources.difference(self.ledgers, saved_names)):
+            self._fetch_ledger(name, is_needed=True)
+
+    def _fetch_ledger(self, name: str, *, is_needed: bool) -> None:
+        try:
+            self.ledgers[name] = fetch_ledgers(self._client, name)
+        except ClientError as error:
+            if not is_forbidden(error):
+                raise
+            if is_needed:
+                self._on_warning(f"The erasures of topic {name!r} were not applied to the backup: {error}")
 
     def _flush(self, topic_ids: Mapping[str, str]) -> None:
         warnings: list[str] = []
@@ -301,9 +312,13 @@ class _BackupJob:
         """Save topics as of one instant. A topic that changed too much meanwhile is saved as of a later one."""
         for _ in range(ATTEMPTS_MAX):
             self._changed = {}
+            for topic_id in topic_ids:  # The next attempt may delete the files of the previous one.
+                self.saved.pop(topic_id, None)
             self._save_snapshot(topic_ids)
-            if not (topic_ids := list(self._changed)):
+            if not self._changed:
                 return
+            related = find_related([name for name, _ in self._changed.values()], self._view_sources)
+            topic_ids = [*self._changed, *(one.topic_id for one in self.saved.values() if one.name in related)]
         for name, error in self._changed.values():
             self._report_failure(name, f"{error} during each of {ATTEMPTS_MAX} attempts. Run the backup again.")
 
@@ -313,9 +328,8 @@ class _BackupJob:
             one["topic_id"]: one for one in fetch_current_topics(self._client) if one["name"] not in self._failed_topics
         }
         savers: list[TopicSaver] = []
-        for topic_id in [one for one in topic_ids if one in listed]:
-            with self._isolate(cast("str", listed[topic_id]["name"]), topic_id):
-                saver = self._make_saver(SourceTopic(self._client, self._kafka, listed[topic_id]))
+        for saver in self._make_savers([listed[one] for one in topic_ids if one in listed]):
+            with self._isolate(saver.source.name, saver.source.topic_id):
                 saver.save_ticks()
                 savers.append(saver)
         bounds: dict[TopicPartition, Bounds] = {}
@@ -337,6 +351,24 @@ class _BackupJob:
                 progress = saver.save_records(bounds, [*commits.get(source.name, []), *kept], saved_ms)
                 self.saved[source.topic_id] = replace(progress.topic, generation=self._generation)
                 self._on_topic(progress)
+
+    def _make_savers(self, topics: Sequence[Row]) -> list[TopicSaver]:
+        """A saver reads its topic's tick and position, so that of a source is made again after those of its readers."""
+        savers: dict[str, TopicSaver] = {}
+        for topic in topics:
+            with self._isolate(name := cast("str", topic["name"]), cast("str", topic["topic_id"])):
+                savers[name] = self._make_saver(SourceTopic(self._client, self._kafka, topic))
+        views, sources = {name: one.view for name, one in savers.items() if one.view}, self._view_sources
+        for name, view in views.items():
+            if not view.text and name not in sources:
+                self._on_warning(
+                    f"The materialized view {name!r} is saved without its query, which needs Read on {view.source!r}."
+                )
+            sources[name] = view.source
+        for name in sorted(savers.keys() & sources.values(), key=lambda one: (-len(list_chain(one, sources)), one)):
+            with self._isolate(name, (source := savers.pop(name).source).topic_id):
+                savers[name] = self._make_saver(source)
+        return [*savers.values()]
 
     def _make_saver(self, source: SourceTopic) -> TopicSaver:
         old, ledgers = self._known.get(source.topic_id), self.ledgers.get(source.name)

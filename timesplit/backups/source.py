@@ -8,7 +8,7 @@ from typing import Final, TypeVar, cast
 import msgspec
 
 from gateway.wire.error_codes import ErrorCode
-from sharding.api.backups import HiddenEvents, HistoryState, PartitionSources, PartitionState, TickRecord
+from sharding.api.backups import HiddenEvents, HistoryState, PartitionSources, PartitionState, SavedView, TickRecord
 from sharding.topics.configs import is_tiered
 
 from ..clients.errors import RetriesExhaustedError, end_sentence
@@ -61,6 +61,9 @@ class SourceTopic:
 
     def read_sources(self, index: int) -> PartitionSources:
         return self._get(PartitionSources, "sources", partition=index)
+
+    def read_view(self) -> SavedView:
+        return self._get(SavedView, "materialized")
 
     def wait_until_stable(self, index: int, end: int) -> None:
         """Wait until no transaction is open below an offset. Raises: TopicError."""

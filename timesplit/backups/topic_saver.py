@@ -75,6 +75,8 @@ class TopicSaver:
         self._erasure_count = sum(state.erasure_count for state in self._states) if is_exact else None
         self._tick_files: list[SavedFile] = []
         self._sources: dict[int, PartitionSources] = {}
+        # The position is read after the tick, so the saved watermark is below it.
+        self.view = source.read_view() if is_exact and self._states[0].is_materialized else None
         self._is_compacted = any(state.is_compacted for state in self._states)
         self._has_ticks = has_events(source.configs) or (
             self._tick > 0 and not self._is_compacted and source.has_readable_history()
@@ -118,6 +120,8 @@ class TopicSaver:
 
     def _settle_end(self, index: int, stable_end: int) -> int:
         """Return the offset up to which a partition is saved, once all records below it are decided."""
+        if self.view is not None:
+            return self.view.end_offset
         if (found := self._sources.get(index)) is None:
             return stable_end
         if found.end_offset > stable_end:
@@ -163,6 +167,7 @@ class TopicSaver:
             ledger_ms=self._ledger_ms,
             erasure_count=self._erasure_count,
             last_records=self._last_records,
+            materialized=self.view,
         )
         return self._make_result(topic)
 

@@ -19,6 +19,7 @@ from sharding.api.backups import (
     PartitionState,
     SavedSource,
     SavedUser,
+    SavedView,
     TickRecord,
 )
 from sharding.api.node import NodeApi
@@ -68,6 +69,13 @@ class LoadSourcesRequest(msgspec.Struct, forbid_unknown_fields=True):
 
     partition: Count
     sources: list[SavedSource]
+    restore_id: str = ""
+
+
+class LoadViewRequest(msgspec.Struct, forbid_unknown_fields=True):
+    """Body of POST /topics/{topic}/restore/materialized."""
+
+    view: SavedView
     restore_id: str = ""
 
 
@@ -226,6 +234,31 @@ class BackupEndpoints:
         """Load sources and their positions."""
         name, body = request.path_params["topic"], await self.admission.read_json(request, LoadSourcesRequest)
         await self.node.backups.load_sources(name, body.partition, body.sources, body.restore_id)
+        return Response(status_code=204)
+
+    @ApiRoute("GET /topics/{topic}/backup/materialized", Needs.READ_TOPIC, SavedView, redirect="leader")
+    async def read_view(self, request: Request) -> Response:
+        """Get the definition and position of a materialized view."""
+        view = await self.node.backups.read_view(request.path_params["topic"])
+        may_read = self.node.access.is_allowed(get_requester(request), Operation.READ, ResourceType.TOPIC, view.source)
+        return _respond(view if may_read else msgspec.structs.replace(view.bind(b""), text=""))
+
+    @ApiRoute(
+        "POST /topics/{topic}/restore/materialized",
+        Needs.ALTER_TOPIC,
+        status=204,
+        body=LoadViewRequest,
+        other_statuses=(507,),
+        redirect="leader",
+    )
+    async def load_view(self, request: Request) -> Response:
+        """Load the definition and position of a materialized view."""
+        body, requester = await self.admission.read_json(request, LoadViewRequest), get_requester(request)
+        for name in (body.view.source, *body.view.other_sources):  # Their erased keys will reach the topic's ledger.
+            self.node.access.require_allowed(requester, Operation.READ, ResourceType.TOPIC, name)
+        await self.node.backups.load_view(
+            request.path_params["topic"], body.view, str(requester.principal), body.restore_id
+        )
         return Response(status_code=204)
 
     # A digest reveals whether a guessed key was erased, so Describe is not enough.

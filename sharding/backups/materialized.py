@@ -1,0 +1,76 @@
+"""Converts between a materialized view and its form in a backup. Pure.
+
+A backup has no owner, template or pins. Only OR REPLACE supplies them, so nothing that a restore sends is ever run.
+"""
+
+from collections.abc import Mapping
+from typing import Final
+
+from msgspec.structs import astuple, replace
+
+from store.model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN
+
+from ..api.backups import RESTORED_NAMES_MAX, SavedView
+from ..api.materialized import Tally, ViewDefinition, ViewPosition
+from ..errors import InvalidRequestError
+
+RESTORED: Final = (
+    "The materialized view was restored from a backup. To continue, run CREATE OR REPLACE MATERIALIZED VIEW."
+)
+CHARACTERS_MAX: Final = 1 << 17
+OFFSETS_MAX: Final = 100_000
+
+
+def save_view(
+    name: str, definitions: Mapping[str, ViewDefinition], position: ViewPosition, end_offset: int
+) -> SavedView:
+    """`definitions` has all materialized views by name."""
+    own = definitions[name]
+    sources = [own.source, *own.former_sources]
+    for source in sources:
+        if own.query.keeps_key and (upstream := definitions.get(source)) and upstream.query.keeps_key:
+            sources.extend(sorted({upstream.source, *upstream.former_sources}.difference(sources)))
+    saved = SavedView(
+        text=own.text,
+        query=replace(own.query, template=""),
+        source=own.source,
+        other_sources=tuple(sources[1:]),
+        delay_ms=own.delay_ms,
+        position=position,
+        end_offset=end_offset,
+    )
+    return saved if position.offsets_epoch == own.offsets_epoch else saved.bind(b"")
+
+
+def restore_definition(saved: SavedView, source_id: bytes, owner: str) -> ViewDefinition:
+    """Return a suspended definition. Raises: InvalidRequestError."""
+    if not _is_valid(saved):
+        raise InvalidRequestError("The saved materialized view is too large, or has an invalid window or position.")
+    return ViewDefinition(
+        text=saved.text,
+        query=replace(saved.query, template=""),
+        source=saved.source,
+        source_id=source_id,
+        pins={},
+        delay_ms=saved.delay_ms,
+        owner=owner,
+        owner_host="",
+        former_sources=saved.other_sources,
+        suspension=RESTORED,
+    )
+
+
+def _is_valid(saved: SavedView) -> bool:
+    query, grid, position = saved.query, saved.query.grid, saved.position
+    tallies = [one for one in astuple(position) if isinstance(one, Tally)]
+    counts = [grid.width_ms - 1, grid.months, query.lookback_ms, *position.offsets, *(one.count for one in tallies)]
+    times = [grid.origin_ms, *(one for one in astuple(position) if isinstance(one, int))]
+    times += [ms for one in tallies for ms in (one.first_ms, one.end_ms)]
+    texts = saved.text, saved.source, *saved.other_sources, query.time_column, *query.columns
+    return (
+        all(0 <= one < 1 << 62 for one in counts)
+        and all(TIMESTAMP_MS_MIN <= one <= TIMESTAMP_MS_MAX for one in times)
+        and len(" ".join(texts)) <= CHARACTERS_MAX
+        and len(saved.other_sources) <= RESTORED_NAMES_MAX
+        and len(position.offsets) <= OFFSETS_MAX
+    )

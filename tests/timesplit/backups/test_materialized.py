@@ -1,0 +1,270 @@
+"""Backups, restores and copies of materialized views."""
+
+import asyncio
+import os
+import subprocess
+import sys
+from contextlib import asynccontextmanager
+from types import SimpleNamespace
+
+import pytest
+
+from gateway.materialized.errors import BlockedError
+from sharding.errors import InvalidTopicError
+from sharding.topics import materialized_rules
+from store.model.events import TIMESTAMP_MS_MIN, Record
+from tests.support.backup_nodes import backup_nodes
+from tests.support.last_release import export_last_release
+from tests.support.polling import until_true
+from tests.support.transactions import TransactionalProducer
+from tests.support.view_node import START_MS, SUMS, serve_views
+from timesplit.backups.errors import SourceChangedError
+from timesplit.backups.restore import restore
+from timesplit.backups.source import SourceTopic
+from timesplit.backups.topic_saver import TopicSaver
+from timesplit.clients.node_client import ClientError
+from timesplit.copies.errors import CopyError
+from timesplit.copies.settings import CopyOptions
+from timesplit.copies.topic_copy import copy_topic
+
+from .test_access import ACLS
+
+ROWS = "SELECT _ts, _key, n FROM t"
+CHAINED = "SELECT _ts, _key, n FROM v"
+DENY_SOURCE = {"acls": [*ACLS[:2], ACLS[2] | {"principal": "User:*"}]}
+
+
+@asynccontextmanager
+async def cluster(folder, query=ROWS):
+    """Start a node whose materialized view `v` has read the event at 100 ms, and is complete before 1,000 ms."""
+    time = SimpleNamespace(until=lambda is_done: until_true(is_done, what="the request"))
+    async with backup_nodes(folder) as nodes, serve_views(nodes.node(1), folder, time) as one:
+        await one.create_source()
+        await one.define(query)
+        await advance(one, 1_000, (100, 1))
+        yield nodes, one
+
+
+async def advance(one, end_ms, *events, names="v"):
+    await one.write(*events)
+    await one.close_before(end_ms)
+    for name in names:
+        await one.catch_up(name)
+
+
+async def roll_back(nodes, names, **options):
+    """Delete and restore topics, whose names are single letters. Return their notes."""
+    for name in filter(nodes.node(1).topics.find, names):
+        await nodes.node(1).topic_admin.delete_topic(name)
+    results = []
+    await asyncio.to_thread(restore, nodes.client(), nodes.backup_storage, [*names], None, results.append, **options)
+    return {one.name: " ".join(one.notes) for one in results}
+
+
+@pytest.mark.parametrize("generation", [1, 2])
+async def test_a_restored_materialized_view_is_blocked_and_then_continues_exactly(tmp_path, generation):
+    async with cluster(tmp_path, SUMS) as (nodes, one):
+        await one.write((200, 7), (1_100, 2))
+        await nodes.backup()
+        await one.close_before(2_000)
+        await one.catch_up()
+        await one.node.streams.get("v").seal()
+        await nodes.backup()
+        assert "OR REPLACE" in (await roll_back(nodes, "vt", generation=generation))["v"]
+        assert await one.rows() == [(0, 1), (1_000, 2)][:generation]
+        listing = "SELECT state, definition FROM information_schema.materialized_views"
+        assert await one.query(listing) == [("blocked", SUMS)]
+        with pytest.raises(BlockedError, match="restored"):
+            await one.catch_up()
+        with pytest.raises(InvalidTopicError):
+            await one.close_before(5_000, "v")
+        await one.define(SUMS)
+        await advance(one, 3_000, (2_100, 3))
+        await one.node.streams.get("v").seal()
+        assert await one.rows() == [(0, 1), (1_000, 2), (2_000, 3)]
+        assert await nodes.read_log("v.__late", 1) == [(0, 0, [])]
+        assert await one.list_problems() == [("missed", 1)]
+
+
+@pytest.mark.parametrize("changed", ["", "t", "w"])
+async def test_a_chain_that_advances_during_a_backup_is_never_ahead_of_its_sources(tmp_path, monkeypatch, changed):
+    async with cluster(tmp_path) as (nodes, one):
+        await one.define(CHAINED, "w")
+        loop, seconds, failing = asyncio.get_running_loop(), iter(range(2, 90)), {changed}
+        read_view, save_records = SourceTopic.read_view, TopicSaver.save_records
+
+        def step():
+            n = next(seconds)
+            work = advance(one, n * 1_000, (n, n), (n * 1_000 - 1, n), names="vw")
+            asyncio.run_coroutine_threadsafe(work, loop).result()
+
+        def read_between_steps(source):
+            step()
+            view = read_view(source)
+            step()
+            return view
+
+        def save_or_fail(saver, *arguments):
+            if saver.source.name in failing:
+                failing.clear()
+                raise SourceChangedError("It changed")
+            return save_records(saver, *arguments)
+
+        monkeypatch.setattr(SourceTopic, "read_view", read_between_steps)
+        monkeypatch.setattr(TopicSaver, "save_records", save_or_fail)
+        await nodes.backup()
+        await roll_back(nodes, "wvt")
+        await one.define(ROWS)
+        await one.define(CHAINED, "w")
+        await advance(one, 100_000, (500, -1), names="vw")
+        for name in "vw":
+            assert sorted(await one.rows(name=name)) == sorted(await one.rows(name="t"))
+            assert (await one.position(name)).skipped_before_ms == TIMESTAMP_MS_MIN
+
+
+@pytest.mark.parametrize("names", ["t", "v", "tv"])
+async def test_offsets_from_another_pass_or_topic_are_replaced_with_a_warning(tmp_path, names):
+    async with cluster(tmp_path) as (nodes, one):
+        await nodes.backup()
+        await advance(one, 2_000, (1_100, 2))
+        await nodes.backup("v")
+        notes = await roll_back(nodes, names)
+        assert "v" not in names or "skipped_before" in notes["v"]
+        with pytest.raises(BlockedError):
+            await one.catch_up()
+        await one.define(ROWS)
+        await one.catch_up()
+        await advance(one, 3_000, (1_100, 2), (2_100, 3))  # A producer repeats what the restore has lost.
+        assert await one.rows() == [(100, 1), (1_100, 2), (2_100, 3)]
+        assert (await one.position()).skipped_before_ms == START_MS + 2_000
+        assert await one.list_problems() == [("missed", 1), ("skipped", 1)]
+
+
+async def test_a_transaction_that_was_open_in_the_source_leaves_its_offsets_unread(tmp_path):
+    async with cluster(tmp_path) as (nodes, one):
+        await (producer := TransactionalProducer(one.node, "open")).init()
+        await producer.write(one.node.topics.get("t"), 0, [Record(0, START_MS + 200, b"a", b'{"n":9}')], nodes.now_ms())
+        await one.write((300, 2), partition=1)
+        await one.catch_up()
+        await nodes.backup()
+        await roll_back(nodes, "tv")
+        await one.define(ROWS)
+        await advance(one, 2_000, (400, 3))
+        assert (await one.rows(), await one.list_problems()) == ([(100, 1), (300, 2), (400, 3)], [])
+
+
+@pytest.mark.evidence
+async def test_the_last_release_saves_and_restores_the_rows_as_an_ordinary_topic(tmp_path):
+    source = export_last_release(tmp_path / "release")
+    environment = {**os.environ, "PYTHONPATH": str(source), "TIMESPLIT_PURE": "1"}
+    async with cluster(tmp_path) as (nodes, one):
+        for verb, *rest in ("backup",), ("restore", "v", "--as", "old"):
+            words = [
+                sys.executable,
+                "-m",
+                "timesplit",
+                verb,
+                nodes.backup_folder,
+                *rest,
+                "--http",
+                nodes.addresses[1][1],
+            ]
+            await asyncio.to_thread(subprocess.run, words, cwd=source, env=environment, check=True)
+        await nodes.backup()
+        await nodes.restore("v", "new")
+        assert await one.rows(name="old") == await one.rows(name="new") == [(100, 1)]
+        assert [*one.node.materialized.list_definitions()] == ["new", "v"]
+
+
+async def test_copies_under_other_names_continue_together(tmp_path):
+    async with cluster(tmp_path) as (nodes, one):
+        await one.write((1_100, 2))
+        await one.close_before(2_000)
+        await nodes.backup()
+        for name in "tv":
+            await nodes.restore(name, f"{name}2")
+        await one.define(f"{ROWS}2", "v2")
+        await one.catch_up("v2")
+        assert (await one.rows(name="v2"), await one.rows()) == ([(100, 1), (1_100, 2)], [(100, 1)])
+
+
+async def test_a_window_that_had_partly_expired_is_skipped_after_a_restore(tmp_path):
+    async with cluster(tmp_path, SUMS) as (nodes, one):
+        for ms in 1_100, 1_600:
+            await advance(one, ms + 100, (ms, 2), names="")
+            await one.node.streams.get("t").seal()
+        await nodes.apply_retention("t", "history.retention.ms")
+        await nodes.backup()
+        await roll_back(nodes, "tv")
+        await one.define(SUMS)
+        await advance(one, 3_000, (1_900, 2), (2_100, 3))
+        assert (await one.rows(), await one.list_problems()) == ([(0, 1), (2_000, 3)], [("skipped", 1)])
+
+
+@pytest.mark.parametrize(("dropped", "is_saved_again"), [("", False), ("wv", False), ("wv", True)])
+async def test_a_key_that_the_source_erased_later_is_not_restored(tmp_path, dropped, is_saved_again):
+    async with cluster(tmp_path / "old") as (nodes, one), backup_nodes(tmp_path / "new", seed=1) as other:
+        await one.define(CHAINED, "w")
+        await advance(one, 2_000, (1_100, {"s": "secret", "n": 2}), names="vw")
+        await nodes.backup("w")
+        for name in dropped:
+            await one.execute(f"DROP MATERIALIZED VIEW {name}")
+        await nodes.http("POST", "/topics/t/erasures", {"key": "secret"})
+        target, other.backup_storage = other if is_saved_again else nodes, nodes.backup_storage
+        if is_saved_again:
+            await one.create_source("unrelated")
+            assert all(file.original for file in (await nodes.backup("unrelated")).topics[-1].packs)
+        await target.restore("w", "copy", generation=1)
+        assert [row.key for row in (await target.read_log("copy", 1))[0][2]] == [b"a"]
+
+
+async def test_the_query_is_saved_and_restored_only_with_read_on_the_source(tmp_path):
+    async with cluster(tmp_path, f"{ROWS} WHERE s <> 'secret'") as (nodes, one):
+        await nodes.http("POST", "/acls", DENY_SOURCE)
+        assert (await nodes.backup("v")).topics[0].materialized.position.offsets == ()
+        assert b"secret" not in (nodes.backup_folder / "backup.json").read_bytes()
+        assert ["without its query" in text for text in nodes.warnings] == [True]
+        assert "ordinary topic" in (await nodes.restore("v", "copy")).notes[0]
+        assert not one.node.topics.get("copy").is_materialized
+
+
+async def test_a_restore_sets_no_owner_or_template_and_changes_no_existing_topic(tmp_path):
+    async with cluster(tmp_path) as (nodes, one):
+        saved = await nodes.http("GET", "/topics/v/backup/materialized")
+        saved["query"][1], saved["owner"], saved["suspension"] = "SELECT 1", "User:admin", ""
+
+        async def load(name, **changes):
+            await nodes.http("POST", f"/topics/{name}/restore/materialized", {"view": saved | changes})
+
+        for name, count in ("new", 1), ("wide", 2):
+            await one.create_source(name, partitions=count, configs={"restoring": "true"})
+        for name, cause in ("t", "not being restored"), ("v", "not being restored"), ("wide", "one partition"):
+            with pytest.raises(ClientError, match=cause):
+                await load(name)
+        for change in {"position": [1 << 63]}, {"query": [*saved["query"][:5], [0]]}, {"text": "x" * 200_000}:
+            with pytest.raises(ClientError, match="invalid"):
+                await load("new", **change)
+        await load("new")
+        await load("new")
+        found = one.node.materialized.list_definitions()["new"]
+        assert (found.owner, found.query.template, bool(found.suspension)) == ("User:ANONYMOUS", "", True)
+
+
+async def test_beyond_the_limit_a_dropped_materialized_view_becomes_an_ordinary_topic(tmp_path, monkeypatch):
+    monkeypatch.setattr(materialized_rules, "VIEWS_MAX", 1)
+    async with cluster(tmp_path) as (nodes, one):
+        await nodes.backup()
+        await one.execute("DROP MATERIALIZED VIEW v")
+        await one.define(ROWS, "w")
+        await nodes.backup()
+        assert "at most 1 " in (await roll_back(nodes, "tvw"))["v"]
+        assert ([*one.node.materialized.list_definitions()], await one.rows()) == (["w"], [(100, 1)])
+
+
+async def test_a_materialized_view_can_be_copied_from_but_not_into(tmp_path):
+    async with cluster(tmp_path) as (nodes, one):
+        await asyncio.to_thread(copy_topic, nodes.client(), "v", "copy", CopyOptions(), lambda _: None)
+        assert (await one.rows(name="copy"), one.node.topics.get("copy").is_materialized) == ([(100, 1)], False)
+        await one.define(ROWS, "empty")
+        with pytest.raises(CopyError, match="materialized view"):
+            await asyncio.to_thread(copy_topic, nodes.client(), "copy", "empty", CopyOptions(), lambda _: None)

@@ -1,0 +1,77 @@
+"""Orders materialized views and their sources in a backup, and restores their definitions and positions.
+
+A position's offsets stay valid only if the restored source has every record below them, because new records reuse the
+offsets after the saved ones. A backup therefore reads a position before the ticks and the end offsets of its source.
+"""
+
+from collections.abc import Collection, Iterable, Mapping
+from http import HTTPStatus
+from itertools import zip_longest
+from uuid import UUID
+
+import msgspec
+
+from sharding.api.backups import SavedView
+
+from ..clients.http_api import ProblemError
+from ..clients.node_client import ClientError, NodeClient, make_path
+from .errors import is_forbidden
+from .layout import SavedTopic
+from .topic_loader import TopicLoader
+
+
+def list_chain(name: str, sources: Mapping[str, str]) -> list[str]:
+    """Return a topic's name and those of the topics that it builds on. `sources` is by materialized view."""
+    chain = [name]
+    while (source := sources.get(chain[-1])) is not None and source not in chain:
+        chain.append(source)
+    return chain
+
+
+def find_related(names: Collection[str], sources: Mapping[str, str]) -> set[str]:
+    """Return these topics, and all that are connected to them through materialized views."""
+    roots = {list_chain(one, sources)[-1] for one in names}
+    return {one for one in (*names, *roots, *sources) if list_chain(one, sources)[-1] in roots}
+
+
+def sort_for_restore(topics: Mapping[str, SavedTopic]) -> list[tuple[str, SavedTopic]]:
+    """Put sources first. Dropped materialized views come last, because a cluster may have no room for them."""
+    sources = {one.name: one.materialized.source for one in topics.values() if one.materialized}
+
+    def rank(topic: SavedTopic) -> tuple[bool, int]:
+        return topic.name in sources and topic.is_deleted, len(list_chain(topic.name, sources))
+
+    return sorted(topics.items(), key=lambda item: rank(item[1]))
+
+
+def restore_view(client: NodeClient, loader: TopicLoader, restored: Iterable[tuple[SavedTopic, str]]) -> list[str]:
+    """Make a new topic a materialized view if it was one, and return notes. `restored` has topics and their new ids."""
+    if (view := loader.topic.materialized) is None:
+        return []
+    source_id = next((UUID(new_id).bytes for one, new_id in restored if _is_bound(loader.topic, view, one)), b"")
+    body = {"view": msgspec.to_builtins(view.bind(source_id)), "restore_id": loader.restore_id}
+    try:
+        client.request("POST", make_path("topics", loader.name, "restore", "materialized"), body=body)
+    except ClientError as error:
+        status = cause.status if isinstance(cause := error.__cause__, ProblemError) else None
+        if status not in {HTTPStatus.BAD_REQUEST, HTTPStatus.NOT_FOUND} and not is_forbidden(error):
+            raise
+        return [f"restored as an ordinary topic, which erasures in {view.source} do not reach: {error}"]
+    delay = f" WITH ('delay.ms' = '{view.delay_ms}')" if view.delay_ms else ""
+    statement = f'CREATE OR REPLACE MATERIALIZED VIEW "{loader.name}"{delay} AS ...'
+    place = "in information_schema.materialized_views" if view.text else "not in the backup"
+    notes = [f"the materialized view is blocked until you run `{statement}` with its query, which is {place}"]
+    if view.position.has_started and not source_id:
+        notes.append(
+            f"it was not saved and restored together with {view.source}, so it will skip any events before"
+            " complete_before that it has not read, and set skipped_before"
+        )
+    return notes
+
+
+def _is_bound(topic: SavedTopic, view: SavedView, source: SavedTopic) -> bool:
+    return (
+        UUID(source.topic_id).bytes == view.position.source_id
+        and (source.generation, source.saved_ms) == (topic.generation, topic.saved_ms)
+        and all(read <= end for read, end in zip_longest(view.position.offsets, source.end_offsets, fillvalue=0))
+    )
