@@ -2,10 +2,11 @@
 
 An erasure compares bytes, so each spelling gets its own. The text comes first, so that plain keys are hidden at once.
 A search of the topic then finds the stored spellings. Backups and absent files may have further ones, so the key is
-also encoded with the topic's key schemas.
+also encoded with the topic's key schemas. Its materialized views are searched too, because their rows may outlive it.
 """
 
 import asyncio
+import re
 from base64 import b64encode
 from contextlib import aclosing, suppress
 from dataclasses import replace
@@ -47,6 +48,7 @@ SPELLINGS_MAX: Final = 1_000
 GUESSED_MAX: Final = 16
 # Avro's single-object encoding starts with this marker and a fingerprint of eight bytes.
 _SINGLE_OBJECT: Final = b"\xc3\x01"
+_ESCAPED_BYTE: Final = re.compile(rb"\\x([89a-f][0-9a-f])")
 _EXACT_HINT: Final = "To erase a key by its exact bytes, use --key-file or key_base64."
 
 
@@ -72,6 +74,7 @@ class _KeySearch:
         self.found: dict[bytes, frozenset[FieldSteps]] = {}
         self.formats: dict[_Format, object] = {}
         self.problem = ""
+        self.has_escaped_keys = False
         self._wanted = wanted
         self._registered = registered
         bare = [
@@ -86,6 +89,8 @@ class _KeySearch:
     def examine(self, records: RecordParts) -> set[SchemaId]:
         """Compare the keys, and return the ids of the schemas that were missing. This blocks."""
         keys, headers = records.read_keys().to_list(), records.find_header(KEY_HEADER)
+        if self.has_escaped_keys:
+            keys = [key and _unescape(key) for key in keys]
         missing = set[SchemaId]()
         for key, header in dict.fromkeys(zip(keys, headers.to_list() if headers else [None] * len(keys), strict=True)):
             try:
@@ -156,18 +161,31 @@ class KeyEraser:
             # This key has no other spelling, and the topic cannot be searched yet.
             return ErasedKey(started[0], [started[0].erasure_id])
         search, failure = await anyio.to_thread.run_sync(_KeySearch, wanted, self._lookup.registered), ""
-        try:
-            await self._search(name, search, BRIEF_SEARCH_S if is_brief else SEARCH_S)
-        except SCAN_ERRORS as error:
-            failure = str(error).rstrip(".") or "it took too long"
-        remains = f"Topic {name!r} may still have records of this key, because"
-        if len(shapes := _list_shapes(search.found)) > 1:
-            fields = _name_fields(frozenset[FieldSteps]().union(*shapes))
-            raise InvalidRequestError(f"{remains} it matches different fields ({fields}). Give it as a JSON object.")
-        guessed = await anyio.to_thread.run_sync(search.guess) if search.formats else []
-        # An edge's backlog may have the key under an id that does not exist yet, and is compared with this text.
-        spellings = dict.fromkeys([*search.found, *guessed, *list_key_texts(wanted.content)[:1]])
-        started += [await erasures.erase(name, key) for key in spellings if key != wanted.raw]
+        remains, erased = f"Topic {name!r} may still have records of this key, because", {wanted.raw}
+        views = [(one.name, one.has_escaped_keys) for one in started[0].dependents if one.is_erased]
+        # Rows lack the headers with schema ids, so the topic's spellings are hidden before they are searched.
+        for searched, has_escaped_keys in ((name, False), *views):
+            search.has_escaped_keys = has_escaped_keys
+            try:
+                await self._search(searched, search, BRIEF_SEARCH_S if is_brief else SEARCH_S)
+            except SCAN_ERRORS as error:
+                reason = str(error).rstrip(".") or "it took too long"
+                failure = reason if searched == name else "one of its materialized views was not read to its end"
+            if len(shapes := _list_shapes(search.found)) > 1:
+                fields = _name_fields(frozenset[FieldSteps]().union(*shapes))
+                raise InvalidRequestError(
+                    f"{remains} it matches different fields ({fields}). Give it as a JSON object."
+                )
+            guessed = await anyio.to_thread.run_sync(search.guess) if search.formats else []
+            # An edge's backlog may have the key under an id that does not exist yet, and is compared with this text.
+            spellings = dict.fromkeys([*search.found, *guessed, *list_key_texts(wanted.content)[:1]])
+            started += [
+                await erasures.erase(name, key, spelling_of=wanted.raw) for key in spellings if key not in erased
+            ]
+            erased.update(spellings)
+            if failure or search.problem:
+                break
+            remains = f"A materialized view of topic {name!r} may still have rows of this key, because"
         if failure and search.formats:
             raise SchemaUnavailableError(f"{remains} the search of its encoded keys failed: {failure}. {_EXACT_HINT}")
         if search.problem:
@@ -178,7 +196,7 @@ class KeyEraser:
             f"Not every key of topic {name!r} was examined ({failure}). Those that were are plain text, but if others"
             f" are Avro, Protobuf or JSON, they remain. Repeat the erasure. {_EXACT_HINT}"
         )
-        return ErasedKey(shown, [one.erasure_id for one in started], warning if failure else "")
+        return ErasedKey(shown, [erasure_id for one in started for erasure_id in one.ids], warning if failure else "")
 
     async def _search(self, name: str, search: _KeySearch, timeout_s: float) -> None:
         """Raises: one of `SCAN_ERRORS`, which include TimeoutError."""
@@ -208,6 +226,13 @@ class KeyEraser:
         subjects = (f"{hidden}{copied}{name}-key" for hidden in (HIDDEN_PREFIX, "") for copied in (COPIED_PREFIX, ""))
         versions = [one for subject in subjects for one in self._log.state.list_versions(subject, has_deleted=True)]
         return [one.id for one in versions[-GUESSED_MAX:]]
+
+
+def _unescape(key: bytes) -> bytes:
+    """Undo `backslashreplace`. JSON is valid UTF-8, so its backslashes are its own."""
+    if key.lstrip().startswith((b"{", b"[", b'"')):
+        return key
+    return _ESCAPED_BYTE.sub(lambda found: bytes([int(found[1], 16)]), key)
 
 
 def _list_shapes(spellings: dict[bytes, frozenset[FieldSteps]]) -> set[frozenset[FieldSteps]]:

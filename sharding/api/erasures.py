@@ -26,6 +26,24 @@ class ErasureOnNode:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class DependentView:
+    """A materialized view with rows from a topic. Unless `is_origin_known`, they came through a deleted one, if at all.
+
+    The topic's erasures continue into it if it `is_erased`. It `is_covered` if all these rows have kept their key.
+    `has_escaped_keys` means that a pattern has turned its keys into text, with `backslashreplace`.
+    """
+
+    name: str
+    topic_id: bytes
+    version: int
+    is_erased: bool
+    is_covered: bool
+    is_origin_known: bool
+    is_synced: bool
+    has_escaped_keys: bool
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class ErasureDescription:
     """An erasure of one key's records below `end_offsets`, which has an offset per partition.
 
@@ -40,6 +58,10 @@ class ErasureDescription:
     `is_ledger_full`, which only `erase` sets, means that each new key displaces the oldest from the topic's ledger.
     `erase` also sets `has_clock_jumped` if the erasure's time is in doubt, and the topic's other names in the backups
     that it was `restored_from`.
+
+    The progress includes the materialized views that the erasure continues into. `is_unpropagated` means that its
+    request is still hiding the key in them, or has failed. Only `erase` sets the `dependents`, and the `escaped_ids` of
+    any further erasure for the escaped key.
     """
 
     erasure_id: str
@@ -53,13 +75,23 @@ class ErasureDescription:
     has_clock_jumped: bool = False
     restored_from: Sequence[str] = ()
     unsearched_file_count: int = 0
+    is_unpropagated: bool = False
+    dependents: Sequence[DependentView] = ()
+    escaped_ids: Sequence[str] = ()
+
+    @property
+    def ids(self) -> list[str]:
+        return [self.erasure_id, *self.escaped_ids]
 
 
 class ErasuresApi(Protocol):
     """Erasure of all records with a given key from a topic."""
 
-    async def erase(self, name: str, key: bytes) -> ErasureDescription:
+    async def erase(self, name: str, key: bytes, *, spelling_of: bytes | None = None) -> ErasureDescription:
         """Hide a topic's existing records with this key at once, and start deleting them from all disks.
+
+        It continues into the materialized views that keep the key. If that fails, the erasure is not over until a
+        request for the same key has succeeded, or one for the key that it is a `spelling_of`.
 
         Raises UnknownTopicError, InvalidRequestError, NotLeaderError, or OverloadedError if too many erasures are
         running.

@@ -4,7 +4,7 @@ from typing import TYPE_CHECKING, ClassVar, Final
 
 import msgspec
 
-from store.records.erasure_ledger import LedgerEntry
+from store.records.erasure_ledger import LedgerEntry, Propagation
 
 from ..shards.commands.command import CommandPosition, StructCommand
 from .catalog import Catalog
@@ -38,6 +38,8 @@ class RecordErasures(StructCommand, frozen=True):
     entries: tuple[LedgerEntry, ...]
     unsearched: tuple[str, ...] = ()
     restored_from: tuple[str, ...] = ()
+    started: tuple[Propagation, ...] = ()
+    finished: tuple[Propagation, ...] = ()
 
     def execute(self, state: "ShardState", at: CommandPosition) -> None:
         if self.topic_id not in (catalog := state.section(Catalog)).topics:
@@ -45,6 +47,9 @@ class RecordErasures(StructCommand, frozen=True):
         ledger = catalog.change_ledger(self.topic_id)
         ledger.add(self.entries)
         ledger.restored_from = self.restored_from or ledger.restored_from
+        if self.started or self.finished:
+            known = (one for one in (*ledger.propagations.values(), *self.started) if one.digest in ledger.entries)
+            ledger.propagations = {one.digest: one for one in known if one not in self.finished}
         if not self.unsearched:
             return
         numbers = [ledger.entries[one.digest].number - 1 for one in self.entries if one.digest in ledger.entries]

@@ -22,11 +22,13 @@ from ..packs.packer import Packer
 from ..remote.service import RemoteService
 from ..streams.runs.exported_files import delete_files
 from ..streams.time_services import TimeServices
+from ..streams.watermark_timekeeper import TickRequest
 from .status import Erasures, RunName
 
 # The pause after a failed read of an object that was known to exist. Any other may have been missing and be back.
 DAMAGED_RETRY_S: Final = 600.0
 RECORDED_MAX: Final = 1_000
+TICK_WAIT_S: Final = 5.0
 
 
 class UploadedRun(NamedTuple):
@@ -83,8 +85,14 @@ class ErasureContext:
 
     async def end_split(self, topic_id: bytes, until_ms: int) -> None:
         """Have the open split ended if the watermark has reached `until_ms`. Before that, events would become late."""
-        if (topic := self.time.topics.find(topic_id)) is not None:
-            await self.time.notifier.end_split(topic, until_ms)
+        if (topic := self.time.topics.find(topic_id)) is None:
+            return
+        if topic.is_materialized and not topic.is_restoring and self.time.topics.find_led(topic_id) is not None:
+            # Its watermark stays a margin below its position, and so would never pass the last rows of an idle one.
+            seal_ms = self.time.timekeeper.compute_seal_ms(await self.time.progress.read(topic))
+            with anyio.move_on_after(TICK_WAIT_S):
+                await self.time.timekeeper.request_tick(topic_id, TickRequest(ends=(), after_number=0, seal_ms=seal_ms))
+        await self.time.notifier.end_split(topic, until_ms)
 
     async def search_files(self, job: SearchJob, paths: Sequence[Path]) -> dict[Path, Sequence[ErasureHit]]:
         """Run a job that searches the files at `paths`, and return the hits in each."""

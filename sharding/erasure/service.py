@@ -1,35 +1,44 @@
-"""Erasure requests: starts the erasure of a key in all partitions of a topic, and reports each node's progress."""
+"""Erasure requests: starts the erasure of a key in all partitions of a topic, and reports each node's progress.
+
+An erasure continues into materialized views with the same salt, so it has the same id there. Each is erased after its
+source, which fences the steps that have read the key (`ShardStepWriter`).
+"""
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Generator, Sequence
+from contextlib import contextmanager
 from dataclasses import replace
 from random import Random
 from typing import Final, cast
 
 from store.model.events import TIMESTAMP_MS_MIN
-from store.records.erasure_ledger import LEDGER_KEYS_MAX, LEDGER_MIN_FORMAT, LedgerEntry
-from store.records.erasures import SALT_BYTES, Erasure
+from store.records.erasure_ledger import LEDGER_KEYS_MAX, LEDGER_MIN_FORMAT, LedgerEntry, Propagation
+from store.records.erasures import SALT_BYTES, Erasure, compute_digest
 
-from ..api.backups import RESTORE_FROM
-from ..api.erasures import ErasureDescription
+from ..api.backups import PLACEHOLDER_KEY_PREFIX, RESTORE_FROM
+from ..api.erasures import DependentView, ErasureDescription
+from ..api.materialized import MATERIALIZED_MIN_FORMAT
 from ..api.sources import SourcesApi, SourceStatus
 from ..api.topics import OFFSETS_TOPIC
 from ..cluster.catalog import TopicRecord
 from ..cluster.erasure_commands import ChooseErasureSalt, RecordErasures
 from ..cluster.format_version import FormatVersion
 from ..cluster.topics import TopicCache
-from ..errors import InvalidRequestError, NotLeaderError, OverloadedError, UnknownTopicError
+from ..errors import InvalidRequestError, NotLeaderError, OverloadedError, ShardingError, UnknownTopicError
 from ..shards.commands.erase import ERASURES_MAX, TOO_MANY, Erase
+from ..topics.configs import is_restoring
 from ..topics.schemas_topic import check_unmanaged
 from .context import ErasureContext
+from .dependents import NamedView, list_dependents
 from .disk_check import DiskCheck
 from .eraser import Eraser
 from .future_times import FutureTimes
 from .peer_restrictions import PeerRestrictions
-from .status import ErasureStatus, describe
+from .status import ErasureStatus, add_view_progress, describe
 
 KEY_BYTES_MAX: Final = 1 << 20
 PAGE_ENTRIES_MAX: Final = 1_000
+PROPAGATION_PASSES_MAX: Final = 4
 
 
 class ErasureService:
@@ -49,7 +58,7 @@ class ErasureService:
         self._sources = sources
         self._random = random
 
-    async def erase(self, name: str, key: bytes) -> ErasureDescription:
+    async def erase(self, name: str, key: bytes, *, spelling_of: bytes | None = None) -> ErasureDescription:
         record = self._get_record(name)
         if record.name == OFFSETS_TOPIC:
             raise InvalidRequestError(
@@ -64,6 +73,34 @@ class ErasureService:
         erasure = self._find_open(record.topic_id, key) or Erasure.of(key, await self._choose_salt(record))
         # The time comes first, so that a leader which has applied the erasure can learn it for an edge's records.
         await self._record(record.topic_id, [self._times.supersede(record.topic_id, LedgerEntry.of(erasure, now_ms))])
+        escaped = Erasure.of(key.decode(errors="backslashreplace").encode(), erasure.salt)
+        dependents: list[DependentView] = []
+        if is_restoring(record.configs) and key.startswith(PLACEHOLDER_KEY_PREFIX.encode()):
+            await self._hide(record, erasure, now_ms)
+        else:
+            propagations = await self._start_propagation(record, erasure, spelling_of or key)
+            await self._hide(record, erasure, now_ms)
+            dependents = await self._propagate(record, erasure, escaped, now_ms)
+            if propagations:
+                await self._submit(RecordErasures(record.topic_id, (), finished=propagations))
+                await self._cluster.barrier()
+        found = await self._add_views(record, await self._describe_all(record), dependents)
+        if (started := next((one for one in found if one.erasure_id == erasure.digest.hex()), None)) is None:
+            raise NotLeaderError(message=f"No replica of topic {record.name!r} reports the erasure. Try again.")
+        lagging = [one for one in sources if not one.is_retired and _get_watermark_ms(one) < now_ms]
+        ledger = self._cluster.catalog.get_ledger(record.topic_id)
+        is_escaped = escaped.digest != erasure.digest and any(one.has_escaped_keys for one in dependents)
+        return replace(
+            started,
+            is_ledger_full=len(ledger) >= LEDGER_KEYS_MAX,
+            has_clock_jumped=self._times.has_clock_jumped,
+            restored_from=ledger.restored_from,
+            lagging_sources=sorted(lagging, key=_get_watermark_ms),
+            dependents=dependents,
+            escaped_ids=[escaped.digest.hex()] if is_escaped else (),
+        )
+
+    async def _hide(self, record: TopicRecord, erasure: Erasure, now_ms: int) -> None:
         is_counted = self._formats.may_use(RESTORE_FROM)
         commands = [Erase(record.topic_id, one, erasure, is_counted=is_counted) for one in range(len(record.shards))]
         ends = await asyncio.gather(
@@ -78,21 +115,89 @@ class ErasureService:
                 " node, or unregister it."
             )
         await self._record(record.topic_id, [LedgerEntry.of(erasure, now_ms, cast("list[int]", ends))])
-        found = await self._describe_all(record)
-        if (started := next((one for one in found if one.erasure_id == erasure.digest.hex()), None)) is None:
-            raise NotLeaderError(message=f"No replica of topic {record.name!r} reports the erasure. Try again.")
-        lagging = [one for one in sources if not one.is_retired and _get_watermark_ms(one) < now_ms]
-        ledger = self._cluster.catalog.get_ledger(record.topic_id)
-        return replace(
-            started,
-            is_ledger_full=len(ledger) >= LEDGER_KEYS_MAX,
-            has_clock_jumped=self._times.has_clock_jumped,
-            restored_from=ledger.restored_from,
-            lagging_sources=sorted(lagging, key=_get_watermark_ms),
+
+    async def _start_propagation(self, record: TopicRecord, erasure: Erasure, key: bytes) -> tuple[Propagation, ...]:
+        """Record this request's propagation. Also return those of the failed requests that it repeats."""
+        is_needed = any(one.is_erased for one in await self._fetch_dependents(record))
+        known = self._cluster.catalog.get_ledger(record.topic_id).propagations.values()
+        repeated = tuple(one for one in known if erasure.digest in {one.digest, one.retry_digest})
+        if not is_needed:
+            return repeated
+        own = Propagation(erasure.digest, compute_digest(key, erasure.salt), self._random.getrandbits(63))
+        await self._submit(RecordErasures(record.topic_id, (), started=(own,)))
+        return (*repeated, own)
+
+    async def _propagate(
+        self, record: TopicRecord, erasure: Erasure, escaped: Erasure, now_ms: int
+    ) -> list[DependentView]:
+        """Hide the key in the materialized views, and again if one was created or replaced and may have copied it."""
+        erased: list[DependentView] = []
+        for _ in range(PROPAGATION_PASSES_MAX):
+            dependents = await self._fetch_dependents(record)
+            if {*erased}.issuperset(wanted := [one for one in dependents if one.is_erased]):
+                return dependents
+            for view in (erased := wanted):
+                is_escaped = view.has_escaped_keys and escaped.digest != erasure.digest
+                with self._translate_errors(record, view, "may still show the key"):
+                    for one in (erasure, escaped) if is_escaped else (erasure,):
+                        await self._hide(self._cluster.get_topic(view.topic_id), one, now_ms)
+        raise OverloadedError(f"The materialized views of topic {record.name!r} keep changing. Repeat the erasure.")
+
+    async def _fetch_dependents(self, record: TopicRecord) -> list[DependentView]:
+        if self._formats.may_use(MATERIALIZED_MIN_FORMAT):
+            await self._cluster.barrier()
+        return self._list_dependents(record)
+
+    def _list_dependents(self, record: TopicRecord) -> list[DependentView]:
+        catalog = self._cluster.catalog
+        views = {one.name: NamedView(at, one.materialized) for at, one in catalog.topics.items() if one.materialized}
+        orphans = (
+            name
+            for name, (_, one) in views.items()
+            if one.source_id not in catalog.topics or not all(map(catalog.find_topic, one.former_sources))
         )
+        return list_dependents(record.name, views, orphans, catalog.sync.destinations)
+
+    @contextmanager
+    def _translate_errors(self, record: TopicRecord, view: DependentView, effect: str) -> Generator[None]:
+        """Keep a materialized view's name out of errors, and ignore them if it was dropped."""
+        try:
+            yield
+        except ShardingError as error:
+            if view.topic_id not in self._cluster.catalog.topics:
+                return
+            subject = f"A materialized view of topic {record.name!r} {effect}"
+            self._cluster.logger.warning("%s (%s): %s", subject, view.name, error)
+            advice = f"The log of node {self._cluster.node_id} names it. Repeat the request."
+            if isinstance(error, OverloadedError):
+                raise OverloadedError(f"{subject}, because it is busy or has too many erasures. {advice}") from error
+            raise NotLeaderError(message=f"{subject}, because it is unavailable. {advice}") from error
 
     async def list_erasures(self, name: str) -> list[ErasureDescription]:
-        return await self._describe_all(self._get_record(name))
+        found = await self._describe_all(record := self._get_record(name))
+        # An open erasure is reported even while the catalog has no leader.
+        is_open = bool(found) and not any(one.is_over for one in found)
+        dependents = self._list_dependents(record) if is_open else await self._fetch_dependents(record)
+        return await self._add_views(record, found, dependents)
+
+    async def _add_views(
+        self, record: TopicRecord, own: list[ErasureDescription], dependents: Sequence[DependentView]
+    ) -> list[ErasureDescription]:
+        """Add the erasures of materialized views, including those that the topic itself no longer reports."""
+        found, views = {one.erasure_id: one for one in own}, [one for one in dependents if one.is_erased]
+
+        def get(erasure_id: str) -> ErasureDescription:
+            ended = ErasureDescription(erasure_id=erasure_id, end_offsets={}, is_over=True, nodes=())
+            return found.get(erasure_id, ended)
+
+        # This precedes the reports, so they have the erasure of every propagation that has finished.
+        for digest in self._cluster.catalog.get_ledger(record.topic_id).propagations if views else ():
+            found[digest.hex()] = replace(get(digest.hex()), is_over=False, is_unpropagated=True)
+        for view in views:
+            with self._translate_errors(record, view, "does not report its erasures"):
+                for one in await self._describe_all(self._cluster.get_topic(view.topic_id)):
+                    found[one.erasure_id] = add_view_progress(get(one.erasure_id), one)
+        return [*found.values()]
 
     async def list_ledgers(self, name: str) -> list[bytes]:
         await self._cluster.barrier()

@@ -1,6 +1,7 @@
 """A replica's report on an erasure, and the description that users get from the reports of all nodes."""
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from enum import IntEnum
 from itertools import chain
 from typing import Final
@@ -65,6 +66,24 @@ def describe_remaining_run(run: RunName) -> str:
     return (
         f"records in {run[1]} of split {run[0]}, which cannot be rewritten because its other run is lost. Put that run"
         " back, or delete this file on the split's holders to give up its records"
+    )
+
+
+def add_view_progress(own: ErasureDescription, in_view: ErasureDescription) -> ErasureDescription:
+    """Add an erasure's progress in a materialized view, without its name, which may be hidden from the client."""
+    nodes = {one.node_id: one for one in own.nodes}
+    for one in in_view.nodes:
+        known = nodes.get(one.node_id) or ErasureOnNode(node_id=one.node_id, is_live=True)
+        left = [*dict.fromkeys([*known.left, *(f"{text} (materialized view)" for text in one.left)])]
+        is_live = known.is_live and one.is_live
+        nodes[one.node_id] = replace(known, is_live=is_live, found=known.found + one.found, left=left)
+    return replace(
+        own,
+        is_over=own.is_over and in_view.is_over,
+        nodes=[nodes[one] for one in sorted(nodes)],
+        versioned_objects=[*own.versioned_objects, *in_view.versioned_objects],
+        unknown_object_count=own.unknown_object_count + in_view.unknown_object_count,
+        unsearched_file_count=own.unsearched_file_count + in_view.unsearched_file_count,
     )
 
 

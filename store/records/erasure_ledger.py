@@ -64,6 +64,14 @@ class LedgerEntry(msgspec.Struct, array_like=True, frozen=True, gc=False):
         return replace(self, packed_ends=_pack(map(min, self.end_offsets, end_offsets)))
 
 
+class Propagation(msgspec.Struct, array_like=True, frozen=True):
+    """One request's duty to erase a key in materialized views. `retry_digest` is the key that its user would repeat."""
+
+    digest: bytes
+    retry_digest: bytes
+    request_id: int
+
+
 class ErasureLedger(msgspec.Struct, array_like=True):
     """`entries` are keyed by digest and ordered by number. New erasures use the first of `salts`.
 
@@ -73,6 +81,7 @@ class ErasureLedger(msgspec.Struct, array_like=True):
     No entry exceeds `end_offsets`. `forks` has the ids of the clusters that this one was recovered from, each with the
     offsets below which both have the same records. `restored_from` has the names that the topic had in backups.
     `rollbacks` has the number up to which each partition's latest rollback has cut the entries.
+    `propagations` has the unfinished ones, by the digest of their entry.
     """
 
     salts: tuple[bytes, ...] = ()
@@ -85,6 +94,7 @@ class ErasureLedger(msgspec.Struct, array_like=True):
     forks: dict[str, tuple[int, ...]] = {}
     restored_from: tuple[str, ...] = ()
     rollbacks: dict[int, int] = {}
+    propagations: dict[bytes, Propagation] = {}
 
     @staticmethod
     def of(entries: Iterable[LedgerEntry]) -> "ErasureLedger":

@@ -56,6 +56,8 @@ def command(
             " upgraded node. To erase a key by its exact bytes, use --key-file."
         )
     _show_warnings(topic, erasure)
+    views = cast("Sequence[Row]", erasure.get("materialized_views", ()))
+    _warn_of_views(topic, views)
     # An older node does not have the field.
     sources: Sequence[Row] = get_rows(erasure, "lagging_sources") if "lagging_sources" in erasure else []
     if not no_wait:
@@ -66,6 +68,8 @@ def command(
         show_json({**erasure, "lagging_sources": sources})
     else:
         _show(topic, erasure, is_searched=not unsearched)
+        if covered := [_name_view(one) for one in views if one["is_covered"]]:
+            click.echo(f"This includes these materialized views: {', '.join(covered)}.")
         has_found = any(one["found"] for one in get_rows(erasure, "nodes"))
         click.echo(
             f"Backups {'still have the records' if has_found else 'may have older records with this key'}. The next"
@@ -90,7 +94,7 @@ def _wait(client: RetryingClient, path: str, erasure: Row, ids: Sequence[object]
     listed = get_rows(client.request_object("GET", path), "erasures")
     if has_spellings:
         # A repeated command cannot find the spellings that the first has hidden, so any open erasure may be one.
-        latest |= {one["id"]: one for one in listed if not one["is_over"]}
+        latest |= {one["id"]: one for one in listed if not one["is_over"] and not one.get("is_unpropagated")}
     while True:
         if not any(_list_unreachable(one) for one in listed if not one["is_over"]):
             latest = {erasure_id: _mark_complete(one) for erasure_id, one in latest.items()}
@@ -164,6 +168,25 @@ def _show_warnings(topic: str, erasure: Row) -> None:
             " this erasure then reaches neither it nor its backups.",
             err=True,
         )
+
+
+def _name_view(view: Row) -> str:
+    return str(view["name"] or "(one that you may not describe)")
+
+
+def _warn_of_views(topic: str, views: Sequence[Row]) -> None:
+    for one in views:
+        subject = f"Warning: The materialized view {_name_view(one)}"
+        if not one["is_covered"]:
+            reason = (
+                f"its rows do not keep the keys of {topic}"
+                if one["is_origin_known"]
+                else f"it has rows from a deleted topic, which may have been a materialized view of {topic}"
+            )
+            advice = "If they have personal data, erase their keys there, or drop it and create it again."
+            click.echo(f"{subject} is not covered, because {reason}. {advice}", err=True)
+        if one["is_synced"]:
+            click.echo(f"{subject} is synced, and its copy in the cloud is not covered. Erase there too.", err=True)
 
 
 def _show_versioned(urls: Sequence[str]) -> None:

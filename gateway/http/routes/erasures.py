@@ -16,7 +16,7 @@ from starlette.responses import JSONResponse, Response
 from sharding.api.erasures import ErasureDescription, ErasuresApi
 from sharding.api.topics import TopicsApi
 
-from ...registry.key_erasure import ErasedKey, KeyEraser
+from ...registry.key_erasure import KeyEraser
 from ..admission import Admission
 from ..api_route import WRITE_STATUSES, ApiRoute, Needs
 from ..body_parts import BodyParts
@@ -56,14 +56,25 @@ class ErasureEndpoints:
         self.topics.get(topic)  # raises UnknownTopicError
         await self.parts.note_erasure(topic)
         if body.key is None or self.key_eraser is None:
-            found, ids, warning = ErasedKey(await self.erasures.erase(topic, key), [])
+            found = await self.erasures.erase(topic, key)
+            ids, warning = found.ids if found.escaped_ids else None, ""
         else:
             found, ids, warning = await self.key_eraser.erase(topic, body.key, is_brief=not body.search_all)
         sources = [
             {"name": one.name, "watermark_ms": one.watermark_ms, "backlog_count": one.backlog_count}
             for one in found.lagging_sources
         ]
-        originals = [*filter(get_request_access(request).may_describe, found.restored_from)]
+        may_describe = get_request_access(request).may_describe
+        originals = [*filter(may_describe, found.restored_from)]
+        views = [
+            {
+                "name": one.name if may_describe(one.name) else None,
+                "is_covered": one.is_covered,
+                "is_origin_known": one.is_origin_known,
+                "is_synced": one.is_synced,
+            }
+            for one in found.dependents
+        ]
         optional = {
             "ids": ids,
             "warning": warning,
@@ -71,6 +82,7 @@ class ErasureEndpoints:
             "has_clock_jumped": found.has_clock_jumped,
             "restored_from": originals,
             "hidden_original_count": len(found.restored_from) - len(originals),
+            "materialized_views": views,
         }
         present = {name: value for name, value in optional.items() if value}
         return JSONResponse({**_erasure_json(found), "lagging_sources": sources, **present}, 202)
@@ -111,4 +123,5 @@ def _erasure_json(erasure: ErasureDescription) -> dict[str, object]:
         "versioned_objects": list(erasure.versioned_objects),
         "unknown_object_count": erasure.unknown_object_count,
         "unsearched_file_count": erasure.unsearched_file_count,
+        **({"is_unpropagated": True} if erasure.is_unpropagated else {}),
     }
