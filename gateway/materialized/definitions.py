@@ -26,7 +26,7 @@ from .rows import declare_attributes
 from .step_sql import format_range_query
 from .time_grids import compute_longest_ms, consists_of
 
-FORMER_SOURCES_MAX: Final = 32
+FORMER_SOURCES_MAX: Final = 256
 _ONLY_DECLARED: Final = "A materialized view may use only declared attributes."
 
 
@@ -56,6 +56,8 @@ async def build_definition(
     except (InvalidQueryError, InvalidSchemaError) as error:
         # DuckDB's position refers to the generated statement.
         raise InvalidQueryError(str(error).partition("\n\nLINE ")[0]) from error
+    upstream = node.materialized.list_definitions().get(source.name)
+    indirect = () if upstream is None else (upstream.source, *upstream.former_sources, *upstream.indirect_sources)
     definition = ViewDefinition(
         text=text,
         query=query,
@@ -65,6 +67,7 @@ async def build_definition(
         delay_ms=0,
         owner=str(ANONYMOUS if requester is None else requester.principal),
         owner_host="" if requester is None else requester.host,
+        indirect_sources=tuple(sorted({*indirect})),
     )
     return definition, schema
 
@@ -132,6 +135,13 @@ def make_replacement(view: Topic, before: ViewDefinition, after: ViewDefinition,
             f" {' or its '.join(changed)}. Create one with another name, or drop this one first."
         )
     former = tuple(sorted({*before.former_sources, before.source} - {after.source}))
-    if len(former) > FORMER_SOURCES_MAX:
-        raise InvalidQueryError(f"A materialized view can change its source at most {FORMER_SOURCES_MAX} times.")
-    return replace(after, version=before.version + 1, former_sources=former, offsets_epoch=before.offsets_epoch)
+    indirect = tuple(sorted({*before.indirect_sources, *after.indirect_sources}))
+    if len(former) + len(indirect) > FORMER_SOURCES_MAX:
+        raise InvalidQueryError(f"A materialized view can have rows from at most {FORMER_SOURCES_MAX} earlier sources.")
+    return replace(
+        after,
+        version=before.version + 1,
+        former_sources=former,
+        indirect_sources=indirect,
+        offsets_epoch=before.offsets_epoch,
+    )

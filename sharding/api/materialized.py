@@ -48,7 +48,8 @@ class ViewDefinition(msgspec.Struct, array_like=True, frozen=True, kw_only=True)
     """The catalog's record of a materialized view. `text` is its SELECT as the owner wrote it.
 
     `pins` has what each name of the query meant in the source. Steps are authorized as `owner` from `owner_host`, which
-    is empty for the program of an embedded database. `former_sources` names the other topics that rows came from.
+    is empty for the program of an embedded database. `former_sources` names the other topics that rows came from,
+    and `indirect_sources` those that its sources had rows from.
 
     `suspension` says why no step may run until the definition is replaced. `offsets_epoch` changes whenever the
     source's offsets may have come to mean other records.
@@ -66,6 +67,7 @@ class ViewDefinition(msgspec.Struct, array_like=True, frozen=True, kw_only=True)
     former_sources: tuple[str, ...] = ()
     suspension: str = ""
     offsets_epoch: int = 0
+    indirect_sources: tuple[str, ...] = ()
 
 
 class Tally(msgspec.Struct, array_like=True, frozen=True):
