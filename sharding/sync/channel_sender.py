@@ -46,12 +46,13 @@ from .backlog import BacklogTimes, find_offset_within, measure_bytes
 from .delivery_slots import DeliverySlots
 from .heartbeat_combiner import HeartbeatCombiner
 from .heartbeat_messages import Heartbeat, remove_time
-from .hold_rules import IMPORT_AGE_MS
+from .hold_rules import IMPORT_AGE_MS, compute_overdue_ms
 from .led_channel import LedChannel
 from .messages import DELIVERED_SCHEMAS_MAX, ID_BYTES, Delivery, Receipt, SentSchema, decode_receipt, encode_message
 from .origin import changes_times
 from .pacing import BACKOFF_MAX_S, BYTES_MAX, DeliverySize, compute_backoff_s
 from .problems import (
+    add_backfill_warning,
     explain_divergence,
     explain_failure,
     explain_repeats,
@@ -141,6 +142,9 @@ class ChannelSender:
         self._size = DeliverySize()
         self._schemas = SchemaExporter(context.schemas, self._topic_name)
         self._watermark_ms = TIMESTAMP_MS_MIN
+        # Only a materialized view has a grid. `_moved_s` is the loop's time when its position was first seen.
+        self._grid = None if (view := self._topic.materialized) is None else view.query.grid
+        self._complete_before_ms, self._moved_s = TIMESTAMP_MS_MIN, asyncio.get_running_loop().time()
         self._consecutive_failures = 0
         self._is_hurried = False
         self._is_lingering = False
@@ -166,14 +170,19 @@ class ChannelSender:
 
     @property
     def _lag_ms(self) -> int:
-        return get_int_config(self._topic.configs, "lateness.ms") + 1
+        lag_ms = get_int_config(self._topic.configs, "lateness.ms") + 1
+        if self._grid is None:
+            return lag_ms
+        unmoved_s = asyncio.get_running_loop().time() - self._moved_s
+        return lag_ms + compute_overdue_ms(self._grid, int(unmoved_s * 1000))
 
     @property
     def problem(self) -> SyncProblem | None:
         if (state := self.channel.committed).divergence is not None:
-            return explain_divergence(
+            problem = explain_divergence(
                 state, self._topic_name, self.partition, self._destination, is_embedded=self._context.is_embedded
             )
+            return problem if self._grid is None or state.is_open else add_backfill_warning(problem)
         return self.failure
 
     @property
@@ -593,11 +602,22 @@ class ChannelSender:
 
         A wait for these records ends the import, because their program may exit and never report the end.
         """
+        if self._grid is not None:
+            return None
         split, configs = self.channel.chain.newest, self._topic.configs
         is_importing = split.fence_ms < split.greatest_ms < self._read_clock_watermark_ms() - IMPORT_AGE_MS
         if is_importing and end_offset > self._awaited_end and has_events(configs) and not is_compacted(configs):
             return split.fence_ms
         return None
+
+    def _read_limit_ms(self) -> int:
+        """Return the watermark without a backlog. A materialized view writes its next rows at its position."""
+        if self._grid is None:
+            return self._read_clock_watermark_ms()
+        position = self.channel.chain.view_position
+        if position is not None and position.complete_before_ms != self._complete_before_ms:
+            self._complete_before_ms, self._moved_s = position.complete_before_ms, asyncio.get_running_loop().time()
+        return min(self._complete_before_ms - 1, self._read_clock_watermark_ms())
 
     async def _commit_and_measure(self, end_offset: int) -> None:
         """Commit the state, and compute the watermark of the records from `end_offset` on.
@@ -606,8 +626,8 @@ class ChannelSender:
         a write buffer, uncommitted, or on a newer leader.
         """
         channel, shard, chain = self.channel, self.channel.shard, self.channel.chain
-        clock_ms = self._read_clock_watermark_ms()
-        shard.flush_buffers(shard, Fence(self.topic_id, self.partition, 0, clock_ms))
+        limit_ms = self._read_limit_ms()
+        shard.flush_buffers(shard, Fence(self.topic_id, self.partition, 0, limit_ms))
         admitted_end, has_entry = chain.newest.next_offset, channel.state != chain.outbound
         await channel.commit()
         if not has_entry and not try_skip_barriers([shard]):
@@ -615,7 +635,7 @@ class ChannelSender:
         is_complete = chain.newest.committed_offset >= admitted_end
         await self.times.update(channel.state.unsent_offset, end_offset)
         least_ms = self.find_least_ms(max(end_offset, channel.state.unsent_offset))
-        watermark_ms = clock_ms if is_complete else min(clock_ms, self._watermark_ms)
+        watermark_ms = limit_ms if is_complete else min(limit_ms, self._watermark_ms)
         watermark_ms = watermark_ms if least_ms is None else min(watermark_ms, least_ms - 1)
         self._watermark_ms = min(max(watermark_ms, TIMESTAMP_MS_MIN), TIMESTAMP_MS_MAX)
 

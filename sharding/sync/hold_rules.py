@@ -4,6 +4,7 @@ from typing import Final
 
 from store.model.events import TIMESTAMP_MS_MIN
 
+from ..api.materialized import TimeGrid
 from ..shards.inbound_channels import InboundChannel
 from ..shards.source_holds import RETRY_MS, UNLIMITED, compute_margin_ms
 from .messages import Delivery
@@ -14,6 +15,17 @@ CLOCK_LAG_MS_MAX: Final = 3_600_000
 """An edge whose clock and lateness lag by more than this, and than the hold, would delay all results forever."""
 PACE_MS: Final = 60_000
 """How far a channel may be ahead of the watermark of a crowded topic whose hold has a limit."""
+MONTH_MS_MAX: Final = 31 * 86_400_000
+
+
+def compute_overdue_ms(grid: TimeGrid, unmoved_ms: int) -> int:
+    """Return the lag to report for a materialized view whose position has not moved for `unmoved_ms`.
+
+    The cloud then stops waiting for a blocked or idle one, as for a slow clock, but not during a window or a backfill.
+    Whole hours keep the heartbeats of a metered link equal.
+    """
+    window_ms = grid.months * MONTH_MS_MAX or grid.width_ms
+    return max(0, unmoved_ms - window_ms) // CLOCK_LAG_MS_MAX * CLOCK_LAG_MS_MAX
 
 
 def compute_active_ms(

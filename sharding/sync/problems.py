@@ -128,6 +128,15 @@ def explain_repeats(channel: OutboundChannel) -> str:
     return "A resume may store records twice, unless the cloud has been upgraded to data format 8."
 
 
+def add_backfill_warning(problem: SyncProblem) -> SyncProblem:
+    """Extend the divergence of a materialized view. Repeats are recognized by offsets, which a backfill changes."""
+    warning = (
+        "If this materialized view was dropped and created again, resuming sends its backfill again, and the cloud"
+        " stores each row twice unless its offset and content are unchanged. To avoid that, sync it to a new topic."
+    )
+    return SyncProblem(cause=problem.cause, message=f"{problem.message} {warning}", next_step=problem.next_step)
+
+
 def explain_divergence(
     channel: OutboundChannel, topic: str, partition: int, destination: Destination, *, is_embedded: bool
 ) -> SyncProblem:
