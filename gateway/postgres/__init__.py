@@ -1,1 +1,1 @@
-"""The PostgreSQL listener, which serves read-only SQL queries to PostgreSQL clients."""
+"""The PostgreSQL listener, which serves SQL to PostgreSQL clients."""

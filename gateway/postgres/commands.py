@@ -1,4 +1,4 @@
-"""The parser of the statements that a session handles itself: transactions, settings and cursors."""
+"""The parser of the statements that a session handles itself: transactions, settings, cursors and DDL."""
 
 import re
 from collections import deque
@@ -8,6 +8,7 @@ from enum import StrEnum
 from itertools import islice
 from typing import Final
 
+from ..materialized.statements import DropView, ViewStatement, parse_view_statement
 from .errors import READ_ONLY_MESSAGE, PostgresError, SqlState
 from .splitter import iter_tokens
 
@@ -46,6 +47,8 @@ class Verb(StrEnum):
     FETCH = "FETCH"
     MOVE = "MOVE"
     CLOSE = "CLOSE CURSOR"
+    CREATE_VIEW = "CREATE MATERIALIZED VIEW"
+    DROP_VIEW = "DROP MATERIALIZED VIEW"
     NOTHING = "NOTHING"
     """A command that has no effect here, such as UNLISTEN. Its name is its tag."""
 
@@ -61,6 +64,7 @@ class Command:
     """The number of rows to fetch, or None for all."""
     is_local: bool = False
     is_held: bool = False
+    change: ViewStatement | None = None
 
 
 def check_isolation(level: str) -> None:
@@ -73,10 +77,12 @@ def check_isolation(level: str) -> None:
 
 
 def parse_command(text: str) -> Command | None:
-    """Parse one statement, or return None if it is for the SQL service. Raises: PostgresError."""
+    """Parse one statement, or return None if it is for the SQL service. Raises: PostgresError, InvalidQueryError."""
     first = next(iter_tokens(text), None)
     word = "" if first is None else first[0].lower()
-    if word in WRITES:
+    if first is not None and word in WRITES:
+        if (change := parse_view_statement(text[first.start() :])) is not None:
+            return Command(Verb.DROP_VIEW if isinstance(change, DropView) else Verb.CREATE_VIEW, change=change)
         raise PostgresError(SqlState.READ_ONLY, READ_ONLY_MESSAGE)
     if word in UNSUPPORTED:
         raise PostgresError(SqlState.NOT_SUPPORTED, f"{word.upper()} is not supported. Send a query.")
@@ -138,12 +144,17 @@ class _Words:
         return PostgresError(SqlState.SYNTAX, f"syntax error at {place}")
 
 
-def _read_modes(words: _Words) -> None:
+def _read_modes(words: _Words) -> bool | None:
+    """Consume the modes of a transaction. Return whether it is read-only, or None if they do not say."""
+    is_read_only = None
     while words.rest:
         if words.accept("isolation level"):
             check_isolation(words.expect("read committed", "read uncommitted", "repeatable read", "serializable"))
+        elif mode := words.accept("read only", "read write"):
+            is_read_only = mode == "read only"
         else:
-            words.expect("read only", "read write", "deferrable", "not deferrable", ",")
+            words.expect("deferrable", "not deferrable", ",")
+    return is_read_only
 
 
 def _parse_begin(words: _Words) -> Command:
@@ -170,9 +181,12 @@ def _parse_release(words: _Words) -> Command:
 
 
 def _parse_set(words: _Words) -> Command:
-    if words.accept("transaction", "session characteristics as transaction"):
-        _read_modes(words)
-        return Command(Verb.NOTHING, "SET")
+    if scope := words.accept("transaction", "session characteristics as transaction"):
+        if (is_read_only := _read_modes(words)) is None:
+            return Command(Verb.NOTHING, "SET")
+        is_local = scope == "transaction"
+        name = "transaction_read_only" if is_local else "default_transaction_read_only"
+        return Command(Verb.SET, name, "on" if is_read_only else "off", is_local=is_local)
     if words.accept("role", "session authorization"):
         raise PostgresError(SqlState.NOT_SUPPORTED, "A session cannot change its user. Connect as the other user.")
     is_local = words.accept("session", "local") == "local"

@@ -7,7 +7,7 @@ extended query therefore share one packet.
 import asyncio
 import secrets
 from collections.abc import Callable, Generator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass
 from typing import Final
 
@@ -16,6 +16,10 @@ from sharding.errors import ForbiddenError, OverloadedError
 
 from ..audit import AuditLog, AuditOutcome
 from ..authentication.request_auth import RequestIdentity
+from ..materialized.audit import audit_statement
+from ..materialized.service import MaterializedViews
+from ..materialized.statements import DropView, ViewStatement
+from ..sql.postgres.dialect import PostgresDialect
 from ..sql.service import SqlService
 from ..throttle import Throttle
 from .errors import PostgresError, SqlState
@@ -35,6 +39,7 @@ class ConnectionServices:
     """The services that the connections of a listener share."""
 
     sql: SqlService
+    views: MaterializedViews
     access: AccessApi
     audit: AuditLog
     quotas: Throttle
@@ -73,6 +78,7 @@ class PostgresConnection:
             self._requester,
             startup,
             self._send,
+            change_view=self._change_view,
             admit=self._admit,
             on_error=self._audit_error,
             stall_s=services.settings.stall_s,
@@ -181,6 +187,12 @@ class PostgresConnection:
             yield
         finally:
             metrics.queries_running -= 1
+
+    async def _change_view(self, statement: ViewStatement, dialect: PostgresDialect) -> None:
+        # DROP plans no query, and needs no Read ACL.
+        admission = nullcontext() if isinstance(statement, DropView) else self._admit()
+        with admission, audit_statement(self._services.audit, statement, self._requester):
+            await self._services.views.execute(statement, self._requester, dialect)
 
     def _audit_error(self, error: Exception) -> None:
         if isinstance(error, ForbiddenError):

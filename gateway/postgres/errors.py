@@ -13,7 +13,8 @@ from .messages import ProtocolError
 
 TEXT_CHARACTERS_MAX: Final = 8_000
 READ_ONLY_MESSAGE: Final = (
-    "The PostgreSQL listener is read-only. Write events with a Kafka producer, the HTTP API or `timesplit load`."
+    "The PostgreSQL listener is read-only, apart from materialized views. Write events with a Kafka producer, the HTTP"
+    " API or `timesplit load`."
 )
 
 log = logging.getLogger("timesplit")
@@ -40,10 +41,12 @@ class SqlState(StrEnum):
     INVALID_QUERY = "42000"
     FORBIDDEN = "42501"
     SYNTAX = "42601"
+    INVALID_NAME = "42602"
     UNKNOWN_SETTING = "42704"
     UNKNOWN_TABLE = "42P01"
     DUPLICATE_PORTAL = "42P03"
     DUPLICATE_STATEMENT = "42P05"
+    DUPLICATE_TABLE = "42P07"
     UNKNOWN_PARAMETER_TYPE = "42P18"
     OVERLOADED = "53000"
     TOO_MANY_CONNECTIONS = "53300"
@@ -90,6 +93,11 @@ STATES: Final[tuple[tuple[type[Exception], SqlState], ...]] = (
     (sharding.RemoteStorageError, SqlState.UNAVAILABLE),
     (sharding.ClosingError, SqlState.UNAVAILABLE),
     (sharding.ShardStoppedError, SqlState.UNAVAILABLE),
+    (sharding.TopicExistsError, SqlState.DUPLICATE_TABLE),
+    (sharding.InvalidTopicError, SqlState.INVALID_NAME),
+    (sharding.InvalidConfigError, SqlState.INVALID_VALUE),
+    (sharding.InvalidRequestError, SqlState.INVALID_QUERY),
+    (sharding.PolicyViolationError, SqlState.INVALID_QUERY),
     (sharding.ShardingError, SqlState.INTERNAL),
     (store.SourceChangedError, SqlState.UNAVAILABLE),
     (store.QueryTooLargeError, SqlState.OVERLOADED),

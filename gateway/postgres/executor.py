@@ -12,7 +12,10 @@ from typing import TYPE_CHECKING, Final
 import anyio.to_thread
 
 from sharding.access.interfaces import Requester
+from sharding.errors import NotLeaderError, TimedOutError
 
+from ..materialized.statements import ViewStatement
+from ..sql.postgres.dialect import PostgresDialect
 from ..sql.postgres.types import TEXT
 from ..sql.result_schema import SqlPlan
 from ..sql.service import SqlService
@@ -31,6 +34,8 @@ INLINE_BYTES_MAX: Final = 1 << 12
 """The largest batch that is encoded on the event loop."""
 RECOVERING_VERBS: Final = frozenset((Verb.COMMIT, Verb.ROLLBACK, Verb.ROLLBACK_TO))
 
+ChangeView = Callable[[ViewStatement, PostgresDialect], Awaitable[None]]
+
 
 class PortalExecutor:
     def __init__(  # noqa: PLR0913 - the parts of a session
@@ -43,6 +48,7 @@ class PortalExecutor:
         *,
         send: Callable[[bytes], Awaitable[None]],
         admit: Callable[[], AbstractContextManager[object]],
+        change_view: ChangeView,
     ) -> None:
         self._sql = sql
         self._requester = requester
@@ -51,6 +57,9 @@ class PortalExecutor:
         self._portals = portals
         self._send = send
         self._admit = admit
+        self._change_view = change_view
+        self._change_count = 0
+        """The statements of the implicit transaction that may have changed a materialized view."""
 
     def check_runnable(self, statement: PreparedStatement) -> None:
         verb = statement.command and statement.command.verb
@@ -105,6 +114,8 @@ class PortalExecutor:
                 await self._send(messages.PORTAL_SUSPENDED)
                 return
             tag = f"SELECT {count}" if command is None else "SHOW" if command.verb is Verb.SHOW else f"FETCH {count}"
+        elif command is not None and command.change is not None:
+            await self._run_change(tag := command.verb, command.change, portal)
         elif command is not None:
             tag = await self._run_command(command, portal)
         else:
@@ -117,7 +128,23 @@ class PortalExecutor:
         is_committed = may_commit and not self._state.is_failed
         self._state.end_transaction(is_committed=is_committed)
         await self._portals.end_transaction(is_committed=is_committed, running=running)
+        change_count, self._change_count = self._change_count, 0
+        if change_count and not is_committed:
+            text = "Changes of materialized views are not rolled back. Check information_schema.materialized_views."
+            await self._send(messages.build_notice(SqlState.WARNING, text))
         return is_committed
+
+    async def _run_change(self, verb: Verb, change: ViewStatement, portal: Portal) -> None:
+        self._state.check_may_change(verb)
+        if portal.values:
+            raise PostgresError(SqlState.NOT_SUPPORTED, f"{verb} takes no parameters. Write the values as literals.")
+        self._change_count += 1
+        try:
+            await self._change_view(change, self._state.dialect)
+        except Exception as error:
+            # A statement that is cancelled, times out or loses its leader may still be applied.
+            self._change_count -= not isinstance(error, TimedOutError | NotLeaderError)
+            raise
 
     async def _start(self, portal: Portal, described: Sequence[Column] | None) -> None:
         """Give a portal its result, if its statement returns rows. The client expects the `described` columns."""

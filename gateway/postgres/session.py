@@ -13,7 +13,7 @@ from sharding.access.interfaces import Requester
 from ..sql.service import SqlService
 from . import messages
 from .errors import PostgresError, SqlState, StaleStatementError, describe_error
-from .executor import PortalExecutor
+from .executor import ChangeView, PortalExecutor
 from .portals import Portal, Portals
 from .session_state import REPORTED, SessionState
 from .statements import PreparedStatement, PreparedStatements, parse_statements
@@ -27,7 +27,7 @@ class Session:
 
     `send` applies backpressure, and cancels the caller if the connection ends. `admit` is entered for as long as a
     query is planned or holds a result, and may raise to reject it. `on_error` sees each error that the client receives.
-    A result that the client does not read for `stall_s` is closed.
+    A result that the client does not read for `stall_s` is closed. `change_view` creates or drops a materialized view.
     """
 
     def __init__(  # noqa: PLR0913 - a client and the hooks of its connection
@@ -37,6 +37,7 @@ class Session:
         startup: Mapping[str, str],
         send: Callable[[bytes], Awaitable[None]],
         *,
+        change_view: ChangeView,
         admit: Callable[[], AbstractContextManager[object]] = nullcontext,
         on_error: Callable[[Exception], None] = lambda _: None,
         stall_s: float = 60.0,
@@ -49,7 +50,14 @@ class Session:
         self._statements = PreparedStatements()
         self._portals = Portals()
         self._executor = PortalExecutor(
-            sql, requester, self._state, self._statements, self._portals, send=send, admit=admit
+            sql,
+            requester,
+            self._state,
+            self._statements,
+            self._portals,
+            send=send,
+            admit=admit,
+            change_view=change_view,
         )
         self._reported: dict[str, str] = {}
         self._deadline: asyncio.Timeout | None = None

@@ -158,6 +158,18 @@ class SessionState:
         if not self._savepoints:
             raise PostgresError(SqlState.NO_TRANSACTION, f"{action} needs a transaction. Send BEGIN first.")
 
+    def check_may_change(self, action: str) -> None:
+        """Raise PostgresError unless the session allows a change that cannot be rolled back."""
+        for name in ("default_transaction_read_only", "transaction_read_only"):
+            if self.settings[name].lower() in {"on", "true", "yes", "1"}:
+                raise PostgresError(SqlState.READ_ONLY, f"{action} cannot run while {name} is on. Set it to off.")
+        if self.is_in_transaction:
+            raise PostgresError(
+                SqlState.ACTIVE_TRANSACTION,
+                f"{action} cannot run inside a transaction block, because it cannot be rolled back. Turn on autocommit,"
+                " as in psycopg.connect(..., autocommit=True).",
+            )
+
     def _find_savepoint(self, name: str | None) -> int:
         self.require_transaction("A savepoint")
         for index in reversed(range(len(self._savepoints))):

@@ -125,6 +125,12 @@ def parse_statements(text: str, is_setting: Callable[[str], object]) -> list[Pre
             SqlState.LIMIT_EXCEEDED,
             f"A query can have {QUERY_STATEMENTS_MAX} statements. Send them in several queries.",
         )
+    if len(statements) > 1 and any(one.command and one.command.change for one in statements):
+        raise PostgresError(
+            SqlState.ACTIVE_TRANSACTION,
+            "The statements of one query are a transaction, but the change of a materialized view cannot be rolled"
+            " back. Send it by itself.",
+        )
     return statements or [PreparedStatement("")]
 
 

@@ -12,6 +12,7 @@ from gateway.authentication.login_throttle import LoginThrottle
 from gateway.authentication.request_auth import AuthServices
 from gateway.authentication.tls import ReloadingTls
 from gateway.http.listen_socket import listen
+from gateway.materialized.service import MaterializedViews
 from gateway.postgres.connection import ConnectionServices
 from gateway.postgres.listener import PostgresListener
 from gateway.postgres.login import PostgresAuthenticator
@@ -81,6 +82,7 @@ async def postgres_listener(
         metrics, quotas = PostgresMetrics(), Throttle(access, logins.now_ms)
         services = ConnectionServices(
             sql=sql,
+            views=MaterializedViews(node.node, sql, now_ms=node.node.now_ms),
             access=access,
             audit=logins.audit,
             quotas=quotas,

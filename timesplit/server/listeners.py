@@ -277,6 +277,7 @@ class Listeners:
                 self._settings,
                 assembly.node.access,
                 sql=sql,
+                views=self._views,
                 logins=logins,
                 tls=security.tls,
                 metrics=postgres_metrics,

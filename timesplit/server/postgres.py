@@ -4,6 +4,7 @@ from collections.abc import Callable
 
 from gateway.authentication.request_auth import AuthServices
 from gateway.authentication.tls import ReloadingTls
+from gateway.materialized.service import MaterializedViews
 from gateway.postgres.connection import ConnectionServices
 from gateway.postgres.listener import PostgresListener
 from gateway.postgres.login import PostgresAuthenticator
@@ -21,6 +22,7 @@ def wire_postgres(  # noqa: PLR0913 - all but two are keyword-only
     access: AccessApi,
     *,
     sql: SqlService,
+    views: MaterializedViews,
     logins: AuthServices,
     tls: ReloadingTls | None,
     metrics: PostgresMetrics,
@@ -35,6 +37,7 @@ def wire_postgres(  # noqa: PLR0913 - all but two are keyword-only
     return PostgresListener(
         ConnectionServices(
             sql=sql,
+            views=views,
             access=access,
             audit=logins.audit,
             quotas=Throttle(access, logins.now_ms),

@@ -13,6 +13,7 @@ from psycopg.pq import TransactionStatus
 
 from gateway.authentication.request_auth import AuthServices
 from gateway.http.listen_socket import listen
+from gateway.materialized.service import MaterializedViews
 from gateway.postgres.connection import ConnectionServices
 from gateway.postgres.listener import PostgresListener
 from gateway.postgres.login import PostgresAuthenticator
@@ -255,6 +256,7 @@ async def test_a_node_without_a_replica_serves_the_topic(tmp_path):
         sql = SqlService(node, SqlEngine(tmp_path / "sql", SqlSettings()))
         services = ConnectionServices(
             sql=sql,
+            views=MaterializedViews(node, sql, now_ms=node.now_ms),
             access=node.access,
             audit=logins.audit,
             quotas=Throttle(node.access, logins.now_ms),
