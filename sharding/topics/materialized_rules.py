@@ -24,11 +24,15 @@ def check_not_materialized(topic: Topic, action: str) -> None:
         )
 
 
+def is_fixed_setting(setting: str) -> bool:
+    return setting.startswith(_FIXED_PREFIXES)
+
+
 def check_view_settings(name: str, before: Mapping[str, str], after: Mapping[str, str]) -> None:
     """Raise InvalidConfigError for a change that could alter a materialized view's rows, or would have no effect."""
     for setting in () if is_restoring(before) else sorted({*before, *after}):
         default = TOPIC_SETTINGS[setting].default if setting in TOPIC_SETTINGS else None
-        if setting.startswith(_FIXED_PREFIXES) and before.get(setting, default) != after.get(setting, default):
+        if is_fixed_setting(setting) and before.get(setting, default) != after.get(setting, default):
             raise InvalidConfigError(
                 f"Cannot set {setting} on the materialized view {name!r}, because its query determines its columns,"
                 " rows and event time. Change the setting on its source, or create another materialized view."

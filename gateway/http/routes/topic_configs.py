@@ -8,7 +8,9 @@ from starlette.responses import Response
 
 from sharding.api.configs import ConfigEntry
 from sharding.api.node import NodeApi
+from sharding.api.topics import Topic
 from sharding.topics.configs import TOPIC_SETTINGS
+from sharding.topics.materialized_rules import is_fixed_setting
 
 from ..api_route import ApiRoute, Needs
 
@@ -37,21 +39,21 @@ def topic_configs_handler(node: NodeApi) -> Callable[[Request], Awaitable[Respon
     @ApiRoute("GET /topics/{topic}/configs", Needs.DESCRIBE_CONFIGS_TOPIC, TopicConfigsAnswer)
     async def list_configs(request: Request) -> Response:
         """List a topic's settings and defaults."""
-        entries = node.topic_admin.topic_configs(node.topics.get(request.path_params["topic"]))
-        body = TopicConfigsAnswer([_describe(entry) for entry in entries])
+        topic = node.topics.get(request.path_params["topic"])
+        body = TopicConfigsAnswer([_describe(topic, entry) for entry in node.topic_admin.topic_configs(topic)])
         return Response(msgspec.json.encode(body), media_type="application/json")
 
     return list_configs
 
 
-def _describe(entry: ConfigEntry) -> TopicConfig:
+def _describe(topic: Topic, entry: ConfigEntry) -> TopicConfig:
     setting = TOPIC_SETTINGS.get(entry.name)
     return TopicConfig(
         name=entry.name,
         value=entry.value,
         default=entry.value if entry.is_default else entry.broker_value,
         is_default=entry.is_default,
-        is_read_only=entry.is_read_only,
+        is_read_only=entry.is_read_only or (topic.is_materialized and is_fixed_setting(entry.name)),
         has_effect=setting is not None and setting.has_effect,
         type=entry.kind,
         documentation=entry.documentation,

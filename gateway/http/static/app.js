@@ -9,6 +9,7 @@ import { describeFailure } from "./forms.js";
 import { drawHeader } from "./header.js";
 import { listenToKeys, showHelp } from "./shortcuts.js";
 import { showUser, showWarnings } from "./login.js";
+import { clearStatuses, drawStatus, refreshStatuses } from "./materialized.js";
 import { defaultRange, resolveRange } from "./range.js";
 import { SCREENS, TABS } from "./screens.js";
 import { COUNT_NOTE, clearSidebar, countRecords, drawSidebar, hasAllOffsets, isInternal } from "./sidebar.js";
@@ -148,7 +149,7 @@ function drawObstacle(context, error) {
   drawSidebar(context);
   drawTitle(context);
   render(byId("below"), make("p", {}, describeFailure(error)),
-    make("p.quiet", {}, make("a", { href: viewUrl({ screen: "manage", topic: topic.name }) }, "Manage this topic"), " to see its settings and partitions, or to produce a record."));
+    make("p.quiet", {}, make("a", { href: viewUrl({ screen: "manage", topic: topic.name }) }, "Manage this topic"), ` to see its settings and partitions${topic.is_materialized ? "" : ", or to produce a record"}.`));
 }
 
 function drawNoTopic(context) {
@@ -171,6 +172,8 @@ async function show(thisRefreshId, isUserChange) {
   const { topic, frame } = context, { isStandalone, isCatalogOnly } = screenModule, hasAxis = !isStandalone && !isCatalogOnly && Boolean(topic || frame);
   document.title = [...new Set([frame?.title ?? topic?.name, SCREENS[name].title, "Timesplit"])].filter(Boolean).join(" · ");
   drawTabs(name);
+  refreshStatuses(context.topics).then((isNew) => { if (isNew && !isLocked && !isBusy) refresh(); });
+  drawStatus(topic);
   // A denied request is not repeated in every refresh, because each denial is written to the audit log.
   if (isUserChange || denial?.key !== `${name} ${topic?.topic_id}`) denial = null;
   const obstacle = context.obstacle ?? denial?.error;
@@ -205,6 +208,7 @@ async function handleError(error) {
     ["title", "strip", "range"].forEach((key) => byId(key).replaceChildren());
     document.querySelectorAll("dialog[open]").forEach((dialog) => dialog.close());
     clearSidebar();
+    clearStatuses();
     closeScreen();
     cached = {};
     denial = null;
@@ -243,6 +247,7 @@ async function refresh(isUserChange = false) {
 async function startSession() {
   isLocked = false;
   denial = null;
+  clearStatuses();
   refresh();
   try {
     await Promise.all([showUser(startSession), showWarnings()]);

@@ -108,7 +108,7 @@ function createLoader() {
   }
 
   function drawForm() {
-    const pick = file && select("into", [["", "a new topic"], ...topics.map((one) => [one.name, one.name])], into, (value) => {
+    const pick = file && select("into", [["", "a new topic"], ...topics.filter((one) => !one.is_materialized).map((one) => [one.name, one.name])], into, (value) => {
       into = value;
       drawForm();
       applyChoices({ types: {} });

@@ -40,8 +40,9 @@ export function open({ own, below }) {
       // Without a topic in the URL, the selection would move to whichever topic is the largest.
       if (!view.topic) updateView({ topic: context.topic.name }, true);
       if (topicId !== context.topic.topic_id) [topicId, parts] = [context.topic.topic_id, {}];
-      const name = Object.hasOwn(PARTS, view.part) ? view.part : "settings", part = (parts[name] ??= PARTS[name][1](context));
-      render(own, make("div.line", {}, toggleGroup("part of the topic", Object.entries(PARTS).map(([one, [text]]) => [one, text]), name, (one) => updateView({ part: one })),
+      const offered = Object.keys(PARTS).filter((one) => one !== "produce" || !context.topic.is_materialized);
+      const name = offered.includes(view.part) ? view.part : "settings", part = (parts[name] ??= PARTS[name][1](context));
+      render(own, make("div.line", {}, toggleGroup("part of the topic", offered.map((one) => [one, PARTS[one][0]]), name, (one) => updateView({ part: one })),
         make("button.danger.right", { type: "button", "data-key": "delete topic", onclick: () => deleteTopic(context) }, "Delete topic…")));
       if (below.firstChild !== part.node) below.replaceChildren(part.node);
       await part.refresh(context);

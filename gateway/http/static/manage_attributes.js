@@ -43,18 +43,18 @@ async function remove(path, key) {
   updateView({});
 }
 
-export function openAttributes({ path }) {
+export function openAttributes({ path, topic: { is_materialized: isFixed } }) {
   const table = make("div"), picker = new AttributePicker("Propose attributes from the records"), warnings = new TopicWarnings();
   let topic = null, drawn = "";
   const button = (text, key, onclick) => make("button", { type: "button", "aria-label": `${text} ${key}`, "data-key": `${text} ${key}`, onclick }, text);
   const columns = [
     { name: "attribute", cell: (key) => key }, { name: "declaration", cell: (key) => make("code", {}, getDeclaration(topic, key)) },
     { name: "pre-aggregated", cell: (key) => (topic.aggregates.includes(key) ? "yes" : "") }, { name: "indexed", cell: (key) => (topic.indexes.includes(key) ? "yes" : "") },
-    { name: "", isRight: true, cell: (key) => [button("Change", key, () => edit(path, topic, key)), button("Remove", key, () => remove(path, key))] },
+    { name: "", isRight: true, cell: (key) => !isFixed && [button("Change", key, () => edit(path, topic, key)), button("Remove", key, () => remove(path, key))] },
   ];
   return {
-    node: make("div.block", {}, make("p.quiet", {}, "Attributes are the fields of the records that you can plot, filter and aggregate. Changing them never changes a record."), warnings.node, table,
-      make("div", {}, make("button", { type: "button", "data-key": "add attribute", onclick: () => edit(path, topic) }, "Add attribute…")), picker.of(path)),
+    node: make("div.block", {}, make("p.quiet", {}, isFixed ? "The query of a materialized view determines its attributes." : "Attributes are the fields of the records that you can plot, filter and aggregate. Changing them never changes a record."), warnings.node, table,
+      !isFixed && [make("div", {}, make("button", { type: "button", "data-key": "add attribute", onclick: () => edit(path, topic) }, "Add attribute…")), picker.of(path)]),
     refresh(context) {
       ({ topic } = context);
       warnings.refresh(context);

@@ -5,6 +5,7 @@ import { renderWarnings } from "./warnings.js";
 import { updateView, view, viewUrl } from "./url_state.js";
 import { LatestRequest, callApi, downloadQuery, fetchRows } from "./api.js";
 import { makeInteractive, onPoint, pointAt } from "./axis.js";
+import { confirmAction } from "./confirm.js";
 import { announce, closeMenu, make, render, toggleGroup } from "./dom.js";
 import { Editor } from "./editor.js";
 import { guessKeyAttribute } from "./defaults.js";
@@ -12,7 +13,7 @@ import { valueTrack, watermarkLine } from "./plot.js";
 import { toRangeParams } from "./range.js";
 import { SeriesPalette, isChangeShown, renderScaleSwitch, seriesLabel } from "./series.js";
 import { VirtualTable } from "./virtual_table.js";
-import { FUNCTIONS, KEYWORDS, inlineParameters, tokenize, usedParameters } from "./sql.js";
+import { FUNCTIONS, KEYWORDS, findChangeVerb, inlineParameters, mayChange, tokenize, usedParameters } from "./sql.js";
 import { formatIsoTime, formatTimestamp, parseIsoTime } from "./time.js";
 import { autoWindow } from "./windows.js";
 import { formatDuration, formatNumber, makeColumnFormatter, pluralize } from "./format.js";
@@ -75,7 +76,32 @@ export function open({ own, tracks, below }, onFail) {
     if (!text) return;
     updateView({ sql: text }, true);
     history.add(text);
-    execute(text);
+    const verb = findChangeVerb(text);
+    if (verb === "drop") confirmAction({ title: "Drop the materialized view?", action: "Drop", run: () => change(text), text: [text, "This deletes all of its rows, and cannot be undone."] });
+    else if (verb) change(text).catch((error) => { if (error.status) problem.textContent = error.message; else onFail(error); });
+    else execute(text);
+  }
+
+  /** Run a statement from a link or the history. One that may change something waits for the user. */
+  function runIfQuery() {
+    if (!mayChange(editor.text)) return run();
+    return showNote("This statement has not been run, because it may change a materialized view. Check it, and press Run.");
+  }
+
+  function showNote(text) {
+    running?.abort();
+    [running, result, grid.hidden, problem.textContent] = [null, null, true, ""];
+    tracks.replaceChildren();
+    render(summary, text && make("p", {}, text));
+    announce(text);
+    drawButtons();
+  }
+
+  /** Create or drop a materialized view. The node completes the statement in any case, so it cannot be stopped. */
+  async function change(text) {
+    showNote("Running…");
+    await callApi("/sql", { method: "POST", body: { q: text } }).finally(() => showNote(""));
+    showNote("Done.");
   }
 
   async function execute(text) {
@@ -106,7 +132,7 @@ export function open({ own, tracks, below }, onFail) {
   }
 
   function drawButtons() {
-    const past = history.all, open = (text) => { editor.text = text; run(); };
+    const past = history.all, open = (text) => { editor.text = text; runIfQuery(); };
     render(buttons, running ? make("button.main", { type: "button", onclick: () => { running?.abort(); running = null; drawButtons(); } }, "Stop") : make("button.main", { type: "button", title: "Ctrl Enter", "data-key": "run", onclick: run }, "Run"),
       past.length > 0 && make("details.history", {}, make("summary", {}, "History"), make("div.box", {}, past.map((text) => make("button", { type: "button", onclick: (event) => { closeMenu(event); open(text); } }, text)))),
       make("button", { type: "button", "data-key": "link", onclick: (event) => { navigator.clipboard.writeText(new URL(viewUrl({ sql: editor.text }), location.href)); event.target.textContent = "copied"; } }, "Copy link"),
@@ -175,8 +201,7 @@ export function open({ own, tracks, below }, onFail) {
         if (context.topic.name !== found.topic.name) return;
         editor.text = text;
         drawButtons();
-        // Run the linked or example query at once. This is safe because statements are read-only.
-        if (view.sql) run();
+        if (view.sql) runIfQuery();
         else if (context.count || !isFirst) execute(editor.text);
       } else if (result && !running && executed.span !== `${context.span}` && Object.keys(usedParameters(executed.text, bounds())).length > 0) execute(executed.text);
       else if (result && plotted !== plotKey()) drawPlot();

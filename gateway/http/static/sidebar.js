@@ -3,6 +3,7 @@
 import { EMPTY_SELECTION, updateView, viewUrl } from "./url_state.js";
 import { byId, make, render, select } from "./dom.js";
 import { formatCompact, formatNumber, pluralize } from "./format.js";
+import { findProblem } from "./materialized.js";
 
 const COMPACT_COUNT_MIN = 1e7, TOPICS_SHOWN_MAX = 500;
 
@@ -36,11 +37,11 @@ function listTopics({ topics, topic }, isStandalone) {
   const toItem = (one) => {
     const count = countRecords(one), isChosen = one === topic, isKnown = hasAllOffsets(one);
     return {
-      name: one.name, isChosen, note: !isKnown ? "–" : count < COMPACT_COUNT_MIN ? formatNumber(count) : formatCompact(count),
+      name: one.name, isChosen, problem: findProblem(one), note: !isKnown ? "–" : count < COMPACT_COUNT_MIN ? formatNumber(count) : formatCompact(count),
       title: isKnown ? `${formatCount(count)}. ${COUNT_NOTE}` : "No replica of some partitions responds.", pick: () => updateView({ ...EMPTY_SELECTION, topic: one.name, ...(isStandalone ? { screen: "stream" } : {}) }),
     };
   };
-  const limit = (some) => some.filter((one, index) => index < TOPICS_SHOWN_MAX || one === topic).map(toItem);
+  const limit = (some) => some.filter((one, index) => index < TOPICS_SHOWN_MAX || one === topic || findProblem(one)).map(toItem);
   const items = limit(found.filter((one) => !isInternal(one))), internal = limit(found.filter(isInternal));
   const exact = found.find((one) => one.name === search.value.trim()) ?? found.find((one) => one.name.toLowerCase() === text);
   return { title: "Topics", items, internal, best: exact ? toItem(exact) : items[0] ?? internal[0], omitted: found.length - items.length - internal.length, empty: text ? (found.length ? "" : "No topic matches.") : "none yet" };
@@ -49,13 +50,13 @@ function listTopics({ topics, topic }, isStandalone) {
 function renderList(title, id, items) {
   return make("ul.list", { id }, items.map((one) => make("li", {}, make("button", {
     type: "button", "aria-current": String(one.isChosen), "data-key": `${title} ${one.name}`, onclick: one.pick,
-  }, make("span", { title: one.name }, one.name), make("small", { title: one.title }, one.note)))));
+  }, make("span", { title: one.name }, one.name), one.problem ? make("small.tag.warns", { title: `This materialized view is ${one.problem}.` }, one.problem) : make("small", { title: one.title }, one.note)))));
 }
 
 /** Render the drop-down that replaces the list on a phone. */
 function renderDropDown(title, items) {
   const pick = (key) => { document.activeElement.blur(); items[key]?.pick(); }, chosen = items.findIndex((one) => one.isChosen);
-  const options = items.map((one, key) => [String(key), one.note ? `${one.name} · ${one.note}` : one.name]);
+  const options = items.map((one, key) => [String(key), one.note ? `${one.name} · ${one.problem ?? one.note}` : one.name]);
   return make("div.pick", {}, select(title, options.concat(chosen < 0 ? [["-1", title]] : []), String(chosen), pick));
 }
 

@@ -3,7 +3,7 @@
 const WORDS = new Set(`all and as asc asof between by case cast count cross date desc describe distinct else end exists explain extract false
   filter first following from full group having ilike in inner intersect interval is join last left like limit not null nulls offset on or
   order outer over partition preceding qualify range right rows sample select semi show summarize table tables then true unbounded union
-  unnest using values when where window with`.split(/\s+/));
+  unnest using values when where window with create drop if materialized replace view`.split(/\s+/));
 export const KEYWORDS = ["select", "from", "where", "group by", "order by", "limit", "having", "interval", "between", "asof join", "join", "with", "explain", "distinct", "desc"];
 export const FUNCTIONS = {
   avg: "mean", count: "number of rows", sum: "sum", min: "minimum", max: "maximum", median: "middle value", stddev: "standard deviation", quantile_cont: "percentile",
@@ -33,6 +33,15 @@ export function tokenize(statement) {
     }
   }
   return found;
+}
+
+/** Return whether a statement may change a materialized view. This must not depend on tokenizing exactly as the node does. */
+export const mayChange = (statement) => [/\bmaterialized\b/i, /\bview\b/i].every((word) => word.test(statement));
+
+/** Return "create" or "drop" for the statement of a materialized view, and otherwise null. */
+export function findChangeVerb(statement) {
+  const verb = mayChange(statement) && tokenize(statement).find(([kind]) => kind === "keyword")?.[1].toLowerCase();
+  return verb === "create" || verb === "drop" ? verb : null;
 }
 
 /** Return the known parameters that the statement uses. */

@@ -1,0 +1,63 @@
+// The status of materialized views, from information_schema.materialized_views: a tag in the sidebar, and a panel.
+
+import { EMPTY_SELECTION, viewUrl } from "./url_state.js";
+import { LatestRequest, LoginRequiredError, callApi } from "./api.js";
+import { byId, make, replace } from "./dom.js";
+import { formatDuration, pluralize } from "./format.js";
+import { formatIsoTime } from "./time.js";
+
+const REFRESH_MS = 5_000, LAGGING_MS = 60_000;
+const LISTING = `/sql?${new URLSearchParams({ q: "SELECT * FROM information_schema.materialized_views" })}`;
+
+const request = new LatestRequest();
+let statuses = new Map(), failure = "", listedIds = "", dueAt = 0, drawn = "";
+
+/** Reload the statuses if that is due, and resolve to whether it was. No screen waits, because a leader may be down. */
+export async function refreshStatuses(topics) {
+  const ids = topics.filter((one) => one.is_materialized).map((one) => one.topic_id).join();
+  if (!ids || (ids === listedIds && performance.now() < dueAt)) return false;
+  if (ids !== listedIds) failure = "";
+  [listedIds, dueAt] = [ids, Infinity];
+  const found = await request.run(Symbol(), (signal) => callApi(LISTING, { signal, isRecorded: false })).catch((error) => ({ rows: [], error }));
+  if (!found) return false;
+  statuses = new Map(found.rows.map((row) => [row.name, row]));
+  failure = found.error?.message ?? "It needs the Read permission.";
+  // A denied request is not repeated, because each denial is written to the audit log.
+  if (found.error?.status !== 403 && !(found.error instanceof LoginRequiredError)) dueAt = performance.now() + REFRESH_MS;
+  return true;
+}
+
+/** Remove everything that the previous user saw. */
+export function clearStatuses() {
+  request.close();
+  [statuses, failure, listedIds] = [new Map(), "", ""];
+  drawStatus(null);
+}
+
+/** Return "blocked" or "lagging" for a materialized view that needs attention, and otherwise null. */
+export function findProblem(topic) {
+  const status = topic.is_materialized ? statuses.get(topic.name) : null;
+  return status?.state === "blocked" ? "blocked" : status?.lag_ms >= LAGGING_MS ? "lagging" : null;
+}
+
+function renderStatus(status, problem) {
+  const fact = (label, value) => make("span.fact", {}, `${label} `, make("b", {}, value)), warn = (text) => make("span.tag.warns", {}, text);
+  const source = make("a", { href: viewUrl({ ...EMPTY_SELECTION, topic: status.source }) }, status.source);
+  return [
+    make("div.line", {}, make("span", {}, "Materialized view of ", source), problem ? warn(problem) : make("span.tag", {}, status.state),
+      status.complete_before !== null ? fact("complete before", formatIsoTime(status.complete_before)) : !problem && make("span.quiet", {}, "waiting for the source's watermark"),
+      status.lag_ms !== null && fact("lag", formatDuration(status.lag_ms)), status.missed_count > 0 && warn(`missed ${pluralize(status.missed_count, "late event")}`),
+      status.skipped_before !== null && warn(`rows may be missing before ${formatIsoTime(status.skipped_before)}`)),
+    problem === "blocked" && make("p.refusal", {}, status.error ?? `Viewing the cause requires the Read permission on topic ${status.source}.`),
+    status.definition !== null && make("details.definition", {}, make("summary", {}, "Definition"), make("pre", {}, status.definition),
+      make("div.line", {}, fact("kind", status.kind), fact("delay", formatDuration(status.delay_ms)), fact("owner", status.owner))),
+  ];
+}
+
+/** Draw the panel of the selected topic. It stays empty unless that is a materialized view. */
+export function drawStatus(topic) {
+  const status = topic?.is_materialized ? statuses.get(topic.name) ?? failure : null;
+  if (drawn === (drawn = JSON.stringify([status, location.hash]))) return;
+  const unknown = make("p", {}, "Materialized view", status && make("span.quiet", {}, `. Its status is not available. ${failure}`));
+  replace(byId("materialized"), status?.state ? renderStatus(status, findProblem(topic)) : status !== null && unknown);
+}
