@@ -204,3 +204,38 @@ groups:
           summary: "Most remote reads of {{ $labels.instance }} miss its cache"
           description: Raise remote_cache_bytes, or local.retention.ms of the topics that are read. A single long read needs no action.
           manual: docs/operations/monitoring.md#object-store-alerts
+      - alert: TimesplitMaterializedViewBlocked
+        expr: max by (job, topic) (timesplit_materialized_view_blocked) > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "The materialized view {{ $labels.topic }} is blocked"
+          description: Read its error in the console or in information_schema.materialized_views, and repair it before its source's events expire.
+          manual: docs/guides/materialized-views.md#changing-or-repairing-a-materialized-view
+      - alert: TimesplitMaterializedViewBehind
+        expr: max by (job, topic) (timesplit_materialized_view_lag_seconds) > 300
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The materialized view {{ $labels.topic }} is {{ $value | humanizeDuration }} behind its source"
+          description: A backfill needs no action. Otherwise, check its leader's CPU, and look for a slow materialized view on that node.
+          manual: docs/guides/materialized-views.md#monitoring
+      - alert: TimesplitMaterializedViewMissedEvents
+        # increase() would miss a rise that coincides with a change of the leader.
+        expr: >-
+          max by (job, topic) (timesplit_materialized_view_missed_events_total)
+          > min by (job, topic) (min_over_time(timesplit_materialized_view_missed_events_total[1h]))
+        labels: { severity: warning }
+        annotations:
+          summary: "The materialized view {{ $labels.topic }} has missed late events in the last hour"
+          description: Replace it with a higher delay.ms to wait for such events, or drop and create it to include these.
+          manual: docs/guides/materialized-views.md#late-events
+      - alert: TimesplitMaterializedViewSkipped
+        expr: >-
+          max by (job, topic) (timesplit_materialized_view_skips_total)
+          > min by (job, topic) (min_over_time(timesplit_materialized_view_skips_total[1h]))
+        labels: { severity: warning }
+        annotations:
+          summary: "The materialized view {{ $labels.topic }} has skipped events that expired or were replaced"
+          description: Rows before its skipped_before may be missing. If the events expired, raise the retention of its source.
+          manual: docs/guides/materialized-views.md#changing-or-repairing-a-materialized-view

@@ -30,6 +30,12 @@ def remote_cache(*, hits: int) -> dict[str, str]:
     return {f"timesplit_remote_cache_{name}": values for name, values in series.items()}
 
 
+def moved_counter(name: str, before: int, after: int) -> dict[str, str]:
+    """Return a counter of a materialized view whose leader has changed ten minutes ago."""
+    series = {"a": f"{before}x169 stale", "b": f"_x170 {after}x10"}
+    return {f'timesplit_materialized_view_{name}_total{{instance="{at}",topic="v"}}': one for at, one in series.items()}
+
+
 # For each alert: series that must fire it, and similar ones that must not. Promtool notation, one sample a minute.
 FIRING = {
     "TimesplitNodeDown": ({"up": "0x180"}, {"up": "1x180", "timesplit_ready": "1x180"}),
@@ -107,6 +113,20 @@ FIRING = {
     ),
     "TimesplitRemoteConflict": ({"timesplit_remote_conflict": "0x177 1x3"}, {"timesplit_remote_conflict": "1x177 0x3"}),
     "TimesplitRemoteCacheTooSmall": (remote_cache(hits=60), remote_cache(hits=6_000)),
+    "TimesplitMaterializedViewBlocked": (
+        {'timesplit_materialized_view_blocked{topic="v"}': "1x180"},
+        {'timesplit_materialized_view_blocked{topic="v"}': "0x177 1x3"},
+    ),
+    "TimesplitMaterializedViewBehind": (
+        {'timesplit_materialized_view_lag_seconds{topic="v"}': "0+10x180"},
+        # A backfill has just started.
+        {'timesplit_materialized_view_lag_seconds{topic="v"}': "_x170 86400-600x10"},
+    ),
+    "TimesplitMaterializedViewMissedEvents": (
+        moved_counter("missed_events", 3, 4),
+        moved_counter("missed_events", 3, 3),
+    ),
+    "TimesplitMaterializedViewSkipped": (moved_counter("skips", 0, 1), moved_counter("skips", 1, 1)),
     "TimesplitSourceSilent": (
         # The leader of the source's partition has just moved.
         {

@@ -16,6 +16,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from sharding.topics.configs import TOPIC_SETTINGS, TopicSetting
 from tests.support.markdown import DOCS
 from tests.support.metric_names import lint_metric
+from tests.support.polling import wait_until
 from tests.support.s3_servers import ServedBucket
 from tests.support.server_process import NodeProcess
 from timesplit.cli import COMMANDS, program
@@ -130,6 +131,8 @@ def test_every_exported_metric_is_documented(tmp_path: Path, moto_bucket: Served
         rejected = admin.create_topics([NewTopic("figures", 1)])["figures"].exception(30)
         assert rejected is not None, "the error counter appears only after the first error"
         sync_to_itself(node)
+        node.post_json("/api/v1/sql", {"q": "CREATE MATERIALIZED VIEW copied AS FROM figures"})
+        wait_until(lambda: b"materialized_view_lag" in node.get("/metrics", accept="text/plain"), pause_s=0.2)
         text = node.get("/metrics", accept="text/plain").decode()
         openmetrics = node.get("/metrics", accept="application/openmetrics-text; version=1.0.0").decode()
     finally:
@@ -151,4 +154,4 @@ def test_every_exported_metric_is_documented(tmp_path: Path, moto_bucket: Served
     strict = [family.name for family in openmetrics_families(openmetrics)]
     assert sorted(strict) == sorted(family.name for family in families)
     not_json = [one.value for one in samples if one.name == "timesplit_values_not_json_total"]
-    assert not_json == [1]
+    assert sum(not_json) == 1

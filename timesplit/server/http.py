@@ -27,6 +27,7 @@ from ..config.kafka_listeners import is_loopback
 from ..config.settings import Settings, parse_address
 from ..observability.balancing_metrics import collect_balancing_metrics
 from ..observability.clock_health import collect_clock_metrics, find_clock_reasons
+from ..observability.materialized_metrics import collect_materialized_metrics
 from ..observability.metrics import (
     collect_buffer_metrics,
     collect_build_metrics,
@@ -122,6 +123,7 @@ def wire_http(  # noqa: PLR0913 - all but two are keyword-only
     exposition.add(lambda: collect_group_metrics(lag_tracker))
     exposition.add(lambda: collect_source_metrics(node.sources.list_led_sources(), wall_ms()))
     exposition.add(lambda: collect_sync_metrics(node.sync.list_led_statuses(), node.sync.counts, wall_ms()))
+    exposition.add(lambda: collect_materialized_metrics(node.materialized.list_led()))
     exposition.add(lambda: collect_remote_metrics(node))
     exposition.add(lambda: collect_disk_metrics(node))
     exposition.add(lambda: collect_memory_metrics(node))
