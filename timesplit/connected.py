@@ -338,4 +338,5 @@ def _to_topic(found: JsonObject) -> Topic:
         configs=msgspec.convert(found["configs"] or {}, dict[str, str]),
         schema=None if attributes is None else Schema.of(attributes, aggregates, indexes),
         retention_ms=msgspec.convert(found["retention_ms"], int),
+        is_materialized=bool(found.get("is_materialized")),
     )

@@ -44,12 +44,14 @@ from sharding.api.buffers import Ack, Flushed
 from sharding.api.consistency import LINEARIZABLE, Consistency
 from sharding.api.streams import LeaseResult, SplitDescription, StreamApi, WatermarkDescription
 from sharding.api.topics import NewTopic, Topic
+from sharding.errors import InvalidRequestError
 from sharding.node import Node
 from sharding.runtime.subprocess_jobs import stop_idle_workers
 from sharding.services.alter_topic import TopicChanges, alter_topic
 from sharding.services.inserts import Inserts, Outcome
 from sharding.services.stream_access import open_stream
 from sharding.topics.batch_builder import NewRecord
+from store.errors import InvalidQueryError
 from store.inspection.proposal import Proposal
 from store.model.queries import AggregateQuery, EventsQuery
 
@@ -285,6 +287,8 @@ class _Core:
             return table.replace_schema_metadata(table_metadata(result.meta)) if has_gaps else table
         except (SqlEndedError, SqlMissingError) as error:
             raise InvalidArgumentError(str(error)) from error
+        except InvalidRequestError as error:  # A connected database cannot tell the two apart.
+            raise InvalidQueryError(str(error)) from error
 
     async def close(self) -> None:
         """Stop the node. Raises RecordsLostError if buffered records could not be committed."""

@@ -106,7 +106,7 @@ class FlightSql:
         if not isinstance(request, CommandPreparedStatementQuery | CommandPreparedStatementUpdate):
             raise NotOfferedError(
                 f"{type(request).__name__} is not supported, because Flight SQL is read-only. Write records with the"
-                " Kafka or HTTP API."
+                " Kafka or HTTP API, and change materialized views with POST /api/v1/sql or a PostgreSQL client."
             )
         handle = decode_message(StatementHandle, request.prepared_statement_handle)
         if isinstance(request, CommandPreparedStatementQuery):

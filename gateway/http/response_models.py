@@ -43,6 +43,7 @@ class TopicAnswer(msgspec.Struct):
     aggregates: list[str]
     indexes: list[str]
     offsets: list[list[int] | None]
+    is_materialized: bool = False
 
 
 class TopicsAnswer(msgspec.Struct):
@@ -78,7 +79,7 @@ class ErasureNode(msgspec.Struct):
     left: list[str]
 
 
-class ErasureAnswer(msgspec.Struct):
+class ErasureAnswer(msgspec.Struct, kw_only=True):
     """`versioned_objects` has the URLs of deleted objects whose old versions must be purged from the bucket by hand."""
 
     id: str
@@ -88,12 +89,22 @@ class ErasureAnswer(msgspec.Struct):
     versioned_objects: list[str]
     unknown_object_count: int
     unsearched_file_count: int
+    is_unpropagated: bool = False
 
 
 class LaggingSource(msgspec.Struct):
     name: str
     watermark_ms: int | None
     backlog_count: int
+
+
+class DependentViewAnswer(msgspec.Struct):
+    """A materialized view of the erased topic. `name` is null if the client may not describe it."""
+
+    name: str | None
+    is_covered: bool
+    is_origin_known: bool
+    is_synced: bool
 
 
 class StartedErasure(ErasureAnswer):
@@ -104,6 +115,7 @@ class StartedErasure(ErasureAnswer):
     hidden_original_count: int = 0
     ids: list[str] = []
     warning: str = ""
+    materialized_views: list[DependentViewAnswer] = []
 
 
 class ErasuresAnswer(msgspec.Struct):

@@ -55,9 +55,18 @@ def command(
                 sys.stdout.buffer.write(chunk)
             return
         rows = [orjson.loads(line) for line in response.read().splitlines()]
+    if not rows and _is_change(text):
+        click.echo("Done.")
+        return
     if list(rows[0] if rows else ()) == ["explain_key", "explain_value"]:
         click.echo("\n".join(row["explain_value"] for row in rows))
         return
     show_table(rows[:ROWS_SHOWN], null_text="NULL")
     if len(rows) > ROWS_SHOWN:
         click.secho(f"… and {len(rows) - ROWS_SHOWN:,} more rows. Use --json or --output to get all of them.", dim=True)
+
+
+def _is_change(text: str) -> bool:
+    from gateway.materialized.statements import is_view_statement  # imported lazily to keep startup fast
+
+    return is_view_statement(text)

@@ -47,7 +47,9 @@ def list_topics(address: NodeTarget, *, is_json: bool) -> None:
         show_json(found)
         return
     rows = [{**topic, "records": _count_offsets(topic["offsets"])} for topic in get_rows(found, "topics")]
-    show_table(rows, ["name", "partitions", "replication_factor", "records", "configs"])
+    rows = [{**row, "kind": "materialized view" if row.get("is_materialized") else "topic"} for row in rows]
+    kind = ["kind"] if any(row.get("is_materialized") for row in rows) else []
+    show_table(rows, ["name", *kind, "partitions", "replication_factor", "records", "configs"])
 
 
 @command.command()
@@ -64,6 +66,8 @@ def describe(topic: str, address: NodeTarget, *, is_json: bool) -> None:
         show_json({**found, **check_topic(client, topic)})
     else:
         facts = {**found, "watermark": format_watermark(found["watermark"])}
+        if facts.pop("is_materialized", False):
+            facts["kind"] = "materialized view; see information_schema.materialized_views"
         show_table([{"property": name, "value": value} for name, value in facts.items()])
         show_value_counts(check_topic(client, topic))
 

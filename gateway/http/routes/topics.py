@@ -115,6 +115,7 @@ def _topic_json(node: NodeApi, topic: Topic, requester: Requester) -> dict[str, 
         "columns": {} if schema is None else schema.attributes,
         "aggregates": [] if schema is None else [schema.key_of(column) for column in schema.aggregates],
         "indexes": [] if schema is None else [schema.key_of(column) for column in schema.indexes],
+        "is_materialized": topic.is_materialized,
     }
 
 
