@@ -92,6 +92,7 @@ class SavedView(msgspec.Struct, frozen=True, kw_only=True):
     query: StepQuery
     source: str
     other_sources: tuple[str, ...]
+    indirect_sources: tuple[str, ...] = ()
     delay_ms: Count
     position: ViewPosition
     end_offset: Count

@@ -35,6 +35,7 @@ def save_view(
         query=replace(own.query, template=""),
         source=own.source,
         other_sources=tuple(sources[1:]),
+        indirect_sources=own.indirect_sources,
         delay_ms=own.delay_ms,
         position=position,
         end_offset=end_offset,
@@ -56,6 +57,7 @@ def restore_definition(saved: SavedView, source_id: bytes, owner: str) -> ViewDe
         owner=owner,
         owner_host="",
         former_sources=saved.other_sources,
+        indirect_sources=saved.indirect_sources,
         suspension=RESTORED,
     )
 
@@ -66,7 +68,7 @@ def _is_valid(saved: SavedView) -> bool:
     counts = [grid.width_ms - 1, grid.months, query.lookback_ms, *position.offsets, *(one.count for one in tallies)]
     times = [grid.origin_ms, *(one for one in astuple(position) if isinstance(one, int))]
     times += [ms for one in tallies for ms in (one.first_ms, one.end_ms)]
-    texts = saved.text, saved.source, *saved.other_sources, query.time_column, *query.columns
+    texts = saved.text, saved.source, *saved.other_sources, *saved.indirect_sources, query.time_column, *query.columns
     return (
         all(0 <= one < 1 << 62 for one in counts)
         and all(TIMESTAMP_MS_MIN <= one <= TIMESTAMP_MS_MAX for one in times)

@@ -114,6 +114,7 @@ async def test_a_chain_that_advances_during_a_backup_is_never_ahead_of_its_sourc
         monkeypatch.setattr(TopicSaver, "save_records", save_or_fail)
         await nodes.backup()
         await roll_back(nodes, "wvt")
+        assert one.node.materialized.list_definitions()["w"].indirect_sources == ("t",)
         await one.define(ROWS)
         await one.define(CHAINED, "w")
         await advance(one, 100_000, (500, -1), names="vw")
