@@ -43,6 +43,7 @@ from .erasures import (
     record_fork,
 )
 from .journal_merge import mark_missing, merge_journal, restore_inputs, restore_retired
+from .materialized import reconcile_view
 from .remote_objects import reconcile_objects
 from .report import RecoveryReport, format_time
 from .schemas import restore_schemas
@@ -179,16 +180,12 @@ def _plan(remains: _Remains, peer: Peer, release: Release, now_ms: int) -> Recov
         if isinstance(remains.bucket, str) and is_tiered(topic.record.configs):
             topic.report.losses.append("The bucket was not read, and may have newer history and erasures.")
         reconcile_sync(catalog, topic, now_ms)
+        reconcile_view(topic)
         if remains.bucket is not None or catalog.remote.url:
             record_fork(catalog, topic, remains.cluster_id)
     end_transactions(shards.values(), topics, now_ms)
     rewind_offsets(shards.values(), topics)
-    slots = catalog.slots.get("group", [])
-    if lost_count := sum(one not in logs for one in slots):
-        report.notes.append(
-            f"{lost_count} of {len(slots)} group coordinator slots have no surviving replica. Their consumer groups"
-            " lose their committed offsets."
-        )
+    _report_lost_slots(catalog, logs, report)
     reconcile_objects(catalog.remote, topics, report)
     if remains.bucket is not None or catalog.remote.url:
         # Even without a newer marker, the lost nodes may have uploaded objects that the catalog does not list.
@@ -213,6 +210,15 @@ def _plan(remains: _Remains, peer: Peer, release: Release, now_ms: int) -> Recov
         report=report,
         is_needed=node_ids != {peer.node_id} or is_merged or bool(restored) or learned_count > 0,
     )
+
+
+def _report_lost_slots(catalog: Catalog, logs: Mapping[int, StoredLog], report: RecoveryReport) -> None:
+    slots = catalog.slots.get("group", [])
+    if lost_count := sum(one not in logs for one in slots):
+        report.notes.append(
+            f"{lost_count} of {len(slots)} group coordinator slots have no surviving replica. Their consumer groups"
+            " lose their committed offsets."
+        )
 
 
 def _use_bucket(remains: _Remains, catalog: Catalog, report: RecoveryReport) -> tuple[bool, set[bytes]]:

@@ -13,6 +13,7 @@ from raft.formats import CURRENT_RELEASE, Release
 from raft.interfaces import NodeId
 from raft.transport.rpc import HEADER, RAFT
 from sharding.api.cluster import ReplicaAssignment
+from sharding.api.materialized import QueryKind, StepQuery, ViewDefinition, ViewPosition
 from sharding.api.topics import NewTopic
 from sharding.cluster.catalog import RECOVERY_MIN_FORMAT, Catalog, NodeRecord, ShardRecord
 from sharding.cluster.replicas.recovery_rules import LeaderlessReplica, find_removable_voter, is_lost
@@ -94,6 +95,27 @@ async def test_two_replicas_survive_the_loss_of_each_disk_in_turn(order):
             await until_complete(cluster, shard_id)
         assert await values(cluster) == [b"0", b"1", b"2"]
         assert [health(cluster, one) for one in (1, 2, 3)] == [[], [], []]
+
+
+async def test_a_materialized_view_keeps_its_position_when_each_disk_is_lost_in_turn():
+    query = StepQuery(kind=QueryKind.ROW, template="", columns=(), time_column="_ts", keeps_key=False)
+    view = ViewDefinition(
+        text="", query=query, source="s", source_id=b"s", pins={}, delay_ms=0, owner="", owner_host=""
+    )
+    async with node_cluster(shards_per_node=1) as cluster:
+        await cluster.node(1).topic_admin.create_topic(NewTopic(name="t", replicas=[(2, 3)], materialized=view))
+        record = cluster.node(1).catalog.find_topic("t")
+        for node_id in 2, 3:
+            position = ViewPosition(complete_before_ms=node_id, offsets=(node_id,), source_id=b"s")
+            await (
+                (await cluster.wait_for_leader("t"))
+                .node.materialized.open_step(record.topic_id, view)
+                .commit([], position)
+            )
+            await replace_disk(cluster, node_id)
+            await until_complete(cluster, record.shards[0])
+            status = await (await cluster.wait_for_leader("t")).node.materialized.fetch_status(record.topic_id)
+            assert (status.position, status.error) == (position, "")
 
 
 async def test_the_survivor_may_restart_before_the_recovery():
