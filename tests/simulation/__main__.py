@@ -4,7 +4,8 @@
 --new [--for-s 12]                                     run seeds that are specific to this commit, for this long
 --seed 17 [--engine trio]                              replay one seed and print its trace
 --mutants [--only words]                               report how many seeds it takes to find each planted bug
---lifecycle, --scale-out, --sync, --remote, --mistakes with --seeds, --seed or --mutants: use that subpackage
+--lifecycle, --scale-out, --sync, --remote, --mistakes, --materialized
+                                                       with --seeds, --seed or --mutants: use that subpackage
 """
 
 import argparse
@@ -22,6 +23,9 @@ from .ledger import Tally, append, new_first_seed
 from .lifecycle import plan as lifecycle_plan
 from .lifecycle.mutants import LIFECYCLE_MUTANTS
 from .lifecycle.story import simulate_lifecycle
+from .materialized import plan as materialized_plan
+from .materialized.mutants import MATERIALIZED_MUTANTS
+from .materialized.story import MaterializedScenario
 from .mistakes import story as mistakes
 from .mistakes.mutants import MISTAKE_MUTANTS
 from .mutants import MUTANTS, Mutant, search_for_bug
@@ -54,6 +58,7 @@ KINDS = {
     "sync": HistoryKind(simulate_sync, sync_plan.draw_plan, SYNC_MUTANTS),
     "remote": HistoryKind(RemoteScenario.simulate, remote_plan.draw_plan, REMOTE_MUTANTS),
     "mistakes": HistoryKind(mistakes.simulate_mistake, mistakes.draw_plan, MISTAKE_MUTANTS),
+    "materialized": HistoryKind(MaterializedScenario.simulate, materialized_plan.draw_plan, MATERIALIZED_MUTANTS),
 }
 
 
@@ -68,7 +73,7 @@ def main() -> int:
     parser.add_argument("--new", action="store_true")
     parser.add_argument("--for-s", type=float, default=float("inf"))
     kinds = parser.add_mutually_exclusive_group()
-    for name in ("lifecycle", "scale-out", "sync", "remote", "mistakes"):
+    for name in ("lifecycle", "scale-out", "sync", "remote", "mistakes", "materialized"):
         kinds.add_argument(f"--{name}", dest="kind", action="store_const", const=name, default="nodes")
     args = parser.parse_args()
     kind, engines = KINDS[args.kind], list(ENGINES) if args.engine == "both" else [args.engine]

@@ -19,7 +19,7 @@ from .sockets import Sockets
 READ_BYTES = 1 << 14
 
 
-async def listen_for_http(sockets: Sockets, process: NodeProcess, node: Node) -> None:
+async def listen_for_http(sockets: Sockets, process: NodeProcess, node: Node, **services: object) -> None:
     app = build_app(
         node,
         is_ready=lambda: process.is_up,
@@ -27,6 +27,7 @@ async def listen_for_http(sockets: Sockets, process: NodeProcess, node: Node) ->
         render_metrics=lambda *_: (b"", "text/plain"),
         now_ms=process.wall_ms,
         rpc=node.shard_access.rpc,
+        **services,
     )
     loop = asyncio.get_running_loop()
     await sockets.listen(loop, lambda: _HttpConnection(process, app), process.host_name, HTTP_PORT)

@@ -44,6 +44,7 @@ class InvariantMonitor:
         self.apply_count = 0
         self.checked_logs = 0
         self.after_apply: Callable[[int, GroupId, Index, StateMachine], None] = lambda *_: None
+        self.on_commit: Callable[[bytes], None] = lambda _body: None
         self._deleted: set[bytes] = set()
         # The batches of each topic id and partition in log order, each with the highest fence that preceded it.
         self.timed_batches: dict[tuple[bytes, int], list[TimedBatch]] = {}
@@ -59,6 +60,7 @@ class InvariantMonitor:
         of_group = self.applied.setdefault(group_id, {})
         if index not in of_group:
             self._check_drops(node_id, group_id, joined)
+            self.on_commit(joined)
             self._record_timestamps(joined)
             self._record_ticks(joined)
         known = of_group.setdefault(index, (term, digest))

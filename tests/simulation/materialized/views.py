@@ -1,0 +1,82 @@
+"""The materialized views of a history, each as SQL and as a brute-force computation. Pure.
+
+All topics have the attributes `w`, which stands for the key, and `n`. OR REPLACE raises the constant `least`.
+"""
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable
+from itertools import pairwise
+from typing import NamedTuple
+
+from ..lifecycle.plan import STREAM
+
+FIRST_LEAST, REPLACED_LEAST = 100, 400
+WITHIN_MS = 700
+
+
+class Row(NamedTuple):
+    time_ms: int
+    key: bytes | None
+    w: str
+    n: int
+
+
+class View(NamedTuple):
+    name: str
+    kind: str
+    source: str = STREAM
+    width_ms: int = 1
+    keeps_key: bool = True
+
+    @property
+    def is_aggregated(self) -> bool:
+        return self.kind in {"window", "pattern"}
+
+    def format_query(self, least: int) -> str:
+        keys, rest = "_key, w" if self.keeps_key else "w", f"FROM {self.source} WHERE n >= {least}"
+        window = f"time_bucket(INTERVAL {self.width_ms} milliseconds, _ts)"
+        return {
+            "window": f"SELECT {window} AS began, {keys}, sum(n) AS n {rest} GROUP BY 1, {keys}",
+            "row": f"SELECT _ts, {keys}, n {rest}",
+            "deduplication": f"SELECT DISTINCT ON (_ts, w, n) _ts, {keys}, n {rest}",
+            "pattern": f"""
+                FROM {self.source} MATCH_RECOGNIZE (
+                    PARTITION BY w ORDER BY _ts MEASURES LAST(_ts) AS _ts, a.n + b.n AS n AFTER MATCH SKIP TO NEXT ROW
+                    PATTERN (a b) WITHIN INTERVAL {WITHIN_MS} milliseconds DEFINE b AS b.n >= {least})""",
+        }[self.kind]
+
+    def compute(self, events: Iterable[Row], least: int) -> Counter[Row]:
+        """Return the result of the whole query. The events must be sorted by time, partition and offset."""
+        events = [one if self.keeps_key else one._replace(key=None) for one in events]
+        if self.kind == "pattern":
+            return Counter(
+                b._replace(n=a.n + b.n)
+                for a, b in pairwise(sorted(events, key=lambda one: one.w))
+                if a.w == b.w and b.n >= least and b.time_ms - a.time_ms < WITHIN_MS
+            )
+        events = [one for one in events if one.n >= least]
+        if self.kind != "window":
+            return Counter(events if self.kind == "row" else [*dict.fromkeys(events)])
+        sums = defaultdict(int)
+        for one in events:
+            sums[self.round_down(one.time_ms), one.key, one.w] += one.n
+        return Counter(Row(*group, total) for group, total in sums.items())
+
+    def round_down(self, time_ms: int) -> int:
+        return time_ms - time_ms % self.width_ms
+
+
+VIEWS = {
+    one.name: one
+    for one in (
+        # The store computes the first one without DuckDB.
+        View("sums", "window", width_ms=500, keeps_key=False),
+        View("keyed_sums", "window", width_ms=250),
+        View("filtered", "row"),
+        View("originals", "deduplication"),
+        View("pairs", "pattern", keeps_key=False),
+        View("sums_of_sums", "window", "keyed_sums", 1_000),
+        View("sums_of_originals", "window", "originals", 500, keeps_key=False),
+        View("filtered_originals", "deduplication", "filtered"),
+    )
+}
