@@ -7,6 +7,8 @@ from click.testing import CliRunner
 
 from timesplit.commands import erase
 
+VIEW = {"name": "sums", "is_covered": True, "is_origin_known": True, "is_synced": False}
+
 
 @pytest.mark.parametrize(
     ("fields", "fact", "code"),
@@ -15,6 +17,9 @@ from timesplit.commands import erase
         ({"has_clock_jumped": True}, "clock", 0),
         ({"restored_from": ["clicks"]}, "clicks", 0),
         ({"hidden_original_count": 1}, "restored from a topic that you may not describe", 0),
+        ({"materialized_views": [VIEW]}, "materialized views: sums", 0),
+        ({"materialized_views": [VIEW | {"is_covered": False}]}, "sums is not covered", 0),
+        ({"materialized_views": [VIEW | {"name": None, "is_synced": True}]}, "may not describe) is synced", 0),
         ({"unknown_object_count": 2}, "--delete-unknown", 1),
         ({"lagging_sources": [{"name": "truck-7", "watermark_ms": None, "backlog_count": 3}]}, "truck-7", 0),
     ],
