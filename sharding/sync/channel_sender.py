@@ -144,7 +144,8 @@ class ChannelSender:
         self._watermark_ms = TIMESTAMP_MS_MIN
         # Only a materialized view has a grid. `_moved_s` is the loop's time when its position was first seen.
         self._grid = None if (view := self._topic.materialized) is None else view.query.grid
-        self._complete_before_ms, self._moved_s = TIMESTAMP_MS_MIN, asyncio.get_running_loop().time()
+        self._complete_before_ms: int = TIMESTAMP_MS_MIN
+        self._moved_s = asyncio.get_running_loop().time()
         self._consecutive_failures = 0
         self._is_hurried = False
         self._is_lingering = False
