@@ -1,1 +1,1 @@
-"""An embedded database, an edge node and a cluster, connected by edge sync. `__main__.py` runs them."""
+"""An embedded database that syncs a materialized view to a cluster. `__main__.py` runs both."""

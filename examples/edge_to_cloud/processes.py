@@ -36,18 +36,16 @@ class Processes:
         options = {"cwd": self.folder, "env": self._environment, "text": True, "timeout": DEADLINE_S}
         return subprocess.check_output(arguments, **options)
 
-    def start(self, name, arguments, **variables):
-        with (self.folder / f"{name}.log").open("w") as log:
-            self._running[name] = subprocess.Popen(
-                [sys.executable, *arguments], cwd=self.folder, env=self._environment | variables, stdout=log, stderr=log
-            )
-
     def start_node(self, name, **settings):
         """Start `timesplit serve` with these node settings, and otherwise on free ports."""
         settings = dict.fromkeys(["kafka", "http", "peer"], "127.0.0.1:0") | settings
         lines = [f"{setting} = {json.dumps(value)}\n" for setting, value in settings.items()]
         (self.folder / f"{name}.toml").write_text("".join(lines))
-        self.start(name, ["-m", "timesplit", "serve", "--data", name, "--config", f"{name}.toml"])
+        command = [sys.executable, "-m", "timesplit", "serve", "--data", name, "--config", f"{name}.toml"]
+        with (self.folder / f"{name}.log").open("w") as log:
+            self._running[name] = subprocess.Popen(
+                command, cwd=self.folder, env=self._environment, stdout=log, stderr=log
+            )
 
     def wait_for_node(self, name):
         """Wait until a node is ready, and return the addresses of its listeners."""

@@ -1,4 +1,4 @@
-"""examples/edge_to_cloud delivers an edge app's results to a cluster exactly once, across an outage of the link."""
+"""examples/edge_to_cloud delivers a device's summaries to a cluster exactly once, across an outage of the link."""
 
 import os
 import re
@@ -15,7 +15,7 @@ from tests.support.ports import free_ports
 pytestmark = [pytest.mark.clients, pytest.mark.timeout(300)]
 
 
-def test_the_cloud_gets_every_result_once_after_an_outage_and_no_reading() -> None:
+def test_the_cloud_gets_every_summary_once_after_an_outage_and_no_reading() -> None:
     command = [sys.executable, "-m", "examples.edge_to_cloud", "--peer-ports", *map(str, free_ports(3))]
     environment = {name: value for name, value in os.environ.items() if name != "PYTHONDONTWRITEBYTECODE"}
     with subprocess.Popen(
@@ -28,6 +28,7 @@ def test_the_cloud_gets_every_result_once_after_an_outage_and_no_reading() -> No
                 os.killpg(example.pid, signal.SIGKILL)
     print(output)  # After a failure, it has the logs of all processes.
     assert example.returncode == 0
-    assert re.findall(r"has (\d+) aggregates and (\d+) alerts", output) == [("9", "4"), ("9", "4"), ("30", "13")]
-    assert re.findall(r"^(\w+) +offline ", output, re.MULTILINE) == ["alerts", "minutes"]
-    assert "The cloud's topics are alerts and minutes." in output
+    assert re.findall(r"has (\d+) summaries", output) == ["9", "9", "30"]
+    assert re.search(r"plant-7 .* 0 +30 +0 +0 +0 +User", output), "30 are delivered, and none is late."
+    assert "offline, with 21 unsent" in output
+    assert "The cloud's topics: minutes." in output
