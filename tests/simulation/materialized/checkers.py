@@ -162,6 +162,9 @@ def check_restore(model: ViewModel, view: View, originals: dict[str, TopicLog], 
     """Check that a restored materialized view is the original after some step, and that its source is not behind."""
     original, restored = originals[view.name], model.topics[view.name]
     origin, count = restored.origin, 0
+    if origin.has_started and not origin.offsets:
+        yield f"restored source is behind: {view.name} has lost its offsets, although both were saved together"
+        return
     for step in original.steps if origin.has_started else ():
         count += len(step.rows)
         if all(getattr(step.position, one) == getattr(origin, one) for one in ("complete_before_ms", "offsets")):

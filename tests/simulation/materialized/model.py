@@ -27,8 +27,8 @@ class Event(NamedTuple):
     written_s: float = 0.0
 
     def is_covered(self, position: ViewPosition) -> bool:
-        offsets = position.offsets
-        return self.time_ms < position.complete_before_ms and self.offset < offsets[self.partition]
+        end = position.offsets[self.partition] if position.offsets else 0
+        return self.time_ms < position.complete_before_ms and self.offset < end
 
 
 class Step(NamedTuple):
@@ -94,12 +94,12 @@ class LogRecorder:
                 events = self._list_committed(append)
                 self.get_log(append.topic_id).events += events
                 rows[append.topic_id] += [one.row for one in events]
-            elif kind == Mark.TYPE:
-                mark = Mark.decode(version, part)
+            elif kind == Mark.TYPE and (mark := Mark.decode(version, part)).topic_id in self._logs:
                 events = self._transactions.pop((mark.topic_id, mark.partition, mark.producer_id), [])
                 self.get_log(mark.topic_id).events += events if mark.is_commit else []
             elif kind == SetViewPosition.TYPE:
-                command = SetViewPosition.decode(version, part)
+                if (command := SetViewPosition.decode(version, part)).topic_id not in self._logs:
+                    continue
                 ticks = {topic_id: ticks[-1] for topic_id, ticks in self._model.ticks.items()}
                 own = rows.pop(command.topic_id, [])
                 step = Step(command.position, own, self._world.now, ticks, self._model.expired_ms)

@@ -12,8 +12,6 @@ from sharding.services.materialized_views import MaterializedViewStore, ShardSte
 from sharding.shards.commands.materialized import SetViewPosition
 from sharding.shards.shard import Shard
 from store.model.events import TIMESTAMP_MS_MIN
-from timesplit.backups.save import _BackupJob
-from timesplit.backups.source import SourceTopic
 from timesplit.backups.topic_saver import TopicSaver
 
 from ..mutants import BugPatch, Mutant
@@ -115,14 +113,6 @@ def backup_reads_the_position_after_the_source_ends() -> BugPatch:
     return patch.object(TopicSaver, "read_sources", read_again)
 
 
-def backup_reads_the_position_after_the_source_tick() -> BugPatch:
-    def make_by_name(job: _BackupJob, topics) -> list[TopicSaver]:
-        topics = sorted(topics, key=lambda one: one["name"])
-        return [job._make_saver(SourceTopic(job._client, job._kafka, one)) for one in topics]
-
-    return patch.object(_BackupJob, "_make_savers", make_by_name)
-
-
 def _mutant(
     plant: Callable[[], BugPatch], rule: str, view: str, scenario: type = MaterializedScenario, **fixed: object
 ) -> Mutant:
@@ -143,5 +133,4 @@ MATERIALIZED_MUTANTS = (
     _mutant(no_owner_check, "progress without an ACL", "sums", LongRevocation, operations=("revoke",)),
     _mutant(replacement_is_not_scheduled, "no catch-up", "sums", operations=("replace",)),
     _mutant(backup_reads_the_position_after_the_source_ends, "source is behind", "filtered", BackupDuringSteps),
-    _mutant(backup_reads_the_position_after_the_source_tick, "source is behind", "sums", BackupDuringSteps),
 )

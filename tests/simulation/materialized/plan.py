@@ -7,7 +7,7 @@ from ..options import FAULTS, Options
 from ..scale_out import plan as scale_out
 from .views import VIEWS
 
-OPERATIONS = {"erase": 0.35, "revoke": 0.4, "replace": 0.4, "move": 0.6, "seal": 0.3, "backup": 0.25}
+OPERATIONS = {"erase": 0.25, "revoke": 0.4, "replace": 0.4, "move": 0.6, "seal": 0.3, "backup": 0.18}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -3,11 +3,13 @@
 import asyncio
 import tempfile
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import partial
 from pathlib import Path
+from unittest.mock import patch
 from uuid import UUID
 
+from sharding.services.materialized_views import ShardStepWriter
 from store.model.events import TIMESTAMP_MS_MIN
 from store.runs.manifest import SplitManifest
 
@@ -38,6 +40,7 @@ PAUSES_S = {"erase": 2.2, "revoke": 1.5, "replace": 1.8, "move": 2.0, "seal": 1.
 INTERVALS = {"gateway.materialized.runner": {"STEP_INTERVAL_S": 0.5, "POLL_S": 1.0, "RETRY_S_MIN": 0.1}}
 # A step then aims at about three rows, and takes at most two stragglers.
 SMALL_BUDGETS = {"gateway.materialized.step_planner": {"TARGET_BYTES": 250, "STRAGGLERS_MAX": 2}}
+COMMIT_KILL_SHARE = 0.08
 RESTORED_S = 1.0
 LISTING = "SELECT name, state, error, missed_count FROM information_schema.materialized_views"
 
@@ -152,9 +155,23 @@ class MaterializedScenario(PhasedScenario):
         for name in (*self._plan.operations, "consume"):
             self._begin(name, Repeater(self._admin_client, getattr(self._operations, name), PAUSES_S[name]))
         nemesis = Nemesis(self.cluster, self.options)
-        await nemesis.run(self._plan.seconds)
+        with self._kill_during_commits():
+            await nemesis.run(self._plan.seconds)
         nemesis.heal()
         self.world.trace("healed")
+
+    def _kill_during_commits(self) -> AbstractContextManager[object]:
+        """Random faults rarely hit the few milliseconds in which a step is appended but not committed."""
+        random, commit = self.world.random("commits"), ShardStepWriter.commit
+
+        async def commit_and_die(writer: ShardStepWriter, batches, position) -> None:
+            if batches and "kill" in self._plan.faults and random.random() < COMMIT_KILL_SHARE:
+                process = self.cluster.processes[writer._access.node_id - 1]
+                self.world.after(random.uniform(0, 0.004), partial(process.crash_and_boot, 0.2))
+                self.world.counts["kill during the commit of a step"] += 1
+            await commit(writer, batches, position)
+
+        return patch.object(ShardStepWriter, "commit", commit_and_die)
 
     async def _finish(self) -> None:
         def list_busy() -> list[str]:
