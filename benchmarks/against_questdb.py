@@ -104,34 +104,19 @@ class Comparison:
     def query_questdb(self, statement: str) -> bytes:
         return self._questdb_client.request("/exec", query=statement)
 
+    def write_questdb(self, chunk: pa.Table) -> None:
+        self._questdb_client.request("/write", format_lines(self._workload, chunk), precision="ms")
+
     def load_questdb(self) -> None:
         workload, end = self._workload, time.monotonic() + DEADLINE_S
         columns = ", ".join(f"{name} {QUESTDB_TYPES[kind]}" for name, kind in workload.schema.items())
         self.query_questdb(f"CREATE TABLE {workload.table} ({columns}, ts timestamp) timestamp(ts) PARTITION BY HOUR")
         for chunk in workload.generate():
-            self._questdb_client.request("/write", format_lines(workload, chunk), precision="ms")
+            self.write_questdb(chunk)
         while parse_questdb(self.query_questdb(f"SELECT count() FROM {workload.table}")) != [[workload.count]]:
             if time.monotonic() > end:
                 raise TimeoutError(f"QuestDB has not applied all events after {DEADLINE_S} s.")
             time.sleep(0.05)
-
-    def load_ours(self, split_bytes: int) -> None:
-        workload = self._workload
-        numbers = [name for name, kind in workload.schema.items() if kind != "string"]
-        topic = {"name": workload.table, "partitions": 4, "schema": workload.schema, "aggregates": numbers}
-        self._node.post_json("/api/v1/topics", topic | {"configs": {"split.bytes": str(split_bytes)}})
-        settings = {"enable.idempotence": True, "linger.ms": 20, "message.timeout.ms": DEADLINE_S * 1_000}
-        producer = Producer({"bootstrap.servers": self._node.kafka, "log_level": 0, **settings})
-        for chunk in workload.generate():
-            keys, times = chunk[workload.key].to_pylist(), chunk["ts"].to_pylist()
-            for value, key, ms in zip(format_json(workload, chunk), keys, times, strict=True):
-                producer.produce(workload.table, value, key, timestamp=ms)
-            while len(producer) > len(chunk):
-                producer.poll(0.005)
-        producer.flush(DEADLINE_S)
-        (row,) = self._node.get_json(f"{self._topic_path}/aggregate?agg=count")["rows"]
-        if row["count"] != workload.count:
-            raise RuntimeError(f"Timesplit has {row['count']} of {workload.count} events.")
 
     def is_live(self) -> bool:
         return [split["state"] for split in self._node.get_json(f"{self._topic_path}/splits")["splits"]] == ["open"]
@@ -176,6 +161,24 @@ class Comparison:
         return Timing((middle - start) * 1_000, (end - middle) * 1_000)
 
 
+def load_ours(workload: Workload, node: NodeProcess, split_bytes: int) -> None:
+    numbers = [name for name, kind in workload.schema.items() if kind != "string"]
+    topic = {"name": workload.table, "partitions": 4, "schema": workload.schema, "aggregates": numbers}
+    node.post_json("/api/v1/topics", topic | {"configs": {"split.bytes": str(split_bytes)}})
+    settings = {"enable.idempotence": True, "linger.ms": 20, "message.timeout.ms": DEADLINE_S * 1_000}
+    producer = Producer({"bootstrap.servers": node.kafka, "log_level": 0, **settings})
+    for chunk in workload.generate():
+        keys, times = chunk[workload.key].to_pylist(), chunk["ts"].to_pylist()
+        for value, key, ms in zip(format_json(workload, chunk), keys, times, strict=True):
+            producer.produce(workload.table, value, key, timestamp=ms)
+        while len(producer) > len(chunk):
+            producer.poll(0.005)
+    producer.flush(DEADLINE_S)
+    (row,) = node.get_json(f"/api/v1/topics/{workload.table}/aggregate?agg=count")["rows"]
+    if row["count"] != workload.count:
+        raise RuntimeError(f"Timesplit has {row['count']} of {workload.count} events.")
+
+
 def format_lines(workload: Workload, chunk: pa.Table) -> bytes:
     """Format events as line protocol, with strings as tags."""
     parts: list[Any] = [workload.table]
@@ -204,13 +207,13 @@ def parse_questdb(result: bytes) -> list[Row]:
     return orjson.loads(result)["dataset"]
 
 
-def check_equal(statement: str, ours: Sequence[Row], theirs: Sequence[Row]) -> None:
+def check_equal(statement: str, ours: Sequence[Row], theirs: Sequence[Row], other: str = "QuestDB") -> None:
     """Raise AssertionError unless two results have the same rows, in any order and with doubles equal to 9 digits."""
     if len(ours) != len(theirs):
-        raise AssertionError(f"Timesplit returned {len(ours)} rows and QuestDB {len(theirs)}: {statement}")
+        raise AssertionError(f"Timesplit returned {len(ours)} rows and {other} {len(theirs)}: {statement}")
     for left, right in zip(_normalize(ours), _normalize(theirs), strict=True):
         if left != right and not (len(left) == len(right) and all(map(_is_close, left, right))):
-            raise AssertionError(f"Timesplit returned the row {left} and QuestDB {right}: {statement}")
+            raise AssertionError(f"Timesplit returned the row {left} and {other} {right}: {statement}")
 
 
 def _normalize(rows: Sequence[Row]) -> list[Row]:
@@ -280,7 +283,7 @@ def compare(
 
     questdb_s = measure_cpu_s(questdb.pid, comparison.load_questdb)
     with report_peak_memory(node, "during ingest"):
-        ingest_s = measure_cpu_s(node.pid, lambda: comparison.load_ours(args.split_bytes))
+        ingest_s = measure_cpu_s(node.pid, lambda: load_ours(workload, node, args.split_bytes))
     comparison.warm_up_questdb(comparison.query_questdb)
     if "live" in args.states and comparison.is_live():
         report_queries("live", workload.queries, time_warm)

@@ -29,6 +29,7 @@ COMMANDS: Mapping[str, str] = {
     "realistic-events": "benchmarks against_clickhouse",
     "sustained-ingest": "benchmarks sustained_ingest",
     "queries-large": "benchmarks queries --events 100000000",
+    "materialized-views": "benchmarks materialized_views",
     "inserts": "benchmarks inserts",
     "loading": "benchmarks load_rate",
     "cep": "benchmarks cep",

@@ -36,6 +36,7 @@ from benchmarks.against_questdb import (
     Row,
     Timing,
     check_equal,
+    load_ours,
     report_queries,
 )
 from benchmarks.mix import workload as mix
@@ -185,7 +186,7 @@ def run(args: argparse.Namespace) -> None:
             QuestDb(node.data.with_name("questdb"), has_postgres=True) as questdb,
             closing(Comparison(workload, node, questdb)) as comparison,
         ):
-            comparison.load_ours(SPLIT_BYTES_MAX)
+            load_ours(workload, node, SPLIT_BYTES_MAX)
             comparison.seal()
             if {"queries", "fetch"} & {*args.parts}:
                 comparison.load_questdb()

@@ -17,6 +17,12 @@ from tests.support.ports import free_ports
 VERSION: Final = "9.3.4"
 READY_DEADLINE_S: Final = 120.0
 STOP_DEADLINE_S: Final = 30.0
+# By default, idle workers poll for so long that ten small writes a second take a whole core.
+NO_SPINNING: Final = {
+    f"{pool}_WORKER_{stage}_THRESHOLD": str(polls)
+    for pool in ("SHARED", "WAL_APPLY", "MAT_VIEW_REFRESH")
+    for stage, polls in (("YIELD", 5), ("NAP", 10), ("SLEEP", 20))
+}
 
 
 def find_jar() -> Path:
@@ -30,10 +36,10 @@ def find_jar() -> Path:
 class QuestDb:
     """One server with its data and its log in `folder`."""
 
-    def __init__(self, folder: Path, *, has_postgres: bool = False) -> None:
+    def __init__(self, folder: Path, *, has_postgres: bool = False, may_spin: bool = True) -> None:
         self.http, self._postgres = (f"127.0.0.1:{port}" for port in free_ports(2))
         self.postgres_url = f"postgresql://admin:quest@{self._postgres}/qdb"  # QuestDB's default login
-        self._folder, self._has_postgres = folder, has_postgres
+        self._folder, self._has_postgres, self._may_spin = folder, has_postgres, may_spin
 
     def __enter__(self) -> Self:
         settings = {
@@ -42,6 +48,7 @@ class QuestDb:
             "PG_NET_BIND_TO": self._postgres,
             "CAIRO_COMMIT_MODE": "sync",
             **{f"{name}_ENABLED": "false" for name in ("HTTP_MIN", "LINE_TCP", "LINE_UDP", "TELEMETRY")},
+            **({} if self._may_spin else NO_SPINNING),
         }
         environment = os.environ | {f"QDB_{name}": value for name, value in settings.items()}
         command = ["java", "-XX:+UseParallelGC", "-Xmx2g", "-p", str(find_jar())]

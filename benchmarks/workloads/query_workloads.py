@@ -81,14 +81,14 @@ class Workload:
         return timesplit, questdb
 
 
-def make_trades(count: int) -> Workload:
+def make_trades(count: int, step_ms: int = TRADE_STEP_MS) -> Workload:
     def generate() -> Iterator[pa.Table]:
         random, symbols = np.random.default_rng(1), pa.array([f"S{number}" for number in range(SYMBOL_COUNT)])
         for first in range(0, count, CHUNK_EVENTS):
             rows = np.arange(first, min(count, first + CHUNK_EVENTS))
             yield pa.table(
                 {
-                    "ts": START_MS + rows * TRADE_STEP_MS - (rows % 20 == 19) * TRADE_DELAY_MS,
+                    "ts": START_MS + rows * step_ms - (rows % 20 == 19) * TRADE_DELAY_MS,
                     "symbol": symbols.take(random.integers(0, SYMBOL_COUNT, len(rows))),
                     "price": random.integers(1, 40_001, len(rows)) / 4,
                     "qty": random.integers(1, 501, len(rows)),
@@ -134,7 +134,7 @@ def make_trades(count: int) -> Workload:
         schema={"symbol": "string", "price": "double", "qty": "long"},
         key="symbol",
         count=count,
-        length_ms=count * TRADE_STEP_MS,
+        length_ms=count * step_ms,
         generate=generate,
         queries=queries,
     )

@@ -39,6 +39,7 @@ TINY = [
     "line_protocol --points 1000 --rounds 1",
     "line_protocol --topics 2",
     "load_rate --rows 1000",
+    "materialized_views --events 30000 --rounds 1 --topics 2 --rate 100 --window-seconds 2 --seconds 3 --warmup 1",
     "memory_bound --seconds 1",
     "memory_bound --seconds 1 --container-mib 512",
     "misbehaving_clients --connections 8 --turns 1 --seconds 1",
