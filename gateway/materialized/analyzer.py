@@ -120,6 +120,10 @@ def rewrite_query(
     alias = get_text(table, "alias") or get_text(table, "table_name")
     scope = Scope(source, alias, {fold_name(one.name): one for one in columns})
     items = _list_items(select, scope)
+    targets = [one for each in get_nodes(select, "modifiers") for one in get_nodes(each, "distinct_on_targets")]
+    has_star = any(one.get("class") == "STAR" for one in get_nodes(select, "select_list"))
+    if has_star and any(map(get_integer, [*targets, *get_nodes(select, "group_expressions")])):
+        raise UnsupportedQueryError("positions together with *", "* omits some built-in columns", "Name the columns.")
     results = select["select_list"] = [one.expression | {"alias": one.name} for one in items]
     names = _list_names(select, scope)
     kind, time_column, grid = _classify(select, items, scope, constants)

@@ -68,6 +68,8 @@ async def build_definition(
         owner=str(ANONYMOUS if requester is None else requester.principal),
         owner_host="" if requester is None else requester.host,
         indirect_sources=tuple(sorted({*indirect})),
+        has_derived_keys=upstream is not None and (upstream.has_derived_keys or not upstream.query.keeps_key),
+        expired_ms=node.materialized.get_expired_ms(source.topic_id.bytes),
     )
     return definition, schema
 
@@ -143,5 +145,7 @@ def make_replacement(view: Topic, before: ViewDefinition, after: ViewDefinition,
         version=before.version + 1,
         former_sources=former,
         indirect_sources=indirect,
+        has_derived_keys=before.has_derived_keys or after.has_derived_keys,
+        expired_ms=min(before.expired_ms, after.expired_ms),
         offsets_epoch=before.offsets_epoch,
     )

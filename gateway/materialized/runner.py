@@ -22,6 +22,8 @@ STEP_INTERVAL_S: Final = 1.0
 CHECK_INTERVAL_S: Final = 0.2
 POLL_S: Final = 5.0
 """The longest wait before the source is checked for stragglers, and before a failed step is repeated."""
+REST_FACTOR: Final = 4
+"""Unless it is catching up, a materialized view takes at most one in this many seconds of the node's turns."""
 RETRY_S_MIN: Final = 0.02
 PATIENCE_S: Final = 10.0
 """How long errors such as an election may last before the materialized view counts as blocked."""
@@ -61,12 +63,12 @@ class ViewRunner:
             else:
                 retry_s, healthy_s = RETRY_S_MIN, loop.time()
                 continue
-            await asyncio.sleep(retry_s)
+            await asyncio.sleep(max(retry_s, REST_FACTOR * self._context.busy_s))
             retry_s = min(2 * retry_s, POLL_S)
 
     async def _step_and_wait(self) -> None:
         loop, node = asyncio.get_running_loop(), self._context.node
-        started_s = loop.time()
+        started_s, self._context.busy_s = loop.time(), 0
         source = await open_stream(node, self._context.get_source().name)
         view = await open_stream(node, self._name)
         if view.topic.topic_id != self._topic_id:
@@ -75,9 +77,12 @@ class ViewRunner:
         is_behind = await step.run()
         # A step that has only reduced its budget has not shown that the error is gone.
         self._report(self._error if is_behind and not step.has_committed else "")
+        interval_s = 0.0
         if not is_behind:
             await self._wait_for_source(source, step)
-        interval_s = 0 if is_behind else STEP_INTERVAL_S if step.has_committed else CHECK_INTERVAL_S
+            interval_s = max(
+                STEP_INTERVAL_S if step.has_committed else CHECK_INTERVAL_S, REST_FACTOR * self._context.busy_s
+            )
         await asyncio.sleep(max(0, started_s + interval_s - loop.time()))
 
     async def _wait_for_source(self, source: StreamApi, step: Step) -> None:

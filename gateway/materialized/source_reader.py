@@ -66,6 +66,10 @@ class SourceReader:
                 raise StaleSnapshotError("A replica of the source is behind.")
             return await anyio.to_thread.run_sync(select)
 
+    async def find_end_ms(self) -> int:
+        """Return a time after all events."""
+        return 1 + max(min(one.last_ms or 0, TIMESTAMP_MS_MAX - 1) for one in await self._stream.list_partition_ends())
+
     async def find_first_ms(self, span: TimeRange) -> int:
         """Return the time of the first event in a range, or the range's end."""
         snapshot = await self._stream.take_snapshot(span, finality=Finality.NO_ATTRIBUTES)

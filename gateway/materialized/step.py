@@ -8,8 +8,8 @@ schema could change between the reads, so they are checked again before the comm
 # pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
 
 import asyncio
-from collections.abc import Sequence
-from contextlib import aclosing
+from collections.abc import AsyncGenerator, Sequence
+from contextlib import aclosing, asynccontextmanager
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -18,7 +18,7 @@ import pyarrow as pa
 from msgspec.structs import astuple, replace
 
 from sharding.access.interfaces import Operation, Requester, ResourceType
-from sharding.api.materialized import QueryKind, ViewDefinition
+from sharding.api.materialized import QueryKind, ViewDefinition, ViewPosition
 from sharding.api.node import NodeApi
 from sharding.api.streams import StreamApi
 from sharding.api.topics import Topic
@@ -40,12 +40,12 @@ from .step_planner import (
     Stragglers,
     choose_range,
     compute_lag_ms,
-    find_intact_ms,
     find_limit_ms,
+    find_usable_range,
     inherit_missed,
 )
 from .step_sql import FIRST_MS, format_range_query, format_straggler_query
-from .time_grids import find_window_end
+from .time_grids import find_window_end, round_down
 
 STEP_BYTES_MAX: Final = 16 << 20
 DIVISIBLE_S_MAX: Final = 10.0
@@ -65,6 +65,17 @@ class StepContext:
     owner: Requester | None
     budget: StepBudget = field(default_factory=StepBudget)
     lag_ms: int | None = None
+    busy_s: float = 0.0
+
+    @asynccontextmanager
+    async def take_turn(self) -> AsyncGenerator[None]:
+        """Wait until the node runs no other materialized view's query, and add the time of this one to `busy_s`."""
+        async with self.turns:
+            started_s = anyio.current_time()
+            try:
+                yield
+            finally:
+                self.busy_s += anyio.current_time() - started_s
 
     def get_source(self) -> Topic:
         """Raises: BlockedError."""
@@ -101,8 +112,8 @@ class Step:
         upstream = (
             (await self._store.fetch_status(definition.source_id)).position if self._source.is_materialized else None
         )
-        retained_ms = max(self._expired_ms + 1, upstream.skipped_before_ms if upstream else TIMESTAMP_MS_MIN)
-        self._intact_ms = find_intact_ms(self._query, retained_ms)
+        usable = find_usable_range(self._query, before.complete_before_ms, self._expired_ms, upstream)
+        self._intact_ms = usable.first_ms
         is_bound = (before.source_id, before.offsets_epoch) == (definition.source_id, definition.offsets_epoch)
         token = await self._reader.read_ends()
         # A source ends too early if all its replicas were put back to older copies of their disks.
@@ -114,22 +125,48 @@ class Step:
         closed_ms = upstream.complete_before_ms if upstream else _get_closed_ms(token)
         self._context.lag_ms = compute_lag_ms(definition, before.complete_before_ms, closed_ms)
         self._check_allowed()
-        # Windows and matches would be wrong without some of their events, whereas single rows would only be missing.
-        is_aggregated = self._query.kind in {QueryKind.WINDOW, QueryKind.PATTERN}
-        first_ms = max(before.complete_before_ms, self._intact_ms if is_aggregated else TIMESTAMP_MS_MIN)
-        due = TimeRange(first_ms=first_ms, end_ms=find_limit_ms(definition, closed_ms))
+        first_ms = max(before.complete_before_ms, self._intact_ms if self._is_aggregated else TIMESTAMP_MS_MIN)
+        limit_ms = find_limit_ms(definition, closed_ms)
+        due = TimeRange(first_ms=first_ms, end_ms=min(limit_ms, usable.end_ms))
         stragglers = await self._find_stragglers(token.offsets)
         if upstream is not None:
             self.position = inherit_missed(before, upstream, self._query)
+        await self._record_losses(upstream)
         if due.is_empty and not stragglers.event_count and not stragglers.missed.count and self.position is before:
             return False
         if not await self._compute(due, stragglers):
             return True
-        if self._intact_ms > max(before.complete_before_ms, before.skipped_before_ms):
-            self._record_gap(before.complete_before_ms, self._intact_ms)
         await self._commit()
         self._context.lag_ms = compute_lag_ms(definition, self.position.complete_before_ms, closed_ms)
-        return not stragglers.is_complete or (not due.is_empty and self.position.complete_before_ms < due.end_ms)
+        return not stragglers.is_complete or (not due.is_empty and self.position.complete_before_ms < limit_ms)
+
+    @property
+    def _is_aggregated(self) -> bool:
+        """Whether rows would be wrong without some of their events, instead of only missing."""
+        return self._query.kind in {QueryKind.WINDOW, QueryKind.PATTERN}
+
+    async def _record_losses(self, upstream: ViewPosition | None) -> None:
+        """Record the rows that the source can no longer supply. What had expired before the creation is no gap."""
+        before, intact_ms, definition = self._before, self._intact_ms, self._definition
+        is_skipping = intact_ms > max(before.complete_before_ms, before.skipped_before_ms)
+        if before.has_started:
+            expired = () if self._is_aggregated else self._store.get_expired_offsets(definition.source_id)
+            if not covers_offsets(before.offsets, expired):  # Unread events may have been stragglers of any time.
+                self._record_gap(before.start_ms, max(before.complete_before_ms, intact_ms))
+            elif is_skipping:
+                self._record_gap(before.complete_before_ms, intact_ms)
+        elif is_skipping:
+            self.position = replace(self.position, start_ms=intact_ms, skipped_before_ms=intact_ms)
+            lost_ms = intact_ms if upstream is None else upstream.gaps.first_ms
+            if self._expired_ms > definition.expired_ms:
+                lost_ms = min(lost_ms, definition.expired_ms)
+            if self._is_aggregated and self._expired_ms >= FIRST_MS:
+                # Late events, such as loaded history, can outlive the others of their windows.
+                older = TimeRange(end_ms=round_down(self._query.grid, self._expired_ms + 1))
+                if (first_ms := await self._reader.find_first_ms(older)) < older.end_ms:
+                    lost_ms = min(lost_ms, first_ms)
+            if lost_ms < intact_ms:
+                self._record_gap(round_down(self._query.grid, max(lost_ms, FIRST_MS)), intact_ms)
 
     async def _bind_offsets(self, token: AsOfToken) -> None:
         """Continue at the source's current offsets. Whatever it has below the position is skipped."""
@@ -142,8 +179,7 @@ class Step:
         await self._commit()
 
     def _record_gap(self, first_ms: int, end_ms: int) -> None:
-        """History that had expired before the first step is no gap."""
-        gaps = self.position.gaps.add(int(self._before.has_started), first_ms, end_ms)
+        gaps = self.position.gaps.add(1, max(first_ms, FIRST_MS), end_ms)
         self.position = replace(
             self.position, gaps=gaps, skipped_before_ms=max(self.position.skipped_before_ms, end_ms)
         )
@@ -165,7 +201,7 @@ class Step:
         """Compute the rows and the position. Return False if the step must be repeated with its reduced budget."""
         budget = self._context.budget
         if stragglers.is_complete and not due.is_empty:
-            if (ends := await self._query_range(due)) is None:
+            if (ends := await self._query_range(due, stragglers.offsets)) is None:
                 return False
             if ends != stragglers.offsets:
                 stragglers = await self._find_stragglers(ends)
@@ -174,7 +210,7 @@ class Step:
         later, self._batches = self._batches, []
         try:
             for span in stragglers.spans:
-                async with self._context.turns:
+                async with self._context.take_turn():
                     text = format_straggler_query(self._query, span, self._before.offsets, stragglers.offsets)
                     token = await self._add_rows(text, span)
                 if not covers_offsets(token.offsets, stragglers.offsets):
@@ -191,15 +227,23 @@ class Step:
         self.position = replace(self.position, offsets=stragglers.offsets, missed=missed)
         return True
 
-    async def _query_range(self, due: TimeRange) -> tuple[int, ...] | None:
+    async def _query_range(self, due: TimeRange, known: tuple[int, ...]) -> tuple[int, ...] | None:
         """Advance the time, and return the offsets that the query saw, or None if its range was too large."""
         budget, loop, first_event_ms = self._context.budget, asyncio.get_running_loop(), due.first_ms
-        if not self._before.has_started or (due.end_ms - due.first_ms > budget.width_ms and self._is_divisible(due)):
-            first_event_ms = await self._reader.find_first_ms(due)
+        is_wide = not self._before.has_started or (
+            due.end_ms - due.first_ms > budget.width_ms and self._is_divisible(due)
+        )
+        if (is_wide or self._query.lookback_ms) and (
+            first_event_ms := await self._reader.find_first_ms(due)
+        ) == due.end_ms:
+            # The range is empty at offsets that cover the `known` ones.
+            self.position = replace(self.position, complete_before_ms=due.end_ms)
+            return known
         filled = choose_range(self._query, first_event_ms, due.end_ms, budget.width_ms)
         span = TimeRange(first_ms=due.first_ms, end_ms=filled.end_ms)
+        timeout_s = DIVISIBLE_S_MAX + 2 * budget.overhead_s if self._is_divisible(filled) else None
         try:
-            async with self._context.turns, asyncio.timeout(DIVISIBLE_S_MAX if self._is_divisible(filled) else None):
+            async with self._context.take_turn(), asyncio.timeout(timeout_s):
                 started_s = loop.time()
                 token = await self._add_rows(format_range_query(self._query, span), span, filled.first_ms)
         except _QUERY_ERRORS:
@@ -208,8 +252,8 @@ class Step:
             budget.halve_range(filled)
             return None
         budget.fit_range(filled, sum(map(len, self._batches)), loop.time() - started_s)
-        if not covers_offsets(token.offsets, self._before.offsets):
-            raise StaleSnapshotError("The source ends before the offsets that the materialized view has already read.")
+        if not covers_offsets(token.offsets, known):
+            raise StaleSnapshotError("A replica of the source is behind.")
         self.position = replace(self.position, complete_before_ms=span.end_ms)
         return tuple(token.offsets)
 
@@ -235,15 +279,19 @@ class Step:
             self._batches += rows.batches
             _check_size(sum(map(len, self._batches)))
             position = replace(position, non_finite=position.non_finite.add(rows.non_finite_count, *times))
-        mistyped_count = sum(one.count for one in result.meta.warnings if self._is_new_null(one))
-        self.position = replace(position, mistyped=position.mistyped.add(mistyped_count, *times))
+        mistyped = position.mistyped
+        for one in result.meta.warnings:
+            if one.problem == "mistyped":
+                mistyped = mistyped.add(one.count, *times)
+            elif one.problem == "unreadable" and self._is_unread(one):
+                # This comes from a sample of the newest records, which may belong to a later step.
+                mistyped = mistyped.add(one.count, times[0], max(span.end_ms, await self._reader.find_end_ms()))
+        self.position = replace(position, mistyped=mistyped)
         return token
 
-    def _is_new_null(self, warning: TopicWarning) -> bool:
-        """Mistyped values are counted in the query's range, but unreadable ones in a sample of the newest records."""
+    def _is_unread(self, warning: TopicWarning) -> bool:
         offsets = self._before.offsets
-        is_new = not 0 <= warning.partition < len(offsets) or warning.offset >= offsets[warning.partition]
-        return warning.problem == "mistyped" or (warning.problem == "unreadable" and is_new)
+        return not 0 <= warning.partition < len(offsets) or warning.offset >= offsets[warning.partition]
 
     def _check_allowed(self) -> None:
         context = self._context

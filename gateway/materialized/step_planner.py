@@ -20,7 +20,6 @@ from .time_grids import find_window_end, round_down
 
 TARGET_BYTES: Final = 1 << 20
 TARGET_S: Final = 1.0
-OVERHEAD_S_MAX: Final = 5.0
 GROWTH_MAX: Final = 16
 STRAGGLERS_MAX: Final = 1 << 16
 CLUSTERS_MAX: Final = 8
@@ -56,10 +55,14 @@ class StepBudget:
 
     def fit_range(self, span: TimeRange, size_bytes: int, duration_s: float) -> None:
         width_ms, (before_ms, before_s) = span.end_ms - span.first_ms, self.previous
-        is_overhead = width_ms < before_ms and duration_s > max(TARGET_S, before_s * (1 + width_ms / before_ms) / 2)
-        self.overhead_s = min(duration_s, OVERHEAD_S_MAX if is_overhead else self.overhead_s)
+        is_overhead = 2 * width_ms <= before_ms + 1 and duration_s > max(
+            TARGET_S, before_s * (1 + width_ms / before_ms) / 2
+        )
+        self.overhead_s = duration_s if is_overhead else min(duration_s, self.overhead_s)
         self.previous = width_ms, duration_s
-        factor = 1 / max(size_bytes / TARGET_BYTES, duration_s / (TARGET_S + self.overhead_s), 1 / GROWTH_MAX)
+        load = duration_s / (TARGET_S + 1.5 * self.overhead_s)
+        # A slow range is at least halved, because the effect of a smaller change could not be told from noise.
+        factor = 1 / max(size_bytes / TARGET_BYTES, max(load, 2) if load > 1 else load, 1 / GROWTH_MAX)
         width_ms = ceil(width_ms * factor)
         if factor < 1:
             self.width_ms = width_ms
@@ -87,6 +90,19 @@ def find_intact_ms(query: StepQuery, retained_ms: int) -> int:
     if retained_ms < FIRST_MS:
         return TIMESTAMP_MS_MIN
     return find_window_end(query.grid, retained_ms + query.lookback_ms - 1)
+
+
+def find_usable_range(query: StepQuery, position_ms: int, expired_ms: int, upstream: ViewPosition | None) -> TimeRange:
+    """Return the next range for whose rows the source has all events. `upstream` is that of a materialized source."""
+    retained_ms = expired_ms + 1
+    if upstream is not None and upstream.gaps.count:
+        first_ms = find_intact_ms(query, max(retained_ms, upstream.start_ms))
+        if max(position_ms, first_ms, FIRST_MS) < (
+            end_ms := round_down(query.grid, max(upstream.gaps.first_ms, FIRST_MS))
+        ):
+            return TimeRange(first_ms=first_ms, end_ms=end_ms)
+    skipped_ms = TIMESTAMP_MS_MIN if upstream is None else upstream.skipped_before_ms
+    return TimeRange(first_ms=find_intact_ms(query, max(retained_ms, skipped_ms)))
 
 
 def choose_range(query: StepQuery, first_event_ms: int, limit_ms: int, width_ms: int) -> TimeRange:

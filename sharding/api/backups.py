@@ -93,6 +93,7 @@ class SavedView(msgspec.Struct, frozen=True, kw_only=True):
     source: str
     other_sources: tuple[str, ...]
     indirect_sources: tuple[str, ...] = ()
+    has_derived_keys: bool = False
     delay_ms: Count
     position: ViewPosition
     end_offset: Count

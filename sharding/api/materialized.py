@@ -49,7 +49,8 @@ class ViewDefinition(msgspec.Struct, array_like=True, frozen=True, kw_only=True)
 
     `pins` has what each name of the query meant in the source. Steps are authorized as `owner` from `owner_host`, which
     is empty for the program of an embedded database. `former_sources` names the other topics that rows came from,
-    and `indirect_sources` those that its sources had rows from.
+    and `indirect_sources` those that its sources had rows from. `has_derived_keys` means that some of the latter's
+    keys were changed on their way. The source's history up to `expired_ms` was gone before this definition.
 
     `suspension` says why no step may run until the definition is replaced. `offsets_epoch` changes whenever the
     source's offsets may have come to mean other records.
@@ -68,6 +69,8 @@ class ViewDefinition(msgspec.Struct, array_like=True, frozen=True, kw_only=True)
     suspension: str = ""
     offsets_epoch: int = 0
     indirect_sources: tuple[str, ...] = ()
+    has_derived_keys: bool = False
+    expired_ms: int = TIMESTAMP_MS_MIN
 
 
 class Tally(msgspec.Struct, array_like=True, frozen=True):
@@ -85,7 +88,7 @@ class ViewPosition(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
     """A materialized view has accounted for exactly the source's events below both `complete_before_ms` and `offsets`.
 
     The offsets are valid only while `source_id` and `offsets_epoch` are those of the definition. Rows below
-    `skipped_before_ms` may be missing, and `gaps` counts how often that happened after the first step. `inherited`
+    `skipped_before_ms` may be missing: those before `start_ms`, which had expired, and those in `gaps`. `inherited`
     counts the events that were missed by the materialized views on which this one builds. Rows below `rebound_ms`
     were computed under earlier offsets, so an event of that time may repeat one that they have.
     """
@@ -101,6 +104,7 @@ class ViewPosition(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
     non_finite: Tally = Tally()
     inherited: Tally = Tally()
     rebound_ms: int = TIMESTAMP_MS_MIN
+    start_ms: int = TIMESTAMP_MS_MIN
 
     @property
     def has_started(self) -> bool:
@@ -169,4 +173,8 @@ class MaterializedApi(Protocol):
 
     def get_expired_ms(self, source_id: bytes) -> int:
         """Return the event time up to which retention has removed a topic's history. Raises: UnknownTopicIdError."""
+        ...
+
+    def get_expired_offsets(self, source_id: bytes) -> Sequence[int]:
+        """Return the offsets below which those expired events were."""
         ...

@@ -36,6 +36,7 @@ def save_view(
         source=own.source,
         other_sources=tuple(sources[1:]),
         indirect_sources=own.indirect_sources,
+        has_derived_keys=own.has_derived_keys,
         delay_ms=own.delay_ms,
         position=position,
         end_offset=end_offset,
@@ -58,6 +59,7 @@ def restore_definition(saved: SavedView, source_id: bytes, owner: str) -> ViewDe
         owner_host="",
         former_sources=saved.other_sources,
         indirect_sources=saved.indirect_sources,
+        has_derived_keys=saved.has_derived_keys,
         suspension=RESTORED,
     )
 

@@ -40,10 +40,10 @@ from ..topics.configs import (
     get_history_replication,
     has_iceberg_table,
     is_compacted,
+    is_restoring,
     is_tiered,
     late_policy,
     needs_colocation,
-    is_restoring,
     parse_topic_schema,
 )
 from ..topics.materialized_rules import find_limit_error

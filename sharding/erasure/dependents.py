@@ -25,8 +25,11 @@ def list_dependents(
     definitions = {name: one.definition for name, one in views.items()}
     keyed = {name: one for name, one in definitions.items() if one.query.keeps_key}
     known, erased = _find_readers({source}, definitions), _find_readers({source}, keyed)
-    detached = (name for name, one in definitions.items() if {source, *known}.intersection(one.indirect_sources))
+    detached = [name for name, one in definitions.items() if {source, *known}.intersection(one.indirect_sources)]
     uncovered = (known - erased) | ({*orphans, *detached} - known - {source})
+    uncovered |= {
+        name for name in known if definitions[name].has_derived_keys and source in definitions[name].indirect_sources
+    }
     uncovered |= _find_readers(uncovered, definitions) - {source}
     patterns = {name for name in erased if definitions[name].query.kind is QueryKind.PATTERN}
     escaped = patterns | _find_readers(patterns, keyed)

@@ -99,6 +99,10 @@ class MaterializedViewStore:
     def get_expired_ms(self, source_id: bytes) -> int:
         return self._time.topics.get_history(self._time.topics.get(source_id)).expired_ms
 
+    def get_expired_offsets(self, source_id: bytes) -> Sequence[int]:
+        published = self._time.topics.get_history(self._time.topics.get(source_id)).published
+        return published[0].boundary.cut if published else ()
+
 
 class ShardStepWriter:
     """Implements `StepWriter`.

@@ -53,6 +53,7 @@ REJECTED = {
     "SELECT _ts, [n] AS m FROM t": "'m'.*Cast",
     "SELECT _ts + INTERVAL 1 hour AS _ts, n FROM t": "reserved",
     "SELECT DISTINCT ON (s) _ts, s FROM t": "DISTINCT",
+    "SELECT DISTINCT ON (1, 3) * FROM t": "positions",
     "SELECT DISTINCT _ts, s FROM t": "DISTINCT",
     "SELECT s, count(*) AS n FROM t GROUP BY s": "time_bucket",
     "SELECT count(*) AS n FROM t": "time_bucket",
@@ -216,3 +217,13 @@ async def test_the_first_acl_blocks_and_errors_are_shown_only_to_readers_of_the_
         assert await one.query("SELECT n FROM v", BOB) == [(1,)]
         assert "secret" not in caplog.text
         assert b"secret" not in b"".join(shard.state.snapshot() for shard in one.node.shards.values())
+
+
+async def test_rows_whose_keys_a_dropped_source_had_changed_are_not_covered_by_an_erasure(tmp_path):
+    async with view_node(tmp_path) as one:
+        for key in ("upper(s) AS _key", "_key"):
+            await one.execute("DROP MATERIALIZED VIEW IF EXISTS middle")
+            await one.define(f"SELECT _ts, {key}, n FROM t", "middle")
+            await one.define("FROM middle")
+        erasure = await one.wait(one.node.erasures.erase("t", b"a"))
+        assert {view.name: view.is_covered for view in erasure.dependents} == {"middle": True, "v": False}

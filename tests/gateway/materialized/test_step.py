@@ -9,7 +9,9 @@ from gateway.materialized import step
 from gateway.materialized.errors import BlockedError, StaleSnapshotError
 from sharding.errors import ChangedMeanwhileError
 from store.errors import InvalidQueryError, QueryTooLargeError
+from store.model.events import Record
 from tests.support.fake_clock import FakeClock
+from tests.support.partitions import append_with_retry
 from tests.support.view_node import START_MS, SUMS, view_node
 
 ROWS = "SELECT _ts, _key, n FROM t WHERE n > 0"
@@ -235,6 +237,64 @@ async def test_a_partly_expired_window_is_skipped_and_reported_down_the_chain(tm
         assert await one.list_problems("FROM fresh") == []
         assert await one.rows(name="pairs") == [(4_000, 16)]
         assert await one.rows(name="r") == [(2_600, 4), (3_000, 8), (4_000, 16)]
+
+
+async def test_losses_are_reported_before_any_window_is_written(tmp_path):
+    async with view_node(tmp_path) as one:
+        await one.define(SUMS, "unstarted")
+        await one.define(SUMS)
+        await one.close_before(1)
+        await one.catch_up()
+        for event in ((100, 1), (600, 2)):
+            await one.write(event)
+            await seal(one)
+        await expire_history(one)
+        await one.write((-5_000, 4))
+        await one.define(SUMS, "loaded")
+        for name in ("v", "unstarted", "loaded"):
+            for _ in range(2):
+                await one.catch_up(name)
+            assert ("skipped", 1) in await one.list_problems(f"FROM {name}"), name
+
+
+async def test_a_chain_skips_only_the_windows_in_a_gap_of_its_source(tmp_path):
+    async with view_node(tmp_path) as one:
+        for first_ms in (0, 2_500):
+            await one.node.topic_admin.delete_topic("t")
+            await one.create_source()
+            await one.define(ROWS)
+            await one.write(*((first_ms + ms, 1) for ms in (0, 1_000, 2_000)))
+            await one.close_before(first_ms + 2_500)
+            await one.catch_up()
+        await one.define(SUMS.replace("FROM t", "FROM v"), "sums")
+        await one.catch_up("sums")
+        assert [ms for ms, _ in await one.rows(name="sums")] == [0, 1_000, 3_000, 4_000]
+        assert await one.list_problems("FROM sums") == [("skipped", 1)]
+
+
+async def test_a_straggler_that_expires_unread_is_reported_for_its_time(tmp_path):
+    async with view_node(tmp_path) as one:
+        await one.define(ROWS)
+        await one.close_before(5_000)
+        await one.catch_up()
+        for event in ((100, 1), (6_000, 2)):
+            await one.write(event)
+            await seal(one)
+        await expire_history(one)
+        await one.catch_up()
+        assert await one.list_problems("FROM v WHERE _ts < '2023-11-14 00:00:01Z'") == [("skipped", 1)]
+
+
+async def test_an_unreadable_value_is_reported_for_its_time_although_an_earlier_step_saw_it(tmp_path):
+    async with view_node(tmp_path) as one:
+        await one.define(SUMS)
+        await one.write((0, 1))
+        records = [Record(0, START_MS + 1_000, None, b"{broken")]
+        await append_with_retry(lambda: one.node.partitions.get(one.node.topics.get("t"), 0), records, one.node.now_ms)
+        for end_ms in (1_000, 2_000):
+            await one.close_before(end_ms)
+            await one.catch_up()
+        assert await one.list_problems("FROM v WHERE _ts >= '2023-11-14 00:00:01Z'") == [("mistyped", 1)]
 
 
 async def test_retention_during_a_step_repeats_it(tmp_path):

@@ -22,6 +22,7 @@ from sharding.access.interfaces import (
 )
 from sharding.api.balancing import MoveCause
 from sharding.api.iceberg import CopySource
+from sharding.api.materialized import QueryKind, StepQuery, ViewDefinition
 from sharding.api.sync import Destination
 from sharding.cluster import erasure_commands, iceberg_commands, remote_commands
 from sharding.cluster.access_commands import (
@@ -52,6 +53,7 @@ from sharding.cluster.catalog_commands import (
     RegisterNode,
     RemoveNode,
     ReplaceRuns,
+    ReplaceViewDefinition,
     ReportLoss,
     SetConfig,
     SetHolders,
@@ -164,6 +166,19 @@ CATALOG_SAMPLES: list[StructCommand] = [
     iceberg_commands.ListCopy(TOPIC_ID, RunCopy(CopySource("run"), OBJECT)),
     iceberg_commands.CommitTable(TOPIC_ID, "", TableRecord(folder="folder"), ("copy",), ("metadata",)),
     iceberg_commands.RequestFieldIds(TOPIC_ID),
+    ReplaceViewDefinition(
+        TOPIC_ID,
+        ViewDefinition(
+            text="FROM t",
+            query=StepQuery(kind=QueryKind.ROW, template="", columns=("_ts", "n"), time_column="_ts", keeps_key=False),
+            source="t",
+            source_id=TOPIC_ID,
+            pins={"n": "n=long"},
+            delay_ms=0,
+            owner="User:ann",
+            owner_host="::1",
+        ),
+    ),
 ]
 
 
