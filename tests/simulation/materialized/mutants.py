@@ -132,5 +132,11 @@ MATERIALIZED_MUTANTS = (
     _mutant(retention_is_ignored, "missing row", "sums", LongRevocation, operations=("revoke",), has_retention=True),
     _mutant(no_owner_check, "progress without an ACL", "sums", LongRevocation, operations=("revoke",)),
     _mutant(replacement_is_not_scheduled, "no catch-up", "sums", operations=("replace",)),
-    _mutant(backup_reads_the_position_after_the_source_ends, "source is behind", "filtered", BackupDuringSteps),
+    _mutant(
+        backup_reads_the_position_after_the_source_ends,
+        "source is behind",
+        "filtered",
+        BackupDuringSteps,
+        query_s=0.005,
+    ),
 )

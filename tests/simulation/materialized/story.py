@@ -80,6 +80,8 @@ class MaterializedScenario(PhasedScenario):
             short_intervals(),
             patch_intervals(INTERVALS | (SMALL_BUDGETS if self._plan.has_small_budgets else {})),
             simulated_blocking_calls(self.cluster.sockets),
+            # A backup would otherwise fall back to the HTTP tunnel, which uses real threads.
+            patch("timesplit.clients.kafka_tunnel._is_reachable", lambda *_: True),
             self._operations.services.patched(self._plan.query_s),
         ):
             yield
