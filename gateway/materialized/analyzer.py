@@ -10,6 +10,7 @@ from typing import Final, NamedTuple, cast
 
 from sharding.api.materialized import QueryKind, StepQuery, TimeGrid
 from store.errors import InvalidQueryError
+from store.model.fields import AttributeType
 from store.model.schema import Schema
 
 from ..sql.cte_scopes import fold_name
@@ -73,6 +74,7 @@ class RewrittenQuery(NamedTuple):
 
     query: StepQuery
     names: frozenset[str]
+    json_columns: frozenset[str]
 
 
 def check_form(statement: Statement, text: str) -> None:
@@ -148,7 +150,10 @@ def rewrite_query(
         keeps_key=any(one.name == "_key" and _is_column(one.expression, "_key", scope) for one in items),
         grid=grid,
     )
-    return RewrittenQuery(query, names)
+    copied = ((one.name, find_column(one.expression, scope)) for one in items)
+    return RewrittenQuery(
+        query, names, frozenset(name for name, one in copied if one and one.kind is AttributeType.JSON)
+    )
 
 
 def _get_select(statement: Statement) -> Json:
@@ -219,8 +224,8 @@ def _classify(
     if modifiers and not any(_is_column(one, "_ts", scope) for one in targets):
         raise UnsupportedQueryError(
             "DISTINCT other than DISTINCT ON (_ts, ...)",
-            _OTHER_TIMES,
-            "To remove duplicates whose times differ, use a Faust table in a cep app (docs/cep/faust.md).",
+            "it compares only events of the same time",
+            "Write that form. For duplicates whose times differ, use a Faust table in a cep app (docs/cep/faust.md).",
         )
     if (time := next((one.name for one in items if _is_column(one.expression, "_ts", scope)), None)) is None:
         raise InvalidQueryError("A materialized view without GROUP BY must select _ts, which is the time of its rows.")

@@ -16,6 +16,7 @@ from store.inspection.fix_commands import topics_command
 from store.model.events import TimeRange
 from store.model.schema import Schema
 
+from ..sql.json_subscripts import check_subscripts
 from ..sql.postgres.dialect import PostgresDialect
 from ..sql.service import AnalyzedStatement, SqlService
 from ..sql.table_names import TableResolver
@@ -41,9 +42,14 @@ async def build_definition(
     if clause is not None or source.schema is None or analyzed.names.references:
         await _check_declared(sql, source, text, requester, dialect)
     assert source.schema is not None, "`_check_declared` rejects a source without a schema."
+    schemas = {} if clause else dict.fromkeys(analyzed.statement.tables, source.schema)
+    for warning in check_subscripts(
+        analyzed.statement.tree, schemas, dict.fromkeys(schemas, (source.name, source.schema))
+    ):
+        raise InvalidQueryError(warning.message)
     pattern = clause and check_pattern(clause, source.name, source.schema)
     change = partial(rewrite_query, analyzed.statement, source.name, source.schema, clause)
-    (query, names), template = await sql.rewrite(analyzed.statement.tree, change, requester)
+    (query, names, json_columns), template = await sql.rewrite(analyzed.statement.tree, change, requester)
     query = replace(query, template=template)
     if pattern is not None:
         query = replace(
@@ -52,7 +58,7 @@ async def build_definition(
     try:
         plan = await sql.plan(format_range_query(query, TimeRange(first_ms=0, end_ms=1)), (), requester)
         assert plan.schema is not None, "The query has no parameters."
-        schema = declare_attributes(query, plan.schema)
+        schema = declare_attributes(query, plan.schema, json_columns)
     except (InvalidQueryError, InvalidSchemaError) as error:
         # DuckDB's position refers to the generated statement.
         raise InvalidQueryError(str(error).partition("\n\nLINE ")[0]) from error
@@ -129,12 +135,18 @@ def make_replacement(view: Topic, before: ViewDefinition, after: ViewDefinition,
         f"kind ({old.kind})": old.kind != new.kind,
         "window": old.grid != new.grid or old.time_column != new.time_column,
         "key": old.keeps_key != new.keeps_key or ("_key" in old.columns) != ("_key" in new.columns),
-        f"columns ({', '.join(map(' '.join, columns.items()))})": columns != schema.declared(),
     }
     if changed := [name for name, is_changed in changes.items() if is_changed]:
         raise InvalidQueryError(
             f"OR REPLACE keeps the rows of the materialized view {view.name!r}, so it cannot change its"
             f" {' or its '.join(changed)}. Create one with another name, or drop this one first."
+        )
+    wanted = schema.declared()
+    for name in (one for one in (*columns, *wanted) if columns.get(one) != wanted.get(one)):
+        raise InvalidQueryError(
+            f"OR REPLACE keeps the rows of the materialized view {view.name!r}, so it cannot change the column"
+            f" {name!r} from {columns.get(name, 'absent')} to {wanted.get(name, 'absent')}. Select the same columns,"
+            " with a cast or * EXCLUDE (...) if necessary, or create one with another name."
         )
     former = tuple(sorted({*before.former_sources, before.source} - {after.source}))
     indirect = tuple(sorted({*before.indirect_sources, *after.indirect_sources}))

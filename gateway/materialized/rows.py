@@ -3,7 +3,7 @@
 # pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
 # pyright: reportCallIssue=false, reportArgumentType=false, reportAttributeAccessIssue=false
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 import orjson
@@ -27,6 +27,7 @@ _ARROW_TYPES: Final = {
     AttributeType.LONG: pa.int64(),
     AttributeType.DOUBLE: pa.float64(),
     AttributeType.STRING: pa.large_string(),
+    AttributeType.JSON: pa.large_binary(),
     AttributeType.BOOLEAN: pa.bool_(),
     AttributeType.TIMESTAMP_US: pa.timestamp("us"),
     AttributeType.TIMESTAMP_NS: pa.timestamp("ns"),
@@ -39,7 +40,7 @@ class EncodedRows(NamedTuple):
     non_finite_count: int = 0
 
 
-def declare_attributes(query: StepQuery, result: pa.Schema) -> Schema:
+def declare_attributes(query: StepQuery, result: pa.Schema, json_columns: Container[str]) -> Schema:
     """Return the schema of a materialized view whose query has this result. Raises: InvalidQueryError."""
     if [one for one in result.names if one not in ORDER_COLUMNS] != [*query.columns]:
         raise InvalidQueryError(
@@ -57,6 +58,7 @@ def declare_attributes(query: StepQuery, result: pa.Schema) -> Schema:
                 " BIGINT, DOUBLE, VARCHAR, BOOLEAN or TIMESTAMPTZ, or use to_json() or decode()."
             )
         elif name != "_ts":
+            kind = AttributeType.JSON if name in json_columns else kind
             declarations[name] = Declaration(kind, path=FieldPath((name,))).text
     if not declarations:
         raise InvalidQueryError("A materialized view needs a column other than _ts and _key.")
@@ -117,4 +119,6 @@ def _convert(name: str, column: "pa.Array[Any]", kind: AttributeType) -> "pa.Arr
 
 
 def _encode_values(column: "pa.Array[Any]") -> Iterator[bytes]:
+    if column.type == _ARROW_TYPES[AttributeType.JSON]:
+        return (one or b"null" for one in column.to_pylist())
     return map(orjson.dumps, format_timestamps(column) if pa.types.is_timestamp(column.type) else column.to_pylist())

@@ -3,14 +3,18 @@
 import asyncio
 import logging
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final
 from uuid import UUID
+
+from msgspec.structs import replace
 
 from raft.errors import RaftError
 from sharding.api.streams import StreamApi
 from sharding.errors import ShardingError
 from sharding.services.stream_access import open_stream
 from sharding.shards.watermark_rules import TickRule
+from sharding.topics.configs import is_restoring
 from store.errors import InvalidQueryError, QueryTooLargeError, StoreError
 
 from ..sql.errors import DuckDbError, SqlEndedError, SqlMissingError
@@ -63,6 +67,9 @@ class ViewRunner:
             else:
                 retry_s, healthy_s = RETRY_S_MIN, loop.time()
                 continue
+            if self._error:
+                with suppress(ShardingError):
+                    await self._mark_blocked()
             await asyncio.sleep(max(retry_s, REST_FACTOR * self._context.busy_s))
             retry_s = min(2 * retry_s, POLL_S)
 
@@ -96,6 +103,13 @@ class ViewRunner:
             await asyncio.sleep(min(early_s, POLL_S))
         if early_s < POLL_S:
             await source.wait_for_tick(step.tick, POLL_S)
+
+    async def _mark_blocked(self) -> None:
+        node = self._context.node
+        writer = node.materialized.open_step(self._topic_id.bytes, self._context.definition)
+        # A restore sets the position itself.
+        if not writer.position.is_blocked and not is_restoring(node.topics.get_by_id(self._topic_id).configs):
+            await writer.commit((), replace(writer.position, is_blocked=True))
 
     def _report(self, error: str) -> None:
         if error and not self._error:

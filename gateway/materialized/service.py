@@ -1,6 +1,6 @@
 """Authorizes and executes CREATE and DROP MATERIALIZED VIEW, for the listeners and the embedded database."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -89,17 +89,17 @@ class MaterializedViews:
         if changes:
             self._authorize(requester, view.name, Operation.ALTER_CONFIGS)
             await admin.set_topic_configs(view.name, changes, is_dry_run=True)
-        definition = make_replacement(view, before, *await self._define(statement, requester, dialect))
+        definition = make_replacement(view, before, *await self._define(statement, requester, dialect, before.delay_ms))
         await self._node.materialized.replace(view.topic_id.bytes, definition)
         if changes:
             await admin.set_topic_configs(view.name, changes)
 
     async def _define(
-        self, statement: CreateView, requester: Requester | None, dialect: PostgresDialect | None
+        self, statement: CreateView, requester: Requester | None, dialect: PostgresDialect | None, delay_ms: int = 0
     ) -> tuple[ViewDefinition, Schema]:
         from .definitions import build_definition, check_windows  # imports Arrow
 
-        delay_ms = _parse_delay_ms(statement.settings)
+        delay_ms = _parse_delay_ms(statement.settings.get(DELAY, str(delay_ms)))
         definition, schema = await build_definition(self._node, self._sql, statement.query, requester, dialect)
         check_windows(self._node, definition := replace(definition, delay_ms=delay_ms))
         return definition, schema
@@ -129,8 +129,7 @@ def _select_topic_settings(statement: CreateView) -> dict[str, str]:
     return {name: text for name, text in statement.settings.items() if name != DELAY}
 
 
-def _parse_delay_ms(settings: Mapping[str, str]) -> int:
-    text = settings.get(DELAY, "0")
+def _parse_delay_ms(text: str) -> int:
     if not (text.isascii() and text.isdigit() and len(text) <= DELAY_DIGITS_MAX):
         raise InvalidConfigError(f"{DELAY} must be a number of milliseconds, such as 60000, but it is {text!r}.")
     return int(text)

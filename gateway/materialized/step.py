@@ -133,7 +133,10 @@ class Step:
             self.position = inherit_missed(before, upstream, self._query)
         await self._record_losses(upstream)
         if due.is_empty and not stragglers.event_count and not stragglers.missed.count and self.position is before:
-            return False
+            if upstream is not None and upstream.is_blocked:
+                raise BlockedError(f"The source {definition.source!r} is a blocked materialized view. Repair that one.")
+            if not before.is_blocked:
+                return False
         if not await self._compute(due, stragglers):
             return True
         await self._commit()
@@ -310,7 +313,9 @@ class Step:
         self._check_allowed()
         if self._store.get_expired_ms(definition.source_id) != self._expired_ms:
             raise StaleSnapshotError("Retention removed events of the source during the step.")
-        self.position = replace(self.position, source_id=definition.source_id, offsets_epoch=definition.offsets_epoch)
+        self.position = replace(
+            self.position, source_id=definition.source_id, offsets_epoch=definition.offsets_epoch, is_blocked=False
+        )
         await self._writer.commit(self._batches, self.position)
         self.has_committed = True
 

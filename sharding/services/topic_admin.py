@@ -236,6 +236,10 @@ class TopicAdmin:
             raise InvalidRequestError(
                 f"{name!r} is a view and has no settings of its own. Change the settings of its topic instead."
             )
+        if topic.is_materialized and "delay.ms" in changes:
+            raise InvalidConfigError(
+                "delay.ms is no topic setting. Change it with CREATE OR REPLACE MATERIALIZED VIEW."
+            )
         after = apply_config_changes(topic.configs, changes)
         if topic.is_materialized:
             check_view_settings(name, topic.configs, after)

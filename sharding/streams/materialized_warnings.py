@@ -1,7 +1,7 @@
 """The data warnings of a materialized view, which come from its position. They never quote the source. Pure."""
 
 from store.inspection.topic_warnings import Problem, TopicWarning
-from store.model.events import TimeRange
+from store.model.events import TIMESTAMP_MS_MAX, TimeRange
 from store.model.timestamps import format_timestamp_ms
 
 from ..api.materialized import Tally, ViewPosition
@@ -19,8 +19,8 @@ def list_view_warnings(name: str, position: ViewPosition, span: TimeRange) -> li
         (
             "missed",
             position.inherited,
-            "builds on another that has missed late events",
-            "See missed_count in information_schema.materialized_views.",
+            "has rows from another that had missed late events",
+            "To include them, drop and create both.",
         ),
         (
             "skipped",
@@ -40,6 +40,12 @@ def list_view_warnings(name: str, position: ViewPosition, span: TimeRange) -> li
             f"has null for {position.non_finite.count:,} of its values, which were NaN or infinite",
             "Handle them in its query, for example with nullif() or isfinite().",
         ),
+        (
+            "blocked",
+            Tally().add(int(position.is_blocked), position.complete_before_ms, TIMESTAMP_MS_MAX),
+            "is blocked, and lacks newer rows",
+            "See error in information_schema.materialized_views.",
+        ),
     ]
     return [
         TopicWarning(
@@ -50,9 +56,18 @@ def list_view_warnings(name: str, position: ViewPosition, span: TimeRange) -> li
             partition=-1,
             offset=-1,
             cause=f"the materialized view {cause}",
-            message=f"The materialized view {name!r} {cause}. This concerns times from"
-            f" {format_timestamp_ms(tally.first_ms)} to {format_timestamp_ms(tally.end_ms - 1)}. {advice}",
+            message=f"The materialized view {name!r} {cause}.{_describe_times(tally)} {advice}",
         )
         for problem, tally, cause, advice in faults
         if max(tally.first_ms, span.first_ms) < min(tally.end_ms, span.end_ms)
     ]
+
+
+def _describe_times(tally: Tally) -> str:
+    if tally.end_ms == TIMESTAMP_MS_MAX:
+        return ""
+    if tally.first_ms + 1 == tally.end_ms:
+        return f" This concerns the time just before {format_timestamp_ms(tally.end_ms)}."
+    return (
+        f" This concerns times from {format_timestamp_ms(tally.first_ms)} to {format_timestamp_ms(tally.end_ms - 1)}."
+    )

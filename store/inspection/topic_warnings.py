@@ -9,7 +9,7 @@ METADATA_KEY: Final = "warnings"
 
 Problem = Literal[
     "mistyped", "unchecked", "missing", "sparse", "wrong_unit", "unreadable", "multiline", "event_time", "non_finite",
-    "missed", "skipped",
+    "missed", "skipped", "blocked",
 ]  # fmt: skip
 
 

@@ -1,5 +1,7 @@
 """CREATE and DROP MATERIALIZED VIEW: what they reject, whom they allow, and what the listing shows."""
 
+import json
+
 import duckdb
 import pytest
 
@@ -132,8 +134,10 @@ async def test_statements_never_touch_an_ordinary_topic_or_change_the_shape_of_r
         for query in (ROWS, SUMS.replace("1 second", "1 hour"), SUMS.replace("sum(n)", "sum(x)")):
             with pytest.raises(InvalidQueryError, match="cannot change"):
                 await one.define(query)
+        await one.define(SUMS, "v WITH (delay.ms = 7)")
         await one.execute(f"CREATE OR REPLACE MATERIALIZED VIEW V WITH ('retention.ms' = '5') AS {SUMS};")
         assert one.node.topics.get("v").configs["retention.ms"] == "5"
+        assert one.make_context().definition.delay_ms == 7
         for _ in range(2):
             await one.execute("DROP MATERIALIZED VIEW IF EXISTS v")
         assert [topic.name for topic in one.node.topics.all()] == ["t"]
@@ -200,6 +204,8 @@ async def test_the_first_acl_blocks_and_errors_are_shown_only_to_readers_of_the_
         await one.close_before(1)
         one.views.scheduler.start()
         await wait_for_error(one, "User:ANONYMOUS lacks Read")
+        await one.time.until(lambda: one.node.materialized.list_led()["v"].position.is_blocked)
+        assert await one.list_problems() == [("blocked", 1)]
         assert await one.rows() == []
         await one.define(query, requester=ANN)
         await one.time.until(lambda: one.node.materialized.list_led()["v"].position.has_started)
@@ -207,6 +213,7 @@ async def test_the_first_acl_blocks_and_errors_are_shown_only_to_readers_of_the_
         await wait_for_error(one, "User:ann lacks Write")
         await one.node.access.add_acls(grants)
         await wait_for_error(one, "")
+        assert await one.list_problems() == []
         await one.close_before(5)
         await wait_for_error(one, "secret")
         [(name, state, error, definition)] = await one.query(LISTING, ANN)
@@ -227,3 +234,29 @@ async def test_rows_whose_keys_a_dropped_source_had_changed_are_not_covered_by_a
             await one.define("FROM middle")
         erasure = await one.wait(one.node.erasures.erase("t", b"a"))
         assert {view.name: view.is_covered for view in erasure.dependents} == {"middle": True, "v": False}
+
+
+async def test_a_blocked_source_blocks_its_chain(tmp_path, monkeypatch):
+    monkeypatch.setattr(runner, "POLL_S", 0.05)
+    async with view_node(tmp_path) as one:
+        await one.define(ROWS, "middle")
+        await one.define("FROM middle")
+        await one.node.topic_admin.delete_topic("t")
+        one.views.scheduler.start()
+        await wait_for_error(one, "'middle' is a blocked")
+        await one.create_source()
+        await one.define(ROWS, "middle")
+        await wait_for_error(one, "")
+
+
+async def test_json_attributes_stay_json_and_cannot_be_indexed_as_text(tmp_path):
+    async with view_node(tmp_path) as one:
+        await one.create_source("j", {"m": "json"})
+        await one.write((0, {"m": {"a": [1]}}), (1, {"m": "é"}), (2, {}), topic="j")
+        await one.close_before(3, "j")
+        with pytest.raises(InvalidQueryError, match="character"):
+            await one.define("SELECT _ts, m[1] AS head FROM j")
+        await one.define("FROM j")
+        await one.catch_up()
+        assert [json.loads(value)["m"] for _, value in await one.rows("_value")] == [{"a": [1]}, "é", None]
+        assert await one.rows("m") == await one.rows("m", "j")
