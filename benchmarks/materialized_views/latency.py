@@ -19,6 +19,7 @@ from .traffic import LIVE_TRADES, repeat_in_thread, send_trades
 
 Window = tuple[str, int]
 """The name of a materialized view, and the end of one of its windows in milliseconds."""
+LEAD_S = 8
 
 
 class LatencyMeter:
@@ -44,6 +45,9 @@ class LatencyMeter:
         def on_tick(message: Message, now_s: float) -> None:
             ticks[message.topic()].append((orjson.loads(message.value())["watermark"] + 1, now_s))
 
+        # Observing a whole long window would make all sources tick for that long, which loads the node.
+        (next_ms,) = list_window_ends_ms(time.time() + LEAD_S / 2, self._window_s, 1)
+        time.sleep(max(0, next_ms / 1_000 - time.time() - LEAD_S))
         with _consume(self._node, [*ticks], OFFSET_END, on_tick):
             wait_until(lambda: all(ticks.values()), what="a tick of every source", pause_s=0.1)
             ends_ms = list_window_ends_ms(time.time(), self._window_s, window_count)

@@ -10,7 +10,7 @@ from uuid import UUID
 from msgspec.structs import replace
 
 from raft.errors import RaftError
-from sharding.api.streams import StreamApi
+from sharding.api.streams import StreamApi, WatermarkDescription
 from sharding.errors import ShardingError
 from sharding.services.stream_access import open_stream
 from sharding.shards.watermark_rules import TickRule
@@ -26,6 +26,8 @@ STEP_INTERVAL_S: Final = 1.0
 CHECK_INTERVAL_S: Final = 0.2
 POLL_S: Final = 5.0
 """The longest wait before the source is checked for stragglers, and before a failed step is repeated."""
+POLLS_MAX: Final = 6
+"""A step follows this many checks in any case, because not every stream counts its late events."""
 REST_FACTOR: Final = 4
 """Unless it is catching up, a materialized view takes at most one in this many seconds of the node's turns."""
 RETRY_S_MIN: Final = 0.02
@@ -80,29 +82,44 @@ class ViewRunner:
         view = await open_stream(node, self._name)
         if view.topic.topic_id != self._topic_id:
             raise StaleSnapshotError("The materialized view was dropped.")
-        step = Step(self._context, view.topic, source)
+        step, seen = Step(self._context, view.topic, source), self._sample_changes(_find_watermark(source))
         is_behind = await step.run()
         # A step that has only reduced its budget has not shown that the error is gone.
         self._report(self._error if is_behind and not step.has_committed else "")
         interval_s = 0.0
         if not is_behind:
-            await self._wait_for_source(source, step)
+            await self._wait_for_source(source, step, seen)
             interval_s = max(
                 STEP_INTERVAL_S if step.has_committed else CHECK_INTERVAL_S, REST_FACTOR * self._context.busy_s
             )
         await asyncio.sleep(max(0, started_s + interval_s - loop.time()))
 
-    async def _wait_for_source(self, source: StreamApi, step: Step) -> None:
-        """Wait for a tick as a reader of the watermark, but only once the clock allows it to close a window."""
-        definition, ahead_ms = self._context.definition, TickRule.from_configs(source.topic.configs).ahead_ms
-        early_s = 0.0
-        if step.position.has_started and ahead_ms is not None and not source.topic.is_materialized:
-            needed_ms = find_window_end(definition.query.grid, step.position.complete_before_ms) + definition.delay_ms
-            early_s = (needed_ms - ahead_ms - self._now_ms()) / 1_000
-        if early_s > 0:
-            await asyncio.sleep(min(early_s, POLL_S))
-        if early_s < POLL_S:
-            await source.wait_for_tick(step.tick, POLL_S)
+    async def _wait_for_source(self, source: StreamApi, step: Step, seen: object) -> None:
+        """Wait until a step may have work, without the snapshot that would make the source index its new events.
+
+        This counts as a reader of the watermark only once the clock allows that to close a window.
+        """
+        loop, definition, tick = asyncio.get_running_loop(), self._context.definition, step.tick
+        if not step.position.has_started or source.topic.is_materialized:
+            await source.wait_for_tick(tick, POLL_S)
+            return
+        needed_ms = find_window_end(definition.query.grid, step.position.complete_before_ms) + definition.delay_ms - 1
+        ahead_ms, deadline_s = TickRule.from_configs(source.topic.configs).ahead_ms, loop.time() + POLLS_MAX * POLL_S
+        while loop.time() < deadline_s:
+            if ahead_ms is not None and (early_ms := needed_ms - ahead_ms - self._now_ms()) > 0:
+                await asyncio.sleep(min(early_ms / 1_000, POLL_S))
+            else:
+                await source.wait_for_tick(tick, POLL_S)
+            if (found := _find_watermark(source)) is None or self._sample_changes(found) != seen:
+                return
+            if found.watermark_ms is None or found.watermark_ms >= needed_ms:
+                return
+            tick = found.tick
+
+    def _sample_changes(self, watermark: WatermarkDescription | None) -> object:
+        """Return a value that changes with late events, the ACLs and the source's settings."""
+        node, name = self._context.node, self._context.definition.source
+        return watermark and watermark.late_count, node.access.acl_change_count, node.topics.find(name)
 
     async def _mark_blocked(self) -> None:
         node = self._context.node
@@ -119,3 +136,11 @@ class ViewRunner:
             logger.info("Materialized view %s is running again.", self._name)
         self._error = error
         self._context.node.materialized.report(self._topic_id.bytes, error, self._context.lag_ms)
+
+
+def _find_watermark(source: StreamApi) -> WatermarkDescription | None:
+    """Return None unless this node has the whole source."""
+    try:
+        return source.watermark()
+    except ShardingError:
+        return None

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Generator, Sequence
 from contextlib import contextmanager
 from itertools import zip_longest
-from typing import TypeVar, cast
+from typing import Final, TypeVar, cast
 
 import anyio.to_thread
 
@@ -20,6 +20,7 @@ from store.query.arrow_results import EventsStream
 from .errors import StaleSnapshotError
 from .step_planner import Stragglers, select_stragglers
 
+INLINE_EVENTS_MAX: Final = 50_000
 T = TypeVar("T")
 
 
@@ -64,7 +65,8 @@ class SourceReader:
         with _use(snapshot):
             if not covers_offsets(self.read_token(snapshot.meta()).offsets, ends):
                 raise StaleSnapshotError("A replica of the source is behind.")
-            return await anyio.to_thread.run_sync(select)
+            is_small = sum(ends) - sum(firsts) <= INLINE_EVENTS_MAX
+            return await (_run(select) if is_small else anyio.to_thread.run_sync(select))
 
     async def find_end_ms(self) -> int:
         """Return a time after all events."""

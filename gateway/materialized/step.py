@@ -9,8 +9,9 @@ schema could change between the reads, so they are checked again before the comm
 
 import asyncio
 from collections.abc import AsyncGenerator, Sequence
-from contextlib import aclosing, asynccontextmanager
+from contextlib import aclosing, asynccontextmanager, nullcontext
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final
 
 import anyio.to_thread
@@ -34,7 +35,7 @@ from ..sql.service import SqlService
 from .errors import BlockedError, StaleSnapshotError
 from .pins import find_source_change
 from .rows import encode_rows
-from .source_reader import SourceReader, covers_offsets
+from .source_reader import INLINE_EVENTS_MAX, SourceReader, covers_offsets
 from .step_planner import (
     StepBudget,
     Stragglers,
@@ -48,6 +49,9 @@ from .step_sql import FIRST_MS, format_range_query, format_straggler_query
 from .time_grids import find_window_end, round_down
 
 STEP_BYTES_MAX: Final = 16 << 20
+INLINE_BYTES_MAX: Final = 32 << 10
+"""Encoding a result of this size takes about two milliseconds, which is less than the wait for a thread."""
+LIGHT_WIDTH_MS_MAX: Final = 600_000
 DIVISIBLE_S_MAX: Final = 10.0
 """The time limit for a range of several windows. A single one has the time limit of SQL."""
 REPAIR: Final = "To continue, run CREATE OR REPLACE MATERIALIZED VIEW."
@@ -56,7 +60,11 @@ _QUERY_ERRORS: Final = (InvalidQueryError, QueryTooLargeError, TimedOutError, Ti
 
 @dataclass(slots=True, kw_only=True)
 class StepContext:
-    """What the steps of one definition share. A node's queries take `turns`, and `lag_ms` is set by each step."""
+    """What the steps of one definition share. A node's queries take `turns`, and `lag_ms` is set by each step.
+
+    A range of up to `light_width_ms` needs no turn, because the store computed the last one in a few milliseconds. On a
+    busy node, such queries mostly wait for the event loop, and many windows close at the same time.
+    """
 
     node: NodeApi
     sql: SqlService
@@ -66,6 +74,7 @@ class StepContext:
     budget: StepBudget = field(default_factory=StepBudget)
     lag_ms: int | None = None
     busy_s: float = 0.0
+    light_width_ms: int = 0
 
     @asynccontextmanager
     async def take_turn(self) -> AsyncGenerator[None]:
@@ -103,6 +112,7 @@ class Step:
         self._expired_ms = self._store.get_expired_ms(self._definition.source_id)
         self._intact_ms = TIMESTAMP_MS_MIN
         self._batches: list[memoryview] = []
+        self._was_light = False
         self.tick = 0
         self.has_committed = False
 
@@ -128,7 +138,9 @@ class Step:
         first_ms = max(before.complete_before_ms, self._intact_ms if self._is_aggregated else TIMESTAMP_MS_MIN)
         limit_ms = find_limit_ms(definition, closed_ms)
         due = TimeRange(first_ms=first_ms, end_ms=min(limit_ms, usable.end_ms))
-        stragglers = await self._find_stragglers(token.offsets)
+        # Stragglers that are only counted cannot exceed the budget, so they need no search before the range's query.
+        is_deferred = self._is_aggregated and not due.is_empty
+        stragglers = Stragglers(tuple(token.offsets)) if is_deferred else await self._find_stragglers(token.offsets)
         if upstream is not None:
             self.position = inherit_missed(before, upstream, self._query)
         await self._record_losses(upstream)
@@ -206,7 +218,7 @@ class Step:
         if stragglers.is_complete and not due.is_empty:
             if (ends := await self._query_range(due, stragglers.offsets)) is None:
                 return False
-            if ends != stragglers.offsets:
+            if self._is_aggregated or ends != stragglers.offsets:
                 stragglers = await self._find_stragglers(ends)
                 if not stragglers.is_complete:
                     return False
@@ -245,8 +257,9 @@ class Step:
         filled = choose_range(self._query, first_event_ms, due.end_ms, budget.width_ms)
         span = TimeRange(first_ms=due.first_ms, end_ms=filled.end_ms)
         timeout_s = DIVISIBLE_S_MAX + 2 * budget.overhead_s if self._is_divisible(filled) else None
+        is_light, self._context.light_width_ms = span.end_ms - span.first_ms <= self._context.light_width_ms, 0
         try:
-            async with self._context.take_turn(), asyncio.timeout(timeout_s):
+            async with nullcontext() if is_light else self._context.take_turn(), asyncio.timeout(timeout_s):
                 started_s = loop.time()
                 token = await self._add_rows(format_range_query(self._query, span), span, filled.first_ms)
         except _QUERY_ERRORS:
@@ -254,6 +267,8 @@ class Step:
                 raise
             budget.halve_range(filled)
             return None
+        if self._was_light:
+            self._context.light_width_ms = min(2 * (filled.end_ms - filled.first_ms), LIGHT_WIDTH_MS_MAX)
         budget.fit_range(filled, sum(map(len, self._batches)), loop.time() - started_s)
         if not covers_offsets(token.offsets, known):
             raise StaleSnapshotError("A replica of the source is behind.")
@@ -270,7 +285,9 @@ class Step:
             async for batch in result.batches:
                 batches.append(batch)
                 _check_size(size_bytes := size_bytes + batch.nbytes)
-        token = self._reader.read_token(result.meta)
+        token, plan = self._reader.read_token(result.meta), result.meta.plan
+        is_small = size_bytes <= INLINE_BYTES_MAX and int(plan["events"]) <= INLINE_EVENTS_MAX
+        self._was_light = is_small and bool(plan["from_index"])
         # SQL waits for missing writer schemas only in a range that its own snapshot shows as final.
         if not self._source.is_materialized and _get_closed_ms(token) < span.end_ms:
             raise StaleSnapshotError("The source's watermark has not reached the time of the step.")
@@ -278,7 +295,8 @@ class Step:
         if len(table := pa.Table.from_batches(batches, result.schema)):
             schema, bytes_max = self._view.schema, get_int_config(self._view.configs, "max.message.bytes")
             assert schema is not None, "A materialized view always has a schema."
-            rows = await anyio.to_thread.run_sync(encode_rows, table, span, self._query, schema, bytes_max)
+            encode = partial(encode_rows, table, span, self._query, schema, bytes_max)
+            rows = encode() if size_bytes <= INLINE_BYTES_MAX else await anyio.to_thread.run_sync(encode)
             self._batches += rows.batches
             _check_size(sum(map(len, self._batches)))
             position = replace(position, non_finite=position.non_finite.add(rows.non_finite_count, *times))

@@ -18,7 +18,7 @@ from store.model.events import TIMESTAMP_MS_MIN, TimeRange
 from .step_sql import END_MS, FIRST_MS
 from .time_grids import find_window_end, round_down
 
-TARGET_BYTES: Final = 1 << 20
+TARGET_BYTES: Final = 2 << 20
 TARGET_S: Final = 1.0
 GROWTH_MAX: Final = 16
 STRAGGLERS_MAX: Final = 1 << 16
