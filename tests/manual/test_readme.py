@@ -31,7 +31,9 @@ def test_the_readme_commands_run_and_print_the_documented_output(tmp_path: Path)
     environment |= {"TIMESPLIT_KAFKA": kafka, "TIMESPLIT_HTTP": http}
     environment["PIP_COMPILE"] = "false"  # Most of the installed modules are never imported here.
     log, output_path = tmp_path / "log", tmp_path / "said"
-    install, *later = find_code_blocks(README.replace("127.0.0.1:8432", postgres), "bash")
+    install, *later = find_code_blocks(
+        README.replace("127.0.0.1:8432", postgres).replace("127.0.0.1:9092", kafka), "bash"
+    )
     (expected,) = re.findall(r"prints the row `(.+?)`", README)
     with log.open("wb") as errors, output_path.open("wb") as output:
         shell = subprocess.Popen(
@@ -52,7 +54,7 @@ def test_the_readme_commands_run_and_print_the_documented_output(tmp_path: Path)
             what="ready",
             deadline_s=500,
         )
-        shell.communicate("".join(later).encode() + b"wait\n", timeout=60)
+        shell.communicate("".join(later).encode() + b"kill %1\nwait\n", timeout=60)
     finally:
         with suppress(ProcessLookupError):
             os.killpg(shell.pid, signal.SIGKILL)  # The process group still exists only if a command failed.
