@@ -14,8 +14,8 @@ compiler threads. The parts are:
 - `latency`: one materialized view with one-second windows.
 - `idle`: the log entries and the CPU of materialized views whose sources are silent.
 
-Latency ends when a Kafka consumer has a window's last row. It begins when a consumer of `SOURCE.__ticks` has the
-watermark that closes the window, so it omits that tick's delivery. The time since the window's end omits nothing, and
+Latency ends when a Kafka consumer has a window's last row. It begins with the last poll of the watermark that found
+the window open, so it is too long by up to one poll. Ten sources are polled. The time since the window's end
 includes the 2 s of `lateness.ms` and the wait for the slowest partition.
 """
 

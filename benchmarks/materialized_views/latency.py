@@ -1,13 +1,14 @@
-"""The times at which Kafka consumers receive a source's watermarks and the rows of its materialized view."""
+"""The time from a source's watermark to a Kafka consumer's receipt of the rows of its materialized view."""
 
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, closing, contextmanager
+from functools import partial
 
 import numpy as np
-import orjson
-from confluent_kafka import OFFSET_BEGINNING, OFFSET_END, Consumer, KafkaException, Message, TopicPartition
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, Message, TopicPartition
 
 from benchmarks.mix.workload import make_settings
 from benchmarks.runner.nodes import start_node
@@ -19,7 +20,7 @@ from .traffic import LIVE_TRADES, repeat_in_thread, send_trades
 
 Window = tuple[str, int]
 """The name of a materialized view, and the end of one of its windows in milliseconds."""
-LEAD_S = 8
+OBSERVED_COUNT, POLL_S = 10, 0.1
 
 
 class LatencyMeter:
@@ -36,26 +37,31 @@ class LatencyMeter:
             self._received_s[window] = now_s
             self._row_counts[window] += 1
 
-        return _consume(self._node, [view.name for view in self._views], OFFSET_BEGINNING, on_row)
+        return _consume(self._node, [view.name for view in self._views], on_row)
 
     def observe_watermarks(self, window_count: int) -> None:
-        """Record when the next windows close. Meanwhile, the sources have a reader, so no tick is deferred."""
-        ticks = {f"{view.source}.__ticks": list[tuple[int, float]]() for view in self._views}
+        """Record when the next windows close in a sample of the sources, because polling all would load the node."""
+        ends_ms = list_window_ends_ms(time.time(), self._window_s, window_count)
+        sample = self._views[:: max(1, len(self._views) // OBSERVED_COUNT)]
+        with ThreadPoolExecutor(len(sample)) as pool:
+            list(pool.map(partial(self._observe, ends_ms), sample))
 
-        def on_tick(message: Message, now_s: float) -> None:
-            ticks[message.topic()].append((orjson.loads(message.value())["watermark"] + 1, now_s))
+    def _observe(self, ends_ms: Sequence[int], view: MaterializedView) -> None:
+        """A consumer of `__ticks` would understate the latency, because a busy node emits ticks late."""
 
-        # Observing a whole long window would make all sources tick for that long, which loads the node.
-        (next_ms,) = list_window_ends_ms(time.time() + LEAD_S / 2, self._window_s, 1)
-        time.sleep(max(0, next_ms / 1_000 - time.time() - LEAD_S))
-        with _consume(self._node, [*ticks], OFFSET_END, on_tick):
-            wait_until(lambda: all(ticks.values()), what="a tick of every source", pause_s=0.1)
-            ends_ms = list_window_ends_ms(time.time(), self._window_s, window_count)
-            time.sleep(max(0, ends_ms[-1] / 1_000 - time.time()))
-            wait_until(lambda: all(one[-1][0] >= ends_ms[-1] for one in ticks.values()), what="closure", pause_s=0.1)
-        for view, found in zip(self._views, ticks.values(), strict=True):
-            for end_ms in ends_ms:
-                self._closed_s[view.name, end_ms] = next(at_s for closed_ms, at_s in found if closed_ms >= end_ms)
+        def is_closed(end_ms: int) -> bool:
+            nonlocal open_s
+            sent_s, found = time.time(), self._node.get_json(f"/api/v1/topics/{view.source}/watermark")
+            has_passed = found["watermark"] + 1 >= end_ms
+            open_s = open_s if has_passed else sent_s
+            return has_passed
+
+        open_s = 0.0
+        for end_ms in ends_ms:
+            open_s = max(open_s, end_ms / 1_000)
+            time.sleep(max(0, open_s - time.time()))
+            wait_until(partial(is_closed, end_ms), what="the end of a window", pause_s=POLL_S)
+            self._closed_s[view.name, end_ms] = open_s
 
     def verify(self) -> None:
         """Check the rows up to the last observed window, and that the consumer has as many of each window."""
@@ -92,9 +98,7 @@ def measure_single_p99_ms(rate: int, seconds: int) -> float:
 
 
 @contextmanager
-def _consume(
-    node: NodeProcess, topics: Sequence[str], offset: int, on_record: Callable[[Message, float], None]
-) -> Iterator[None]:
+def _consume(node: NodeProcess, topics: Sequence[str], on_record: Callable[[Message, float], None]) -> Iterator[None]:
     def poll() -> None:
         # `consume` alone would wait until its batch is full.
         if (first := consumer.poll(0.2)) is not None:
@@ -105,7 +109,7 @@ def _consume(
                 on_record(message, now_s)
 
     with closing(Consumer(make_settings(node.kafka) | {"group.id": "meter", "enable.auto.commit": False})) as consumer:
-        consumer.assign([TopicPartition(topic, 0, offset) for topic in topics])
+        consumer.assign([TopicPartition(topic, 0, OFFSET_BEGINNING) for topic in topics])
         with repeat_in_thread(poll):
             yield
 

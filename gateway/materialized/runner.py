@@ -22,7 +22,8 @@ from .errors import BlockedError, StaleSnapshotError
 from .step import REPAIR, Step, StepContext
 from .time_grids import find_window_end
 
-STEP_INTERVAL_S: Final = 1.0
+STEP_INTERVAL_S: Final = 0.8
+"""Less than a second, so that windows of one second make up for a delay."""
 CHECK_INTERVAL_S: Final = 0.2
 POLL_S: Final = 5.0
 """The longest wait before the source is checked for stragglers, and before a failed step is repeated."""
