@@ -11,7 +11,7 @@ class UnsupportedQueryError(InvalidQueryError):
 
 
 class BlockedError(Exception):
-    """No step can succeed until somebody repairs the cause."""
+    """No step can succeed until the cause is repaired."""
 
 
 class StaleSnapshotError(Exception):

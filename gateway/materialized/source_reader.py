@@ -1,4 +1,6 @@
 """Reads the times and offsets of a materialized view's source, which decide what a step must query."""
+# pyarrow carries partial types:
+# pyright: reportUnknownMemberType=false
 
 from collections.abc import Callable, Generator, Sequence
 from contextlib import contextmanager

@@ -61,7 +61,7 @@ class StepBudget:
         self.overhead_s = duration_s if is_overhead else min(duration_s, self.overhead_s)
         self.previous = width_ms, duration_s
         load = duration_s / (TARGET_S + 1.5 * self.overhead_s)
-        # A slow range is at least halved, because the effect of a smaller change could not be told from noise.
+        # A slow range is at least halved, because the effect of a smaller change would be lost in noise.
         factor = 1 / max(size_bytes / TARGET_BYTES, max(load, 2) if load > 1 else load, 1 / GROWTH_MAX)
         width_ms = ceil(width_ms * factor)
         if factor < 1:
