@@ -19,6 +19,14 @@ SEEDS_MAX = 20
 ONE_NODE = {"nodes": 1, "replication_factor": 1, "partitions": 1}
 
 
+class ReturningPacks(ReturningDisk):
+    """The volume is taken only once its oldest records are in packs, which few random histories reach by then."""
+
+    def _has_history(self) -> bool:
+        folders = [self._folder / one.host_name / "packs" for one in self.cluster.processes]
+        return super()._has_history() and all(any(one.rglob("*.pack")) for one in folders)
+
+
 def returning_disk_is_not_searched() -> BugPatch:
     return patch.object(DiskCheck, "_find_missed", AsyncMock())
 
@@ -73,7 +81,7 @@ MISTAKE_MUTANTS = (
     _mutant(
         returning_disk_is_not_searched,
         "erased key stays on disk",
-        ReturningDisk,
+        ReturningPacks,
         replication_factor=3,
         log_keep_bytes=2 << 10,
         has_retention=False,
