@@ -13,6 +13,8 @@ from unittest.mock import patch
 
 from greenlet import getcurrent, greenlet
 
+from timesplit.clients.kafka_tunnel import _is_reachable
+
 from .process import WALL_MS
 from .sockets import Connection, Sockets
 
@@ -58,6 +60,8 @@ def simulated_blocking_calls(sockets: Sockets) -> Iterator[None]:
         patch("time.sleep", lambda seconds: _block_on(asyncio.sleep(seconds))),
         patch("secrets.token_hex", lambda size: random.randbytes(size).hex()),
         patch("time.time", lambda: WALL_MS / 1000 + sockets.world.now),
+        # After a failed probe, a backup would use the HTTP tunnel, whose real threads cannot be simulated.
+        patch("timesplit.clients.kafka_tunnel._is_reachable", lambda *arguments: _is_reachable(*arguments) or True),
     ):
         yield
 
