@@ -3,9 +3,8 @@
 import os
 import signal
 import sys
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from importlib import import_module
-from types import MappingProxyType
 from typing import ClassVar
 
 import click
@@ -14,61 +13,69 @@ from .commands.aliases import AliasedGroup
 from .errors import EXIT_USAGE, TimesplitError
 from .version import __version__
 
-# name -> (module of timesplit.commands, one line of help)
-COMMANDS: Mapping[str, tuple[str, str]] = MappingProxyType(
-    {
-        "serve": ("serve", "Run a node."),
-        "topics": ("topics", "List, describe, create, alter and delete topics."),
-        "schemas": ("schemas", "Manage the schemas in the built-in schema registry."),
-        "insert": ("insert", "Insert one record into a topic."),
-        "load": ("load", "Load CSV, JSON, Parquet, Excel and other files into a topic."),
-        "produce": ("produce", "Write lines from standard input to a topic."),
-        "events": ("events", "Show the events in a time range."),
-        "aggregate": ("aggregate", "Compute aggregates over a time range."),
-        "latest": ("latest", "Show the newest event for each key or attribute value."),
-        "query": ("query", "Run a SQL query."),
-        "erase": ("erase", "Erase the records with a key from all nodes."),
-        "watermark": ("watermark", "Show the watermark and the partition that holds it back."),
-        "splits": ("splits", "List a topic's time splits, or seal the open one."),
-        "cluster": ("cluster", "Inspect, balance and drain nodes, or create certificates."),
-        "remote": ("remote", "Show the state of the object store, or test access to it."),
-        "groups": ("groups", "List, describe, reset and delete consumer groups."),
-        "users": ("users", "Manage users and their passwords."),
-        "acls": ("acls", "Manage access control lists (ACLs)."),
-        "quotas": ("quotas", "Manage the quotas of users, client ids and IP addresses."),
-        "sync": ("sync", "Deliver topics from this edge to a cloud."),
-        "sources": ("sources", "List, add and retire the edges that deliver to a topic."),
-        "cep": ("cep", "Run, backfill or verify an event processing app."),
-        "export": ("export", "Export sealed data as an Apache Iceberg table."),
-        "backup": ("backup", "Back up topics of a running node or cluster."),
-        "restore": ("restore", "Restore topics from a backup."),
-        "top": ("top", "Show a live view of the cluster."),
-        "bench": ("bench", "Measure a cluster's throughput and latency."),
-        "check": ("check", "Verify the data directory of a stopped node."),
-        "recover": ("recover", "Make a new cluster from a survivor of a lost majority."),
-    }
-)
+# The summaries are repeated here so that the help imports no command.
+SECTIONS: Mapping[str, Mapping[str, str]] = {
+    "Run and monitor": {
+        "serve": "Run a node.",
+        "top": "Show a live view of the cluster.",
+        "cluster": "Inspect, balance and drain nodes, or create certificates.",
+        "remote": "Show the state of the object store, or test access to it.",
+        "bench": "Measure a cluster's throughput and latency.",
+    },
+    "Manage topics": {
+        "topics": "List, describe, create, alter and delete topics.",
+        "groups": "List, describe, reset and delete consumer groups.",
+        "schemas": "Manage the schemas in the built-in schema registry.",
+        "watermark": "Show the watermark and the partition that holds it back.",
+        "splits": "List a topic's time splits, or seal the open one.",
+        "erase": "Erase the records with a key from all nodes.",
+    },
+    "Write data": {
+        "insert": "Insert one record into a topic.",
+        "produce": "Write lines from standard input to a topic.",
+        "load": "Load CSV, JSON, Parquet, Excel and other files into a topic.",
+    },
+    "Query and process data": {
+        "query": "Run a SQL query.",
+        "events": "Show the events in a time range.",
+        "aggregate": "Compute aggregates over a time range.",
+        "latest": "Show the newest event for each key or attribute value.",
+        "cep": "Run, backfill or verify an event processing app.",
+        "export": "Export sealed data as an Apache Iceberg table.",
+    },
+    "Control access": {
+        "users": "Manage users and their passwords.",
+        "acls": "Manage access control lists (ACLs).",
+        "quotas": "Manage the quotas of users, client ids and IP addresses.",
+    },
+    "Sync edges to a cloud": {
+        "sync": "Deliver topics from this edge to a cloud.",
+        "sources": "List, add and retire the edges that deliver to a topic.",
+    },
+    "Back up and repair": {
+        "backup": "Back up topics of a running node or cluster.",
+        "restore": "Restore topics from a backup.",
+        "check": "Verify the data directory of a stopped node.",
+        "recover": "Make a new cluster from a survivor of a lost majority.",
+    },
+}
+COMMANDS: Mapping[str, str] = {name: text for section in SECTIONS.values() for name, text in section.items()}
 
 
 class _Program(AliasedGroup):
     aliases: ClassVar[Mapping[str, str]] = {"ls": "topics", "agg": "aggregate"}
-
-    def list_commands(self, ctx: click.Context) -> list[str]:
-        del ctx
-        return list(COMMANDS)
+    sections: ClassVar[Mapping[str, Collection[str]]] = SECTIONS
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         del ctx
         if cmd_name not in COMMANDS:
             return None
-        command: object = import_module(f"timesplit.commands.{COMMANDS[cmd_name][0]}").command
+        command: object = import_module(f"timesplit.commands.{cmd_name}").command
         assert isinstance(command, click.Command)
         return command
 
-    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        del ctx
-        with formatter.section("Commands"):
-            formatter.write_dl([(name, text) for name, (_, text) in COMMANDS.items()])
+    def summarize_command(self, name: str) -> str:
+        return COMMANDS[name]
 
 
 @click.group(cls=_Program, context_settings={"help_option_names": ["-h", "--help"]})

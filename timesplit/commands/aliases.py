@@ -7,8 +7,10 @@ import click
 
 from store.model.name_suggestions import find_closest_name
 
+from .help_sections import SectionedGroup
 
-class AliasedGroup(click.Group):
+
+class AliasedGroup(SectionedGroup):
     """A command group that accepts the names in `aliases` without listing them in the help."""
 
     aliases: ClassVar[Mapping[str, str]] = {}

@@ -5,12 +5,13 @@ import sys
 import click
 
 from ..errors import TimesplitError
+from .aliases import AliasedGroup
 from .app_loader import load_app
 from .cep_backfill import backfill, verify
 from .cep_plan import plan
 
 
-@click.group(name="cep")
+@click.group(name="cep", cls=AliasedGroup)
 def command() -> None:
     """Run, plan, backfill and verify event processing apps built with timesplit.cep."""
 

@@ -1,7 +1,7 @@
 """`timesplit cluster`: show nodes with their load, shards with their leaders and replica lag, moves and disk usage."""
 
-from collections.abc import Mapping, Sequence
-from typing import cast
+from collections.abc import Collection, Mapping, Sequence
+from typing import ClassVar, cast
 
 import click
 
@@ -32,7 +32,16 @@ STATES = {
 }
 
 
-@click.group(name="cluster", cls=DefaultListGroup)
+class _ClusterGroup(DefaultListGroup):
+    sections: ClassVar[Mapping[str, Collection[str]]] = {
+        "Inspect the cluster": ("list", "disk", "plan"),
+        "Remove nodes": ("drain", "unregister"),
+        "Place shards": ("balance", "move", "unpin", "prune"),
+        "Create node certificates": ("init", "certificate"),
+    }
+
+
+@click.group(name="cluster", cls=_ClusterGroup)
 def command() -> None:
     """Inspect the cluster, balance and drain its nodes, and create certificates for connections between them."""
 

@@ -19,6 +19,7 @@ from ..clients.http_api import ProblemError
 from ..clients.node_address import NodeTarget
 from ..clients.node_client import ClientError, NodeClient, Row, get_rows, make_path
 from ..errors import DataDirectoryError, TimesplitError
+from .aliases import AliasedGroup
 from .connection_options import node_options
 from .splits import describe_missing_ids
 from .tables import show_json, show_table
@@ -31,7 +32,7 @@ S = TypeVar("S")
 T = TypeVar("T")
 
 
-@click.group(name="export")
+@click.group(name="export", cls=AliasedGroup)
 def command() -> None:
     """Export sealed data for other query engines."""
 

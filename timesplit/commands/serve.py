@@ -11,21 +11,46 @@ from ..config.container import fit_settings_to_container, guard_workers
 from ..config.loader import LoadedSettings, SettingSource, load_settings
 from ..config.memory import fit_settings_to_memory, read_memory_limit
 from ..config.settings import Settings, Value, find_misspelled_variables, format_setting, get_setting_spec
+from .help_sections import write_sections
+
+# All other options are listed after these, as advanced settings.
+SECTIONS = {
+    "Common settings": ("data", "kafka", "http", "postgres", "advertise", "workers"),
+    "Cluster settings": ("node_id", "peer", "members", "join"),
+    "Options": ("config", "is_print", "help"),
+}
 
 
-@click.command(name="serve")
-@click.option("--config", type=click.Path(path_type=Path, dir_okay=False), help="TOML file with settings.")
+class _ServeCommand(click.Command):
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        rows = {one.name: row for one in self.get_params(ctx) if (row := one.get_help_record(ctx))}
+        sections = {title: [rows.pop(name) for name in names] for title, names in SECTIONS.items()}
+        write_sections(formatter, sections | {"Advanced settings": list(rows.values())})
+
+
+@click.command(
+    name="serve",
+    cls=_ServeCommand,
+    epilog="Settings without an option, such as memory_bytes_max and retention_ms, go in the --config file or in"
+    " environment variables such as TIMESPLIT_RETENTION_MS. --print-config lists all of them.",
+)
 @click.option("--data", help="Data directory (default ./timesplit-data).")
-@click.option("--node-id", type=int, help="Id of this node (default 1).")
-@click.option("--host", help="Label of this machine, used for replica placement.")
-@click.option("--rack", help="Rack or availability zone of this machine, used for replica placement and client.rack.")
-@click.option("--workers", metavar="N", help="Number of nodes to start on this machine, or auto for one per core.")
 @click.option("--kafka", help="HOST:PORT of the Kafka listener (default 127.0.0.1:9092).")
 @click.option("--http", help="HOST:PORT of the HTTP listener (default 127.0.0.1:8080).")
-@click.option("--flight", help="HOST:PORT of the Arrow Flight SQL listener (default: none).")
 @click.option("--postgres", help="HOST:PORT of the PostgreSQL listener (default: none).")
-@click.option("--peer", help="HOST:PORT of the listener for other nodes (default 127.0.0.1:9192).")
 @click.option("--advertise", help="HOST or HOST:PORT to advertise to clients.")
+@click.option("--workers", metavar="N", help="Number of nodes to start on this machine, or auto for one per core.")
+@click.option("--node-id", type=int, help="Id of this node (default 1).")
+@click.option("--peer", help="HOST:PORT of the listener for other nodes (default 127.0.0.1:9192).")
+@click.option("--members", help="Initial members of a new cluster: 1@HOST:PEERPORT,2@…")
+@click.option("--join", help="Peer addresses of the cluster to join: HOST:PEERPORT,…")
+@click.option("--config", type=click.Path(path_type=Path, dir_okay=False), help="TOML file with settings.")
+@click.option(
+    "--print-config", "is_print", is_flag=True, help="Print every setting with its value and source, then exit."
+)
+@click.option("--host", help="Label of this machine, used for replica placement.")
+@click.option("--rack", help="Rack or availability zone of this machine, used for replica placement and client.rack.")
+@click.option("--flight", help="HOST:PORT of the Arrow Flight SQL listener (default: none).")
 @click.option("--listeners", help="Kafka listeners, instead of --kafka: SASL_SSL://HOST:PORT,…")
 @click.option(
     "--advertised-listeners", help="Address to advertise to the clients of each listener: SASL_SSL://HOST:PORT,…"
@@ -36,8 +61,6 @@ from ..config.settings import Settings, Value, find_misspelled_variables, format
     default=None,
     help="Allow PLAINTEXT in --listeners on addresses that other machines can reach.",
 )
-@click.option("--members", help="Initial members of a new cluster: 1@HOST:PEERPORT,2@…")
-@click.option("--join", help="Peer addresses of the cluster to join: HOST:PEERPORT,…")
 @click.option("--peer-tls", help="Folder with this node's TLS certificate for connections between nodes.")
 @click.option("--peer-tls-mode", help="required (default), or allowed to also accept nodes without certificates.")
 @click.option("--schema-registry-url", help="URL of the schema registry for decoding Avro and Protobuf values.")
@@ -48,9 +71,6 @@ from ..config.settings import Settings, Value, find_misspelled_variables, format
     is_flag=True,
     default=None,
     help="Trace requests with OpenTelemetry, configured by the OTEL_* environment variables.",
-)
-@click.option(
-    "--print-config", "is_print", is_flag=True, help="Print every setting with its value and source, then exit."
 )
 def command(config: Path | None, *, is_print: bool, **options: Value | None) -> int:
     """Run a node that serves the Kafka and HTTP APIs from one data directory."""
