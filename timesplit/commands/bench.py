@@ -20,8 +20,10 @@ from .tables import show_json, show_table
 
 QUERY_TIMEOUT_S = 120.0
 ACKS: Mapping[str, int] = {"all": -1, "1": 1}
+# Scripts select the rows of --json by these released names.
+JSON_NAMES: Mapping[str, str] = {"query": "question"}
 COLUMNS: Mapping[str, str] = {
-    "what": "what",
+    "what": "workload",
     "records_per_s": "records/s",
     "mb_per_s": "MB/s",
     "median_ms": "median ms",
@@ -90,7 +92,7 @@ def command(  # noqa: PLR0913 - one parameter per option
         for what, measure in workloads:
             if not is_json:
                 click.echo(f"{what} …", err=True)
-            found.append(_make_row(what, measure()))
+            found.append(_make_row(JSON_NAMES.get(what, what) if is_json else what, measure()))
     if is_json:
         show_json({"measured": found})
     else:
@@ -129,7 +131,7 @@ def _iter_workloads(
     query_topic = f"{name}-events"
     with temporary_topic(servers, query_topic, partitions=1, replication_factor=replication_factor, schema=SCHEMA):
         produce_events(servers, query_topic)
-        yield "question", lambda: _measure_queries(client, query_topic, workload.seconds)
+        yield "query", lambda: _measure_queries(client, query_topic, workload.seconds)
 
 
 def _measure_queries(client: HttpClient, topic: str, seconds: float) -> BenchResult:

@@ -47,6 +47,17 @@ FROM flights GROUP BY ALL ORDER BY ALL
 LATEST_HOURS = "SELECT date_trunc('hour', _ts), avg(dep_delay) FROM flights GROUP BY 1 ORDER BY 1 DESC LIMIT 3"
 
 HIDDEN = {"window_end", "_unsettled"}
+# The names of the aggregates are too wide for a terminal of 80 columns. A cancelled flight has no delay.
+HEADINGS = {
+    "window_start": "hour (UTC)",
+    "count": "flights",
+    "count(dep_delay)": "departed",
+    "mean(dep_delay)": "mean\ndelay",
+    "open(dep_delay)": "first\ndelay",
+    "high(dep_delay)": "max\ndelay",
+    "low(dep_delay)": "min\ndelay",
+    "close(dep_delay)": "last\ndelay",
+}
 
 Rows = Sequence[Mapping[str, object]]
 
@@ -170,13 +181,7 @@ class Demo:
         self._print_command(f"kcat -C -b {self.kafka} -t flights-strict.__late -c 3")
 
     def _print_table(self, title: str, rows: Rows) -> None:
-        names = [name for name in rows[0] if name not in HIDDEN] if rows else []
-        table = Table(title=f"\n{title}", title_justify="left", header_style="bold", box=box.SIMPLE_HEAD)
-        for name in names:
-            table.add_column(name.replace("(dep_delay)", ""), justify="right")
-        for row in rows[:12]:
-            table.add_row(*(_format_cell(name, row[name]) for name in names))
-        self.console.print(table)
+        self.console.print(make_table(title, rows))
 
     def _print_command(self, command: str) -> None:
         self.console.print(f"  [dim]try it:[/] {command}", highlight=False, soft_wrap=True)
@@ -199,6 +204,23 @@ def format_program(http: str) -> str:
     beside = Path(sys.executable).with_name("timesplit")
     found = "timesplit" if shutil.which("timesplit") else os.path.relpath(beside)
     return found if http == DEFAULT_HTTP else f"TIMESPLIT_HTTP={http} {found}"
+
+
+def make_table(title: str, rows: Rows) -> Table:
+    names = [name for name in rows[0] if name not in HIDDEN] if rows else []
+    table = Table(
+        title=f"\n{title}",
+        title_justify="left",
+        header_style="bold",
+        box=box.SIMPLE_HEAD,
+        padding=(0, 0, 0, 1),
+        pad_edge=False,
+    )
+    for name in names:
+        table.add_column(HEADINGS.get(name, name), justify="right")
+    for row in rows[:12]:
+        table.add_row(*(_format_cell(name, row[name]) for name in names))
+    return table
 
 
 def _format_cell(name: str, value: object) -> str:

@@ -45,7 +45,7 @@ def test_no_queries_are_run_with_bootstrap_server(served: NodeProcess) -> None:
     ran = bench(served, "--bootstrap-server", served.kafka)
     assert ran.exit_code == 0, ran.output
     assert "from writer to reader" in ran.stdout
-    assert "question" not in ran.stdout
+    assert "query" not in ran.stdout
 
 
 def test_an_existing_topic_is_not_used(served: NodeProcess) -> None:
