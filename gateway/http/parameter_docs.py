@@ -77,8 +77,8 @@ PARAMETERS: Final[Mapping[str, str]] = {
     "wait": "With after, how long to wait for new events if there are none yet, such as 30s.",
     "watermark": "Advance the watermark to at least this timestamp.",
     "where": (
-        "A filter, such as symbol in ('ACME', 'GLOBEX') and (qty>=5 or price<100). Conditions use = != < <= > >=, `in`"
-        " or `not in`, and are combined with `and`, `or` and parentheses."
+        "A filter, such as symbol in ('ACME', 'GLOBEX') and (qty>=5 or price<100). Conditions use = != < <= > >=,"
+        " `[not] in`, `[not] between` or `is [not] null`, and are combined with `and`, `or`, `not` and parentheses."
     ),
 }
 BOOLEAN_PARAMETERS: Final = frozenset(("discard_unsent", "follow", "part", "positions", "redirect", "sealed"))

@@ -310,9 +310,10 @@ _TIMESPLIT_SETTINGS = (
         minimum=-1, has_effect=True,
     ),
     _int(
-        "recovery.ms", 0,
+        "recovery.ms", 30_000,
         "The maximum time for which the watermark is held after a broker outage, in ms. A backlog extends it up to"
-        " tenfold. New topics and those with idle.advance.ms default to 30 seconds.", has_effect=True,
+        " tenfold. The default is the node setting recovery_ms at the topic's creation. If that was 0, a topic with"
+        " idle.advance.ms still defaults to 30 seconds.", has_effect=True,
     ),
     TopicSetting(
         "late.policy", "string", "accept", _one_of(*(policy.name.lower() for policy in LatePolicy)), True,
@@ -371,7 +372,9 @@ _TIMESPLIT_SETTINGS = (
     ),
     TopicSetting(
         "schema", "string", None, _check_schema, True,
-        'Attributes of the JSON values, as {"name": "long|double|string|boolean|timestamp"}.',
+        'The attributes, as {"name": "TYPE"} or {"name": "TYPE from PATH"}. The types are long, double, string,'
+        " boolean, json and timestamp, which can have a unit: timestamp(s), (ms), (us) or (ns). A path, such as"
+        " items[0].sku, _key.id or _headers.trace, selects a field of the value, the key or the headers.",
     ),
     TopicSetting(
         BINDINGS, "string", None, _check_bindings, True,
@@ -391,8 +394,8 @@ _TIMESPLIT_SETTINGS = (
     ),
     _flag(
         "schema.ids.headers", "true",
-        "Whether attributes are decoded with the schema ids in record headers. Topics created before data format 7"
-        " default to false, so that their query results stay the same.",
+        "Whether attributes are decoded with the schema ids in record headers. Topics that are older than this"
+        " setting default to false, so that their query results stay the same.",
         has_effect=True,
     ),
     TopicSetting(
