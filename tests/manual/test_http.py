@@ -74,7 +74,7 @@ def test_every_endpoint_is_documented_with_its_required_permission() -> None:
     app = build_app(FakeStreamNode(), is_ready=bool, render_metrics=bytes, now_ms=int)
     assert isinstance(app, RequestMiddleware)
     assert isinstance(app.app, Starlette)
-    rows = re.findall(r"^\| `([A-Z]+ /\S*)` \|.*\| (.*) \|$", ENDPOINTS.read_text(), re.MULTILINE)
+    rows = re.findall(r"^\| `([A-Z]+ /\S*)` \| (.*) \|$", ENDPOINTS.read_text(), re.MULTILINE)
     listed = dict(rows)
     assert listed.keys() == set(list_endpoints(app.app.routes))
     needed = {name: str(index_routes()[name.replace("/api/v1", "", 1)].permission) or "nothing" for name in listed}
