@@ -91,6 +91,11 @@ class SqlProcess(WorkerProcess):
         self._count = 0
         self._idle: list[_Channel] = []
         self._users: set[SqlConnection] = set()
+        self.is_exhausted = False
+        """Whether the worker has run out of memory, and so must stop when its last user leaves.
+
+        Its allocators keep much of the freed memory, which may leave too little even for a connection's thread.
+        """
         if (guard := self._guard) is not None:
             self.submit(lambda: self._watch_spill(guard))
 
@@ -135,6 +140,8 @@ class SqlProcess(WorkerProcess):
             self._users.discard(user)
             if not self._users:
                 self.evict = self._evict
+                if self.is_exhausted:
+                    self.kill()
 
     def _evict(self) -> bool:
         with self._lock:
@@ -311,7 +318,7 @@ class SqlConnection:
 
     def _open(self) -> _Channel:
         if not (process := self._process()).pin(self):
-            (process := self._process()).pin(self)  # The memory guard has just stopped the idle worker.
+            (process := self._process()).pin(self)  # The idle worker has just been stopped.
         self._pinned = process
         process.watch_erasures(self, self._marks)
         self._channel = channel = process.take_idle()
@@ -337,6 +344,8 @@ class SqlConnection:
         except (EOFError, OSError) as error:
             raise self._make_lost_error() from error
         if isinstance(response, SqlFailure):
+            if response.kind == SqlFault.MEMORY:
+                channel.process.is_exhausted = True
             raise DuckDbError(SqlFault(response.kind), response.said)
         self._is_finished = isinstance(response, ScalarResult) or response.is_all
         assert isinstance(response, kind)

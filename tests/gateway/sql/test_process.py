@@ -94,12 +94,23 @@ def held_bytes(engine: SqlEngine) -> int:
     ],
 )
 async def test_no_value_can_exceed_the_memory_limit(engine: SqlEngine, text: str) -> None:
+    with closing(SqlConnection(engine.ensure_process)) as other:
+        assert other.compute("SELECT 1") == 1
+        begun = held_bytes(engine)
+        with pytest.raises(QueryTooLargeError, match="sql_memory_bytes"):
+            await query_rows(engine, text)
+        assert held_bytes(engine) - begun < 3 * 64 * MIB
     assert await query_rows(engine, "SELECT 1 AS a") == [{"a": 1}]
-    begun = held_bytes(engine)
-    with pytest.raises(QueryTooLargeError, match="sql_memory_bytes"):
-        await query_rows(engine, text)
-    assert held_bytes(engine) - begun < 3 * 64 * MIB
-    assert await query_rows(engine, "SELECT 1 AS a") == [{"a": 1}]
+
+
+async def test_a_worker_that_ran_out_of_memory_is_replaced_after_its_other_statements(engine: SqlEngine) -> None:
+    first = engine.ensure_process()
+    with closing(SqlConnection(engine.ensure_process)) as other:
+        assert other.compute("SELECT 1") == 1
+        with pytest.raises(QueryTooLargeError):
+            await query_rows(engine, "SELECT len(range(4000000000)) AS a")
+        assert other.compute("SELECT 2") == 2
+    assert engine.ensure_process() is not first
 
 
 @pytest.mark.parametrize(
@@ -130,8 +141,8 @@ async def test_rows_sent_by_the_node_can_exceed_the_memory_limit(tmp_path: Path)
     process, work = engine.ensure_process(), StatementExecutor(engine, anyio.CapacityLimiter(1))
     with pytest.raises(QueryTooLargeError, match="sql_memory_bytes"):
         await work.run(run_query)
-    work.close()
     assert engine.ensure_process() is process
+    work.close()
     engine.close()
 
 
