@@ -13,6 +13,7 @@ from contextlib import aclosing, asynccontextmanager, nullcontext
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
+from zlib import crc32
 
 import anyio.to_thread
 import pyarrow as pa
@@ -130,6 +131,9 @@ class Step:
         if before.has_started and not (is_bound and covers_offsets(token.offsets, before.offsets)):
             await self._bind_offsets(token)
             return True
+        if self._query.kind is QueryKind.DEDUPLICATION and before.query_checksum != self._checksum:
+            # This query may not see the events that an earlier one has kept, and so cannot find their duplicates.
+            before = self._before = self.position = replace(before, rebound_ms=before.complete_before_ms)
         self.tick = token.tick
         # The watermark of a materialized view stays a margin below its position.
         closed_ms = upstream.complete_before_ms if upstream else _get_closed_ms(token)
@@ -159,6 +163,11 @@ class Step:
     def _is_aggregated(self) -> bool:
         """Whether rows would be wrong without some of their events, instead of only missing."""
         return self._query.kind in {QueryKind.WINDOW, QueryKind.PATTERN}
+
+    @property
+    def _checksum(self) -> int:
+        is_needed = self._query.kind is QueryKind.DEDUPLICATION
+        return crc32(f"{self._query.template}{sorted(self._definition.pins.items())}".encode()) if is_needed else 0
 
     async def _record_losses(self, upstream: ViewPosition | None) -> None:
         """Record the rows that the source can no longer supply. What had expired before the creation is no gap."""
@@ -203,7 +212,7 @@ class Step:
         before = self._before
         # Below this time, an event may be a duplicate whose original is no longer in the source.
         is_row = self._query.kind is QueryKind.ROW
-        intact_ms = before.rebound_ms if is_row else max(self._intact_ms, before.skipped_before_ms)
+        intact_ms = before.rebound_ms if is_row else max(self._intact_ms, before.skipped_before_ms, before.rebound_ms)
         return await self._reader.find_stragglers(
             before.complete_before_ms,
             before.offsets,
@@ -332,7 +341,11 @@ class Step:
         if self._store.get_expired_ms(definition.source_id) != self._expired_ms:
             raise StaleSnapshotError("Retention removed events of the source during the step.")
         self.position = replace(
-            self.position, source_id=definition.source_id, offsets_epoch=definition.offsets_epoch, is_blocked=False
+            self.position,
+            source_id=definition.source_id,
+            offsets_epoch=definition.offsets_epoch,
+            is_blocked=False,
+            query_checksum=self._checksum,
         )
         await self._writer.commit(self._batches, self.position)
         self.has_committed = True

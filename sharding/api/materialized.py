@@ -90,8 +90,8 @@ class ViewPosition(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
     The offsets are valid only while `source_id` and `offsets_epoch` are those of the definition. Rows below
     `skipped_before_ms` may be missing: those before `start_ms`, which had expired, and those in `gaps`. `inherited`
     counts the events that were missed by the materialized views on which this one builds. Rows below `rebound_ms`
-    were computed under earlier offsets, so an event of that time may repeat one that they have. `is_blocked` lets
-    every replica warn its queries.
+    were computed under earlier offsets, or by a deduplication with another `query_checksum`, so an event of that time
+    may repeat one that they have. `is_blocked` lets every replica warn its queries.
     """
 
     complete_before_ms: int = TIMESTAMP_MS_MIN
@@ -107,6 +107,7 @@ class ViewPosition(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
     rebound_ms: int = TIMESTAMP_MS_MIN
     start_ms: int = TIMESTAMP_MS_MIN
     is_blocked: bool = False
+    query_checksum: int = 0
 
     @property
     def has_started(self) -> bool:

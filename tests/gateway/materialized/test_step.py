@@ -325,6 +325,20 @@ async def test_a_retry_whose_original_has_expired_is_missed_instead_of_duplicate
         assert await one.list_problems() == [("missed", 1)]
 
 
+@pytest.mark.parametrize(("query", "problems"), [(UNIQUE, []), (UNIQUE.replace("n > 0", "n > 1"), [("missed", 1)])])
+async def test_a_replaced_deduplication_gives_no_group_a_second_row(tmp_path, query, problems):
+    async with view_node(tmp_path) as one:
+        for text, event, end_ms in ((UNIQUE, (100, 1), 1_000), (query, (1_100, 2), 2_000)):
+            await one.define(text)
+            await one.write(event)
+            await one.close_before(end_ms)
+            await one.catch_up()
+        await one.write((100, 3), (1_100, 4), (1_200, 5))
+        await one.catch_up()
+        assert await one.rows() == [(100, 1), (1_100, 2), (1_200, 5)]
+        assert await one.list_problems() == problems
+
+
 async def test_a_recreated_source_blocks_and_a_replacement_skips_its_past(tmp_path):
     async with view_node(tmp_path) as one:
         await one.define(ROWS)
