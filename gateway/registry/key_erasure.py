@@ -6,7 +6,6 @@ also encoded with the topic's key schemas. Its materialized views are searched t
 """
 
 import asyncio
-import re
 from base64 import b64encode
 from contextlib import aclosing, suppress
 from dataclasses import replace
@@ -36,6 +35,7 @@ from store.decoding.registry_framing import find_frame
 from store.decoding.schema_bundles import COPIED_PREFIX
 from store.decoding.schema_cache import SchemaCache, SchemaId, SchemaKind
 from store.errors import DamagedValueError, MissingSchemaError, RegistryAwayError, UnreadableSchemaError
+from store.records.erasures import unescape_key
 
 from .log import SchemasLog
 from .state import HIDDEN_PREFIX
@@ -48,7 +48,6 @@ SPELLINGS_MAX: Final = 1_000
 GUESSED_MAX: Final = 16
 # Avro's single-object encoding starts with this marker and a fingerprint of eight bytes.
 _SINGLE_OBJECT: Final = b"\xc3\x01"
-_ESCAPED_BYTE: Final = re.compile(rb"\\x([89a-f][0-9a-f])")
 _EXACT_HINT: Final = "To erase a key by its exact bytes, use --key-file or key_base64."
 
 
@@ -232,7 +231,7 @@ def _unescape(key: bytes) -> bytes:
     """Undo `backslashreplace`. JSON is valid UTF-8, so its backslashes are its own."""
     if key.lstrip().startswith((b"{", b"[", b'"')):
         return key
-    return _ESCAPED_BYTE.sub(lambda found: bytes([int(found[1], 16)]), key)
+    return unescape_key(key)
 
 
 def _list_shapes(spellings: dict[bytes, frozenset[FieldSteps]]) -> set[frozenset[FieldSteps]]:

@@ -4,6 +4,7 @@ An erasure stores only a salted digest of the key. A batch that loses all its re
 the same offsets, so that consumers move past it, even at the end of a partition.
 """
 
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from hashlib import blake2b
 from typing import Final
@@ -21,6 +22,7 @@ SALT_BYTES: Final = blake2b.SALT_SIZE
 DIGEST_BYTES: Final = 16
 # Up to this many erasures are compared with each key one by one.
 UNINDEXED_MAX: Final = 2
+_ESCAPED_BYTE: Final = re.compile(rb"\\x([89a-f][0-9a-f])")
 
 
 class Erasure(msgspec.Struct, array_like=True, frozen=True):
@@ -147,6 +149,11 @@ def _crc_seed(salt: bytes) -> int:
 
 def _compute_check(key: bytes, salt: bytes) -> int:
     return crc32c(key, _crc_seed(salt))
+
+
+def unescape_key(key: bytes) -> bytes:
+    """Undo `backslashreplace`, with which a pattern turns a key into text."""
+    return _ESCAPED_BYTE.sub(lambda found: bytes([int(found[1], 16)]), key)
 
 
 def compute_digest(key: bytes, salt: bytes) -> bytes:

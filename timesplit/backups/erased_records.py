@@ -6,18 +6,27 @@ timestamp. The stub's key has the number of the first generation that does not n
 """
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
+from sharding.api.materialized import QueryKind
 from sharding.topics.configs import is_compacted
 from store.model.events import Record
 from store.records.batches import RecordPositions
-from store.records.erasure_ledger import LedgerEntry
-from store.records.erasures import SALT_BYTES, Erasure, erased_rows, erasure_end_offset, parse_if_erasable
+from store.records.erasure_ledger import ErasureLedger, LedgerEntry
+from store.records.erasures import (
+    SALT_BYTES,
+    Erasure,
+    compute_digest,
+    erased_rows,
+    erasure_end_offset,
+    parse_if_erasable,
+    unescape_key,
+)
 
 from ..clients.kafka import RawBatch
 from .hidden_events import PLACEHOLDER_VALUE, HiddenEventReader
-from .layout import SavedTopic
+from .layout import SavedFile, SavedTopic
 from .packs import PackedTopic, edit_batch
 from .storage import BackupStorage
 
@@ -79,6 +88,24 @@ def infer_erasures(storage: BackupStorage, old: SavedTopic, new: SavedTopic) -> 
             LedgerEntry.of(Erasure.of(key, bytes(SALT_BYTES)), 0, [*[0] * index, end]) for key, end in ends.items()
         ]
     return entries
+
+
+def find_escaped_erasures(
+    storage: BackupStorage, topic: SavedTopic, packs: Iterable[SavedFile], ledger: ErasureLedger
+) -> list[LedgerEntry]:
+    """Return entries for the erased keys that a pattern has turned into text.
+
+    The cluster erases that spelling only in the materialized views that still exist.
+    """
+    view, entries = topic.materialized, dict[bytes, LedgerEntry]()
+    if not (ledger and view and topic.key_sources and (view.query.kind is QueryKind.PATTERN or view.indirect_sources)):
+        return []
+    for pack in packs:
+        for _, key in _read_keys(PackedTopic(storage, [pack]), 0, 0, max(ledger.end_offsets, default=0)):
+            if key and (original := unescape_key(key)) != key:
+                for one in filter(None, (ledger.entries.get(compute_digest(original, salt)) for salt in ledger.salts)):
+                    entries[one.digest] = LedgerEntry.of(Erasure.of(key, one.salt), one.time_ms, one.end_offsets)
+    return [*entries.values()]
 
 
 def _read_keys(packed: PackedTopic, index: int, first: int, end: int) -> Iterator[tuple[int, bytes | None]]:

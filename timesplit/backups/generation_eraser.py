@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from store.records.erasure_ledger import LEDGER_KEYS_MAX, ErasureLedger, LedgerEntry
 
-from .erased_records import erase_for_backup, infer_erasures
+from .erased_records import erase_for_backup, find_escaped_erasures, infer_erasures
 from .errors import DamagedBackupError
 from .layout import (
     FIRST_FORMAT,
@@ -128,15 +128,19 @@ class GenerationEraser:
         self.erased_names.add(topic.name)
         retired = backup.list_retired_files(topic.topic_id)
         folder = TopicFolder(self._storage, topic.topic_id, topic.files, retired)
-        list_erasures, is_complete = lru_cache(1)(ErasureLedger.of(entries).list_erasures), True
+        ledger, is_complete = ErasureLedger.of(entries), True
+        list_erasures = lru_cache(1)(ledger.list_erasures)
         packs = dict.fromkeys(one for one in (*retired, *old.files) if one.name.endswith(PACK_SUFFIX))
         for pack in packs:
             needs_stubs = old.has_events or parse_pack_label(pack.name)[0] != "log"
             generation = self._previous.generation + 1 if needs_stubs else None
             try:
+                current = self._rewritten.get(pack.name, pack)
+                if ledger.add(find_escaped_erasures(self._storage, topic, [current], ledger)):
+                    list_erasures.cache_clear()
                 self._rewritten[pack.name] = rewrite_pack(
                     folder,
-                    self._rewritten.get(pack.name, pack),
+                    current,
                     lambda index, batch, number=generation: erase_for_backup(batch, list_erasures(index), number),
                 )
             except (DamagedBackupError, FileNotFoundError) as error:

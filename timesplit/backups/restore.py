@@ -31,6 +31,7 @@ from ..clients.kafka import Commit, KafkaCluster
 from ..clients.kafka_tunnel import open_kafka
 from ..clients.node_client import ClientError, NodeClient, Row, fetch_current_topics, get_rows, make_path
 from .access import RestoredAccess, read_access, restore_access
+from .erased_records import find_escaped_erasures
 from .errors import BackupError, DamagedBackupError, TopicError, is_forbidden
 from .generations import read_generation
 from .layout import Backup, SavedFile, SavedTopic, list_topic_files, read_backup, translate_disk_errors, verify_files
@@ -179,6 +180,7 @@ class _RestoreJob:
         ledger, last = read_ledger(self._storage, self._backup, topic.topic_id), self._newest_topics[topic.topic_id]
         # Keys cannot be erased from the registry.
         is_known = is_managed(topic.name, topic.configs) or self._add_cluster_erasures(ledger, topic, name)
+        ledger.add(find_escaped_erasures(self._storage, topic, topic.packs, ledger))
         loader = TopicLoader(self._client, self._storage, topic, name, ledger)
         restored = self._load_topic(kafka, loader)
         # The ledger is read before the topic, long before it if other topics were retried.

@@ -15,6 +15,7 @@ from sharding.topics import materialized_rules
 from store.model.events import TIMESTAMP_MS_MIN, Record
 from tests.support.backup_nodes import backup_nodes
 from tests.support.last_release import export_last_release
+from tests.support.partitions import append_with_retry
 from tests.support.polling import until_true
 from tests.support.transactions import TransactionalProducer
 from tests.support.view_node import START_MS, SUMS, serve_views
@@ -217,6 +218,24 @@ async def test_a_key_that_the_source_erased_later_is_not_restored(tmp_path, drop
             assert all(file.original for file in (await nodes.backup("unrelated")).topics[-1].packs)
         await target.restore("w", "copy", generation=1)
         assert [row.key for row in (await target.read_log("copy", 1))[0][2]] == [b"a"]
+
+
+@pytest.mark.parametrize("is_saved_again", [False, True])
+async def test_an_erased_binary_key_is_not_restored_from_a_dropped_pattern(tmp_path, is_saved_again):
+    query = """SELECT * FROM t MATCH_RECOGNIZE (PARTITION BY _key ORDER BY _ts MEASURES LAST(_ts) AS _ts, a.n AS n
+        AFTER MATCH SKIP TO NEXT ROW PATTERN (a) WITHIN INTERVAL 1 second DEFINE a AS n > 1)"""
+    async with cluster(tmp_path, query) as (nodes, one):
+        records = [Record(at, START_MS + 1_100 + at, key, b'{"n": 2}') for at, key in enumerate((b"\xff", b"\xfe"))]
+        await append_with_retry(lambda: one.node.partitions.get(one.node.topics.get("t"), 0), records, one.node.now_ms)
+        await advance(one, 2_000, (1_500, 1))
+        await nodes.backup("v")
+        await one.execute("DROP MATERIALIZED VIEW v")
+        await nodes.http("POST", "/topics/t/erasures", {"key_base64": "/w=="})
+        if is_saved_again:
+            (saved,) = (topic for topic in (await nodes.backup("t")).topics if topic.name == "v")
+            assert [bool(file.original) for file in saved.packs] == [True]
+        await nodes.restore("v", "copy", generation=1)
+        assert [row.key for row in (await nodes.read_log("copy", 1))[0][2]] == [rb"\xfe"]
 
 
 async def test_the_query_is_saved_and_restored_only_with_read_on_the_source(tmp_path):
