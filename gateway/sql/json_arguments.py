@@ -48,7 +48,7 @@ _SEVERAL_DOCUMENTS: Final = frozenset({
 })  # fmt: skip
 """Functions whose arguments are all documents or paths."""
 FUNCTIONS: Final = _ONE_DOCUMENT | _SEVERAL_DOCUMENTS
-_MEMBER_PATH: Final = re.compile(r'(?:\$\.|/)?(?!\d)["\w]')
+_MEMBER_PATH: Final = re.compile(r'(?:\$\.|/)?(?!\d)["@\w]')
 _SCHEMAS: Final = frozenset(("main", "system"))
 _LAMBDA_FUNCTIONS: Final = frozenset(
     prefix + name for prefix in ("", "list_", "array_") for name in ("apply", "filter", "reduce", "transform")
@@ -90,13 +90,20 @@ def decode_json_arguments(tree: Json, format_name: Callable[[Json], str]) -> boo
 def get_member_document(node: Json) -> Json | None:
     """Return the document of `document->>'name'`, or None unless the node may read a member by its name."""
     if node.get("syntax_type") == "SINGLE_ARROW":
-        arguments = [get_node(node, "lhs"), get_node(node, "expr")]
+        step = get_node(node, "expr")
+        arguments = [get_node(node, "lhs"), *(get_arguments(step)[:1] if _path_steps(node) else [step])]
+    elif _function_name(node) in _ONE_DOCUMENT:
+        arguments = get_arguments(node)
+        if column := _receiver(node):
+            arguments.insert(0, {"class": "COLUMN_REF", "column_names": column})
     else:
-        arguments = get_arguments(node) if _function_name(node) in _ONE_DOCUMENT else []
+        return None
     if len(arguments) != 2:
         return None
-    is_member = _MEMBER_PATH.match(get_text(get_node(arguments[1], "literal"), "text"))
-    return arguments[0] if is_member or arguments[1].get("class") == "PARAMETER" else None
+    document, path = arguments
+    paths = get_arguments(path) if _function_name(path) == "list_value" else [path]
+    is_member = any(_MEMBER_PATH.match(get_text(get_node(one, "literal"), "text")) for one in paths)
+    return document if is_member or path.get("class") == "PARAMETER" else None
 
 
 def _choose_macro(node: Json, document: Json, affected_ids: Container[int]) -> str:

@@ -4,7 +4,7 @@ An attribute keeps that result, because released programs may rely on it, and ge
 it is an error. `_headers->>'name'` gets a warning too, because it is always null.
 """
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from typing import Final
 
 from store.errors import InvalidQueryError
@@ -16,10 +16,10 @@ from .constant_times import get_arguments
 from .cte_scopes import fold_name
 from .error_hints import HEADER_HINT
 from .fields.scopes import get_path
-from .json_arguments import get_member_document
+from .header_members import iter_misread_tables, may_read_header_members
 from .pushdown.scopes import list_columns
 from .quoting import quote_name
-from .syntax_tree import Json, get_nodes, get_text, walk
+from .syntax_tree import Json, get_nodes, get_text
 
 _LIST_FUNCTIONS: Final = frozenset(("array_extract", "array_slice", "contains", "len", "length"))
 """Functions that accept text too. `x IN tags` parses as `contains(tags, x)`."""
@@ -34,18 +34,18 @@ def check_subscripts(
     Raises: InvalidQueryError.
     """
     has_json = any(one and AttributeType.JSON in one.attributes.values() for one in schemas.values())
-    has_members = any(map(get_member_document, walk(tree)))
+    has_members = may_read_header_members(tree)
     if not has_json and not has_members:
         return []
     tables = {name: {fold_name(one.name): one for one in list_columns(schema)} for name, schema in schemas.items()}
     warnings: dict[tuple[str, str], TopicWarning] = {}
     try:
         tracer = ColumnTracer(tree, tables)
-        subscripted = [*_iter_operands(tracer, _get_list_operand)] if has_json else []
-        documents = [*_iter_operands(tracer, get_member_document)] if has_members else []
+        subscripted = [*_iter_operands(tracer)] if has_json else []
+        misread = [*iter_misread_tables(tracer)] if has_members else []
     except RecursionError:  # Hundreds of CTEs read each other.
         return []
-    for topic in (topics[table][0] for table, column in documents if column == "_headers"):
+    for topic in (topics[table][0] for table in misread):
         cause = f"_headers of topic {topic!r} has no JSON members, so _headers->>'NAME' is always null"
         warnings[topic, "_headers"] = _make_warning(topic, "_headers", cause, f"The column {cause}. {HEADER_HINT}")
     for table, column in subscripted:
@@ -78,13 +78,13 @@ def _make_warning(topic: str, column: str, cause: str, message: str) -> TopicWar
     )
 
 
-def _iter_operands(tracer: ColumnTracer, get_operand: Callable[[Json], Json | None]) -> Iterator[tuple[str, str]]:
-    """Yield the table and the folded name of each column that is such an operand, also through subqueries."""
+def _iter_operands(tracer: ColumnTracer) -> Iterator[tuple[str, str]]:
+    """Yield the table and the folded name of each column that is used as a list, also through subqueries."""
     pending: list[tuple[Json, Json]] = []
     for select in tracer.selects:
         expressions = list_all_expressions(select)
         parameters = {name for one in expressions for name in list_lambda_parameters(one)}
-        operands = filter(None, map(get_operand, expressions))
+        operands = filter(None, map(_get_list_operand, expressions))
         pending += [(select, one) for one in operands if fold_name(".".join(get_path(one))) not in parameters]
     seen: dict[tuple[int, int], Json] = {}  # The values keep their ids from being reused.
     while pending:

@@ -3,7 +3,7 @@
 # pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from typing import TYPE_CHECKING, Final
 
 from sharding.access.interfaces import Operation, Requester, ResourceType
@@ -16,6 +16,12 @@ if TYPE_CHECKING:
     import pyarrow as pa
 
 MATERIALIZED_VIEWS: Final = "information_schema.materialized_views"
+
+
+def list_view_queries(node: NodeApi, readable: Container[str]) -> dict[str, str | None]:
+    """Return the query of each readable materialized view, or None for one whose source is not readable."""
+    definitions = node.materialized.list_definitions()
+    return {name: one.text if one.source in readable else None for name, one in definitions.items() if name in readable}
 
 
 async def fetch_view_rows(node: NodeApi, requester: Requester | None) -> list[dict[str, object]]:

@@ -50,7 +50,7 @@ from .json_subscripts import check_subscripts
 from .latest_tables import open_latest_tables
 from .match_recognize_parser import MatchClause, extract_match_clauses
 from .match_recognize_table import MatchTable, PlannedMatch, plan_match
-from .materialized_listing import MATERIALIZED_VIEWS, build_view_listing, fetch_view_rows
+from .materialized_listing import MATERIALIZED_VIEWS, build_view_listing, fetch_view_rows, list_view_queries
 from .parameter_types import ParameterType, create_empty_table, find_cast_parameters, infer_parameter_types
 from .parser import CHARACTERS_MAX, SqlParser, check_formattable
 from .plan_cache import DirectPlan, PlanCache
@@ -333,7 +333,8 @@ class SqlService:
             analyzed.macros or any(map(is_listing, analyzed.statement.tables.values()))
         ):
             return None
-        return Catalog(analyzed.dialect, list_readable_topics(self._node, requester))
+        topics = list_readable_topics(self._node, requester)
+        return Catalog(analyzed.dialect, topics, list_view_queries(self._node, topics))
 
     def _is_current(self, requester: Requester | None, dialect: PostgresDialect | None, plan: DirectPlan) -> bool:
         """Return whether a cached plan reads the topic that its table name means to this requester now."""
@@ -454,16 +455,17 @@ class SqlService:
             parameters, [one.schema for one in (*scans.values(), *map(self._node.topics.get, topics))]
         )
         bound = _BoundStatement(statement, parameters, scans, tables, listings, inputs, may_push_down)
+        schemas = bound.list_schemas()
         declared = {
-            name: (one, by_topic[one].scan_plan.schema) for name, one in statement.tables.items() if name in scans
+            name: (one, by_topic[one].scan_plan.schema if name in scans else None)
+            for name, one in statement.tables.items()
+            if name in schemas
         }
 
         def start(connection: SqlConnection) -> _StartedQuery:
             if catalog is not None:
                 define_macros(connection, analyzed.macros, catalog)
-            warnings.extend(
-                check_subscripts(statement.tree, {name: one.schema for name, one in scans.items()}, declared)
-            )
+            warnings.extend(check_subscripts(statement.tree, schemas, declared))
             return _start_query(bound, connection, self._parser, executor)
 
         with nullcontext() if fields is None else fields.explain_errors():
@@ -622,6 +624,11 @@ class _BoundStatement:
     inputs: StatementInputs
     may_push_down: bool
 
+    def list_schemas(self) -> dict[str, Schema | None]:
+        """Return the schema of each table of records. A view has none."""
+        views = {name: None for name, one in self.tables.items() if isinstance(one, ViewTable)}
+        return {**views, **{name: one.schema for name, one in self.scans.items()}}
+
 
 @dataclass(frozen=True, slots=True)
 class _StartedQuery:
@@ -690,8 +697,7 @@ def _start_query(
 ) -> _StartedQuery:
     """Push down what the store can compute, define the other tables, start the query and read some rows. Blocks."""
     statement, parameters, pushdown = bound.statement, bound.parameters, Pushdown([], [])
-    schemas: dict[str, Schema | None] = {name: None for name, one in bound.tables.items() if isinstance(one, ViewTable)}
-    schemas |= {name: one.schema for name, one in bound.scans.items()}
+    schemas = bound.list_schemas()
     matches = {name: one.schema for name, one in executor.matches.items()}
     times = rewrite_times(statement.tree, schemas, bound.inputs.parameters, connection, parser, matches=matches)
     for table in bound.tables.values():

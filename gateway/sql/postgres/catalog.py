@@ -1,4 +1,8 @@
-"""The rows of PostgreSQL's system tables, in which each readable topic is an ordinary table of the schema `public`."""
+"""The rows of PostgreSQL's system tables, in which each readable topic is a relation of the schema `public`.
+
+Unlike in PostgreSQL, `information_schema` and `pg_tables` also list the materialized views, because table pickers such
+as Grafana's look nowhere else.
+"""
 
 # pyarrow carries partial types:
 # pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
@@ -35,10 +39,19 @@ Rows = Iterator[Mapping[str, object]]
 
 
 class Catalog:
-    """The catalog as one statement sees it. `topics` has only those that its user may read."""
+    """The catalog as one statement sees it. `topics` has only those that its user may read.
 
-    def __init__(self, dialect: PostgresDialect, topics: Mapping[str, Topic]) -> None:
+    `view_queries` has the materialized views among them, each with its query if the user may see that.
+    """
+
+    def __init__(
+        self,
+        dialect: PostgresDialect,
+        topics: Mapping[str, Topic],
+        view_queries: Mapping[str, str | None] | None = None,
+    ) -> None:
         self.dialect = dialect
+        self.view_queries = view_queries or {}
         self._topics = topics
 
     @cached_property
@@ -64,6 +77,7 @@ class Catalog:
             "pg_catalog.pg_attribute": self._list_attributes,
             "pg_catalog.pg_class": self._list_classes,
             "pg_catalog.pg_database": _list_databases,
+            "pg_catalog.pg_matviews": self._list_materialized_views,
             "pg_catalog.pg_namespace": _list_namespaces,
             "pg_catalog.pg_settings": self._list_settings,
             "pg_catalog.pg_tables": self._list_pg_tables,
@@ -87,8 +101,8 @@ class Catalog:
         for name, topic in self._topics.items():
             yield {
                 "oid": self.oids[name], "relname": name, "relnamespace": NAMESPACES[SCHEMA], "relowner": _OWNER_OID,
-                "relkind": "r", "relpersistence": "p", "relreplident": "d", "relispopulated": True, "reltuples": -1,
-                "relnatts": len(table_schema(topic)),
+                "relkind": "m" if name in self.view_queries else "r", "relpersistence": "p", "relreplident": "d",
+                "relispopulated": True, "reltuples": -1, "relnatts": len(table_schema(topic)),
             }  # fmt: skip
 
     def _list_attributes(self) -> Rows:
@@ -108,6 +122,13 @@ class Catalog:
 
     def _list_pg_tables(self) -> Rows:
         return ({"schemaname": SCHEMA, "tablename": name, "tableowner": OWNER} for name in self._topics)
+
+    def _list_materialized_views(self) -> Rows:
+        for name, query in self.view_queries.items():
+            yield {
+                "schemaname": SCHEMA, "matviewname": name, "matviewowner": OWNER, "ispopulated": True,
+                "definition": query,
+            }  # fmt: skip
 
     def _list_columns(self) -> Rows:
         for table, position, name, kind in self._iter_columns():

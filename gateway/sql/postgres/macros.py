@@ -58,6 +58,11 @@ def _name_oid(names: Mapping[int, str]) -> str:
     return f"(x) AS CASE WHEN x = 0 THEN '-' ELSE coalesce({_look_up(names, 'x')}, x::VARCHAR) END"
 
 
+def _find_view_query(catalog: Catalog) -> str:
+    queries = {catalog.oids[name]: query for name, query in catalog.view_queries.items() if query is not None}
+    return f"(x, pretty := NULL) AS {_look_up(queries, _find_relation(catalog))}::VARCHAR"
+
+
 def _find_setting(catalog: Catalog) -> str:
     return _look_up({name.lower(): one for name, one in catalog.dialect.list_settings().items()}, "lower(x)")
 
@@ -102,6 +107,7 @@ MACROS: Final[Mapping[str, str | Callable[[Catalog], str]]] = {
         for user in ("", "who, ")
     ),
     "format_type": f"(x, modifier) AS {_look_up(_TYPE_NAMES, 'x')}",
+    "postgres_pg_get_viewdef": _find_view_query,
     "pg_get_userbyid": f"(x) AS '{OWNER}'",
     "pg_encoding_to_char": "(x) AS 'UTF8'",
     "_pg_expandarray": "(a) AS unnest(list_transform(a, lambda x, n: {'x': x, 'n': n}))",
@@ -116,7 +122,6 @@ MACROS: Final[Mapping[str, str | Callable[[Catalog], str]]] = {
             "col_description", "obj_description", "shobj_description", "pg_advisory_unlock_all", "pg_get_constraintdef",
             "pg_get_expr", "pg_get_indexdef", "pg_get_serial_sequence", "pg_get_statisticsobjdef_columns",
             "pg_get_function_arguments", "pg_get_function_result", "pg_get_triggerdef", "pg_tablespace_location",
-            "postgres_pg_get_viewdef",
         ),
         f"(a := NULL, b := NULL, c := NULL) AS {_NO_TEXT}",
     ),

@@ -269,15 +269,26 @@ async def test_a_json_attribute_that_is_used_as_a_list_gets_a_warning(tmp_path):
 
 async def test_a_header_that_is_read_as_a_json_member_gets_a_warning(tmp_path):
     async with open_topics(tmp_path) as topics:
-        await topics.produce("t", [{"a": 1}])
+        await topics.produce("t", [{"a": 1}], [b"k"], schema=Schema.of({"a": "long"}))
         for text in (
             "_headers->>'a' FROM t",
+            "_headers->>'a' FROM t.__time",
+            "_headers->>['a', 'b'] FROM t.__latest",
+            "h->>'a' FROM (WITH c AS (SELECT _headers::JSON h FROM t.__time.keyed) FROM c)",
+            "_headers->'a'->>'b' FROM t",
+            "_headers.json_extract('@a') FROM t",
+            "arg_max(_headers, _ts) AS h, h->>'a' FROM t",
+            "(SELECT coalesce(lag(_headers) OVER (), []) FROM t)->>'a'",
+            "v FROM t, LATERAL (SELECT _headers->>'a' AS v)",
+            "v FROM t, unnest([_headers->>'a']) u(v)",
+            "(_headers->>'a') IN (SELECT 'x') FROM t",
             "_headers->'a' FROM t",
             "json_value(h, '$.a') FROM (SELECT _headers h FROM t)",
         ):
-            assert [one.attribute for one in await topics.warnings(f"SELECT {text}")] == ["_headers"]
+            assert [one.attribute for one in await topics.warnings(f"SELECT {text}")] == ["_headers"], text
         assert [one.attribute for one in await topics.warnings("SELECT _headers->>? FROM t", "a")] == ["_headers"]
         for text in (
+            "_headers->0->>'key', _headers[1]->>'key', [_headers->>'a' FOR _headers IN [_value]] FROM t",
             "_headers->>'$[0].key', _value->>'a' FROM t",
             "_headers->>'a' FROM (SELECT _value _headers FROM t)",
         ):

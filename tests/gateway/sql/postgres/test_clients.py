@@ -4,6 +4,7 @@ import asyncio
 import os
 import shutil
 from contextlib import asynccontextmanager
+from functools import partial
 
 import anyio
 import asyncpg
@@ -13,8 +14,18 @@ import sqlalchemy
 
 from tests.sharding.access.samples import acl
 from tests.support.postgres_listener import postgres_listener
+from tests.support.view_node import ViewNode
 
 COLUMNS = ["_ts", "_partition", "_offset", "_key", "_value", "_headers", "n", "x", "word"]
+needs_psql = pytest.mark.skipif(
+    not (shutil.which("psql") or os.environ.get("CI")), reason="no psql: run tests/install_tools.sh"
+)
+
+
+async def run_psql(uri: str, command: str) -> list[list[str]]:
+    done = await anyio.run_process(["psql", "-XAt", uri, "-c", command], check=False)
+    assert done.stderr == b""
+    return [line.split("|") for line in done.stdout.decode().splitlines()]
 
 
 @asynccontextmanager
@@ -71,15 +82,10 @@ async def test_asyncpg_learns_array_types_from_the_catalog(tmp_path):
 
 
 @pytest.mark.system
-@pytest.mark.skipif(not (shutil.which("psql") or os.environ.get("CI")), reason="no psql: run tests/install_tools.sh")
+@needs_psql
 async def test_psql_describes_the_readable_topics(tmp_path):
     async with run_server(tmp_path) as server:
-
-        async def run(command: str) -> list[list[str]]:
-            done = await anyio.run_process(["psql", "-XAt", server.uri("bob", "secret"), "-c", command], check=False)
-            assert done.stderr == b""
-            return [line.split("|") for line in done.stdout.decode().splitlines()]
-
+        run = partial(run_psql, server.uri("bob", "secret"))
         for command in (r"\dt", r"\dt+", r"\d"):
             assert [row[:3] for row in await run(command)] == [["public", "web.Orders", "table"]]
         for command in (r'\d "web.Orders"', r"\d+ public.*"):
@@ -89,6 +95,36 @@ async def test_psql_describes_the_readable_topics(tmp_path):
         for command, name in ((r"\l", "timesplit"), (r"\l+", "timesplit"), (r"\dn", "public")):
             assert [row[0] for row in await run(command)] == [name]
         assert await run(r"\df") == []
+
+
+@pytest.mark.system
+@needs_psql
+async def test_clients_find_a_materialized_view_and_see_its_query_only_with_its_source(tmp_path):
+    async with run_server(tmp_path) as server:
+        await ViewNode(server.node.node, server.sql).create_source()
+        admin, bob = (partial(run_psql, server.uri(name, "secret")) for name in ("admin", "bob"))
+        query = "SELECT _ts, n FROM t WHERE s = 'a'"
+        await admin(f"CREATE MATERIALIZED VIEW v AS {query}")
+        listing = "SELECT matviewname, definition, pg_get_viewdef(matviewname) FROM pg_matviews"
+        assert await admin(listing) == [["v", query, query]]
+        assert [row[0] for row in await admin(r"\d+ v")] == COLUMNS[:7]
+        assert await bob(listing) == []
+        await server.access.add_acls([acl("User:bob", name="v")])
+        assert await bob(listing) == [["v", "", ""]]
+        assert [row[1:3] for row in await bob(r"\dm+")] == [["v", "materialized view"]]
+        for text in ("table_name FROM information_schema.tables", "tablename FROM pg_tables"):
+            assert await bob(f"SELECT {text}") == [["v"], ["web.Orders"]]
+
+        def reflect() -> None:
+            inspector = sqlalchemy.inspect(engine)
+            assert (inspector.get_materialized_view_names(), inspector.get_view_definition("v")) == (["v"], query)
+            assert [*pd.read_sql_table("v", engine).columns] == COLUMNS[:7]
+
+        engine = sqlalchemy.create_engine(server.uri("admin", "secret", "postgresql+psycopg"))
+        try:
+            await asyncio.to_thread(reflect)
+        finally:
+            engine.dispose()
 
 
 async def test_an_untyped_parameter_is_bytea_where_the_statement_needs_bytes(tmp_path):

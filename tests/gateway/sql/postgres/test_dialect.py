@@ -24,6 +24,7 @@ ALICE = PostgresDialect("alice", {"Application_Name": "it's"})
 TOPIC = Topic(topic_id=UUID(int=1), name="a", partition_count=1, replication_factor=1, configs={}, schema=None)
 MATCH = "MATCH_RECOGNIZE (ORDER BY _ts MEASURES a.n AS n PATTERN (a) DEFINE a AS _partition = 0)"
 VALUES = {
+    "[7 / 2, 7 // 2]": [3.5, 3],  # Division is the same on every listener.
     r"'\x6162'::bytea": b"ab",
     r"'a\\\001é'::pg_catalog.bytea": b"a\\\x01\xc3\xa9",
     r"('\x61' || '62')::bytea": b"ab",
