@@ -112,13 +112,13 @@ class BlockingKafka:
             assert time.monotonic() < end, f"{topic}-{partition}: still {code.name}"
             time.sleep(_PAUSE_S)
 
-    def offset_at(self, topic: str, partition: int, timestamp_ms: int) -> tuple[int, int]:
+    def offset_at(self, topic: str, partition: int, timestamp_ms: int, *, version: int = 5) -> tuple[int, int]:
         """Return the offset and timestamp that ListOffsets finds. Pass -1 for the log end, -2 for the log start."""
         spec = ListOffsetsPartition(partition, timestamp=timestamp_ms)
         request = ListOffsetsRequest(replica_id=-1, topics=[ListOffsetsTopic(topic, [spec])])
 
         def send_request() -> ListOffsetsPartitionResponse:
-            return self.call("list_offsets", 5, request).topics[0].partitions[0]
+            return self.call("list_offsets", version, request).topics[0].partitions[0]
 
         found = _retry_until_leader(send_request)
         return found.offset, found.timestamp
