@@ -11,7 +11,7 @@
 # make flight-messages       Regenerate gateway/flight/protocol/ from Apache Arrow's .proto files.
 # make python-api            Regenerate docs/reference/python-api.md from signatures and docstrings.
 # make shake ONLY=tests/browser          Run tests with random pauses and a slow replica, to expose races.
-# make study                 Measure cost curves and inserts for docs/performance/ (20 minutes). Resumable.
+# make study                 Measure cost curves and inserts into build/study/ (20 minutes). Resumable.
 # make headlines             Measure the summary of docs/performance.md on this commit (two hours). Resumable.
 #
 # These aliases run one group of `make evidence` or `make search` at a larger size:
@@ -168,7 +168,7 @@ study: $(STAMPS)/dev
 	$(BIN)/python -m benchmarks study $(if $(ANEW),--anew); code=$$?; \
 		$(BIN)/python -m benchmarks curves $(if $(ANEW),--anew) && exit $$code
 
-headlines: $(STAMPS)/dev $(addprefix $(STAMPS)/installed/,clickhouse kafka questdb quix seaweedfs)
+headlines: $(STAMPS)/dev $(addprefix $(STAMPS)/installed/,clickhouse kafka nginx questdb quix seaweedfs)
 	$(BIN)/python -m benchmarks headlines $(STAMPS)/headlines/$$(git rev-parse --short HEAD)
 
 messages: $(STAMPS)/dev

@@ -1,8 +1,12 @@
 """Scaling curves: a node's cost as one dimension grows. Run `python -m benchmarks curves [CURVE …]`.
 
 Each point uses new nodes. The metrics are their CPU time and memory, each also as a ratio to the curve's first point. A
-complete curve is written into docs/performance/cost-curves.md with its plot. An interrupted run resumes where it
-stopped.
+complete curve is written into build/study/cost-curves.md with its plot, whose dotted line shows linear growth. An
+interrupted run resumes where it stopped.
+
+Times include child processes, and are per request, connection or record. Memory excludes mapped files. A request to one
+partition has one 100 B record, and a request to all partitions has one for each of 100. A restart lasts from a kill to
+the first acknowledged record. In "fetch on all connections", one new record completes a waiting fetch on each.
 """
 
 import argparse
@@ -36,7 +40,7 @@ class Curve:
     columns: Mapping[str, str]
 
 
-PAGE: Final = "performance/cost-curves.md"
+PAGE: Final = "cost-curves.md"
 IDLE_COLUMNS: Final = {"memory_mib": "memory, MiB", "idle_percent": "idle CPU, % of a core"}
 PARTITION_COLUMNS: Final = {
     "create_ms": "create all, ms",
@@ -141,5 +145,5 @@ def write(docs: Path, name: str, curve: Curve, found: Mapping[int, PointMetrics]
     text = table([curve.dimension, *curve.columns.values()], rows)
     print(text, flush=True)
     command = f"Measured with `python -m benchmarks curves {name}` on {machine()}:"
-    plot = f"![Cost relative to the first row, by {curve.dimension}](../{image})"
+    plot = f"![Cost relative to the first row, by {curve.dimension}]({image})"
     write_section(docs / PAGE, f"curve {name}", f"{command}\n\n{text}\n\n{plot}")

@@ -2,7 +2,7 @@
 
 Each combination of cluster, buffer size, acknowledgement mode and share of late events is a cell, and each cell checks
 that all its events arrived. Once all cells are measured, tables and plots are written into
-docs/performance/insert-study.md. An interrupted run resumes where it stopped.
+build/study/insert-study.md. An interrupted run resumes where it stopped.
 """
 
 import argparse
@@ -31,7 +31,7 @@ from benchmarks.runner.results import (
 )
 from tests.support.server_process import NodeProcess
 
-PAGE: Final = "performance/insert-study.md"
+PAGE: Final = "insert-study.md"
 ACKS: Final = ("quorum", "buffer")
 WARM_EVENTS: Final = 5_000
 COLUMNS: Final = {
@@ -124,7 +124,7 @@ def write(docs: Path, found: CellMetrics, event_count: int) -> None:
     for key, name in (("cpu_us", "cpu"), ("alone_ms", "latency")):
         image, axis_label = f"images/study-{name}.svg", COLUMNS[key]
         draw(docs / image, [_panel(by_ack, factor, key, axis_label) for factor in FACTORS])
-        pictures.append(f"![{axis_label}: by cluster, buffer size and share of late events](../{image})")
+        pictures.append(f"![{axis_label}: by cluster, buffer size and share of late events]({image})")
     parts = [
         f"Measured with `python -m benchmarks study` on {machine()}: {len(found)} cells of {event_count:,} events.",
         "### Results by cluster",

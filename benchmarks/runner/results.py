@@ -1,4 +1,4 @@
-"""Benchmark results that survive an interrupted run, and the manual sections that are generated from them.
+"""Benchmark results that survive an interrupted run, and the reports that are generated from them.
 
 A results file has one JSON line per completed point. A line is valid only while the source of the product and of the
 measurement is unchanged, so a table never mixes two versions.
@@ -74,11 +74,11 @@ class Results:
 
 
 def list_result_options(name: str) -> list[Option]:
-    """Return the options of a benchmark that stores its points and writes them into the manual."""
+    """Return the options of a benchmark that stores its points and writes them into a report."""
     return [
         option("--results", type=Path, default=ROOT / "build" / f"{name}.jsonl", help="file to resume from"),
         option("--anew", action="store_true", help="discard the stored results"),
-        option("--docs", type=Path, default=ROOT / "docs", help="folder in which performance/ and images/ are updated"),
+        option("--docs", type=Path, default=ROOT / "build" / "study", help="folder for the report and its plots"),
     ]
 
 

@@ -41,8 +41,8 @@ def test_curve_resumes_with_its_missing_points(tmp_path: Path, monkeypatch: pyte
     page = tmp_path / curves.PAGE
     text = page.read_text()
     assert [line.split()[1] for line in text.splitlines() if line.startswith("| ")] == ["connections", "1", "3"]
-    assert "(../images/curve-connections.svg)" in text
-    assert (page.parent / "../images/curve-connections.svg").exists()
+    assert "(images/curve-connections.svg)" in text
+    assert (page.parent / "images/curve-connections.svg").exists()
 
 
 @pytest.mark.parametrize(
@@ -88,14 +88,6 @@ def test_section_is_replaced_and_the_surrounding_text_is_kept(tmp_path: Path) ->
     page.write_text(template.format("old\n"))
     write_section(page, "a", "new")
     assert page.read_text() == template.format("new\n\n")
-
-
-def test_manual_has_each_section_with_the_current_column_labels() -> None:
-    sections = [(study.PAGE, "study", study.COLUMNS)]
-    sections += [(curves.PAGE, f"curve {name}", curve.columns) for name, curve in CURVES.items()]
-    for page, name, columns in sections:
-        _, section = (ROOT / "docs" / page).read_text().split(f"<!-- measured: {name} -->\n")
-        assert " | ".join(columns.values()) in section.partition("<!-- end -->")[0], name
 
 
 def test_numbers_have_two_or_three_significant_digits() -> None:

@@ -9,7 +9,7 @@ import msgspec
 from ..catalog import ShardRecord
 from ..replicas.placement import Members
 
-# CPU seconds, fitted to the output of `python -m benchmarks cpu_profile` (docs/performance.md).
+# CPU seconds, fitted to the output of `python -m benchmarks cpu_profile`.
 COMMAND_S: Final = 27e-6
 BYTE_S: Final = 2.3e-9
 LEADER_COMMAND_S: Final = 51e-6
