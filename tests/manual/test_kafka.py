@@ -24,9 +24,8 @@ def test_the_kafka_api_table_matches_the_supported_versions() -> None:
 
 @pytest.mark.clients
 def test_the_kafka_client_examples_produce_and_consume_records(served: NodeProcess) -> None:
-    lines = [line for line in find_code_blocks(CLIENT_GUIDE, "bash")[0].splitlines() if not line.startswith("kafka-")]
     for program in find_code_blocks(CLIENT_GUIDE, "python"):
         subprocess.run([sys.executable, "-c", program.replace(DEFAULT_KAFKA, served.kafka)], check=True, timeout=50)
-    script = "\n".join(lines).replace(DEFAULT_KAFKA, served.kafka)
+    script = find_code_blocks(CLIENT_GUIDE, "bash")[0].replace(DEFAULT_KAFKA, served.kafka)
     done = subprocess.run(["bash", "-ec", script], check=True, timeout=50, stdout=subprocess.PIPE)
     assert [json.loads(line)["price"] for line in done.stdout.splitlines()] == [103.0, 102.5]

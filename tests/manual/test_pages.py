@@ -13,11 +13,12 @@ PAGES = [*sorted(ROOT.glob("*.md")), *DESIGN_PAGES, *sorted(DOCS.rglob("*.md"))]
 RUNNABLE_PAGES = [page for page in PAGES if "```console\n" in page.read_text() and page.stem != "migrate"]
 # These pages start several Faust workers or nodes. Other tests cover their behaviour in `make test`.
 SLOW_PAGES = [
-    *(DOCS / "cep" / f"{name}.md" for name in ("deployment", "faust", "operators", "patterns", "windows")),
+    *(DOCS / "cep" / f"{name}.md" for name in ("faust", "operators", "patterns", "windows")),
     DOCS / "guides" / "edge-sync.md",
     DOCS / "operations" / "clustering.md",
     DOCS / "operations" / "object-storage.md",
 ]
+CEP_SETUP_LINK = "(getting-started.md#start-a-node-and-produce-events)"
 LINK = re.compile(r"\]\(([^)#\s]*)(?:#([^)\s]+))?\)")
 
 
@@ -29,6 +30,11 @@ LINK = re.compile(r"\]\(([^)#\s]*)(?:#([^)\s]+))?\)")
     ids=lambda page: str(page.relative_to(DOCS)),
 )
 def test_the_examples_of_a_manual_page_run_as_documented(page: Path, tmp_path: Path) -> None:
+    if CEP_SETUP_LINK in (text := page.read_text()):
+        first_page = (page.parent / "getting-started.md").read_text()
+        setup = first_page.split("## Start a node and produce events")[1].split("\n## ")[0]
+        page = tmp_path / page.name
+        page.write_text(setup + text)
     assert follow(page, tmp_path)
 
 
