@@ -102,12 +102,19 @@ def check_form(statement: Statement, text: str) -> None:
     if statement.latest:
         advice = "Read the topic itself, or join its table in a cep app (docs/cep/operators.md)."
         raise UnsupportedQueryError("__latest", "the rows of that table change", advice)
+    _check_calls(select, text)
+
+
+def _check_calls(select: Json, text: str) -> None:
     # The tree lacks the expressions of MATCH_RECOGNIZE.
     calls = {one.text.lower() for one, other in pairwise(tokenize(text)) if other.text == "("}
     for node in walk(select):
         calls.add(name := get_text(node, "function_name").lower())
         if name == "age" and len(get_nodes(node, "arguments")) + ("schema" in node) < 2:
             raise _make_unstable_error("age() of one time")
+        if name in {"first", "last"} and not get_nodes(get_node(node, "order_bys"), "orders"):
+            advice = f"Write {name}(... ORDER BY _ts), or any_value(...) if any event will do."
+            raise UnsupportedQueryError(f"{name}() without ORDER BY", "it would choose an arbitrary event", advice)
     if unstable := calls & UNSTABLE_FUNCTIONS:
         raise _make_unstable_error(f"{min(unstable)}()")
 

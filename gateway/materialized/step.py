@@ -151,13 +151,19 @@ class Step:
         if due.is_empty and not stragglers.event_count and not stragglers.missed.count and self.position is before:
             if upstream is not None and upstream.is_blocked:
                 raise BlockedError(f"The source {definition.source!r} is a blocked materialized view. Repair that one.")
-            if not before.is_blocked:
+            if not before.is_blocked and (not before.is_catching_up or self._awaits_source(upstream)):
                 return False
         if not await self._compute(due, stragglers):
             return True
+        is_due = not stragglers.is_complete or (not due.is_empty and self.position.complete_before_ms < limit_ms)
+        is_catching_up = (before.is_catching_up or before.is_blocked) and (is_due or self._awaits_source(upstream))
+        self.position = replace(self.position, is_catching_up=is_catching_up)
         await self._commit()
         self._context.lag_ms = compute_lag_ms(definition, self.position.complete_before_ms, closed_ms)
-        return not stragglers.is_complete or (not due.is_empty and self.position.complete_before_ms < limit_ms)
+        return is_due
+
+    def _awaits_source(self, upstream: ViewPosition | None) -> bool:
+        return not self.position.has_started or (upstream is not None and upstream.is_catching_up)
 
     @property
     def _is_aggregated(self) -> bool:

@@ -91,7 +91,8 @@ class ViewPosition(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
     `skipped_before_ms` may be missing: those before `start_ms`, which had expired, and those in `gaps`. `inherited`
     counts the events that were missed by the materialized views on which this one builds. Rows below `rebound_ms`
     were computed under earlier offsets, or by a deduplication with another `query_checksum`, so an event of that time
-    may repeat one that they have. `is_blocked` lets every replica warn its queries.
+    may repeat one that they have. `is_blocked` lets every replica warn its queries, and so does `is_catching_up`, which
+    lasts from the creation or the end of a blockage until no step is due.
     """
 
     complete_before_ms: int = TIMESTAMP_MS_MIN
@@ -108,6 +109,7 @@ class ViewPosition(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
     start_ms: int = TIMESTAMP_MS_MIN
     is_blocked: bool = False
     query_checksum: int = 0
+    is_catching_up: bool = True
 
     @property
     def has_started(self) -> bool:

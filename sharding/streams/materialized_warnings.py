@@ -46,6 +46,14 @@ def list_view_warnings(name: str, position: ViewPosition, span: TimeRange) -> li
             "is blocked, and lacks newer rows",
             "See error in information_schema.materialized_views.",
         ),
+        (
+            "catching_up",
+            Tally().add(
+                int(position.is_catching_up and not position.is_blocked), position.complete_before_ms, TIMESTAMP_MS_MAX
+            ),
+            "has not caught up with its source yet, and may lack rows",
+            "See complete_before in information_schema.materialized_views.",
+        ),
     ]
     return [
         TopicWarning(

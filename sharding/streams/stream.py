@@ -31,6 +31,7 @@ from store.query.arrow_results import EventsStream, aggregate_table
 from store.runs.manifest import SplitManifest
 
 from ..api.consistency import LINEARIZABLE, Consistency, ConsistencyLevel, Finality
+from ..api.materialized import ViewPosition
 from ..api.streams import (
     AggregateResult,
     DecodeFailureDescription,
@@ -315,7 +316,7 @@ class TopicStream:
     def list_view_warnings(self, span: TimeRange) -> list[TopicWarning]:
         """Return the warnings of a materialized view, whose own records always fit its schema."""
         chain = self._topics.find_local_chains(self._local.topic).get(0)
-        return list_view_warnings(self.topic.name, chain.view_position, span) if chain and chain.view_position else []
+        return list_view_warnings(self.topic.name, chain.view_position or ViewPosition(), span) if chain else []
 
     async def find_warnings(
         self, found: ReadableSnapshot, span: TimeRange, columns: Collection[str] | None

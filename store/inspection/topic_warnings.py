@@ -9,7 +9,7 @@ METADATA_KEY: Final = "warnings"
 
 Problem = Literal[
     "mistyped", "unchecked", "missing", "sparse", "wrong_unit", "unreadable", "multiline", "event_time", "non_finite",
-    "missed", "skipped", "blocked",
+    "missed", "skipped", "blocked", "catching_up",
 ]  # fmt: skip
 
 

@@ -147,6 +147,19 @@ async def test_an_idle_step_commits_nothing_and_empty_years_take_few_steps(tmp_p
         assert await one.rows() == [(-START_MS, 1), (0, 2)]
 
 
+async def test_queries_of_a_chain_are_warned_until_it_has_processed_the_history(tmp_path):
+    async with view_node(tmp_path) as one:
+        await one.write((1, 1), (60_000, 2))
+        await one.close_before(61_000)
+        await one.define(ROWS)
+        await one.define("SELECT _ts, n FROM v", "w")
+        for expected in ([("catching_up", 1)], [("catching_up", 1)], []):
+            await one.catch_up("w")
+            assert [await one.list_problems(f"SELECT count(*) FROM {name}") for name in "vw"] == [expected] * 2
+            await one.open_step().run()
+        assert await one.rows(name="w") == [(1, 1), (60_000, 2)]
+
+
 async def test_a_restarted_node_continues_at_the_position(tmp_path):
     clock = FakeClock()
     for at in range(2):
