@@ -30,6 +30,7 @@ from store.limits.open_files import raise_open_files_limit
 from store.limits.pandas_blocker import block_pandas
 
 from ..worker_processes.frames import EMPTY, FrameChannel, encode_ipc_stream, open_ipc_stream
+from .arrow_export import export_result
 from .databases import Databases
 from .errors import SqlFault
 from .parameters import decode_parameter
@@ -198,8 +199,8 @@ class SqlSession:
                 ((value, *_), *_) = self._cursor.execute(request.text, decode_parameter(request.parameters)).fetchall()
                 return ScalarResult(value), EMPTY
             case StartQuery():
-                relation = self._cursor.sql(request.text, params=decode_parameter(request.parameters))
-                self._rows = ResultChunker(relation.to_arrow_reader(BATCH_ROWS))
+                reader = export_result(self._cursor, request.text, decode_parameter(request.parameters), BATCH_ROWS)
+                self._rows = ResultChunker(reader)
                 return self._rows.next_chunk()
             case NextChunk():
                 assert self._rows is not None

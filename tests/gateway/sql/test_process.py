@@ -64,6 +64,12 @@ async def query_rows(engine: SqlEngine, text: str) -> list[dict[str, object]]:
         work.close()
 
 
+async def test_a_value_that_arrow_cannot_hold_is_an_error_of_the_statement(shared_engine: SqlEngine) -> None:
+    assert await query_rows(shared_engine, f"SELECT {2**127 - 1}::UHUGEINT AS big") == [{"big": 2**127 - 1}]
+    with pytest.raises(InvalidQueryError, match=r"'big'.*UHUGEINT"):
+        await query_rows(shared_engine, f"SELECT {2**128 - 1}::UHUGEINT AS big")
+
+
 def test_the_workers_socket_ends_stay_open_until_it_has_accepted_them(engine: SqlEngine) -> None:
     """On macOS, a socket whose only reference is in transit may be shut down."""
     process = engine.ensure_process()
