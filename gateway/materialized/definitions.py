@@ -16,6 +16,7 @@ from store.inspection.fix_commands import topics_command
 from store.model.events import TimeRange
 from store.model.schema import Schema
 
+from ..sql.fields.short_names import bind_short_names, find_short_name
 from ..sql.json_subscripts import check_subscripts
 from ..sql.postgres.dialect import PostgresDialect
 from ..sql.service import AnalyzedStatement, SqlService
@@ -42,6 +43,12 @@ async def build_definition(
     if clause is not None or source.schema is None or analyzed.names.references:
         await _check_declared(sql, source, text, requester, dialect)
     assert source.schema is not None, "`_check_declared` rejects a source without a schema."
+    # No undeclared field has passed that check, so the remaining names abbreviate attributes.
+    short = (
+        next(filter(None, (find_short_name(one, level[0], source.schema) for level in one.levels)), None)
+        for one in analyzed.names.references
+    )
+    bind_short_names(analyzed.statement, [*filter(None, short)])
     schemas = {} if clause else dict.fromkeys(analyzed.statement.tables, source.schema)
     for warning in check_subscripts(
         analyzed.statement.tree, schemas, dict.fromkeys(schemas, (source.name, source.schema))

@@ -14,7 +14,7 @@ from .messages import ProtocolError
 TEXT_CHARACTERS_MAX: Final = 8_000
 READ_ONLY_MESSAGE: Final = (
     "The PostgreSQL listener is read-only, apart from materialized views. Write events with a Kafka producer, the HTTP"
-    " API or `timesplit load`."
+    " API or `timesplit load`. Instead of an ordinary view or a temporary table, use WITH."
 )
 
 log = logging.getLogger("timesplit")

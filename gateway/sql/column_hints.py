@@ -6,7 +6,7 @@ from typing import Final
 
 from store.model.schema import Schema
 
-from .quoting import quote_name
+from .quoting import quote_literal, quote_name
 
 # DuckDB reads an unquoted `device.id` as a column of the table `device`.
 _UNKNOWN_NAME: Final = re.compile(
@@ -14,6 +14,7 @@ _UNKNOWN_NAME: Final = re.compile(
 )
 _UNKNOWN_IN_JOIN: Final = re.compile(r'Binder Error: Column "(?P<name>[^"]*)" does not exist on')
 _UNKNOWN_MEMBER: Final = re.compile(r"Binder Error: Cannot extract field '(?P<name>[^']*)' from expression")
+_UNGROUPED_TIME: Final = 'column "_ts" must appear in the GROUP BY clause'
 TIME_NAMES: Final = frozenset(("time", "timestamp", "ts"))
 TIME_HINT: Final = "The event time is in the column _ts."
 
@@ -26,6 +27,8 @@ def find_unknown_name(message: str) -> str | None:
 
 def find_column_hint(message: str, schemas: Sequence[Schema | None]) -> str | None:
     """Return advice for an error of a statement that reads topics with these schemas, or None if there is none."""
+    if _UNGROUPED_TIME in message and any(one is not None and TIME_NAMES & one.attributes.keys() for one in schemas):
+        return "In GROUP BY, an attribute such as time wins over an alias of that name. Write GROUP BY ALL instead."
     if (found := _UNKNOWN_NAME.match(message)) is None:
         return None
     name = found["name"].lower()
@@ -34,4 +37,7 @@ def find_column_hint(message: str, schemas: Sequence[Schema | None]) -> str | No
     for column in (column for schema in schemas if schema is not None for column in schema.attributes):
         if column.lower().startswith((f"{name}.", f"{name}[")):
             return f"Put the name of a nested attribute in double quotes: {quote_name(column)}."
+        if found["kind"] == "table" and f".{name}." in column:
+            pattern = quote_literal(rf"\.{re.escape(name)}\.(.*)")
+            return rf"To select all attributes below {name}, write COLUMNS({pattern}) AS '\1'."
     return TIME_HINT if found["kind"] != "table" and name in TIME_NAMES else None

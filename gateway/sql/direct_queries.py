@@ -56,6 +56,7 @@ def build_direct_plan(
         parameters=frozenset(list_parameters(statement)),
         attributes=None if columns is None else frozenset(one for one in attributes if one.lower() in columns),
         reads_attributes=columns is None or not columns <= RECORD_COLUMNS,
+        reads_time=columns is None or "_ts" in columns,
     )
 
 

@@ -2,6 +2,8 @@
 
 from collections.abc import Mapping
 
+from sharding.api.materialized import QueryKind
+from sharding.api.node import NodeApi
 from sharding.api.streams import StreamSnapshot
 from store.inspection.topic_warnings import TopicWarning
 from store.query.latest_records import LatestRecords, select_latest
@@ -13,9 +15,9 @@ from .table_names import LATEST_SUFFIX
 
 
 async def open_latest_tables(
-    statement: Statement, snapshots: Mapping[str, StreamSnapshot], executor: StatementExecutor
+    node: NodeApi, statement: Statement, snapshots: Mapping[str, StreamSnapshot], executor: StatementExecutor
 ) -> tuple[dict[str, ScanPlan], list[TopicWarning]]:
-    """Return the events of each such table by its name in the statement, and warnings about omitted records.
+    """Return the events of each such table by its name in the statement, and warnings about omitted or stale rows.
 
     `snapshots` has those of the topics, and they must cover all time.
     """
@@ -24,7 +26,34 @@ async def open_latest_tables(
         return {}, []
     found = await executor.run(lambda _: {topic: select_latest(snapshots[topic].scan_plan) for topic in topics})
     scans = {name: found[statement.tables[name]].plan for name in statement.latest}
-    return scans, [_describe_keyless(topic, one) for topic, one in found.items() if one.keyless_count]
+    warnings: list[TopicWarning] = []
+    views = node.materialized.list_definitions()
+    for topic, one in found.items():
+        if one.keyless_count:
+            warnings.append(_describe_keyless(topic, one))
+        if one.has_mixed_key_schemas:
+            cause = "its keys have different Kafka Connect schemas, and are compared as bytes"
+            advice = "If the key's type has changed, delete the topic and take a new snapshot."
+            warnings.append(_describe_stale(topic, one, cause, advice))
+        # The last window or match of a key does not claim to be the key's current state.
+        if topic in views and views[topic].query.kind in {QueryKind.ROW, QueryKind.DEDUPLICATION}:
+            cause = "a materialized view passes on neither tombstones nor the updates that its query omits"
+            advice = "For the current rows, query __latest of the original topic."
+            warnings.append(_describe_stale(topic, one, cause, advice))
+    return scans, warnings
+
+
+def _describe_stale(topic: str, found: LatestRecords, cause: str, advice: str) -> TopicWarning:
+    return TopicWarning(
+        topic=topic,
+        problem="unchecked",
+        count=found.read_count,
+        total=found.read_count,
+        partition=-1,
+        offset=-1,
+        cause=cause,
+        message=f"{topic}{LATEST_SUFFIX} may have deleted or outdated rows, because {cause}. {advice}",
+    )
 
 
 def _describe_keyless(topic: str, found: LatestRecords) -> TopicWarning:

@@ -50,6 +50,7 @@ class DirectPlan:
     schema: pa.Schema
     parameters: AbstractSet[str]
     attributes: AbstractSet[str] | None
+    reads_time: bool
     reads_attributes: bool
 
     def has_schema(self, schema: Schema | None) -> bool:

@@ -24,6 +24,7 @@ from sharding.api.node import NodeApi
 from sharding.api.streams import ResultMetadata, StreamSnapshot
 from sharding.api.topics import Topic
 from store.errors import InvalidQueryError
+from store.inspection.time_inspector import omit_mistimed
 from store.inspection.topic_warnings import TopicWarning
 from store.model.events import ALL_TIME, TimeRange
 from store.model.fields import AttributeType
@@ -387,6 +388,7 @@ class SqlService:
         if not plan.has_schema((scan := snapshot.scan_plan).schema):
             return None
         warnings = await snapshot.find_warnings(plan.attributes)
+        warnings = warnings if plan.reads_time else omit_mistimed(warnings)
 
         def start(_: SqlConnection) -> _StartedQuery:
             batches = stream_rows(plan, bound, scan)
@@ -423,7 +425,7 @@ class SqlService:
         executor.use_sandbox(self._sandboxes.authorize(requester, topics))
         if fields is not None:
             statement, spans = await fields.resolve(by_topic, merged, inputs, executor)
-        latest, omissions = await open_latest_tables(statement, by_topic, executor)
+        latest, omissions = await open_latest_tables(self._node, statement, by_topic, executor)
         scans = {name: by_topic[one].scan_plan for name, one in statement.tables.items() if one in by_topic} | latest
         if fields is not None:
             scans = {name: fields.extend_scan(name, one, spans[name.lower()]) for name, one in scans.items()}
@@ -665,7 +667,7 @@ async def _find_warnings(
         if topic in tables and statement.columns is not None and (schema := snapshot.scan_plan.schema) is not None:
             used.update(one for one in schema.attributes if one.lower() in statement.columns)
         found += await snapshot.find_warnings(None if topic in tables and statement.columns is None else used)
-    return found
+    return found if matches or statement.columns is None or "_ts" in statement.columns else omit_mistimed(found)
 
 
 def _keep_nanoseconds(parameters: Parameters, schemas: Sequence[Schema | None]) -> Parameters:

@@ -552,8 +552,9 @@ def apply_config_changes(configs: Mapping[str, str], changes: Mapping[str, str |
         after.setdefault("view.enabled", "false")
     if is_view_enabled(after) and is_compacted(after):
         raise InvalidConfigError(
-            "A compacted topic cannot have views, because compaction would change their contents. Set"
-            " view.enabled=false, or remove compact from cleanup.policy."
+            "A compacted topic cannot have views such as TOPIC.__late, which a topic with attributes has by default,"
+            " because compaction would change their contents. Also set view.enabled=false, or remove compact from"
+            " cleanup.policy."
         )
     _check_runs(after)
     _check_idle_advance(after)

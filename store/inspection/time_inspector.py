@@ -1,5 +1,6 @@
 """Examines a field as a source of event time: its format, its disorder, and the records that have no usable time."""
 
+from collections.abc import Iterable
 from typing import Final
 
 import numpy as np
@@ -24,6 +25,7 @@ INFERRED_RECORDS_MAX: Final = 200
 IN_ORDER_SHARE: Final = 0.999
 LATENESS_STEPS_MS: Final = (2_000, 5_000, 10_000, 30_000, 60_000, 120_000, 300_000, 600_000, 1_800_000)
 HOUR_MS: Final = 3_600_000
+_MISTIMED: Final = "the timestamp is"
 
 
 class TimeInspector:
@@ -93,7 +95,7 @@ class TimeInspector:
         row, path = rows[-1], self._path.text
         partition, record = self._sample.records[row]
         stored, actual = (np.datetime64(int(one), "ms") for one in (record.timestamp_ms, self._times[row]))
-        cause = to_printable(f"the timestamp is {stored}Z, but {path} is {actual}Z")
+        cause = to_printable(f"{_MISTIMED} {stored}Z, but {path} is {actual}Z")
         command = copy_command(topic, path, None if self._format is None else self._format.value)
         return TopicWarning(
             topic=topic,
@@ -167,6 +169,11 @@ class TimeInspector:
 
     def _find_value(self, row: int) -> object:
         return self._path.find(self._sample.read_for(row, self._path))
+
+
+def omit_mistimed(warnings: Iterable[TopicWarning]) -> list[TopicWarning]:
+    """Omit the warning about records from before the time setting, for a query that does not use their timestamps."""
+    return [one for one in warnings if one.problem != "event_time" or not one.cause.startswith(_MISTIMED)]
 
 
 def suggest_lateness(times_ms: Int64Array, partitions: Int64Array) -> int:

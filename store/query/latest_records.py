@@ -39,6 +39,8 @@ RESULT_KEYS_MAX: Final = 10_000_000
 BUFFERED_MIN: Final = 1 << 17
 DIGEST_BYTES: Final = 16
 WORD_MAX: Final = (1 << 64) - 1
+_CONNECT_START: Final = b'{"schema":{'
+_CONNECT_PAYLOAD: Final = b',"payload":'
 _QUERY: Final = EventsQuery(columns=(*EVENT_KEY_COLUMNS, KEY, "_value"))
 _PLACE: Final = np.dtype([("source", "i4"), ("partition", "i4"), ("offset", "i8"), ("time_ms", "i8")])
 _CANDIDATE: Final = np.dtype([("high", "u8"), ("low", "u8"), ("is_deleted", "?"), ("place", _PLACE)])
@@ -47,12 +49,16 @@ Rows = NDArray[np.void]
 
 
 class LatestRecords(NamedTuple):
-    """The chosen records. Of `read_count` records, `keyless_count` had no key, such as the one at `keyless_at`."""
+    """The chosen records. Of `read_count` records, `keyless_count` had no key, such as the one at `keyless_at`.
+
+    `has_mixed_key_schemas` means that keys in Kafka Connect's JSON state different schemas.
+    """
 
     plan: ScanPlan
     read_count: int
     keyless_count: int
     keyless_at: tuple[int, int]
+    has_mixed_key_schemas: bool
 
 
 def select_latest(plan: ScanPlan) -> LatestRecords:
@@ -72,7 +78,9 @@ def select_latest(plan: ScanPlan) -> LatestRecords:
     places = np.concatenate(chosen)
     places = places[np.lexsort((places["offset"], places["partition"], places["source"]))]
     sources = [SelectedSource(plan.sources[one["source"][0]], one) for one in _split_by(places, "source")]
-    return LatestRecords(replace(plan, sources=sources), scan.read_count, scan.keyless_count, scan.keyless_at)
+    return LatestRecords(
+        replace(plan, sources=sources), scan.read_count, scan.keyless_count, scan.keyless_at, scan.has_mixed_key_schemas
+    )
 
 
 class _KeyScan:
@@ -82,6 +90,8 @@ class _KeyScan:
         self._plan = plan
         self.read_count = self.keyless_count = 0
         self.keyless_at = -1, -1
+        self.has_mixed_key_schemas = False
+        self._key_schema = b""
 
     def find_last_records(self, first: int) -> tuple[Rows, int]:
         """Return the last record of each key in each partition, for the digests from `first` to the returned one."""
@@ -110,8 +120,9 @@ class _KeyScan:
                     self.keyless_at = keyless["_partition"][-1].as_py(), keyless["_offset"][-1].as_py()
                 keyed = batch.filter(batch[KEY].is_valid()) if batch[KEY].null_count else batch
                 keys = cast("Any", keyed[KEY]).dictionary_encode()
-                digests = [blake2b(key, digest_size=DIGEST_BYTES).digest() for key in keys.dictionary.to_pylist()]
-                if digests:
+                distinct: list[bytes] = keys.dictionary.to_pylist()
+                if digests := [blake2b(key, digest_size=DIGEST_BYTES).digest() for key in distinct]:
+                    self._compare_key_schemas(distinct)
                     rows = np.empty(len(keyed), _CANDIDATE)
                     words = np.frombuffer(b"".join(digests), np.uint64).reshape(-1, 2)
                     rows["high"], rows["low"] = words[to_int64(keys.indices)].T
@@ -120,6 +131,13 @@ class _KeyScan:
                     place["time_ms"], place["partition"], place["offset"] = read_event_keys(keyed)
                     place["source"] = number
                     yield rows
+
+    def _compare_key_schemas(self, keys: Sequence[bytes]) -> None:
+        """Note a change of schema. Other kinds of keys cost one comparison for each batch."""
+        if not self._key_schema and keys[0].startswith(_CONNECT_START) and _CONNECT_PAYLOAD in keys[0]:
+            self._key_schema = keys[0].partition(_CONNECT_PAYLOAD)[0]
+        if self._key_schema and not self.has_mixed_key_schemas:
+            self.has_mixed_key_schemas = not all(key.startswith(self._key_schema) for key in keys)
 
 
 def _keep_highest_offsets(parts: Sequence[Rows]) -> Rows:

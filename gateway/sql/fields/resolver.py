@@ -29,6 +29,7 @@ from .messages import describe_unknown, iter_fault_warnings, warn_mixed, warn_sh
 from .rewriting import NamedField, RewrittenStatement, add_fields, find_providers
 from .scopes import USER, Candidate, Need, Reference, StatementNames
 from .search import SEARCHED, FieldSearch
+from .short_names import ShortName, bind_short_names, find_short_name
 from .source import FieldSource, MisfitError
 
 SLOW_RECORDS_MIN: Final = 100_000
@@ -150,10 +151,24 @@ class FieldResolver:
             # DuckDB would call its function of that name.
             if one.need is Need.REQUIRED and not self._find_providers(one) and fold_name(one.levels[0][0].name) == USER:
                 raise InvalidQueryError(self._describe_unknown(one))
+        short = {id(one.node): found for one in self._names.references if (found := self._find_short_name(one))}
+        self._statement = bind_short_names(self._statement, [*short.values()])
+        remaining = [one for one in self._names.references if id(one.node) not in short]
+        self._names = replace(self._names, references=remaining)
         self._rewritten = add_fields(self._statement, self._names, self._look_up)
         for topic, search in self._searches.items():
             if names := self._list_used_names(topic):
                 search.verify(snapshots[topic].scan_plan, spans[topic], names, is_exhaustive=self._is_exhaustive)
+
+    def _find_short_name(self, reference: Reference) -> ShortName | None:
+        """Return the attribute that has the reference's field under its full name, if any."""
+        if len(providers := self._find_providers(reference)) != 1:
+            return None
+        candidate, named = providers[0]
+        schema = self._get_search(min(candidate.item.relation.tables)).decoder.topic.schema
+        if schema is None or (found := find_short_name(reference, candidate, schema)) is None:
+            return None
+        return found if schema.field(found.column).path == named.field.path else None
 
     def _look_up(self, table: str, name: str) -> NamedField | None:
         search = self._searches.get(self._statement.tables[table])
