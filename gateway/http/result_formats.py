@@ -238,6 +238,22 @@ async def _encode_arrow(rows: Rows, encoder: Encoder) -> AsyncGenerator[bytes]:
     yield sink.take()
 
 
+def check_parquet_types(schema: "pa.Schema") -> None:
+    """Reject the types that Parquet lacks, before the response's status is sent. Raises: HttpError."""
+    import pyarrow as pa
+    import pyarrow.parquet as pq
+
+    for name, kind in zip(schema.names, schema.types, strict=True):
+        if pa.types.is_nested(kind) or pa.types.is_interval(kind):
+            try:
+                pq.ParquetWriter(io.BytesIO(), pa.schema({name: kind})).close()
+            except pa.ArrowNotImplementedError as error:
+                advice = "Cast it to VARCHAR, or use format=arrow."
+                raise HttpError(
+                    400, f"The column {name!r} has the type {kind}, which Parquet lacks. {advice}"
+                ) from error
+
+
 async def _encode_parquet(rows: Rows, encoder: Encoder) -> AsyncGenerator[bytes]:
     import pyarrow.parquet as pq
 

@@ -27,7 +27,16 @@ from .metrics import HttpMetrics
 from .non_finite import NonFiniteCounter
 from .problems import find_error_response
 from .request_access import get_request_access
-from .result_formats import MEDIA_TYPES, Encoder, ResultFormat, Rows, encode, result_headers, wants_escaped_formulas
+from .result_formats import (
+    MEDIA_TYPES,
+    Encoder,
+    ResultFormat,
+    Rows,
+    check_parquet_types,
+    encode,
+    result_headers,
+    wants_escaped_formulas,
+)
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -66,6 +75,8 @@ async def start_response(
     try:
         size_bytes, is_complete = await _read_ahead(rows, read)
         recheck()
+        if form is ResultFormat.PARQUET:
+            check_parquet_types(rows.schema)
         resources.metrics.queries.add(perf_counter_ns() - resources.ticket.started_ns)
         rows = _warn_about_non_finite(rows, form, read, is_complete=is_complete)
         headers = result_headers(rows.meta)

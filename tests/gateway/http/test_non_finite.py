@@ -1,4 +1,4 @@
-"""Infinity and NaN do not become null without a warning."""
+"""A value that a result format lacks, such as NaN in JSON, causes a warning or an error."""
 
 import json
 from math import inf, nan
@@ -48,6 +48,14 @@ def test_values_are_counted_at_any_depth_except_nulls_and_rows_outside_the_slice
     counter = NonFiniteCounter(batch.schema)
     counter.add(batch)
     assert counter.count == count
+
+
+async def test_a_type_that_parquet_lacks_is_rejected_with_its_column() -> None:
+    interval = pa.MonthDayNano((0, 0, 1))
+    for values in ([interval], [[interval]]):
+        response = await fetch("parquet", values)
+        assert (response.status_code, "'x'" in response.text) == (400, True)
+    assert (await fetch("parquet", [[1]])).status_code == 200
 
 
 async def test_only_formats_that_write_null_have_the_warning() -> None:
