@@ -34,12 +34,17 @@ from .value_counts import list_decoded
 # A copy is suggested if more than this share of the records have a timestamp that differs from the time field.
 MISTIMED_SHARE_MAX: Final = 0.01
 EXACT_INTEGER_MAX: Final = 1 << 53
+# A sample of this many points within this time may be only a part of one round of a metrics agent.
+DENSE_POINTS_MIN: Final = 900
+AGENT_INTERVAL_MS: Final = 60_000
 
 # Best first. In a Debezium event, `source.ts_ms` is the time of the change, and `ts_ms` that of its capture.
 _EVENT_TIME_NAMES: Final = ("source.ts_ms", "event_time", "eventTime", "timestamp", "@timestamp", "time", "ts", "ts_ms")
 # The headers of a CloudEvent in binary mode.
 _CLOUD_EVENT_TIME: Final = "ce_time"
 _CLOUD_EVENT_ATTRIBUTES: Final = ("ce_type", "ce_source", "ce_subject")
+# Faust adds this member, with the name of the class, to each Record, including nested ones.
+_FAUST_METADATA: Final = "__faust"
 _TEXT_SUFFIX: Final = "_text"
 _DATE_CHARACTERS: Final = len("2026-01-05")
 
@@ -70,7 +75,7 @@ class Proposal(msgspec.Struct, frozen=True, kw_only=True):
     `value_format` is `line` if most values are line protocol and the topic lacks that setting, and otherwise null.
     `command` applies all of this, and is null if there is nothing to apply. `omitted` counts the fields that exceed
     the limit on attributes or whose names cannot be declared. `unreadable` counts the values that could not be decoded,
-    and `unreadable_cause` explains the last one. `notes` name the attributes that may round or omit values.
+    and `unreadable_cause` explains the last one. `notes` say where values may be rounded or omitted.
     """
 
     sampled: int
@@ -91,7 +96,7 @@ def propose(topic: str, schema: Schema | None, sample: Sample, *, needs_time: bo
     if format_options:
         sample = sample.as_lines()
     unreadable = [one for one in map(sample.read, rows) if isinstance(one, Unreadable)]
-    found = [one for one in find_fields(sample) if one.values]
+    found = [one for one in find_fields(sample) if one.values and _FAUST_METADATA not in one.field.path.steps]
     headers = [_read_header(sample, rows, name) for name in _CLOUD_EVENT_ATTRIBUTES]
     header_fields = [FoundField(Field(AttributeType.STRING, path), values) for path, values in headers if values]
     attributes, omitted = _name_attributes(schema, [*found, *header_fields])
@@ -118,7 +123,7 @@ def propose(topic: str, schema: Schema | None, sample: Sample, *, needs_time: bo
         unreadable=len(unreadable),
         unreadable_cause=to_printable(unreadable[-1].reason) if unreadable else None,
         value_format="line" if format_options else None,
-        notes=tuple(_iter_notes(topic, attributes, found)),
+        notes=(*_iter_notes(topic, attributes, found), *_iter_coverage_notes(topic, sample, found)),
     )
 
 
@@ -154,6 +159,18 @@ def _iter_notes(topic: str, attributes: Sequence[ProposedAttribute], found: Sequ
             if command := fix_command(topic, None, exact, _as_text(one.field)):
                 note += f" For exact values, also read the field as text, and cast that to DECIMAL in SQL:\n{command}"
             yield note
+
+
+def _iter_coverage_notes(topic: str, sample: Sample, found: Sequence[FoundField]) -> Iterator[str]:
+    if not sample.reads_lines or len(sample) < DENSE_POINTS_MIN:
+        return
+    measurements = {str(value) for one in found if one.field.path.steps == ("measurement",) for value in one.values}
+    if len(measurements) > 1 and sample.timestamps.max() - sample.timestamps.min() < AGENT_INTERVAL_MS:
+        command = topics_command("alter", topic, ["--attribute", "NAME=double"])
+        yield (
+            f"The {len(sample):,} sampled points cover less than a minute, so whole measurements may be missing. SQL"
+            f" still reads their fields. Declare those that you query often with: {command}"
+        )
 
 
 def _may_round(found: FoundField) -> bool:
