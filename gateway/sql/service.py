@@ -473,7 +473,7 @@ class SqlService:
         with nullcontext() if fields is None else fields.explain_errors():
             started = await executor.run(start)
         if fields is not None:
-            warnings += await executor.run(lambda _: fields.finish_start(is_complete=started.first.is_last))
+            warnings += await executor.run(lambda _: fields.finish_start(warnings, is_complete=started.first.is_last))
         meta = _merge_metadata(self._node, [*by_topic.values()], started.pushed_count + len(latest), warnings)
         check_access = partial(self._check_access, requester, topics)
         batches = ResultStream(started, executor, check_access)

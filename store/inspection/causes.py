@@ -236,8 +236,8 @@ def _find_moved(field: Field, document: object, taken: Container[FieldPath], *, 
 def _match_path(
     wanted: FieldPath, paths: Iterable[FieldPath], *, has_values: bool
 ) -> tuple[CauseKind, FieldPath] | None:
-    names = _normalize(wanted.steps)
-    candidates = {path: _normalize(path.steps) for path in paths}
+    names = normalize_steps(wanted.steps)
+    candidates = {path: normalize_steps(path.steps) for path in paths}
     for path, found in candidates.items():
         if "".join(found) == "".join(names):
             return (CauseKind.OTHER_SPELLING if len(path.steps) == len(wanted.steps) else CauseKind.OTHER_PATH), path
@@ -260,7 +260,7 @@ def _split_name(name: str) -> tuple[str, ...]:
     return tuple(_SEPARATORS.sub("", name).casefold().split("."))
 
 
-def _normalize(steps: Sequence[Step]) -> list[str]:
+def normalize_steps(steps: Sequence[Step]) -> list[str]:
     """Return the names in a path without case and separators, so that `deviceId` equals `device_id`."""
     return [name for step in steps if isinstance(step, str) for name in _split_name(step)]
 

@@ -4,6 +4,7 @@ Warnings use only the problems that released clients can decode.
 """
 
 from collections.abc import Collection, Iterator, Mapping
+from dataclasses import replace
 from difflib import get_close_matches
 from typing import Final
 
@@ -19,7 +20,7 @@ from store.model.schema import alter_schema
 from ..column_hints import TIME_HINT, TIME_NAMES
 from ..quoting import quote_name
 from .decoder import FaultCount, Misfit, RecordDecoder
-from .search import FieldSearch
+from .search import FieldSearch, join_path
 
 SIMILAR_MAX: Final = 5
 LISTED_MAX: Final = 20
@@ -27,6 +28,7 @@ _CASTS: Final = {
     AttributeType.BOOLEAN: ("booleans", "BOOLEAN"),
     AttributeType.DOUBLE: ("numbers", "DOUBLE"),
     AttributeType.LONG: ("numbers", "DOUBLE"),
+    AttributeType.TIMESTAMP: ("times", "TIMESTAMPTZ"),
 }
 
 
@@ -107,6 +109,23 @@ def warn_mixed(search: FieldSearch, name: str) -> TopicWarning:
     return _make_warning(search.decoder, "mistyped", [column], FaultCount(cause=cause), message)
 
 
+def iter_spelling_warnings(search: FieldSearch, names: Collection[str]) -> Iterator[TopicWarning]:
+    """Yield a warning for each other spelling of these fields that is not among them."""
+    paths = {search.found[one].field.path for one in names}
+    for name in names:
+        for path, fault in search.spellings.get(name, {}).items():
+            if path in paths:
+                continue
+            column, other = search.found[name].name, to_printable(join_path(path))
+            cause = f"it is spelled {other} there"
+            message = (
+                f"The field {column} is missing in {fault.count:,} of {fault.total:,} sampled records of topic"
+                f" {search.decoder.topic.name!r}, such as the one {_locate(fault)}, because {cause}. To read both,"
+                f" write coalesce({quote_name(column)}, {quote_name(other)})."
+            )
+            yield _make_warning(search.decoder, "missing", [column], replace(fault, cause=cause), message)
+
+
 def warn_shadowed(search: FieldSearch, name: str, table: str) -> TopicWarning:
     cause = f"{name} refers to an alias or an outer column, and not to the field of topic {search.decoder.topic.name!r}"
     message = (
@@ -126,9 +145,13 @@ def warn_slow(decoder: RecordDecoder, fields: Mapping[str, Field]) -> TopicWarni
     )
 
 
-def iter_fault_warnings(decoder: RecordDecoder, fields: Mapping[str, Field]) -> Iterator[TopicWarning]:
+def iter_fault_warnings(
+    decoder: RecordDecoder, fields: Mapping[str, Field], reported: Collection[TopicWarning]
+) -> Iterator[TopicWarning]:
+    """Yield a warning for each fault, unless a `reported` one about whole values already counts as many records."""
+    counts = {one.problem: one.count for one in reported if one.topic == decoder.topic.name and one.attribute is None}
     for (problem, name), fault in decoder.faults.items():
-        if name and name not in fields:
+        if (name and name not in fields) or (not name and fault.count <= counts.get(problem, 0)):
             continue
         share, command = f"{fault.count:,} of {fault.total:,} records of topic {decoder.topic.name!r}", None
         example = f", such as the one {_locate(fault)}" if fault.offset >= 0 else ""

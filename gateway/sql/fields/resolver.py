@@ -1,6 +1,6 @@
 """Resolves the undeclared fields of one statement, and gives its tables their columns."""
 
-from collections.abc import Callable, Generator, Iterator, Mapping
+from collections.abc import Callable, Collection, Generator, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
 from typing import Final
@@ -25,7 +25,14 @@ from ..execution import StatementExecutor
 from ..statement import Statement
 from ..time_pruning import find_time_ranges
 from .decoder import RecordDecoder, add_attributes
-from .messages import describe_unknown, iter_fault_warnings, warn_mixed, warn_shadowed, warn_slow
+from .messages import (
+    describe_unknown,
+    iter_fault_warnings,
+    iter_spelling_warnings,
+    warn_mixed,
+    warn_shadowed,
+    warn_slow,
+)
 from .rewriting import NamedField, RewrittenStatement, add_fields, find_providers
 from .scopes import USER, Candidate, Need, Reference, StatementNames
 from .search import SEARCHED, FieldSearch
@@ -92,11 +99,11 @@ class FieldResolver:
         self._sources.append((self._rewritten.statement.tables[table], source))
         return source.make_plan()
 
-    def finish_start(self, *, is_complete: bool) -> list[TopicWarning]:
+    def finish_start(self, reported: Collection[TopicWarning], *, is_complete: bool) -> list[TopicWarning]:
         """Return the warnings of a statement that has started, or with `is_complete` has read all rows. Blocks.
 
         Before a longer result is sent, more records are checked, because the statement cannot restart with a wider
-        type once it has sent rows. Raises: MisfitError.
+        type once it has sent rows. The warnings that are already `reported` are not repeated. Raises: MisfitError.
         """
         for topic, source in () if is_complete else self._sources:
             if not self._searches[topic].is_verified:
@@ -104,7 +111,8 @@ class FieldResolver:
         warnings = [*self._iter_name_warnings()]
         for topic, search in self._searches.items():
             if fields := self._list_topic_fields(topic):
-                warnings += iter_fault_warnings(search.decoder, fields)
+                warnings += iter_fault_warnings(search.decoder, fields, reported)
+                warnings += iter_spelling_warnings(search, self._list_used_names(topic))
                 changes = find_evolution_warnings(topic, add_attributes(None, fields), search.decoder.load_roots())
                 warnings += [one.warning for one in changes]
                 sources = [one for name, one in self._sources if name == topic]

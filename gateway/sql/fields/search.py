@@ -18,7 +18,7 @@ import numpy as np
 
 from store.decoding.connect_types import ENVELOPE_PAYLOAD, find_envelope_type
 from store.decoding.stated_types import NUMBERS
-from store.inspection.causes import infer_field
+from store.inspection.causes import infer_field, normalize_steps
 from store.inspection.documents import as_number, as_object, is_declarable, show_value
 from store.inspection.field_binder import bind_field
 from store.inspection.field_inference import guess_field
@@ -28,12 +28,13 @@ from store.model.events import TimeRange
 from store.model.field_paths import PATH_STEPS_MAX, FieldPath, Step
 from store.model.fields import AttributeType, Field
 from store.model.queries import EventsQuery, Order
+from store.model.timestamps import parse_timestamp_ms
 from store.query.arrow_results import EventsStream
 from store.query.planner import PlanCounts, ScanPlan, data_span, intersect
 from store.runs.predicate_pushdown import EVENT_KEY_COLUMNS
 
 from ..cte_scopes import fold_name
-from .decoder import PAYLOAD, FaultCounts, Misfit, RecordDecoder
+from .decoder import PAYLOAD, FaultCount, FaultCounts, Misfit, RecordDecoder
 from .rewriting import NamedField
 
 if TYPE_CHECKING:
@@ -71,6 +72,7 @@ VERIFIED: Final = Limit(100_000, 64 << 20)
 UNLIMITED: Final = Limit(None, float("inf"))
 HITS_MAX: Final = 20
 """The number of records from which the type of a field is inferred that only the search has found."""
+SPELLINGS_MAX: Final = 8
 _DIFFERENT: Final = "its values have different types, such as"
 _TOO_LARGE: Final = "a double would round its large integers, such as"
 _ANY_FIELD: Final = {"any": Field(AttributeType.LONG, FieldPath(("",)))}
@@ -92,6 +94,8 @@ class FieldSearch:
         self.found: Final[dict[str, NamedField]] = {}
         self.seen: Final[dict[str, None]] = {}
         self.mixed: Final[dict[str, Mixed]] = {}
+        self.spellings: Final[dict[str, dict[FieldPath, FaultCount]]] = {}
+        """The other spellings of each field, with the sampled records that have them in its place."""
         self.searched_count = 0
         self.is_exhausted = True
         self.is_verified = False
@@ -197,10 +201,10 @@ class FieldSearch:
         sample = self.decoder.make_sample(records)
         documents = [*map(sample.read, range(len(sample)))]
         leaves = {one.field.path: one for one in self.decoder.find_fields(sample)}
-        self.seen.update((_join(path), None) for path in leaves if is_declarable(path))
+        self.seen.update((join_path(path), None) for path in leaves if is_declarable(path))
         if len(self._prefixes) == 1 and any(find_envelope_type(as_object(one) or {}) for one in documents):
             self._prefixes.append((ENVELOPE_PAYLOAD,))
-        members = _Members(documents)
+        members, sparse = _Members(documents), list[str]()
         for name in [one for one in names if one not in self.found]:
             paths = [_match_case(path, members) or path for path in self._list_paths(name)]
             for path in paths:
@@ -210,16 +214,42 @@ class FieldSearch:
                 field = guess_field(path, values) if leaf is None else leaf.field
                 if (leaf is None or leaf.stated is None) and _reads_text_as_numbers(field, values):
                     field = Field(AttributeType.STRING, path)
-                if field.kind.is_text and len(examples := {_classify(one): one for one in values}) > 1:
-                    cause = f"{_DIFFERENT} {' and '.join(map(show_value, examples.values()))}"
-                    self.mixed[name] = Mixed(cause, {infer_field(path, one).kind for one in examples.values()})
+                if field.kind.is_text and len(examples := _list_examples(values)) > 1:
+                    cause = f"{_DIFFERENT} {' and '.join(map(show_value, examples))}"
+                    self.mixed[name] = Mixed(cause, {infer_field(path, one).kind for one in examples})
                 self.found[name] = NamedField(_respell(name, path), field)
+                sparse += [name] if len(values) < len(documents) else []
                 break
             else:
                 for path in filter(None, (_match_case(one, members) for one in paths)):
                     self._null_only.setdefault(
                         name, NamedField(_respell(name, path), Field(AttributeType.STRING, path))
                     )
+        self._find_spellings(sparse, leaves, records, documents)
+
+    def _find_spellings(
+        self,
+        names: Sequence[str],
+        paths: Iterable[FieldPath],
+        records: Sequence[SampledRecord],
+        documents: Sequence[object],
+    ) -> None:
+        """Count the records that lack a field but have it in another case or with other separators."""
+        alike: dict[tuple[str, ...], list[FieldPath]] = {}
+        for path in filter(is_declarable, paths) if names else ():
+            if fold_name(join_path(path)) not in self.declared:
+                alike.setdefault(tuple(normalize_steps(path.steps)), []).append(path)
+        for name in names:
+            path = self.found[name].field.path
+            similar = alike.get(tuple(normalize_steps(path.steps)), [])[:SPELLINGS_MAX]
+            for other in [one for one in similar if one != path and len(one.steps) == len(path.steps)]:
+                rows = [
+                    at for at, one in enumerate(documents) if path.find(one) is None and other.find(one) is not None
+                ]
+                if rows:
+                    partition, record = records[rows[-1]]
+                    fault = FaultCount(len(rows), len(records), partition, record.offset)
+                    self.spellings.setdefault(name, {})[other] = fault
 
     def _list_paths(self, name: str) -> list[FieldPath]:
         """Return the paths that a name may stand for. In Kafka Connect's JSON, `payload.` can be left out."""
@@ -281,12 +311,23 @@ def _reads_text_as_numbers(field: Field, values: Sequence[object]) -> bool:
     return field.kind in NUMBERS and all(isinstance(one, str) for one in values)
 
 
-def _join(path: FieldPath) -> str:
+def join_path(path: FieldPath) -> str:
     return ".".join(map(str, path.steps)) if all(isinstance(one, str) for one in path.steps) else path.text
 
 
 def _respell(name: str, path: FieldPath) -> str:
-    return _join(path)[-len(name) :] if fold_name(_join(path)).endswith(fold_name(name)) else name
+    return join_path(path)[-len(name) :] if fold_name(join_path(path)).endswith(fold_name(name)) else name
+
+
+def _list_examples(values: Sequence[object]) -> list[object]:
+    """Return a value of each type. Times are a type if they are at least half of the distinct strings."""
+    examples = {_classify(one): one for one in values}
+    if examples.keys() != {str}:
+        return [*examples.values()]
+    times, others = list[str](), list[str]()
+    for text in dict.fromkeys(map(str, values)):
+        (others if parse_timestamp_ms(text) is None else times).append(text)
+    return [*times[:1], *others[:1]] if len(times) >= len(others) else [others[0]]
 
 
 def _classify(value: object) -> type:

@@ -1,0 +1,34 @@
+"""Inconsistent records give one warning, whose advice gives the right result."""
+
+from store.model.schema import Schema
+from tests.gateway.sql.fields.test_resolver import open_topics
+
+TIMES = [{"t": "2026-01-01T10:00:00+02:00"}, {"t": "2026-01-01T09:00:00Z"}]
+VALUES = [
+    {"Amount": 5, "Geo": {"x": 1}, "itemCount": 1, "u": 1, "U": 2, "note": "2026-01-01T09:00:00Z"},
+    {"amount": 7, "geo": {"x": 2}, "item_count": 3, "note": "a"},
+    {"amount": 7, "t": "", "note": "b"},
+    *TIMES,
+]
+
+
+async def test_inconsistent_records_give_one_warning(tmp_path):
+    async with open_topics(tmp_path) as topics:
+        await topics.produce("few", VALUES)
+        await topics.produce("many", [*TIMES * 10, {"t": ""}])
+        for text, name, problem, count, expected in (
+            ("SELECT sum({}) FROM few", "amount", "missing", 1, 19),
+            ("SELECT sum({}) FROM few", '"Amount"', "missing", 2, 19),
+            ("SELECT sum({}) FROM few", "geo.x", "missing", 1, 3),
+            ("SELECT sum({}) FROM few", "item_count", "missing", 1, 4),
+            ("SELECT hour(max({})::TIMESTAMPTZ) FROM few", "t", "mistyped", 0, 9),
+            ("SELECT hour(max({})::TIMESTAMPTZ) FROM many", "t", "mistyped", 0, 9),
+        ):
+            [warning] = await topics.warnings(text.format(name))
+            assert (warning.problem, warning.count) == (problem, count)
+            assert await topics.rows(text.format(warning.message.rpartition("write ")[2][:-1])) == [(expected,)]
+        assert await topics.warnings('SELECT u, note, coalesce(amount, "Amount") FROM few') == []
+
+        await topics.produce("broken", [{"a": 1, "b": 2}] * 3 + [b"not JSON"], schema=Schema.of({"a": "long"}))
+        for names in ("a", "b", "a, b"):
+            assert [one.problem for one in await topics.warnings(f"SELECT {names} FROM broken")] == ["unreadable"]
