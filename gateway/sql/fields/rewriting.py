@@ -15,7 +15,7 @@ from ..cte_scopes import fold_name
 from ..pushdown.scopes import make_column_ref
 from ..statement import Statement
 from ..syntax_tree import Json, get_nodes, get_text, walk
-from .scopes import Candidate, FromItem, Need, Reference, Relation, Star, StatementNames, set_path
+from .scopes import Candidate, FromItem, Need, Reference, Relation, Star, StatementNames, qualify_column, set_path
 
 
 class NamedField(NamedTuple):
@@ -48,10 +48,13 @@ def add_fields(statement: Statement, names: StatementNames, lookup: FieldLookup)
     """Rewrite the statement's tree in place for the references that have a field. Raises: InvalidQueryError."""
     rewriter, bound = _Rewriter(statement.tree, lookup), set[int]()
     for reference in names.references:
-        for candidate, named in () if reference.need is Need.SHADOWED else find_providers(reference, lookup):
+        providers = [] if reference.need is Need.SHADOWED else find_providers(reference, lookup)
+        for candidate, named in providers:
             column = rewriter.choose_column(named.name)
             rewriter.add_column(candidate.item.relation, column, candidate.name)
             set_path(reference.node, [*candidate.qualifier, column])
+            if candidate.is_hidden:
+                qualify_column(reference.node, [one.item for one, _ in providers], column)
             bound.add(id(reference.node))
     if not bound:
         return RewrittenStatement(statement, {})

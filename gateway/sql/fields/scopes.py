@@ -3,6 +3,9 @@
 Names resolve as in DuckDB's binder, from the innermost SELECT outwards. A column, an alias or a lambda parameter wins
 over a field. If the columns of a table in FROM are not known here, only qualified names are taken for fields. A
 reference such as `geo.country` to a column of that whole name is rewritten at once.
+
+DuckDB prefers its functions without parentheses, such as `user`, to a column of an outer query and to some aliases, so
+such references are qualified.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -30,6 +33,11 @@ _SESSION_FUNCTIONS: Final = frozenset(
 )
 _TIME_FUNCTIONS: Final = frozenset(("current_date", "current_time", "current_timestamp", "localtime", "localtimestamp"))
 """Without quotes, these keep their standard meaning, so that a producer cannot change a time filter."""
+_BARE_FUNCTIONS: Final = _SESSION_FUNCTIONS | _TIME_FUNCTIONS | {USER}
+_HIDDEN_ALIAS: Final = (
+    "The alias user cannot be used in a subquery or in QUALIFY, where it means the current user. Rename the alias, or"
+    " write current_user for the function."
+)
 _RESERVED: Final = frozenset(("_late", "_row", "_unsettled"))
 _SCHEMAS: Final = frozenset(("main", "memory", "pg_catalog", "system", "temp"))
 _JSON_COLUMNS: Final = ("atom", "fullkey", "id", "json", "key", "parent", "path", "root", "rowid", "type", "value")
@@ -85,11 +93,15 @@ class Need(Enum):
 
 
 class Candidate(NamedTuple):
-    """A field that a reference may mean. `qualifier` is the table name with which the reference starts, if any."""
+    """A field that a reference may mean. `qualifier` is the table name with which the reference starts, if any.
+
+    `is_hidden` says that DuckDB would call a function unless the reference is qualified.
+    """
 
     item: FromItem
     name: str
     qualifier: Sequence[str] = ()
+    is_hidden: bool = False
 
 
 class Reference(NamedTuple):
@@ -176,6 +188,16 @@ def set_path(node: Json, path: Sequence[str]) -> None:
     node.update(zip(("schema", "catalog"), reversed(path), strict=False))
 
 
+def qualify_column(node: Json, items: Sequence[FromItem], column: str) -> None:
+    """Make a reference name the FROM item that has its column. Raises: InvalidQueryError unless there is just one."""
+    item, *others = items
+    if others or not (item.alias or item.node.get("type") == "SUBQUERY"):
+        raise InvalidQueryError(f"The name {column} is ambiguous in a subquery. Qualify it, as in t.{column}.")
+    if not item.alias:
+        item.node.setdefault("alias", f"subquery with {column}")
+    set_path(node, [item.alias or get_text(item.node, "alias"), column])
+
+
 class _Binder:
     def __init__(self, schemas: Mapping[str, Schema | None], others: Mapping[str, Sequence[str]]) -> None:
         self.names = StatementNames()
@@ -184,6 +206,7 @@ class _Binder:
         self.reads_values = False
         self._schemas = schemas
         self._others = others
+        self._has_topics = bool(schemas or others)
         self._source_count = 0
         self._lookup_count = 0
         self._sought = set[str]()
@@ -224,6 +247,8 @@ class _Binder:
                     node[clause], _Scope(items, outer, ctes, aliases, len(selected), sees_aggregates)
                 )
         self._note_aliases(node, _Scope(items, outer, ctes, aliases, len(selected), sees_aggregates=False))
+        if self._has_topics and USER in aliases:
+            self._bind_user_alias(node, items, aliases[USER].position)
         if origins and not _merges_rows(node):
             result.origins = [*{id(one): one for one in origins}.values()]
             result.tables = frozenset[str]().union(*(one.relation.tables for one in result.origins))
@@ -236,6 +261,27 @@ class _Binder:
                 candidates = _list_candidates(scope.items, name)
                 if candidates and not self._bind_column(one, (), [name], scope.items):
                     self.aliased[id(select), name] = Reference(one, [candidates], Need.SHADOWED)
+
+    def _bind_user_alias(self, select: Json, items: Sequence[FromItem], position: int) -> None:
+        """Keep DuckDB from calling its function for the alias `user` in HAVING and QUALIFY."""
+        selected, groups = get_nodes(select, "select_list")[: position + 1], get_nodes(select, "group_expressions")
+        if groups and any(map(_ends_with_user, [*selected, *groups])):  # A grouping key wins over the function.
+            return
+        for one in _iter_users(select.get("having")):
+            set_path(one, ["alias", USER])
+            self.names.dotted.add(USER)
+        is_column = any(USER in one.relation.columns or one.relation.is_opaque for one in items)
+        is_field = any(map(_ends_with_user, iter_expressions(selected)))
+        if not (is_column or is_field) and any(_iter_users(select.get("qualify"))):
+            raise InvalidQueryError(_HIDDEN_ALIAS)
+
+    def _bind_hidden(self, node: Json, name: str, outer: _Scope) -> None:
+        """Keep DuckDB from calling its function for a column or an alias of an outer query."""
+        if items := [one for one in outer.items if fold_name(name) in one.relation.columns]:
+            qualify_column(node, items, name)
+            self.names.dotted.add(name)
+        elif fold_name(name) == USER:
+            raise InvalidQueryError(_HIDDEN_ALIAS)
 
     def _bind_from(self, node: Json, left: _Scope) -> list[FromItem]:
         """Return the items of a FROM clause. `left` has those before it, which a lateral subquery can use."""
@@ -268,7 +314,7 @@ class _Binder:
 
     def _bind_other_source(self, node: Json, left: _Scope) -> Relation:
         """Bind a table function, VALUES, DESCRIBE or UNPIVOT."""
-        self._bind_expressions([node.get("function"), node.get("values")], left)
+        self._bind_expressions([node.get("function"), node.get("values")], _Scope((), left, left.ctes))
         if node.get("type") == "SHOW_REF" and "query" in node:
             self.bind_query(get_node(node, "query"), None, left.ctes)
         elif "source" in node:
@@ -332,6 +378,9 @@ class _Binder:
         self.reads_values |= fold_name(path[-1]) == "_value"
         if first in _RESERVED or _is_qualified_by_schema(node, path, scope):
             return
+        is_function = len(path) == 1 and first in _BARE_FUNCTIONS
+        if is_function and first in _TIME_FUNCTIONS and node.get("query_location_length") != len(f'"{first}"'):
+            return
         levels: list[list[Candidate]] = []
         need, is_bound = Need.REQUIRED, False
         for one in _iter_outwards(scope):
@@ -342,6 +391,9 @@ class _Binder:
                 levels = [_list_candidates(named, ".".join(path[1:]), path[:1]), _list_candidates(one.items, whole)]
                 break
             is_bound = self._bind_column(node, (), path, one.items) or one.has_alias(first)
+            is_hidden = is_function and one is not scope and self._has_topics
+            if is_bound and is_hidden:
+                self._bind_hidden(node, whole, one)
             if is_bound := is_bound or any(item.relation.is_opaque for item in one.items):
                 need = Need.REQUIRED if is_own else Need.SHADOWED
                 break
@@ -350,17 +402,14 @@ class _Binder:
                 levels += [] if "alias" in named[0].node else [_list_candidates(one.items, whole)]
                 need = Need.OPTIONAL
                 break
-            levels.append(_list_candidates(one.items, whole))
+            levels.append(_list_candidates(one.items, whole, is_hidden=is_hidden))
         is_user = fold_name(whole) == USER and need is Need.REQUIRED and not is_bound
-        if is_user and scope.items and not any(levels) and (self._schemas or self._others):
+        if is_user and self._has_topics and not any(levels) and any(one.items for one in _iter_outwards(scope)):
             raise InvalidQueryError(
                 "No table in FROM has a column user. A view, or a subquery that lists its columns or merges rows, has"
                 " no undeclared fields. For DuckDB's function, write current_user."
             )
-        if len(path) == 1 and first in _SESSION_FUNCTIONS | _TIME_FUNCTIONS:
-            if first in _TIME_FUNCTIONS and node.get("query_location_length") != len(f'"{first}"'):
-                return
-            need = Need.OPTIONAL if need is Need.REQUIRED else need
+        need = Need.OPTIONAL if is_function and first != USER and need is Need.REQUIRED else need
         self._add_reference(Reference(node, [one for one in levels if one], need))
 
     def _bind_column(
@@ -411,8 +460,27 @@ def _is_qualified_by_schema(node: Json, path: Sequence[str], scope: _Scope) -> b
     return is_function or not aliases.isdisjoint(map(fold_name, path[1:-1]))
 
 
-def _list_candidates(items: Sequence[FromItem], name: str, qualifier: Sequence[str] = ()) -> list[Candidate]:
-    return [Candidate(one, name, qualifier) for one in items if one.relation.tables and not one.relation.is_opaque]
+def _list_candidates(
+    items: Sequence[FromItem], name: str, qualifier: Sequence[str] = (), *, is_hidden: bool = False
+) -> list[Candidate]:
+    return [
+        Candidate(one, name, qualifier, is_hidden)
+        for one in items
+        if one.relation.tables and not one.relation.is_opaque
+    ]
+
+
+def _ends_with_user(node: Json) -> bool:
+    return [*map(fold_name, get_strings(node, "column_names")[-1:])] == [USER]
+
+
+def _iter_users(clause: object) -> Iterator[Json]:
+    """Yield the unqualified references to `user` outside aggregates, lambdas and subqueries."""
+    for node in iter_expressions(clause, lambda one: is_aggregate(one) or one["class"] == "LAMBDA"):
+        if node["class"] == "SUBQUERY":
+            yield from _iter_users(node.get("child"))
+        elif _ends_with_user(node) and len(get_path(node)) == 1:
+            yield node
 
 
 def _name_columns(names: Sequence[str]) -> dict[str, bool]:
