@@ -6,10 +6,16 @@ import tarfile
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 
 from tests.support.archives import extract_archive
+from tests.support.polling import wait_until
+from tests.support.s3_servers import S3Server
 from tests.support.server_cluster import ProcessCluster
+from tests.support.server_process import NodeProcess
+from timesplit.cli import program
 
+from . import tiered
 from .contents import (
     DELETED,
     PAID,
@@ -24,6 +30,7 @@ from .contents import (
 
 HERE = Path(__file__).parent
 RELEASES = sorted(path.name for path in HERE.iterdir() if (path / "1-nodes.json").exists())
+TIERED_RELEASES = sorted(path.parent.name for path in HERE.glob("*/tiered.tar.xz"))
 OLDEST, NEWEST = "ef58cbe", "f4496ee8"
 # NEWEST is the last release. `make test` reads a cluster of NEWEST and a single node of the others. It also writes to
 # the single nodes of OLDEST and NEWEST and restarts them. `make evidence` does that with all other directories.
@@ -45,6 +52,7 @@ def extract(release: str, node_count: int, folder: Path) -> dict:
 
 def test_there_are_released_directories() -> None:
     assert "ef58cbe" in RELEASES
+    assert TIERED_RELEASES
 
 
 @pytest.mark.timeout(240)
@@ -84,4 +92,41 @@ def test_a_released_directory_keeps_its_data_and_accepts_writes(release: str, no
         # The upgraded directory survives another restart.
         cluster.start()
         assert read_results(node) == now
+    shutil.rmtree(tmp_path)
+
+
+def run_command(*arguments: str) -> None:
+    done = CliRunner().invoke(program, arguments, standalone_mode=False, catch_exceptions=False)
+    assert (done.return_value or done.exit_code) == 0, done.output
+
+
+@pytest.mark.timeout(240)
+@pytest.mark.parametrize("release", TIERED_RELEASES)
+def test_a_released_directory_reads_its_bucket_and_continues_its_materialized_views(
+    release: str, moto_server: S3Server, tmp_path: Path
+) -> None:
+    with tarfile.open(HERE / release / "tiered.tar.xz") as archive:
+        extract_archive(archive, tmp_path)
+    bucket, data, objects = tiered.create_bucket(moto_server, release), tmp_path / "data", tmp_path / "bucket"
+    for path in filter(Path.is_file, objects.rglob("*")):
+        bucket.write(str(path.relative_to(objects)), path.read_bytes())
+    run_command("check", str(data))
+    node = NodeProcess(data, environment=bucket.node_environment()).start()
+    try:
+        assert tiered.count_evicted_events(node) >= tiered.SPLIT_ENDS[-2]
+        assert tiered.count_evicted_records(node) > 0
+        tiered.check_views(node, tiered.STORED_COUNT)
+        # The first new events complete the window that the release left open.
+        count = tiered.STORED_COUNT + 2 * tiered.WINDOW_EVENTS
+        tiered.insert_events(node, tiered.STORED_COUNT, count)
+        tiered.check_views(node, count)
+        tiered.check_source(node, count)
+        # The node still owns the bucket, so it continues to evict.
+        seal(node, tiered.TOPIC)
+        wait_until(lambda: tiered.count_evicted_events(node) >= tiered.SPLIT_ENDS[-1], what="an eviction", pause_s=0.1)
+        run_command("remote", "check", "--http", node.http)
+        assert node.stop() == 0
+    finally:
+        node.kill()
+    run_command("check", str(data))
     shutil.rmtree(tmp_path)
