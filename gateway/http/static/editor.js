@@ -28,15 +28,22 @@ export class Editor {
     this.#draw();
   }
 
+  /** Replace the selection with a name, separate it from adjacent words, and focus the editor. */
+  insert(name) {
+    const before = this.text.slice(0, this.area.selectionStart), after = this.text.slice(this.area.selectionEnd);
+    this.area.focus();
+    // Unlike setRangeText, this command can be undone.
+    document.execCommand("insertText", false, `${/[^\s(.]$/.test(before) ? " " : ""}${name}${/^[^\s),.;:]/.test(after) ? " " : ""}`);
+    this.#close();
+  }
+
   #draw() {
     this.#highlighted.replaceChildren(...tokenize(this.text).map(([kind, text]) => (kind === "other" ? text : make(`span.${kind}`, {}, text))), "\n");
-    this.area.rows = Math.min(16, Math.max(3, this.text.split("\n").length));
     this.#syncScroll();
   }
 
   #syncScroll() {
     this.#highlighted.scrollTop = this.area.scrollTop;
-    this.#highlighted.scrollLeft = this.area.scrollLeft;
   }
 
   /** The word before the caret. */
@@ -58,16 +65,19 @@ export class Editor {
       id: `offer-${index}`, role: "option", "aria-selected": String(index === this.#chosen), onpointerdown: (event) => { event.preventDefault(); this.#accept(one); },
     }, one.word, make("small", {}, one.kind))));
     this.area.setAttribute("aria-activedescendant", `offer-${this.#chosen}`);
-    const before = this.text.slice(0, this.area.selectionStart).split("\n"), style = getComputedStyle(this.area);
-    const wide = this.#measureWidth(before.at(-1).slice(0, before.at(-1).length - this.#word.length));
-    this.#list.style.left = `${Math.max(0, Math.min(wide + parseFloat(style.paddingLeft) - this.area.scrollLeft, this.area.clientWidth - 220))}px`;
-    this.#list.style.top = `${before.length * parseFloat(style.lineHeight) + parseFloat(style.paddingTop) - this.area.scrollTop + 4}px`;
+    const word = this.#locate(this.area.selectionStart - this.#word.length), frame = this.node.getBoundingClientRect();
+    this.#list.style.left = `${Math.max(0, Math.min(word.left - frame.left, frame.width - this.#list.offsetWidth))}px`;
+    this.#list.style.top = `${word.bottom - frame.top + 4}px`;
   }
 
-  #measureWidth(text) {
-    const context = (this.canvas ??= document.createElement("canvas")).getContext("2d");
-    context.font = getComputedStyle(this.area).font;
-    return context.measureText(text).width;
+  /** Return the rectangle of a character. The highlighted copy wraps its lines as the text area does. */
+  #locate(position) {
+    const texts = document.createTreeWalker(this.#highlighted, NodeFilter.SHOW_TEXT), range = new Range();
+    let rest = position;
+    while (texts.nextNode() && rest >= texts.currentNode.length) rest -= texts.currentNode.length;
+    range.setStart(texts.currentNode, rest);
+    range.setEnd(texts.currentNode, rest + 1);
+    return range.getBoundingClientRect();
   }
 
   #accept({ word }) {

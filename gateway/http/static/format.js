@@ -3,13 +3,22 @@
 import { DAY, HOUR, MINUTE, SECOND } from "./time.js";
 
 const standard = new Intl.NumberFormat("en-US", { maximumFractionDigits: 4 });
-const compact = new Intl.NumberFormat("en-US", { notation: "compact", maximumFractionDigits: 1 });
+const significant = new Intl.NumberFormat("en-US", { maximumSignificantDigits: 3 });
+const SI_PREFIXES = ["", "k", "M", "G", "T", "P", "E"];
 const UNITS = ["bytes", "kB", "MB", "GB", "TB", "PB"];
 
-export const formatNumber = (value) => (typeof value === "number" && Math.abs(value) < 1e15 ? standard.format(value) : String(value));
-export const formatCompact = (value) => (Math.abs(value) < 10_000 ? formatNumber(value) : compact.format(value));
+export const formatNumber = (value) => (typeof value === "number" && Math.abs(value) < 1e15 ? (Math.abs(value) < 0.01 ? significant : standard).format(value) : String(value));
 export const countDecimals = (value) => (/e/.test(value) ? Infinity : (String(value).split(".")[1] ?? "").length);
 export const pluralize = (count, singular, plural = `${singular}s`) => `${formatNumber(count)} ${count === 1 ? singular : plural}`;
+
+/** Format a large number with an SI prefix, such as "20G". The "B" of billions would be read as bytes. */
+export function formatWithPrefix(value, digits) {
+  const [mantissa, exponent] = value.toExponential(digits - 1).split("e").map(Number), step = Math.floor(exponent / 3);
+  if (exponent < -4 || step >= SI_PREFIXES.length) return `${mantissa}e${exponent}`;
+  return step > 0 ? `${Number(`${mantissa}e${exponent % 3}`)}${SI_PREFIXES[step]}` : String(Number(value.toPrecision(digits)));
+}
+
+export const formatCompact = (value) => (Math.abs(value) >= 10_000 ? formatWithPrefix(Number(value), 3) : formatNumber(value));
 
 export function formatBytes(count) {
   const step = Math.min(UNITS.length - 1, Math.max(0, Math.floor(Math.log10(Math.max(1, count)) / 3)));

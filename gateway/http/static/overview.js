@@ -55,7 +55,7 @@ export function drawStrip(position, { span, fullRange, splits, watermark, rows, 
     "aria-valuemin": Math.round(fullRange[0]), "aria-valuemax": Math.round(Math.max(span[0], fullRange[1] - length)), "aria-valuenow": Math.round(span[0]),
     "aria-valuetext": `${formatTimestamp(span[0])} to ${formatTimestamp(span[1])}`,
   },
-  makeSvg("text", { x: LEFT_TEXT, y: 19, "text-anchor": "end" }, formatDuration(fullRange[1] - fullRange[0]).split(" ").slice(0, 2).join(" ")),
+  makeSvg("text", { x: LEFT_TEXT, y: 19, "text-anchor": "end" }, formatDuration(fullRange[1] - fullRange[0]).split(" ").slice(0, 2).join(" ").replace(/ m$/, " min")),
   rows?.length && makeSvg("path.density", { d: densityPath(rows, axis) }),
   splits.filter((split) => split.last_ms !== null).map((split) => {
     const from = axis.clampedX(split.first_ms ?? split.last_ms), to = axis.clampedX(split.last_ms + 1);

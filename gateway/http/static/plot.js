@@ -3,9 +3,10 @@
 
 import { track } from "./axis.js";
 import { makeSvg } from "./dom.js";
-import { countDecimals, formatCompact } from "./format.js";
+import { countDecimals, formatCompact, formatWithPrefix } from "./format.js";
 
-const VALUE_HEIGHT = 166, COUNT_HEIGHT = 62, PADDING = 10, COLORS = 8, LATE_HEIGHT = 15;
+const VALUE_HEIGHT = 166, COUNT_HEIGHT = 62, PADDING = 10, COLORS = 8, LATE_HEIGHT = 15, RULER_HEIGHT = 24, RULER_MARGIN = 24;
+const TICK_DIGITS = 15, TICK_LENGTH_MAX = 7, RESOLUTION = 1e-12;
 // A line is broken at a gap of more than this many times the median distance between points.
 const GAP = 6;
 
@@ -16,28 +17,43 @@ export function tickValues(min, max, count) {
   const rough = (max - min) / count, power = 10 ** Math.floor(Math.log10(rough));
   const step = [1, 2, 5, 10].map((one) => one * power).find((one) => one >= rough);
   const found = [];
-  for (let at = Math.ceil(min / step); at * step <= max && found.length < 50; at++) found.push(Number((at * step).toPrecision(12)));
+  for (let at = Math.ceil(min / step); at * step <= max && found.length < 50; at++) found.push(Number((at * step).toPrecision(TICK_DIGITS)));
   return found;
 }
 
 /** Create a scale that maps values to y coordinates. */
 function makeScale(min, max, top, bottom) {
-  const pad = max > min ? (max - min) * 0.06 : Math.abs(min) * 0.01 || 1;
+  const pad = max - min > Math.abs(max) * RESOLUTION ? (max - min) * 0.06 : Math.abs(min) || 1;
   const low = min - pad, high = max + pad;
   return { levels: tickValues(low, high, 6), y: (value) => Number((bottom - (bottom - top) * (value - low) / (high - low)).toFixed(1)) };
 }
 
-/** Return a formatter that gives all values as many decimals as the longest one has. */
-function makeTickFormatter(values) {
-  const minimumFractionDigits = Math.max(...values.map(countDecimals));
-  return values.some((value) => Math.abs(value) >= 10_000) ? formatCompact : (value) => value.toLocaleString("en-US", { minimumFractionDigits });
+/** Format ticks exactly: with equally many decimals or, if they are very large or small, with a prefix or exponent. */
+function formatTicks(values) {
+  const minimumFractionDigits = Math.max(...values.map(countDecimals)), isPlain = minimumFractionDigits <= 4 && values.every((value) => Math.abs(value) < 10_000);
+  return values.map((value) => (isPlain ? (value || 0).toLocaleString("en-US", { minimumFractionDigits }) : formatWithPrefix(value, TICK_DIGITS)));
 }
 
-function lines(axis, scale, format) {
-  return scale.levels.map((value) => [
-    makeSvg("line.grid", { x1: axis.x(axis.span[0]), x2: axis.right, y1: scale.y(value), y2: scale.y(value) }),
-    makeSvg("text", { x: axis.x(axis.span[0]) - 8, y: scale.y(value) + 4, "text-anchor": "end" }, format(value)),
-  ]);
+/**
+ * Return {labels, base} for ticks. Ticks that differ only in late digits, as those of a large counter do, are too long
+ * for the margin, and are labelled with their distance from the lowest one.
+ */
+function labelTicks(values) {
+  const labels = formatTicks(values);
+  if (labels.every((label) => label.length <= TICK_LENGTH_MAX)) return { labels };
+  const distances = formatTicks(values.map((value) => Number((value - values[0]).toPrecision(2))));
+  return { labels: distances.map((label) => `+${label}`), base: values[0].toLocaleString("en-US", { maximumSignificantDigits: TICK_DIGITS }) };
+}
+
+function lines(axis, scale, { labels, base }) {
+  const left = axis.x(axis.span[0]);
+  return [
+    scale.levels.map((value, index) => [
+      makeSvg("line.grid", { x1: left, x2: axis.right, y1: scale.y(value), y2: scale.y(value) }),
+      makeSvg("text", { x: left - 8, y: scale.y(value) + 4, "text-anchor": "end" }, labels[index]),
+    ]),
+    base && makeSvg("text", { x: left + 4, y: PADDING }, `relative to ${base}`),
+  ];
 }
 
 /** Split points, which have a timestamp `at`, into segments without gaps. */
@@ -96,7 +112,7 @@ export function valueTrack(axis, { series, kind, name, isChange = false }) {
     : series.flatMap((one) => one.points.map(shown(one)));
   const min = ends.reduce((a, b) => Math.min(a, b)), max = ends.reduce((a, b) => Math.max(a, b));
   const scale = makeScale(min, max, PADDING, VALUE_HEIGHT - PADDING);
-  const format = isChange ? (value) => `${value > 0 ? "+" : ""}${value} %` : makeTickFormatter(scale.levels);
+  const ticks = isChange ? { labels: scale.levels.map((value) => `${value > 0 ? "+" : ""}${formatWithPrefix(value, TICK_DIGITS)} %`) } : labelTicks(scale.levels);
   const drawn = kind === "candles"
     ? candles(all, axis, scale)
     : series.map((one) => [
@@ -105,7 +121,7 @@ export function valueTrack(axis, { series, kind, name, isChange = false }) {
         ? [one.points.length > 1 && makeSvg("path.line.thread", { d: path(one.points, (point) => axis.x(point.at).toFixed(1), (point) => scale.y(point.value)), stroke: one.color }), one.points.map((point) => makeSvg("circle.dot", { cx: axis.x(point.at).toFixed(1), cy: scale.y(point.value), r: 4, fill: one.color }))]
         : line(one.points, axis, (point) => scale.y(shown(one)(point)), one.color),
     ]);
-  return track(axis, VALUE_HEIGHT, name, axis.grid(VALUE_HEIGHT), lines(axis, scale, format), drawn);
+  return track(axis, VALUE_HEIGHT, name, axis.grid(VALUE_HEIGHT), lines(axis, scale, ticks), drawn);
 }
 
 /** Draw the event count of each window. `rows` comes from the API and has one row per window. */
@@ -116,8 +132,14 @@ export function countTrack(axis, rows, name) {
     const left = axis.clampedX(row.window_start), right = axis.clampedX(row.window_end), gap = right - left > 4 ? 1 : 0;
     return row.count > 0 && makeSvg("rect.count", { x: left.toFixed(1), y: y(row.count), width: Math.max(1, right - left - gap).toFixed(1), height: (COUNT_HEIGHT - y(row.count)).toFixed(1) });
   });
-  const label = makeSvg("text", { x: axis.x(axis.span[0]) - 8, y: y(max) + 8, "text-anchor": "end" }, formatCompact(max));
+  const label = [formatCompact(max), max === 1 ? "event" : "events"].map((text, row) => makeSvg("text", { x: axis.x(axis.span[0]) - 8, y: y(max) + 8 + 14 * row, "text-anchor": "end" }, text));
   return track(axis, COUNT_HEIGHT, name, axis.grid(COUNT_HEIGHT), label, bars);
+}
+
+/** Label the times of an axis that is not the overview strip's. */
+export function rulerTrack(axis) {
+  const marks = axis.marks().filter(({ at }) => axis.x(at) < axis.right - RULER_MARGIN);
+  return track(axis, RULER_HEIGHT, null, marks.map(({ at, text }) => makeSvg("text.mark", { x: axis.x(at), y: 15, "text-anchor": "middle" }, text)));
 }
 
 /** Mark the timestamps of events that arrived too late for their window. */

@@ -4,56 +4,52 @@
 import { renderWarnings } from "./warnings.js";
 import { updateView, view, viewUrl } from "./url_state.js";
 import { LatestRequest, callApi, downloadQuery, fetchRows } from "./api.js";
-import { makeInteractive, onPoint, pointAt } from "./axis.js";
+import { fitColumn } from "./column_width.js";
 import { confirmAction } from "./confirm.js";
-import { announce, closeMenu, make, render, toggleGroup } from "./dom.js";
+import { announce, closeMenu, make, render } from "./dom.js";
 import { Editor } from "./editor.js";
-import { guessKeyAttribute } from "./defaults.js";
-import { valueTrack, watermarkLine } from "./plot.js";
-import { toRangeParams } from "./range.js";
-import { SeriesPalette, isChangeShown, renderScaleSwitch, seriesLabel } from "./series.js";
+import { FieldTree } from "./field_tree.js";
+import { QueryChart } from "./query_chart.js";
+import { buildExampleQuery } from "./query_example.js";
 import { VirtualTable } from "./virtual_table.js";
-import { FUNCTIONS, KEYWORDS, findChangeVerb, inlineParameters, mayChange, tokenize, usedParameters } from "./sql.js";
-import { formatIsoTime, formatTimestamp, parseIsoTime } from "./time.js";
-import { autoWindow } from "./windows.js";
+import { FUNCTIONS, KEYWORDS, findChangeVerb, inlineParameters, mayChange, quoteIdentifier, tokenize, usedParameters } from "./sql.js";
+import { formatIsoTime } from "./time.js";
 import { formatDuration, formatNumber, makeColumnFormatter, pluralize } from "./format.js";
 
-const MAX_ROWS = 10_000, HISTORY_SIZE = 30, WINDOWS = 120, FORMATS = ["csv", "parquet", "arrow"];
+const MAX_ROWS = 10_000, HISTORY_SIZE = 30, SAMPLE_SIZE = 200, FORMATS = ["csv", "parquet", "arrow"];
 const TIME = /^\d{4}-\d\d-\d\d(?:T\d\d:\d\d(?::\d\d(?:\.\d+)?)?(?:Z|[+-]\d\d:\d\d)?)?$/;
-const UNITS = { ms: "milliseconds", s: "seconds", m: "minutes", h: "hours", d: "days" };
 
 const history = {
   get all() { return JSON.parse(localStorage.getItem("queries") ?? "[]"); },
   add(text) { localStorage.setItem("queries", JSON.stringify([text, ...history.all.filter((one) => one !== text)].slice(0, HISTORY_SIZE))); },
 };
 
-/** Quote an identifier for SQL, if necessary. */
-const quoteIdentifier = (name) => (/^[a-z_]\w*$/i.test(name) ? name : `"${name.replaceAll('"', '""')}"`);
+/** Numbers beyond 2^53 arrive as strings. */
+const isNumber = (value) => typeof value === "number" || (typeof value === "string" && /^-?[\d.]+(e\+?\d+)?$/.test(value) && Math.abs(value) > Number.MAX_SAFE_INTEGER);
+const isTime = (value) => typeof value === "string" && TIME.test(value);
 
-/** Return an example query for a topic. */
-function exampleQuery({ topic, span }, key) {
-  const [, count, unit] = /^(\d+)(\w+)$/.exec(autoWindow(span, WINDOWS)), names = Object.entries(topic.columns ?? {});
-  const value = names.find(([, kind]) => kind === "double") ?? names.find(([, kind]) => kind === "long");
-  const measure = value ? `avg(${quoteIdentifier(value[0])}) AS ${quoteIdentifier(value[0])}, ` : "";
-  const by = key ? `${quoteIdentifier(key)}, ` : "";
-  return `SELECT time_bucket(INTERVAL ${count} ${UNITS[unit]}, _ts) AS time, ${by}${measure}count(*) AS events\nFROM ${quoteIdentifier(topic.name)}\nWHERE _ts >= $from AND _ts < $to\nGROUP BY ${by}time\nORDER BY time`;
-}
-
-/** Classify each result column as number, time or text. */
+/** Classify each result column as number, time, nested or text. */
 function classifyColumns(rows) {
   return Object.keys(rows[0] ?? {}).map((name) => {
-    const some = rows.slice(0, 200).map((row) => row[name]).filter((value) => value !== null);
-    const isAll = (is) => some.length > 0 && some.every(is);
-    return { name, kind: isAll((one) => typeof one === "number") ? "number" : isAll((one) => typeof one === "string" && TIME.test(one)) ? "time" : "text" };
+    const values = rows.map((row) => row[name]).filter((value) => value !== null), isAll = (is) => values.length > 0 && values.slice(0, SAMPLE_SIZE).every(is);
+    return { name, kind: isAll(isNumber) ? "number" : isAll(isTime) ? "time" : values.some((one) => typeof one === "object") ? "nested" : "text" };
   });
 }
 
+function makeColumn(rows, { name, kind }) {
+  const values = rows.map((row) => row[name]).filter((value) => value !== null), formatAligned = makeColumnFormatter(values.filter((value) => typeof value === "number"));
+  const format = (value) => (typeof value === "number" ? formatAligned(value) : typeof value === "object" ? JSON.stringify(value) : kind === "time" ? formatIsoTime(value) : String(value));
+  const longest = values.reduce((best, value) => (typeof value !== "object" && String(value).length > String(best).length ? value : best), "");
+  return { name, isRight: kind === "number", width: fitColumn(name, [longest, ...values.slice(0, SAMPLE_SIZE)].map(format)), text: (row) => (row[name] === null ? "" : format(row[name])) };
+}
+
 export function open({ own, tracks, below }, onFail) {
-  let context = null, result = null, running = null, unsubscribe = null, topicName = null, example = "", executed = null, plotted = "";
-  const palette = new SeriesPalette(), keyRequest = new LatestRequest(), editor = new Editor({ text: view.sql ?? "", getCompletions, run });
+  let context = null, result = null, running = null, topicName = null, example = "", executed = null;
+  const chart = new QueryChart(tracks), exampleRequest = new LatestRequest(), editor = new Editor({ text: view.sql ?? "", getCompletions, run });
   const problem = make("p.refusal", { role: "alert" }), buttons = make("div.line"), summary = make("div.line"), grid = make("div.panel.table");
   const rows = new VirtualTable(grid, { label: "result rows", rowAt: (n) => result?.rows[n] ?? null });
-  own.replaceChildren(editor.node, problem, buttons);
+  const tree = new FieldTree({ insert: (name) => editor.insert(name), onFail });
+  own.replaceChildren(make("div.workbench", {}, editor.node, buttons, problem, tree.node));
   below.replaceChildren(summary, grid);
   grid.hidden = true;
 
@@ -62,9 +58,9 @@ export function open({ own, tracks, below }, onFail) {
   function getCompletions(text) {
     const named = new Set(tokenize(text).map(([, one]) => one.replaceAll('"', "").toLowerCase()));
     const tables = context.topics.filter((topic) => named.has(topic.name.toLowerCase()));
-    const columns = (tables.length ? tables : [context.topic]).flatMap((topic) => Object.entries({ _ts: "time", _key: "key", _value: "value", _partition: "partition", _offset: "offset", ...topic.columns }));
+    const columns = (tables.length ? tables : [context.topic]).flatMap((topic) => tree.listFields(topic));
     return [
-      ...new Map(columns.map(([name, kind]) => [name, { word: quoteIdentifier(name), kind }])).values(),
+      ...new Map(columns.map(({ name, type }) => [name, { word: quoteIdentifier(name), kind: type }])).values(),
       ...context.topics.map((topic) => ({ word: quoteIdentifier(topic.name), kind: "topic" })),
       ...["$from", "$to"].map((word) => ({ word, kind: "selected time range" })),
       ...Object.entries(FUNCTIONS).map(([word, kind]) => ({ word, kind })), ...KEYWORDS.map((word) => ({ word, kind: "" })),
@@ -91,7 +87,7 @@ export function open({ own, tracks, below }, onFail) {
   function showNote(text) {
     running?.abort();
     [running, result, grid.hidden, problem.textContent] = [null, null, true, ""];
-    tracks.replaceChildren();
+    chart.clear();
     render(summary, text && make("p", {}, text));
     announce(text);
     drawButtons();
@@ -110,16 +106,16 @@ export function open({ own, tracks, below }, onFail) {
     executed = { text, span: `${context.span}` };
     problem.textContent = "";
     drawButtons();
-    const start = performance.now(), body = { q: text, params: usedParameters(text, bounds()) };
+    const start = performance.now(), body = { q: text, params: usedParameters(text, bounds()) }, span = Object.keys(body.params).length ? context.span : null;
     try {
       const found = await fetchRows("/sql", { body, maxRows: MAX_ROWS, signal: current.signal });
       if (running !== current) return;
-      result = { ...found, text, kinds: classifyColumns(found.rows), ms: performance.now() - start, plan: "" };
+      result = { ...found, text, span, kinds: classifyColumns(found.rows), ms: performance.now() - start, plan: "" };
       draw();
       if (/^\s*(select|with)\b/i.test(text)) {
         const summary = await callApi("/sql", { method: "POST", body: { ...body, q: `EXPLAIN ${text}` }, signal: current.signal, isRecorded: false });
         result.plan = summary.rows[0]?.explain_value ?? "";
-        draw();
+        drawSummary();
       }
     } catch (error) {
       if (error.name === "AbortError") return;
@@ -139,77 +135,45 @@ export function open({ own, tracks, below }, onFail) {
       make("span.quiet", {}, "$from and $to are the selected time range"), running && make("span.tag", {}, "running…"));
   }
 
-  const plotKey = () => `${context.span} ${context.axis.width} ${view.col} ${view.scale}`;
-
-  function drawPlot() {
-    plotted = plotKey();
-    const time = result.kinds.find(({ kind }) => kind === "time"), numbers = result.kinds.filter(({ kind }) => kind === "number").map(({ name }) => name);
-    if (!time || !numbers.length) return tracks.replaceChildren();
-    const shown = numbers.includes(view.col) ? view.col : numbers[0], group = result.kinds.find(({ kind }) => kind === "text")?.name;
-    const { axis } = context, toGroup = (value) => (typeof value === "object" && value !== null ? JSON.stringify(value) : value ?? null);
-    const points = result.rows.filter((row) => typeof row[shown] === "number").map((row) => ({ at: parseIsoTime(row[time.name]), value: row[shown], group: toGroup(row[group]) }))
-      .filter(({ at }) => at >= axis.span[0] && at < axis.span[1]).sort((a, b) => a.at - b.at);
-    const groups = Map.groupBy(points, (point) => point.group), sizes = new Map([...groups].map(([name, some]) => [name, some.length]));
-    const series = palette.assign(group, `${result.text} ${view.from} ${view.to}`, sizes).map((one) => ({ ...one, points: groups.get(one.name) }));
-    const chart = valueTrack(axis, { series, kind: "lines", isChange: isChangeShown(series), name: `${shown} over time; use the arrow keys to move` });
-    chart.append(watermarkLine(axis, context.watermark.watermark, chart.getAttribute("height")) || "");
-    makeInteractive(chart, axis, { pick: (span) => updateView(toRangeParams(span)) });
-    const readout = make("span.readout.right");
-    render(tracks, make("div.panel.joins", {}, make("div.line.legend", {},
-      numbers.length > 1 && toggleGroup("column", numbers.map((one) => [one, one]), shown, (col) => updateView({ col })),
-      group && series.map((one) => make("span.series", { style: { "--color": one.color } }, seriesLabel(one.name))),
-      groups.size > series.length && make("span.quiet", {}, `and ${formatNumber(groups.size - series.length)} more`), renderScaleSwitch(series), readout), chart));
-    unsubscribe?.();
-    unsubscribe = onPoint((ms) => {
-      const near = series.flatMap((one) => {
-        const point = one.points.reduce((best, some) => (!best || Math.abs(some.at - ms) < Math.abs(best.at - ms) ? some : best), null);
-        return point && ms !== null ? [`${one.name ?? ""} ${formatNumber(point.value)}`.trim()] : [];
-      });
-      readout.textContent = near.join("  ·  ");
-      if (ms !== null && chart === document.activeElement) announce(`${formatTimestamp(ms)}: ${near.join(", ")}`);
-    });
-    pointAt(null);
-  }
-
   function draw() {
     grid.hidden = false;
-    drawPlot();
+    chart.show(context, result);
+    drawSummary();
+    rows.show({ count: result.rows.length, empty: "No rows.", columns: result.kinds.map((column) => makeColumn(result.rows, column)) });
+  }
+
+  function drawSummary() {
     const form = (name) => make("a", { href: `/api/v1/sql?${new URLSearchParams({ q: inlineParameters(result.text, bounds()) })}&${downloadQuery(name)}`, download: `answer.${name}` }, name);
     render(summary, make("h3", {}, result.isTruncated ? `The first ${formatNumber(result.rows.length)} rows` : pluralize(result.rows.length, "row")),
       make("span.quiet", {}, `in ${formatDuration(result.ms)}`), result.plan && make("details.plan", {}, make("summary", {}, "Plan"), make("div.box", {}, make("pre", {}, result.plan))),
       make("details.download.right", {}, make("summary", {}, "Download"), make("div.box", { onclick: closeMenu }, FORMATS.map(form))),
       renderWarnings(JSON.parse(result.headers.get("X-Warnings") ?? "[]").map((message) => ({ message }))));
-    const cell = ({ name, kind }) => {
-      const format = kind === "number" ? makeColumnFormatter(result.rows.map((row) => row[name]).filter((value) => typeof value === "number")) : null;
-      return {
-        name, isRight: kind === "number", width: kind === "time" ? `minmax(${result.rows.slice(0, 200).reduce((max, row) => Math.max(max, formatIsoTime(String(row[name])).length), name.length) * 0.58}rem, 1fr)` : undefined,
-        text: (row) => (row[name] === null ? "" : format && typeof row[name] === "number" ? format(row[name]) : kind === "time" && typeof row[name] === "string" ? formatIsoTime(row[name]) : typeof row[name] === "object" ? JSON.stringify(row[name]) : String(row[name])),
-      };
-    };
-    rows.show({ count: result.rows.length, empty: "No rows.", columns: result.kinds.map(cell) });
   }
 
   return {
     async refresh(found) {
       const isFirst = !context;
       context = found;
+      tree.refresh(found);
       // Selecting another topic must not discard text that is neither the example nor in the history.
       const isOtherTopic = topicName !== view.topic && (editor.text === example || history.all.includes(editor.text.trim()));
       topicName = view.topic;
       if (isFirst || isOtherTopic) {
-        const text = view.sql || (example = exampleQuery(found, await guessKeyAttribute(keyRequest, found)));
-        if (context.topic.name !== found.topic.name) return;
+        showNote("");
+        const before = editor.text, text = view.sql || await buildExampleQuery(exampleRequest, found);
+        if (!editor.node.isConnected || context.topic.name !== found.topic.name || editor.text !== before) return;
+        if (!view.sql) example = text;
         editor.text = text;
-        drawButtons();
         if (view.sql) runIfQuery();
         else if (context.count || !isFirst) execute(editor.text);
       } else if (result && !running && executed.span !== `${context.span}` && Object.keys(usedParameters(executed.text, bounds())).length > 0) execute(executed.text);
-      else if (result && plotted !== plotKey()) drawPlot();
+      if (result) chart.show(context, result);
     },
     close() {
       running?.abort();
-      keyRequest.close();
-      unsubscribe?.();
+      exampleRequest.close();
+      tree.close();
+      chart.clear();
     },
   };
 }

@@ -7,7 +7,7 @@ import { addCondition, literal } from "./filter.js";
 import { formatEpoch, formatTimestamp, getTimeUnit, toTimeParam } from "./time.js";
 import { pluralize } from "./format.js";
 
-const SHOWN_MAX = 100_000;
+const SHOWN_MAX = 100_000, NULLS_SHOWN_MAX = 2;
 let selectedTool = "kcat";
 
 /** Format a key, value or header. The API returns each as a string, or as {base64} if it is not text. */
@@ -33,6 +33,17 @@ function pretty(text) {
   }
 }
 
+/** Return the payload of Kafka Connect's JSON envelope, whose schema is the same in every record. Keep any other text. */
+export function unwrapPayload(text) {
+  if (!/^\{\s*"schema"\s*:/.test(text)) return text;
+  try {
+    const { schema, payload, ...rest } = JSON.parse(text, keepDigits);
+    return schema?.type && payload !== undefined && !Object.keys(rest).length ? JSON.stringify(payload) : text;
+  } catch {
+    return text;
+  }
+}
+
 /** Quote text for a POSIX shell. */
 export const shellQuote = (text) => `'${text.replaceAll("'", "'\\''")}'`;
 
@@ -46,17 +57,29 @@ export function fetchCommands(topic, record, kafka) {
   };
 }
 
-function fields(topic, record) {
-  const names = Object.keys(topic.columns ?? {}).filter((name) => name in record);
+function fields(topic, record, names) {
   return names.map((name) => {
     // An integer beyond 2^53 arrives as a string, but must not be quoted in a condition.
     const kind = topic.columns[name], unit = getTimeUnit(kind), value = typeof record[name] === "string" && (unit || kind === "long") ? BigInt(record[name]) : record[name];
     const filter = (sign, text) => make("button", {
       type: "button", title: `only where ${name} ${text} ${value}`, "aria-label": `${name} ${text} ${value}`, onclick: () => updateView({ where: addCondition(view.where ?? "", name, sign, value), rec: "" }),
     }, sign === "=" ? "=" : "≠");
-    return [make("dt", {}, name), make("dd", {}, value === null ? make("span.quiet", {}, "null") : unit ? formatEpoch(value, unit) : literal(value),
+    return [make("dt", {}, name.split(/(?<=\.)/).map((step) => [step, make("wbr")])), make("dd", {}, value === null ? make("span.quiet", {}, "null") : unit ? formatEpoch(value, unit) : literal(value),
       value !== null && make("span.joined.small", {}, filter("=", "is"), filter("!=", "is not")))];
   });
+}
+
+function renderText(text) {
+  const shown = pretty(text);
+  return [make("pre.value", { tabindex: 0 }, shown.slice(0, SHOWN_MAX)), shown.length > SHOWN_MAX && make("p.quiet", {}, `and ${pluralize(shown.length - SHOWN_MAX, "character")} more`)];
+}
+
+/** Render the attributes of a record, or return null if none has a value. Many nulls are only counted. */
+function renderAttributes(topic, record) {
+  const names = Object.keys(topic.columns).filter((name) => name in record), filled = names.filter((name) => record[name] !== null);
+  const nullCount = names.length - filled.length, isSparse = nullCount > NULLS_SHOWN_MAX;
+  if (!filled.length) return null;
+  return [make("dl.fields.own", {}, fields(topic, record, isSparse ? filled : names)), isSparse && make("p.quiet", {}, `The other ${nullCount} attributes are null.`)];
 }
 
 /** Draw a record. `kafka` is the node's Kafka address. The buttons call `close` and `step(by)`. */
@@ -77,21 +100,19 @@ export function drawRecord(target, { topic, record, kafka, close, step }) {
   };
   const tabs = make("div.line", {});
   const button = (text, label, run) => make("button", { type: "button", "aria-label": label, title: label, onclick: run, "data-key": label }, text);
-  const shown = value === null ? null : pretty(value), own = fields(topic, record), [day, clock] = formatTimestamp(record._ts).split(" ");
-  const text = shown === null ? make("p.quiet", {}, "null (tombstone)")
-    : [make("pre.value", { tabindex: 0 }, shown.slice(0, SHOWN_MAX)), shown.length > SHOWN_MAX && make("p.quiet", {}, `and ${pluralize(shown.length - SHOWN_MAX, "character")} more`)];
+  const attributes = renderAttributes(topic, record), [day, clock] = formatTimestamp(record._ts).split(" ");
+  const payload = value && unwrapPayload(value), keyPayload = key && unwrapPayload(key);
   render(target,
     make("div.line", {}, make("h3", {}, clock ?? day), clock && make("small", {}, day), record._unsettled && make("span.tag", {}, "not final yet"), record._late && make("span.tag.late-tag", {}, "late"),
       make("span.joined.right", {}, button("↑", "newer record", () => step(-1)), button("↓", "older record", () => step(1)), button("×", "close the record", close))),
     record._late && make("p.was-late", {}, "This record arrived after the watermark had passed its timestamp, so no final window includes it."),
     make("div.sides", {},
-      make("div", {}, make("h4", {}, "value"), own.length ? make("dl.fields.own", {}, own) : text),
-      make("div", {}, make("h4", {}, "key, position, headers"), make("dl.fields", {}, make("dt", {}, "key"), make("dd", {}, key ?? make("span.quiet", {}, "none")),
+      make("div", {}, make("h4", {}, "value"), value === null ? [make("p.quiet", {}, "null (tombstone)"), attributes] : attributes ?? renderText(payload)),
+      make("div", {}, make("h4", {}, "key, position, headers"), make("dl.fields", {}, make("dt", {}, "key"), make("dd", {}, keyPayload ?? make("span.quiet", {}, "none")),
         make("dt", {}, "partition"), make("dd", {}, record._partition), make("dt", {}, "offset"), make("dd", {}, record._offset),
         headers.map((header) => [make("dt", {}, header.key), make("dd", {}, bytesToText(header.value) ?? "null")])),
-        own.length > 0 && make("details.sent", {}, make("summary", {}, "Raw value"), text))),
+        keyPayload !== key && make("details.sent.raw-key", {}, make("summary", {}, "Raw key"), renderText(key)),
+        value !== null && (attributes || payload !== value) && make("details.sent", {}, make("summary", {}, "Raw value"), renderText(value)))),
     tabs, code);
   show(selectedTool);
 }
-
-

@@ -4,8 +4,10 @@ import { updateView, view, viewUrl } from "./url_state.js";
 import { LatestRequest, callApi, quoteName } from "./api.js";
 import { AttributePicker } from "./attributes.js";
 import { makeInteractive, onPoint, pointAt } from "./axis.js";
-import { announce, make, render, select, toggleGroup, whenPointerReleased } from "./dom.js";
-import { isCondition, onlyLate } from "./filter.js";
+import { announce, make, render, replace, select, toggleGroup, whenPointerReleased } from "./dom.js";
+import { NUMBERS, guessValueAttribute } from "./field_roles.js";
+import { addCondition, isCondition, onlyLate } from "./filter.js";
+import { MEASUREMENT, fetchMeasurements } from "./measurements.js";
 import { countTrack, lateTrack, nonFinalArea, seriesColor, valueTrack, watermarkLine } from "./plot.js";
 import { isLive, toRangeParams } from "./range.js";
 import { SeriesPalette, isChangeShown, renderScaleSwitch, seriesLabel } from "./series.js";
@@ -17,15 +19,13 @@ import { formatNumber, pluralize } from "./format.js";
 import { toWindows } from "./records.js";
 import { TopicWarnings } from "./warnings.js";
 
-const NUMBERS = new Set(["long", "double"]);
 const KINDS = [["band", "band"], ["candles", "candles"], ["lines", "line"]];
 const WINDOWS = { candles: 110, band: 240, lines: 240 }, MAX_POINT_EVENTS = 200, NARROW = 0.45, NO_GROUPING = "-";
 
-/** Return the attribute to plot. The default is the first pre-aggregated attribute, or else the first numeric one. */
+/** Return the numeric attributes, and the name of the one to plot. */
 function selectAttribute(topic) {
   const numbers = Object.entries(topic.columns ?? {}).filter(([, kind]) => NUMBERS.has(kind)).map(([name]) => name);
-  const summed = topic.aggregates.map((key) => topic.schema[key]?.split(" as ")[1] ?? key).filter((name) => numbers.includes(name));
-  return { numbers, name: view.show === "-" ? "" : numbers.includes(view.show) ? view.show : summed[0] ?? numbers[0] ?? "" };
+  return { numbers, name: view.show === "-" ? "" : numbers.includes(view.show) ? view.show : guessValueAttribute(topic) };
 }
 
 const sumCounts = (rows) => rows.reduce((sum, row) => sum + row.count, 0);
@@ -33,8 +33,12 @@ const filterParams = () => ({ ...(view.where ? { where: view.where } : {}), ...(
 
 export function open({ own, tracks, below }, onFail) {
   const request = new LatestRequest(), pointsRequest = new LatestRequest(), late = new LatestRequest(), keyRequest = new LatestRequest(), table = new RecordTable(below, onFail), attributes = new AttributePicker("Plot fields of the values"), warnings = new TopicWarnings();
-  const palette = new SeriesPalette();
-  let drawn = null, by = "";
+  const palette = new SeriesPalette(), measurementsRequest = new LatestRequest(), valuesRequest = new LatestRequest();
+  let drawn = null, by = "", measurements = [], controlsUrl = "";
+
+  // The measurement restricts only the plotted values. The event counts and the table cover all measurements.
+  const getMeasurement = () => (measurements.includes(view.of) ? view.of : measurements[0]);
+  const valueFilterParams = () => ({ ...filterParams(), ...(measurements.length > 0 && { where: addCondition(view.where ?? "", MEASUREMENT, "=", getMeasurement()) }) });
 
   const chartKind = () => (WINDOWS[view.as] ? view.as : by ? "lines" : "band");
 
@@ -51,9 +55,13 @@ export function open({ own, tracks, below }, onFail) {
       find.blur();
       updateView(isCondition(text, topic.columns) ? { where: text, find: "", rec: "" } : { where: "", find: text, rec: "" });
     };
-    render(own, make("form.controls", { onsubmit: submit }, find, make("p.refusal", { id: "refusal-find", role: "alert" }),
+    // The menus depend on each other, so a choice redraws them although one has the focus.
+    const chosen = viewUrl(), redraw = chosen !== controlsUrl && document.activeElement.matches(".options > .choice select") ? replace : render;
+    controlsUrl = chosen;
+    redraw(own, make("form.controls", { onsubmit: submit }, find, make("p.refusal", { id: "refusal-find", role: "alert" }),
       make("div.options", {}, numbers.length > 0 && [
         select("show", [...numbers.map((one) => [one, one]), ["-", "events only"]], name || "-", (show) => updateView({ show })),
+        measurements.length > 0 && select("of", measurements.map((one) => [one, one]), getMeasurement(), (of) => updateView({ of })),
         all > MAX_POINT_EVENTS && toggleGroup("chart type", KINDS, chartKind(), (as) => updateView({ as })),
       ],
         !topic.schema && attributes.of(path),
@@ -64,16 +72,22 @@ export function open({ own, tracks, below }, onFail) {
   function buildQuery({ topic, span, axis }) {
     const { name } = selectAttribute(topic), count = WINDOWS[chartKind()] * (axis.isNarrow ? NARROW : 1), column = name && quoteName(name);
     const of = chartKind() === "candles" ? `ohlc(${column})` : `mean(${column}),min(${column}),max(${column})`;
-    const params = {
-      from: toTimeParam(Math.floor(span[0])), to: toTimeParam(Math.ceil(span[1])), every: view.per || autoWindow(span, count),
-      agg: name ? `count,${of}` : "count", ...(by ? { by: quoteName(by) } : {}), ...filterParams(),
-    };
-    return { name, params };
+    const windows = { from: toTimeParam(Math.floor(span[0])), to: toTimeParam(Math.ceil(span[1])), every: view.per || autoWindow(span, count) };
+    return { windows, params: { ...windows, agg: name ? `count,${of}` : "count", ...(by ? { by: quoteName(by) } : {}), ...valueFilterParams() } };
+  }
+
+  /** Fetch the windows of the plotted values, of all events and of late events. Each is undefined if it is outdated. */
+  function fetchWindows(context) {
+    const { path, state } = context, { windows, params } = buildQuery(context);
+    const aggregate = (latest, query) => latest.run(`${path} ${query} ${state}`, (signal) => callApi(`${path}/aggregate?${query}`, { signal }));
+    const counts = measurements.length > 0 && aggregate(request, new URLSearchParams({ ...windows, agg: "count", ...filterParams() }));
+    const values = aggregate(valuesRequest, new URLSearchParams(params));
+    return Promise.all([values, counts || values, fetchLateCounts(context, windows)]);
   }
 
   /** Fetch the individual events, for a range that has only a few. */
   async function fetchPoints({ path, span }, name) {
-    const params = new URLSearchParams({ format: "json", from: toTimeParam(Math.floor(span[0])), to: toTimeParam(Math.ceil(span[1])), columns: ["_ts", quoteName(name), ...(by ? [quoteName(by)] : [])].join(), limit: MAX_POINT_EVENTS + 1, ...filterParams() });
+    const params = new URLSearchParams({ format: "json", from: toTimeParam(Math.floor(span[0])), to: toTimeParam(Math.ceil(span[1])), columns: ["_ts", quoteName(name), ...(by ? [quoteName(by)] : [])].join(), limit: MAX_POINT_EVENTS + 1, ...valueFilterParams() });
     const found = await pointsRequest.run(`${path} ${params} ${drawn?.count}`, (signal) => callApi(`${path}/events?${params}`, { signal }));
     return found?.rows.filter((row) => row[name] !== null).map((row) => ({ at: row._ts, value: row[name], low: row[name], high: row[name], group: row[by] }));
   }
@@ -103,6 +117,9 @@ export function open({ own, tracks, below }, onFail) {
     if (!by) return { series: [{ name: null, color: seriesColor(0), points }], groups: [] };
     const counts = new Map();
     for (const row of rows) counts.set(row[by], (counts.get(row[by]) ?? 0) + row.count);
+    // A group without values would take the place of one that has a line.
+    const plotted = new Set(points.map((point) => point.group));
+    for (const group of counts.keys()) if (plotted.size && !plotted.has(group)) counts.delete(group);
     const all = palette.assign(`${path} ${by}`, viewUrl({ rec: "", one: "" }), counts).map((one) => ({ ...one, points: points.filter((point) => point.group === one.name) }));
     const isOne = view.one || chartKind() !== "lines", one = all.find((series) => String(series.name) === view.one) ?? all[0];
     return { series: isOne && one ? [one] : all, groups: all, more: counts.size - all.length };
@@ -123,8 +140,8 @@ export function open({ own, tracks, below }, onFail) {
     return [...values, pluralize(count, "event")].join("  ·  ");
   }
 
-  function draw(context, { rows, name, points, isSingle, late }) {
-    const { axis, watermark, range, bounds } = context, { series, groups, more } = toSeries(context, points, rows);
+  function draw(context, { rows, valueRows, name, points, isSingle, late }) {
+    const { axis, watermark, range, bounds } = context, { series, groups, more } = toSeries(context, points, valueRows);
     const kind = isSingle ? "dots" : chartKind();
     const sums = by ? toWindows(rows, [-Infinity, Infinity]).reverse().map(({ from, to, count }) => ({ window_start: from, window_end: to, count })) : rows;
     const length = sums.length ? sums[0].window_end - sums[0].window_start : axis.length / 100;
@@ -153,7 +170,8 @@ export function open({ own, tracks, below }, onFail) {
     }, seriesLabel(one.name)));
     const hint = rows.length ? null : renderHint(context);
     if (hint) render(tracks, make("div.panel.joins", {}, hint));
-    else render(tracks, make("div.panel.joins", {}, make("div.line.legend", {}, legend, more > 0 && make("span.quiet", {}, `and ${formatNumber(more)} more`), kind === "lines" && renderScaleSwitch(series), readout), charts));
+    else render(tracks, make("div.panel.joins", {}, make("div.line.legend", {}, legend, more > 0 && make("span.quiet", {}, `and ${formatNumber(more)} more`), kind === "lines" && renderScaleSwitch(series),
+      name && rows.length > 0 && !points.length && make("span.quiet", {}, `None of these events has a value for ${name}.`), readout), charts));
     drawn.unsubscribe?.();
     drawn.unsubscribe = onPoint((ms) => {
       readout.textContent = formatReadout(series, rows, name, ms);
@@ -171,25 +189,29 @@ export function open({ own, tracks, below }, onFail) {
       const lines = view.by === NO_GROUPING ? "" : isKnown ? view.by : await guessKeyAttribute(keyRequest, context);
       if (lines === undefined) return;
       by = lines;
-      whenPointerReleased(own, () => drawControls(context));
-      const { name, params } = buildQuery(context), key = `${path} ${new URLSearchParams(params)} ${state}`;
-      let response, lateResponse;
+      const { name } = selectAttribute(topic);
+      let values, response, lateResponse;
       try {
-        [response, lateResponse] = await Promise.all([request.run(key, (signal) => callApi(`${path}/aggregate?${new URLSearchParams(params)}`, { signal })), fetchLateCounts(context, params)]);
+        const found = by === MEASUREMENT ? [] : await fetchMeasurements(measurementsRequest, context, name, filterParams());
+        if (!found) return;
+        measurements = found;
+        whenPointerReleased(own, () => drawControls(context));
+        [values, response, lateResponse] = await fetchWindows(context);
       } catch (error) {
+        whenPointerReleased(own, () => drawControls(context));
         if (error.status !== 400 || !(view.where || view.find)) throw error;
         own.querySelector("#refusal-find").textContent = error.message;
         return;
       }
-      if (!response || !lateResponse) return;
+      if (!values || !response || !lateResponse) return;
       const count = sumCounts(response.rows), isSingle = name !== "" && count <= MAX_POINT_EVENTS;
       const queryKey = [topic.topic_id, JSON.stringify(topic.declarations), view.from, view.to, view.where, view.find, view.tail, view.late].join("\n");
-      const renderKey = `${key} ${axis.width} ${viewUrl({ rec: "" })}`;
+      const renderKey = `${path} ${context.span} ${by} ${state} ${axis.width} ${viewUrl({ rec: "" })}`;
       if (renderKey !== drawn?.renderKey) {
         drawn = { renderKey, unsubscribe: drawn?.unsubscribe, count };
-        const points = isSingle ? await fetchPoints(context, name) : toPoints(response.rows, name, context.span);
+        const points = isSingle ? await fetchPoints(context, name) : toPoints(values.rows, name, context.span);
         if (!points) return;
-        draw(context, { rows: response.rows, name, points, isSingle, late: lateResponse.rows });
+        draw(context, { rows: response.rows, valueRows: values.rows, name, points, isSingle, late: lateResponse.rows });
       }
       table.show(context, {
         windows: toWindows((view.late ? lateResponse : response).rows, context.span), asOf: (view.late && lateResponse.meta ? lateResponse : response).meta.as_of,
@@ -198,6 +220,8 @@ export function open({ own, tracks, below }, onFail) {
     },
     close() {
       request.close();
+      measurementsRequest.close();
+      valuesRequest.close();
       pointsRequest.close();
       late.close();
       keyRequest.close();
@@ -207,5 +231,3 @@ export function open({ own, tracks, below }, onFail) {
     },
   };
 }
-
-

@@ -4,19 +4,15 @@ import { updateView, view, viewUrl } from "./url_state.js";
 import { downloadQuery, quoteName } from "./api.js";
 import { pointAt } from "./axis.js";
 import { closeMenu, make, render, toggleGroup } from "./dom.js";
-import { bytesToText, drawRecord, fetchRecord } from "./record.js";
+import { drawRecord, fetchRecord } from "./record.js";
+import { RecordColumns } from "./record_columns.js";
 import { RecordPager } from "./records.js";
 import { VirtualTable } from "./virtual_table.js";
 import { Tail } from "./tail.js";
-import { formatClockMs, formatEpoch, formatTimestamp, getTimeUnit, zone } from "./time.js";
-import { countDecimals, formatNumber, pluralize } from "./format.js";
+import { formatNumber, pluralize } from "./format.js";
 
-const POSITION_COLUMNS = ["_ts", "_partition", "_offset"], FORMATS = ["csv", "json", "parquet", "arrow"], DAY_MS = 864e5, MAX_EXACT_DECIMALS = 6;
+const POSITION_COLUMNS = ["_ts", "_partition", "_offset"], FORMATS = ["csv", "json", "parquet", "arrow"];
 const TEXT_NOT_FOUND = "No records match. Avro and Protobuf values are searched as bytes, so filter them by an attribute.";
-const NUMBERS = new Set(["long", "double"]);
-const TIME_WIDTHS = { ms: "minmax(13rem, 1fr)", us: "minmax(15rem, 1fr)", ns: "minmax(16.75rem, 1fr)" };
-/** Create the tag for a record that arrived after the watermark had passed its timestamp. */
-const lateTag = () => make("span.tag.late-tag", {}, "late");
 const recordId = (row) => `${row._ts}-${row._partition}-${row._offset}`;
 
 export function queryColumns(topic) {
@@ -24,25 +20,9 @@ export function queryColumns(topic) {
   return [...POSITION_COLUMNS, ...(names.length ? names.map(quoteName) : ["_key", "_value"]), "_late"];
 }
 
-/** Return the table's column definitions. `decimals` has the largest number of decimals seen so far in each column. */
-function shownColumns({ topic, span, watermark }, decimals) {
-  const isOneDay = span[1] - span[0] < DAY_MS, kinds = Object.entries(topic.columns ?? {}), width = (isOneDay ? 8.5 : 13.5) + (watermark.late_count ? 2.5 : 0);
-  const when = (row) => (isOneDay ? formatClockMs(row._ts) : formatTimestamp(row._ts));
-  const cell = (name, kind) => ({
-    name, isRight: NUMBERS.has(kind), width: TIME_WIDTHS[getTimeUnit(kind)],
-    text: (row) => (row[name] === null || row[name] === undefined ? "" : typeof row[name] === "number" && decimals.get(name) <= MAX_EXACT_DECIMALS ? row[name].toFixed(decimals.get(name)) : getTimeUnit(kind) ? formatEpoch(row[name], getTimeUnit(kind)) : String(row[name])),
-  });
-  const bytes = (name) => ({ name: name.slice(1), text: (row) => (bytesToText(row[name]) ?? "").slice(0, 500), width: name === "_value" ? "minmax(16rem, 4fr)" : undefined });
-  return [
-    { name: `time, ${zone.name}`, text: (row) => `${when(row)}${row._late ? " late" : ""}`, node: (row) => (row._late ? [when(row), " ", lateTag()] : null), width: `${width}rem` },
-    ...(kinds.length ? kinds.map(([name, kind]) => cell(name, kind)) : ["_key", "_value"].map(bytes)),
-    { name: "partition · offset", text: (row) => `${row._partition} · ${row._offset}`, isRight: true, isQuiet: true, width: "10rem" },
-  ];
-}
-
 export class RecordTable {
   #head = make("div.line"); #grid = make("div.panel.table"); #detail = make("section.detail", { "aria-label": "record", hidden: true });
-  #rows; #source = null; #context = null; #queryKey = null; #newer = 0; #lateCount = 0; #decimals = new Map(); #isDisconnected = false; #onFail;
+  #rows; #source = null; #context = null; #queryKey = null; #newer = 0; #lateCount = 0; #columns = null; #isDisconnected = false; #onFail;
 
   constructor(container, onFail) {
     this.#onFail = onFail;
@@ -68,12 +48,12 @@ export class RecordTable {
     if (queryKey === this.#queryKey) return this.#drawHeader();
     this.#queryKey = queryKey;
     this.#newer = 0;
-    this.#decimals.clear();
+    this.#columns = new RecordColumns(context.topic);
     this.#source?.close();
     const shared = { ...params, columns: queryColumns(context.topic).join() };
     this.#source = view.tail
       ? new Tail({ topic: context.topic, params: shared, onRows: (count) => this.#onNewRows(count), onConnectionChange: (isDisconnected) => { this.#isDisconnected = isDisconnected; this.#drawHeader(); } })
-      : new RecordPager({ path: context.path, windows, asOf, params: shared, onRows: (rows) => { this.#updateDecimals(rows); this.#rows.draw(); }, onFail: this.#onFail });
+      : new RecordPager({ path: context.path, windows, asOf, params: shared, onRows: (rows) => this.#fill(rows), onFail: this.#onFail });
     this.#rows.chosen = -1;
     this.#fill();
     this.#rows.scrollToRow(0);
@@ -88,21 +68,15 @@ export class RecordTable {
 
   close() { this.#source?.close(); }
 
-  #fill() {
+  #fill(newRows = []) {
     const empty = view.tail ? "No events yet. New events appear here automatically." : view.find ? TEXT_NOT_FOUND : view.where || view.late ? "No records match." : "No records in this range.";
-    this.#rows.show({ columns: shownColumns(this.#context, this.#decimals), count: this.#source.count, empty });
+    this.#rows.show({ columns: this.#columns.fit(this.#context.span, newRows), count: this.#source.count, empty });
     this.#drawHeader();
   }
 
-  #updateDecimals(rows) {
-    const names = Object.entries(this.#context.topic.columns ?? {}).filter(([, kind]) => kind === "double").map(([name]) => name);
-    for (const name of names) this.#decimals.set(name, rows.reduce((max, row) => Math.max(max, typeof row[name] === "number" ? countDecimals(row[name]) : 0), this.#decimals.get(name) ?? 0));
-  }
-
   #onNewRows(count) {
-    this.#updateDecimals(this.#source.rows.slice(0, count));
     this.#rows.prependRows(count);
-    this.#fill();
+    this.#fill(this.#source.rows.slice(0, count));
     // Keep the scroll position if the user has scrolled down or opened a record.
     const first = this.#rows.first, isPinned = first > 0 || view.rec;
     this.#newer = isPinned ? this.#newer + count : 0;

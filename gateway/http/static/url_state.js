@@ -2,7 +2,7 @@
 
 const DEFAULTS = { screen: "stream", topic: "", from: "", to: "" };
 /** The parameters that refer to the selected topic, and so must not carry over to another one. */
-export const EMPTY_SELECTION = { from: "", to: "", where: "", find: "", show: "", as: "", by: "", one: "", per: "", scale: "", rec: "", tail: "", late: "", sql: "", col: "", group: "", source: "" };
+export const EMPTY_SELECTION = { from: "", to: "", where: "", find: "", show: "", of: "", as: "", by: "", one: "", per: "", scale: "", rec: "", tail: "", late: "", sql: "", col: "", group: "", reads: "", source: "" };
 const listeners = new Set();
 
 /**

@@ -28,6 +28,10 @@ export class VirtualTable {
     this.#scroller.addEventListener("scroll", () => this.#onScroll());
     this.#scroller.addEventListener("wheel", (event) => this.#onWheel(event), { passive: false });
     this.#scroller.addEventListener("keydown", (event) => this.#onKey(event));
+    this.#body.addEventListener("pointerover", ({ target }) => {
+      const cell = target.closest("[role=gridcell]");
+      if (cell && cell.scrollWidth > cell.clientWidth) cell.title = cell.textContent;
+    });
     container.replaceChildren(this.#scroller);
     new ResizeObserver(() => this.draw()).observe(this.#scroller);
   }
@@ -37,7 +41,7 @@ export class VirtualTable {
   get count() { return this.#count; }
 
   /**
-   * Set the content. `columns` is [{name, text(row), width, isRight, isQuiet, node(row)}], and `empty` is shown if
+   * Set the content. `columns` is [{name, title, text(row), width, isRight, isQuiet, node(row)}], and `empty` is shown if
    * there are no rows.
    */
   show({ columns, count, empty = "No rows." }) {
@@ -51,7 +55,7 @@ export class VirtualTable {
     this.#scroller.setAttribute("aria-colcount", columns.length);
     this.#space.style.height = `${Math.min(MAX_HEIGHT, count * ROW)}px`;
     this.#head.replaceChildren(make("div.row", { role: "row", "aria-rowindex": 1 },
-      columns.map((column) => make(`span${column.isRight ? ".right" : ""}`, { role: "columnheader" }, column.name))));
+      columns.map((column) => make(`span${column.isRight ? ".right" : ""}`, { role: "columnheader", title: column.title }, column.name))));
     if (!count) {
       this.#scroller.removeAttribute("aria-activedescendant");
       this.#body.replaceChildren(make("div.row.none", { role: "row" }, make("span", { role: "gridcell", "aria-colspan": columns.length }, empty)));

@@ -1,0 +1,108 @@
+// The columns of the record table. The first records that load decide which attributes get a column, and every later
+// record can widen one.
+
+import { fitColumn } from "./column_width.js";
+import { make } from "./dom.js";
+import { NUMBERS, findOperation, isEnvelope } from "./field_roles.js";
+import { countDecimals } from "./format.js";
+import { bytesToText, unwrapPayload } from "./record.js";
+import { DAY, formatClockMs, formatEpoch, formatTimestamp, getTimeUnit, zone } from "./time.js";
+
+const SAMPLE_SIZE = 100, SPARSE_COLUMNS_MIN = 3, EXACT_DECIMALS_MAX = 6, TEXT_LENGTH_MAX = 500, OTHER_FIELDS_PX_MAX = 1_200;
+const NO_VALUES = "no values", LATE_TAG_ROOM = " __late__";
+
+const hasValue = (row, name) => (row[name] ?? null) !== null;
+
+/** Shorten a path to its last two steps, or to as many as distinguish it from the other names. */
+function shortenPath(name, names) {
+  const steps = name.split(".");
+  for (let count = 2; count < steps.length; count++) {
+    const end = steps.slice(-count).join(".");
+    if (!names.some((other) => other !== name && `.${other}`.endsWith(`.${end}`))) return end;
+  }
+  return name;
+}
+
+export class RecordColumns {
+  #types; #names; #headings; #operation; #eventTime; #sample = []; #decimals = new Map(); #longestTexts = new Map(); #hasLateRecords = false;
+
+  constructor(topic) {
+    const names = Object.keys(topic.columns);
+    this.#types = topic.columns;
+    this.#operation = findOperation(names);
+    this.#eventTime = topic.configs?.["event.time.path"];
+    const rank = (name) => (name === this.#operation ? -1 : Number(isEnvelope(name, names)));
+    this.#names = names.toSorted((a, b) => rank(a) - rank(b));
+    this.#headings = new Map(names.map((name) => [name, shortenPath(name, names)]));
+  }
+
+  /** Return the columns for a VirtualTable, after adapting them to newly loaded rows. */
+  fit(span, rows) {
+    this.#sample.push(...rows.slice(0, SAMPLE_SIZE - this.#sample.length));
+    this.#hasLateRecords ||= rows.some((row) => row._late);
+    for (const name of this.#names.filter((one) => this.#types[one] === "double")) {
+      this.#decimals.set(name, rows.reduce((max, row) => Math.max(max, typeof row[name] === "number" ? countDecimals(row[name]) : 0), this.#decimals.get(name) ?? 0));
+    }
+    const columns = [
+      this.#makeTimeColumn(span), ...(this.#names.length ? this.#listAttributeColumns() : this.#listRawColumns()),
+      { name: "partition · offset", text: (row) => `${row._partition} · ${row._offset}`, isRight: true, isQuiet: true },
+    ];
+    return columns.map((column) => ({ ...column, width: column.width ?? this.#fitWidth(column, rows.slice(-SAMPLE_SIZE)) }));
+  }
+
+  #fitWidth({ name, text, maxPx }, rows) {
+    const longest = rows.map(text).reduce((best, one) => (one.length > best.length ? one : best), this.#longestTexts.get(name) ?? "");
+    this.#longestTexts.set(name, longest);
+    // The extra character leaves room for a text of the same length with wider letters.
+    return fitColumn(name, [`${longest}0`], maxPx);
+  }
+
+  #makeTimeColumn(span) {
+    const format = span[1] - span[0] < DAY ? formatClockMs : formatTimestamp, name = `time, ${zone.name}`;
+    return {
+      name, width: fitColumn(name, [format(1) + (this.#hasLateRecords ? LATE_TAG_ROOM : "")]), text: (row) => `${format(row._ts)}${row._late ? " late" : ""}`,
+      node: (row) => (row._late ? [format(row._ts), " ", make("span.tag.late-tag", {}, "late")] : null),
+    };
+  }
+
+  #listRawColumns() {
+    const format = (bytes) => unwrapPayload(bytesToText(bytes) ?? "").slice(0, TEXT_LENGTH_MAX);
+    return [
+      { name: "key", text: (row) => format(row._key) },
+      { name: "value", text: (row) => format(row._value), node: (row) => (row._value === null ? make("span.quiet", {}, "tombstone") : null), width: "minmax(16rem, 2000fr)" },
+    ];
+  }
+
+  /** Attributes that most records lack share one column, as the fields of different measurements do. */
+  #listAttributeColumns() {
+    const isBlank = (row) => !this.#names.some((name) => hasValue(row, name)), sample = this.#sample.filter((row) => !isBlank(row));
+    const sparse = this.#names.filter((name) => 3 * sample.filter((row) => hasValue(row, name)).length < 2 * sample.length);
+    const folded = sparse.length < SPARSE_COLUMNS_MIN ? [] : sparse;
+    const columns = this.#names.filter((name) => !folded.includes(name)).map((name) => this.#makeAttributeColumn(name));
+    const listPairs = (row) => folded.filter((name) => hasValue(row, name)).map((name) => [`${this.#headings.get(name)}=`, `${this.#format(row, name)} `]);
+    if (folded.length) {
+      columns.push({
+        name: "other fields", maxPx: OTHER_FIELDS_PX_MAX, text: (row) => listPairs(row).flat().join(""),
+        node: (row) => listPairs(row).map(([label, value]) => [make("span.quiet", {}, label), value]),
+      });
+    }
+    // The source of the event time repeats the first column, so it comes last.
+    const isEventTime = ({ title }) => title !== undefined && title === this.#eventTime;
+    const [first, ...rest] = columns.sort((a, b) => isEventTime(a) - isEventTime(b));
+    return [{ ...first, text: (row) => (isBlank(row) ? NO_VALUES : first.text(row)), node: (row) => (isBlank(row) ? make("span.quiet", {}, NO_VALUES) : first.node?.(row)) }, ...rest];
+  }
+
+  /** A deletion from Debezium has no `after`, so those columns show its `before`, struck through. */
+  #makeAttributeColumn(name) {
+    const before = name.replace(/\bafter\./, "before."), isDeleted = (row) => before !== name && row[this.#operation] === "d";
+    const text = (row) => this.#format(row, isDeleted(row) ? before : name);
+    return { name: this.#headings.get(name), title: name, isRight: NUMBERS.has(this.#types[name]), text, node: (row) => (isDeleted(row) ? make("del.quiet", { title: before }, text(row)) : null) };
+  }
+
+  #format(row, name) {
+    if (!hasValue(row, name)) return "";
+    const value = row[name], unit = getTimeUnit(this.#types[name]), decimals = this.#decimals.get(name);
+    if (unit) return formatEpoch(value, unit);
+    return typeof value === "number" && decimals <= EXACT_DECIMALS_MAX ? value.toFixed(decimals) : String(value).slice(0, TEXT_LENGTH_MAX);
+  }
+}
