@@ -77,7 +77,7 @@ EXIT_PORT_IN_USE = 4
 
 
 class DataWarning(UserWarning):
-    """A query used an attribute that is null or in the wrong unit, or inserted rows are late. It gives the fix."""
+    """A query used an attribute that is null or in the wrong unit, or inserted rows are late or look wrong."""
 
 
 class TimesplitError(Exception):

@@ -205,7 +205,7 @@ def test_only_a_filter_that_names_the_class_makes_a_warning_an_error(node, caplo
     with timesplit.connect(f"http://{node.http}") as database, warnings.catch_warnings():
         warnings.simplefilter("error")
         assert len(database.events("trades")) == 2
-        assert FIX in caplog.text
+        assert "alter_topic('trades', schema={'Price': 'double lenient'})" in caplog.text
         warnings.simplefilter("error", DataWarning)
         with pytest.raises(DataWarning):
             database.events("trades")

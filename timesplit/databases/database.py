@@ -6,7 +6,7 @@ from datetime import timedelta, tzinfo
 from functools import partial
 from pathlib import Path
 from types import TracebackType
-from typing import TYPE_CHECKING, NoReturn, Protocol, Self, cast
+from typing import TYPE_CHECKING, Final, NoReturn, Protocol, Self, cast
 
 import numpy as np
 from starlette.datastructures import QueryParams
@@ -15,7 +15,7 @@ from sharding.api.buffers import ACKS, Ack, Flushed
 from sharding.api.streams import LeaseResult, SplitDescription, WatermarkDescription
 from sharding.api.sync import Destination, Start, SyncStatus
 from sharding.api.topics import NewTopic, Topic
-from sharding.errors import ShardingError, TopicExistsError
+from sharding.errors import ShardingError, TopicExistsError, UnknownTopicError
 from sharding.services.alter_topic import TopicChanges
 from sharding.services.insert_lateness import Lateness, read_event_times
 from sharding.services.inserts import Outcome, Stored, list_failures
@@ -33,6 +33,7 @@ from ..assembly.uplink.login import UplinkLogin
 from ..clients.errors import end_sentence
 from ..errors import InsertError, InvalidArgumentError, RecordsLostError, TimesplitError
 from .frame_schemas import SchemaArgument, to_declarations
+from .hints import add_hint, suggest_attributes, suggest_local_tables
 from .insert_lease import acquire_lease, is_sorted
 from .local_tables import add_local_tables
 from .parameters import Parameters, normalize_parameters
@@ -43,12 +44,13 @@ from .results import (
     add_time_columns,
     cast_integers,
     cast_timestamps,
+    issue_insert_warnings,
     issue_warnings,
     select_columns,
     to_stored_names,
-    warn_of_lateness,
 )
 from .sync import Sync, SyncNode, check_int64
+from .table_warnings import find_time_mistake, list_infinity_warnings
 from .tables import ArrowSource, Frame, is_table, try_to_table
 from .time_arguments import (
     DurationArgument,
@@ -65,6 +67,7 @@ if TYPE_CHECKING:
     import pyarrow as pa
 
 Names = str | Sequence[str]
+TIME_CHECKS_MAX: Final = 10_000
 
 
 class DatabaseNode(Protocol):
@@ -109,6 +112,8 @@ class Database:
         # The losses that `flush` has already reported, by topic, node and process start. A single total would not do,
         # because it decreases when a node restarts or is unreachable.
         self._lost_counts: dict[tuple[str, int, int], int] = {}
+        # A suspicious `time` argument is examined once for each topic, because that takes a request.
+        self._time_checks: set[tuple[str, str | None]] = set()
 
     def __enter__(self) -> Self:
         return self
@@ -224,6 +229,7 @@ class Database:
     def delete_topic(self, name: str) -> None:
         """Delete a topic and all of its data. Raises UnknownTopicError if it does not exist."""
         self._node.delete_topic(_check_topic_name(name))
+        self._time_checks.clear()
 
     def insert(
         self, topic: str, records: Records, *, time: str | None = None, key: str | None = None, ack: Ack = "quorum"
@@ -239,7 +245,8 @@ class Database:
         DatetimeIndex of a pandas frame, or else the current time.
 
         The rows of a table or a list cannot make each other late, in any order. A DataWarning counts the rows of a
-        table that were behind the watermark already.
+        table that were behind the watermark already, and its infinite values, which are stored as null. Another one
+        suggests `time` if the table's only timestamp column was probably meant. These warnings never raise.
 
         By default, the records are durable when the call returns. With `ack="buffer"`, it returns once they are in the
         leader's memory. Their offset is then -1, and their `rpo_ms` is the time within which they will be flushed. Call
@@ -292,7 +299,10 @@ class Database:
             lease.failure if lease is not None and lease.failure and self._may_be_late(topic, unheld_ms, ack) else ""
         )
         if is_tabular or lease is not None:
-            warn_of_lateness(Lateness(late_count, failure).list_warnings(topic))
+            mistakes = (
+                [] if table is None else self._list_time_warnings(topic, table, time) + list_infinity_warnings(table)
+            )
+            issue_insert_warnings([*mistakes, *Lateness(late_count, failure).list_warnings(topic)])
         return Positions(cast("list[Stored]", outcomes))
 
     def flush(self, topic: str) -> Flushed:
@@ -355,7 +365,8 @@ class Database:
             complete=complete,
             consistency=consistency,
         )
-        found = issue_warnings(self._node.events(_check_topic_name(topic), params))
+        with suggest_attributes(topic):
+            found = issue_warnings(self._node.events(_check_topic_name(topic), params))
         found = cast_timestamps(found, self._node.topic(topic).schema) if native_types else found
         return add_time_columns(found) if names is None else select_columns(found, names)
 
@@ -375,11 +386,13 @@ class Database:
         fill: str | None = None,
         complete: str = "now",
         consistency: str = "linearizable",
+        native_types: bool = False,
     ) -> "pa.Table":
         """Compute aggregates such as "count,sum(qty),ohlc(price)", with one row per window and group.
 
         `tz` aligns the windows to a time zone, given as a name such as "Europe/Berlin" or as a `ZoneInfo`. The columns
-        `window_start_time` and `window_end_time` are the bounds of a window as Arrow timestamps.
+        `window_start_time` and `window_end_time` are the bounds of a window as Arrow timestamps. With `native_types`,
+        a timestamp attribute in `by`, min, max, first, last or ohlc is an Arrow timestamp too.
 
         Raises InvalidArgumentError, InvalidQueryError, QueryTooLargeError or UnknownTopicError.
         """
@@ -398,9 +411,10 @@ class Database:
             complete=complete,
             consistency=consistency,
         )
-        return add_time_columns(
-            issue_warnings(self._node.aggregate(_check_topic_name(topic), params)), has_windows=every is not None
-        )
+        with suggest_attributes(topic):
+            found = issue_warnings(self._node.aggregate(_check_topic_name(topic), params))
+        found = cast_integers(cast_timestamps(found, self._node.topic(topic).schema)) if native_types else found
+        return add_time_columns(found, has_windows=every is not None)
 
     def latest(  # noqa: PLR0913 - one parameter per query option
         self,
@@ -431,7 +445,8 @@ class Database:
         params = _make_params(
             times, by=by, where=where, key=key, find=find, columns=stored, limit=limit, complete=complete
         )
-        found = issue_warnings(self._node.latest(_check_topic_name(topic), params))
+        with suggest_attributes(topic):
+            found = issue_warnings(self._node.latest(_check_topic_name(topic), params))
         found = cast_timestamps(found, self._node.topic(topic).schema) if native_types else found
         return add_time_columns(found) if names is None else select_columns(found, names)
 
@@ -456,7 +471,8 @@ class Database:
         is not installed.
         """
         statement = add_local_tables(statement, tables) if tables else statement
-        found = issue_warnings(self._node.sql(statement, normalize_parameters(parameters)))
+        with suggest_local_tables():
+            found = issue_warnings(self._node.sql(statement, normalize_parameters(parameters)))
         return cast_integers(found) if native_types else found
 
     def watermark(self, topic: str) -> WatermarkDescription:
@@ -561,9 +577,25 @@ class Database:
         try:
             return self._node.insert(topic, part, ack)
         except (TimesplitError, ShardingError, StoreError) as error:
+            if isinstance(error, UnknownTopicError):
+                add_hint(error, f"To create it for a data frame, call database.create_topic({topic!r}, schema=frame).")
             if not stored_count:
                 raise
             return [error] * len(part), 0
+
+    def _list_time_warnings(self, topic: str, table: "pa.Table", time: str | None) -> list[str]:
+        """Warn of a wrong or forgotten `time` argument, unless the topic may set the event time itself."""
+        if (topic, time) in self._time_checks or len(self._time_checks) >= TIME_CHECKS_MAX:
+            return []
+        if (mistake := find_time_mistake(table, time, wall_ms())) is None:
+            return []
+        self._time_checks.add((topic, time))
+        try:
+            configs = self._node.topic(topic).configs
+        except (TimesplitError, ShardingError, StoreError):
+            return []
+        sets_time = configs.get("event.time.path") or configs.get("message.timestamp.type") == "LogAppendTime"
+        return [] if sets_time else [f"Topic {topic!r}: {mistake}"]
 
     def _may_be_late(self, topic: str, unheld_ms: Sequence[Int64Array], ack: Ack) -> bool:
         """Return whether an insert whose lease failed can have late records. `unheld_ms` is empty if it failed midway.

@@ -19,6 +19,7 @@ from store.inspection.topic_warnings import METADATA_KEY
 from store.model.schema import Schema
 
 from ..errors import DataWarning
+from .hints import replace_commands
 from .time_arguments import EPOCH, MILLISECOND
 
 if TYPE_CHECKING:
@@ -33,6 +34,8 @@ YEAR_1_MS = (datetime(1, 1, 1, tzinfo=UTC) - EPOCH) // MILLISECOND
 YEAR_9999_MS = (datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC) - EPOCH) // MILLISECOND
 SHOWN_POSITIONS_MAX = 10
 _MISSING_SCHEMAS = re.compile(r"\bmissing_schemas=([^;]+)")
+# The aggregates whose result is one of the attribute's values.
+_SELECTED_VALUE = re.compile(r"(?:min|max|first|last|open|high|low|close)\((.+)\)")
 
 log = logging.getLogger(__name__)
 
@@ -48,6 +51,8 @@ class Positions(list[Stored]):
 
 class _Warning(msgspec.Struct):
     message: str
+    topic: str = ""
+    command: str | None = None
 
 
 def issue_warnings(table: "pa.Table") -> "pa.Table":
@@ -57,7 +62,8 @@ def issue_warnings(table: "pa.Table") -> "pa.Table":
     """
     metadata = dict(table.schema.metadata or {})
     encoded = metadata.pop(METADATA_KEY.encode(), None)
-    messages = [] if encoded is None else [one.message for one in msgspec.json.decode(encoded, type=list[_Warning])]
+    found = [] if encoded is None else msgspec.json.decode(encoded, type=list[_Warning])
+    messages = [replace_commands(one.message, one.topic, one.command) for one in found]
     if missing := _MISSING_SCHEMAS.search(metadata.get(b"consistency", b"").decode()):
         messages.append(
             f"Attributes may be null because the schema registry has not delivered these schema ids: {missing[1]}"
@@ -73,7 +79,7 @@ def issue_warnings(table: "pa.Table") -> "pa.Table":
     return table if encoded is None else table.replace_schema_metadata(metadata)
 
 
-def warn_of_lateness(messages: Sequence[str]) -> None:
+def issue_insert_warnings(messages: Sequence[str]) -> None:
     """Issue DataWarnings for the caller of `insert`. They never raise, because the records are stored."""
     for message in messages:
         try:
@@ -86,8 +92,10 @@ def cast_timestamps(table: "pa.Table", schema: Schema | None) -> "pa.Table":
     """Convert the columns of a topic's timestamp attributes from integers to Arrow timestamps in UTC."""
     import pyarrow as pa
 
+    attributes = {} if schema is None else schema.attributes
     for at, name in enumerate(table.column_names):
-        if schema is not None and name in schema.attributes and (unit := schema.attributes[name].time_unit):
+        source = selected[1] if name not in attributes and (selected := _SELECTED_VALUE.fullmatch(name)) else name
+        if source in attributes and (unit := attributes[source].time_unit):
             table = table.set_column(at, name, table.column(at).cast(pa.timestamp(unit.value, "UTC")))
     return table
 

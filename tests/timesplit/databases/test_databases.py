@@ -459,6 +459,61 @@ def test_a_buffered_insert_reports_the_rejected_records(database: timesplit.Data
         database.flush("nowhere")
 
 
+@pytest.mark.filterwarnings("error::timesplit.errors.DataWarning")
+def test_a_probably_wrong_event_time_is_reported_once_and_never_raises(database, caplog):
+    def warns(topic, rows, **options):
+        caplog.clear()
+        assert len(database.insert(topic, rows, **options)) == len(rows)
+        return "time='at'" in caplog.text
+
+    frame = pd.DataFrame({"at": pd.to_datetime([T0, None], unit="ms", utc=True), "year": 2023, "ms": T0})
+    database.create_topic("untimed", schema=frame)
+    database.create_topic("self-timed", schema=frame, configs={"event.time.path": "at"})
+    assert not warns("self-timed", frame)
+    assert not warns("untimed", frame, time="ms")
+    for plausible in (frame[:0], frame[1:], frame.assign(end=frame["at"]), frame.assign(at=datetime.now(UTC))):
+        assert not warns("untimed", plausible)
+    assert [warns("untimed", frame), warns("untimed", frame)] == [True, False]
+    assert warns("untimed", frame, time="year")
+
+
+def test_the_infinities_of_a_table_are_counted(database):
+    database.create_topic("infinite", schema={"x": "double"})
+    columns = {"x": [np.inf, -np.inf], "gap": [np.nan, None], "nested": [{"a": [1.0, np.inf]}, None]}
+    pairs = pa.array([[("a", 1.0)], None], pa.map_(pa.string(), pa.float64()))
+    with pytest.warns(DataWarning) as caught:
+        database.insert("infinite", pa.table({**columns, "pairs": pairs}))
+    assert [str(one.message).split()[1:4:2] for one in caught] == [["'x'", "2"], ["'nested'", "1"]]
+    assert {one.filename for one in caught} == {__file__}
+    assert database.events("infinite")["x"].to_pylist() == [None, None]
+
+
+def test_errors_and_warnings_suggest_python_calls(database):
+    for time in (None, "at"):
+        with pytest.raises(UnknownTopicError, match=r"create_topic\('hinted', schema="):
+            database.insert("hinted", pa.table({"at": [T0]}), time=time)
+    database.create_topic("hinted")
+    database.insert("hinted", {"hour": 1.5})
+    with pytest.raises(InvalidQueryError, match=r"no schema\. .*propose\('hinted', apply=True"):
+        database.aggregate("hinted", "sum(hour)")
+    database.alter_topic("hinted", schema={"hour": "long"})
+    with pytest.raises(InvalidQueryError, match=r"hour\?.*propose"):
+        database.events("hinted", columns="hours")
+    with pytest.raises(InvalidQueryError, match="tables="):
+        database.sql("SELECT * FROM my_frame")
+    with pytest.warns(DataWarning, match=r"alter_topic\('hinted', schema=\{'hour': 'double'\}\)"):
+        database.events("hinted")
+
+
+def test_aggregates_of_timestamps_have_native_types_on_request(database):
+    at = datetime(2023, 1, 2, microsecond=3, tzinfo=UTC)
+    database.create_topic("native-aggregates", schema={"at": "timestamp(us)", "n": "long"})
+    database.insert("native-aggregates", {"at": at, "n": 2})
+    found = database.aggregate("native-aggregates", "max(at),count(at),sum(n)", by="at", native_types=True)
+    assert [found[name][0].as_py() for name in ("at", "max(at)", "count(at)")] == [at, at, 1]
+    assert found["sum(n)"].type == database.aggregate("native-aggregates", "max(at)")["max(at)"].type == pa.int64()
+
+
 def test_a_closed_database_raises_closed_error(database: timesplit.Database) -> None:
     """This test must come last, because it closes the shared database."""
     database.close()

@@ -1,0 +1,78 @@
+"""Warnings about an inserted table that was probably not stored as its caller intended.
+
+The checks read whole columns and never single rows, so they cost little next to the encoding of the table.
+"""
+# pyarrow carries partial types:
+# pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
+
+from typing import TYPE_CHECKING, Any, Final, cast
+
+import numpy as np
+
+from store.model.time_arguments import EPOCH_SECONDS_RANGE
+
+from .records import EVENT_COLUMNS
+from .tables import to_naive_utc
+
+if TYPE_CHECKING:
+    import pyarrow as pa
+
+# For rows that are at most this old, the current time is a plausible event time.
+LIVE_AGE_MS_MAX: Final = 3_600_000
+
+
+def find_time_mistake(table: "pa.Table", time: str | None, now_ms: int) -> str | None:
+    """Return a warning if the table's only timestamp column was probably meant to be the event time."""
+    import pyarrow as pa
+
+    names = table.schema.names
+    times = [name for name, kind in zip(names, table.schema.types, strict=True) if pa.types.is_timestamp(kind)]
+    if len(times) != 1 or not len(table) or {*names} >= EVENT_COLUMNS:
+        return None
+    advice = f"To take it from the table's timestamp column, pass time={times[0]!r}."
+    if time is None:
+        times_ms = to_naive_utc(table[times[0]].drop_null().combine_chunks(), "ms").cast(pa.int64()).to_numpy()
+        if (times_ms < now_ms - LIVE_AGE_MS_MAX).any():
+            return f"The rows were stored with the current time as their event time. {advice}"
+    elif time in names:
+        column = table[time]
+        is_number = pa.types.is_integer(column.type) or pa.types.is_floating(column.type)
+        if is_number and int(column.to_numpy().max()) < EPOCH_SECONDS_RANGE.start:
+            return f"The rows' event time is in January 1970, because numbers in {time!r} mean milliseconds. {advice}"
+    return None
+
+
+def list_infinity_warnings(table: "pa.Table") -> list[str]:
+    """Return a warning for each column that has infinite values. NaN gets none, because it is pandas' null."""
+    return [
+        f"Column {name!r} has {count:,} infinite value{'s' * (count != 1)}. JSON has no infinity, so null was stored"
+        " instead. To avoid this warning, convert infinity to a number or NaN first."
+        for name, column in zip(table.column_names, table.columns, strict=True)
+        if (count := sum(map(_count_infinities, column.chunks)))
+    ]
+
+
+def _count_infinities(values: "pa.Array[Any]") -> int:
+    import pyarrow as pa
+    import pyarrow.compute as pc
+
+    if pa.types.is_floating(values.type):
+        return int(np.count_nonzero(np.isinf(values.to_numpy(zero_copy_only=False))))
+    if not _has_floats(values.type):
+        return 0
+    if isinstance(values, pa.StructArray):
+        members = (pc.struct_field(values, [at]) for at, one in enumerate(values.type) if _has_floats(one.type))
+        return sum(map(_count_infinities, members))
+    return _count_infinities(cast("Any", values).flatten())
+
+
+def _has_floats(kind: "pa.DataType") -> bool:
+    """Return whether a type is a float, or has one within its structs and lists."""
+    import pyarrow as pa
+
+    if any(
+        is_kind(kind)
+        for is_kind in (pa.types.is_struct, pa.types.is_list, pa.types.is_large_list, pa.types.is_fixed_size_list)
+    ):
+        return any(_has_floats(kind.field(at).type) for at in range(kind.num_fields))
+    return pa.types.is_floating(kind)
