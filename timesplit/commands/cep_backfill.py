@@ -141,6 +141,7 @@ def _compare(app: str, since: str | None, until: str | None, *, is_json: bool) -
         )
     else:
         show_table(rows)
+        click.echo(_describe_compared_range(span))
         for one in topics:
             for name, ids in _iter_mismatches(one):
                 click.echo(f"{one.topic}: The first {name} row is {ids[0]}.")
@@ -148,8 +149,24 @@ def _compare(app: str, since: str | None, until: str | None, *, is_json: bool) -
                 click.echo(f"{one.topic}: Rows are duplicated, although the app is configured to publish exactly once.")
         for sink in skipped_sinks:
             click.echo(f"Not compared: {sink}")
-    _warn_of_late_events([app], span, omitted)
+    for one in topics:
+        if not one.agree_count and one.is_correct:
+            _warn(
+                f"Nothing was compared for {one.topic}. Only rows that the app has committed since its latest change"
+                " can be verified, and the range has none. If you expect rows, check that a worker is running."
+            )
+    # Unless the user chose the start, the suggested backfill also covers the late events before the latest change.
+    _warn_of_late_events([app], span._replace(since_ms=NEVER_MS) if since is None else span, omitted)
     return 0 if all(one.is_correct for one in topics) else EXIT_DATA
+
+
+def _describe_compared_range(span: "RowTimeRange") -> str:
+    from cep.model.events import NEVER_MS
+
+    if span.end_ms <= max(span.since_ms, NEVER_MS + 1):
+        return "Compared range: empty."
+    since = "" if span.since_ms == NEVER_MS else f"at or after {format_timestamp(span.since_ms)} and "
+    return f"Compared range: rows {since}before {format_timestamp(span.end_ms)}."
 
 
 def _iter_mismatches(topic: "TopicComparison") -> Iterator[tuple[str, Sequence[str]]]:

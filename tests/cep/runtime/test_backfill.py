@@ -224,7 +224,8 @@ def test_omitted_events_are_reported_with_the_command_that_includes_them(node, w
     node.post_json("/api/v1/topics", {"name": "omitted-out"})
     verified = run_cep_command("verify", app, "--json")
     assert (verified.return_value, json.loads(verified.stdout)["late_events"]) == (0, {"omitted": 1_234})
-    assert verified.stderr == found.stderr
+    assert verified.stderr.endswith(found.stderr)
+    assert "Nothing was compared for omitted-out" in verified.stderr
 
 
 @pytest.mark.system

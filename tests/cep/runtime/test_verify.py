@@ -4,6 +4,7 @@ import json
 import sys
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import faust
 import orjson
@@ -13,8 +14,10 @@ from confluent_kafka import Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
 import cep
+from cep.model.events import NEVER_MS
+from cep.runtime.recompute import RowTimeRange
 from cep.runtime.runner import get_merge_outputs
-from cep.runtime.verify import fetch_final_end_ms
+from cep.runtime.verify import LateEventCount, TopicComparison, fetch_final_end_ms
 from tests.support.server_process import NodeProcess
 from tests.support.tiers import sampled
 from timesplit.commands.cep import command
@@ -141,3 +144,26 @@ async def test_a_missing_topic_or_one_without_ticks_is_rejected(node: NodeProces
     cep.merge(app, topic).to("out")
     with pytest.raises(cep.SourceError, match=fragment):
         await fetch_final_end_ms(app, get_merge_outputs(app))
+
+
+@pytest.mark.parametrize(
+    ("since_ms", "count", "shown"),
+    [(NEVER_MS, 2, "rows before 1970-01-01 00:00:09Z"), (5_000, 1, "00:00:05Z and before"), (9_000, 0, "empty")],
+)
+def test_verify_reports_its_range_and_suggests_one_with_the_late_events(tmp_path, monkeypatch, since_ms, count, shown):
+    monkeypatch.setattr(sys, "path", [*sys.path])
+    for variable, value in {
+        "APP": "changed",
+        "BROKER": "127.0.0.1:0",
+        "TOPICS": "t",
+        "WATERMARKS": "committed",
+    }.items():
+        monkeypatch.setenv(variable, value)
+    monkeypatch.setenv("DATADIR", str(tmp_path))
+    topic = TopicComparison("out", count, [], [], [], 0, is_exactly_once=True)
+    compared = RowTimeRange(since_ms, 9_000), [topic], [LateEventCount("t", 0, 3, 1_000)]
+    monkeypatch.setattr("timesplit.commands.cep_backfill._compare_topics", AsyncMock(return_value=compared))
+    found = run_cep_command("verify", str(APP))
+    assert (found.return_value, "Nothing was compared" in found.stderr) == (0, not count)
+    assert shown in found.stdout
+    assert "--since 1970-01-01T00:00:01Z" in found.stderr
