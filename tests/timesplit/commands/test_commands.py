@@ -85,6 +85,7 @@ def test_topics_are_listed_created_described_and_deleted(run: Run) -> None:
     listed = run("topics")
     assert (listed.code, "trades" in listed.out, "200" in listed.out) == (0, True, True)
     assert run("topics", "list").out == listed.out
+    assert "transaction markers" in listed.err
     assert [topic["name"] for topic in run("topics", "--json").json()["topics"]] == ["trades"]
     made = run("topics", "create", "new", "--partitions", "3", "--schema", '{"x": "double"}', "--aggregates", "x",
                "--config", "lateness.ms=5000", "--json").json()  # fmt: skip
