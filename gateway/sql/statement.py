@@ -217,7 +217,10 @@ def _find_used_columns(all_nodes: Sequence[Json]) -> frozenset[str] | None:
     column.
     """
     names, tables = set[str](), set[str]()
+    result_orders = {id(_find_order_by_all(one)) for node in all_nodes for one in get_nodes(node, "modifiers")}
     for node in all_nodes:
+        if id(node) in result_orders:
+            continue
         if ALL_COLUMNS_SYNTAX & {get_text(node, name) for name in ("class", "type", "ref_type")}:
             return None
         if "column_name_alias" in node and node.get("type") in {"BASE_TABLE", "JOIN"}:
@@ -232,6 +235,15 @@ def _find_used_columns(all_nodes: Sequence[Json]) -> frozenset[str] | None:
         if node.get("type") == "BASE_TABLE":
             tables.update(get_text(node, name).lower() for name in ("alias", "table_name"))
     return None if names & tables else frozenset(names)
+
+
+def _find_order_by_all(modifier: Json) -> Json | None:
+    """Return the star of ORDER BY ALL, which means the columns of the result and not those of the tables."""
+    if len(orders := get_nodes(modifier, "orders")) != 1:
+        return None
+    star = get_node(orders[0], "expression")
+    options = ("expr", "relation_name", "exclude_list", "qualified_exclude_list", "replace_list", "rename_list")
+    return star if star.get("class") == "STAR" and star.get("columns") and not any(map(star.get, options)) else None
 
 
 def _check_read_only(node: Json) -> None:

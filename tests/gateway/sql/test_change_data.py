@@ -23,6 +23,7 @@ async def test_short_names_mean_attributes_only_in_an_envelope(tmp_path):
         await one.write(make_change(1), make_change(2), topic="c")
         await one.write((0, {"op": "outer", "payload": {"op": "inner"}}), topic="plain")
         for text, rows in {
+            "SELECT -after.n FROM c ORDER BY ALL": [(-2,), (-1,)],
             "SELECT op FROM plain": [("outer",)],
             "SELECT op, op.upper(), sum(after.n + after.m) FROM c.__latest GROUP BY op ORDER BY op": [("c", "C", 17)],
             "SELECT max(op), sum(after.n) FROM (SELECT op, after.n FROM c)": [("c", 3)],
@@ -55,6 +56,7 @@ async def test_warnings_appear_only_where_the_result_may_be_wrong(tmp_path):
         for table in ("t", "t.__latest"):
             assert await one.list_problems(f"SELECT max(_ts) FROM {table}") == [("event_time", 2)]
             assert await one.list_problems(f"SELECT count(*) FROM {table}") == []
+            assert await one.list_problems(f"SELECT s, count(*) FROM {table} GROUP BY ALL ORDER BY ALL") == []
         await one.define("SELECT _ts, _key, s FROM t")
         await one.close_before(10)
         await one.catch_up()
