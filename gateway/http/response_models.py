@@ -562,6 +562,8 @@ class DamageAnswer(msgspec.Struct):
 
 
 class ClusterAnswer(msgspec.Struct):
+    """`missing_extras` has installation advice for each extra that the console uses and this node lacks."""
+
     cluster_id: str
     node_id: int
     controller_id: int
@@ -569,6 +571,7 @@ class ClusterAnswer(msgspec.Struct):
     nodes: list[NodeAnswer]
     shards: list[ShardAnswer]
     damages: list[DamageAnswer]
+    missing_extras: dict[str, str] = {}
 
 
 class Held(msgspec.Struct):

@@ -129,7 +129,7 @@ def test_the_warnings_of_an_app_are_shown_as_text(screen: Page) -> None:
 
 def test_a_stopped_app_is_distinguished_from_an_unresponsive_one(screen: Page) -> None:
     notes = screen.locator("#apps button small")
-    expect(notes).to_have_text(["not responding", "v2", "v2", "stopped", "v2", "stopped"])
+    expect(notes).to_have_text(["not responding", "running", "running", "stopped", "running", "stopped"])
     choose(screen, "done")
     expect(screen.locator("#own .state")).to_have_text(re.compile(r"^stopped \d+ m.* ago on worker-a$"))
     choose(screen, LONG)

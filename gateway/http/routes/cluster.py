@@ -12,7 +12,7 @@ The first two respond with 202 once the change is recorded, and `GET /cluster` s
 
 from collections import Counter
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Annotated
 
 import msgspec
@@ -29,6 +29,7 @@ from sharding.maintenance.disk_messages import NODE_LABEL, OTHERS_LABEL
 from ..admission import Admission
 from ..api_route import WRITE_STATUSES, ApiRoute, Needs
 from ..authorization import audit_success, get_requester
+from ..missing_extras import find_missing_extras
 from ..parameters import WINDOWS_NAMES, parse_windows_query
 from ..request_access import get_request_access
 from ..response_models import ChronicleAnswer, ClusterAnswer, DisksAnswer, DiskTimesAnswer, MovedShards
@@ -73,6 +74,7 @@ class ClusterEndpoints:
     node: NodeApi
     admission: Admission
     now_ms: Callable[[], int]
+    missing_extras: dict[str, str] = field(default_factory=find_missing_extras)
 
     @ApiRoute(
         "POST /cluster/grow", Needs.ALTER_CLUSTER, MovedShards, 202, body=GrowthWanted, other_statuses=WRITE_STATUSES
@@ -130,6 +132,7 @@ class ClusterEndpoints:
                 "nodes": [_node_json(node) for node in found.nodes],
                 "shards": [_shard_json(shard) for shard in shards],
                 "damages": [{"node_id": one.node_id, "kind": one.kind, "what": one.what} for one in damages],
+                "missing_extras": self.missing_extras,
             }
         )
 

@@ -5,6 +5,7 @@ import { onChange, readUrl, updateView, view, viewUrl } from "./url_state.js";
 import { LoginRequiredError, NetworkError, callApi, logIfBug, recentCalls, throwNetworkError, topicPath, unlessForbidden } from "./api.js";
 import { Axis, setSharedAxis } from "./axis.js";
 import { byId, make, render } from "./dom.js";
+import { describeMissingExtra } from "./extras.js";
 import { describeFailure } from "./forms.js";
 import { drawHeader } from "./header.js";
 import { listenToKeys, showHelp } from "./shortcuts.js";
@@ -12,7 +13,8 @@ import { showUser, showWarnings } from "./login.js";
 import { clearStatuses, drawStatus, refreshStatuses } from "./materialized.js";
 import { defaultRange, resolveRange } from "./range.js";
 import { SCREENS, TABS } from "./screens.js";
-import { COUNT_NOTE, clearSidebar, countRecords, drawSidebar, hasAllOffsets, isInternal } from "./sidebar.js";
+import { COUNT_NOTE, clearSidebar, countRecords, drawSidebar, hasAllOffsets } from "./sidebar.js";
+import { findTopic, isInternal, toBaseName } from "./topic_names.js";
 import { formatBytes, formatNumber } from "./format.js";
 
 const REFRESH_MS = 2_000, METADATA_TTL_MS = 3_000, PRELOAD_DELAY_MS = 1_000;
@@ -56,7 +58,7 @@ function measureMainWidth() {
  * records.
  */
 function selectTopic(topics) {
-  if (view.topic) return topics.find((one) => one.name === view.topic) ?? null;
+  if (view.topic) return findTopic(topics, view.topic);
   const largest = (some) => some.reduce((best, one) => (countRecords(one) > countRecords(best) ? one : best), some[0]), own = topics.filter((one) => !isInternal(one));
   return largest(own.filter((one) => one.schema && countRecords(one))) ?? largest(own) ?? null;
 }
@@ -65,7 +67,7 @@ const fetchTimeState = (path) => Promise.all([callApi(`${path}/splits`, { isReco
 
 /** Fetch the metadata of the cluster and the selected topic, or the frame that a screen shows instead of a topic. */
 async function fetchMetadata({ loadFrame, isStandalone, isCatalogOnly }) {
-  const prefetch = view.topic && !loadFrame && !isStandalone && !isCatalogOnly ? fetchTimeState(topicPath(view.topic)) : null;
+  const prefetch = view.topic && view.topic === toBaseName(view.topic) && !loadFrame && !isStandalone && !isCatalogOnly ? fetchTimeState(topicPath(view.topic)) : null;
   prefetch?.catch(() => {}); // a missing topic is detected from the topic list
   const [cluster, listed] = await Promise.all([callApi("/cluster", { isRecorded: false }), unlessForbidden(callApi("/topics", { isRecorded: false }))]), topics = listed?.topics ?? [];
   const frame = await loadFrame?.({ cluster, topics, now: Date.now() }), topic = frame || isStandalone ? null : selectTopic(topics);
@@ -102,12 +104,16 @@ async function buildContext(screenModule, isUserChange) {
 
 function drawTitle({ topic, frame, count, splits, watermark }) {
   const fact = (value, text) => make("span.fact", {}, make("b", {}, value), ` ${text}`);
-  const size = splits.reduce((sum, split) => sum + (split.bytes ?? 0), 0);
+  const sizeFact = (isSealed, text) => {
+    const size = splits.filter((one) => (one.state === "historic") === isSealed).reduce((sum, one) => sum + (one.bytes ?? 0), 0);
+    return size > 0 && fact(formatBytes(size), text);
+  };
   const list = [...recentCalls.values()].map(([method, path]) => make("pre", {}, make("a", { href: method === "GET" ? path : null }, `${method} ${decodeURIComponent(path.replaceAll("+", " "))}`)));
   const heading = active?.screen.heading, facts = frame?.facts.map(([value, text]) => fact(value, text)) ?? (heading ? [] : [
     hasAllOffsets(topic) && make("span.fact", { title: COUNT_NOTE }, count > 0 && "up to ", make("b", {}, formatNumber(count)), ` ${count === 1 ? "record" : "records"}${watermark ? "" : " in the log"}`),
     count > countRecords(topic) && fact(formatNumber(countRecords(topic)), "of them in the log"),
-    fact(topic.partitions, topic.partitions === 1 ? "partition" : "partitions"), size > 0 && fact(formatBytes(size), "in files"), watermark?.late_count > 0 && fact(formatNumber(watermark.late_count), "late")]);
+    fact(topic.partitions, topic.partitions === 1 ? "partition" : "partitions"), sizeFact(true, "in Parquet files"), sizeFact(false, "unsealed"),
+    watermark?.late_count > 0 && fact(formatNumber(watermark.late_count), watermark.late_count === 1 ? "late event" : "late events")]);
   render(byId("title"), make("h2", {}, frame?.title ?? heading ?? topic.name), facts,
     make("details.calls.right", {}, make("summary", {}, "API calls"), make("div.box", {}, list)));
 }
@@ -118,7 +124,7 @@ function drawWelcome({ cluster }) {
   const option = (title, text, code) => make("div", {}, make("h3", {}, title), make("p", {}, text), make("pre", { tabindex: 0 }, code));
   render(byId("below"), make("p", {}, "Every topic is a stream of events on a time axis, and any Kafka client can write to it. There are three ways to get started:"),
     make("div.panel.ways", {},
-      option("Load a file", ["CSV, Excel, Parquet, JSON: ", make("a", { href: viewUrl({ screen: "load" }) }, "drop it here"), ", or run:"], "timesplit load trades trades.csv \\\n  --create"),
+      option("Load a file", [`CSV, ${cluster.missing_extras?.excel ? "" : "Excel, "}Parquet, JSON: `, make("a", { href: viewUrl({ screen: "load" }) }, "drop it here"), ", or run:"], "timesplit load trades trades.csv \\\n  --create"),
       option("Send a record", "The topic is created automatically and appears here.", `echo '{"temperature": 21.5}' |\n  kcat -P -b ${own?.kafka ?? "127.0.0.1:9092"} -t first`),
       option("Run the demo", "A year of flights from New York, 336,776 records.", "python -m timesplit.demo")));
 }
@@ -152,6 +158,14 @@ function drawObstacle(context, error) {
     make("p.quiet", {}, make("a", { href: viewUrl({ screen: "manage", topic: topic.name }) }, "Manage this topic"), ` to see its settings and partitions${topic.is_materialized ? "" : ", or to produce a record"}.`));
 }
 
+function drawMissingExtra(context, title, text) {
+  if (active) closeScreen();
+  showAxis(false);
+  drawSidebar(context, { isStandalone: true });
+  render(byId("title"), make("h2", {}, title));
+  if (byId("below").textContent !== text) render(byId("below"), make("p.panel.warning", {}, text));
+}
+
 function drawNoTopic(context) {
   if (active) closeScreen();
   drawSidebar(context);
@@ -171,9 +185,13 @@ async function show(thisRefreshId, isUserChange) {
   unreachableSince = null;
   const { topic, frame } = context, { isStandalone, isCatalogOnly } = screenModule, hasAxis = !isStandalone && !isCatalogOnly && Boolean(topic || frame);
   document.title = [...new Set([frame?.title ?? topic?.name, SCREENS[name].title, "Timesplit"])].filter(Boolean).join(" · ");
+  // A link to a view opens its topic.
+  if (topic && view.topic !== topic.name && toBaseName(view.topic) === topic.name) updateView({ ...view, topic: topic.name, reads: view.topic }, true);
   drawTabs(name);
   refreshStatuses(context.topics).then((isNew) => { if (isNew && !isLocked && !isBusy) refresh(); });
-  drawStatus(topic);
+  drawStatus(topic, context.topics);
+  const { extra, title } = SCREENS[name], advice = extra && describeMissingExtra(context.cluster, extra, "This screen");
+  if (advice) return drawMissingExtra(context, title, advice);
   // A denied request is not repeated in every refresh, because each denial is written to the audit log.
   if (isUserChange || denial?.key !== `${name} ${topic?.topic_id}`) denial = null;
   const obstacle = context.obstacle ?? denial?.error;

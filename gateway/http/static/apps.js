@@ -1,10 +1,12 @@
 // The Apps screen: each cep app's input watermarks, the input that delays it, its windows and its latest rows.
 
-import { updateView, view, viewUrl } from "./url_state.js";
+import { updateView, view } from "./url_state.js";
 import { callApi } from "./api.js";
 import { Axis, LEFT, track } from "./axis.js";
 import { make, makeSvg, render } from "./dom.js";
 import { nonFinalArea, watermarkLine } from "./plot.js";
+import { countRecords } from "./sidebar.js";
+import { findTopic, renderTopicLink } from "./topic_names.js";
 import { DAY, formatClock, formatClockMs, formatEpoch, formatTimestamp, getTimeUnit } from "./time.js";
 import { formatDuration, formatNumber, pluralize } from "./format.js";
 
@@ -96,13 +98,22 @@ function describeTime({ rows, row_times: times }) {
   return rows.every((row) => typeof at(row) === "number") ? { name: "event time", replaced: [], at, text: (row) => formatExact(at(row)) } : null;
 }
 
+const findOutputName = ({ to }) => /^topic (.*)$/.exec(to)?.[1];
+
+/** Explain a result without rows. A report has only the rows since the worker's start, but the topic keeps earlier ones. */
+function explainNoRows(result, topics) {
+  if (result.row_count) return "The rows are too large for the status report.";
+  const output = topics.find((one) => one.name === findOutputName(result));
+  return ["None since this worker started. ", output && countRecords(output) > 0 && renderTopicLink(topics, output.name, `View the earlier rows in ${output.name}`)];
+}
+
 function renderRows(result, topics) {
-  const { rows, to } = result, topic = /^topic (.*)$/.exec(to)?.[1], declarations = topics.find((one) => one.name === topic)?.declarations ?? {};
+  const { rows, to } = result, topic = findOutputName(result), declarations = topics.find((one) => one.name === topic)?.declarations ?? {};
   const what = rows.some((row) => hasRange(row, RANGES[1])) ? "matches" : rows.some((row) => "crossing" in row) ? "crossings" : "rows";
   const heading = make("div.line.last", {}, make("h3", {}, `Latest ${what}`),
-    make("span.quiet", {}, topic ? ["in the topic ", make("a", { href: viewUrl({ screen: "stream", topic }) }, topic)] : to === "channel" ? "sent to the app's own code" : `in ${to}`),
+    make("span.quiet", {}, topic ? ["in the topic ", renderTopicLink(topics, topic)] : to === "channel" ? "sent to the app's own code" : `in ${to}`),
     make("span.quiet.right", {}, `${pluralize(result.row_count, "row")} emitted since this worker started`));
-  if (!rows.length) return [heading, make("p.quiet", {}, result.row_count ? "The rows are too large for the status report." : "None yet.")];
+  if (!rows.length) return [heading, make("p.quiet", {}, explainNoRows(result, topics))];
   const time = describeTime(result), names = [...new Set(rows.flatMap(Object.keys))].filter((one) => !time?.replaced.includes(one));
   const unitOf = (name) => (RANGE_COLUMNS.includes(name) ? "ms" : getTimeUnit(declarations[name]));
   const shown = (name, value) => (!unitOf(name) || !/^-?\d+$/.test(value) ? formatValue(value) : unitOf(name) === "ms" ? formatExact(Number(value)) : formatEpoch(value, unitOf(name)));
@@ -112,13 +123,13 @@ function renderRows(result, topics) {
     make("tbody", {}, (time ? rows.toSorted((a, b) => time.at(b) - time.at(a)) : rows.toReversed()).map((row) => make("tr", {}, time && make("td", {}, time.text(row)), names.map((one) => make("td", side(one), shown(one, row[one]))))))))];
 }
 
-function renderDelayWarning(app) {
+function renderDelayWarning(app, topics) {
   const slowest = app.inputs.find((one) => one.topic === app.held_by), others = app.inputs.filter((one) => one !== slowest).map((one) => one.watermark ?? -Infinity);
   const ahead = Math.max(...others);
   if (!slowest || app.state !== "works" || !(ahead > (slowest.watermark ?? -Infinity))) return null;
   const upTo = slowest.watermark === null ? "None of its events are final yet" : `It is final only up to ${formatWhen(slowest.watermark)}, ${formatDuration(ahead - slowest.watermark)} behind`;
   return make("p.panel.warning", {}, make("b", {}, `${slowest.topic} is delaying this app. `), `${upTo}. Later windows cannot become final until its watermark advances. `,
-    make("a", { href: viewUrl({ screen: "stream", topic: slowest.topic, from: "", to: "" }) }, `View ${slowest.topic}`));
+    findTopic(topics, slowest.topic) && renderTopicLink(topics, slowest.topic, `View ${slowest.topic}`));
 }
 
 /** Any client can write a report, and an app of an earlier release sends no warnings. */
@@ -130,11 +141,19 @@ function renderStatus(app, now) {
   const behind = app.watermark === null ? 0 : app.reported - app.watermark;
   return [make(`span.state.${app.state}`, {}, state),
     app.watermark === null ? make("span.fact", {}, "nothing is final yet") : make("span.fact", {}, "final up to ", make("b", {}, formatWhen(app.watermark)), behind > 0 && behind < DAY && `, ${formatDuration(behind)} behind`),
-    fact(formatNumber(app.waiting_count), app.waiting_count === 1 ? "event pending" : "events pending"), app.late_count > 0 && fact(formatNumber(app.late_count), "late"), make("span.fact", {}, `version ${app.version}, started ${formatWhen(app.begun)}`)];
+    fact(formatNumber(app.waiting_count), app.waiting_count === 1 ? "event pending" : "events pending"), app.late_count > 0 && fact(formatNumber(app.late_count), app.late_count === 1 ? "late event" : "late events"), make("span.fact", {}, `version ${app.version}, started ${formatWhen(app.begun)}`)];
 }
 
 const renderRuler = (axis) => track(axis, RULER, null, makeSvg("path.lens", { d: `M${LEFT} ${RULER}V0H${axis.right}V${RULER}` }), axis.marks().filter(({ at }) => axis.x(at) > LEFT + EDGE && axis.x(at) < axis.right - EDGE)
   .map((one) => makeSvg("text", { x: axis.x(one.at), y: 17, "text-anchor": "middle" }, one.text)));
+
+/** Name a report so that it differs from the others. An app has one for each version and each set of inputs. */
+function formatName(app, apps) {
+  const others = apps.filter((one) => one !== app && one.app === app.app);
+  if (!others.length) return app.app;
+  if (!isReadable(app)) return app.group;
+  return `${app.app} v${app.version}${others.some((one) => one.version === app.version) ? ` (${app.inputs.map((one) => one.topic).join(", ")})` : ""}`;
+}
 
 export function open({ own }) {
   const facts = make("div.line"), body = make("div.report");
@@ -145,11 +164,11 @@ export function open({ own }) {
     /** Return the sidebar list, which replaces the topics. */
     list() {
       const items = (apps ?? []).map((one) => ({
-        name: one.app, note: one.state === "works" && isReadable(one) ? `v${one.version}` : STATES[one.state], title: `${one.app} ${STATES[one.state]}`, isChosen: one === chosen, pick: () => updateView({ app: one.group }),
+        name: formatName(one, apps), note: STATES[one.state], isChosen: one === chosen, pick: () => updateView({ app: one.group }),
       }));
       return { title: "Apps", items, empty: apps ? "none" : "loading…" };
     },
-    get heading() { return chosen?.app ?? name; },
+    get heading() { return chosen ? formatName(chosen, apps) : name; },
 
     async refresh({ now, topics }) {
       try {
@@ -162,15 +181,15 @@ export function open({ own }) {
         render(facts);
         return render(body, make("p", {}, `You are not authorized to view apps: ${error.message}`));
       }
-      chosen = apps.find((one) => one.group === view.app) ?? apps.find((one) => one.state === "works") ?? apps[0] ?? null;
+      chosen = apps.find((one) => one.group === view.app) ?? apps.find((one) => one.state === "works") ?? apps.toSorted((a, b) => b.reported - a.reported)[0] ?? null;
       render(facts, chosen && isReadable(chosen) && renderStatus(chosen, now));
-      const renderKey = JSON.stringify([chosen && { ...chosen, reported: 0 }, own.clientWidth]);
+      const renderKey = JSON.stringify([chosen && { ...chosen, reported: 0 }, topics.length, own.clientWidth]);
       if (renderKey === drawn) return undefined;
       drawn = renderKey;
       if (!chosen) return render(body, make("p", {}, "No app has reported in the last day. A cep app such as this one reports automatically every ten seconds:"), make("pre", { tabindex: 0 }, EXAMPLE));
       if (!isReadable(chosen)) return render(body, make("p", {}, "The latest record of this app in the topic timesplit.apps is not a valid status report."));
       const span = computeSpan(chosen), axis = span && new Axis(own.clientWidth, span);
-      return render(body, renderWarnings(chosen), renderDelayWarning(chosen), axis && [renderRuler(axis), renderInputs(chosen, axis), chosen.results.filter(hasWindows).map((one) => renderWindows(chosen, one, axis))], chosen.results.map((one) => renderRows(one, topics)));
+      return render(body, renderWarnings(chosen), renderDelayWarning(chosen, topics), axis && [renderRuler(axis), renderInputs(chosen, axis), chosen.results.filter(hasWindows).map((one) => renderWindows(chosen, one, axis))], chosen.results.map((one) => renderRows(one, topics)));
     },
     close() {},
   };

@@ -18,8 +18,8 @@ import { formatBytes, formatDuration, formatNumber, pluralize } from "./format.j
 
 const DISKS_MS = 30_000, BALANCE_MS = 4_000, WINDOWS = 48, DISK_STATES = { short: "nearly full", full: "full" };
 const diskRequest = new LatestRequest(), EMPTY_HISTORY = { since_ms: null, leaders: [], notes: [] };
-let sizes = new Map();
 
+const countDataBytes = (disk) => disk.held.reduce((sum, one) => sum + one.bytes, 0);
 const listReplicas = (shard) => shard.replicas.map((one) => ({ ...one, behind: one.match < 0 ? null : Math.max(0, shard.applied - one.match) }));
 
 /** Return the title, summary and sidebar that the console shows instead of a topic. */
@@ -34,10 +34,10 @@ export async function loadFrame({ cluster, now }) {
     eventHistory, title: "Cluster", defaultRange: "now-24h", bounds: [Math.min(eventHistory?.since_ms ?? now, now - HOUR), now],
     facts: [
       [`${live} of ${nodes.length}`, "nodes live"],
-      ...(shards.length ? [[formatNumber(shards.length), led === shards.length ? "shards, all with a leader" : `shards, ${pluralize(shards.length - led, "one", "of them")} without a leader`]] : []),
+      ...(shards.length ? [[formatNumber(shards.length), `${shards.length === 1 ? "shard" : "shards"} including the catalog, ${led === shards.length ? "all with" : `${formatNumber(shards.length - led)} without`} a leader`]] : []),
       ...(late ? [[formatNumber(late), late === 1 ? "replica behind" : "replicas behind"]] : []),
     ],
-    side: [make("h2", {}, "Nodes"), make("ul.side-list", {}, item("", "all", ""), nodes.map((one) => item(String(one.node_id), `node ${one.node_id}`, one.is_live ? sizes.get(one.node_id) ?? "" : "down")))],
+    side: [make("h2", {}, "Nodes"), make("ul.side-list", {}, item("", "all", ""), nodes.map((one) => item(String(one.node_id), `node ${one.node_id}`, one.is_live ? "live" : "down")))],
   };
 }
 
@@ -60,7 +60,7 @@ export function open({ own, tracks, below }) {
   }
 
   function drawNodes({ cluster, now }, events, found) {
-    const { nodes, shards } = cluster, data = shards.filter((one) => one.shard_id > 0), hasRacks = nodes.some((one) => one.rack);
+    const { nodes, shards } = cluster, hasRacks = nodes.some((one) => one.rack);
     const row = (node) => {
       const disk = found?.nodes.find((one) => one.node_id === node.node_id), since = events.findLast((one) => one.kind === "started" && one.node_id === node.node_id);
       const late = shards.filter((shard) => listReplicas(shard).some((one) => one.node_id === node.node_id && one.is_live && formatReplicaLag(one))).length;
@@ -72,21 +72,21 @@ export function open({ own, tracks, below }) {
         make("td", {}, make(`span.tag${state === "live" ? ".well" : ".warns"}`, {}, state), drain && [" ", make("span.tag.warns", {}, drain)], node.node_id === cluster.controller_id && make("small", {}, " controller")),
         hasRacks && make("td", {}, node.rack ?? "–"),
         shards.length > 0 && [
-          make("td", {}, `${data.filter((one) => one.leader_id === node.node_id).length} of ${data.length}`),
-          make("td", {}, formatNumber(data.filter((one) => one.replicas.some((replica) => replica.node_id === node.node_id)).length)),
+          make("td", {}, `${shards.filter((one) => one.leader_id === node.node_id).length} of ${shards.length}`),
+          make("td", {}, formatNumber(shards.filter((one) => one.replicas.some((replica) => replica.node_id === node.node_id)).length)),
         ],
         balance && make("td", {}, loadBar(load)),
         make("td", {}, since && node.is_live ? formatDuration(Math.max(0, now - since.at_ms)).split(" ").slice(0, 4).join(" ") : "–"), make("td", {}, node.release),
-        found && [make("td.wide", {}, disk && diskBar(disk)), make("td.right", {}, disk ? formatBytes(disk.total_bytes - disk.free_bytes) : "–"), make("td.right", {}, disk ? formatBytes(disk.total_bytes) : "–")]);
+        found && [make("td.right", {}, disk ? formatBytes(countDataBytes(disk)) : "–"), make("td.wide", {}, disk && diskBar(disk)), make("td.right", {}, disk ? `${formatBytes(disk.free_bytes)} of ${formatBytes(disk.total_bytes)}` : "–")]);
     };
-    const heads = ["node", "state", ...(hasRacks ? ["rack"] : []), ...(shards.length ? ["shards led", "replicas"] : []), ...(balance ? ["load"] : []), "uptime", "release", ...(found ? ["disk", "used", "total"] : [])];
+    const heads = ["node", "state", ...(hasRacks ? ["rack"] : []), ...(shards.length ? ["shards led", "replicas"] : []), ...(balance ? ["load"] : []), "uptime", "release", ...(found ? ["node's data", "whole disk", "free"] : [])];
     const warnings = (found?.nodes ?? []).filter((one) => DISK_STATES[one.state]).map((one) => {
       const largest = one.held.toSorted((a, b) => b.bytes - a.bytes)[0];
       return make("p.panel.warning", {}, make("strong", {}, `The disk of node ${one.node_id} is ${DISK_STATES[one.state]}: ${formatBytes(one.free_bytes)} left.`),
         largest && ` The largest user is ${largest.topic}, ${formatBytes(largest.bytes)}: ${largest.kept || (REASONS[largest.why] ?? largest.why)}.`);
     });
     render(own, warnings, !shards.length && make("p.quiet", {}, "Only nodes are shown. Viewing shards, disks and cluster events requires the DESCRIBE permission on the cluster."),
-      make("div.panel.nodes", { tabindex: 0, "data-key": "nodes", role: "region", "aria-label": "nodes" }, make("table", {}, make("thead", {}, make("tr", {}, heads.map((name) => make("th", { scope: "col", class: name === "used" || name === "total" ? "right" : null }, name)))), make("tbody", {}, nodes.map(row))),
+      make("div.panel.nodes", { tabindex: 0, "data-key": "nodes", role: "region", "aria-label": "nodes" }, make("table", {}, make("thead", {}, make("tr", {}, heads.map((name) => make("th", { scope: "col", class: name === "node's data" || name === "free" ? "right" : null }, name)))), make("tbody", {}, nodes.map(row))),
         found && make("div.line.legend", {}, legend(FILE_KINDS))),
       found && remotePanel(found.remote),
       balance && nodes.length > 1 && movesPanel(balance, view.node, now));
@@ -99,12 +99,12 @@ export function open({ own, tracks, below }) {
       ["shard", (one) => String(one.shard_id), { width: "4rem" }],
       ["contents", (one) => (one.shard_id === 0 ? "the catalog" : pluralize(one.partitions, "partition")), { width: "8rem" }],
       ["leader", (one) => (one.leader_id < 0 ? (one.is_lost ? "lost with its disk" : "none") : `node ${one.leader_id}`), { width: "8rem" }],
-      ["replicas", (one) => one.replicas.map((replica) => [replica.node_id, formatReplicaLag(replica)].filter(Boolean).join(" ")).join(", "), { node: (one) => renderReplicas(one.replicas), width: "minmax(9rem, 2fr)" }],
+      ["replica nodes", (one) => one.replicas.map((replica) => [replica.node_id, formatReplicaLag(replica)].filter(Boolean).join(" ")).join(", "), { node: (one) => renderReplicas(one.replicas), width: "minmax(9rem, 2fr)" }],
       ["moving to", (one) => (one.wanted.toSorted().join() === one.replicas.map((replica) => replica.node_id).toSorted().join() ? "" : `nodes ${one.wanted.join(", ")}`), { isQuiet: true }]));
     const usage = (found?.nodes ?? []).filter((one) => isSelected(one.node_id)).flatMap((one) => one.held.map((part) => ({ ...part, node: one.node_id })));
     show("held", usage.sort((a, b) => b.bytes - a.bytes), columns(
       ["node", (one) => String(one.node), { width: "4rem" }], ["topic", (one) => one.topic, { width: "minmax(8rem, 2fr)" }],
-      ["bytes", (one) => formatBytes(one.bytes), { width: "6rem", isRight: true }], ["stored in", (one) => FILE_KINDS.find(([kind]) => kind === one.kind)?.[1] ?? one.kind, { width: "11rem" }],
+      ["size", (one) => formatBytes(one.bytes), { width: "6rem", isRight: true }], ["stored in", (one) => FILE_KINDS.find(([kind]) => kind === one.kind)?.[1] ?? one.kind, { width: "11rem" }],
       ["reason", (one) => REASONS[one.why] ?? one.why, { width: "14rem" }], ["retention", (one) => one.kept, { isQuiet: true, width: "12rem" }]));
     show("notes", events.filter((one) => one.node_id === undefined || isSelected(one.node_id)).toReversed(), columns(
       ["time", (one) => formatTimestamp(one.at_ms), { width: "13rem" }], ["event", describeEvent, { width: "minmax(14rem, 1fr)" }]));
@@ -136,7 +136,6 @@ export function open({ own, tracks, below }) {
         ]);
         if (!found) return;
         balance = status ?? balance;
-        sizes = new Map(found.nodes.map((one) => [one.node_id, formatBytes(one.total_bytes - one.free_bytes)]));
       }
       const renderKeys = { own: JSON.stringify([cluster.nodes, cluster.shards.map((one) => [one.leader_id, listReplicas(one).map((it) => [it.node_id, formatReplicaLag(it)])]), events.length, found, balance, view.node, Math.floor(now / 10_000)]) };
       renderKeys.tracks = JSON.stringify([axis.width, Math.round(axis.span[0] / axis.length * 1000), axis.length, leaders, events, space, view.node]);

@@ -16,7 +16,7 @@ function row(axis, position, n) {
   const label = (x, text, anchor = "start") => makeSvg(`text.name${kind}`, { x, y: middle, "text-anchor": anchor }, text);
   const title = makeSvg("title", {}, position.behind_ms ? `${position.name}, ${formatDuration(position.behind_ms)} behind` : position.name);
   const from = position.event_ms, to = from === null ? null : from + position.behind_ms;
-  if (from === null) return makeSvg("g", {}, title, label(LEFT + 14, `${name}: ${position.lag === null ? "unknown on this node" : `lag ${formatCompact(position.lag)}`}`));
+  if (from === null) return makeSvg("g", {}, title, label(LEFT + 14, `${name}: ${position.isApp ? "no position reported" : position.lag === null ? "unknown on this node" : `lag ${formatCompact(position.lag)}`}`));
   if (from >= axis.span[1]) return makeSvg("g", {}, title, label(axis.right - 14, `${name} ›`, "end"));
   const left = axis.clampedX(from), right = Math.max(left + 2, axis.clampedX(to));
   const bar = to >= axis.span[0] && makeSvg(`rect.left${kind}`, { x: left, y, width: right - left, height: BAR, rx: 3 });

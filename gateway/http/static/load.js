@@ -5,6 +5,7 @@ import { updateView, view, viewUrl } from "./url_state.js";
 import { LatestRequest, callApi, topicPath } from "./api.js";
 import { describeFile, renderAmbiguities, renderColumns, renderRoles, renderTimes, toFileParams } from "./columns.js";
 import { announce, make, replace as redraw, select, whenPointerReleased } from "./dom.js";
+import { describeMissingExtra } from "./extras.js";
 import { CODE_PAGES, openFile, previewFirstPart, uploadPart, validateFile } from "./upload_parts.js";
 import { UploadLease, describeLateness } from "./upload_lease.js";
 import { describeFailure } from "./forms.js";
@@ -47,7 +48,8 @@ function createLoader() {
   const request = new LatestRequest(), regions = Object.fromEntries(["report", "form", "end"].map((region) => [region, make(`div.${region}`)]));
   let topics = [], file = null, source = null, preview = null, choices = null, form = null, into = "", running = null, upload = null;
   const picked = make("input", { type: "file", "data-key": "file", "aria-label": "file to load", onchange: () => picked.files[0] && acceptFile(picked.files[0]) });
-  const drop = make("div.drop", {}, make("p", {}, make("b", {}, "Drop a file here"), ", or choose one"), picked, make("p.quiet", {}, "CSV, Excel, Parquet, Arrow, JSON, line protocol"));
+  const formats = make("p.quiet");
+  const drop = make("div.drop", {}, make("p", {}, make("b", {}, "Drop a file here"), ", or choose one"), picked, formats);
 
   const findTargetTopic = () => topics.find((one) => one.name === into);
   const showError = (text) => redraw(regions.report, make("p.refusal", { role: "alert" }, text));
@@ -247,6 +249,8 @@ function createLoader() {
     async refresh(context) {
       const hasChanged = context.topics.map((one) => one.name).join() !== topics.map((one) => one.name).join();
       topics = context.topics;
+      const advice = describeMissingExtra(context.cluster, "excel", "Excel"), text = `CSV, ${advice ? "" : "Excel, "}Parquet, Arrow, JSON, line protocol${advice ? `. ${advice}` : ""}`;
+      if (formats.textContent !== text) formats.textContent = text;
       if (hasChanged && !running && !regions.form.contains(document.activeElement)) drawForm();
     },
     /** Detach the screen. Return whether its state can be discarded. */

@@ -9,7 +9,8 @@ import { openAttributes } from "./manage_attributes.js";
 import { openPartitions } from "./manage_partitions.js";
 import { openProducer } from "./manage_producer.js";
 import { openSettings } from "./manage_settings.js";
-import { formatCount, hasAllOffsets, isInternal } from "./sidebar.js";
+import { formatCount, hasAllOffsets } from "./sidebar.js";
+import { isInternal } from "./topic_names.js";
 
 /** The screen reads no records, so it works without the Read permission and while no replica responds. */
 export const isCatalogOnly = true;

@@ -44,12 +44,12 @@ async function remove(path, key) {
 }
 
 export function openAttributes({ path, topic: { is_materialized: isFixed } }) {
-  const table = make("div"), picker = new AttributePicker("Propose attributes from the records"), warnings = new TopicWarnings();
+  const table = make("div.declared"), picker = new AttributePicker("Propose attributes from the records"), warnings = new TopicWarnings();
   let topic = null, drawn = "";
   const button = (text, key, onclick) => make("button", { type: "button", "aria-label": `${text} ${key}`, "data-key": `${text} ${key}`, onclick }, text);
   const columns = [
     { name: "attribute", cell: (key) => key }, { name: "declaration", cell: (key) => make("code", {}, getDeclaration(topic, key)) },
-    { name: "pre-aggregated", cell: (key) => (topic.aggregates.includes(key) ? "yes" : "") }, { name: "indexed", cell: (key) => (topic.indexes.includes(key) ? "yes" : "") },
+    { name: "pre-aggregated", cell: (key) => (topic.aggregates.includes(key) && make("span", { "data-label": "pre-aggregated" }, "yes")) }, { name: "indexed", cell: (key) => (topic.indexes.includes(key) && make("span", { "data-label": "indexed" }, "yes")) },
     { name: "", isRight: true, cell: (key) => !isFixed && [button("Change", key, () => edit(path, topic, key)), button("Remove", key, () => remove(path, key))] },
   ];
   return {

@@ -13,7 +13,7 @@ const offsetColumn = (name, read) => ({ name, text: (row) => (row.high_watermark
 const COLUMNS = [
   { name: "partition", text: (row) => String(row.partition), width: "4.5rem" },
   { name: "leader", text: (row) => (row.leader_id < 0 ? "none" : `node ${row.leader_id}`), width: "4.5rem" },
-  { name: "replicas", text: (row) => row.replicas.map((one) => [one.node_id, formatReplicaLag(one)].filter(Boolean).join(" ")).join(", "), node: (row) => renderReplicas(row.replicas), width: "minmax(9rem, 2fr)" },
+  { name: "replica nodes", text: (row) => row.replicas.map((one) => [one.node_id, formatReplicaLag(one)].filter(Boolean).join(" ")).join(", "), node: (row) => renderReplicas(row.replicas), width: "minmax(9rem, 2fr)" },
   offsetColumn("start offset", (row) => row.log_start), offsetColumn("end offset", (row) => row.high_watermark), offsetColumn("offsets in use", (row) => row.high_watermark - row.log_start),
 ];
 

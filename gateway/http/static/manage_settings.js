@@ -4,6 +4,7 @@ import { updateView } from "./url_state.js";
 import { LatestRequest, callApi } from "./api.js";
 import { confirmAction, showFormDialog } from "./confirm.js";
 import { make, render } from "./dom.js";
+import { describeMissingExtra } from "./extras.js";
 import { formatBytes, formatDuration, tryParseBytes } from "./format.js";
 import { choiceInput, dataTable, field, textInput } from "./forms.js";
 import { tryParseDuration } from "./time.js";
@@ -82,12 +83,12 @@ export function openSettings({ path }) {
 
   const button = (text, one, run) => make("button", { type: "button", "aria-label": `${text} ${one.name}`, "data-key": `${text} ${one.name}`, onclick: () => run(path, one) }, text);
   const columns = [
-    { name: "setting", cell: (one) => [one.name, make("small", {}, one.documentation)] },
+    { name: "setting", cell: (one) => [one.name, make("small", {}, one.documentation, one.installAdvice && ` ${one.installAdvice}`)] },
     {
       name: "value", cell: ({ name, value, is_default: isDefault, has_effect: hasEffect }) => [
         make(isDefault ? "span" : "b", {}, value === LONG_MAX ? "unlimited" : formatValue(name, value)), " ", isDefault && make("span.tag", {}, "default"), " ", !hasEffect && make("span.tag.warns", {}, "no effect")],
     },
-    { name: "", isRight: true, cell: (one) => [!one.is_default && button("Reset", one, reset), button("Change", one, change)] },
+    { name: "", isRight: true, cell: (one) => [!one.is_default && button("Reset", one, reset), !one.installAdvice && button("Change", one, change)] },
   ];
 
   function draw() {
@@ -101,7 +102,7 @@ export function openSettings({ path }) {
 
   return {
     node: make("div.block.settings", {}, controls, table),
-    async refresh({ topic }) {
+    async refresh({ topic, cluster }) {
       // The topic has no `configs` if the user may not read them.
       controls.hidden = topic.configs === null;
       if (topic.configs === null) {
@@ -110,7 +111,7 @@ export function openSettings({ path }) {
       }
       const found = await request.run(JSON.stringify(topic.configs), (signal) => callApi(`${path}/configs`, { signal }));
       if (!found) return undefined;
-      ({ configs } = found);
+      configs = found.configs.map((one) => ({ ...one, installAdvice: one.name === "iceberg.enable" && describeMissingExtra(cluster, "iceberg", "This setting") }));
       return draw();
     },
   };

@@ -1,10 +1,10 @@
 // The status of materialized views, from information_schema.materialized_views: a tag in the sidebar, and a panel.
 
-import { EMPTY_SELECTION, viewUrl } from "./url_state.js";
 import { LatestRequest, LoginRequiredError, callApi } from "./api.js";
 import { byId, make, replace } from "./dom.js";
 import { formatDuration, pluralize } from "./format.js";
 import { formatIsoTime } from "./time.js";
+import { renderTopicLink } from "./topic_names.js";
 
 const REFRESH_MS = 5_000, LAGGING_MS = 60_000;
 const LISTING = `/sql?${new URLSearchParams({ q: "SELECT * FROM information_schema.materialized_views" })}`;
@@ -31,7 +31,7 @@ export async function refreshStatuses(topics) {
 export function clearStatuses() {
   request.close();
   [statuses, failure, listedIds] = [new Map(), "", ""];
-  drawStatus(null);
+  drawStatus(null, []);
 }
 
 /** Return "blocked" or "lagging" for a materialized view that needs attention, and otherwise null. */
@@ -40,9 +40,9 @@ export function findProblem(topic) {
   return status?.state === "blocked" ? "blocked" : status?.lag_ms >= LAGGING_MS ? "lagging" : null;
 }
 
-function renderStatus(status, problem) {
+function renderStatus(status, problem, topics) {
   const fact = (label, value) => make("span.fact", {}, `${label} `, make("b", {}, value)), warn = (text) => make("span.tag.warns", {}, text);
-  const source = make("a", { href: viewUrl({ ...EMPTY_SELECTION, topic: status.source }) }, status.source);
+  const source = renderTopicLink(topics, status.source);
   return [
     make("div.line", {}, make("span", {}, "Materialized view of ", source), problem ? warn(problem) : make("span.tag", {}, status.state),
       status.complete_before !== null ? fact("complete before", formatIsoTime(status.complete_before)) : !problem && make("span.quiet", {}, "waiting for the source's watermark"),
@@ -55,9 +55,9 @@ function renderStatus(status, problem) {
 }
 
 /** Draw the panel of the selected topic. It stays empty unless that is a materialized view. */
-export function drawStatus(topic) {
+export function drawStatus(topic, topics) {
   const status = topic?.is_materialized ? statuses.get(topic.name) ?? failure : null;
-  if (drawn === (drawn = JSON.stringify([status, location.hash]))) return;
+  if (drawn === (drawn = JSON.stringify([status, location.hash, topics.length]))) return;
   const unknown = make("p", {}, "Materialized view", status && make("span.quiet", {}, `. Its status is not available. ${failure}`));
-  replace(byId("materialized"), status?.state ? renderStatus(status, findProblem(topic)) : status !== null && unknown);
+  replace(byId("materialized"), status?.state ? renderStatus(status, findProblem(topic), topics) : status !== null && unknown);
 }

@@ -13,7 +13,7 @@ const formatSigned = (count) => (count > 0 ? `+${formatNumber(count)}` : formatN
 
 export class OffsetReset {
   #callbacks; #previewRequest = new LatestRequest(); #rows; #input; #errorText; #table; #actions;
-  #group = null; #path = ""; #topic = null; #members = 0; #to = null; #preview = null; #before = null; #isBusy = false; #isLoading = false; #drawn = "";
+  #group = null; #path = ""; #topic = null; #members = 0; #to = null; #preview = null; #before = null; #isReadOnly = false; #isBusy = false; #isLoading = false; #drawn = "";
   isDragging = false;
 
   /** `onTargetChange()` is called when the previewed time changes, and `onMoved()` after a reset was attempted. */
@@ -33,13 +33,16 @@ export class OffsetReset {
 
   /** The target timestamp to mark on the axis, or null if there is none. */
   get at() { return typeof this.#to === "number" ? this.#to : null; }
-  get canMove() { return this.#members === 0 && !this.node.hidden; }
+  get canMove() { return this.#members === 0 && !this.#isReadOnly && !this.node.hidden; }
 
-  /** Show a group. `described` is the API's description of the group. */
-  show({ path, described, context }) {
+  /** Show a group. `described` is the API's description of the group. A reset would break a group that `isReadOnly`. */
+  show({ path, described, topic, isReadOnly }) {
+    // A preview applies to one topic.
+    if (topic !== this.#topic) this.reset();
+    this.#isReadOnly = this.node.firstChild.hidden = isReadOnly;
     this.#path = path;
     this.#group = described;
-    this.#topic = context.topic.name;
+    this.#topic = topic;
     this.#members = described.member_count;
     this.#draw();
   }
@@ -141,17 +144,17 @@ export class OffsetReset {
   }
 
   #draw() {
-    const renderKey = JSON.stringify([this.#offsets, this.#group?.members, this.#isBusy, this.#isLoading, this.#before, this.#preview !== null, this.#path]);
+    const renderKey = JSON.stringify([this.#offsets, this.#group?.members, this.#isBusy, this.#isLoading, this.#before, this.#preview !== null, this.#path, this.#topic, this.#isReadOnly]);
     if (renderKey === this.#drawn || !this.#group) return;
     this.#drawn = renderKey;
     const count = (name) => (row) => (row[name] === null ? "–" : formatNumber(row[name])), right = { isRight: true, width: "minmax(5rem, 1fr)" };
-    const first = { name: "partition", text: (row) => String(row.partition), width: "5rem" }, committed = { name: "committed offset", text: count("committed"), ...right };
+    const first = { name: "partition", text: (row) => String(row.partition), width: "5rem" }, committed = { name: "committed offset", text: count("committed"), ...right, width: "minmax(8rem, 1fr)" };
     this.#rows.show({
       count: this.#offsets.length, empty: `No committed offsets for ${this.#topic} yet.`,
       columns: this.#preview
         ? [first, committed, { name: "new offset", text: count("new"), ...right }, { name: "records", text: (row) => (row.shift === null ? "–" : formatSigned(row.shift)), ...right },
           { name: "next event", text: (row) => (row.timestamp === null ? "none yet" : formatTimestamp(row.timestamp)), width: "minmax(12rem, 2fr)" }]
-        : [first, committed, { name: "end offset", text: count("end"), ...right }, { name: "lag", text: count("lag"), ...right },
+        : [first, committed, { name: "end offset", text: count("end"), ...right }, { name: this.#isReadOnly ? "difference" : "lag", text: count("lag"), ...right },
           { name: "consumer", text: (row) => this.#findConsumer(row.partition), width: "minmax(12rem, 2fr)" }],
     });
     this.#drawActions();

@@ -4,6 +4,7 @@ import { updateView, view } from "./url_state.js";
 import { LatestRequest, callApi, unlessForbidden } from "./api.js";
 import { AdminList, redraw } from "./admin_list.js";
 import { announce, make } from "./dom.js";
+import { describeMissingExtra } from "./extras.js";
 import { callRegistry, fetchSettings } from "./registry_api.js";
 import { changeLevel, registerSchema } from "./schema_dialogs.js";
 import { actionButton, openSubject, subjectLink, topicLink } from "./subject.js";
@@ -17,9 +18,10 @@ const NO_SUBJECT = { subject: "", version: "", compare: "" };
 
 const notice = (title, ...text) => make("p.panel.warning", {}, make("b", {}, `${title} `), text);
 
-function drawNotice({ state, mode }) {
+function drawNotice({ state, mode, installAdvice }) {
   if (state === "external") return notice("This node uses an external schema registry.", "Its setting ", make("code", {}, "schema_registry_url"), " turns the built-in registry off. Manage the schemas in that registry.");
   if (state === "foreign") return notice("The registry is read-only.", "Another registry created the topic _schemas. Stop that registry, and then run ", make("code", {}, "timesplit schemas adopt"), ".");
+  if (installAdvice) return notice("The schema registry is not installed.", installAdvice);
   return mode?.startsWith("READONLY") && notice("The registry is read-only.", `Its mode is ${mode}. To allow changes, set the mode to READWRITE with `, make("code.whole", {}, "PUT /mode"), ".");
 }
 
@@ -61,12 +63,12 @@ export function open({ own }) {
   });
 
   function drawFrame() {
-    const { state, level, mode, isWritable } = registry, renderKey = JSON.stringify([state, level, mode]), canChange = isWritable && !mode?.startsWith("READONLY");
+    const { state, level, mode, isWritable, installAdvice } = registry, renderKey = JSON.stringify([state, level, mode, installAdvice]), canChange = isWritable && !mode?.startsWith("READONLY");
     if (renderKey === drawn) return;
     drawn = renderKey;
     redraw(banner, drawNotice(registry));
     redraw(actions, level && make("span.fact", {}, "default compatibility ", make("b", {}, level)),
-      canChange && [level && actionButton("button", "Change default", async () => report(await changeLevel(null, level))), actionButton("button.main", "Register schema", register)]);
+      canChange && [level && actionButton("button", "Change default", async () => report(await changeLevel(null, level))), !installAdvice && actionButton("button.main", "Register schema", register)]);
   }
 
   function show(node) {
@@ -84,12 +86,12 @@ export function open({ own }) {
     },
     get heading() { return registry?.state === "external" ? name : view.subject || (view.section === "deleted" ? "Deleted subjects" : "Subjects"); },
 
-    async refresh({ topics, now }) {
+    async refresh({ cluster, topics, now }) {
       const thisRefreshId = ++refreshId, { user, is_guarded: isGuarded } = await callApi("/login", { isRecorded: false });
       if (thisRefreshId !== refreshId) return;
       const cacheKey = JSON.stringify([user, changeCount, Math.floor(now / RELOAD_MS)]), status = await statusRequest.run(cacheKey, fetchStatus);
       if (thisRefreshId !== refreshId || !status) return;
-      registry = { ...status, cacheKey, isGuarded, isWritable: status.state !== "foreign", topicNames: new Set(topics.map((one) => one.name)) };
+      registry = { ...status, cacheKey, isGuarded, installAdvice: describeMissingExtra(cluster, "registry", "Registering a schema"), isWritable: status.state !== "foreign", topicNames: new Set(topics.map((one) => one.name)) };
       outcome.hidden = outcomeUrl !== location.hash;
       drawFrame();
       if (status.state === "external") return show(null);

@@ -8,11 +8,12 @@
 // - `isStandalone = true` and `name`, if the screen needs no topic and no time axis. Only `own` and `below` are visible.
 // - `isCatalogOnly = true`, if the screen needs a topic, but neither its records nor the time axis.
 //
-// `tab` names the entry of the navigation bar that is marked for a screen without an entry of its own.
+// `tab` names the entry of the navigation bar that is marked for a screen without an entry of its own. `extra` names
+// the extra without which a screen cannot work.
 
 export const SCREENS = {
   stream: { title: "Stream", load: () => import("./stream.js") },
-  query: { title: "Query", load: () => import("./query.js") },
+  query: { title: "Query", extra: "sql", load: () => import("./query.js") },
   splits: { title: "Splits", load: () => import("./splits.js") },
   groups: { title: "Groups", load: () => import("./groups.js") },
   cluster: { title: "Cluster", load: () => import("./cluster.js") },

@@ -137,7 +137,7 @@ export function open({ own, tracks, below }) {
     { name: "partition", text: (row) => String(row.partition), width: "4.5rem" },
     { name: "shard", text: (row) => String(row.shard_id), width: "3rem" },
     { name: "leader", text: (row) => (row.leader_id < 0 ? "none" : `node ${row.leader_id}`), width: "4.5rem" },
-    { name: "replicas", text: (row) => row.replicas.map((one) => [one.node_id, formatReplicaLag(one)].filter(Boolean).join(" ")).join(", "), node: (row) => renderReplicas(row.replicas), width: "minmax(11rem, 2fr)" },
+    { name: "replica nodes", text: (row) => row.replicas.map((one) => [one.node_id, formatReplicaLag(one)].filter(Boolean).join(" ")).join(", "), node: (row) => renderReplicas(row.replicas), width: "minmax(11rem, 2fr)" },
     { name: "records", text: (row) => (row.high_watermark === null ? "–" : formatNumber(row.high_watermark - row.log_start)), isRight: true, width: "minmax(5rem, 1fr)" },
     { name: "newest event", text: (row) => (row.last_ms === null ? "–" : formatTimestamp(row.last_ms)), width: "13.5rem" },
     { name: "limits the watermark", text: (row) => (row.holds_watermark ? "yes, the slowest" : ""), isQuiet: true, width: "10.5rem" },

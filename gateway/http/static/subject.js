@@ -54,7 +54,7 @@ export function openSubject(subject, report) {
     if (message) report(message, isPermanent ? { version: "", compare: "", ...(isLast ? { subject: "" } : {}) } : { version: String(version ?? "") });
   }
 
-  function draw({ all, live, level, mode, shown, compared, missing, referrers, moreCount }, { topicNames, isWritable, mode: defaultMode }) {
+  function draw({ all, live, level, mode, shown, compared, missing, referrers, moreCount }, { topicNames, isWritable, installAdvice, mode: defaultMode }) {
     const isLive = new Set(live), isDeleted = !isLive.has(shown.version), canChange = isWritable && !mode?.startsWith("READONLY"), references = shown.references ?? [];
     const option = (one) => [String(one), `${one}${one === live.at(-1) ? " (latest)" : ""}${isLive.has(one) ? "" : " (deleted)"}`], newestFirst = all.toReversed();
     const choose = (label, options, chosen, name) => {
@@ -70,7 +70,7 @@ export function openSubject(subject, report) {
       missing && make("p.panel.warning", {}, `Version ${missing} does not exist, so version ${shown.version} is shown.`),
       make("div.line", {}, topicLink(subject, topicNames), level && fact("compatibility", level),
         canChange && [level && actionButton("button", "Change compatibility", async () => report(await changeLevel(subject, level))),
-          make("span.line.right", {}, actionButton("button.main", "New version", () => register(shown)), actionButton("button.danger", live.length ? "Delete subject" : "Delete subject permanently", () => remove(null, !live.length, true)))]),
+          make("span.line.right", {}, !installAdvice && actionButton("button.main", "New version", () => register(shown)), actionButton("button.danger", live.length ? "Delete subject" : "Delete subject permanently", () => remove(null, !live.length, true)))]),
       make("div.line.versions", {}, choose("version", newestFirst.map(option), shown.version, "version"),
         all.length > 1 && choose("compare with", [["", "nothing"], ...newestFirst.filter((one) => one !== shown.version).map(option)], compared?.version ?? "", "compare"),
         make("span.tag", {}, FORMATS[shown.schemaType ?? "AVRO"] ?? shown.schemaType), fact("id", shown.id),
@@ -86,7 +86,7 @@ export function openSubject(subject, report) {
       const loadOrDeny = () => load(view).catch((error) => (error.status === 403 ? { denial: error.message } : Promise.reject(error)));
       const found = await request.run(JSON.stringify([registry.cacheKey, view.version, view.compare]), loadOrDeny);
       if (found === undefined) return;
-      const renderKey = JSON.stringify([found, registry.isWritable, registry.mode, registry.topicNames.has(parseSubject(subject)?.topic)]);
+      const renderKey = JSON.stringify([found, registry.isWritable, registry.installAdvice, registry.mode, registry.topicNames.has(parseSubject(subject)?.topic)]);
       if (renderKey === drawn) return;
       drawn = renderKey;
       if (!found) redraw(node, make("p", {}, `Subject ${subject} not found. It was deleted, or the link is wrong.`));

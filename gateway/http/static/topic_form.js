@@ -33,7 +33,7 @@ export class TopicForm {
     this.#errors.schema = make("p.refusal", { role: "alert" });
     this.#add();
     return make("div.schema", {}, make("h3", {}, "Attributes"),
-      make("p.quiet", {}, "Attributes are fields of the JSON values that can be plotted, filtered and aggregated. Without attributes, values are treated as bytes."),
+      make("p.quiet", {}, "Attributes are fields of the JSON values that can be plotted, filtered and aggregated. They are optional: SQL also reads undeclared fields, and you can add attributes later."),
       make("table", {}, make("thead", {}, make("tr", {}, ["name", "type", "pre-aggregate"].map((text) => make("th", { scope: "col" }, text)))), this.#rows),
       make("button", { type: "button", onclick: () => this.#add().focus() }, "Add attribute"), this.#errors.schema);
   }

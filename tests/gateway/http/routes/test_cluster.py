@@ -1,5 +1,9 @@
 """Cluster routes: event history, disk usage by time window, and partition placement."""
 
+import sys
+
+import pytest
+
 from tests.gateway.http.test_app import API, ApiHarness, assert_problem, get
 
 
@@ -13,6 +17,13 @@ def test_a_partition_reports_its_replicas_and_which_one_lags() -> None:
     assert found["leaders"] == [{"shard_id": 1, "term": 3, "leader_id": 7, "since_ms": 35}]
     assert found["may_alter"] is True
     assert_problem(get(f"{API}/topics/none/partitions", api=api), 404, "none")
+
+
+def test_a_missing_extra_is_listed_with_the_command_that_installs_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "avro", None)
+    missing = get(f"{API}/cluster").json()["missing_extras"]
+    assert list(missing) == ["registry"]
+    assert ".[registry]" in missing["registry"]
 
 
 def test_cluster_events_are_listed_with_their_subjects() -> None:
