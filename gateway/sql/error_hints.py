@@ -42,6 +42,14 @@ _HINTS: Final = (
     ),
     (re.compile(r"Catalog Error: .* name to_char "), "To format a time, write strftime(_ts, '%Y-%m-%d %H:%M')."),
     (re.compile(r"Catalog Error: .* name convert_from "), _BLOB_HINT + "decode(_key) = 'Zürich'."),
+    (
+        re.compile(r"Catalog Error: .* name (?:i?rate|increase|time_bucket_gapfill|locf) "),
+        'For counter rates and gaps, see "Recipes for metrics" in docs/guides/sql.md.',
+    ),
+    (
+        re.compile(r"Binder Error: No function matches [^']*'(?:first|last)\([^']*, TIMESTAMP"),
+        "Write last(x ORDER BY _ts) instead of last(x, _ts).",
+    ),
     (re.compile(r"Catalog Error: .* name jsonb"), "Use json instead of jsonb, as in _value::json->>'NAME'."),
     (
         re.compile(r"Binder Error: LIMIT/OFFSET cannot be negative"),

@@ -86,6 +86,8 @@ async def test_postgres_syntax_applies_only_with_the_dialect(tmp_path):
             ("'missing'::regclass", "missing"),
             ("'ab' NOT SIMILAR TO 'a%'", "SIMILAR TO"),
             ("to_char(now(), 'YYYY')", "strftime"),
+            ("rate(1)", "Recipes for metrics"),
+            ("last(1, now())", "ORDER BY _ts"),
             ("convert_from('a', 'UTF8')", "decode"),
             ("'1'::jsonb", "json instead"),
         ):
