@@ -54,25 +54,39 @@ def list_infinity_warnings(table: "pa.Table") -> list[str]:
 
 def _count_infinities(values: "pa.Array[Any]") -> int:
     import pyarrow as pa
-    import pyarrow.compute as pc
 
     if pa.types.is_floating(values.type):
         return int(np.count_nonzero(np.isinf(values.to_numpy(zero_copy_only=False))))
     if not _has_floats(values.type):
         return 0
+    try:
+        return sum(map(_count_infinities, _list_members(values)))
+    except pa.ArrowException:
+        # The rows are already stored. Arrow fails, for example, to flatten null lists that contain an extension type.
+        return 0
+
+
+def _list_members(values: "pa.Array[Any]") -> "list[pa.Array[Any]]":
+    """Return the values inside a nested or dictionary array, without those that a null or a slice hides."""
+    import pyarrow as pa
+    import pyarrow.compute as pc
+
+    nested = cast("Any", values)
     if isinstance(values, pa.StructArray):
-        members = (pc.struct_field(values, [at]) for at, one in enumerate(values.type) if _has_floats(one.type))
-        return sum(map(_count_infinities, members))
-    return _count_infinities(cast("Any", values).flatten())
+        return [pc.struct_field(values, [at]) for at, one in enumerate(values.type) if _has_floats(one.type)]
+    if isinstance(values, pa.DictionaryArray):
+        return [nested.dictionary_decode()]
+    if isinstance(values, pa.MapArray):
+        nested = nested.cast(pa.list_(nested.type.field(0)))
+    return [nested.flatten()]
 
 
 def _has_floats(kind: "pa.DataType") -> bool:
-    """Return whether a type is a float, or has one within its structs and lists."""
+    """Return whether a type is a float, or has one within its structs, lists, maps and dictionaries."""
     import pyarrow as pa
 
-    if any(
-        is_kind(kind)
-        for is_kind in (pa.types.is_struct, pa.types.is_list, pa.types.is_large_list, pa.types.is_fixed_size_list)
-    ):
+    if isinstance(kind, pa.DictionaryType):
+        return _has_floats(kind.value_type)
+    if isinstance(kind, pa.StructType | pa.ListType | pa.LargeListType | pa.FixedSizeListType | pa.MapType):
         return any(_has_floats(kind.field(at).type) for at in range(kind.num_fields))
     return pa.types.is_floating(kind)
