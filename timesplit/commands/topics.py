@@ -1,6 +1,7 @@
 """`timesplit topics`: list, describe, create, alter, copy and delete topics, and propose their attributes."""
 
 import re
+import sys
 from collections.abc import Mapping, Sequence
 from typing import cast
 
@@ -50,7 +51,7 @@ def list_topics(address: NodeTarget, *, is_json: bool) -> None:
     rows = [{**row, "kind": "materialized view" if row.get("is_materialized") else "topic"} for row in rows]
     kind = ["kind"] if any(row.get("is_materialized") for row in rows) else []
     show_table(rows, ["name", *kind, "partitions", "replication_factor", "records", "configs"])
-    if any(row["records"] for row in rows):
+    if sys.stdout.isatty() and any(row["records"] for row in rows):
         note = "The records column counts offsets, including transaction markers and aborted or compacted records."
         click.secho(note, err=True, dim=True)
 

@@ -85,7 +85,10 @@ def test_topics_are_listed_created_described_and_deleted(run: Run) -> None:
     listed = run("topics")
     assert (listed.code, "trades" in listed.out, "200" in listed.out) == (0, True, True)
     assert run("topics", "list").out == listed.out
-    assert "transaction markers" in listed.err
+    assert listed.err == ""
+    with pytest.MonkeyPatch.context() as terminal:
+        terminal.setattr(sys.stdout, "isatty", lambda: True)
+        assert "transaction markers" in run("topics").err
     assert [topic["name"] for topic in run("topics", "--json").json()["topics"]] == ["trades"]
     made = run("topics", "create", "new", "--partitions", "3", "--schema", '{"x": "double"}', "--aggregates", "x",
                "--config", "lateness.ms=5000", "--json").json()  # fmt: skip
