@@ -163,6 +163,11 @@ def test_the_group_of_an_app_leads_to_its_topic_and_offers_no_reset(visit: Open)
     expect(page.locator("#title h2")).to_have_text("desk v1")
 
 
+def test_the_group_of_an_app_is_recognized_without_a_report(tab: Page, visit: Open) -> None:
+    tab.route("**/api/v1/apps", lambda route: route.fulfill(json={"apps": []}))
+    expect(visit(f"groups?group={APP_GROUP}").locator("#places")).to_contain_text("no position reported")
+
+
 def test_a_consumer_of_a_view_is_shown_and_reset_in_that_view(visit: Open, node: NodeProcess) -> None:
     page = visit("groups?topic=ticks.__time&group=ordered")
     expect(page.locator("#own")).to_contain_text(f"lag {TICK_COUNT} records")

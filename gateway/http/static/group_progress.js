@@ -12,7 +12,7 @@ const isTicks = (one) => one.topic.endsWith(".__ticks");
 /** Add `report`, `isApp` and `isAppOutput` to a group. An output from another cluster stores its progress in a group of its own. */
 export function withApp(group, reports) {
   const report = reports.find((one) => one.group === group.group), hasAppName = group.group.includes("-cep-");
-  const isApp = Boolean(report) || (hasAppName && group.topics.some(isTicks));
+  const isApp = Boolean(report) || (hasAppName && group.topics.some((one) => one.topic !== toBaseName(one.topic)));
   const isAppOutput = hasAppName && group.topics.some((one) => group.group.split("/").includes(one.topic, 2));
   return { ...group, report, isApp, isAppOutput, topics: isApp ? group.topics.filter((one) => !isTicks(one)) : group.topics };
 }

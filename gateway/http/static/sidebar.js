@@ -81,7 +81,7 @@ function reveal(item) {
 
 function drawItems() {
   const { title } = shown, { items, internal, omitted } = searchItems(), all = [...items, ...internal], id = title.toLowerCase();
-  const empty = !search.value.trim() ? shown.empty : !all.length && `No ${id.replace(/s$/, "")} matches.`;
+  const empty = !search.value.trim() ? shown.empty : !all.length && (id === "topics" ? "No topic matches." : "Nothing matches.");
   render(dropDown, all.length > 0 && renderDropDown(title, all));
   render(lists, items.length ? renderList(title, id, items) : empty && make(search.value ? "p.quiet" : "p.quiet.more", {}, empty),
     omitted > 0 && make("p.quiet", {}, `Search to see the other ${formatNumber(omitted)}.`), internal.length > 0 && renderInternal(title, internal));
@@ -113,7 +113,7 @@ export function drawSidebar(context, { list, isStandalone = false } = {}) {
   if (heading.textContent !== shown.title) [search.value, lists.scrollTop] = ["", 0];
   heading.textContent = shown.title;
   caption.textContent = !list && topics.length ? "records in the log" : "";
-  search.placeholder = `Search ${shown.title.toLowerCase()}`;
+  search.placeholder = list ? "Filter this list" : "Search topics";
   search.setAttribute("aria-label", search.placeholder.toLowerCase());
   search.hidden = !search.value && shown.items.length < (list ? SEARCHED_ITEMS_MIN : 1);
   Object.assign(newTopic, { hidden: Boolean(list), href: viewUrl({ screen: "load" }) });
