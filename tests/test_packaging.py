@@ -3,23 +3,29 @@
 import ast
 import json
 import os
+import re
 import shutil
+import signal
 import subprocess
 import sys
 import tarfile
 import zipfile
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from sysconfig import get_platform
 
+import httpx
 import pytest
 
 import timesplit
 from store.model.events import Record
 from tests.support.blocking_kafka import BlockingKafka
+from tests.support.markdown import find_code_blocks
 from tests.support.polling import wait_until
+from tests.support.ports import free_ports
 from tests.support.server_cluster import ProcessCluster
 from tests.support.server_process import NodeProcess
 
@@ -74,6 +80,14 @@ def built(tmp_path_factory: pytest.TempPathFactory) -> BuildArtifacts:
     run(sys.executable, "-c", build, folder, folder=clone)
     (sdist,) = folder.glob("*.tar.gz")
     return BuildArtifacts(paths, clone, sdist, build_wheel(sdist, folder / "wheel"))
+
+
+@pytest.fixture(scope="module")
+def git_url(built: BuildArtifacts) -> str:
+    git = ("git", "-c", "user.name=user", "-c", "user.email=user@localhost")
+    for command in (["init", "--quiet"], ["add", "."], ["commit", "--quiet", "--message", "all"]):
+        run(*git, *command, folder=built.clone)
+    return f"git+file://localhost{built.clone}"  # pip 23 rejects `NAME @ URL` if the URL has no host.
 
 
 @pytest.fixture(scope="module")
@@ -152,21 +166,98 @@ def test_no_installed_module_uses_a_bare_name(built: BuildArtifacts) -> None:
 
 
 @pytest.mark.evidence
-def test_a_clone_and_a_folder_give_the_same_wheel_as_the_sdist(built: BuildArtifacts, tmp_path: Path) -> None:
+def test_a_clone_and_a_folder_give_the_same_wheel_as_the_sdist(
+    built: BuildArtifacts, git_url: str, tmp_path: Path
+) -> None:
     again = tmp_path / "again"
-    shutil.copytree(built.clone, again, ignore=shutil.ignore_patterns("build", "*.egg-info"))
+    shutil.copytree(built.clone, again, ignore=shutil.ignore_patterns(".git", "build", "*.egg-info"))
     stale_file = again / "build" / f"lib.{get_platform()}-{sys.implementation.cache_tag}" / "store" / "gone.py"
     stale_file.parent.mkdir(parents=True)
     stale_file.write_text("# of an earlier build")
-    git = ("git", "-c", "user.name=user", "-c", "user.email=user@localhost")
-    for command in (["init", "--quiet"], ["add", "."], ["commit", "--quiet", "--message", "all"]):
-        run(*git, *command, folder=built.clone)
     with ThreadPoolExecutor() as threads:
-        wheels = list(
-            threads.map(build_wheel, [f"git+file://{built.clone}", again], [tmp_path / "git", tmp_path / "dir"])
-        )
+        wheels = list(threads.map(build_wheel, [git_url, again], [tmp_path / "git", tmp_path / "dir"]))
     expected = built.contents(built.wheel)
     assert [built.contents(wheel) == expected for wheel in wheels] == [True, True]
+
+
+@contextmanager
+def open_shell(folder: Path, log: Path, **variables: str) -> Iterator[subprocess.Popen[bytes]]:
+    """Start a shell that stops at the first error, with none of this environment's Python or node settings."""
+    environment = {
+        name: text for name, text in os.environ.items() if name in {"PATH", "HOME"} or name.startswith("PIP_")
+    }
+    environment |= {"PIP_COMPILE": "false", **variables}  # Most of the installed modules are never imported here.
+    with (
+        log.open("wb") as output,
+        subprocess.Popen(
+            ["bash", "-e"],
+            bufsize=0,
+            cwd=folder,
+            env=environment,
+            stdin=subprocess.PIPE,
+            stdout=output,
+            stderr=output,
+            start_new_session=True,
+        ) as shell,
+    ):
+        try:
+            yield shell
+        finally:
+            with suppress(ProcessLookupError):
+                os.killpg(shell.pid, signal.SIGKILL)  # The process group still exists only after a failure.
+
+
+def check_console(http: str, static: Path) -> None:
+    """Assert that a node serves the console's page, and every script and style sheet of the source."""
+    with httpx.Client(base_url=f"http://{http}", timeout=60, trust_env=False) as client:
+        assert "/app.js" in client.get("/").text
+        for path in static.iterdir():
+            if path.suffix != ".md":
+                assert client.get(f"/static/{path.name}").content == path.read_bytes(), path.name
+
+
+@pytest.mark.evidence
+@pytest.mark.clients
+@pytest.mark.timeout(720)
+@pytest.mark.parametrize("source", ["wheel", "git", "clone"])
+def test_the_quick_start_of_the_readme_works_in_a_new_environment(
+    source: str, built: BuildArtifacts, git_url: str, tmp_path: Path
+) -> None:
+    """Only the ports and the source of the package are replaced. The dependencies come from the package index."""
+    kafka, http, postgres = (f"127.0.0.1:{port}" for port in free_ports(3))
+    readme = (
+        (built.clone / "README.md").read_text().replace("127.0.0.1:8432", postgres).replace("127.0.0.1:9092", kafka)
+    )
+    install, *later = find_code_blocks(readme.partition("## Quick start")[2].partition("\n## ")[0], "bash")
+    (expected,) = re.findall(r"prints the row `(.+?)`", readme)
+    (extras,) = re.findall(r"'\.(\[.+?\])'", install)
+    home, log = tmp_path / "home", tmp_path / "log"
+    if source == "clone":
+        run("git", "clone", "--quiet", built.clone, home)
+    else:
+        home.mkdir()
+        requirement = f"{built.wheel}{extras}" if source == "wheel" else f"timesplit{extras} @ {git_url}"
+        install = install.replace(f".{extras}", requirement)
+    with open_shell(home, log, TIMESPLIT_KAFKA=kafka, TIMESPLIT_HTTP=http) as shell:
+        assert shell.stdin is not None
+        shell.stdin.write(install.encode())
+        wait_until(
+            lambda: "\nready\n" in log.read_text() or shell.poll() is not None,
+            what="ready",
+            deadline_s=500,
+            pause_s=0.2,
+        )
+        assert shell.poll() is None, log.read_text()[-4000:]
+        check_console(http, built.clone / "gateway" / "http" / "static")
+        shell.communicate("".join(later).encode() + b"kill %1\nwait\n", timeout=120)
+    assert shell.returncode == 0, log.read_text()[-4000:]
+    assert expected.split() in map(str.split, log.read_text().splitlines()), log.read_text()[-4000:]
+    (packages,) = home.glob(".venv/lib/*/site-packages")
+    assert (packages / f"timesplit-{timesplit.__version__}.dist-info").is_dir()
+    assert (packages / "faust").is_dir(), "the install line leaves out cep"
+    program = "from timesplit.store import kernel; print(kernel.compiled.__file__)"
+    assert (packages / KERNEL).samefile(run(home / ".venv" / "bin" / "python", "-I", "-c", program).strip())
+    shutil.rmtree(home)
 
 
 def test_a_build_deletes_only_its_own_output(
