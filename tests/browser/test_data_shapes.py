@@ -96,6 +96,7 @@ def test_a_chart_follows_the_times_of_its_result_or_says_why_it_is_missing(open_
     expect(line).to_have_attribute("d", all_hours)
     expect(page.locator(".readout")).to_contain_text("2007-02-01")
     expect(page.locator("#strip")).to_be_hidden()
+    expect(page.get_by_role("treeitem", name="raw.changes.__latest")).to_be_visible()
     x, y = press(page, "#tracks svg[role=application]")
     page.mouse.move(x + 200, y)
     page.mouse.up()
@@ -116,11 +117,35 @@ def test_a_chart_follows_the_times_of_its_result_or_says_why_it_is_missing(open_
         expect(page.locator("#tracks")).to_contain_text(shown)
 
 
+def test_ticks_of_months_and_years_follow_the_calendar(open_page: Open) -> None:
+    list_ticks = """async (end) => {
+      const { timeTicks } = await import("/static/time.js");
+      return timeTicks([Date.parse("2022-02-10"), Date.parse(end)], 4).map(({ at }) => new Date(at).toISOString());
+    }"""
+    page = open_page("#/apps")
+    for end, months in {
+        "2022-04-20": ["2022-03", "2022-04"],
+        "2022-09-01": ["2022-04", "2022-07"],
+        "2024-12-31": ["2023-01", "2024-01"],
+        "2045-01-01": ["2030-01", "2040-01"],
+    }.items():
+        assert page.evaluate(list_ticks, end) == [f"{month}-01T00:00:00.000Z" for month in months]
+
+
+def test_a_column_named_by_a_number_does_not_come_first(open_page: Open) -> None:
+    text = """SELECT '"' AS city, 1 AS "2025", 2 AS "2024" """
+    page = open_page(f"#/query?topic=order&sql={quote(text)}")
+    expect(page.get_by_role("columnheader")).to_have_text(["city", "2025", "2024"])
+    guess = """async (topic) => (await import("/static/field_roles.js")).guessValueAttribute(topic)"""
+    assert page.evaluate(guess, {"columns": {"load": "double", "0": "double"}, "aggregates": []}) == "load"
+
+
 def test_a_debezium_topic_shows_its_rows_rather_than_its_envelope(open_page: Open) -> None:
     page = open_page("#/stream?topic=changes")
     expect(page.get_by_role("application", name="payload.after.amount over")).to_be_visible()
     expect(page.get_by_role("columnheader")).to_contain_text(["op", "after.payment_id", "after.amount", "source.lsn"])
     expect(page.locator(".rows del").first).to_have_text("14")
+    expect(page.get_by_role("gridcell", name="tombstone").first).to_be_visible()
     open_page("#/stream?topic=raw.changes")
     expect(page.get_by_role("gridcell")).to_contain_text(['{"payment_id":14}', "tombstone", '{"before":{"payment_id"'])
 

@@ -70,7 +70,7 @@ export async function callApi(path, { method = "GET", body, signal, isRecorded =
 
 /**
  * Read the first `maxRows` rows of an NDJSON response and cancel the rest, so that a huge result cannot overload the
- * browser. Return {rows, isTruncated, headers}.
+ * browser. Return {rows, names, isTruncated, headers}.
  */
 export async function fetchRows(path, { body, maxRows, signal }) {
   recordCall("POST", API + path);
@@ -86,17 +86,23 @@ export async function fetchRows(path, { body, maxRows, signal }) {
   if (response.status === 401) throw new LoginRequiredError();
   if (!response.ok) throw new ApiError(await response.json(), response.status);
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader(), rows = [];
-  let rest = "";
+  let rest = "", names = [];
   for (;;) {
     const { value = "", done } = await reader.read().catch(throwNetworkError), lines = (rest + value).split("\n");
     rest = lines.pop();
+    if (!rows.length && lines[0]) names = listKeys(lines[0]);
     for (const line of lines) if (line) rows.push(parseJson(line));
-    if (done) return { rows, isTruncated: false, headers: response.headers };
+    if (done) return { rows, names, isTruncated: false, headers: response.headers };
     if (rows.length > maxRows) {
       await reader.cancel();
-      return { rows: rows.slice(0, maxRows), isTruncated: true, headers: response.headers };
+      return { rows: rows.slice(0, maxRows), names, isTruncated: true, headers: response.headers };
     }
   }
+}
+
+/** Return the keys of a JSON object as written. A prefix keeps JavaScript from moving keys such as "2024" to the front. */
+function listKeys(text) {
+  return Object.keys(JSON.parse(text.replace(/"([^"\\]*(?:\\[^][^"\\]*)*)"/g, '"_$1"'))).map((key) => key.slice(1));
 }
 
 /** Resolve to null on a 403, for the parts of a screen that need more permissions than the rest. */

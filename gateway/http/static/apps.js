@@ -20,10 +20,10 @@ const STATES = { works: "running", ended: "stopped", away: "not responding" };
 const RANGES = [{ name: "window", start: "window_start", end: "window_end" }, { name: "match", start: "match_start", end: "match_end" }];
 const RANGE_COLUMNS = RANGES.flatMap(({ start, end }) => [start, end]);
 
-const EXAMPLE = `import faust
+const buildExample = ({ nodes, node_id: ownId }) => `import faust
 from timesplit import cep
 
-app = faust.App("candles", broker="kafka://127.0.0.1:9092")
+app = faust.App("candles", broker="kafka://${nodes.find((node) => node.node_id === ownId)?.kafka ?? location.hostname}")
 candles = cep.merge(app, "trades").group_by("symbol").tumbling("5s").agg(cep.ohlc("price"))
 candles.final().to("candles")`;
 
@@ -170,7 +170,7 @@ export function open({ own }) {
     },
     get heading() { return chosen ? formatName(chosen, apps) : name; },
 
-    async refresh({ now, topics }) {
+    async refresh({ now, topics, cluster }) {
       try {
         ({ apps } = await callApi("/apps"));
       } catch (error) {
@@ -186,7 +186,7 @@ export function open({ own }) {
       const renderKey = JSON.stringify([chosen && { ...chosen, reported: 0 }, topics.length, own.clientWidth]);
       if (renderKey === drawn) return undefined;
       drawn = renderKey;
-      if (!chosen) return render(body, make("p", {}, "No app has reported in the last day. A cep app such as this one reports automatically every ten seconds:"), make("pre", { tabindex: 0 }, EXAMPLE));
+      if (!chosen) return render(body, make("p", {}, "No app has reported in the last day. A cep app such as this one reports automatically every ten seconds:"), make("pre", { tabindex: 0 }, buildExample(cluster)));
       if (!isReadable(chosen)) return render(body, make("p", {}, "The latest record of this app in the topic timesplit.apps is not a valid status report."));
       const span = computeSpan(chosen), axis = span && new Axis(own.clientWidth, span);
       return render(body, renderWarnings(chosen), renderDelayWarning(chosen, topics), axis && [renderRuler(axis), renderInputs(chosen, axis), chosen.results.filter(hasWindows).map((one) => renderWindows(chosen, one, axis))], chosen.results.map((one) => renderRows(one, topics)));

@@ -17,7 +17,9 @@ export const isQuantity = (name, names) => !isEnvelope(name, names) && !LABEL.te
 
 /** Return the attribute to plot by default, or "". Pre-aggregated quantities come first, and then doubles. */
 export function guessValueAttribute({ columns, schema, aggregates }) {
-  const names = Object.keys(columns), quantities = names.filter((name) => NUMBERS.has(columns[name]) && isQuantity(name, names));
+  // JavaScript lists names such as "0" first, but they are usually the quantiles or buckets of one metric.
+  const names = Object.keys(columns).sort((a, b) => /^\d+$/.test(a) - /^\d+$/.test(b));
+  const quantities = names.filter((name) => NUMBERS.has(columns[name]) && isQuantity(name, names));
   const summed = aggregates.map((key) => schema[key]?.split(" as ")[1] ?? key);
   return summed.find((name) => quantities.includes(name)) ?? quantities.find((name) => columns[name] === "double") ?? quantities[0] ?? "";
 }

@@ -3,6 +3,7 @@
 
 import { LoginRequiredError, callApi, logIfBug, topicPath } from "./api.js";
 import { make, whenPointerReleased } from "./dom.js";
+import { findOperation } from "./field_roles.js";
 import { pluralize } from "./format.js";
 import { quoteIdentifier } from "./sql.js";
 
@@ -102,6 +103,8 @@ export class FieldTree {
       const parent = topic.name, sample = this.#samples.get(parent);
       const fields = !matches(topic) ? this.listFields(topic).filter(matches) : sample ? this.listFields(topic) : [];
       if (!matches(topic) && !fields.length) return [];
+      // A sum over Debezium's changes counts a row once for each update, so the table of current rows comes first.
+      if (sample && findOperation(this.listFields(topic).map(({ name }) => name))) fields.unshift(...[{ name: `${parent}.__latest`, type: "table of current rows" }].filter(matches));
       return [
         { key: parent, name: parent, isExpanded: fields.length > 0 },
         ...(sample?.note ? [{ key: `${parent}!`, parent, note: sample.note }] : []),

@@ -29,8 +29,8 @@ const isNumber = (value) => typeof value === "number" || (typeof value === "stri
 const isTime = (value) => typeof value === "string" && TIME.test(value);
 
 /** Classify each result column as number, time, nested or text. */
-function classifyColumns(rows) {
-  return Object.keys(rows[0] ?? {}).map((name) => {
+function classifyColumns({ rows, names }) {
+  return names.map((name) => {
     const values = rows.map((row) => row[name]).filter((value) => value !== null), isAll = (is) => values.length > 0 && values.slice(0, SAMPLE_SIZE).every(is);
     return { name, kind: isAll(isNumber) ? "number" : isAll(isTime) ? "time" : values.some((one) => typeof one === "object") ? "nested" : "text" };
   });
@@ -110,7 +110,7 @@ export function open({ own, tracks, below }, onFail) {
     try {
       const found = await fetchRows("/sql", { body, maxRows: MAX_ROWS, signal: current.signal });
       if (running !== current) return;
-      result = { ...found, text, span, kinds: classifyColumns(found.rows), ms: performance.now() - start, plan: "" };
+      result = { ...found, text, span, kinds: classifyColumns(found), ms: performance.now() - start, plan: "" };
       draw();
       if (/^\s*(select|with)\b/i.test(text)) {
         const summary = await callApi("/sql", { method: "POST", body: { ...body, q: `EXPLAIN ${text}` }, signal: current.signal, isRecorded: false });

@@ -9,9 +9,10 @@ import { bytesToText, unwrapPayload } from "./record.js";
 import { DAY, formatClockMs, formatEpoch, formatTimestamp, getTimeUnit, zone } from "./time.js";
 
 const SAMPLE_SIZE = 100, SPARSE_COLUMNS_MIN = 3, EXACT_DECIMALS_MAX = 6, TEXT_LENGTH_MAX = 500, OTHER_FIELDS_PX_MAX = 1_200;
-const NO_VALUES = "no values", LATE_TAG_ROOM = " __late__";
+const LATE_TAG_ROOM = " __late__";
 
 const hasValue = (row, name) => (row[name] ?? null) !== null;
+const describeBlank = (row) => (row._value === null ? "tombstone" : "no values");
 
 /** Shorten a path to its last two steps, or to as many as distinguish it from the other names. */
 function shortenPath(name, names) {
@@ -89,7 +90,7 @@ export class RecordColumns {
     // The source of the event time repeats the first column, so it comes last.
     const isEventTime = ({ title }) => title !== undefined && title === this.#eventTime;
     const [first, ...rest] = columns.sort((a, b) => isEventTime(a) - isEventTime(b));
-    return [{ ...first, text: (row) => (isBlank(row) ? NO_VALUES : first.text(row)), node: (row) => (isBlank(row) ? make("span.quiet", {}, NO_VALUES) : first.node?.(row)) }, ...rest];
+    return [{ ...first, text: (row) => (isBlank(row) ? describeBlank(row) : first.text(row)), node: (row) => (isBlank(row) ? make("span.quiet", {}, describeBlank(row)) : first.node?.(row)) }, ...rest];
   }
 
   /** A deletion from Debezium has no `after`, so those columns show its `before`, struck through. */

@@ -72,9 +72,20 @@ export class RecordPager {
   async #load(number) {
     const firstRow = number * PAGE, { to, passed } = await this.#locate(firstRow);
     const { rows } = await this.#query({ order: "-time", to: toTimeParam(to), from: toTimeParam(this.#windows.at(-1).from), limit: firstRow - passed + PAGE }, "events");
-    this.#pages.set(number, { rows: rows.slice(firstRow - passed) });
+    const page = rows.slice(firstRow - passed);
+    await this.#markTombstones(page);
+    this.#pages.set(number, { rows: page });
     if (this.#pages.size > CACHED_PAGES_MAX) this.#pages.delete(this.#pages.keys().next().value);
     this.#onRows(rows);
+  }
+
+  /** Set `_value` to null in tombstones. Values can be large, so they are fetched only for rows without attributes. */
+  async #markTombstones(page) {
+    const blank = page.filter((row) => !("_value" in row) && Object.entries(row).every(([name, value]) => value === null || name.startsWith("_")));
+    if (!blank.length) return;
+    const where = ["_partition", "_offset"].map((name) => `${name} in (${blank.map((row) => row[name])})`).join(" and ");
+    const { rows } = await this.#query({ where, columns: "_partition,_offset,_value", from: toTimeParam(blank.at(-1)._ts), to: toTimeParam(blank[0]._ts + 1), limit: SKIPPED_MAX }, "events");
+    for (const row of blank) if (rows.some((one) => one._value === null && one._partition === row._partition && one._offset === row._offset)) row._value = null;
   }
 
   /**

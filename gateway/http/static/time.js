@@ -112,15 +112,31 @@ export function parseTime(text, now) {
   throw new Error(`${trimmed || "An empty value"} is not a valid time. Use 2026-01-05 09:30, now-15m or milliseconds.`);
 }
 
+/** Yield the multiples of a step in [first, end]. Steps of a month or more follow the calendar. */
+function* listRoundTimes(first, end, step) {
+  const months = Math.round(step / (365 * DAY / 12)), shift = offset(first), start = new Date(first - shift);
+  if (!months || Number.isNaN(start - new Date(end))) {
+    for (let at = Math.ceil((first - shift) / step) * step + shift; at <= end; at += step) yield at;
+    return;
+  }
+  const getMonthStart = (month) => {
+    const ms = new Date(0).setUTCFullYear(0, month);
+    return ms + offset(ms + offset(ms));
+  };
+  for (let month = Math.floor(12 * start.getUTCFullYear() / months) * months; getMonthStart(month) <= end; month += months) {
+    if (getMonthStart(month) >= first) yield getMonthStart(month);
+  }
+}
+
 /**
  * Return at most `count` tick marks {at, text} at round times in [first, end]. The first mark of each new day shows the
  * date.
  */
 export function timeTicks([first, end], count) {
   const step = STEPS.find((one) => (end - first) / one <= count) ?? (end - first) / count;
-  const found = [], shift = offset(first);
+  const found = [];
   let shown = null;
-  for (let at = Math.ceil((first - shift) / step) * step + shift; at <= end; at += step) {
+  for (const at of listRoundTimes(first, end, step)) {
     const [date, time] = splitTimestamp(at);
     const [, month, dayOfMonth] = /(\d\d)-(\d\d)$/.exec(date) ?? [];
     const today = month ? `${MONTHS[Number(month) - 1]} ${Number(dayOfMonth)}` : date;
