@@ -82,7 +82,8 @@ export class RecordColumns {
     const columns = this.#names.filter((name) => !folded.includes(name)).map((name) => this.#makeAttributeColumn(name));
     const listPairs = (row) => folded.filter((name) => hasValue(row, name)).map((name) => [`${this.#headings.get(name)}=`, `${this.#format(row, name)} `]);
     if (folded.length) {
-      columns.push({
+      // These are the values of a metric, so its many tags must not push them off the screen.
+      columns.splice(columns.some(({ title }) => title === "measurement") ? 3 : columns.length, 0, {
         name: "other fields", maxPx: OTHER_FIELDS_PX_MAX, text: (row) => listPairs(row).flat().join(""),
         node: (row) => listPairs(row).map(([label, value]) => [make("span.quiet", {}, label), value]),
       });

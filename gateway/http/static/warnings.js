@@ -2,6 +2,7 @@
 
 import { LatestRequest, callApi } from "./api.js";
 import { make, replace } from "./dom.js";
+import { pluralize } from "./format.js";
 
 const REFRESH_MS = 10_000, SHOWN_MAX = 3;
 
@@ -11,9 +12,13 @@ function renderWarning({ message, command }) {
 }
 
 export function renderWarnings(warnings) {
-  const list = (some) => make("ul", { "aria-label": "data warnings" }, some.map(renderWarning)), rest = warnings.slice(SHOWN_MAX);
-  return warnings.length > 0 && make("div.data-warnings", {}, list(warnings.slice(0, SHOWN_MAX)),
-    rest.length > 0 && make("details.further", {}, make("summary", {}, `${rest.length} more`), list(rest)));
+  const list = (some) => make("ul", { "aria-label": "data warnings" }, some.map(renderWarning));
+  const fold = (some, label) => some.length > 0 && make("details.further", {}, make("summary", {}, label), list(some));
+  // Absent fields are often normal, such as Debezium's `before` or the tags of an agent that has stopped.
+  const absent = warnings.filter(({ problem, command }) => ["missing", "sparse"].includes(problem) && !command);
+  const faults = warnings.filter((one) => !absent.includes(one)), rest = faults.slice(SHOWN_MAX);
+  return warnings.length > 0 && make("div.data-warnings", {}, faults.length > 0 && list(faults.slice(0, SHOWN_MAX)), fold(rest, `${rest.length} more`),
+    fold(absent, `Records lack ${pluralize(absent.length, "attribute")}`));
 }
 
 /** The warnings of the selected topic. They are reloaded at once when its settings change, and otherwise periodically. */
