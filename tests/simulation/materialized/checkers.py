@@ -48,6 +48,8 @@ class StepChecker:
         self.missed_count = step.position.missed.count - before.missed.count
         # The source may lack events before this time.
         self._retained_ms = step.expired_ms + 1 if view.source == STREAM else self._get_upstream().skipped_before_ms
+        # A deduplication cannot recognize the duplicates before this time.
+        self._comparable_ms = max(self._retained_ms, step.position.rebound_ms)
 
     def check(self) -> Iterator[str]:
         yield from self._check_position()
@@ -81,6 +83,11 @@ class StepChecker:
         reach_ms = WITHIN_MS if view.kind == "pattern" else view.width_ms - 1
         if after.skipped_before_ms > max(before.skipped_before_ms, self._retained_ms + reach_ms):
             yield f"skip without a reason: the source is complete from {self._retained_ms}"
+        is_replaced = before.query_checksum != after.query_checksum and REPLACED_LEAST in self._list_versions()
+        if after.rebound_ms > max(
+            after.skipped_before_ms, before.complete_before_ms if is_replaced else before.rebound_ms
+        ):
+            yield f"skip without a reason: stragglers before {after.rebound_ms} count as missed"
         is_affected = before.complete_before_ms < self._retained_ms < after.complete_before_ms
         if view.source != STREAM and is_affected and after.skipped_before_ms < self._retained_ms:
             yield f"skip is not passed on: the source has skipped to {self._retained_ms}"
@@ -119,17 +126,17 @@ class StepChecker:
         if extra := [*(found - expected)]:
             yield f"wrong or repeated row: {extra[:3]}"
         if view.kind == "deduplication" and len(missing) <= self.missed_count:
-            missing = [one for one in missing if one.time_ms >= min(first_ms, self._retained_ms)]
+            missing = [one for one in missing if one.time_ms >= min(first_ms, self._comparable_ms)]
         if missing:
             yield f"missing row: {missing[:3]}"
 
     def _check_missed(self) -> Iterator[str]:
-        """The count is exact, unless a straggler or its original may have been erased or have expired."""
+        """The count is exact, unless a straggler or its original may be erased, expired or filtered differently."""
         least = most = 0
         if self._view.is_aggregated:
             least, most = sum(not self._may_be_absent(one.row) for one in self.stragglers), len(self.stragglers)
         elif self._view.kind == "deduplication":
-            most = sum(one.time_ms < self._retained_ms for one in self.stragglers)
+            most = sum(one.time_ms < self._comparable_ms for one in self.stragglers)
         if not least <= self.missed_count <= most:
             yield f"wrong missed_count: it rose by {self.missed_count} instead of {least} to {most}"
 
