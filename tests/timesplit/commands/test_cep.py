@@ -203,8 +203,10 @@ def test_verify_reports_the_outputs_that_it_does_not_compare(
     node.post_json("/api/v1/topics", {"name": "here"})
     there = f"counts.to('there', broker='kafka://{node.kafka}')"
     app = write_counting_app(tmp_path, node.kafka, "both", "counts.to('here')", "counts.rows()", there)
-    assert run_cep("verify", app).splitlines()[2:] == ["Not compared: another broker's topic there"]
-    assert json.loads(run_cep("verify", app, "--json"))["not_compared"] == ["another broker's topic there"]
+    assert "Not compared: another broker's topic there" in run_cep("verify", app).splitlines()
+    report, warning = run_cep("verify", app, "--json").split("Warning: ")
+    assert "for here" in warning
+    assert json.loads(report)["not_compared"] == ["another broker's topic there"]
     with pytest.raises(TimesplitError, match=r"--since is too late.* published only rows before"):
         run_cep("verify", app, "--since", str(T0 + 1))
     with pytest.raises(TimesplitError, match="--until is too early"):
