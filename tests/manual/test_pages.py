@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.manual_pages import follow
+from tests.support.manual_pages import BLOCK, commands, follow
 from tests.support.markdown import DESIGN_PAGES, DOCS, ROOT
 
 PAGES = [*sorted(ROOT.glob("*.md")), *DESIGN_PAGES, *sorted(DOCS.rglob("*.md"))]
@@ -52,3 +52,10 @@ def test_links_and_anchors_resolve(page: Path) -> None:
         target = page.parent / path if path else page
         assert target.exists(), path
         assert not anchor or anchor in anchors(target), f"{path}#{anchor}"
+
+
+def test_only_commands_that_keep_running_end_with_an_ellipsis() -> None:
+    """Any other command would pass only if its output happened to be read before its exit."""
+    blocks = [text for page in RUNNABLE_PAGES for kind, text in BLOCK.findall(page.read_text()) if kind == "console"]
+    running = [one.line for block in blocks for one in commands(block) if one.keeps_running]
+    assert [one for one in running if not re.search(r"serve|worker|--live|--follow|^while ", one)] == []
