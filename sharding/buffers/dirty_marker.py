@@ -19,6 +19,7 @@ from oscompat.files import sync_file
 from raft.tasks import start_service
 
 from ..errors import StorageFullError
+from ..runtime.state_files import save_state
 
 NAME: Final = "buffering"
 ID_BYTES: Final = 16
@@ -66,7 +67,7 @@ class DirtyMarker:
             if topic_id in self._listed:
                 return
             try:
-                await anyio.to_thread.run_sync(_append, self._path, topic_id)
+                await save_state(_append, self._path, topic_id)
             except OSError as error:
                 raise StorageFullError(
                     f"Cannot buffer records, because the file {NAME!r} cannot be written: {error}"
@@ -85,7 +86,7 @@ class DirtyMarker:
                 self._remove()
             if self.is_kept:
                 for topic_id in self.interrupted_topics:
-                    await anyio.to_thread.run_sync(_append, self._path, topic_id)
+                    await save_state(_append, self._path, topic_id)
 
     async def _remove_when_quiet(self) -> None:
         while True:

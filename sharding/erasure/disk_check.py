@@ -37,6 +37,7 @@ from ..cluster.catalog import TopicRecord
 from ..cluster.erasure_commands import ClampErasures
 from ..errors import ShardingError
 from ..files.registry import exports_folder
+from ..runtime.state_files import save_state
 from ..shards.commands.erase import ReopenErasures
 from ..shards.read_barriers import wait_for_barrier
 from ..shards.shard import Shard
@@ -324,7 +325,7 @@ class DiskCheck:
             if (stamps := {**self._stamps}) != self._saved:
                 with suppress(OSError):
                     content = msgspec.msgpack.encode([*stamps.items()])
-                    await anyio.to_thread.run_sync(_write_stamps, self._path, content)
+                    await save_state(_write_stamps, self._path, content)
                     self._saved = stamps
 
 

@@ -33,6 +33,7 @@ from store.runs.manifest import SplitManifest
 from ..cluster.catalog import Catalog
 from ..errors import OffsetNotAvailableError, ShardingError
 from ..runtime.rpc import Rpc
+from ..runtime.state_files import save_state
 from ..shards.pack_reads import find_missing_ranges
 from ..shards.shard import Shard
 from ..streams.runs.remote_runs import format_span
@@ -232,7 +233,7 @@ class Scrubber:
         if progress is None:
             # The first pass begins one interval after the node's first start.
             progress = ScrubProgress(self._now_ms())
-            await anyio.to_thread.run_sync(_save_progress, path, progress)
+            await save_state(_save_progress, path, progress)
         while True:
             if progress.done is None:
                 due_ms = progress.begun_ms + self._settings.days * DAY_MS
@@ -240,7 +241,7 @@ class Scrubber:
                 progress = ScrubProgress(self._now_ms())
             await self.run_pass(progress)
             progress = ScrubProgress(progress.begun_ms)
-            await anyio.to_thread.run_sync(_save_progress, path, progress)
+            await save_state(_save_progress, path, progress)
 
     async def run_pass(self, progress: ScrubProgress) -> None:
         """Verify all files after `progress.done`, repair the damaged ones, and save the progress after each."""
@@ -255,7 +256,7 @@ class Scrubber:
                     "The scrubber cannot read %s %s of %s: %s", item.kind, item.name, item.owner, error
                 )
             progress = ScrubProgress(progress.begun_ms, item)
-            await anyio.to_thread.run_sync(_save_progress, self._settings.progress, progress)
+            await save_state(_save_progress, self._settings.progress, progress)
         await self._time.tick_copies.scrub(self._pace)
 
     def _items(self) -> Iterator[ScrubItem]:

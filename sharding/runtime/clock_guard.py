@@ -19,6 +19,7 @@ import anyio.to_thread
 from raft.tasks import TaskSet, start_periodic
 
 from .cluster_clock import ClusterClock
+from .state_files import save_state
 
 FILE_NAME: Final = "clock"
 SAVE_S: Final = 3_600.0
@@ -115,7 +116,7 @@ class ClockGuard(ClusterClock):
     async def _save(self) -> float:
         self._update()
         try:
-            await anyio.to_thread.run_sync(_replace, self._path, self.local_ms)
+            await save_state(_replace, self._path, self.local_ms)
         except OSError as error:
             self._logger.info("Cannot save the time in %s: %s", self._path, error)
         return SAVE_S

@@ -25,6 +25,7 @@ from ..groups.coordinator_state import GroupSlots
 from ..groups.lag_history import RETENTION_MS, LagHistory, LagPoint, SavedLagHistory
 from ..groups.offsets import Offsets
 from ..runtime.rpc import Rpc
+from ..runtime.state_files import save_state
 from ..shards.shard import Shard
 from .partition_lag import UNKNOWN, ConsumerLag, EventLookup, LagMeter, LagQuery, PartitionLag, combine_lags
 from .partition_reads import PartitionReads
@@ -219,7 +220,7 @@ class ConsumerLagTracker:
             if key not in self._present:
                 del self._series[key]
         saved = [_SavedSeries(*key, one.history.to_saved()) for key, one in self._series.items()]
-        await anyio.to_thread.run_sync(_write, self._path, saved)
+        await save_state(_write, self._path, saved)
 
 
 def _read_offsets(committed: Offsets, topic: Topic) -> dict[int, int]:

@@ -443,7 +443,8 @@ async def opened_node(
 ) -> AsyncGenerator[NodeInstance, None]:
     """Run a standalone node on the given disk, with a wall clock that does not advance."""
     shard = ShardSettings(checkpoint_bytes=checkpoint_bytes)
-    folder = tempfile.TemporaryDirectory(prefix="node-", dir=TMPFS)
+    # A simulated crash does not end the threads that write in the folder.
+    folder = tempfile.TemporaryDirectory(prefix="node-", dir=TMPFS, ignore_cleanup_errors=True)
     instance = NodeInstance(
         Peer(NodeId(1), "disk-one"),
         Path(folder.name),
