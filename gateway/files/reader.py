@@ -515,7 +515,9 @@ class JsonFile:
         for piece in self._values():
             rows, strict = _parse_objects(piece)
             if rows:
-                yield self._convert(rows, strict)
+                batch = self._convert(rows, strict)
+                del rows  # Parsed objects take ten times their bytes, and the caller may parse them again.
+                yield batch
 
     def warnings(self) -> Sequence[str]:
         if not self._is_local or self.time is None:
@@ -650,6 +652,7 @@ class _NestedColumns:
         columns = [one for one in self._columns.finalize(self._options) if one.name in self._paths]
         names = [*members, *(one.name for one in columns if one.sample is not None)]
         check_requested(list_requested(self._options, members), names, lambda: self._examples)
+        self._examples = ()
         return columns
 
     def select(self, rows: Sequence[Mapping[str, object]], name: str) -> Members:

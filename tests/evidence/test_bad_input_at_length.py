@@ -6,15 +6,16 @@ A separate process sends them. Large requests take so long to generate that the 
 the generator instead of the node.
 """
 
-import time
 from collections import Counter
 from concurrent.futures import ProcessPoolExecutor
+from functools import partial
+from itertools import product
 from multiprocessing import get_context
 from pathlib import Path
 
 import pytest
 
-from tests.support.good_client import GoodClient
+from tests.support.good_client import GoodClient, anonymous_bytes
 from tests.support.hostile_http import HostileHttp, send_requests
 from tests.support.hostile_node import hostile_node
 from tests.support.hostile_requests import HostileRequests, Tally, send
@@ -37,24 +38,25 @@ def send_http(address: str, seed: int, count: int) -> Counter[int]:
 
 def test_hostile_frames_and_http_requests_do_not_disturb_another_client(tmp_path: Path) -> None:
     with hostile_node(tmp_path) as hostile, ProcessPoolExecutor(1, get_context("spawn")) as executor:
-
-        def attack(seed: int, frame_count: int, request_count: int) -> tuple[Tally, Counter[int]]:
-            frames = executor.submit(send_frames, hostile.plain, hostile.login, seed, frame_count)
-            requests = executor.submit(send_http, hostile.node.http, seed, request_count)
-            return frames.result(), requests.result()
-
-        # Warm up first, so that memory allocated by the first requests and the first tick does not count as growth.
-        attack(0, 2_000, 500)
-        for seed in SEEDS:
-            start = time.monotonic()
-            with GoodClient(hostile.node, "good") as good:
-                tally, statuses = attack(seed, FRAMES // len(SEEDS), HTTP_REQUESTS // len(SEEDS))
-            took_s = time.monotonic() - start
+        node = hostile.node
+        senders = (
+            (partial(send_frames, hostile.plain, hostile.login), FRAMES),
+            (partial(send_http, node.http), HTTP_REQUESTS),
+        )
+        # Warm up first, so that the first requests, the first tick and the file readers' import do not count as growth.
+        node.post_json("/api/v1/preview", {"n": 1})
+        for sender, count in senders:
+            executor.submit(sender, 0, count // 20).result()
+        warm_bytes = anonymous_bytes(node.pid)
+        for seed, (sender, count) in product(SEEDS, senders):
+            with GoodClient(node, "good") as good:
+                outcome = executor.submit(sender, seed, count // len(SEEDS)).result()
+            kept_bytes = anonymous_bytes(node.pid) - warm_bytes
             print(
-                f"\nseed {seed}: {tally}; HTTP {dict(statuses)}; {took_s:.0f} s; "
-                f"good client: {good.round_count} rounds, worst {good.worst_ms:.0f} ms; "
-                f"growth {good.growth_bytes / MIB:.1f} MiB"
+                f"\nseed {seed}: {outcome}; good client: {good.round_count} rounds, worst {good.worst_ms:.0f} ms; "
+                f"peak growth {good.growth_bytes / MIB:.1f} MiB; kept since the warm-up {kept_bytes / MIB:.1f} MiB"
             )
             assert good.growth_bytes < 64 * MIB
+            assert kept_bytes < 64 * MIB
             assert good.worst_ms < 1_000
-        hostile.node.post_json("/api/v1/topics/good/splits/seal", {})
+        node.post_json("/api/v1/topics/good/splits/seal", {})

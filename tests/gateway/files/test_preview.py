@@ -1,5 +1,8 @@
 """File previews, which report all ambiguities of a file at once before it is loaded."""
 
+import tracemalloc
+
+import orjson
 import pytest
 
 from gateway.files.errors import FileError, FileTooLargeError
@@ -66,3 +69,24 @@ def test_an_unreadable_file_is_rejected() -> None:
 )
 def test_the_proposed_topic_is_named_after_the_file(file: str, topic: str) -> None:
     assert suggest_topic_name(file) == topic
+
+
+def test_a_preview_holds_one_parsed_copy_of_its_records_at_a_time(monkeypatch) -> None:
+    content = orjson.dumps({"labels": {f"{number:x}": "" for number in range(50_000)}})
+    preview(b'{"labels": {"a": ""}}', FileFormat.JSON, ReadOptions(), seconds_max=60)
+    loads, held_bytes, copy_bytes = orjson.loads, [], []
+
+    def measure(text):
+        held_bytes.append(tracemalloc.get_traced_memory()[0])
+        parsed = loads(text)
+        copy_bytes.append(tracemalloc.get_traced_memory()[0] - held_bytes[-1])
+        return parsed
+
+    monkeypatch.setattr(orjson, "loads", measure)
+    tracemalloc.start()
+    try:
+        preview(content, FileFormat.JSON, ReadOptions(), seconds_max=60)
+    finally:
+        tracemalloc.stop()
+    before_copies = [held for held, size in zip(held_bytes, copy_bytes, strict=True) if size > len(content)]
+    assert max(before_copies) - before_copies[0] < min(size for size in copy_bytes if size > len(content)) / 2
