@@ -166,6 +166,7 @@ def test_no_installed_module_uses_a_bare_name(built: BuildArtifacts) -> None:
 
 
 @pytest.mark.evidence
+@pytest.mark.timeout(480)  # It compiles the kernel three times.
 def test_a_clone_and_a_folder_give_the_same_wheel_as_the_sdist(
     built: BuildArtifacts, git_url: str, tmp_path: Path
 ) -> None:
