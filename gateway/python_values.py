@@ -40,6 +40,9 @@ def column_to_list(column: "pa.Array[Any]") -> Sequence[object]:
 
     if column.type == pa.timestamp("ns"):  # Arrow needs pandas to convert nanoseconds.
         return [None if count is None else _format_nanoseconds(count) for count in column.cast(pa.int64()).to_pylist()]
+    if column.type == pa.time64("us"):  # Python has no 24:00:00, and Arrow would return the start of the day.
+        cells = zip(column.cast(pa.int64()).to_pylist(), column.to_pylist(), strict=True)
+        return ["24:00:00" if count == _UNITS_PER_DAY["us"] else value for count, value in cells]
     try:
         return column.to_pylist()
     except OverflowError:

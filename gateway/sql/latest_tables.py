@@ -1,10 +1,11 @@
 """The tables `topic.__latest`, which have the last record of each key of a topic."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from sharding.api.materialized import QueryKind
 from sharding.api.node import NodeApi
-from sharding.api.streams import StreamSnapshot
+from sharding.api.streams import StreamSnapshot, WriterSchemas
+from store.errors import RegistryAwayError
 from store.inspection.topic_warnings import TopicWarning
 from store.query.latest_records import LatestRecords, select_latest
 from store.query.planner import ScanPlan
@@ -31,8 +32,8 @@ async def open_latest_tables(
     for topic, one in found.items():
         if one.keyless_count:
             warnings.append(_describe_keyless(topic, one))
-        if one.has_mixed_key_schemas:
-            cause = "its keys have different Kafka Connect schemas, and are compared as bytes"
+        if one.has_mixed_key_schemas or await _are_several_schemas(one.key_schema_ids, node.streams.writer_schemas):
+            cause = "its keys have different schemas, and are compared as bytes"
             advice = "If the key's type has changed, delete the topic and take a new snapshot."
             warnings.append(_describe_stale(topic, one, cause, advice))
         # The last window or match of a key does not claim to be the key's current state.
@@ -41,6 +42,14 @@ async def open_latest_tables(
             advice = "For the current rows, query __latest of the original topic."
             warnings.append(_describe_stale(topic, one, cause, advice))
     return scans, warnings
+
+
+async def _are_several_schemas(ids: Sequence[int], schemas: WriterSchemas) -> bool:
+    """Return whether there are several ids, and the registry does not deny the first two."""
+    try:
+        return len(ids) > 1 and 0 not in ids and await schemas.load(ids[0]) and await schemas.load(ids[1])
+    except RegistryAwayError:
+        return True
 
 
 def _describe_stale(topic: str, found: LatestRecords, cause: str, advice: str) -> TopicWarning:

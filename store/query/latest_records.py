@@ -19,6 +19,7 @@ from typing import Any, Final, NamedTuple, cast
 import numpy as np
 from numpy.typing import NDArray
 
+from ..decoding.lenient_json import REGISTRY_PREFIX_BYTES
 from ..errors import QueryTooLargeError
 from ..index.filtered_source import FilteredSource
 from ..limits.nonblocking import before_long_work
@@ -39,6 +40,7 @@ RESULT_KEYS_MAX: Final = 10_000_000
 BUFFERED_MIN: Final = 1 << 17
 DIGEST_BYTES: Final = 16
 WORD_MAX: Final = (1 << 64) - 1
+KEY_SCHEMAS_MAX: Final = 16
 _CONNECT_START: Final = b'{"schema":{'
 _CONNECT_PAYLOAD: Final = b',"payload":'
 _QUERY: Final = EventsQuery(columns=(*EVENT_KEY_COLUMNS, KEY, "_value"))
@@ -51,7 +53,8 @@ Rows = NDArray[np.void]
 class LatestRecords(NamedTuple):
     """The chosen records. Of `read_count` records, `keyless_count` had no key, such as the one at `keyless_at`.
 
-    `has_mixed_key_schemas` means that keys in Kafka Connect's JSON state different schemas.
+    `has_mixed_key_schemas` means that keys in Kafka Connect's JSON state different schemas. `key_schema_ids` has
+    some registry ids with which keys seem to begin. Binary numbers can look the same.
     """
 
     plan: ScanPlan
@@ -59,6 +62,7 @@ class LatestRecords(NamedTuple):
     keyless_count: int
     keyless_at: tuple[int, int]
     has_mixed_key_schemas: bool
+    key_schema_ids: Sequence[int]
 
 
 def select_latest(plan: ScanPlan) -> LatestRecords:
@@ -79,7 +83,12 @@ def select_latest(plan: ScanPlan) -> LatestRecords:
     places = places[np.lexsort((places["offset"], places["partition"], places["source"]))]
     sources = [SelectedSource(plan.sources[one["source"][0]], one) for one in _split_by(places, "source")]
     return LatestRecords(
-        replace(plan, sources=sources), scan.read_count, scan.keyless_count, scan.keyless_at, scan.has_mixed_key_schemas
+        replace(plan, sources=sources),
+        scan.read_count,
+        scan.keyless_count,
+        scan.keyless_at,
+        scan.has_mixed_key_schemas,
+        [int.from_bytes(one) for one in scan.key_prefixes],
     )
 
 
@@ -91,6 +100,7 @@ class _KeyScan:
         self.read_count = self.keyless_count = 0
         self.keyless_at = -1, -1
         self.has_mixed_key_schemas = False
+        self.key_prefixes: list[bytes] = []
         self._key_schema = b""
 
     def find_last_records(self, first: int) -> tuple[Rows, int]:
@@ -133,7 +143,10 @@ class _KeyScan:
                     yield rows
 
     def _compare_key_schemas(self, keys: Sequence[bytes]) -> None:
-        """Note a change of schema. Other kinds of keys cost one comparison for each batch."""
+        """Note a change of schema. Other kinds of keys cost two comparisons for each batch."""
+        if keys[0].startswith(b"\0") and len(self.key_prefixes) < KEY_SCHEMAS_MAX:
+            found = {key[:REGISTRY_PREFIX_BYTES] for key in keys if len(key) > REGISTRY_PREFIX_BYTES and not key[0]}
+            self.key_prefixes = sorted(found.union(self.key_prefixes))[:KEY_SCHEMAS_MAX]
         if not self._key_schema and keys[0].startswith(_CONNECT_START) and _CONNECT_PAYLOAD in keys[0]:
             self._key_schema = keys[0].partition(_CONNECT_PAYLOAD)[0]
         if self._key_schema and not self.has_mixed_key_schemas:

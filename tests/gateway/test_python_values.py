@@ -48,3 +48,9 @@ def test_an_out_of_range_time_does_not_affect_other_rows() -> None:
 def test_a_time_that_cannot_be_encoded_is_an_error_that_names_the_cause() -> None:
     with pytest.raises(InvalidQueryError, match="Cast it to text"):
         column_to_list(pa.array([[1 << 22]], pa.list_(pa.date32())))
+
+
+def test_the_end_of_a_day_differs_from_its_start() -> None:
+    batch = pa.record_batch({"t": pa.array([0, None, 86_400_000_000], pa.time64("us"))})
+    assert format_rows(batch, RowStyle.JSON_LINES) == b'{"t":"00:00:00"}\n{"t":null}\n{"t":"24:00:00"}\n'
+    assert format_rows(batch.slice(2), RowStyle.CSV) == b"24:00:00\r\n"

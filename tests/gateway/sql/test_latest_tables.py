@@ -8,6 +8,7 @@ import pytest
 from sharding.access.interfaces import Operation, Principal, Requester
 from sharding.api.topics import NewTopic
 from sharding.errors import TopicForbiddenError
+from store.decoding.schema_cache import SchemaKind, SchemaText
 from store.errors import InvalidQueryError, QueryTooLargeError
 from store.model.events import Record
 from store.query import latest_records
@@ -105,3 +106,22 @@ async def test_the_table_needs_read_on_its_topic(tmp_path):
         for name in ("secret", "missing", "hidden"):
             with pytest.raises(TopicForbiddenError, match=name):
                 await read(sql, f"FROM {name}.__latest", bob)
+
+
+async def test_keys_with_different_schemas_give_a_warning_but_binary_numbers_do_not(tmp_path):
+    topics = {
+        "connect": ([b'{"schema":{"type":"int%d"},"payload":1}' % bits for bits in (32, 64)], 1),
+        "changed": ([b"\0\0\0\0\1\2", b"\0\0\0\0\2\2"], 1),
+        "unchanged": ([b"\0\0\0\0\1\2", b"\0\0\0\0\1\4"], 0),
+        "counters": ([(number << 24).to_bytes(8) for number in range(3)], 0),
+        "times": ([(START_MS + day * 86_400_000).to_bytes(8) for day in range(3)], 0),
+    }
+    async with time_node(tmp_path, FakeClock(START_MS)) as node, run_sql_service(node, tmp_path) as sql:
+        for schema_id, text in enumerate(('"int"', '"long"'), 1):
+            node.services.schemas.registered.add(schema_id, SchemaKind.AVRO, SchemaText(text))
+        for name, (keys, warning_count) in topics.items():
+            await node.create(name)
+            await produce(node, name, 0, [(0, key, 1) for key in keys])
+            found = await sql.query(f'SELECT n FROM "{name}.__latest"', (), REQUESTER)
+            await found.batches.aclose()
+            assert ["different schemas" in one.message for one in found.meta.warnings] == [True] * warning_count, name
