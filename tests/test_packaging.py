@@ -35,12 +35,12 @@ HOUR_MS = 3_600_000
 T0 = 472_000 * HOUR_MS
 KERNEL = "timesplit/store/_kernel.abi3.so"
 
-pytestmark = pytest.mark.timeout(180)
+pytestmark = pytest.mark.timeout(600)  # Each wheel compiles the kernel, which takes minutes on a busy machine.
 
 
 def run(*command: str | Path, folder: Path | None = None) -> str:
     """Run a command and return its stdout. If it fails, the assertion shows its stderr."""
-    done = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=120, check=False)
+    done = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=400, check=False)
     assert done.returncode == 0, done.stderr[-4000:]
     return done.stdout
 
@@ -166,7 +166,6 @@ def test_no_installed_module_uses_a_bare_name(built: BuildArtifacts) -> None:
 
 
 @pytest.mark.evidence
-@pytest.mark.timeout(480)  # It compiles the kernel three times.
 def test_a_clone_and_a_folder_give_the_same_wheel_as_the_sdist(
     built: BuildArtifacts, git_url: str, tmp_path: Path
 ) -> None:

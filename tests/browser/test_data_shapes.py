@@ -109,6 +109,7 @@ def test_a_chart_follows_the_times_of_its_result_or_says_why_it_is_missing(open_
         "SELECT now(), 1 WHERE false": "no rows",
         "FROM (VALUES (now(), NULL), (NULL, 1)) AS t(a, b)": "no row has both a and b",
         "SELECT _ts, measurement, host, used FROM telegraf": "swap · web-2",
+        "SELECT epoch_ms(range // 2), 770 + range % 2 AS _partition, range AS n FROM range(8)": "771",
         "SELECT epoch_ms(range), range / 1e9 FROM range(5)": "2e-9",
         "SELECT epoch_ms(range), range * 1e18 FROM range(5)": "2E",
         "SELECT epoch_ms(range), range + 20000000000 FROM range(5)": "relative to 20,000,000,000",
@@ -157,6 +158,8 @@ def test_measurements_are_plotted_separately_and_share_a_column(open_page: Open)
     show.select_option("used")
     expect(of.locator("option")).to_have_text(["disk", "mem", "swap"])
     expect(show).to_be_focused()
+    names = [one for one in show.locator("option").evaluate_all("(all) => all.map((one) => one.value)") if one != "-"]
+    assert names == sorted(names)
     expect(page.locator("#tracks text")).to_contain_text(["20G", "20.1G", "20.2G"])
     of.select_option("swap")
     expect(page.locator("#tracks text")).to_contain_text(["50k", "100k"])
@@ -177,3 +180,26 @@ def test_no_heading_cell_or_menu_is_clipped(tab: Page, open_page: Open, width: i
     }.items():
         expect(open_page(f"#/{address}").get_by_role("gridcell", name=cell).first).to_be_attached()
         assert tab.evaluate(LIST_CLIPPED) == [], address
+
+
+def test_a_compacted_topic_shows_its_records(open_page: Open, guard) -> None:
+    guard.allow("status of 410")  # It has no snapshots.
+    page = open_page("#/stream?topic=user")
+    expect(page.get_by_role("gridcell", name="7", exact=True).first).to_be_visible()
+
+
+def test_a_small_number_beside_a_large_one_is_not_shown_as_zero(open_page: Open) -> None:
+    page = open_page(f"#/query?topic=user&sql={quote('SELECT unnest([65000.5::DOUBLE, 0.00001234, 0])')}")
+    cells = page.get_by_role("grid", name="result rows").get_by_role("gridcell")
+    expect(cells).to_have_text(["65000.5000", "0.00001234", "0.0000"])
+
+
+def test_the_example_query_appears_after_a_failed_request(open_page: Open, guard) -> None:
+    guard.allow("ERR_FAILED")
+    page = open_page("#/query?topic=changes")
+    expect(page.locator("#below h3")).to_contain_text("row")
+    failed = []
+    page.route(re.compile("telegraf/aggregate.*measurement"), lambda one: failed.append(one.abort()), times=1)
+    page.evaluate("() => { location.hash = '#/query?topic=telegraf'; }")
+    expect(page.locator(".editor pre")).to_contain_text("telegraf", timeout=30_000)
+    assert failed

@@ -113,3 +113,6 @@ def test_a_group_without_members_shows_its_lag(create_topic: CreateTopic, screen
     grouped.post_json("/api/v1/topics/notes/records", {"records": [record] * 3})
     expect(screen.locator("#groups button", has_text="left")).to_contain_text("lag 3")
     grouped.delete("/api/v1/groups/left")
+    summarize = "async (group) => (await import('/static/group_progress.js')).summarizeLag(group).note"
+    topics = [{"lag": 0, "behind_ms": 0}, {"lag": None, "behind_ms": None}]
+    assert screen.evaluate(summarize, {"topics": topics, "member_count": 1}) == "lag unknown"

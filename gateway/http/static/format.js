@@ -49,5 +49,6 @@ export function makeColumnFormatter(values) {
   if (longest <= MAX_EXACT_DECIMALS) return (value) => value.toFixed(longest);
   const max = values.reduce((max, value) => Math.max(max, Math.abs(value)), 0);
   const digits = ROUNDED_DECIMALS + Math.max(0, -Math.floor(Math.log10(max || 1)));
-  return (value) => (digits > 20 ? String(value) : value.toFixed(digits));
+  const isTiny = (value) => value !== 0 && Math.abs(value) < 10 ** (2 - digits);
+  return (value) => (digits > 20 ? String(value) : isTiny(value) ? value.toPrecision(ROUNDED_DECIMALS) : value.toFixed(digits));
 }

@@ -45,5 +45,6 @@ export function summarizeLag({ topics, isApp, member_count: memberCount }) {
   const title = pluralize(lag, "unread record");
   if (behind >= 1000) return { title, note: `${formatDuration(behind)} behind` };
   if (lag && (!memberCount || topics.some((one) => one.lag && one.behind_ms === null))) return { title, note: `lag ${formatCompact(lag)}` };
+  if (topics.some((one) => one.lag === null)) return { note: "lag unknown" };
   return { title, note: behind < 0 ? "" : "up to date" };
 }

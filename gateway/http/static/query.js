@@ -160,7 +160,10 @@ export function open({ own, tracks, below }, onFail) {
       topicName = view.topic;
       if (isFirst || isOtherTopic) {
         showNote("");
-        const before = editor.text, text = view.sql || await buildExampleQuery(exampleRequest, found);
+        const before = editor.text, text = view.sql || await buildExampleQuery(exampleRequest, found).catch((error) => {
+          if (error.name !== "AbortError") topicName = null; // The next refresh tries again.
+          throw error;
+        });
         if (!editor.node.isConnected || context.topic.name !== found.topic.name || editor.text !== before) return;
         if (!view.sql) example = text;
         editor.text = text;

@@ -22,8 +22,8 @@ const countDistinct = (points, names) => new Set(points.map(({ row }) => JSON.st
  * that separates points with the same time.
  */
 function chooseGroupColumns(points, time, texts, ids) {
-  const chosen = [];
-  for (const name of [...texts, ...ids].filter((one) => !RECORD_COLUMNS.has(one)).slice(0, GROUP_CANDIDATES_MAX)) {
+  const chosen = [], mayGroup = (name) => !RECORD_COLUMNS.has(name) || (name === "_partition" && !ids.includes("_offset"));
+  for (const name of [...texts, ...ids].filter(mayGroup).slice(0, GROUP_CANDIDATES_MAX)) {
     if (points.every(({ row }) => row[name] === null) || countDistinct(points, [name]) > Math.max(MAX_SERIES, points.length / 2)) continue;
     if ((!chosen.length && texts.includes(name)) || countDistinct(points, [time, ...chosen, name]) > countDistinct(points, [time, ...chosen])) chosen.push(name);
   }

@@ -1,6 +1,7 @@
 // The columns of the record table. The first records that load decide which attributes get a column, and every later
 // record can widen one.
 
+import { view } from "./url_state.js";
 import { fitColumn } from "./column_width.js";
 import { make } from "./dom.js";
 import { NUMBERS, findOperation, isEnvelope } from "./field_roles.js";
@@ -12,7 +13,7 @@ const SAMPLE_SIZE = 100, SPARSE_COLUMNS_MIN = 3, EXACT_DECIMALS_MAX = 6, TEXT_LE
 const LATE_TAG_ROOM = " __late__";
 
 const hasValue = (row, name) => (row[name] ?? null) !== null;
-const describeBlank = (row) => (row._value === null ? "tombstone" : "no values");
+const describeBlank = (row) => (row._value === null ? "tombstone" : view.tail ? "tombstone or no values" : "no values");
 
 /** Shorten a path to its last two steps, or to as many as distinguish it from the other names. */
 function shortenPath(name, names) {

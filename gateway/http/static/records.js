@@ -1,6 +1,6 @@
 // Random access to the records of a time range by row number, newest first, without reading all of them. The chart's
 // window counts map a row number to a timestamp, from which a page is fetched. All pages use the same snapshot, so new
-// records do not shift rows.
+// records do not shift rows. Without a snapshot, as in a compacted topic, pages show the current records.
 
 import { callApi } from "./api.js";
 import { toTimeParam } from "./time.js";
@@ -108,7 +108,11 @@ export class RecordPager {
   #query(params, endpoint) {
     const { columns, ...shared } = this.#params;
     const query = new URLSearchParams({ format: "json", ...shared, ...(endpoint === "events" ? { columns } : {}), ...params });
-    return callApi(`${this.#path}/${endpoint}?${query}`, { signal: this.#abortController.signal, isRecorded: endpoint === "events" });
+    return callApi(`${this.#path}/${endpoint}?${query}`, { signal: this.#abortController.signal, isRecorded: endpoint === "events" }).catch((error) => {
+      if (error.status !== 410 || !shared.consistency) throw error;
+      delete this.#params.consistency;
+      return this.#query(params, endpoint);
+    });
   }
 }
 

@@ -7,7 +7,7 @@ import { canShowChange, seriesColor } from "./plot.js";
 export const MAX_SERIES = 8;
 
 const collator = new Intl.Collator("en", { numeric: true });
-const byName = (a, b) => (a === null) - (b === null) || collator.compare(a, b);
+export const byName = (a, b) => (a === null) - (b === null) || collator.compare(a, b);
 
 export class SeriesPalette {
   #grouping = null; #selection = null; #colors = new Map();

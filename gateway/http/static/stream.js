@@ -10,7 +10,7 @@ import { addCondition, isCondition, onlyLate } from "./filter.js";
 import { MEASUREMENT, fetchMeasurements } from "./measurements.js";
 import { countTrack, lateTrack, nonFinalArea, seriesColor, valueTrack, watermarkLine } from "./plot.js";
 import { isLive, toRangeParams } from "./range.js";
-import { SeriesPalette, isChangeShown, renderScaleSwitch, seriesLabel } from "./series.js";
+import { SeriesPalette, byName, isChangeShown, renderScaleSwitch, seriesLabel } from "./series.js";
 import { guessKeyAttribute, renderHint } from "./defaults.js";
 import { RecordTable } from "./table.js";
 import { formatTimestamp, toTimeParam } from "./time.js";
@@ -24,7 +24,7 @@ const WINDOWS = { candles: 110, band: 240, lines: 240 }, MAX_POINT_EVENTS = 200,
 
 /** Return the numeric attributes, and the name of the one to plot. */
 function selectAttribute(topic) {
-  const numbers = Object.entries(topic.columns ?? {}).filter(([, kind]) => NUMBERS.has(kind)).map(([name]) => name);
+  const numbers = Object.entries(topic.columns ?? {}).filter(([, kind]) => NUMBERS.has(kind)).map(([name]) => name).sort(byName);
   return { numbers, name: view.show === "-" ? "" : numbers.includes(view.show) ? view.show : guessValueAttribute(topic) };
 }
 
@@ -44,7 +44,7 @@ export function open({ own, tracks, below }, onFail) {
 
   function drawControls({ topic, path, span, axis, count: all }) {
     const { numbers, name } = selectAttribute(topic), count = WINDOWS[chartKind()] * (axis.isNarrow ? NARROW : 1);
-    const texts = Object.entries(topic.columns ?? {}).filter(([, kind]) => kind === "string" || kind === "boolean").map(([one]) => [one, one]);
+    const texts = Object.entries(topic.columns ?? {}).filter(([, kind]) => kind === "string" || kind === "boolean").map(([one]) => [one, one]).sort(([a], [b]) => byName(a, b));
     const find = make("input", {
       type: "search", name: "find", "data-key": "/", value: view.where || view.find || "", placeholder: "Find text, or symbol='ACME' and qty>=500",
       "aria-label": "find text, or filter", spellcheck: "false", autocomplete: "off",
