@@ -37,7 +37,7 @@ COMMANDS: Mapping[str, str] = {
     "latency": "benchmarks end_to_end_latency --rounds 1 --plot docs/images/latency.svg",
     "sql-large": "benchmarks against_questdb --events 100000000 --split-bytes 268435456 --memory-bytes-max 1073741824"
     " --states sealed --runs 5",
-    "materialized-views": "benchmarks materialized_views --rounds 3 --seconds 30 --window-seconds 30",
+    "materialized-views": "benchmarks materialized_views --parts backfill mix latency --rounds 3 --seconds 30",
     "mix-three-nodes": "benchmarks mix --nodes 3 --servers timesplit --parts peak --clients librdkafka"
     " --modes dashboards --rate 200 --peak-from 500",
     "queries": "benchmarks queries --seconds 3",
