@@ -40,9 +40,7 @@ COMMANDS: Mapping[str, str] = {
     "materialized-views": "benchmarks materialized_views --parts backfill mix latency --rounds 3 --seconds 30",
     "mix-three-nodes": "benchmarks mix --nodes 3 --servers timesplit --parts peak --clients librdkafka"
     " --modes dashboards --rate 200 --peak-from 500",
-    "queries": "benchmarks queries --seconds 3",
     "scale-out": "benchmarks scale_out --rounds 1 --events 6000000",
-    "kafka-tools": "benchmarks kafka_perf_tools --rf 3",
 }
 
 
