@@ -8,7 +8,7 @@ one such record must not make the entire query fail.
 # pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
 
 import base64
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from typing import TYPE_CHECKING, Any, Final, cast
@@ -43,10 +43,29 @@ def column_to_list(column: "pa.Array[Any]") -> Sequence[object]:
     if column.type == pa.time64("us"):  # Python has no 24:00:00, and Arrow would return the start of the day.
         cells = zip(column.cast(pa.int64()).to_pylist(), column.to_pylist(), strict=True)
         return ["24:00:00" if count == _UNITS_PER_DAY["us"] else value for count, value in cells]
+    if column.type.num_fields and "time64[us]" in str(column.type) and _has_end_of_day(column):
+        raise InvalidQueryError(
+            f"24:00:00 in a value of type {column.type} cannot be written as JSON or CSV. Cast it to text."
+        )
     try:
         return column.to_pylist()
     except OverflowError:
         return [_to_python(cell) for cell in column]
+
+
+def _has_end_of_day(cells: Iterable[Any]) -> bool:
+    import pyarrow as pa
+
+    def is_found(cell: Any) -> bool:  # noqa: ANN401 - a scalar of any type
+        if isinstance(cell, pa.StructScalar):
+            return _has_end_of_day(cast("Any", cell)[index] for index in range(len(cell)))
+        if isinstance(cell, pa.ListScalar):  # This includes maps.
+            return _has_end_of_day(cell.values or ())
+        if isinstance(cell, pa.UnionScalar):
+            return _has_end_of_day([cell.value])
+        return cell.type == pa.time64("us") and cell.value == _UNITS_PER_DAY["us"]
+
+    return any(is_found(cell) for cell in cells if cell.is_valid)
 
 
 def to_json_value(value: object) -> object:

@@ -54,3 +54,12 @@ def test_the_end_of_a_day_differs_from_its_start() -> None:
     batch = pa.record_batch({"t": pa.array([0, None, 86_400_000_000], pa.time64("us"))})
     assert format_rows(batch, RowStyle.JSON_LINES) == b'{"t":"00:00:00"}\n{"t":null}\n{"t":"24:00:00"}\n'
     assert format_rows(batch.slice(2), RowStyle.CSV) == b"24:00:00\r\n"
+
+
+@pytest.mark.parametrize("form", ["[NULL, t]", "{'a': [t]}", "map([1], [t])", "array_value(t)", "union_value(a := t)"])
+def test_a_nested_end_of_a_day_does_not_become_its_start(form):
+    times = "unnest(['23:00:00', NULL, '24:00:00']::TIME[]) AS times(t)"
+    column = duckdb.sql(f"SELECT {form} FROM {times}").to_arrow_table().column(0).chunk(0)
+    assert "time(23, 0)" in repr(column_to_list(column[:2]))
+    with pytest.raises(InvalidQueryError, match=r"24:00:00 .* Cast it to text"):
+        column_to_list(column)
