@@ -67,6 +67,7 @@ from .column_consumer import ColumnConsumer
 METADATA_MAX_AGE_MS = 10_000  # A new partition is discovered within this time.
 COORDINATOR_S = 40.0  # The same as aiokafka's request timeout.
 RETRY_DELAY_S = 0.1
+TRANSACTION_TIMEOUT_MS = 60_000
 SOURCE_BROKERS_MAX = 16
 SOURCE_TIMEOUT_S = 10.0
 TOPIC_RESOURCE = 2
@@ -220,10 +221,16 @@ def new_producer(brokers: Brokers) -> ProducerClient:
     return cast("ProducerClient", producer)
 
 
-def new_transactional_producer(brokers: Brokers, transactional_id: str) -> TransactionalProducer:
+def new_transactional_producer(
+    brokers: Brokers, transactional_id: str, timeout_ms: int = TRANSACTION_TIMEOUT_MS
+) -> TransactionalProducer:
     """Create a transactional producer. Starting it fences earlier producers of this id and ends their transactions."""
     producer = aiokafka.AIOKafkaProducer(
-        **brokers.login, bootstrap_servers=brokers.addresses, transactional_id=transactional_id, linger_ms=2
+        **brokers.login,
+        bootstrap_servers=brokers.addresses,
+        transactional_id=transactional_id,
+        transaction_timeout_ms=timeout_ms,
+        linger_ms=2,
     )
     return cast("TransactionalProducer", producer)
 
@@ -257,6 +264,7 @@ async def discard(producer: ProducerClient) -> None:
     """Close a producer after its in-flight requests. Buffered records are dropped, and their futures never resolve."""
     inner = cast("aiokafka.AIOKafkaProducer", producer)
     try:
+        await asyncio.sleep(0)  # A sender that has not begun to run would raise CancelledError.
         await inner._sender.close()  # noqa: SLF001 - the part of `stop` that ends requests under way
     finally:
         inner._closed = True  # noqa: SLF001 - its `stop` would wait until all is sent

@@ -1,11 +1,16 @@
 """Delivery guarantees: rows and input offsets are committed one after the other, or in one transaction."""
 
 import asyncio
+import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import Final, Protocol
 
+from aiokafka.errors import InvalidTransactionTimeout
+
 from .clients import (
+    TRANSACTION_TIMEOUT_MS,
     Brokers,
     Consumer,
     OffsetCommit,
@@ -22,6 +27,7 @@ from .clients import (
 )
 
 ABORT_S: Final = 1.0
+TIMEOUT_MS_MAX: Final = 900_000  # The default of transaction.max.timeout.ms.
 
 
 class Delivery(Protocol):
@@ -76,6 +82,16 @@ class AtLeastOnce:
             await discard(producer)
 
 
+@dataclass(slots=True)
+class TransactionTimeout:
+    """The timeout of a worker's next producers. It doubles when a transaction exceeds it.
+
+    A step's rows cannot be divided among transactions, so a large step would otherwise fail on every attempt.
+    """
+
+    ms: int = TRANSACTION_TIMEOUT_MS
+
+
 class ExactlyOnce:
     """Exactly-once delivery: rows and offsets are committed in one transaction.
 
@@ -85,20 +101,37 @@ class ExactlyOnce:
 
     has_transactions = True
 
-    def __init__(self, brokers: Brokers, group: str, task: str, on_discard: Callable[[], None]) -> None:
+    def __init__(
+        self,
+        brokers: Brokers,
+        group: str,
+        task: str,
+        on_discard: Callable[[], None],
+        timeout: TransactionTimeout | None = None,
+    ) -> None:
         """Create a delivery that commits offsets for `group` and uses `task` as its transactional id."""
         self._brokers = brokers
         self._task = task
         self._group = group
         self._on_discard = on_discard
         self._producer: TransactionalProducer | None = None
+        self._timeout = timeout or TransactionTimeout()
+        self._granted_ms, self._began_s = 0, 0.0
         self._is_in_transaction = False
         self._committed: Mapping[TopicPartition, OffsetCommit] = {}
 
     async def take_over(self) -> None:
         # Always create a new producer, because the last one may have been fenced or its transaction may have failed.
         await self._discard()
-        self._producer = new_transactional_producer(self._brokers, self._task)
+        try:
+            await self._start(self._timeout.ms)
+        except InvalidTransactionTimeout:  # This broker has a lower limit.
+            await self._discard()
+            await self._start(TRANSACTION_TIMEOUT_MS)
+
+    async def _start(self, timeout_ms: int) -> None:
+        self._producer = new_transactional_producer(self._brokers, self._task, timeout_ms)
+        self._granted_ms = timeout_ms
         await self._producer.start()
 
     async def producer(self) -> ProducerClient:
@@ -131,10 +164,12 @@ class ExactlyOnce:
         assert self._producer is not None, "take_over() has not been called."
         if not self._is_in_transaction:
             await begin(self._producer)
-            self._is_in_transaction = True
+            self._is_in_transaction, self._began_s = True, time.monotonic()
         return self._producer
 
     async def _discard(self) -> None:
+        if self._is_in_transaction and 1_000 * (time.monotonic() - self._began_s) >= self._granted_ms:
+            self._timeout.ms = max(self._timeout.ms, min(2 * self._granted_ms, TIMEOUT_MS_MAX))
         self._on_discard()
         producer, self._producer = self._producer, None
         self._is_in_transaction, self._committed = False, {}

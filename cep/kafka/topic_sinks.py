@@ -29,7 +29,7 @@ from .clients import (
     committed,
     new_consumer,
 )
-from .delivery import AtLeastOnce, ExactlyOnce
+from .delivery import AtLeastOnce, ExactlyOnce, TransactionTimeout
 from .result_topics import TopicSize, create_result_topic
 
 DEFAULT_PORT: Final = 9092
@@ -102,6 +102,7 @@ class RemoteTopicSink:
         *,
         is_exactly_once: bool,
         declared: Mapping[str, str] | None = None,
+        timeout: TransactionTimeout | None = None,
     ) -> None:
         """Create the sink. `task` is used in the other cluster as both the transactional id and the group id.
 
@@ -115,7 +116,7 @@ class RemoteTopicSink:
         self._first = TopicPartition(remote.topic, 0)
         self._topic = TopicSink(remote.topic)
         self._transactions = (
-            ExactlyOnce(self._brokers, task, task, self._topic.drop_pending) if is_exactly_once else None
+            ExactlyOnce(self._brokers, task, task, self._topic.drop_pending, timeout) if is_exactly_once else None
         )
         self._delivery = self._transactions or AtLeastOnce(self._brokers, self._topic.drop_pending)
         self._published_ms, self._end = NEVER_MS, 0

@@ -56,7 +56,7 @@ from ..kafka.clients import (
     subscribe,
 )
 from ..kafka.deleted_topics import DeletionCheck
-from ..kafka.delivery import AtLeastOnce, CompositeDelivery, Delivery, ExactlyOnce
+from ..kafka.delivery import AtLeastOnce, CompositeDelivery, Delivery, ExactlyOnce, TransactionTimeout
 from ..kafka.faust_topics import check_readable, check_writable, get_topic_size
 from ..kafka.result_topics import (
     ResultOutput,
@@ -221,6 +221,7 @@ class Runner(Service):
         self._consumer: Consumer | None = None
         self._ticks: Consumer | None = None
         self._task_outputs: dict[int | None, TaskOutputs] = {}
+        self._transaction_timeout = TransactionTimeout()
         self._is_exactly_once: bool | None = None
         self._running: asyncio.Task[object] | None = None
         self._active_tasks: list[StreamTask] | None = None
@@ -510,7 +511,7 @@ class Runner(Service):
         brokers = get_brokers(self._app)
         delivery: Delivery
         if self._has_states or (topics and is_transactional):
-            delivery = ExactlyOnce(brokers, self._group, name, drop_pending)
+            delivery = ExactlyOnce(brokers, self._group, name, drop_pending, self._transaction_timeout)
         else:
             delivery = AtLeastOnce(brokers, drop_pending)
         if remote_sinks := [sink for _, sink in outputs if isinstance(sink, RemoteTopicSink)]:
@@ -526,7 +527,14 @@ class Runner(Service):
             size = get_topic_size(self._app, self._topic_objects.get(given.topic))
             is_transactional = is_exactly_once(self._app) if given.exactly_once is None else given.exactly_once
             name, declared = f"{task}/{node.name}/{given.topic}", self._declare_columns(given)
-            return RemoteTopicSink(given, name, size, is_exactly_once=is_transactional, declared=declared)
+            return RemoteTopicSink(
+                given,
+                name,
+                size,
+                is_exactly_once=is_transactional,
+                declared=declared,
+                timeout=self._transaction_timeout,
+            )
         return TopicSink(given.topic) if isinstance(given, TopicSink) else given
 
     async def _read(self, consumer: Consumer) -> None:

@@ -6,12 +6,14 @@ from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from types import SimpleNamespace
 
+import confluent_kafka
 import pytest
 from aiokafka import errors
 from aiokafka.admin import AIOKafkaAdminClient
 from aiokafka.client import AIOKafkaClient
 from aiokafka.producer.sender import AddPartitionsToTxnHandler
 from aiokafka.protocol.commit import OffsetFetchRequest, OffsetFetchResponse_v3
+from confluent_kafka.admin import AdminClient, OffsetSpec
 
 from cep.errors import SourceError
 from cep.kafka import delivery
@@ -25,7 +27,7 @@ from cep.kafka.clients import (
     new_consumer,
     staying_in_group,
 )
-from cep.kafka.delivery import ExactlyOnce
+from cep.kafka.delivery import ExactlyOnce, TransactionTimeout
 from tests.support.polling import wait_until
 from tests.support.server_cluster import ProcessCluster
 from tests.support.server_process import NodeProcess
@@ -173,6 +175,41 @@ async def test_a_transaction_with_unsendable_rows_is_abandoned(tmp_path: Path, m
         assert done, "the worker would never restart"
     finally:
         fragile.stop()
+
+
+async def test_a_step_that_outlasts_its_transaction_is_repeated_with_more_time(node):
+    timeout = TransactionTimeout(200)
+    admin = AdminClient({"bootstrap.servers": node.kafka})
+    node.post_json("/api/v1/topics", {"name": "slow", "partitions": 1})
+
+    def is_aborted():
+        asked = {confluent_kafka.TopicPartition("slow", 0): OffsetSpec.latest()}
+        (end,) = admin.list_offsets(asked, isolation_level=confluent_kafka.IsolationLevel.READ_COMMITTED).values()
+        return end.result().offset > 0
+
+    writer = ExactlyOnce(Brokers(node.kafka), "slow", "slow", lambda: None, timeout)
+    try:
+        await writer.take_over()
+        await (await writer.producer()).send("slow", b"row", b"")
+        await asyncio.to_thread(wait_until, is_aborted)
+        await writer.take_over()
+    finally:
+        await writer.close()
+    assert timeout.ms == 400
+
+
+@pytest.mark.parametrize("timeout_ms", [60_000, 900_001])
+async def test_other_failures_keep_the_timeout_and_a_refused_one_is_replaced(node, timeout_ms):
+    timeout = TransactionTimeout(timeout_ms)
+    writer = ExactlyOnce(Brokers(node.kafka), "quick", "quick", lambda: None, timeout)
+    try:
+        await writer.take_over()
+        await writer.producer()
+        await writer.take_over()
+        await writer.commit_transaction(OFFSETS)
+    finally:
+        await writer.close()
+    assert timeout.ms == timeout_ms
 
 
 @pytest.mark.system

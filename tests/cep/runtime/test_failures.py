@@ -416,7 +416,7 @@ async def test_revoking_a_task_during_its_startup_does_not_disturb_others(monkey
         async def beginning_offsets(self, partitions: Sequence[TopicPartition]) -> Mapping[TopicPartition, int]:
             return dict.fromkeys(partitions, 0)
 
-    def new_transactional_producer(_: object, task_id: str) -> MemoryProducer:
+    def new_transactional_producer(_: object, task_id: str, _timeout_ms: int) -> MemoryProducer:
         taken_over.append(task_id)
         return MemoryProducer(broker)
 
