@@ -1,6 +1,6 @@
 """The background task that builds, feeds and restarts the live indexes of a node (see `live_index`).
 
-Indexing happens off the produce path, in slices of at most `SLICE_MS` of event loop time. Large batches are decoded in
+Indexing happens off the produce path, in short slices of the event loop's time. Large batches are decoded in
 a worker thread. Until a reader or a tick needs them, new records are gathered into larger chunks (`index_pacing`).
 """
 
@@ -29,6 +29,8 @@ from .views.visible_ticks import VisibleTicks
 SLICE_MS = 2
 # On a busy loop, each further slice would delay a waiting query by a long iteration.
 AWAITED_SLICE_MS = 8
+# While queries of further topics wait, a slice is as long as the rest of the last iteration, up to this limit.
+QUEUED_SLICE_MS_MAX = 40
 # A failed index is rebuilt after this delay, which doubles with each further failure.
 REBUILD_PAUSE_S = 1.0
 REBUILD_PAUSE_MAX_S = 60.0
@@ -69,7 +71,7 @@ class LiveIndexer:
         self._dirty: OrderedDict[LiveTopic, None] = OrderedDict()
         # Dirty topics for which a query waits. They get every second turn, so that the others do not starve.
         self._awaited: OrderedDict[LiveTopic, None] = OrderedDict()
-        self._slice_start_s = 0.0
+        self._slice_start_s = self._yielded_ms = 0.0
         self._wake = anyio.Event()
         # The topics that have no memory for more events, each with the event that is set when it resumes.
         self._paused: dict[bytes, asyncio.Event] = {}
@@ -323,6 +325,8 @@ class LiveIndexer:
 
     async def _yield_if_due(self, slice_ms: int) -> None:
         """Yield to the event loop if the time slice is used up."""
-        if (self._monotonic() - self._slice_start_s) * 1000 >= slice_ms:
+        queued_ms = min(self._yielded_ms, QUEUED_SLICE_MS_MAX) if self._awaited else 0
+        if ((now_s := self._monotonic()) - self._slice_start_s) * 1000 >= max(slice_ms, queued_ms):
             await anyio.lowlevel.checkpoint()
             self._slice_start_s = self._monotonic()
+            self._yielded_ms = (self._slice_start_s - now_s) * 1000

@@ -6,7 +6,7 @@ import random
 import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import anyio
 import pytest
@@ -55,14 +55,14 @@ def live_topic(
 
 
 @asynccontextmanager
-async def indexing(topic: LiveTopic) -> AsyncIterator[LiveIndexer]:
+async def indexing(topic: LiveTopic, monotonic=time.monotonic) -> AsyncIterator[LiveIndexer]:
     topics, logger = StreamNode(MemoryDisk()).topics, logging.getLogger("test")
     indexes = LiveIndexer(
         topics,
         VisibleTicks(topics, pytest.fail, logger=logger),
         DecodedBatchCache(),
         open_remote=pytest.fail,
-        monotonic=time.monotonic,
+        monotonic=monotonic,
         limiter=anyio.CapacityLimiter(2),
         logger=logger,
     )
@@ -366,6 +366,29 @@ async def test_a_condition_on_the_key_reads_no_record(monkeypatch) -> None:
         for key, count in (("k", partition.event_count), ("other", 0)):
             query = EventsQuery(columns=["n"], conditions=[Condition("_key", "=", key)])
             assert sum(map(len, scan_events(plan, query))) == count
+
+
+@pytest.mark.parametrize(("is_awaited", "other_ms", "slice_ms"), [(False, 20, 3), (True, 20, 21), (True, 500, 42)])
+async def test_queued_queries_get_as_much_time_as_other_work_up_to_a_limit(is_awaited, other_ms, slice_ms) -> None:
+    spent_ms = []
+
+    def emit_one_tick():
+        spent_ms.append(3)
+        yield from (True, False)
+
+    topics = [Mock(topic_id=bytes([number]), take_due=list, emit_next=emit_one_tick().__next__) for number in range(50)]
+    async with indexing(topics[0], lambda: sum(spent_ms) / 1_000) as indexer:
+        for topic in topics[1:]:
+            indexer.add(topic)
+            on_change, on_wait = topic.watch_logs.call_args.args
+            on_change()
+            if is_awaited:
+                on_wait()
+        for _ in range(3):
+            spent_ms.append(other_ms)
+            before_ms = sum(spent_ms)
+            await asyncio.sleep(0)
+        assert sum(spent_ms) - before_ms == slice_ms
 
 
 def test_a_busy_topic_defers_briefly_and_only_without_readers() -> None:
