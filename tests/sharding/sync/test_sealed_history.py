@@ -3,17 +3,18 @@
 import shutil
 from contextlib import asynccontextmanager
 from random import Random
+from unittest.mock import AsyncMock
 
 import pytest
 
 from sharding.api.sources import Gap
 from sharding.api.sync import SyncCause
 from sharding.api.topics import NewTopic
+from sharding.errors import SealingError
 from sharding.sync import pacing, sealed_history
 from store.model.events import Record
 from tests.sharding.streams.runs.test_split_repair import (
     get_folder,
-    prevent_reseal,
     scrub,
     short_repair_pauses,  # noqa: F401 - a fixture
     wait_for_lost,
@@ -145,7 +146,9 @@ async def test_adding_a_destination_again_delivers_only_the_history_that_it_had_
 @pytest.mark.parametrize("replicas", [[[1]], [[1], [2]]], ids=["local", "spread"])
 async def test_a_lost_split_blocks_the_channel_and_a_skip_gives_up_only_its_records(tmp_path, replicas):
     async with sealed_stream(tmp_path, replicas) as (nodes, _, rows):
-        await prevent_reseal(nodes)
+        # Retention has removed the records, so the copies of their ticks may or may not be deleted by now.
+        for member in nodes.running:
+            member.services.tick_copies.read = AsyncMock(side_effect=SealingError("No node has the ticks."))
         shutil.rmtree(get_folder(nodes, 1, nodes.history(1, "s").published[1].number))
         await scrub(nodes)
         await wait_for_lost(nodes, 1)
