@@ -264,8 +264,10 @@ async def discard(producer: ProducerClient) -> None:
     """Close a producer after its in-flight requests. Buffered records are dropped, and their futures never resolve."""
     inner = cast("aiokafka.AIOKafkaProducer", producer)
     try:
-        await asyncio.sleep(0)  # A sender that has not begun to run would raise CancelledError.
-        await inner._sender.close()  # noqa: SLF001 - the part of `stop` that ends requests under way
+        try:
+            await asyncio.sleep(0)  # A sender that has not begun to run would raise CancelledError.
+        finally:
+            await inner._sender.close()  # noqa: SLF001 - the part of `stop` that ends requests under way
     finally:
         inner._closed = True  # noqa: SLF001 - its `stop` would wait until all is sent
         await inner.client.close()

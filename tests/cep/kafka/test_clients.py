@@ -225,3 +225,14 @@ def test_topics_and_groups_are_looked_up_while_a_node_is_down(tmp_path: Path) ->
         cluster.start()
         cluster.nodes[3].kill()
         wait_until(lambda: asyncio.run(look_up(cluster.nodes[1].kafka)))
+
+
+async def test_a_cancelled_close_still_stops_the_sender(node):
+    writer = delivery.AtLeastOnce(Brokers(node.kafka), lambda: None)
+    await writer.take_over()
+    sender = (await writer.producer())._sender.sender_task
+    closing = asyncio.create_task(writer.close())
+    await asyncio.sleep(0)
+    closing.cancel()
+    await asyncio.wait([closing])
+    assert sender.done(), "it could publish buffered rows later"
