@@ -8,8 +8,8 @@ from pathlib import Path
 from .archives import extract_archive
 from .server_process import NodeProcess
 
-LAST_RELEASE = "f4496ee8"
-LAST_FORMAT = 7
+LAST_RELEASE = "67c5adb5"
+LAST_FORMAT = 8
 ROOT = Path(__file__).parents[2]
 PACKAGES = ("timesplit", "gateway", "cep", "sharding", "raft", "store", "oscompat")
 
