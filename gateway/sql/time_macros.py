@@ -9,8 +9,11 @@ TO_NANOSECONDS: Final = "utc_nanoseconds"
 _SORT_KEY: Final = "create_sort_key(t, 'asc nulls last', p, 'asc nulls last', o, 'asc nulls last')"
 _ANY_KEY: Final = f"(t, p, o) AS CASE WHEN t IS NOT NULL THEN {_SORT_KEY} END"
 _INFINITE_US: Final = f"CASE WHEN t > 'epoch' THEN {(1 << 63) - 1} WHEN t < 'epoch' THEN {1 - (1 << 63)} END"
-_NUMBER_KEY: Final = f"(coalesce(epoch_us(t), {_INFINITE_US})::HUGEINT * {1 << 64}) | ((p::BIGINT << 49) | o)"
-"""Cheaper than a sort key. A partition has 14 bits, and an offset 49, which last 17 years at a million per second."""
+_POSITION: Final = "coalesce((p::BIGINT << 49) | o, 0)"
+"""A partition has 14 bits, and an offset 49, which last 17 years at a million per second. Both can be null beside a
+time that an outer join has taken from its other side."""
+_NUMBER_KEY: Final = f"(coalesce(epoch_us(t), {_INFINITE_US})::HUGEINT * {1 << 64}) | {_POSITION}"
+"""Cheaper than a sort key."""
 _FROM_TEXT: Final = "x::VARCHAR::TIMESTAMPTZ_NS::TIMESTAMP_NS"
 TIME_MACROS: Final = (
     f"CREATE MACRO {EVENT_KEY}(t TIMESTAMPTZ, p, o) AS {_NUMBER_KEY}, (t TIMESTAMP, p, o) AS {_NUMBER_KEY}, {_ANY_KEY}",
