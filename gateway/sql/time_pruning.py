@@ -9,7 +9,9 @@ from typing import Final
 
 from store.model.events import ALL_TIME, TimeRange
 
+from .column_origins import iter_joins, iter_sources
 from .constant_times import StatementInputs, fold_timestamp_us
+from .cte_scopes import fold_name
 from .syntax_tree import Json, get_node, get_nodes, get_strings, get_text, walk
 
 OPERATORS: Final = {
@@ -37,7 +39,8 @@ def find_time_ranges(tree: Json, inputs: StatementInputs) -> Mapping[str, TimeRa
         if node.get("type") == "SELECT_NODE" and "sample" not in node and (where := get_node(node, "where_clause")):
             sources = list(_iter_prunable_tables(get_node(node, "from_table")))
             for source in sources:
-                by_source[id(source)] = _find_range(where, source, inputs, is_alone=len(sources) == 1)
+                is_alone = len(sources) == 1 and all(one is source for one in _iter_merged_times(node))
+                by_source[id(source)] = _find_range(where, source, inputs, is_alone=is_alone)
     spans: dict[str, TimeRange] = {}
     for node in all_nodes:
         if node.get("type") == "BASE_TABLE":
@@ -94,6 +97,13 @@ def _iter_prunable_tables(source: Json) -> Iterator[Json]:
     elif source.get("type") == "JOIN" and source.get("join_type") == "INNER" and source.get("ref_type") in INNER_JOINS:
         yield from _iter_prunable_tables(get_node(source, "left"))
         yield from _iter_prunable_tables(get_node(source, "right"))
+
+
+def _iter_merged_times(select: Json) -> Iterator[Json]:
+    """Yield the first source of each join that may merge `_ts`. A merged name hides the `_ts` of all other tables."""
+    for join in iter_joins(select):
+        if join.get("ref_type") == "NATURAL" or "_ts" in map(fold_name, get_strings(join, "using_columns")):
+            yield next(iter_sources({"from_table": join}))
 
 
 def _find_range(where: Json, source: Json, inputs: StatementInputs, *, is_alone: bool) -> TimeRange:

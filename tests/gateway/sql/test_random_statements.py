@@ -123,6 +123,11 @@ TIES = (
     f"((SELECT * FROM t ORDER BY {DESCENDING} LIMIT 300) ORDER BY {ASCENDING} LIMIT 200) OFFSET 2",
     "(SELECT n FROM u ORDER BY _ts DESC LIMIT 9) ORDER BY _ts",
     "(SELECT *, -_offset AS n FROM u WHERE _partition = 0 ORDER BY _ts LIMIT 9) ORDER BY n",
+    *(
+        f"SELECT arg_max(u._offset, _ts) AS a, arg_min(u._offset, _ts, 200) AS b"
+        f" FROM (SELECT _ts FROM u WHERE flag) {kind} JOIN u USING (_ts)"
+        for kind in ("RIGHT", "FULL")
+    ),
     # No further column can be hidden from these.
     "WITH c AS (SELECT _ts, _ts AS w FROM t) SELECT * FROM c AS a NATURAL JOIN c AS b ORDER BY _ts",
     "SELECT c FROM (SELECT _ts, n FROM u) AS c ORDER BY _ts",
@@ -133,6 +138,7 @@ TIES = (
 )
 """Statements whose whole result, including its order, depends on ties in `_ts` being broken as the store does."""
 ON_PLACE = "ON a._offset = b._offset AND a._partition = b._partition"
+MIDDLE = f"to_timestamp({(START_MS + SPAN_MS // 2) // 1_000})"
 FILTERED = (
     "SELECT decode(_value), _key FROM t WHERE host = 'h1' AND word LIKE 'a%' AND _key != 'h2'",
     "SELECT median(n) FROM t WHERE host = 'h1' UNION ALL SELECT median(n) FROM T WHERE n > 3",
@@ -147,6 +153,10 @@ FILTERED = (
     "SELECT t.n FROM t, (VALUES (5)) a(n) JOIN (VALUES (5)) b(n) USING (n) WHERE n = 5",
     "SELECT t.n FROM t JOIN ((VALUES (5)) a(n) NATURAL JOIN (VALUES (5)) b(n)) ON true WHERE n = 5",
     "SELECT x FROM t JOIN (VALUES (5), (6)) a(n) USING (n) WHERE n = 5",
+    *(
+        f"SELECT count(*) FROM u a {kind} JOIN u b USING (_ts) JOIN t ON t.n = a.n WHERE _ts >= {MIDDLE}"
+        for kind in ("ASOF", "LEFT", "FULL")
+    ),
     "SELECT v FROM (SELECT decode(_value) AS v, x AS n, -n AS x FROM t) WHERE n > 2 AND x < 0",
     "SELECT v FROM (SELECT decode(_value) AS v, 7 AS n, n FROM t) WHERE n = 7",
     "SELECT v FROM (SELECT *, x AS n, decode(_value) AS v FROM t) WHERE n = 7",
