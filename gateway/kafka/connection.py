@@ -105,7 +105,9 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self._is_write_due = False
         self._is_reading_paused = False
         self._is_resume_due = False
-        self._mute_timer: asyncio.TimerHandle | None = None
+        # For a time that is already due, uvloop returns a plain handle, which does not know its deadline.
+        self._mute_timer: asyncio.Handle | None = None
+        self._mute_end_s = 0.0
         """The timer that ends quota throttling, or None if the connection is not throttled."""
         self._close_reason = CloseReason.BY_PEER
         self._frames_started = 0
@@ -346,11 +348,10 @@ class KafkaConnection(asyncio.BufferedProtocol):
             return
         self._blocked |= BLOCKED_ON_QUOTA
         loop = asyncio.get_running_loop()
-        end_s = loop.time() + wait_ms / 1_000
+        self._mute_end_s = max(self._mute_end_s, loop.time() + wait_ms / 1_000)
         if self._mute_timer is not None:
-            end_s = max(end_s, self._mute_timer.when())
             self._mute_timer.cancel()
-        self._mute_timer = loop.call_at(end_s, self._unmute)
+        self._mute_timer = loop.call_at(self._mute_end_s, self._unmute)
 
     def _unmute(self) -> None:
         self._mute_timer = None

@@ -75,6 +75,17 @@ async def test_the_producer_of_a_throttled_stream_is_muted_with_or_without_quota
             assert response.throttle_time_ms == max(waits_ms, default=0) == expected_ms
 
 
+async def test_a_connection_survives_being_muted_again_when_its_wait_is_already_over(monkeypatch):
+    mute = KafkaConnection.mute
+    # A wait that is shorter than the loop's resolution is due at once, as a longer one is on a busy machine.
+    monkeypatch.setattr(KafkaConnection, "mute", lambda self, _wait_ms: [mute(self, 0.001) for _ in range(2)])
+    async with run_with_quotas({QuotaKey.PRODUCER_BYTE_RATE: 1_000}) as (listener, client):
+        for _ in range(2):
+            response = await client.call("produce", 9, produce(20_000))
+            assert response.responses[0].partition_responses[0].error_code == 0
+        assert listener.node.appended == 2
+
+
 async def test_a_producer_without_acks_waits_too() -> None:
     async with run_with_quotas({QuotaKey.PRODUCER_BYTE_RATE: 1_000}) as (listener, client):
         loop = asyncio.get_running_loop()
