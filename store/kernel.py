@@ -6,11 +6,14 @@ not built or `TIMESPLIT_PURE=1` is set.
 """
 
 import os
-from contextlib import suppress
 
 compiled = None
+load_error: str | None = None
+"""Why the extension could not be imported. It is None if the extension was switched off on purpose."""
 if os.environ.get("TIMESPLIT_PURE") != "1":
-    with suppress(ImportError):
+    try:
         from . import _kernel
-
+    except ImportError as error:
+        load_error = str(error)
+    else:
         compiled = _kernel

@@ -35,6 +35,7 @@ from sharding.api.cluster import NodeAddress
 from sharding.cluster.catalog_follower import CATALOG_GROUP
 from sharding.cluster.replicas.quorum_diagnostics import explain_lost_shard
 from sharding.node import Node
+from store import kernel
 from store.limits.open_files import raise_open_files_limit
 
 from ..assembly.copy_detection import warn_if_copied
@@ -365,6 +366,13 @@ async def _open_listeners(settings: Settings, assembly: NodeAssembly, listeners:
     log.info("Node %d: Kafka on %s, HTTP on %s%s%s", directory.node_id, kafkas, addresses["http"], flight, postgres)
     for text in find_security_warnings(settings, has_acls=assembly.node.access.has_acls):
         log.warning("%s See docs/security/authentication.md.", text)
+    if kernel.load_error is not None:
+        log.warning(
+            "The C extension is not available (%s), so this node needs about three times as much CPU to store and query"
+            " events. Install a C compiler and Python's headers, then reinstall Timesplit with `pip install"
+            " --force-reinstall --no-deps --no-cache-dir`.",
+            kernel.load_error,
+        )
 
 
 async def _wait_for_leaders(node: Node) -> None:
