@@ -13,6 +13,7 @@ spec:
     - ports:
         - { port: 9092 }
         - { port: 8080 }
+        - { port: 8432 }
     - from:
         - podSelector:
             matchLabels: { app: timesplit }

@@ -9,6 +9,7 @@ spec:
   ports:
     - { name: kafka, port: 9092, targetPort: kafka }
     - { name: http, port: 8080, targetPort: http }
+    - { name: postgres, port: 8432, targetPort: postgres }
 ---
 # Gives each pod a DNS name, by which the nodes find each other before they are ready.
 apiVersion: v1

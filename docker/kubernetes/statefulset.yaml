@@ -6,8 +6,8 @@ metadata:
   name: timesplit
   labels: { app: timesplit }
 spec:
-  # Applying this file sets the number of pods, and without this line it would be 1. For a running cluster, follow
-  # "Upgrade the StatefulSet" in docs/operations/containers.md.
+  # Applying this file sets the number of pods, and without this line it would be 1. Change the pods of a running
+  # cluster with rollout.sh, because Kubernetes alone would replace a pod while another is down.
   replicas: 3
   serviceName: timesplit-nodes
   selector:
@@ -90,6 +90,7 @@ spec:
           ports:
             - { name: kafka, containerPort: 9092 }
             - { name: http, containerPort: 8080 }
+            - { name: postgres, containerPort: 8432 } # used if you set TIMESPLIT_POSTGRES to 0.0.0.0:8432
             - { name: peer, containerPort: 9192 }
             - { name: signs, containerPort: 9192, protocol: UDP }
           # Unlike httpGet, the health check follows the TLS settings, and can present a client certificate.

@@ -1,5 +1,6 @@
 """The Kubernetes manifests are valid, and configure three nodes that form a cluster."""
 
+import json
 import os
 import re
 import shutil
@@ -18,9 +19,11 @@ from tests.support.server_process import NodeProcess
 from timesplit.config.settings import Settings, parse_address, parse_advertise, parse_join_addresses, parse_members
 
 FOLDER = DOCKER / "kubernetes"
+POSTGRES_PORT = 8432
+MODEL = Path(__file__).with_name("kubectl_model.py")
 RESOURCES = {
     (one["kind"], one["metadata"]["name"]): one
-    for path in sorted(FOLDER.iterdir())
+    for path in sorted(FOLDER.glob("*.yaml"))
     for one in yaml.safe_load_all(path.read_text())
 }
 SET = RESOURCES["StatefulSet", "timesplit"]["spec"]
@@ -52,7 +55,7 @@ def settings_of_pod(number: int, *, zone: str = "", without: str = "") -> Settin
 
 def test_the_manifests_are_valid() -> None:
     program = Path(sys.executable).with_name("kubernetes-validate")
-    command = [str(program), "--strict", "--quiet", *map(str, sorted(FOLDER.iterdir()))]
+    command = [str(program), "--strict", "--quiet", *map(str, sorted(FOLDER.glob("*.yaml")))]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
 
@@ -83,25 +86,30 @@ def test_pods_spread_over_zones_and_use_them_as_racks() -> None:
     assert [settings_of_pod(1, zone=zone).rack for zone in ("eu-1a", "")] == ["eu-1a", ""]
 
 
-# Like kubectl, this applies the file's count, whatever was applied or scaled before.
-KUBECTL = """kubectl() { case $1 in
-    get) cat count;;
-    scale) echo "${4#*=}" > count;;
-    apply) sed -n 's/^  replicas: //p' "$3/statefulset.yaml" > count; touch applied;;
-esac; }
-"""
-
-
-@pytest.mark.parametrize("count", ["3", "5", "12", "0", ""])
-@pytest.mark.parametrize("procedure", [0, 1], ids=["rolling", "all at once"])
-def test_the_documented_upgrade_keeps_the_number_of_pods(tmp_path: Path, procedure: int, count: str) -> None:
+def run_upgrade(folder: Path, procedure: int, **state: object) -> dict:
+    """Run a procedure of the manual against a model of the StatefulSet controller, and return its final state."""
     page = (DOCKER.parent / "docs/operations/containers.md").read_text()
     commands = re.findall(r"```bash\n(.*?)```", page.partition("### Upgrade the StatefulSet")[2], re.DOTALL)[procedure]
-    shutil.copytree(FOLDER, tmp_path / "docker/kubernetes")
-    (tmp_path / "count").write_text(count)
-    subprocess.run(["sh", "-c", KUBECTL + commands], cwd=tmp_path, check=False)
-    assert (tmp_path / "count").read_text().strip() == count
-    assert (tmp_path / "applied").exists() == (count not in {"0", ""})
+    shutil.copytree(FOLDER, folder / "docker/kubernetes")
+    (folder / "state.json").write_text(json.dumps(state))
+    (folder / "kubectl").write_text(f'#!/bin/sh\nexec {sys.executable} -IS {MODEL} "$@"\n')
+    (folder / "kubectl").chmod(0o755)
+    done = subprocess.run(["sh", "-c", commands], cwd=folder, env={"PATH": f"{folder}:{os.defpath}"}, check=False)
+    return json.loads((folder / "state.json").read_text()) | {"code": done.returncode}
+
+
+@pytest.mark.parametrize("count", [3, 10, 0, ""])
+@pytest.mark.parametrize("procedure", [0, 1], ids=["rolling", "all at once"])
+def test_the_documented_upgrade_replaces_all_pods_and_keeps_their_number(tmp_path, procedure, count):
+    state = run_upgrade(tmp_path, procedure, replicas=count, partition=2)  # An earlier rollout was interrupted.
+    assert (state["replicas"], state["code"] == 0) == (count, bool(count))
+    assert sorted(state.get("new", [])) == [*range(count or 0)]
+
+
+@pytest.mark.parametrize(("fault", "replaced"), [({"down": [0]}, []), ({"down_with_first_new": [0]}, [2])])
+def test_a_rolling_upgrade_replaces_no_pod_while_another_is_down(tmp_path, fault, replaced):
+    state = run_upgrade(tmp_path, 0, replicas=3, **fault)
+    assert (state["new"], state["code"]) == (replaced, 1)
 
 
 @pytest.mark.parametrize("client_auth", ["none", "requested", "required"])
@@ -131,7 +139,7 @@ def test_with_tls_a_pod_that_waits_for_the_others_is_live_but_not_ready(tmp_path
 def test_every_resource_selects_these_pods_and_the_ports_of_the_node() -> None:
     labels = SET["template"]["metadata"]["labels"]
     settings = settings_of_pod(1)
-    ports = {parse_address(getattr(settings, name), name)[1] for name in ("kafka", "http", "peer")}
+    ports = {parse_address(getattr(settings, name), name)[1] for name in ("kafka", "http", "peer")} | {POSTGRES_PORT}
     assert {port["containerPort"] for port in CONTAINER["ports"]} == ports
     for kind, name in (("Service", "timesplit"), ("Service", "timesplit-nodes")):
         assert RESOURCES[kind, name]["spec"]["selector"] == labels
