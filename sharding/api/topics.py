@@ -69,6 +69,16 @@ class Topic:
         return self.is_view or self.name == OFFSETS_TOPIC
 
 
+@dataclass(frozen=True, slots=True)
+class HistoryDeletion:
+    """Parquet history that a change of settings deletes at `due_ms`, or at once if that is None."""
+
+    size_bytes: int
+    event_count: int
+    due_ms: int | None
+    message: str
+
+
 class TopicsApi(Protocol):
     """Topic lookup in this node's replica of the catalog."""
 

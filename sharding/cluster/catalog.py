@@ -46,6 +46,7 @@ from ..topics.configs import (
     needs_colocation,
     parse_topic_schema,
 )
+from ..topics.history_limits import HistoryHold, compute_hold
 from ..topics.materialized_rules import find_limit_error
 from ..topics.names import INTERNAL_NAMES, check_topic_name
 from .balancing.state import BALANCING_MIN_FORMAT, BalancingState, MoveRecord
@@ -166,6 +167,7 @@ class TopicRecord(msgspec.Struct, array_like=True, frozen=True):
     and 0 before data format 7. `origin` has the tick and the view offsets from which a restored topic continues.
     `reads_header_ids` is the default for `schema.ids.headers`, which is true for topics created with data format 7.
     `field_ids` is None before data format 8, and until an Iceberg table from that time has supplied its own.
+    `history_hold` (data format 9) may have ended, so read it with `find_hold`.
     """
 
     topic_id: bytes
@@ -184,6 +186,7 @@ class TopicRecord(msgspec.Struct, array_like=True, frozen=True):
     reads_header_ids: bool = False
     field_ids: FieldIds | None = None
     materialized: ViewDefinition | None = None
+    history_hold: HistoryHold | None = None
 
     @property
     def partition_count(self) -> int:
@@ -191,6 +194,18 @@ class TopicRecord(msgspec.Struct, array_like=True, frozen=True):
 
     def first_offset(self, partition: int) -> int:
         return self.first_offsets[partition] if partition < len(self.first_offsets) else 0
+
+    def find_hold(self, now_ms: int) -> HistoryHold | None:
+        return hold if (hold := self.history_hold) is not None and now_ms < hold.until_ms else None
+
+    def with_changes(self, changes: Mapping[str, str | None], now_ms: int | None) -> "TopicRecord":
+        """Return the record with changed settings, where None deletes one. Without a time, the hold stays as it is."""
+        configs = {name: text for name, text in {**self.configs, **changes}.items() if text is not None}
+        after = msgspec.structs.replace(self, configs=configs)
+        if now_ms is None:
+            return after
+        hold = compute_hold(self, after, changes, self.find_hold(now_ms), now_ms)
+        return msgspec.structs.replace(after, history_hold=hold)
 
     def was_added_later(self, partition: int) -> bool:
         """Return whether the partition was added after the topic was created."""
@@ -669,6 +684,7 @@ class Catalog:
         topic_id: bytes,
         changes: Sequence[tuple[str, str | None]],
         expected: Sequence[tuple[str, str | None]] = (),
+        now_ms: int | None = None,
     ) -> TopicRecord | None:
         """Change a topic's settings and return the new record. A value of None deletes a setting.
 
@@ -679,12 +695,8 @@ class Catalog:
         topic = self.topics.get(topic_id)
         if topic is None or any(topic.configs.get(name) != text for name, text in expected):
             return None
-        configs = dict(topic.configs)
-        for name, text in changes:
-            if text is None:
-                configs.pop(name, None)
-            else:
-                configs[name] = text
+        changed = topic.with_changes(dict(changes), now_ms)
+        configs = changed.configs
         if self.manifests.get(topic_id) and self._forbids_runs(configs) and not is_compacted(topic.configs):
             return None
         is_remote = topic_id in self.remote.topics or (self.format >= REMOTE_MIN_FORMAT and is_tiered(configs))
@@ -698,7 +710,7 @@ class Catalog:
             self._give_up_remote_splits(topic_id)
         if not has_iceberg_table(configs):
             self.remote.remove_table(topic_id)
-        return self._put(self.assign_field_ids(msgspec.structs.replace(topic, configs=configs)))
+        return self._put(self.assign_field_ids(changed))
 
     def adopt_field_ids(self, topic_id: bytes, field_ids: FieldIds) -> None:
         """Give a topic that has no field ids those of its Iceberg table."""

@@ -91,6 +91,7 @@ class SetConfig(StructCommand, frozen=True):
 
     The result is the topic's record, or None if there is no such topic or `Catalog.set_configs` rejects the change.
     `present` (data format 4) makes the change conditional: it lists settings that must still have the given values.
+    `now_ms` (data format 9) is the time from which a hold on the history counts.
     """
 
     TYPE: ClassVar[int] = 132
@@ -98,9 +99,10 @@ class SetConfig(StructCommand, frozen=True):
     topic_id: bytes
     changes: tuple[tuple[str, str | None], ...]
     present: tuple[tuple[str, str | None], ...] = ()
+    now_ms: int | None = None
 
     def execute(self, state: "ShardState", at: CommandPosition) -> TopicRecord | None:
-        return state.section(Catalog).set_configs(self.topic_id, self.changes, self.present)
+        return state.section(Catalog).set_configs(self.topic_id, self.changes, self.present, self.now_ms)
 
 
 class Cut(StructCommand, frozen=True):

@@ -16,7 +16,7 @@ from ..cluster.catalog_follower import CatalogFollower
 from ..cluster.core import ClusterCore
 from ..cluster.local_shards import GroupHost
 from ..packs.packer import Packer, PackingSettings
-from ..packs.retention import UNLIMITED, Retention, RetentionBounds
+from ..packs.retention import Retention, RetentionBounds
 from ..remote.pack_reader import RemotePackReader
 from ..remote.pack_service import RemotePackService
 from ..remote.service import RemoteService
@@ -24,8 +24,10 @@ from ..shards.history_reads import HistoryReader
 from ..shards.shard import Shard
 from ..shards.shard_state import Chain
 from ..streams.time_services import TimeServices
-from ..topics.configs import get_config, get_int_config, is_uploaded, makes_runs
+from ..topics.configs import is_uploaded, makes_runs
+from ..topics.history_limits import compute_record_limits
 from ..transactions.expiry import TransactionalIdExpiry
+from .deletion_forecast import DeletionForecast
 from .disk_budget import DiskBudget, DiskSettings, SpaceReclaimers
 from .disk_usage import TopicFacts
 from .memory_budget import MemoryBudget, MemorySettings
@@ -72,6 +74,10 @@ class Maintenance:
             limiter=anyio.CapacityLimiter(1),
             logger=logger,
         )
+        self.forecast = DeletionForecast(
+            self._catalog, time.topics, now_ms=core.common_time.read_expiry_ms, logger=logger
+        )
+        time.expiry.on_checked.subscribe(self.forecast.log_reminders)
         self.id_expiry = TransactionalIdExpiry(self._shards, now_ms=core.common_time.read_expiry_ms, logger=logger)
         limiter = anyio.CapacityLimiter(2)
         self.packer = Packer(
@@ -139,12 +145,8 @@ class Maintenance:
 
     def _get_bounds(self, topic_id: bytes) -> RetentionBounds | None:
         """Return a topic's retention bounds, or None if the topic does not exist."""
-        if (record := self._catalog.topics.get(topic_id)) is None:
-            return None
-        if "delete" not in get_config(record.configs, "cleanup.policy"):
-            return UNLIMITED
-        retention_ms = int(record.configs.get("retention.ms", record.retention_ms))
-        return RetentionBounds(retention_ms, get_int_config(record.configs, "retention.bytes"))
+        record = self._catalog.topics.get(topic_id)
+        return None if record is None else RetentionBounds(*compute_record_limits(record))
 
     def find_sealed_end(self, topic_id: bytes, partition: int) -> int | None:
         """Return the offset from which a partition's records must be kept because they are not in local runs yet.

@@ -50,9 +50,6 @@ class RetentionBounds(NamedTuple):
         return self.retention_ms < 0 and self.retention_bytes < 0
 
 
-UNLIMITED: Final = RetentionBounds(-1, -1)
-
-
 class Extents(NamedTuple):
     """Consecutive frames or batches of a partition: the end offset, newest timestamp and produced size of each."""
 

@@ -58,6 +58,7 @@ from ..topics.configs import (
     reads_header_ids,
     schema_configs,
 )
+from ..topics.history_limits import HOLD_MIN_FORMAT
 from ..topics.materialized_rules import check_not_materialized, check_view_settings
 from ..topics.schemas_topic import SCHEMAS_TOPIC, check_managed_settings, check_unmanaged
 
@@ -260,17 +261,31 @@ class TopicAdmin:
                     f"Cannot enable views or runs for topic {name!r}, because its partitions are on different nodes."
                     " Upgrade all nodes first, or create a new topic with view.enabled or runs.enabled."
                 )
+        edits = {one: after.get(one) for one in (*changes, *(one for one in after if one not in topic.configs))}
+        now_ms = self._now_ms() if await self._formats.wait_if_supported(HOLD_MIN_FORMAT) else None
+        if (record := self._catalog.topics.get(topic.topic_id.bytes)) is None:
+            raise UnknownTopicError(f"Topic {name!r} was deleted.")
+        if now_ms is None:
+            self._check_needs_no_hold(record, edits)
         if not is_dry_run:
-            names = {**changes, **{one: text for one, text in after.items() if one not in topic.configs}}
-            command = SetConfig(
-                topic.topic_id.bytes, tuple((one, after.get(one)) for one in names), tuple((expected or {}).items())
-            )
+            command = SetConfig(record.topic_id, tuple(edits.items()), tuple((expected or {}).items()), now_ms)
             if await self._changes.submit(command) is None:
                 if topic.topic_id.bytes in self._catalog.topics:
                     raise ChangedMeanwhileError(
                         f"The settings of topic {name!r} were changed by a concurrent request. Try again."
                     )
                 raise UnknownTopicError(f"Topic {name!r} was deleted.")
+
+    def _check_needs_no_hold(self, record: TopicRecord, changes: Mapping[str, str | None]) -> None:
+        """Raise InvalidConfigError for a change that a node of an older release would apply to the history at once."""
+        hold = record.with_changes(changes, self._now_ms()).history_hold
+        if hold is not None and self._catalog.get_manifests(record.topic_id) and not is_restoring(record.configs):
+            kept = " and ".join(f"{name}={limit}" for name, limit in hold.list_held().items())
+            raise InvalidConfigError(
+                f"This change would shorten the Parquet history of topic {record.name!r}, which cannot be delayed until"
+                f" all nodes are upgraded. Add {kept} to the change to keep the history, or a shorter limit to delete"
+                " it now."
+            )
 
     async def _create_topic(self, request: NewTopic, *, is_dry_run: bool = False) -> Topic:
         partition_count = self._configs.partitions if request.partitions == -1 else request.partitions

@@ -12,7 +12,7 @@ from uuid import UUID
 import anyio
 import anyio.lowlevel
 
-from raft.observers import AsyncObservers
+from raft.observers import AsyncObservers, Observers
 from store.runs.manifest import SplitManifest
 
 from ...errors import ShardingError
@@ -20,7 +20,7 @@ from ...runtime.clock_guard import JUMP_MS_MIN
 from ...shards.shard_state import Chain
 from ..local_topics import LocalTopics, StreamTopic, TimeNode
 from ..spread.progress import ProgressReader, TopicProgress
-from .retention import SealedSplit, find_first_retained, may_expire
+from .retention import HistoryBounds, SealedSplit, find_first_retained, may_expire
 
 CHECK_S: Final = 60.0
 
@@ -28,13 +28,15 @@ CHECK_S: Final = 60.0
 class RunExpiry:
     """Drops expired splits. The catalog, the shards and the clock determine what has expired.
 
-    The observers of `on_expiring` get a topic id, and return the numbers of the splits that they still need.
+    The observers of `on_expiring` get a topic id, and return the numbers of the splits that they still need. Those
+    of `on_checked` are called after each check.
     """
 
     def __init__(
         self, node: TimeNode, topics: LocalTopics, progress: ProgressReader, *, logger: logging.Logger
     ) -> None:
         self.on_expiring = AsyncObservers[[bytes], list[int]]()
+        self.on_checked = Observers[[]]()
         self._progress = progress
         self._node = node
         self._topics = topics
@@ -63,6 +65,7 @@ class RunExpiry:
                     )
             except ShardingError as error:
                 self._logger.info("Cannot apply retention to the runs of topic %s yet: %s", topic.name, error)
+        self.on_checked()
 
     async def _find_first_retained(self, topic: StreamTopic) -> int | None:
         """Return the number of the first split to retain, or None if no split has expired.
@@ -73,10 +76,13 @@ class RunExpiry:
             return None
         progress = await self._progress.read(topic)
         now_ms = self._node.common_time.read_expiry_ms()
-        if not may_expire(list_sealed_splits(self._topics, progress, 2), topic.history, now_ms):
+        if (record := self._node.catalog.topics.get(topic.topic_id)) is None:
+            return None
+        bounds = HistoryBounds.from_record(record, record.find_hold(now_ms))
+        if not may_expire(list_sealed_splits(self._topics, progress, 2), bounds, now_ms):
             return None
         splits = list_sealed_splits(self._topics, progress)
-        first = find_first_retained(splits, topic.history, topic.partition_count, now_ms)
+        first = find_first_retained(splits, bounds, topic.partition_count, now_ms)
         if first > splits[0].number:
             first = min([first, *(number for needed in await self.on_expiring(topic.topic_id) for number in needed)])
         return first if first > splits[0].number else None

@@ -3,9 +3,8 @@
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple, Self
 
-from ...api.topics import Topic
-from ...cluster.catalog import TopicRecord
-from ...topics.configs import get_config, get_int_config
+from ...topics.configs import get_int_config
+from ...topics.history_limits import HistoryHold, RetentionSettings, compute_history_limits
 
 SAME_AS_TOPIC = -2
 
@@ -17,18 +16,8 @@ class HistoryBounds(NamedTuple):
     retention_bytes: int
 
     @classmethod
-    def from_record(cls, record: TopicRecord | Topic) -> Self:
-        """Read a topic's history retention. Unless `history.*` overrides it, the topic's own retention applies."""
-        configs = record.configs
-        if "delete" not in get_config(configs, "cleanup.policy"):
-            return cls(-1, -1)
-        retention_ms = int(configs.get("history.retention.ms", record.history_retention_ms))
-        if retention_ms == SAME_AS_TOPIC:
-            retention_ms = int(configs.get("retention.ms", -1))
-        retention_bytes = get_int_config(configs, "history.retention.bytes")
-        if retention_bytes == SAME_AS_TOPIC:
-            retention_bytes = get_int_config(configs, "retention.bytes")
-        return cls(retention_ms, retention_bytes)
+    def from_record(cls, record: RetentionSettings, hold: HistoryHold | None = None) -> Self:
+        return cls(*compute_history_limits(record, hold))
 
     @classmethod
     def from_local_retention(cls, configs: Mapping[str, str]) -> Self:

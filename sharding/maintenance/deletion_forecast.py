@@ -1,0 +1,117 @@
+"""Forecasts of the history that a topic's settings will delete, for logs, metrics and the users who change them.
+
+A node without a replica of partition 0 does not know when splits were closed, and may overestimate the deletion.
+"""
+
+import logging
+from collections.abc import Callable, Sequence
+from typing import Final
+from weakref import WeakKeyDictionary
+
+from store.model.timestamps import format_timestamp_ms
+from store.runs.manifest import SplitManifest
+
+from ..api.topics import HistoryDeletion
+from ..cluster.catalog import Catalog, TopicRecord
+from ..errors import ShardingError
+from ..streams.local_topics import LocalTopic, LocalTopics
+from ..streams.runs.expiry import describe_splits
+from ..streams.runs.retention import HistoryBounds, SealedSplit, find_first_retained
+from ..topics.configs import is_tiered
+from ..topics.history_limits import HistoryHold, Limits, compute_history_limits
+from .disk_messages import format_size
+
+REMINDER_MS: Final = 3_600_000
+
+
+class DeletionForecast:
+    """`now_ms` is the clock by which data expires."""
+
+    def __init__(
+        self, catalog: Catalog, topics: LocalTopics, *, now_ms: Callable[[], int], logger: logging.Logger
+    ) -> None:
+        self.now_ms = now_ms
+        self._catalog = catalog
+        self._topics = topics
+        self._logger = logger
+        self._reminded_ms: dict[bytes, int] = {}
+        # A forecast visits all splits, so it is kept for as long as the record and the manifests are the same objects.
+        self._pending = WeakKeyDictionary[LocalTopic, tuple[object, object, HistoryDeletion | None]]()
+
+    def list_led_pending(self) -> list[tuple[TopicRecord, HistoryDeletion]]:
+        """Return the pending deletions of the topics that this node leads."""
+        held = (one for one in self._catalog.topics.values() if one.history_hold is not None)
+        led = [one for one in held if self._topics.find_led(one.topic_id) is not None]
+        return [(one, deletion) for one in led if (deletion := self.find_pending(one)) is not None]
+
+    def log_reminders(self) -> None:
+        """Warn of each pending deletion, at most every `REMINDER_MS`."""
+        now_ms = self.now_ms()
+        self._reminded_ms = {key: at_ms for key, at_ms in self._reminded_ms.items() if now_ms - at_ms < REMINDER_MS}
+        for record, deletion in self.list_led_pending():
+            if record.topic_id not in self._reminded_ms:
+                self._reminded_ms[record.topic_id] = now_ms
+                self._logger.warning("%s", deletion.message)
+
+    def find_pending(self, record: TopicRecord) -> HistoryDeletion | None:
+        """Return the history that is deleted when the topic's hold ends, if there is any."""
+        hold = record.history_hold and record.find_hold(self.now_ms())
+        if hold is None or (local := self._topics.find_local(record.topic_id)) is None:
+            return None
+        published, cached = local.history.published, self._pending.get(local)
+        if cached is None or cached[0] is not record or cached[1] is not published:
+            cached = self._pending[local] = record, published, self._predict_pending(local, record, hold)
+        return cached[2]
+
+    def predict_change(self, before: TopicRecord, after: TopicRecord) -> list[HistoryDeletion]:
+        """Return the history that a change of settings deletes at once, and the history that a hold keeps for now."""
+        if (local := self._topics.find_local(before.topic_id)) is None:
+            return []
+        now_ms = self.now_ms()
+        old, new = (compute_history_limits(one, one.find_hold(now_ms)) for one in (before, after))
+        # Disabling remote storage deletes the splits that only the bucket has, and all older ones.
+        is_disabled = is_tiered(before.configs) and not is_tiered(after.configs)
+        uploaded = self._catalog.remote.get_topic(after.topic_id).splits if is_disabled else {}
+        evicted_end = max((at + 1 for at, one in uploaded.items() if one.is_evicted), default=0)
+        dropped = self._list_dropped(local, old, new, now_ms, evicted_end) if old != new or evicted_end else []
+        hold = after.find_hold(now_ms)
+        found = _summarize(after.name, dropped, None), hold and self._predict_pending(local, after, hold)
+        return [one for one in found if one is not None]
+
+    def _predict_pending(self, local: LocalTopic, record: TopicRecord, hold: HistoryHold) -> HistoryDeletion | None:
+        old, new = compute_history_limits(record, hold), compute_history_limits(record)
+        return _summarize(record.name, self._list_dropped(local, old, new, hold.until_ms), hold)
+
+    def _list_dropped(
+        self, local: LocalTopic, old: Limits, new: Limits, at_ms: int, evicted_end: int = 0
+    ) -> list[SplitManifest]:
+        """Return the splits that only the old limits retain at this time. Those below `evicted_end` go in any case."""
+        manifests = local.history.published
+        try:
+            splits = describe_splits(self._topics, local.topic, manifests)
+        except ShardingError:
+            splits = [SealedSplit(one.number, one.span.end_ms - 1, one.size_bytes) for one in manifests]
+        count = local.topic.partition_count
+        first, end = (find_first_retained(splits, HistoryBounds(*one), count, at_ms) for one in (old, new))
+        return [one for one in manifests if first <= one.number < max(end, evicted_end)]
+
+
+def _summarize(name: str, manifests: Sequence[SplitManifest], hold: HistoryHold | None) -> HistoryDeletion | None:
+    if not (event_count := sum(one.row_count for one in manifests)):
+        return None
+    size_bytes = sum(one.size_bytes for one in manifests)
+    newest_ms = max(one.span.end_ms - 1 for one in manifests if one.row_count)
+    subject = (
+        f"{format_size(size_bytes)} of the Parquet history of topic {name} ({event_count:,} events, up to"
+        f" {format_timestamp_ms(newest_ms)})"
+    )
+    if hold is None:
+        return HistoryDeletion(size_bytes, event_count, None, f"The change deletes {subject} within a minute.")
+    held = hold.list_held()
+    options = " ".join(f"--config {setting}={limit}" for setting, limit in held.items())
+    message = (
+        f"{subject} will be deleted at {format_timestamp_ms(hold.until_ms)}, because a change of settings shortens the"
+        f" history's limit. Setting {' and '.join(held)} decides at once, either way: a shorter limit deletes the"
+        f" history now, and `timesplit topics alter {name} {options}` keeps it."
+    )
+    return HistoryDeletion(size_bytes, event_count, hold.until_ms, message)

@@ -1,0 +1,131 @@
+"""A change that shortens the history without lowering the retention deletes nothing for 72 hours."""
+
+import logging
+
+import msgspec
+import pytest
+
+from sharding.api.topics import NewTopic
+from sharding.cluster.catalog import TopicRecord
+from sharding.errors import InvalidConfigError
+from sharding.topics.history_limits import HOLD_MS, compute_history_limits
+from store.model.queries import AggregateQuery
+from store.model.schema import Schema
+from tests.sharding.streams.test_streams import CONFIGS
+from tests.support.fake_clock import FakeClock
+from tests.support.time_node import time_node
+
+HOUR_MS, DAY_MS = 3_600_000, 86_400_000
+AGE, SIZE = "history.retention.ms", "history.retention.bytes"
+RAISE = {"retention.ms": "30"}
+
+
+@pytest.mark.parametrize(
+    ("configs", "steps", "meanwhile", "finally_"),
+    [
+        ({}, [RAISE], (-1, -1), (30, -1)),
+        ({}, [{"retention.ms": "7", AGE: "-2", SIZE: "-2"}], (-1, -1), (7, -1)),
+        ({}, [{"retention.ms": "6"}], (6, -1), (6, -1)),
+        ({}, [{"retention.bytes": "5"}], (-1, 5), (-1, 5)),
+        ({}, [RAISE | {AGE: "30"}], (30, -1), (30, -1)),
+        ({}, [RAISE | {"retention.bytes": "5"}], (-1, 5), (30, 5)),
+        ({}, [RAISE, {"retention.ms": "7"}], (-1, -1), (7, -1)),
+        ({}, [RAISE, {"retention.ms": "60"}, {"split.ms": "1000"}, {SIZE: "-1"}, {AGE: "-2"}], (-1, -1), (60, -1)),
+        ({}, [RAISE, {AGE: "10"}], (10, -1), (10, -1)),
+        ({}, [RAISE, {AGE: "-1"}], (-1, -1), (-1, -1)),
+        ({}, [RAISE, {"retention.ms": None}, {"retention.ms": "6"}], (6, -1), (6, -1)),
+        ({"retention.ms": "7", AGE: "90"}, [{AGE: None}], (90, -1), (7, -1)),
+        ({"retention.ms": "7", AGE: "90"}, [{AGE: None}, {"retention.ms": "100"}], (100, -1), (100, -1)),
+        ({"retention.bytes": "5", SIZE: "-1"}, [{SIZE: None}], (-1, -1), (-1, 5)),
+        ({"retention.ms": "7", "cleanup.policy": "compact"}, [{"cleanup.policy": None}], (-1, -1), (7, -1)),
+    ],
+)
+def test_the_limits_during_and_after_a_hold(configs, steps, meanwhile, finally_):
+    record = TopicRecord(b"t" * 16, "t", 1, configs, 0, (1,), retention_ms=7)
+    for hour, changes in enumerate(steps):
+        record = record.with_changes(changes, hour * HOUR_MS)
+    record = msgspec.msgpack.decode(msgspec.msgpack.encode(record), type=TopicRecord)
+    found = [compute_history_limits(record, record.find_hold(at_ms)) for at_ms in (HOLD_MS - 1, HOLD_MS)]
+    assert found == [meanwhile, finally_]
+
+
+def test_a_second_shortening_gets_its_own_72_hours_and_an_ended_hold_does_not_return():
+    record = TopicRecord(b"t" * 16, "t", 1, {"retention.bytes": "5", SIZE: "9"}, 0, (1,), retention_ms=7)
+    record = record.with_changes(RAISE, 0)
+    assert record.with_changes({SIZE: None}, 10).history_hold.until_ms == HOLD_MS + 10
+    assert record.with_changes({SIZE: None}, HOLD_MS).history_hold.limits == (None, 9)
+
+
+async def create_old_history(node):
+    """Create a stream as a Kafka client does, with three splits of two events that are 40 days old."""
+    configs = {name.replace("_", "."): text for name, text in CONFIGS.items()}
+    request = NewTopic(name="t", partitions=1, configs=configs, schema=Schema.of({"n": "long"}), is_from_kafka=True)
+    topic = await node.node.topic_admin.create_topic(request)
+    for _ in range(3):
+        await node.append(topic, 0, [node.clock.now_ms() + 1, node.clock.now_ms() + 2])
+        await node.seal(topic)
+    advance(node, 40 * DAY_MS)
+    return topic
+
+
+def advance(node, span_ms):
+    node.node.shard_access.common_time.jump_ms_min = 1 << 62
+    node.clock.advance(span_ms)
+
+
+async def expire_and_count(node):
+    await node.services.expiry.check()
+    return (await node.node.streams.get("t").aggregate(AggregateQuery())).table.to_pylist()[0]["count"]
+
+
+def list_warnings(caplog):
+    return [one.message for one in caplog.records if one.levelno == logging.WARNING and AGE in one.message]
+
+
+async def test_the_history_outlives_a_restart_and_further_changes_and_expires_after_72_hours(tmp_path, caplog):
+    clock = FakeClock()
+    async with time_node(tmp_path, clock) as node:
+        await create_old_history(node)
+        due_ms = clock.now_ms() + HOLD_MS
+        await node.node.topic_admin.set_topic_configs("t", {"retention.ms": str(30 * DAY_MS)})
+        assert await expire_and_count(node) == 6
+    async with time_node(tmp_path, clock) as node:
+        await node.ready(topic := node.node.topics.get("t"))
+        advance(node, due_ms - clock.now_ms() - HOUR_MS)
+        await node.node.topic_admin.set_topic_configs("t", {"retention.ms": str(7 * DAY_MS)})
+        caplog.clear()
+        assert [await expire_and_count(node), await expire_and_count(node)] == [6, 6]
+        ((_, deletion),) = node.node.maintenance.forecast.list_led_pending()
+        doomed = node.services.topics.by_id[topic.topic_id.bytes].history.published[:2]
+        assert (deletion.size_bytes, deletion.event_count) == (sum(one.size_bytes for one in doomed), 4)
+        assert deletion.due_ms == due_ms
+        assert list_warnings(caplog) == [deletion.message]
+        advance(node, HOUR_MS)
+        assert await expire_and_count(node) == 2
+        assert not node.node.maintenance.forecast.list_led_pending()
+
+
+@pytest.mark.parametrize(("limit_ms", "count"), [(-1, 6), (30 * DAY_MS, 2)])
+async def test_the_historys_own_limit_decides_at_once(tmp_path, limit_ms, count):
+    async with time_node(tmp_path, FakeClock()) as node:
+        await create_old_history(node)
+        await node.node.topic_admin.set_topic_configs("t", {"retention.ms": str(30 * DAY_MS)})
+        await node.node.topic_admin.set_topic_configs("t", {AGE: str(limit_ms)})
+        assert not node.node.maintenance.forecast.list_led_pending()
+        assert await expire_and_count(node) == count
+        advance(node, HOLD_MS)
+        assert await expire_and_count(node) == count
+
+
+async def test_an_older_format_rejects_the_change_until_it_decides_about_the_history(tmp_path, monkeypatch):
+    async with time_node(tmp_path, FakeClock()) as node:
+        await create_old_history(node)
+        changes = {"retention.ms": str(30 * DAY_MS)}
+        monkeypatch.setattr("sharding.cluster.format_version.find_common_format", lambda *_: 8)
+        with pytest.raises(InvalidConfigError, match=f"{AGE}=-1"):
+            await node.node.topic_admin.set_topic_configs("t", changes)
+        await node.node.topic_admin.set_topic_configs("t", changes | {AGE: "-1"})
+        assert await expire_and_count(node) == 6
+        await node.create("empty", retention_ms="5", history_retention_ms="-1")
+        await node.node.topic_admin.set_topic_configs("empty", {AGE: None})
+        assert not any(one.history_hold for one in node.node.catalog.topics.values())
