@@ -2,16 +2,22 @@
 
 Inside `without_waiting()`, code that would block raises `WouldWaitError`, and the caller retries in a thread. Handing a
 small query to a thread would take as long as the query itself. Inside `cancellable()`, the same checks end a
-query in a thread once its caller has left.
+query in a thread once its caller has left. Inside `limited_by()`, they end it when the node does, and
+`reserve_memory` waits for the node's memory.
 """
 
+import math
 import os
 import sys
 import threading
 from collections.abc import Callable, Generator
 from contextlib import contextmanager
+from typing import Final, Protocol
 
 from ..errors import StoreError
+
+RESERVED_BYTES_MIN: Final = 1 << 20
+"""Smaller allocations need no reservation."""
 
 
 class WouldWaitError(StoreError):
@@ -22,8 +28,19 @@ class QueryCancelledError(StoreError):
     """The caller of a query in a thread no longer waits for its result."""
 
 
+class QueryLimits(Protocol):
+    """The admission of a query, as its thread uses it."""
+
+    @property
+    def fetch_bytes_max(self) -> float: ...
+    def raise_error(self) -> None: ...
+    def reserve_blocking(self, size_bytes: int) -> None: ...
+    def measure_room_blocking(self) -> float: ...
+
+
 class _ThreadState(threading.local):
     may_wait = True
+    limits: QueryLimits | None = None
     is_cancelled: Callable[[], bool] | None = None
 
 
@@ -50,6 +67,32 @@ def cancellable(is_cancelled: Callable[[], bool]) -> Generator[None]:
         _thread_state.is_cancelled = None
 
 
+@contextmanager
+def limited_by(limits: QueryLimits) -> Generator[None]:
+    _thread_state.limits = limits
+    try:
+        yield
+    finally:
+        _thread_state.limits = None
+
+
+def reserve_memory(size_bytes: int) -> None:
+    """Wait until this thread's query may grow by this much. Raises: QueryTooLargeError, WouldWaitError."""
+    if size_bytes > RESERVED_BYTES_MIN * (1 if _thread_state.may_wait else 4):
+        before_long_work()
+        if _thread_state.limits is not None:
+            _thread_state.limits.reserve_blocking(size_bytes)
+
+
+def measure_room() -> float:
+    """Return the bytes that this thread's query could reserve without waiting."""
+    return math.inf if _thread_state.limits is None else _thread_state.limits.measure_room_blocking()
+
+
+def get_fetch_bytes_max() -> float:
+    return math.inf if _thread_state.limits is None else _thread_state.limits.fetch_bytes_max
+
+
 def get_cancellation_check() -> Callable[[], bool] | None:
     """Return the `is_cancelled` function of this thread, for work that the thread waits for elsewhere."""
     return _thread_state.is_cancelled
@@ -61,6 +104,8 @@ def before_long_work() -> None:
         raise WouldWaitError("The operation is too slow for the event loop.")
     if _thread_state.is_cancelled is not None and _thread_state.is_cancelled():
         raise QueryCancelledError("The query was cancelled.")
+    if _thread_state.limits is not None:
+        _thread_state.limits.raise_error()
 
 
 def before_import(module: str) -> None:

@@ -1,0 +1,410 @@
+"""The admission of a node's queries. Every query holds a ticket from its start until its last row has been sent.
+
+A ticket stands for a place on a listener, for turns in threads (`turns.py`), and for memory in the node's own process.
+It is also the handle by which the node ends a query, whether that is running, waiting or an idle cursor.
+
+Memory is counted in two ways. Code that is about to build something large reserves it first (`reserve_memory`). All
+else is measured: growth of the process that the node's components do not explain is charged to the queries that ran
+meanwhile. The memory budget leaves that part out when it restricts writers, so queries must give way themselves.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections import Counter
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable
+from contextlib import asynccontextmanager
+from contextvars import ContextVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self, TypeVar
+
+import anyio
+import anyio.from_thread
+import anyio.to_thread
+
+from raft.tasks import start_task
+from store.errors import QueryTooLargeError, SourceChangedError
+from store.limits.nonblocking import RESERVED_BYTES_MIN, limited_by
+
+from ..errors import OverloadedError
+from .turns import VIEWS, Places, Turns
+
+if TYPE_CHECKING:
+    import pyarrow as pa
+
+CEILING_SHARE: Final = 0.88
+"""The share of the limit that queries may fill the process to. The rest covers growth between two measurements."""
+SMALL_SHARE: Final = 1 / 32
+"""The share of the limit that each user's queries may hold in any state. It also limits one fetch of payloads."""
+MEMORY_WAIT_S: Final = 10.0
+RECLAIM_S: Final = 1.0
+"""The time that the node gets to empty its caches and to trim its heap."""
+MEMORY_POLL_S: Final = 0.05
+ROW_COPIES: Final = 10
+"""A listener holds a large row about this many times while it encodes it."""
+ERASURE_POLL_S: Final = 0.25
+RESTARTS_MAX: Final = 2
+ERASURE_DELAY_S: Final = 60.0
+"""How long a query that erasures have restarted `RESTARTS_MAX` times may delay the end of the next one."""
+
+T = TypeVar("T")
+_current: Final = ContextVar["QueryTicket | None"]("query ticket", default=None)
+
+
+class LedgerMark(NamedTuple):
+    """The number that a topic's erasure ledger had before a query took its snapshot."""
+
+    topic_id: bytes
+    number: int
+    read_number: Callable[[], int]
+
+
+def find_ticket() -> QueryTicket | None:
+    """Return the ticket that this task has opened last or has inherited, unless it is closed."""
+    return ticket if (ticket := _current.get()) is not None and ticket.is_open else None
+
+
+class QueryAdmission:
+    """The open tickets of a node. Memory is not limited until the memory budget calls `limit_memory`."""
+
+    def __init__(self, find_mark: Callable[[str], LedgerMark | None] = lambda _: None) -> None:
+        self.find_mark = find_mark
+        self.tickets: dict[QueryTicket, None] = {}
+        self.threads = anyio.CapacityLimiter(math.inf)
+        self.bytes_max = 0
+        self._places: dict[str, Places] = {}
+        self._measure: Callable[[], int] = int
+        self._reclaim: Callable[[], object] = int
+        self._unexplained_bytes = 0
+        self._accounted_s = 0.0
+        # The memory of closed tickets, which the allocator has not returned yet.
+        self._freed_bytes = 0
+        self._has_closed_active = False
+
+    def limit_memory(self, bytes_max: int, measure: Callable[[], int], reclaim: Callable[[], object]) -> None:
+        """`measure` returns the size of the process. `reclaim` calls `account`, and frees the memory that it can."""
+        self.bytes_max, self._measure, self._reclaim = bytes_max, measure, reclaim
+
+    def open(self, user: str, listener: str = "", limit: int = 0) -> QueryTicket:
+        """Admit a query, and make its ticket the task's current one. Raises OverloadedError at a listener's limit."""
+        places = self._places.setdefault(listener, Places(limit)) if listener else None
+        if places is not None and not places.try_take(user):
+            raise OverloadedError(f"The limit of {limit} concurrent {listener} has been reached. Try again later.")
+        _current.set(ticket := QueryTicket(self, user, places))
+        self.tickets[ticket] = None
+        return ticket
+
+    def remove(self, ticket: QueryTicket) -> None:
+        del self.tickets[ticket]
+        self._freed_bytes += ticket.held_bytes
+        self._has_closed_active |= ticket.was_active
+
+    def list_outdated(self, topic_id: bytes) -> list[int]:
+        """End the queries that an erasure has outdated, and return the ledger numbers of those that may finish."""
+        for ticket in [*self.tickets]:
+            ticket.check_erasures()
+        marks = (mark for one in self.tickets if one.error is None for mark in one.marks)
+        return [one.number for one in marks if one.topic_id == topic_id and one.read_number() > one.number]
+
+    @property
+    def held_bytes(self) -> int:
+        return self._freed_bytes + sum(one.held_bytes for one in self.tickets)
+
+    @property
+    def wanted_bytes(self) -> int:
+        """The memory that queries have reserved or wait for, and do not hold yet."""
+        return sum(one.pending_bytes + one.awaited_bytes for one in self.tickets)
+
+    def measure_room(self) -> int:
+        """Return the bytes that can be reserved now, which is negative above the ceiling."""
+        return int(CEILING_SHARE * self.bytes_max) - self._measure() - sum(one.pending_bytes for one in self.tickets)
+
+    def account(self, unexplained_bytes: int, now_s: float) -> None:
+        """Charge the change in the memory that the node's components do not explain, and enforce the ceiling."""
+        change, self._unexplained_bytes = unexplained_bytes - self._unexplained_bytes, unexplained_bytes
+        # Memory that has not returned after a few trims belongs to the node.
+        self._freed_bytes = int(self._freed_bytes * 0.5 ** max(0, (now_s - self._accounted_s) / (2 * RECLAIM_S)))
+        active = [one for one in self.tickets if one.was_active]
+        if change > 0:
+            for one in active:
+                change -= (reserved_bytes := min(change, one.pending_bytes))
+                one.held_bytes += reserved_bytes
+            share_bytes = change // max(1, len(active) + self._has_closed_active)
+            self._freed_bytes += share_bytes * self._has_closed_active
+            for one in active:
+                one.held_bytes += share_bytes
+        else:
+            rest_bytes, self._freed_bytes = max(0, -change - self._freed_bytes), max(0, self._freed_bytes + change)
+            kept = max(0, 1 - rest_bytes / max(1, sum(one.held_bytes for one in self.tickets)))
+            for one in self.tickets:
+                one.held_bytes = int(kept * one.held_bytes)
+        for one in active:
+            one.was_active = bool(one.thread_count)
+        self._accounted_s, self._has_closed_active = now_s, False
+        self._evict(self._measure() - int(CEILING_SHARE * self.bytes_max), 0)
+
+    async def reserve(self, ticket: QueryTicket, size_bytes: int) -> None:
+        """Wait until the process has room for a query to grow by this much. Raises: QueryTooLargeError."""
+        started_s = anyio.current_time()
+        while size_bytes > (room_bytes := self.measure_room() + ticket.pending_bytes):
+            ticket.raise_error()
+            if (own_bytes := self._sum_by_user()[ticket.user] + size_bytes) <= SMALL_SHARE * self.bytes_max:
+                break
+            others_bytes = self.held_bytes + sum(one.pending_bytes for one in self.tickets) - ticket.size_bytes
+            is_possible, waited_s = size_bytes <= room_bytes + others_bytes, anyio.current_time() - started_s
+            if waited_s > (MEMORY_WAIT_S if is_possible else RECLAIM_S):
+                raise QueryTooLargeError(
+                    f"The query needs {size_bytes >> 20} MiB more of the node's memory, but {max(0, room_bytes) >> 20}"
+                    f" MiB are free for queries, and other queries and cursors hold {others_bytes >> 20} MiB. Narrow"
+                    " the query, run fewer at once, or raise memory_bytes_max."
+                )
+            if is_possible and waited_s > RECLAIM_S:
+                self._evict(size_bytes - room_bytes, 0 if ticket.user == VIEWS else own_bytes, spared=ticket.user)
+            ticket.awaited_bytes = size_bytes
+            try:
+                self._reclaim()
+                await anyio.sleep(MEMORY_POLL_S)
+            finally:
+                ticket.awaited_bytes = 0
+        ticket.reserved_bytes = max(ticket.reserved_bytes, ticket.held_bytes + size_bytes)
+
+    def _sum_by_user(self) -> Counter[str]:
+        sizes = Counter[str]()
+        for one in self.tickets:
+            sizes[one.user] += one.size_bytes if one.error is None else 0
+        return sizes
+
+    def _evict(self, lacking_bytes: int, kept_bytes: int, spared: str | None = None) -> None:
+        """End the largest queries of the users who hold the most, and more than `kept_bytes`. Views come last."""
+        lacking_bytes -= self._freed_bytes + sum(one.size_bytes for one in self.tickets if one.error is not None)
+        kept_bytes = max(kept_bytes, int(SMALL_SHARE * self.bytes_max))
+        while lacking_bytes > 0:
+            sizes = self._sum_by_user()
+            users = {user for user, size in sizes.items() if size > kept_bytes and user != spared}
+            if not (found := [one for one in self.tickets if one.user in users and one.error is None]):
+                return
+            victim = max(found, key=lambda one: (one.user != VIEWS, sizes[one.user], one.size_bytes))
+            lacking_bytes -= victim.size_bytes
+            victim.cancel(
+                QueryTooLargeError(
+                    f"The query was stopped, because the node needs the {victim.size_bytes >> 20} MiB of memory that it"
+                    " held. Narrow the query, keep fewer cursors open, or raise memory_bytes_max."
+                )
+            )
+
+
+class QueryTicket:
+    """One admitted query. `error` is set once the node has ended it, and `on_cancel` is called at that time."""
+
+    def __init__(self, admission: QueryAdmission, user: str, places: Places | None) -> None:
+        self.user = user
+        self.is_open = True
+        self.error: Exception | None = None
+        self.on_cancel: list[Callable[[], object]] = []
+        self.marks: list[LedgerMark] = []
+        self.held_bytes = self.reserved_bytes = self.awaited_bytes = self.thread_count = 0
+        self.was_active = False
+        """Whether the query has worked in a thread since memory was last measured."""
+        self._admission = admission
+        self._places = places
+        self._is_starting = False
+        self._checks_from_s = -math.inf
+        self._timer: asyncio.TimerHandle | None = None
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        if self.is_open:
+            self.is_open = False
+            self._admission.remove(self)
+            self.on_cancel.clear()
+            if self._timer is not None:
+                self._timer.cancel()
+            if self._places is not None:
+                self._places.release(self.user)
+
+    def cancel(self, error: Exception) -> None:
+        if self.error is None:
+            self.error = error
+            for notify in [*self.on_cancel]:
+                notify()
+
+    def check(self) -> None:
+        """Call this before rows leave the node. Raises: QueryTooLargeError, SourceChangedError."""
+        self.check_erasures()
+        self.raise_error()
+
+    def raise_error(self) -> None:
+        if self.error is not None:
+            # The frames in a traceback hold the query's memory, so the ticket keeps an error that was never raised.
+            raise type(self.error)(*self.error.args)
+
+    @asynccontextmanager
+    async def interruptible(self) -> AsyncGenerator[None]:
+        """Cancel the enclosed code if the node ends the query, and raise the reason instead."""
+        self.check()
+        scope = asyncio.timeout(None)
+
+        def interrupt() -> None:
+            scope.reschedule(0)
+
+        self.on_cancel.append(interrupt)
+        try:
+            async with scope:
+                yield
+        except TimeoutError:
+            self.raise_error()
+            raise
+        finally:
+            if interrupt in self.on_cancel:
+                self.on_cancel.remove(interrupt)
+
+    # Erasures.
+
+    def watch_erasures(self, topics: Iterable[str]) -> None:
+        """End the query when a key is erased from one of these topics. Call it before taking the snapshots."""
+        if self.user != VIEWS:  # An erasure continues into the rows that a materialized view writes.
+            self.marks += filter(None, map(self._admission.find_mark, topics))
+            if self.marks and self._timer is None:
+                self._poll_erasures()
+
+    def _poll_erasures(self) -> None:
+        self._timer = asyncio.get_running_loop().call_later(ERASURE_POLL_S, self._poll_erasures)
+        self.check_erasures()
+
+    def check_erasures(self) -> None:
+        if any(one.read_number() > one.number for one in self.marks) and anyio.current_time() > self._checks_from_s:
+            self.cancel(
+                SourceChangedError(
+                    "The query was stopped, because a key was erased from one of its topics. Run it again. If erasures"
+                    " are frequent, divide a long export into time ranges."
+                )
+            )
+
+    async def start(self, begin: Callable[[], Awaitable[T]]) -> T:
+        """Call `begin`, which sends no rows to the client, and call it again if an erasure ends the query meanwhile.
+
+        So that frequent erasures cannot starve a query, the last attempt continues, and they are not over before it.
+        """
+        if self._is_starting:
+            return await begin()
+        self._is_starting = True
+        try:
+            for _ in range(RESTARTS_MAX):
+                try:
+                    async with self.interruptible():
+                        return await begin()
+                except SourceChangedError:
+                    if not isinstance(self.error, SourceChangedError):
+                        raise
+                self.error, self.marks = None, []
+            self._checks_from_s = anyio.current_time() + ERASURE_DELAY_S
+            async with self.interruptible():
+                return await begin()
+        finally:
+            self._is_starting = False
+
+    # Threads and memory.
+
+    @property
+    def pending_bytes(self) -> int:
+        return max(0, self.reserved_bytes - self.held_bytes)
+
+    @property
+    def size_bytes(self) -> int:
+        return max(self.reserved_bytes, self.held_bytes)
+
+    @property
+    def fetch_bytes_max(self) -> float:
+        return SMALL_SHARE * self._admission.bytes_max or math.inf
+
+    async def reserve(self, size_bytes: int) -> None:
+        """Reserve memory until the query's next work in a thread has ended. Raises: QueryTooLargeError."""
+        if self._admission.bytes_max:
+            await self._admission.reserve(self, size_bytes)
+
+    def reserve_blocking(self, size_bytes: int) -> None:
+        if self._admission.bytes_max:
+            anyio.from_thread.run(self.reserve, size_bytes)
+
+    def measure_room_blocking(self) -> float:
+        if not self._admission.bytes_max:
+            return math.inf
+        return anyio.from_thread.run_sync(lambda: self._admission.measure_room() + self.pending_bytes)
+
+    async def run(self, turns: Turns, work: Callable[[], T]) -> T:
+        """Wait for a turn, and do some of the query's work in a thread."""
+        async with turns.take(self.user):
+            return await self.run_in_thread(work)
+
+    async def run_in_thread(self, work: Callable[[], T]) -> T:
+        """Do some of the query's work in a thread. The caller holds a turn."""
+
+        def run() -> T:
+            _current.set(self)
+            with limited_by(self):
+                return work()
+
+        await self.reserve(int(SMALL_SHARE * self._admission.bytes_max) if self.held_bytes == 0 else 0)
+        self.thread_count, self.was_active = self.thread_count + 1, True
+        try:
+            return await anyio.to_thread.run_sync(run, limiter=self._admission.threads)
+        finally:
+            self.thread_count -= 1
+            self.reserved_bytes *= bool(self.thread_count)
+
+
+class GuardedBatches(AsyncGenerator["pa.RecordBatch", None]):
+    """The result of a query. It fails when the node ends the query, and then releases its source even if idle."""
+
+    def __init__(
+        self, source: AsyncGenerator[pa.RecordBatch], ticket: QueryTicket, *, owns_ticket: bool = False
+    ) -> None:
+        self._source: AsyncGenerator[pa.RecordBatch] | None = source
+        self._ticket = ticket
+        self._owns_ticket = owns_ticket
+        self._is_reading = False
+        self._closing: asyncio.Task[None] | None = None
+        ticket.on_cancel.append(self._abandon)
+
+    async def asend(self, value: None) -> pa.RecordBatch:
+        self._is_reading = True
+        try:
+            async with self._ticket.interruptible():
+                if self._source is None:
+                    raise StopAsyncIteration
+                batch = await self._source.asend(value)
+                row_count = len(batch) or 1
+                if batch.get_total_buffer_size() > RESERVED_BYTES_MIN * row_count < batch.nbytes:
+                    await self._ticket.reserve(ROW_COPIES * batch.nbytes // row_count)
+            self._ticket.check()
+        except BaseException:
+            await self.aclose()
+            raise
+        finally:
+            self._is_reading = False
+        return batch
+
+    async def athrow(self, kind: Any, error: Any = None, traceback: Any = None) -> pa.RecordBatch:  # noqa: ANN401 - as a generator has it
+        await self.aclose()
+        raise kind if error is None else error
+
+    async def aclose(self) -> None:
+        source, self._source = self._source, None
+        try:
+            with anyio.CancelScope(shield=True):
+                if self._closing is not None:
+                    await asyncio.wait([self._closing])
+                if source is not None:
+                    await source.aclose()
+        finally:
+            if self._owns_ticket:
+                self._ticket.close()
+
+    def _abandon(self) -> None:
+        if not self._is_reading and (source := self._source) is not None:
+            self._source, self._closing = None, start_task("ended query", source.aclose())
