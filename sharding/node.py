@@ -51,6 +51,7 @@ from .groups.service import GroupService
 from .groups.subscribed_topics import SubscribedTopics
 from .groups.values import GroupLimits
 from .iceberg.service import IcebergService
+from .maintenance.idle_expiry import ExpirySettings, IdleExpiry
 from .maintenance.service import Maintenance, MaintenanceSettings
 from .parts.service import PartService
 from .remote.pack_reader import RemotePackReader
@@ -82,6 +83,7 @@ class NodeParts(MaintenanceSettings):
     """The settings of a node's components."""
 
     groups: GroupLimits
+    expiry: ExpirySettings
     time: TimeSettings
     uplink: Uplink
     remote: RemoteSettings
@@ -157,6 +159,14 @@ class Node:
             parts, core, follower, host, remote=self.remote, remote_reader=remote_reader, time=time
         )
         self.remote_packs = self.maintenance.remote_packs
+        self._expiry = IdleExpiry(
+            parts.expiry,
+            self.shards,
+            self.groups,
+            clock=core.common_time,
+            may_use=core.formats.may_use,
+            logger=cluster.logger,
+        )
 
         self._endpoints = EndpointPublisher(cluster, core.formats, core.changes)
         self.registration = NodeRegistration(settings, follower, self._endpoints, cluster.logger)
@@ -243,7 +253,7 @@ class Node:
             maintenance.memory.start,
             *if_writable(maintenance.retention.start, maintenance.id_expiry.start, self.erasures.eraser.start),
             self.erasures.restrictions.start if self.is_read_only else self.erasures.disk_check.start,
-            *if_writable(maintenance.scrubber.start, self.remote_packs.start),
+            *if_writable(maintenance.scrubber.start, self.remote_packs.start, self._expiry.start),
             self._transactions.start,
             *if_writable(self.sync.start, self.shard_access.common_time.start),
         ]
@@ -262,6 +272,7 @@ class Node:
             maintenance.memory.close,
             maintenance.retention.close,
             maintenance.id_expiry.close,
+            self._expiry.close,
             self.erasures.eraser.close,
             self.erasures.restrictions.close,
             *(() if self.part_service is None else (self.part_service.close,)),

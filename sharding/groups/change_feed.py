@@ -15,7 +15,15 @@ from ..api.groups import CommittedOffset
 from ..shards.commands.command import CommandPosition
 from ..shards.read_barriers import wait_for_barrier
 from ..shards.shard import Shard
-from .commands import ChangeConsumerGroup, CommitOffsets, DeleteGroup, DeleteOffsets, EndTxnOffsets, SaveGroup
+from .commands import (
+    ChangeConsumerGroup,
+    CommitOffsets,
+    DeleteGroup,
+    DeleteOffsets,
+    EndTxnOffsets,
+    SaveGroup,
+    SweepGroups,
+)
 from .coordinator_state import GroupSlots
 from .offsets import TopicOffsets
 from .snapshots import SavedGroup
@@ -58,6 +66,7 @@ class GroupChangeFeed:
             shard.observe_commands(CommitOffsets, self._on_commit),
             shard.observe_commands(EndTxnOffsets, self._on_decide),
             shard.observe_commands(DeleteGroup, self._on_delete_group),
+            shard.observe_commands(SweepGroups, self._on_sweep),
             shard.observe_commands(DeleteOffsets, self._on_delete_offsets),
             shard.observe_roles(self._on_role),
         )
@@ -145,6 +154,10 @@ class GroupChangeFeed:
         self._mark_deleted(GroupKey(command.group_id))
         for topic, partition in cast("tuple[tuple[str, int], ...]", result):
             self._mark_deleted(GroupKey(command.group_id, topic, partition))
+
+    def _on_sweep(self, _command: SweepGroups, result: object, at: CommandPosition) -> None:
+        for group_id, partitions in cast("dict[str, object]", result).items():
+            self._on_delete_group(DeleteGroup(group_id), partitions, at)
 
     def _on_delete_offsets(self, command: DeleteOffsets, _result: object, _at: CommandPosition) -> None:
         for topic, partition in command.partitions:

@@ -109,6 +109,25 @@ class ChangeConsumerGroup(StructCommand, frozen=True):
         return state.section(GroupSlots).get_slot(self.change.group_id).change_consumer_group(self.change)
 
 
+class SweepGroups(StructCommand, frozen=True):
+    """Mark these groups as idle, or delete them if they were marked at or before `before_ms`. It needs data format 9.
+
+    A commit or a member that got into the log first saves its group. The result is that of `DeleteGroup`, by group id.
+    """
+
+    TYPE: ClassVar[int] = 39
+
+    group_ids: list[str]
+    now_ms: int
+    before_ms: int
+
+    def execute(self, state: "ShardState", at: CommandPosition) -> dict[str, tuple[tuple[str, int], ...]]:
+        slots = state.section(GroupSlots)
+        expired = [one for one in self.group_ids if slots.get_slot(one).sweep(one, self.now_ms, self.before_ms)]
+        return {group_id: DeleteGroup(group_id).execute(state, at) for group_id in expired}
+
+
 GROUP_COMMANDS = (
     SaveGroup, CommitOffsets, DeleteGroup, DeleteOffsets, AddTxnOffsets, EndTxnOffsets, ChangeConsumerGroup,
+    SweepGroups,
 )  # fmt: skip

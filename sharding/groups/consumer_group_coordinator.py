@@ -357,7 +357,7 @@ class ConsumerGroupCoordinator:
                 # group.
                 self._slot.release_classic_group(group_id)
             written.add_done_callback(partial(self._on_written, group_id, active, outcomes))
-        if not active.waiting and not active.is_writing and self._slot.saved.find_consumer_group(group_id) is None:
+        if not active.waiting and not active.is_writing and not self._has_members(group_id):
             self._active.pop(group_id, None)
 
     def _find_group_to_migrate(self, group_id: str, batch: Sequence[_PendingRequest]) -> ClassicGroupMembers | None:

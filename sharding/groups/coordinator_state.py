@@ -38,11 +38,14 @@ class PendingTxnOffsets(msgspec.Struct, array_like=True, frozen=True):
     topics: tuple[TopicOffsets, ...]
 
 
-class _GroupSlotSnapshot(msgspec.Struct, array_like=True, frozen=True):
+class _GroupSlotSnapshot(msgspec.Struct, array_like=True, frozen=True, omit_defaults=True):
+    """`idle_since_ms` has only the marked groups, and needs data format 9."""
+
     groups: tuple[SavedGroup, ...]
     offsets: tuple[_GroupOffsets, ...]
     pending: tuple[PendingTxnOffsets, ...] = ()
     consumers: tuple[ConsumerGroupChange, ...] = ()
+    idle_since_ms: dict[str, int] = {}
 
 
 # Sets are unordered, so deterministic ordering is needed for equal snapshots.
@@ -59,16 +62,43 @@ class GroupSlot:
         # Keyed by group id, then by producer id.
         self._pending: dict[str, dict[int, PendingTxnOffsets]] = {}
         self._consumers: dict[str, ConsumerGroupState] = {}
+        # For every group: the time of the first sweep after its last use, or 0 before that sweep.
+        self._idle_since_ms: dict[str, int] = {}
 
     def __contains__(self, group_id: str) -> bool:
-        return any(group_id in one for one in (self._groups, self._consumers, self._offsets, self._pending))
+        return group_id in self._idle_since_ms
 
     def __iter__(self) -> Iterator[str]:
         """Yield the id of every group that has saved state, committed offsets or pending offsets."""
         yield from dict.fromkeys((*self._groups, *self._consumers, *self._offsets, *self._pending))
 
     def __len__(self) -> int:
-        return sum(1 for _ in self)
+        return len(self._idle_since_ms)
+
+    def has_members(self, group_id: str) -> bool:
+        group = self._groups.get(group_id) or self._consumers.get(group_id)
+        return group is not None and bool(group.members)
+
+    def list_due(self, before_ms: int) -> list[str]:
+        """Return the groups that `sweep` would mark or delete."""
+        due = (group_id for group_id, idle_ms in self._idle_since_ms.items() if not idle_ms or idle_ms <= before_ms)
+        return [group_id for group_id in due if self._is_idle(group_id)]
+
+    def sweep(self, group_id: str, now_ms: int, before_ms: int) -> bool:
+        """Mark an idle group if it is unmarked. Return whether it was marked at or before `before_ms`."""
+        if not self._is_idle(group_id):
+            return False
+        if idle_ms := self._idle_since_ms[group_id]:
+            return idle_ms <= before_ms
+        self._idle_since_ms[group_id] = now_ms
+        return False
+
+    def _is_idle(self, group_id: str) -> bool:
+        return group_id in self and group_id not in self._pending and not self.has_members(group_id)
+
+    def _forget_if_gone(self, group_id: str) -> None:
+        if not any(group_id in one for one in (self._groups, self._consumers, self._offsets, self._pending)):
+            self._idle_since_ms.pop(group_id, None)
 
     def find_classic_group(self, group_id: str) -> SavedGroup | None:
         return self._groups.get(group_id)
@@ -92,6 +122,7 @@ class GroupSlot:
         elif not is_first:
             return False
         self._pending.setdefault(pending.group_id, {})[pending.producer_id] = pending
+        self._idle_since_ms[pending.group_id] = 0
         return True
 
     def end_transaction(
@@ -108,6 +139,7 @@ class GroupSlot:
         del by_producer[producer_id]
         if not by_producer:
             del self._pending[group_id]
+            self._forget_if_gone(group_id)
         if not is_commit or not pending.topics:
             return ()
         self.commit(group_id, pending.topics)
@@ -121,20 +153,24 @@ class GroupSlot:
         """Apply a change to a KIP-848 group, creating it if necessary. Return True if it replaces a classic group."""
         was_classic = self._groups.pop(change.group_id, None) is not None
         self._consumers.setdefault(change.group_id, ConsumerGroupState(change.group_id)).apply(change)
+        self._idle_since_ms[change.group_id] = 0
         return was_classic
 
     def save(self, group: SavedGroup) -> None:
         """Store a classic group, replacing any KIP-848 group with the same id."""
         self._consumers.pop(group.group_id, None)
         self._groups[group.group_id] = group
+        self._idle_since_ms[group.group_id] = 0
 
     def commit(self, group_id: str, topics: Sequence[TopicOffsets]) -> None:
         self._offsets.setdefault(group_id, Offsets()).commit(topics)
+        self._idle_since_ms[group_id] = 0
 
     def delete(self, group_id: str) -> None:
         self._groups.pop(group_id, None)
         self._consumers.pop(group_id, None)
         self._offsets.pop(group_id, None)
+        self._forget_if_gone(group_id)
 
     def delete_offsets(self, group_id: str, partitions: Sequence[tuple[str, int]]) -> None:
         """Delete a group's committed offsets for these partitions, and also those pending in open transactions."""
@@ -143,6 +179,7 @@ class GroupSlot:
             offsets.remove(partitions)
             if not offsets:
                 del self._offsets[group_id]
+                self._forget_if_gone(group_id)
         for producer_id, pending in self._pending.get(group_id, {}).items():
             remaining = Offsets(pending.topics)
             remaining.remove(partitions)
@@ -152,7 +189,8 @@ class GroupSlot:
         offsets = tuple(_GroupOffsets(group_id, one.encode()) for group_id, one in self._offsets.items())
         pending = tuple(one for by_producer in self._pending.values() for one in by_producer.values())
         consumers = tuple(group.to_change() for group in self._consumers.values())
-        return _encoder.encode(_GroupSlotSnapshot(tuple(self._groups.values()), offsets, pending, consumers))
+        marks = {group_id: idle_ms for group_id, idle_ms in self._idle_since_ms.items() if idle_ms}
+        return _encoder.encode(_GroupSlotSnapshot(tuple(self._groups.values()), offsets, pending, consumers, marks))
 
     def restore(self, state: bytes) -> None:
         """Replace the slot's contents with a snapshot."""
@@ -165,6 +203,7 @@ class GroupSlot:
         self._pending = {}
         for each in saved.pending:
             self._pending.setdefault(each.group_id, {})[each.producer_id] = each
+        self._idle_since_ms = dict.fromkeys(self, 0) | saved.idle_since_ms
 
 
 class GroupSlots:

@@ -69,12 +69,16 @@ class LiveGroup:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CoordinatorDependencies:
-    """The dependencies that all slot coordinators of a node share. `new_id` returns a unique id on each call."""
+    """The dependencies that all slot coordinators of a node share.
+
+    `new_id` returns a unique id on each call. `on_crowded` gets the size of a crowded slot that a new group enters.
+    """
 
     limits: GroupLimits
     clock: Clock
     wall_ms: Callable[[], int]
     new_id: Callable[[], str]
+    on_crowded: Callable[[int], None]
     deadlines: Deadlines[LiveGroup]
     sessions: Deadlines[Session]
     topics: SubscribedTopics
@@ -458,6 +462,9 @@ class SlotCoordinator:
     def saved(self) -> GroupSlot:
         return self._shard.state.section(GroupSlots)[self.number]
 
+    def is_live(self, group_id: str) -> bool:
+        return group_id in self._live
+
     def _has_group(self, group_id: str) -> bool:
         return group_id in self._live or group_id in self.saved
 
@@ -480,11 +487,14 @@ class SlotCoordinator:
 
     def _check_capacity(self, group_id: str) -> None:
         """Raise GroupMaxSizeReachedError if the group is new and the slot already has the maximum number of groups."""
-        limit = self._deps.limits.groups_per_slot_max
-        if not self._has_group(group_id) and len(self._live) + len(self.saved) >= limit:
-            raise GroupMaxSizeReachedError(
-                f"The coordinator has reached its limit of {limit} groups per slot. Delete unused groups."
-            )
+        if self._has_group(group_id):
+            return
+        limits, saved = self._deps.limits, self.saved
+        count = len(saved) + sum(one not in saved for one in self._live)
+        if count >= limits.crowded_slot_groups:
+            self._deps.on_crowded(count)
+        if count >= limits.groups_per_slot_max:
+            raise GroupMaxSizeReachedError(limits.explain_slot_usage(count))
 
     def _get_live_group(self, group_id: str) -> LiveGroup:
         """Return a live group. Raises: UnknownMemberError, because a group that is not live has no members."""

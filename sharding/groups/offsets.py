@@ -1,8 +1,8 @@
 """The committed offsets of a consumer group, in their replicated form.
 
-`make_classic_group.ClassicGroup.check_commit` decides whether a client may commit. Offsets do not expire: Kafka's
-offsets.retention.minutes is not implemented. They are removed with their group or topic, or deleted explicitly. A
-recreated topic has a new id and does not inherit the earlier offsets.
+`make_classic_group.ClassicGroup.check_commit` decides whether a client may commit. Offsets never expire one by
+one. They are removed with their group or topic, or deleted explicitly. A recreated topic has a new id and does not
+inherit the earlier offsets.
 """
 
 from collections.abc import Iterable, Mapping, Sequence

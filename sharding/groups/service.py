@@ -15,6 +15,7 @@ from dataclasses import dataclass
 
 from raft.clock import Clock
 from raft.interfaces import Role, RoleChange
+from raft.repeat_limiter import RepeatLimiter
 
 from ..api.groups import (
     CommittedOffset,
@@ -35,7 +36,7 @@ from ..errors import (
 )
 from ..shards.shard import Shard
 from .consumer_group_coordinator import Session
-from .coordinator_state import SLOT_COUNT, compute_slot
+from .coordinator_state import SLOT_COUNT, GroupSlots, compute_slot
 from .deadlines import Deadlines
 from .group_coordinator import CoordinatorDependencies, LiveGroup, SlotCoordinator
 from .subscribed_topics import SubscribedTopics
@@ -65,7 +66,10 @@ class GroupService:
         logger: logging.Logger,
     ) -> None:
         """`clock` is monotonic and runs timers, `wall_ms` timestamps commits, and `new_id` makes unique member ids."""
+        self.limits = limits
         self._clock = clock
+        self._logger = logger
+        self._warnings = RepeatLimiter()
         self._deadlines = Deadlines[LiveGroup](clock, lambda live: live.slot.on_deadline(live), logger)
         self._sessions = Deadlines[Session](clock, lambda one: one.consumers.on_session_end(one), logger)
         self.topics = topics
@@ -74,6 +78,7 @@ class GroupService:
             clock=clock,
             wall_ms=wall_ms,
             new_id=new_id,
+            on_crowded=self._warn_crowded,
             deadlines=self._deadlines,
             sessions=self._sessions,
             topics=self.topics,
@@ -229,6 +234,22 @@ class GroupService:
         return found
 
     # Slots
+
+    def is_live(self, group_id: str) -> bool:
+        """Return whether a group has members or requests that the replicated state may not show yet.
+
+        Raises the errors of `_get_coordinator`.
+        """
+        return self._get_coordinator(group_id).is_live(group_id)
+
+    def count_fullest_slot(self) -> int:
+        """Return the highest number of groups in a slot of which this node has a replica."""
+        slots = self._slots.items()
+        return max((len(slot.shard.state.section(GroupSlots)[number]) for number, slot in slots), default=0)
+
+    def _warn_crowded(self, count: int) -> None:
+        if self._warnings.admit("crowded", self._clock.now_ms()):
+            self._logger.warning("%s", self.limits.explain_slot_usage(count))
 
     def _get_coordinator(self, group_id: str, *, needs_id: bool = False) -> SlotCoordinator:
         """Return the coordinator of a group's slot.

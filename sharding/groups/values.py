@@ -39,6 +39,17 @@ class GroupLimits:
     initial_rebalance_delay_ms: int = 3_000
     groups_per_slot_max: int = 4_096
 
+    @property
+    def crowded_slot_groups(self) -> int:
+        """The number of groups in one slot from which the node warns."""
+        return self.groups_per_slot_max * 3 // 4
+
+    def explain_slot_usage(self, count: int) -> str:
+        return (
+            f"A coordinator slot holds {count} consumer groups, and rejects new groups at {self.groups_per_slot_max}."
+            " To expire unused groups, set or lower offsets_retention_ms on every node and restart the nodes."
+        )
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SyncSpec:

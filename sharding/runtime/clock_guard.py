@@ -69,6 +69,11 @@ class ClockGuard(ClusterClock):
     async def close(self) -> None:
         await self._tasks.close()
 
+    @property
+    def is_before_last_run(self) -> bool:
+        """Whether the clock is behind the time of the previous run, as on a device without a battery."""
+        return self.local_ms < self._saved_ms
+
     def read_watermark_ms(self) -> int:
         """Return the time that limits watermarks."""
         if (doubt := self._update()) is not None and (now_ms := _read_monotonic_ms()) < doubt.watermark_until_ms:

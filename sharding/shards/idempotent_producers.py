@@ -3,7 +3,8 @@
 `ProducerTable` is the committed, replicated state, and only executed commands change it. `PendingProducers` overlays it
 on the leader with the entries that are appended but not yet committed. Both apply the same rules:
 
-- An unknown producer may start at any sequence, because its state may have been evicted.
+- An unknown producer may start at any sequence, because its state may have expired or been evicted. No client
+  therefore notices that it was forgotten.
 - Within an epoch, a batch must continue at the last sequence + 1. After 2^31 - 1 comes 0.
 - A higher epoch must start at 0, and a lower epoch is fenced. The end of a transaction may also start an epoch.
 - A batch with the same first and last sequence as one of the last 5 is a duplicate and gets that batch's base offset.
@@ -22,6 +23,8 @@ from ..errors import DuplicateSequenceError, InvalidProducerEpochError, OutOfOrd
 
 RECENT_BATCHES_MAX = 5
 PRODUCERS_MAX = 10_000
+# The approximate memory of one producer in one partition.
+PRODUCER_BYTES = 220
 SEQUENCES = 1 << 31
 
 
@@ -40,17 +43,19 @@ class ProducerSequence(msgspec.Struct, frozen=True):
     record_count: int
 
 
-class ProducerState(msgspec.Struct, array_like=True, frozen=True, gc=False):
+class ProducerState(msgspec.Struct, array_like=True, frozen=True, gc=False, omit_defaults=True):
     """The sequence state of one producer. `batches` holds its last `RECENT_BATCHES_MAX` of this epoch, oldest first.
 
     `written_count` is the number of consecutive sequences, ending at the last one, that the epoch is known to have
     written, up to 2^31. The state is immutable, so checkpoints and `Open` commands need not copy it.
+    `idle_since_ms` is the time of the first sweep after the last write, or 0 before it (data format 9).
     """
 
     producer_id: int
     epoch: int
     written_count: int = 0
     batches: tuple[RecentBatch, ...] = ()
+    idle_since_ms: int = 0
 
     def find_duplicate(self, batch: ProducerSequence) -> RecentBatch | None:
         """Return the recent batch that `batch` duplicates, or None if `batch` is the next one in sequence.
@@ -91,6 +96,10 @@ def _with_epoch(state: ProducerState | None, producer_id: int, epoch: int) -> Pr
     return state if state is not None and state.epoch == epoch else ProducerState(producer_id, epoch)
 
 
+def _with_mark(state: ProducerState, idle_since_ms: int) -> ProducerState:
+    return ProducerState(state.producer_id, state.epoch, state.written_count, state.batches, idle_since_ms)
+
+
 def _with_batch(state: ProducerState | None, batch: ProducerSequence, base_offset: int) -> ProducerState:
     state = _with_epoch(state, batch.producer_id, batch.epoch)
     recent = RecentBatch(batch.first_sequence, compute_last_sequence(batch), base_offset)
@@ -125,8 +134,22 @@ class ProducerTable:
 
     def begin_epoch(self, producer_id: int, epoch: int, pinned: Container[int] = ()) -> None:
         """Set a producer's epoch after its transaction has ended. Producers in `pinned` are never evicted."""
-        self._table[producer_id] = _with_epoch(self._table.get(producer_id), producer_id, epoch)
+        state = _with_epoch(self._table.get(producer_id), producer_id, epoch)
+        self._table[producer_id] = _with_mark(state, 0) if state.idle_since_ms else state
         self._evict_oldest(pinned)
+
+    def sweep(self, now_ms: int, before_ms: int, pinned: Container[int]) -> None:
+        """Mark the unmarked producers, and forget those marked at or before `before_ms` unless they are `pinned`."""
+        # A dictionary does not shrink when its keys are deleted.
+        self._table = {
+            producer_id: state if state.idle_since_ms else _with_mark(state, now_ms)
+            for producer_id, state in self._table.items()
+            if not 0 < state.idle_since_ms <= before_ms or producer_id in pinned
+        }
+
+    def find_oldest_mark(self) -> int | None:
+        """Return the lowest `idle_since_ms`, or None if the table is empty."""
+        return min((state.idle_since_ms for state in self._table.values()), default=None)
 
     def _evict_oldest(self, pinned: Container[int]) -> None:
         if len(self._table) > self._count_max:

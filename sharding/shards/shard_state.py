@@ -361,13 +361,16 @@ class ShardState:
     """The replicated state of a shard.
 
     `chains` is keyed by (topic id, partition). `changed` collects the chains that the current entry has modified.
+    `producer_marks` has the lowest `ProducerState.idle_since_ms` of each chain that has producers, so that expiry need
+    not look into idle partitions. It is derived from the chains, and may be too low until the next sweep.
     """
 
-    __slots__ = ("_missed_erasures", "_sections", "chains", "changed", "clocks")
+    __slots__ = ("_missed_erasures", "_sections", "chains", "changed", "clocks", "producer_marks")
 
     def __init__(self, sections: Iterable[Section] = ()) -> None:
         self.chains: dict[tuple[bytes, int], Chain] = {}
         self.changed: set[Chain] = set()
+        self.producer_marks: dict[Chain, int] = {}
         self._missed_erasures: dict[tuple[bytes, int], tuple[Erasure, ...]] = {}
         self.clocks = ArrivalTimes()
         self._sections: Mapping[type[Section], Section] = {type(section): section for section in sections}
@@ -399,6 +402,13 @@ class ShardState:
         if (chain := self.chains.get((topic_id, partition))) is not None:
             self.changed.add(chain)
 
+    def index_producers(self, chain: Chain) -> None:
+        """Recompute a chain's entry in `producer_marks`."""
+        if (idle_since_ms := chain.newest.producers.find_oldest_mark()) is None:
+            self.producer_marks.pop(chain, None)
+        else:
+            self.producer_marks[chain] = idle_since_ms
+
     def open(self, split: WriteSplit) -> bool:
         """Add a split to its partition, for an `Open` command. Return False if it was already opened."""
         key = split.topic_id, split.partition
@@ -421,6 +431,7 @@ class ShardState:
             split.inherit_ticks(previous)
             previous.forget_producers()
             chain.splits.append(split)
+        self.index_producers(chain)
         self.changed.add(chain)
         return True
 
@@ -429,6 +440,7 @@ class ShardState:
         if (chain := self.chains.pop((topic_id, partition), None)) is None:
             return False
         chain.drop()
+        self.producer_marks.pop(chain, None)
         self.changed.add(chain)
         return True
 
@@ -518,7 +530,7 @@ class ShardState:
         leases = {(topic_id, 0): held for topic_id, held in checkpoint.leases}
         positions = dict(checkpoint.view_positions)
         self.clocks = ArrivalTimes(checkpoint.clocks)
-        previous, self.chains = self.chains, {}
+        previous, self.chains, self.producer_marks = self.chains, {}, {}
         for key, splits in restored.items():
             chain = previous.pop(key, None)
             if chain is None:
@@ -538,6 +550,7 @@ class ShardState:
             chain.view_position, chain.admitted_view_position = positions.get(key[0]), None
             chain.local_start, chain.evicted_compacted_end = evictions.get(key, (0, 0))
             self.chains[key] = chain
+            self.index_producers(chain)
         for chain in previous.values():
             chain.drop()
         self.changed = {*self.chains.values(), *previous.values()}

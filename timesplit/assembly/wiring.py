@@ -31,6 +31,7 @@ from sharding.cluster.metadata_changes import CATALOG_SHARD
 from sharding.groups.values import GroupLimits
 from sharding.maintenance.disk_budget import DiskSettings
 from sharding.maintenance.disk_rules import limit_space
+from sharding.maintenance.idle_expiry import ExpirySettings
 from sharding.maintenance.memory_budget import MemorySettings, node_bytes
 from sharding.maintenance.memory_rules import compute_cache_budget
 from sharding.maintenance.scrub import ScrubSettings
@@ -213,6 +214,9 @@ def _make_parts(
             session_max_ms=settings.group_session_max_ms,
             members_max=settings.group_members_max,
             initial_rebalance_delay_ms=settings.group_rebalance_delay_ms,
+        ),
+        expiry=configure(
+            ExpirySettings, producer_ms=settings.producer_id_expiration_ms, group_ms=settings.offsets_retention_ms
         ),
         packing=configure(
             PackingSettings,

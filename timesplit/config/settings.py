@@ -396,6 +396,21 @@ class Settings:
         0, "ms", 0, 60_000, "Time to wait for more members before the first rebalance of a new group."
     )
     group_members_max: int = _count(1_000, "members", 1, 100_000, "Maximum number of members of a consumer group.")
+    offsets_retention_ms: int = _count(
+        0,
+        "ms",
+        0,
+        2**53,
+        "Time without members and commits after which a consumer group and its offsets are deleted. 0 means never.",
+    )
+    producer_id_expiration_ms: int = _count(
+        604_800_000,
+        "ms",
+        1_000,
+        2**53,
+        "Idle time after which a partition forgets an idempotent producer. Keep it above the producers'"
+        " delivery.timeout.ms.",
+    )
     stop_deadline_ms: int = _count(10_000, "ms", 100, 600_000, "Time allowed for a graceful shutdown after SIGTERM.")
 
     log_level: str = _text(

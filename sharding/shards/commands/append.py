@@ -91,4 +91,6 @@ class Append(msgspec.Struct, eq=False):
         chain = state.chains[self.topic_id, self.partition]
         chain.commit(self, at.segment, at.position + APPEND_HEAD.size)
         state.changed.add(chain)
+        if self.header.producer_id >= 0:
+            state.producer_marks[chain] = 0
         return AppendResult(self.base_offset, self.log_append_time_ms, chain.splits[-1].log_start)

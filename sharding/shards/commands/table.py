@@ -17,6 +17,7 @@ from .command import COMMAND_HEAD, Buffer, Command, UnknownCommandError
 from .erase import EndErasures, Erase, RecordRollback, ReopenErasures
 from .materialized import SetViewPosition
 from .outage import ReportOutage, ReportRejections
+from .producers import SweepProducers
 from .sources import Delivered, RestoreChannels, SetOutbound
 from .splits import Close, Drop, ForgetSplits, Open, RaiseLocalStart, RaiseLogStart
 from .ticks import CommitTick, Fence, ForgetTicks, SetLease, WidenTicks
@@ -33,7 +34,7 @@ def make_table(commands: Sequence[type[Command]]) -> CommandTable:
 
 COMMANDS: CommandTable = make_table(
     [
-        Append, Open, Close, ForgetSplits, Drop, RaiseLogStart, RecordArrivalTime, Begin, Mark,
+        Append, Open, Close, ForgetSplits, Drop, RaiseLogStart, RecordArrivalTime, Begin, Mark, SweepProducers,
         Fence, CommitTick, ForgetTicks, WidenTicks, SetLease, ReportOutage, ReportRejections,
         Erase, ReopenErasures, EndErasures, RecordRollback, RaiseLocalStart,
         Delivered, SetOutbound, RestoreChannels, SetViewPosition,

@@ -116,4 +116,5 @@ class Mark:
         chain = state.chains[self.topic_id, self.partition]
         chain.commit_marker(self, at.segment, at.position + MARK_HEAD.size)
         state.changed.add(chain)
+        state.producer_marks[chain] = 0
         return self.base_offset

@@ -9,7 +9,14 @@ import sharding.groups.change_feed
 from sharding.api.groups import CommittedOffset
 from sharding.cluster.data_shards import DATA_COMMANDS
 from sharding.groups.change_feed import FOLLOWER_RETENTION_MS, GroupChange, GroupChangeFeed, GroupKey
-from sharding.groups.commands import ChangeConsumerGroup, CommitOffsets, DeleteGroup, DeleteOffsets, SaveGroup
+from sharding.groups.commands import (
+    ChangeConsumerGroup,
+    CommitOffsets,
+    DeleteGroup,
+    DeleteOffsets,
+    SaveGroup,
+    SweepGroups,
+)
 from sharding.groups.consumer_group import ConsumerGroupChange
 from sharding.groups.coordinator_state import GroupSlots
 from sharding.groups.offsets import OffsetRow
@@ -65,6 +72,15 @@ async def test_a_key_that_changes_repeatedly_is_queued_once_with_its_latest_valu
     assert await leader.take_changes(2) == {offset(0): 4, offset(1): 7}
     assert await leader.take_changes() == {GroupKey("g"): GROUP}
     assert await leader.take_changes() == {}
+
+
+async def test_an_expired_group_is_deleted_with_its_offsets() -> None:
+    leader = Replica(MemoryDisk(), leads=True)
+    await leader.commit(1)
+    await leader.shard.submit(SweepGroups(["g"], 100, 0))
+    assert await leader.take_changes() == {offset(0): 1}
+    await leader.shard.submit(SweepGroups(["g"], 200, 100))
+    assert await leader.take_changes() == {GroupKey("g"): None, offset(0): None}
 
 
 async def test_changes_that_are_put_back_do_not_overwrite_newer_ones() -> None:
