@@ -21,6 +21,7 @@ from ..shards.shard_state import Chain
 from .background import BackgroundWork
 from .context import ErasureContext
 from .job import ErasureJob, Visit, find_erased_topics, list_active
+from .locations.deleted_topics import DeletedTopics
 from .locations.former_replicas import FormerReplicas
 from .locations.held_runs import HeldRuns
 from .locations.local_files import LocalFiles
@@ -55,6 +56,7 @@ class Eraser:
         self.replicas = Replicas(context, self._jobs)
         self.former_replicas = FormerReplicas(context)
         self.spilled_rows = SpilledRows(context)
+        self.deleted_topics = DeletedTopics(context)
         log, files, objects = LogLocation(context), LocalFiles(context), OldObjects(context)
         held, packs, runs = HeldRuns(context, work), UploadedPacks(context, work), UploadedRuns(context, work)
         self.returned_files = ReturnedFiles(context, packs.rewrite_returned)
@@ -79,6 +81,7 @@ class Eraser:
             Phase.REWRITE_RUNS: held.rewrite,
             Phase.FORMER_REPLICAS: self.former_replicas.check,
             Phase.SPILLED_ROWS: self.spilled_rows.check,
+            Phase.DELETED_TOPICS: self.deleted_topics.check,
             Phase.PLACEMENT: self.replicas.check_placement,
             Phase.FIRST_UPLOAD: objects.check_bucket,
             Phase.PURGE: objects.request_purge,
@@ -91,6 +94,7 @@ class Eraser:
         self._work.start()
         self._tasks.add(start_service("erase", self._run))
         self._tasks.add(start_periodic("rewrite returned files", self.returned_files.step))
+        self._tasks.add(start_periodic("purge deleted topics", self.deleted_topics.step))
 
     async def close(self) -> None:
         await self._tasks.close()

@@ -44,6 +44,8 @@ class ErasureJob:
         # The published splits with a run that no searched node has, and that is not uploaded.
         self.lost_splits: list[ManifestKey] = []
         self.has_visited_objects = False
+        # The deleted topics that the nodes still had data of, or None until all nodes have listed them.
+        self.deleted_ids: list[bytes] | None = None
         # The temporary files at the start of the pass, and those that existed while a search still had hits.
         self.temporary: set[Path] = set()
         self.unsearchable: set[Path] = set()

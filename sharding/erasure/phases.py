@@ -42,6 +42,7 @@ class Phase(IntEnum):
     REWRITE_RUNS = auto()
     FORMER_REPLICAS = auto()  # The request also speeds up their deletions, so even a blocked pass sends it.
     SPILLED_ROWS = auto()  # A statement that began before the erasure may write its rows to any node's disk.
+    DELETED_TOPICS = auto()  # Any of them may have had copies of the records, in any shard.
     PLACEMENT = auto()  # The reports do not cover a node that became a replica or a holder during the pass.
     FIRST_UPLOAD = auto()  # A topic without objects may have begun an upload during the pass.
     PURGE = auto()  # Later objects are clean, so a busy topic does not prolong the wait for the old ones.
@@ -165,7 +166,7 @@ def _advance_nodes(state: Pass, report: Report) -> Pass:
             state = replace(state, blocked=frozenset(report.left))
         case Phase.HANDOVER | Phase.FORMER_REPLICAS:
             state = replace(state, has_stale_data=state.has_stale_data or bool(report.left))
-        case Phase.SPILLED_ROWS:
+        case Phase.SPILLED_ROWS | Phase.DELETED_TOPICS:
             state = replace(state, blocked=state.blocked.union(report.left))
         case Phase.PLACEMENT if report.left or state.has_stale_data or state.progress.awaits_runs:
             return _give_up(state)

@@ -34,7 +34,7 @@ from .disk_check import DiskCheck
 from .eraser import Eraser
 from .future_times import FutureTimes
 from .peer_restrictions import PeerRestrictions
-from .status import ErasureStatus, add_view_progress, describe
+from .status import ErasureStatus, add_deleted_data, add_view_progress, describe
 
 KEY_BYTES_MAX: Final = 1 << 20
 PAGE_ENTRIES_MAX: Final = 1_000
@@ -197,7 +197,9 @@ class ErasureService:
             with self._translate_errors(record, view, "does not report its erasures"):
                 for one in await self._describe_all(self._cluster.get_topic(view.topic_id)):
                     found[one.erasure_id] = add_view_progress(get(one.erasure_id), one)
-        return [*found.values()]
+        # This follows the reports, so it covers a materialized view that was dropped before it could report.
+        nodes = await self.eraser.deleted_topics.find_nodes([*map(bytes.fromhex, found)])
+        return [add_deleted_data(one, nodes[bytes.fromhex(at)]) for at, one in found.items()]
 
     async def list_ledgers(self, name: str) -> list[bytes]:
         await self._cluster.barrier()

@@ -43,6 +43,7 @@ RESIDUE_TEXTS: Final[Mapping[int, str]] = {
     ResidueLocation.UNSEARCHABLE: "possibly records in temporary files or unreadable packs",
 }
 STALE_DATA: Final = "files of a former replica that are not deleted yet"
+DELETED_DATA: Final = "data of deleted topics"
 SQL_ROWS: Final = "SQL statements that began before the erasure, or their spilled rows"
 
 
@@ -85,6 +86,14 @@ def add_view_progress(own: ErasureDescription, in_view: ErasureDescription) -> E
         unknown_object_count=own.unknown_object_count + in_view.unknown_object_count,
         unsearched_file_count=own.unsearched_file_count + in_view.unsearched_file_count,
     )
+
+
+def add_deleted_data(own: ErasureDescription, node_ids: Sequence[int]) -> ErasureDescription:
+    """Add the nodes that still have data of a materialized view that was dropped during the erasure."""
+    if not node_ids:
+        return own
+    nodes = [ErasureOnNode(node_id=one, is_live=True, left=[DELETED_DATA]) for one in node_ids]
+    return add_view_progress(own, ErasureDescription(erasure_id="", end_offsets={}, is_over=False, nodes=nodes))
 
 
 def describe(

@@ -13,7 +13,9 @@ import asyncio
 import logging
 import shutil
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from itertools import pairwise, takewhile
 from pathlib import Path
 from typing import Final
@@ -281,6 +283,29 @@ class Packer:
     async def has_files(self, shard_id: int) -> bool:
         """Return whether this node stores any pack of a shard, open or not. Raises: OSError."""
         return bool(await anyio.to_thread.run_sync(find_paths, self._get_folder(shard_id), limiter=self._limiter))
+
+    async def list_topic_ids(self) -> set[bytes]:
+        """List the topics that have a pack or a temporary file in any shard's folder. Raises: OSError."""
+
+        def list_ids() -> set[bytes]:
+            found = set[bytes]()
+            for name in {path.name.partition(".")[0] for path in find_paths(self._settings.folder, "*/*")}:
+                with suppress(ValueError):  # Not a topic's file.
+                    found.add(UUID(name).bytes)
+            return found
+
+        return await anyio.to_thread.run_sync(list_ids, limiter=self._limiter)
+
+    async def remove_topics(self, topic_ids: Collection[bytes]) -> None:
+        """Delete all files of deleted topics that no log has any more, even unreadable ones. Raises: OSError."""
+        names = {str(UUID(bytes=one)) for one in topic_ids}
+        for shard in [one for one in self._shards.values() if names and one in self._ready]:
+            async with self._temporary.swap_lock:
+                folder = self._get_folder(shard.shard_id)
+                for path in await anyio.to_thread.run_sync(find_paths, folder, limiter=self._limiter):
+                    if path.name.partition(".")[0] in names:
+                        shard.history.remove(path)
+                        await anyio.to_thread.run_sync(partial(path.unlink, missing_ok=True), limiter=self._limiter)
 
     async def list_stored(self, shard_id: int, topic_id: bytes) -> Sequence[Path]:
         """List a topic's packs on the disk, loaded or not. Raises: OSError."""

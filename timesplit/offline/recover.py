@@ -32,6 +32,7 @@ from raft.storage.directory_swap import STAGED_NAME, begin_swap, commit_swap, fi
 from raft.storage.disk import LocalDisk, create_durably
 from sharding.api.bucket import Bucket
 from sharding.erasure.disk_check import STAMPS_NAME
+from sharding.erasure.locations.deleted_topics import PURGED_NAME
 from sharding.errors import RemoteStorageError, ShardingError
 from sharding.maintenance.disk_usage import WORKERS_NAME
 from sharding.recovery.bucket_contents import BucketContents, find_contents, read_contents
@@ -49,7 +50,7 @@ from ..errors import DataDirectoryError
 
 REPORT_NAME: Final = "recovery.json"
 REPLACED_FOLDERS: Final = ("shards", "packs", "topics", TICKS_NAME)
-STALE_FILES: Final = (PEERS_FILE_NAME, "addresses.json", "scrub.json", STAMPS_NAME)
+STALE_FILES: Final = (PEERS_FILE_NAME, "addresses.json", "scrub.json", STAMPS_NAME, PURGED_NAME)
 
 
 class Recovery(ExitStack):

@@ -27,6 +27,7 @@ SEEN_PLACES = {
     Phase.UPLOADED_RUNS: {"uploaded run"},
     Phase.FORMER_REPLICAS: {"former home node", "former replica"},
     Phase.SPILLED_ROWS: {"statement", "spill file"},
+    Phase.DELETED_TOPICS: {"deleted topic"},
     Phase.PLACEMENT: {"new replica"},
     Phase.FIRST_UPLOAD: BUCKET,
     Phase.OLD_OBJECTS: {"old object"},
@@ -47,6 +48,7 @@ JOURNEYS = [
     (Phase.UPLOADED_RUNS, "holder 1", "uploaded run", "old object"),
     (Phase.FORMER_REPLICAS, "holder 1", "former replica"),
     (Phase.SPILLED_ROWS, "statement", "spill file"),
+    (Phase.DELETED_TOPICS, "deleted topic"),
     (Phase.PLACEMENT, "former replica", "new replica"),
     (Phase.FIRST_UPLOAD, "follower", "old object"),
     (Phase.OLD_OBJECTS, "uploaded run", "old object"),
@@ -171,11 +173,12 @@ def test_a_missing_run_counts_as_lost_only_if_every_node_has_searched_all_its_fi
 
 def test_a_blocked_pass_still_has_runs_rewritten_and_stale_data_deleted_but_purges_nothing():
     blocked = {"BUCKET": Report([A, B]), "REPLICAS": Report([A, B]), "FIRST_ROUND": Report([A, B], dirty_runs=[RUN])}
-    assert run_pass(**blocked).phases[-5:] == [
+    assert run_pass(**blocked).phases[-6:] == [
         Phase.FIRST_ROUND,
         Phase.REWRITE_RUNS,
         Phase.FORMER_REPLICAS,
         Phase.SPILLED_ROWS,
+        Phase.DELETED_TOPICS,
         Phase.PLACEMENT,
     ]
 
