@@ -195,6 +195,7 @@ class Node:
             self.topics,
             configs,
             remote=storage,
+            forecast=self.maintenance.forecast,
             bind=streams.bind_attributes,
             on_deleted=self.partitions.forget,
             now_ms=now_ms,

@@ -38,6 +38,7 @@ from ..errors import (
     UnknownTopicError,
     UnknownTopicIdError,
 )
+from ..maintenance.deletion_forecast import DeletionForecast
 from ..remote.storage import RemoteStorage
 from ..remote.uploads import OBJECT_BYTES_MAX
 from ..topics.configs import (
@@ -79,6 +80,7 @@ class TopicAdmin:
         configs: NodeConfigs,
         *,
         remote: RemoteStorage,
+        forecast: DeletionForecast,
         bind: Callable[[str, Schema, Collection[str]], Awaitable[Schema]],
         on_deleted: Callable[[str], None],
         now_ms: Callable[[], int],
@@ -88,6 +90,7 @@ class TopicAdmin:
         self._topics = topics
         self._configs = configs
         self._remote = remote
+        self._forecast = forecast
         self._bind = bind
         self._on_deleted = on_deleted
         self._now_ms = now_ms
