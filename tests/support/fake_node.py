@@ -6,6 +6,7 @@ import asyncio
 import uuid
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 
+from sharding.api.admission import QueryAdmission
 from sharding.api.buffers import BufferState, Flushed
 from sharding.api.cluster import (
     ClusterDescription,
@@ -643,6 +644,10 @@ class FakeRackReads(FakeService):
 
 class FakeStreams(FakeService):
     schema_registry_url = ""
+
+    def __init__(self, node: FakeNode) -> None:
+        super().__init__(node)
+        self.admission = QueryAdmission()
 
     def get(self, name: str) -> object:
         raise NotImplementedError
