@@ -39,6 +39,7 @@ class Offsets:
     def __init__(self, topics: Iterable[TopicOffsets] = ()) -> None:
         self._topics: dict[str, dict[int, OffsetRow]] = {}
         self._count = 0
+        self.last_commit_ms = 0
         self._encoded: msgspec.Raw | None = None
         self.commit(topics)
 
@@ -55,6 +56,7 @@ class Offsets:
             before = len(rows_by_partition)
             rows_by_partition.update((row.partition, row) for row in rows)
             self._count += len(rows_by_partition) - before
+            self.last_commit_ms = max([self.last_commit_ms, *(row.commit_ms for row in rows)])
 
     def remove(self, partitions: Iterable[tuple[str, int]]) -> None:
         """Remove the offsets of these partitions. Partitions without an offset are ignored."""

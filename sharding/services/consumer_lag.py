@@ -3,14 +3,20 @@
 Every replica of a group's slot (its coordinator partition) measures the lag itself, whether or not it leads, and asks
 other nodes about the partitions that it lacks. The history therefore survives a leader change, and a file preserves it
 across restarts. The time during which a node was down is reported as unknown (see `groups.lag_history`).
+
+A group is *active* while it has members or recent commits, and active groups are always measured. Only the number of
+other groups and of histories is limited. An assigned partition without a commit counts from its log start.
 """
 
 import asyncio
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+import heapq
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from itertools import islice
 from pathlib import Path
 from typing import Final, NamedTuple, Protocol
+from uuid import UUID
 
 import anyio.to_thread
 import msgspec
@@ -20,10 +26,10 @@ from raft.tasks import TaskSet, start_periodic
 from ..api.partitions import PartitionsApi
 from ..api.topics import Topic, TopicsApi
 from ..cluster.shard_access import ShardAccess
-from ..errors import UnknownTopicError
-from ..groups.coordinator_state import GroupSlots
+from ..errors import UnknownTopicError, UnknownTopicIdError
+from ..groups.coordinator_state import GroupSlot, GroupSlots
 from ..groups.lag_history import RETENTION_MS, LagHistory, LagPoint, SavedLagHistory
-from ..groups.offsets import Offsets
+from ..groups.subscriptions import CONSUMER_PROTOCOL, read_assignment
 from ..runtime.rpc import Rpc
 from ..runtime.state_files import save_state
 from ..shards.shard import Shard
@@ -35,8 +41,12 @@ MEASURE_INTERVAL_S: Final = 10.0
 MAX_AGE_MS: Final = 1_000
 """Requests reuse a measurement that is younger than this, and otherwise trigger a new one."""
 SAVE_INTERVAL_MS: Final = 300_000
-SERIES_MAX: Final = 1_000
-"""The maximum number of tracked (group, topic) pairs. Beyond it, the pairs that were tracked first are kept."""
+ACTIVE_MS: Final = 3_600_000
+"""A group without members is active for this long after its last commit."""
+INACTIVE_SERIES_MAX: Final = 1_000
+"""Inactive groups are measured, latest commit first, until they have this many (group, topic) pairs."""
+HISTORIES_MAX: Final = 1_000
+"""The number of pairs that have a history. Those of groups with members come first."""
 SLICE_PARTITIONS: Final = 100
 """A measurement yields to other tasks after about this many partitions."""
 READS_MAX: Final = 500
@@ -61,6 +71,14 @@ class LagTrackerNode(Protocol):
 class SeriesKey(NamedTuple):
     group_id: str
     topic_id: bytes
+
+
+class _Group(NamedTuple):
+    group_id: str
+    slot: GroupSlot
+    shard: Shard
+    has_members: bool
+    last_commit_ms: int
 
 
 class _SavedSeries(msgspec.Struct, array_like=True, frozen=True):
@@ -100,6 +118,8 @@ class ConsumerLagTracker:
         self._present: set[SeriesKey] = set()
         self._measured_ms = self._saved_ms = now_ms()
         self._is_measured = False
+        # The inactive groups that this node coordinates and that the last measurement left out.
+        self.omitted_group_count = 0
         self._lock = asyncio.Lock()
         self._tasks = TaskSet()
         self._rpcs = LagRpcs(node.shard_access, rpc, self._list_local)
@@ -120,34 +140,35 @@ class ConsumerLagTracker:
         async with self._lock:
             if self._is_measured and not has_changed and 0 <= self._now_ms() - self._measured_ms < MAX_AGE_MS:
                 return
-            meter, found = LagMeter(self._node.partitions, self._node.shard_access, READS_MAX), set[SeriesKey]()
+            meter = LagMeter(self._node.partitions, self._node.shard_access, READS_MAX)
             queries, lags = list[LagQuery](), list[PartitionLag | None]()
-            positions: list[tuple[_Series, slice]] = []
-            stale = sorted(
-                self._series.keys() - self._present, key=lambda one: (-self._series[one].history.last_ms, one)
-            )
-            work = 0
-            for group_id, topic, committed, is_led in self._iter_committed():
-                if (work := work + 1) >= SLICE_PARTITIONS:
-                    work = 0
-                    await asyncio.sleep(0)
-                key = SeriesKey(group_id, topic.topic_id.bytes)
-                if key not in self._series and len(self._series) >= SERIES_MAX and not stale:
-                    continue
-                offsets = _read_offsets(committed, topic)
-                work += len(offsets)
-                if not offsets or (series := self._get_series(key, found, stale)) is None:
-                    continue
-                found.add(key)
-                series.topic, series.is_led = topic.name, is_led
-                positions.append((series, slice(len(queries), len(queries) + len(offsets))))
-                for partition, offset in offsets.items():
-                    queries.append(LagQuery(topic, partition, offset, series.lookups.get(partition)))
-                    lags.append(await meter.measure(queries[-1]))
+            positions: dict[SeriesKey, slice] = {}
+            active, inactive, omitted_count = await self._list_groups()
+            work = inactive_count = 0
+            for number, group in enumerate([*active, *inactive]):
+                if inactive_count >= INACTIVE_SERIES_MAX:
+                    break
+                is_inactive = number >= len(active)
+                omitted_count -= is_inactive and group.shard.is_leader
+                for topic, offsets in self._list_positions(group):
+                    inactive_count += is_inactive
+                    key = SeriesKey(group.group_id, topic.topic_id.bytes)
+                    series = self._series.get(key) or self._series.setdefault(key, _Series())
+                    series.topic, series.is_led = topic.name, group.shard.is_leader
+                    positions[key] = slice(len(queries), len(queries) + len(offsets))
+                    for partition, offset in offsets.items():
+                        queries.append(LagQuery(topic, partition, offset, series.lookups.get(partition)))
+                        lags.append(await meter.measure(queries[-1]))
+                    if (work := work + len(offsets)) >= SLICE_PARTITIONS:
+                        work = 0
+                        await asyncio.sleep(0)
             await self._node.partition_reads.fill_lags(queries, lags)
-            for series, at in positions:
-                series.add(queries[at], lags[at], self._now_ms())
-            self._present, self._is_measured, self._measured_ms = found, True, self._now_ms()
+            for number, (key, at) in enumerate(positions.items()):
+                if number >= HISTORIES_MAX:
+                    self._series[key].history = LagHistory()
+                self._series[key].add(queries[at], lags[at], self._now_ms())
+            self._retain(positions)
+            self.omitted_group_count, self._is_measured, self._measured_ms = omitted_count, True, self._now_ms()
 
     async def list_series(self, selection: LagSelection) -> list[LagSeries]:
         """Return the current lag of the selected groups and topics of the whole cluster, by group and topic."""
@@ -176,34 +197,68 @@ class ConsumerLagTracker:
     def _iter_current(self) -> Iterator[tuple[SeriesKey, _Series]]:
         return ((key, self._series[key]) for key in sorted(self._present))
 
-    def _iter_committed(self) -> Iterator[tuple[str, Topic, Offsets, bool]]:
-        """Yield (group, topic, the group's offsets, whether this node coordinates the group).
+    async def _list_groups(self) -> tuple[list[_Group], list[_Group], int]:
+        """Return the active groups, the latest inactive ones, and the number of all inactive ones that are led here.
 
-        Topics that no longer exist are skipped.
+        Groups are in order of their claim to a history.
         """
+        active, inactive, led_count = list[_Group](), list[_Group](), 0
+        since_ms, work = self._now_ms() - ACTIVE_MS, 0
         for shard in tuple(self._node.shards.values()):
             slots = shard.state.section(GroupSlots)
             for slot in [slots[number] for number in slots.numbers()]:
-                for group_id in tuple(slot):
-                    offsets = slot.offsets(group_id)
-                    for name in offsets.list_topics():
-                        try:
-                            topic = self._node.topics.get(name)
-                        except UnknownTopicError:
-                            continue
-                        yield group_id, topic, offsets, shard.is_leader
+                for group_id in slot:
+                    group = _Group(
+                        group_id, slot, shard, slot.has_members(group_id), slot.offsets(group_id).last_commit_ms
+                    )
+                    if group.has_members or group.last_commit_ms >= since_ms:
+                        active.append(group)
+                    elif group.last_commit_ms:
+                        inactive.append(group)
+                        led_count += shard.is_leader
+                if (work := work + len(slot)) >= INACTIVE_SERIES_MAX:
+                    work, inactive = 0, heapq.nlargest(INACTIVE_SERIES_MAX, inactive, _get_last_commit_ms)
+                    await asyncio.sleep(0)
+        # Groups with members are sorted by name, or their commits would make them take turns at the limit.
+        active.sort(key=lambda one: (0, 0, one.group_id) if one.has_members else (1, -one.last_commit_ms, one.group_id))
+        return active, heapq.nlargest(INACTIVE_SERIES_MAX, inactive, _get_last_commit_ms), led_count
 
-    def _get_series(self, key: SeriesKey, found: set[SeriesKey], stale: list[SeriesKey]) -> _Series | None:
-        """Return the series for a key. At the limit, a new one replaces the last of `stale`, or None is returned."""
-        if (known := self._series.get(key)) is not None:
-            return known
-        while len(self._series) >= SERIES_MAX:
-            if not stale:
-                return None
-            if (oldest := stale.pop()) not in found:
-                self._series.pop(oldest, None)
-        series = self._series[key] = _Series()
-        return series
+    def _list_positions(self, group: _Group) -> list[tuple[Topic, dict[int, int]]]:
+        """Return the offset from which a group has yet to read each partition that it has committed or is assigned."""
+        assigned, committed = self._find_assigned(group), group.slot.offsets(group.group_id)
+        positions: list[tuple[Topic, dict[int, int]]] = []
+        for name in dict.fromkeys([*committed.list_topics(), *assigned]):
+            try:
+                topic = self._node.topics.get(name)
+            except UnknownTopicError:
+                continue
+            found = committed.find(committed.list_topic_partitions(name), {name: topic.topic_id.bytes})
+            offsets = dict.fromkeys(assigned.get(name, ()), 0) | {at: one.offset for (_, at), one in found.items()}
+            # Clients can commit and assign partitions that do not exist.
+            if offsets := {at: offset for at, offset in offsets.items() if 0 <= at < topic.partition_count}:
+                positions.append((topic, offsets))
+        return positions
+
+    def _find_assigned(self, group: _Group) -> dict[str, list[int]]:
+        """Return the partitions of a group's members by topic, as of the last stored assignment."""
+        assigned: dict[str, list[int]] = {}
+        classic, state = group.slot.find_classic_group(group.group_id), group.slot.find_consumer_group(group.group_id)
+        for member in classic.members if classic is not None and classic.protocol_type == CONSUMER_PROTOCOL else ():
+            with suppress(ValueError):
+                for name, partition in read_assignment(member.assignment):
+                    assigned.setdefault(name, []).append(partition)
+        for member in state.members.values() if state is not None else ():
+            for topic_id, partition in sorted(member.assigned | member.revoking | member.target):
+                with suppress(UnknownTopicIdError):
+                    assigned.setdefault(self._node.topics.get_by_id(UUID(bytes=topic_id)).name, []).append(partition)
+        return assigned
+
+    def _retain(self, measured: Collection[SeriesKey]) -> None:
+        """Keep the measured series in their order, followed by the latest others for which there is room."""
+        since_ms = self._now_ms() - RETENTION_MS
+        others = [key for key, one in self._series.items() if key not in measured and one.history.last_ms >= since_ms]
+        kept = heapq.nlargest(HISTORIES_MAX - len(measured), others, lambda key: self._series[key].history.last_ms)
+        self._series, self._present = {key: self._series[key] for key in (*measured, *kept)}, set(measured)
 
     # Persistence
 
@@ -215,23 +270,18 @@ class ConsumerLagTracker:
                 )
 
     async def _save(self) -> None:
-        self._saved_ms = now_ms = self._now_ms()
-        for key in [key for key, one in self._series.items() if now_ms - one.history.last_ms > RETENTION_MS]:
-            if key not in self._present:
-                del self._series[key]
-        saved = [_SavedSeries(*key, one.history.to_saved()) for key, one in self._series.items()]
+        self._saved_ms = self._now_ms()
+        saved = [_SavedSeries(*key, one.history.to_saved()) for key, one in islice(self._series.items(), HISTORIES_MAX)]
         await save_state(_write, self._path, saved)
 
 
-def _read_offsets(committed: Offsets, topic: Topic) -> dict[int, int]:
-    found = committed.find(committed.list_topic_partitions(topic.name), {topic.name: topic.topic_id.bytes})
-    # Clients can commit offsets for partitions that do not exist.
-    return {at: one.offset for (_, at), one in found.items() if at < topic.partition_count}
+def _get_last_commit_ms(group: _Group) -> int:
+    return group.last_commit_ms
 
 
 def _load(path: Path) -> list[_SavedSeries]:
     try:
-        return msgspec.msgpack.decode(path.read_bytes(), type=list[_SavedSeries])[:SERIES_MAX]
+        return msgspec.msgpack.decode(path.read_bytes(), type=list[_SavedSeries])[:HISTORIES_MAX]
     except (OSError, msgspec.DecodeError):
         return []
 

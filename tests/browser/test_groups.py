@@ -4,8 +4,10 @@ import re
 from collections.abc import Iterator
 
 import pytest
+from confluent_kafka import Consumer
 from playwright.sync_api import Page, expect
 
+from tests.support.polling import wait_until
 from tests.support.server_process import NodeProcess
 
 from .conftest import CreateTopic, Open
@@ -54,6 +56,21 @@ def test_groups_are_shown_in_the_sidebar_and_on_the_time_axis(screen: Page) -> N
     expect(screen.locator("#own")).to_contain_text("reads weather")
     screen.locator("#screens a", has_text="Stream").click()
     expect(screen.locator("#topics button span").first).to_have_text("empty.stream")
+
+
+def test_assigned_partitions_without_a_commit_show_their_lag(grouped: NodeProcess, open_page: Open) -> None:
+    consumer = Consumer({"bootstrap.servers": grouped.kafka, "group.id": "unread", "enable.auto.commit": False})
+    consumer.subscribe(["trades"])
+    try:
+        wait_until(lambda: consumer.poll(0.1) or consumer.assignment(), what="the assignment")
+        ends = [end for _, end in grouped.get_json("/api/v1/topics/trades")["offsets"]]
+        page = open_page("#/groups?topic=trades&group=unread")
+        expect(page.locator("#own")).to_contain_text(f"lag {sum(ends):,} records")
+        expect(page.get_by_label("partitions")).to_contain_text(f"\N{EN DASH}{ends[0]:,}{ends[0]:,}")
+        page.goto("about:blank")
+    finally:
+        consumer.close()
+        grouped.delete("/api/v1/groups/unread")
 
 
 def test_a_typed_reset_is_previewed_applied_and_undone(screen: Page, grouped: NodeProcess) -> None:

@@ -4,7 +4,11 @@ import pytest
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
+from tests.support.polling import wait_until
 from tests.support.server_process import NodeProcess
+from timesplit.clients.credentials import Credentials
+from timesplit.top.poller import ClusterPoller
+from timesplit.top.snapshots import make_group_rows
 
 pytestmark = [pytest.mark.clients, pytest.mark.timeout(240)]
 
@@ -59,6 +63,29 @@ def test_group_is_listed_described_and_deleted(node: NodeProcess) -> None:
     assert [each.offset for each in stored["administered"].result(30).topic_partitions] == [10]
     admin.delete_consumer_groups(["administered"])["administered"].result(30)
     assert committed_offset(node, "administered", "administered") < 0
+
+
+@pytest.mark.parametrize("protocol", ["classic", "consumer"])
+def test_the_lag_includes_assigned_partitions_without_a_commit(node: NodeProcess, protocol: str) -> None:
+    name, settings = f"unread-{protocol}", {"bootstrap.servers": node.kafka}
+    admin, producer = AdminClient(settings), Producer(settings)
+    admin.create_topics([NewTopic(name, 2)])[name].result(30)
+    for partition in (0, 1, 1, 1):
+        producer.produce(name, b"v", partition=partition)
+    assert producer.flush(30) == 0
+    consumer = Consumer({**settings, "group.id": name, "group.protocol": protocol, "enable.auto.commit": False})
+    consumer.subscribe([name])
+    try:
+        wait_until(lambda: consumer.poll(0.1) or len(consumer.assignment()) == 2, what="the assignment")
+        consumer.commit(offsets=[TopicPartition(name, 0, 1)], asynchronous=False)
+        offsets = node.get_json(f"/api/v1/groups/{name}")["offsets"]
+        assert [(one["partition"], one["committed"], one["lag"]) for one in offsets] == [(0, 1, 0), (1, None, 3)]
+        wait_until(lambda: [one["lag"] for one in node.get_json(f"/api/v1/topics/{name}/groups")["groups"]] == [3])
+        assert node.metric("timesplit_group_lag", group=name) == 3
+        with ClusterPoller(f"http://{node.http}", Credentials()) as poller:
+            assert [one["lag"] for one in make_group_rows(poller.poll()) if one["group"] == name] == [3]
+    finally:
+        consumer.close()
 
 
 def test_offsets_are_deleted_with_their_topic(node: NodeProcess) -> None:

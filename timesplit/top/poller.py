@@ -133,16 +133,19 @@ class ClusterPoller:
 
 
 def _fetch_group(client: HttpClient, listed: Mapping[str, object]) -> GroupSnapshot | None:
-    """Fetch a group's committed offsets. Return None if its coordinator is unreachable or the group is gone."""
+    """Fetch a group's committed offsets, which are 0 in assigned partitions without a commit.
+
+    Return None if its coordinator is unreachable or the group is gone.
+    """
     try:
         found = _get_json(client, f"/groups/{quote(str(listed['group']), safe='')}")
     except (NodeUnreachableError, ProblemError):
         return None
     offsets = cast("Sequence[Mapping[str, int | str | None]]", found["offsets"])
     committed = {
-        (str(one["topic"]), cast("int", one["partition"])): cast("int", one["committed"])
+        (str(one["topic"]), cast("int", one["partition"])): cast("int", one["committed"] or 0)
         for one in offsets
-        if one["committed"] is not None
+        if one["committed"] is not None or one["lag"] is not None
     }
     members = cast("int", listed["member_count"])
     return GroupSnapshot(name=str(listed["group"]), state=str(listed["state"]), members=members, committed=committed)

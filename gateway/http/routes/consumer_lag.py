@@ -56,7 +56,8 @@ class ConsumerLagEndpoint:
         ]
         if group_id is not None and not found:
             raise GroupNotFoundError(
-                f"Group {group_id!r} does not exist or has no committed offsets for topic {topic.name!r}."
+                f"Group {group_id!r} does not exist or does not read topic {topic.name!r}, or is inactive"
+                " and beyond the limit of measured groups."
             )
         rows: list[dict[str, object]] = []
         for one in found:

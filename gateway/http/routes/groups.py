@@ -3,9 +3,10 @@
 A group id can be any string, such as `team/app`. It is percent-encoded and takes up the rest of the path.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
+from typing import cast
 from uuid import UUID
 
 from starlette.convertors import Convertor, register_url_convertor
@@ -90,7 +91,10 @@ class GroupEndpoints:
         summary="Describe a consumer group's members, assignments, committed offsets and lag",
     )
     async def describe(self, request: Request) -> Response:
-        """Describe a group's members, offsets and lag, omitting topics that the requester may not describe."""
+        """Describe a group's members, offsets and lag, omitting topics that the requester may not describe.
+
+        The lag of an assigned partition without a commit counts from its log start.
+        """
         group_id = request.path_params["group"]
         details = await self.calls.describe(group_id)
         group, committed, pending = details.description, dict(details.committed), dict(details.pending)
@@ -98,10 +102,14 @@ class GroupEndpoints:
             raise GroupNotFoundError(f"Group {group_id!r} does not exist.")
         offsets: list[dict[str, object]] = []
         is_visible = self._topic_visibility(request)
-        listed = sorted(one for one in {*committed, *pending} if is_visible(one[0]))
-        ranges = await self._list_ranges(listed)
-        for topic_partition in listed:
+        members = [self._assigned_json(one, is_visible) for one in group.assigned]
+        members = members or [_classic_json(group, one, is_visible) for one in group.members]
+        assigned = {one for member in members for one in _list_partitions(member)}
+        stored = {one for one in (*committed, *pending) if is_visible(one[0])}
+        ranges = await self._list_ranges(sorted(stored | assigned))
+        for topic_partition in sorted({*stored, *ranges}):
             found, bounds = committed.get(topic_partition), ranges.get(topic_partition)
+            position = found.offset if found is not None else 0 if topic_partition in assigned else None
             offsets.append(
                 {
                     "topic": topic_partition[0],
@@ -109,17 +117,10 @@ class GroupEndpoints:
                     "committed": None if found is None else found.offset,
                     "pending": pending.get(topic_partition),
                     "end": None if bounds is None else bounds[1],
-                    "lag": None if bounds is None or found is None else consumer_lag(found.offset, bounds),
+                    "lag": None if bounds is None or position is None else consumer_lag(position, bounds),
                 }
             )
-        members = [self._assigned_json(one, is_visible) for one in group.assigned]
-        return JSONResponse(
-            {
-                **_summary(group),
-                "members": members or [_classic_json(group, one, is_visible) for one in group.members],
-                "offsets": offsets,
-            }
-        )
+        return JSONResponse({**_summary(group), "members": members, "offsets": offsets})
 
     @ApiRoute(
         "DELETE /groups/{group:group}",
@@ -191,6 +192,12 @@ def _classic_json(group: GroupDescription, member: MemberDescription, is_visible
         "assigned": assigned,
         "target": assigned,
     }
+
+
+def _list_partitions(member: Mapping[str, object]) -> list[PartitionKey]:
+    """Return the partitions that a member owns or is about to get."""
+    assignments = (cast("Mapping[str, list[int]]", member[name]) for name in ("assigned", "target"))
+    return [(topic, index) for one in assignments for topic, indexes in one.items() for index in indexes]
 
 
 def _by_topic(topic_partitions: Iterable[tuple[str, int]], is_visible: TopicVisibility) -> dict[str, list[int]]:

@@ -1,11 +1,13 @@
 """Consumer lag and lag history on real nodes, across coordinator failover and restarts."""
 
+import asyncio
 from pathlib import Path
 
 import pytest
 
-from sharding.api.groups import CommittedOffset
+from sharding.api.groups import CommittedOffset, ConsumerHeartbeat, JoinSpec
 from sharding.api.topics import NewTopic
+from sharding.groups.subscriptions import encode_assignment
 from sharding.services.consumer_lag import ConsumerLagTracker
 from sharding.services.partition_lag import ConsumerLag
 from sharding.services.remote_lag import LagSelection
@@ -70,19 +72,64 @@ async def test_time_lag_is_measured_from_the_first_unread_event(tmp_path: Path) 
         assert await read_lags(tracker) == {}
 
 
-async def test_a_series_beyond_the_limit_is_tracked_once_another_is_stale(tmp_path: Path, monkeypatch) -> None:
-    monkeypatch.setattr("sharding.services.consumer_lag.SERIES_MAX", 2)
-    async with node_cluster(1, folder=tmp_path) as cluster:
-        await cluster.node(1).topic_admin.create_topic(NewTopic(name="t", partitions=1))
+async def join(cluster: NodeCluster, group_id: str, protocol: str, assignment: bytes | None = None) -> None:
+    """Add a member that owns both partitions of topic `t`."""
+    groups = cluster.node(1).groups
+    if protocol == "consumer":
+        heartbeat = ConsumerHeartbeat("m", 0, rebalance_timeout_ms=60_000, names=("t",), owned=frozenset())
+        await groups.consumer_heartbeat(group_id, heartbeat)
+        return
+    spec = JoinSpec(
+        group_id=group_id, member_id="", instance_id=None, client_id="c", client_host="h", session_timeout_ms=600_000,
+        rebalance_timeout_ms=600_000, protocol_type="consumer", protocols=[("range", b"")], needs_known_member_id=False,
+    )  # fmt: skip
+    joined = await groups.join(spec)
+    assignment = assignment or encode_assignment([("t", 0), ("t", 1), ("t", -1), ("t", 2), ("missing", 0)], 0)
+    await groups.sync(group_id, joined.generation, joined.member_id, None, {joined.member_id: assignment})
+
+
+@pytest.mark.virtual_time
+async def test_abandoned_groups_never_displace_active_ones(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("sharding.services.consumer_lag.ACTIVE_MS", 5_000)
+    monkeypatch.setattr("sharding.services.consumer_lag.INACTIVE_SERIES_MAX", 2)
+    monkeypatch.setattr("sharding.services.consumer_lag.HISTORIES_MAX", 2)
+    async with node_cluster(1) as cluster:
+        await cluster.node(1).topic_admin.create_topic(NewTopic(name="t", partitions=2))
         tracker = make_tracker(cluster, 1, tmp_path, ShiftedClock())
-        for group_id in "abc":
+        for group_id in ("stuck", "old-1", "old-2", "old-3", "old-4"):
             await commit(cluster, group_id, t=0)
             await tracker.measure(has_changed=True)
-        assert [one[0] for one in tracker.iter_coordinated()] == ["a", "b"]
-        await cluster.node(1).groups.delete("a")
+            await asyncio.sleep(1)
+        await join(cluster, "stuck", "classic")
+        await asyncio.sleep(5)
+        for group_id in ("new-1", "new-2", "g"):
+            await asyncio.sleep(0.1)
+            await commit(cluster, group_id, t=0)
         for _ in range(2):
             await tracker.measure(has_changed=True)
-        assert [one[0] for one in tracker.iter_coordinated()] == ["b", "c"]
+        assert [one[0] for one in tracker.iter_coordinated()] == ["g", "new-1", "new-2", "old-3", "old-4", "stuck"]
+        assert tracker.omitted_group_count == 2
+        histories = [await tracker.list_series(LagSelection(group_id=one)) for one in ("stuck", "g", "new-1", "old-4")]
+        assert [len(one.history) for [one] in histories] == [2, 2, 1, 1]
+
+
+@pytest.mark.virtual_time
+@pytest.mark.parametrize("protocol", ["classic", "consumer"])
+async def test_assigned_partitions_without_a_commit_count_from_their_log_start(tmp_path: Path, protocol: str) -> None:
+    async with node_cluster(1) as cluster:
+        await cluster.node(1).topic_admin.create_topic(NewTopic(name="t", partitions=2))
+        await cluster.append("t", b"a", b"b", ts=9_000)
+        await cluster.append("t", b"c", b"d", b"e", index=1, ts=1_000)
+        await commit(cluster, "partly", t=2)
+        for group_id in ("partly", "never"):
+            await join(cluster, group_id, protocol)
+        await join(cluster, "malformed", "classic", b"\0")
+        tracker = make_tracker(cluster, 1, tmp_path, ShiftedClock())
+        await tracker.measure()
+        assert [*tracker.iter_coordinated()] == [
+            ("never", "t", ConsumerLag(5, 8_000, 1_000)),
+            ("partly", "t", ConsumerLag(3, 8_000, 1_000)),
+        ]
 
 
 @pytest.mark.parametrize(("left_ms", "behind_ms"), [(1_000, 8_000), (TIMESTAMP_MS_MIN + 1, TIMESTAMP_MS_MAX)])
