@@ -1,8 +1,9 @@
 """Decodes the columns of a run file, through size-bounded caches that all runs of a process share.
 
 Entire columns of a row group are kept in a scan-resistant cache. Numbers and values can also be read page by page when
-only some events are needed. Those pages and the record payloads have an LRU cache of their own, so that a consumer
-of old records does not displace the columns of queries. A run's entries are dropped when its reader is released.
+only some events are needed. Those pages, the record payloads and the parsed footers have an LRU cache of their own, so
+that a consumer of old records does not displace the columns of queries. A run's entries are dropped when its reader is
+released.
 """
 
 # pyarrow's type stubs are incomplete, so these checks are off. This module's own signatures are fully typed.
@@ -19,7 +20,7 @@ from itertools import count, pairwise
 from pathlib import Path
 from threading import Lock
 from typing import TYPE_CHECKING, BinaryIO, TypeVar, cast
-from weakref import WeakValueDictionary, finalize
+from weakref import WeakValueDictionary, finalize, ref
 
 import numpy as np
 from numpy.typing import NDArray
@@ -36,9 +37,10 @@ from ..model.blocks import Block, BoolArray, Column, Int32Array, Int64Array, Str
 from ..model.byte_spans import Spans
 from ..model.dictionaries import add_strings, measure_strings
 from ..model.events import EventKey
-from .dictionary_pages import DictionaryPageReader
 from .format import arrow_to_column, spans_to_arrow
-from .parquet_pages import DataPage, NumericPageReader
+from .metadata import RunMetadata
+from .parquet_pages import DataPage
+from .parquet_schema import get_parquet_schema
 from .shared_dictionary import SharedDictionary
 from .timestamp_units import in_milliseconds
 from .value_pages import VALUE, ValuePageReader
@@ -48,8 +50,10 @@ if TYPE_CHECKING:
     import pyarrow.parquet as pq
 
 CACHE_BYTES_MAX = 96 << 20
-# The LRU cache takes two thirds of the capacity, but no more than this.
+# The LRU cache takes two thirds of the capacity, but no more than this or a quarter of it, whichever is larger.
 RECENT_BYTES_MAX = 64 << 20
+# The footers that were parsed last stay even if the cache has no room, or a scan would parse one for each of its reads.
+KEPT_FOOTER_COUNT = 4
 # The estimated memory of a cache entry without its data.
 ENTRY_BYTES = 512
 # The approximate size of the parts of `RunColumns.scan`.
@@ -77,9 +81,10 @@ class DecodedCache:
 
     def __init__(self, bytes_max: int = CACHE_BYTES_MAX) -> None:
         self.configured_bytes_max = bytes_max
-        recent_bytes = min(RECENT_BYTES_MAX, bytes_max * 2 // 3)
+        recent_bytes = min(max(RECENT_BYTES_MAX, bytes_max // 4), bytes_max * 2 // 3)
         self.recent = BytesCache[ColumnKey, object](recent_bytes)
         self.columns = ScanResistantCache[ColumnKey, Column | StringValues](bytes_max - recent_bytes)
+        self.last_footers: deque[RunMetadata] = deque(maxlen=KEPT_FOOTER_COUNT)
         self._released: deque[int] = deque()
         self._lock = Lock()
 
@@ -179,10 +184,37 @@ class RunColumns:
         # The string columns with too many values for a shared dictionary.
         self._unshared: set[str] = set()
         self._has_overflow: dict[str, bool] = {}
+        self._metadata_key = self._id, WHOLE_RUN, "footer"
+        self._find_metadata: Callable[[], RunMetadata | None] = lambda: None
+        self._group_count = 0
 
-    @lazy_property
+    def __del__(self) -> None:
+        # A cached footer refers to the file, which must not keep a deleted run on the disk.
+        self.release_descriptors()
+
+    @property
+    def has_metadata(self) -> bool:
+        return self._find_metadata() is not None
+
+    @property
+    def metadata(self) -> RunMetadata:
+        """The parsed footer, which is read again after an eviction. Raises: DamagedRunError."""
+        if (cached := self._cache.recent.get(self._metadata_key)) is not None:
+            return cast("RunMetadata", cached)
+        if (found := self._find_metadata()) is None:
+            found = RunMetadata(self._path.name, self._read_footer(), self.content)
+            self._find_metadata, self._group_count = ref(found), found.file.metadata.num_row_groups
+            finalize(found, self._reader.release).atexit = False  # Arrow's reader refers to the metadata too.
+            self._cache.last_footers.append(found)
+            self._cache.remove_released()
+        self._cache.recent.put(self._metadata_key, found, found.size_bytes)
+        return found
+
+    @property
     def file(self) -> pq.ParquetFile:
-        """The file's metadata and schema; its descriptor is closed. Raises: DamagedRunError."""
+        return self.metadata.file
+
+    def _read_footer(self) -> pq.ParquetFile:
         before_long_work()
         import pyarrow as pa
         import pyarrow.parquet as pq
@@ -249,7 +281,7 @@ class RunColumns:
     def list_values(self, name: str) -> StringValues | None:
         """Return the strings of a column from its dictionary pages, or None if it has too many or is not text."""
         key = (self._id, WHOLE_RUN, name)
-        if name in self._unshared or not self._dictionary_pages.is_text(name):
+        if name in self._unshared or not self.metadata.dictionary_pages.is_text(name):
             return None
         if (found := self._cache.columns.get_many([key])[0]) is not None:
             return cast("StringValues", found)
@@ -258,14 +290,14 @@ class RunColumns:
         for group in groups:
             if group in shared.groups:
                 continue
-            if (chunk := self._dictionary_pages.read_chunk(group, name)) is None or not chunk.is_coded:
+            if (chunk := self.metadata.dictionary_pages.read_chunk(group, name)) is None or not chunk.is_coded:
                 self._load(group, name)
             else:
                 with self._extend_dictionary(group, name, chunk.text_bytes) as target:
                     chunk.read_strings(target.strings)
             if group not in shared.groups:
                 return None
-        has_nulls = any(self._dictionary_pages.may_have_nulls(group, name) for group in groups)
+        has_nulls = any(self.metadata.dictionary_pages.may_have_nulls(group, name) for group in groups)
         values = StringValues(shared.strings, has_nulls)
         self._cache.columns.put(key, values, ENTRY_BYTES, shared)
         return values
@@ -273,13 +305,13 @@ class RunColumns:
     def find_dictionary(self, name: str) -> Sequence[str] | None:
         """Return a column's shared dictionary if it is in memory and has the strings of all row groups."""
         shared = self._dictionaries.get(name)
-        return shared.strings if shared and len(shared.groups) == self.file.metadata.num_row_groups else None
+        return shared.strings if shared and len(shared.groups) == self._group_count else None
 
     def has_many_strings(self, name: str) -> bool:
         """Return True if a string column is known to have tens of thousands of values. Raises DamagedRunError."""
         if (has_overflow := self._has_overflow.get(name)) is None:
             before_long_work()
-            chunk = self._dictionary_pages.read_chunk(0, name)
+            chunk = self.metadata.dictionary_pages.read_chunk(0, name)
             has_overflow = self._has_overflow[name] = (
                 chunk is not None and not chunk.is_coded and chunk.dictionary_page.value_count >= OVERFLOW_STRINGS_MIN
             )
@@ -354,7 +386,7 @@ class RunColumns:
 
     @lazy_property
     def _value_column(self) -> int:
-        return self.file.schema.names.index(VALUE)
+        return get_parquet_schema(self.file.metadata).names.index(VALUE)
 
     def cached(self, group: int, cache_key: str, size: int | Callable[[T], int], read: Callable[[], T]) -> T:
         """Return the value cached for a row group under `cache_key`, or call `read` and cache its result."""
@@ -378,7 +410,7 @@ class RunColumns:
         """Decode an entire column of a row group and add it to the cache."""
         before_long_work()
         # The page decoders are faster than Arrow.
-        numbers = self._pages.read_all(group, name)
+        numbers = self.metadata.pages.read_all(group, name)
         column, shared = (numbers, None) if numbers is not None else self._read_coded(group, name)
         column.values.setflags(write=False)
         size_bytes = ENTRY_BYTES + column.values.nbytes + (0 if column.is_null is None else column.is_null.nbytes)
@@ -387,7 +419,7 @@ class RunColumns:
         return column
 
     def _read_coded(self, group: int, name: str) -> tuple[Column, SharedDictionary | None]:
-        if (chunk := self._dictionary_pages.read_chunk(group, name)) is None:
+        if (chunk := self.metadata.dictionary_pages.read_chunk(group, name)) is None:
             return self._read_with_arrow(group, name)
         if not chunk.is_text:
             return Column(*chunk.read_rows(chunk.read_integers())), None
@@ -423,24 +455,16 @@ class RunColumns:
             return self._dictionaries.setdefault(name, SharedDictionary())
 
     def _page(self, group: int, name: str, page: DataPage) -> Column:
-        return self.cached(group, f"{name}@{page.first}", page.plain_bytes, partial(self._pages.read, name, page))
+        return self.cached(
+            group, f"{name}@{page.first}", page.plain_bytes, lambda: self.metadata.pages.read(name, page)
+        )
 
     def _pages_to_read(self, group: int, name: str) -> Sequence[DataPage]:
         """List a column's pages, or none if the entire column should be used instead."""
         if self.are_cached(group, [name]):
             return ()
         # Cached, because listing the pages requires reading their headers.
-        return self.cached(group, f"@{name}", PAGES_BYTES, partial(self._pages.pages, group, name))
-
-    @lazy_property
-    def _pages(self) -> NumericPageReader:
-        before_long_work()
-        return NumericPageReader(self.content, self.file.metadata)
-
-    @lazy_property
-    def _dictionary_pages(self) -> DictionaryPageReader:
-        before_long_work()
-        return DictionaryPageReader(self.content, self.file.metadata)
+        return self.cached(group, f"@{name}", PAGES_BYTES, lambda: self.metadata.pages.pages(group, name))
 
     def _open_reader(self) -> pq.ParquetFile:
         """Open the file so that keys and strings stay dictionary-encoded, as they are stored."""

@@ -33,6 +33,7 @@ from .parquet_pages import (
     parse_header,
     split_levels,
 )
+from .parquet_schema import get_parquet_schema
 
 if TYPE_CHECKING:
     import pyarrow.parquet as pq
@@ -140,7 +141,8 @@ class DictionaryPageReader:
     def __init__(self, file: ClosedFile, metadata: pq.FileMetaData) -> None:
         self._file = file
         self._metadata = metadata
-        columns = [metadata.schema.column(at) for at in range(metadata.num_columns)]
+        schema = get_parquet_schema(metadata)
+        columns = [schema.column(at) for at in range(metadata.num_columns)]
         self._columns = {
             column.path: (at, column.physical_type == "BYTE_ARRAY", column.max_definition_level > 0)
             for at, column in enumerate(columns)

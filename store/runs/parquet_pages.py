@@ -21,6 +21,7 @@ from ..closed_files import ClosedFile
 from ..encoding.varints import read_unsigned_varint, read_varint
 from ..errors import CorruptBatchError, DamagedRunError
 from ..model.blocks import BoolArray, Column, Int64Array
+from .parquet_schema import get_parquet_schema
 from .timestamp_units import US_PER_MS, microsecond_columns
 
 if TYPE_CHECKING:
@@ -60,7 +61,7 @@ class NumericPageReader:
         self._file = file
         self._metadata = metadata
         self._in_microseconds = microsecond_columns(metadata)
-        schema = metadata.schema
+        schema = get_parquet_schema(metadata)
         self._columns = {
             column.path: (at, column.physical_type == "DOUBLE", column.max_definition_level)
             for at in range(metadata.num_columns)

@@ -1,11 +1,11 @@
 """Reads a run as a source of events, using metadata where possible and row groups only where necessary.
 
 A `RunFile` is created from its description in the manifest and does no I/O until needed. A summary of the entire run
-comes from the manifest. Otherwise the footer is read once. Row groups entirely inside a time range are served by its
+comes from the manifest. Otherwise the footer is read. Row groups entirely inside a time range are served by its
 aggregates (`store.runs.segment_tree`), and for the one or two that the range cuts, only the pages at the cut are
 decoded.
 
-Decoded columns, pages and record payloads are cached (`store.runs.columns`).
+Footers, decoded columns, pages and record payloads are cached (`store.runs.columns`).
 """
 
 # pyarrow's type stubs are incomplete, so these checks are off. This module's own signatures are fully typed.
@@ -28,11 +28,11 @@ import numpy as np
 
 from ..closed_files import ClosedFile, PrefetchableFile
 from ..encoding.arrow_buffers import from_numpy
-from ..encoding.int_columns import unpack_columns
 from ..errors import DamagedIndexError, DamagedRunError
 from ..index.tick_emission import Ledger
 from ..limits.lazy import lazy_property
 from ..limits.nonblocking import before_long_work
+from ..limits.open_files import CachedFile
 from ..limits.payload_size import check_payload_size
 from ..limits.read_limit import charge_read
 from ..model import summaries as aggregates
@@ -46,14 +46,12 @@ from ..records.tables import Headers, RecordTable, table_to_records
 from .columns import TIMES, DecodedCache, RunBlock, RunColumns
 from .format import (
     BATCH_COLUMNS,
-    FOOTER_KEY,
     KEY_COLUMNS,
     LEAF_EVENTS,
     LEDGER_KEY,
     LEDGER_PAGES_KEY,
     RECORD_COLUMNS,
     TRAILER_BYTES,
-    RunFooter,
     compute_digest,
     decode_metadata,
     extract_keys,
@@ -65,16 +63,15 @@ from .format import (
 from .gaps import GAPS_KEY, ErasedGaps
 from .ledger_pages import LedgerPages, PageDirectory, to_ledger, to_matrix, write_pages
 from .manifest import RunDescription, RunKind, SplitManifest
-from .row_group_pruning import RowGroupPruner
+from .metadata import RunMetadata
+from .parquet_schema import index_columns
 from .run_records import RunRecords
-from .segment_tree import SegmentTree
 from .tick_copy import PAGES_BYTES_MAX, TickCopy
 from .timestamp_units import in_milliseconds
 from .writer import DIGEST_MASK, compute_sha256
 
 if TYPE_CHECKING:
     import pyarrow as pa
-    import pyarrow.parquet as pq
 
     from .predicate_pushdown import Conditions
 
@@ -111,7 +108,6 @@ class RunFile:
         self._columns = RunColumns(path, description.size_bytes, cache or DecodedCache(), remote)
         self._summary = description.summary
         self._span = description.span
-        self._trees: dict[str, SegmentTree] = {}
 
     @property
     def path(self) -> Path:
@@ -139,11 +135,11 @@ class RunFile:
 
     @property
     def group_count(self) -> int:
-        return len(self._footer.groups)
+        return len(self._metadata.footer.groups)
 
     def prefetch(self) -> None:
         """Start to fetch the footer of a remote run, unless it has been read. This does not block."""
-        if self._to_prefetch is not None and "_footer" not in vars(self):
+        if self._to_prefetch is not None and not self._columns.has_metadata:
             self._to_prefetch.prefetch(max(0, self._description.size_bytes - TAIL_BYTES), TAIL_BYTES)
 
     def has_nulls(self, attributes: Sequence[str]) -> bool:
@@ -157,7 +153,7 @@ class RunFile:
     def find_null_groups(self, attributes: Sequence[str], groups: Iterable[int]) -> Iterator[int]:
         """Yield those of the row groups in which any of these attributes may have nulls. Raises DamagedRunError."""
         file = self._columns.file
-        column_indexes = {file.schema.column(at).path: at for at in range(file.metadata.num_columns)}
+        column_indexes = index_columns(file.metadata)
         for group in groups:
             row_group = file.metadata.row_group(group)
             for name in attributes:
@@ -203,19 +199,15 @@ class RunFile:
     @lazy_property
     def ledger_pages(self) -> LedgerPages:
         """The ledger of a main run. One that is in the footer is divided into pages here. Raises DamagedRunError."""
-        metadata, content = self._columns.file.metadata.metadata or {}, self._columns.content
+        columns = self._columns
+        if (packed := columns.metadata.find_entry(LEDGER_PAGES_KEY)) is None:
+            directory, _ = _paginate_ledger(columns)
+            return LedgerPages(directory, lambda at, length: _paginate_ledger(columns)[1][at : at + length], columns)
         try:
-            if (packed := metadata.get(LEDGER_PAGES_KEY.encode())) is not None:
-                directory, start = self._locate_pages(packed)
-                return LedgerPages(directory, lambda at, length: content.read(start + at, length), self._columns)
-            if (packed := metadata.get(LEDGER_KEY.encode())) is None:
-                raise DamagedRunError(f"Run {self._path.name} has no ledger of ticks.")
-            ledger = Ledger.unpack(decode_metadata(packed))
+            directory, start = self._locate_pages(packed)
         except (DamagedIndexError, OSError) as error:
             raise DamagedRunError(f"{self._path.name}: {error}") from error
-        directory = write_pages([to_matrix(ledger)], ledger.partition_count, file := BytesIO())
-        pages = file.getvalue()
-        return LedgerPages(directory, lambda at, length: pages[at : at + length], self._columns)
+        return LedgerPages(directory, lambda at, length: columns.content.read(start + at, length), columns)
 
     def _locate_pages(self, packed: bytes) -> tuple[PageDirectory, int]:
         """Decode the directory of the ledger, and return it with the position of its pages."""
@@ -236,16 +228,16 @@ class RunFile:
 
     def gaps(self) -> ErasedGaps:
         """Read the placeholders for the split's erased events from a main run. Raises DamagedRunError."""
-        packed = (self._columns.file.metadata.metadata or {}).get(GAPS_KEY.encode())
+        packed = self._columns.metadata.find_entry(GAPS_KEY)
         return ErasedGaps() if packed is None else ErasedGaps.unpack(decode_metadata(packed))
 
     def intervals(self) -> Int64Array:
         """Return exactly the run's offsets, as rows of (row group, partition, first offset, end offset)."""
-        return self._intervals
+        return self._metadata.intervals
 
     def group_extent(self, group: int) -> tuple[int, int, int]:
         """Return a row group's first timestamp, last timestamp and number of events."""
-        known = self._footer.groups[group]
+        known = self._metadata.footer.groups[group]
         return known.first[0], known.last[0], known.row_count
 
     def plan(self, span: TimeRange) -> tuple[int, int]:
@@ -259,7 +251,7 @@ class RunFile:
         """Return the range (first, end) of row groups entirely inside `span`, and the at most two that it cuts."""
         if not (groups := self.groups_in(span)):
             return 0, 0, []
-        firsts, lasts = self._bounds
+        firsts, lasts = self._metadata.bounds
         start, end = groups.start, groups.stop
         edges: list[int] = []
         # Many row groups may share the timestamp at a bound, but at most one straddles each bound.
@@ -326,7 +318,7 @@ class RunFile:
         """Return the row groups whose time bounds overlap `span`."""
         if span.is_empty or self.count == 0:
             return range(0)
-        firsts, lasts = self._bounds
+        firsts, lasts = self._metadata.bounds
         return range(bisect_left(lasts, span.first_ms), bisect_left(firsts, span.end_ms))
 
     def candidate_groups(self, span: TimeRange, conditions: Conditions) -> AbstractSet[int]:
@@ -335,7 +327,10 @@ class RunFile:
 
     def prune(self, groups: Sequence[int], conditions: Conditions) -> Sequence[int]:
         """Return those of the row groups that may have matching events. Raises DamagedRunError."""
-        return self._filters.prune(groups, self._group_summaries, conditions) if conditions and groups else groups
+        if not (conditions and groups):
+            return groups
+        metadata = self._metadata
+        return metadata.pruner.prune(groups, metadata.group_summaries, conditions)
 
     def summary(self, span: TimeRange, attributes: Sequence[str]) -> Summary:
         return self._summarize(span, attributes, has_edges=True)
@@ -371,7 +366,9 @@ class RunFile:
         parts = [summarize_edge(group, span, attributes) for group in edges]
         found = {
             name: reduce(
-                merge_attribute, (part.attributes[name] for part in parts), self._tree(name).merge_range(first, end)
+                merge_attribute,
+                (part.attributes[name] for part in parts),
+                self._metadata.get_tree(name).merge_range(first, end),
             )
             for name in attributes
         }
@@ -383,7 +380,7 @@ class RunFile:
 
     def _summarize_edge(self, group: int, span: TimeRange, attributes: Sequence[str], *, has_edges: bool) -> Summary:
         """Aggregate numeric attributes over the part of a row group inside `span`, from leaves and edge pages."""
-        known = self._footer.groups[group]
+        known = self._metadata.footer.groups[group]
         first = 0 if known.first[0] >= span.first_ms else self._columns.row_at(group, span.first_ms)
         end = known.row_count if known.last[0] < span.end_ms else self._columns.row_at(group, span.end_ms)
         leaves = split_leaves(known)
@@ -426,7 +423,7 @@ class RunFile:
         rows = np.full(len(offsets), -1, np.int64)
         for partition in np.unique(partitions).tolist():
             in_partition = np.flatnonzero(partitions == partition)
-            spans = self._intervals[self._intervals[:, 1] == partition]
+            spans = self._metadata.intervals[self._metadata.intervals[:, 1] == partition]
             spans = spans[np.argsort(spans[:, 2])]
             at = spans[:, 2].searchsorted(offsets[in_partition], "right") - 1
             if len(spans) == 0 or bool((at < 0).any()) or bool((offsets[in_partition] >= spans[at, 3]).any()):
@@ -436,7 +433,7 @@ class RunFile:
             groups = spans[at, 0]
             for group in np.unique(groups).tolist():
                 in_group = in_partition[groups == group]
-                rows[in_group] = self._starts[group] + self._rows_in_group(group, partition, offsets[in_group])
+                rows[in_group] = self._metadata.starts[group] + self._rows_in_group(group, partition, offsets[in_group])
         return rows
 
     def record_parts(self, rows: Int64Array) -> RunRecords:
@@ -452,13 +449,13 @@ class RunFile:
 
         order = np.argsort(rows, kind="stable")
         ordered = rows[order]
-        groups = self._starts.searchsorted(ordered, "right") - 1
+        groups = self._metadata.starts.searchsorted(ordered, "right") - 1
         ends = np.append(np.flatnonzero(np.diff(groups)) + 1, len(rows))
         parts: list[pa.Table] = []
         start = total_bytes = 0
         for end in ends.tolist() if len(rows) else []:
             group = int(groups[start])
-            inside = (ordered[start:end] - self._starts[group]).astype(np.int64, copy=False)
+            inside = (ordered[start:end] - self._metadata.starts[group]).astype(np.int64, copy=False)
             taken = [self._columns.take(group, name, inside) for name in names]
             size_bytes = sum(one.nbytes for name, one in zip(names, taken, strict=True) if name in RECORD_COLUMNS)
             charge_read(size_bytes)
@@ -488,54 +485,20 @@ class RunFile:
         """Close the file until it is read again. This is safe while queries use the run."""
         self._columns.release_descriptors()
 
-    @lazy_property
-    def _footer(self) -> RunFooter:
-        before_long_work()
-        footer = _read_footer(self._columns.file, self._path)
+    @property
+    def _metadata(self) -> RunMetadata:
+        """The parsed footer, once it is known to match the manifest. Raises DamagedRunError."""
+        footer = (metadata := self._columns.metadata).footer
         if footer.row_count != self.count or footer.digest != self._description.digest:
             raise DamagedRunError(
                 f"{self._path.name}: the footer has {footer.row_count} rows with digest {footer.digest:#x}, but the"
                 f" manifest says {self.count} rows with digest {self._description.digest:#x}."
             )
-        return footer
-
-    @lazy_property
-    def _starts(self) -> Int64Array:
-        """The first row of each row group."""
-        counts = np.array([group.row_count for group in self._footer.groups], np.int64)
-        return counts.cumsum() - counts
-
-    @lazy_property
-    def _bounds(self) -> tuple[list[int], list[int]]:
-        """The first and the last timestamp of each row group."""
-        groups = self._footer.groups
-        return [group.first[0] for group in groups], [group.last[0] for group in groups]
-
-    @lazy_property
-    def _intervals(self) -> Int64Array:
-        return unpack_columns(self._footer.intervals, (self._footer.interval_count, 4))
-
-    @lazy_property
-    def _group_summaries(self) -> list[Summary]:
-        before_long_work()
-        return [aggregates.Summary.unpack(group.summary) for group in self._footer.groups]
-
-    @lazy_property
-    def _filters(self) -> RowGroupPruner:
-        before_long_work()
-        return RowGroupPruner(self._path.name, self._columns.content, self._columns.file.metadata)
-
-    def _tree(self, attribute: str) -> SegmentTree:
-        """Return the segment tree of an attribute's aggregates over the row groups, building it on first use."""
-        if (found := self._trees.get(attribute)) is None:
-            before_long_work()
-            found = SegmentTree([group.attributes[attribute] for group in self._group_summaries])
-            self._trees[attribute] = found
-        return found
+        return metadata
 
     def _count_events(self, first: int, end: int) -> int:
         """Count the events in the row groups [first, end)."""
-        starts = self._starts
+        starts = self._metadata.starts
         return int((self.count if end == len(starts) else starts[end]) - starts[first]) if first < end else 0
 
     def _read_columns(self, group: int, attributes: Sequence[str]) -> tuple[Int64Array, dict[str, Column]]:
@@ -544,7 +507,7 @@ class RunFile:
         times, *found = self._columns.decode(group, [TIMES, *stored])
         columns = dict(zip(stored, found, strict=True))
         if len(stored) < len(attributes):
-            start = int(self._starts[group])
+            start = int(self._metadata.starts[group])
             columns[ROW_NUMBER] = Column(np.arange(start, start + len(times), dtype=np.int64))
         return cast("Int64Array", times.values), columns
 
@@ -589,7 +552,7 @@ def describe_run(path: Path) -> RunDescription:
 
     try:
         with pq.ParquetFile(path) as file:
-            footer = _read_footer(file, path)
+            footer = RunMetadata(path.name, file, CachedFile(path)).footer
     except (OSError, pa.ArrowException) as error:
         raise DamagedRunError(f"Cannot open run {path.name}: {error}") from error
     names = [name for name, kind in footer.attributes if not AttributeType(kind).is_text]
@@ -607,15 +570,20 @@ def describe_run(path: Path) -> RunDescription:
     )
 
 
-def _read_footer(file: pq.ParquetFile, path: Path) -> RunFooter:
-    packed = (file.metadata.metadata or {}).get(FOOTER_KEY.encode())
-    if packed is None:
-        raise DamagedRunError(f"{path.name} is not a run: its footer has no {FOOTER_KEY} entry.")
-    footer = RunFooter.unpack(packed)
-    counts = [file.metadata.row_group(i).num_rows for i in range(file.metadata.num_row_groups)]
-    if counts != [group.row_count for group in footer.groups] or sum(counts) != footer.row_count:
-        raise DamagedRunError(f"{path.name}: the row groups have {counts} rows, which does not match the footer.")
-    return footer
+def _paginate_ledger(columns: RunColumns) -> tuple[PageDirectory, bytes]:
+    """Divide a ledger that is in the footer into pages, which are cached with the footer. Raises DamagedRunError."""
+    metadata = columns.metadata
+    if metadata.paginated_ledger is None:
+        before_long_work()
+        if (packed := metadata.find_entry(LEDGER_KEY)) is None:
+            raise DamagedRunError(f"Run {metadata.name} has no ledger of ticks.")
+        try:
+            ledger = Ledger.unpack(decode_metadata(packed))
+        except DamagedIndexError as error:
+            raise DamagedRunError(f"{metadata.name}: {error}") from error
+        directory = write_pages([to_matrix(ledger)], ledger.partition_count, file := BytesIO())
+        metadata.paginated_ledger = directory, file.getvalue()
+    return metadata.paginated_ledger
 
 
 def _covers(span: TimeRange, inner: TimeRange) -> bool:

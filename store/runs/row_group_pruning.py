@@ -26,6 +26,7 @@ from ..errors import DamagedRunError
 from ..limits.nonblocking import before_long_work
 from ..model.summaries import AttributeSummary, Summary, Value
 from .format import str_to_key
+from .parquet_schema import index_columns
 from .predicate_pushdown import EVENT_KEY_COLUMNS, KEY, Conditions
 from .predicates import IN, Disjunction, Predicate, Term
 from .timestamp_units import US_PER_MS, microsecond_columns
@@ -76,7 +77,7 @@ class RowGroupPruner:
         self._name = name
         self._file = file
         self._metadata = metadata
-        self._column_indexes = {metadata.schema.column(at).path: at for at in range(metadata.num_columns)}
+        self._column_indexes = index_columns(metadata)
         self._in_microseconds = microsecond_columns(metadata)
         self._texts: dict[str, Sequence[AttributeSummary | None]] = {}
         self._filters: dict[str, Sequence[BloomFilter | None]] = {}

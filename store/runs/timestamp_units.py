@@ -21,6 +21,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, Literal
 
+from .parquet_schema import get_parquet_schema
+
 if TYPE_CHECKING:
     import pyarrow as pa
     import pyarrow.parquet as pq
@@ -58,7 +60,7 @@ def add_guard(schema: pa.Schema) -> pa.Schema:
 
 def microsecond_columns(metadata: pq.FileMetaData) -> frozenset[str]:
     """Return the columns that the file stores in microseconds, but that the store counts in milliseconds."""
-    fields = metadata.schema.to_arrow_schema()
+    fields = get_parquet_schema(metadata).to_arrow_schema()
     return frozenset(field.name for field in fields if counts_milliseconds(field) and field.type.unit == "us")
 
 

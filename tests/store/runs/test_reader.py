@@ -1,5 +1,6 @@
 """Run reader: round trips, time range queries against brute force, and detection of damage."""
 
+import gc
 from collections.abc import Iterator
 from itertools import pairwise
 from pathlib import Path
@@ -9,6 +10,7 @@ from zlib import crc32
 import duckdb
 import msgspec
 import numpy as np
+import psutil
 import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
@@ -24,7 +26,7 @@ from store.model.queries import Condition
 from store.model.summaries import Summary, summarize_block
 from store.runs import format as run_format
 from store.runs import writer as run_writer
-from store.runs.columns import DecodedCache
+from store.runs.columns import KEPT_FOOTER_COUNT, DecodedCache
 from store.runs.manifest import RunKind
 from store.runs.predicate_pushdown import Conditions
 from store.runs.reader import RunFile, describe_run
@@ -395,3 +397,44 @@ def test_block_and_run_summaries_agree_on_first_and_last(run):
     span = TimeRange(first_ms=int(block.timestamps[0]), end_ms=int(block.timestamps[-1]))
     clipped = next(iter(run.blocks(span, NAMES)))
     assert run.summary(span, ["qty"]).attributes == summarize_block(clipped, ["qty"]).attributes
+
+
+@pytest.mark.parametrize("bytes_max", [0, 6_000_000])
+def test_footers_are_evicted_and_read_again(run, events, bytes_max):
+    cache, part = DecodedCache(bytes_max), TimeRange(first_ms=events[450].timestamp_ms)
+    runs = [RunFile(run.path, run.description, cache) for _ in range(30)]
+    for _ in range(2):
+        for one in runs:
+            assert summary_fields(one.summary(part, ["qty"]))["qty"] == brute_summary(events, part)["qty"]
+            assert sum(map(len, one.blocks(part, NAMES))) == len(within(events, part))
+            assert next(one.raw_groups()).num_rows == 300
+        kept = [one for one in runs if one._columns.has_metadata]
+        assert (
+            KEPT_FOOTER_COUNT <= len(kept) <= KEPT_FOOTER_COUNT + bytes_max // kept[0]._columns.metadata.size_bytes < 30
+        )
+        assert [one for one in runs if one._columns._reader._handle is not None] == kept
+
+
+def test_a_scan_parses_its_footer_once_even_without_a_cache(run, monkeypatch):
+    monkeypatch.setattr(run_format.RunFooter, "unpack", unpack := Mock(wraps=run_format.RunFooter.unpack))
+    assert sum(map(len, RunFile(run.path, run.description, DecodedCache(0)).blocks(ALL_TIME, NAMES))) == run.count
+    assert unpack.call_count == 1
+
+
+def test_a_cached_footer_does_not_keep_the_file_of_a_released_run_open(run, tmp_path):
+    (path := tmp_path / "copy.parquet").write_bytes(run.path.read_bytes())
+    cache = DecodedCache()
+    copy = RunFile(path, run.description, cache)
+    assert [*copy.blocks(ALL_TIME, NAMES), *copy.raw_groups()]
+    assert str(path) in [one.path for one in psutil.Process().open_files()]
+    del copy
+    assert str(path) not in [one.path for one in psutil.Process().open_files()]
+
+
+def test_a_footer_is_freed_without_the_garbage_collector(run):
+    reader = RunFile(run.path, run.description)
+    assert [*reader.blocks(ALL_TIME, NAMES)]
+    assert reader.candidate_groups(ALL_TIME, Conditions([Condition("qty", ">", 0)], SCHEMA))
+    reader.has_nulls(["qty"])
+    reader.rows(np.array([1]), ["_value"])
+    assert not any(isinstance(one, pq.ParquetSchema) for one in gc.get_referents(reader._columns.file.metadata))
