@@ -76,6 +76,14 @@ groups:
           summary: "{{ $labels.instance }} rejects records because it has reached its memory limit"
           description: The node recovers automatically when splits are sealed. If this happens often, give it more memory.
           manual: docs/operations/capacity.md#memory
+      - alert: TimesplitTooManyGroups
+        expr: timesplit_group_slot_usage_ratio >= 0.75
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} is approaching the limit at which it rejects new consumer groups"
+          description: Set or lower offsets_retention_ms on every node and restart the nodes, or delete unused groups.
+          manual: docs/reference/kafka-compatibility.md#expiry-of-groups-and-producers
       - alert: TimesplitDamagedFiles
         expr: timesplit_damaged_files > 0
         for: 1h

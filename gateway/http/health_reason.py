@@ -8,7 +8,7 @@ class Reason(msgspec.Struct, omit_defaults=True):
 
     `what` is a sentence for the operator, and `id` identifies the shard or node. `kind` is one of coordinators, shard,
     lag, lost_shard, lost_split, seal, quorum, node, foreign_cluster, index, disk, memory, buffer, clock, sync, remote,
-    read_only, start and stop.
+    groups, read_only, start and stop.
     """
 
     kind: str

@@ -61,6 +61,10 @@ FIRING = {
         },
     ),
     "TimesplitMemoryFull": ({"timesplit_memory_state": "4x180"}, {"timesplit_memory_state": "2x180"}),
+    "TimesplitTooManyGroups": (
+        {"timesplit_group_slot_usage_ratio": "0.75x180"},
+        {"timesplit_group_slot_usage_ratio": "0.7x180"},
+    ),
     "TimesplitDamagedFiles": (
         {'timesplit_damaged_files{kind="run"}': "1x180"},
         {'timesplit_damaged_files{kind="run"}': "0x180"},

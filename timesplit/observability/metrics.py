@@ -206,8 +206,13 @@ def collect_transaction_metrics(node: Node, now_ms: int) -> Iterable[MetricSampl
     )
 
 
-def collect_group_metrics(lag_tracker: ConsumerLagTracker) -> Iterable[MetricSample]:
-    """Yield the consumer lag of the groups that this node coordinates and measures."""
+def collect_group_metrics(node: Node, lag_tracker: ConsumerLagTracker) -> Iterable[MetricSample]:
+    """Yield the usage of the group slots, and the consumer lag of the groups that this node coordinates."""
+    usage = node.groups.count_fullest_slot() / node.groups.limits.groups_per_slot_max
+    yield MetricSample(name="group_slot_usage_ratio", help="Usage of the fullest slot of consumer groups.", value=usage)
+    yield MetricSample(
+        name="group_lag_omitted", help="Inactive groups without lag metrics.", value=lag_tracker.omitted_group_count
+    )
     for group, topic, consumer_lag in lag_tracker.iter_coordinated():
         labels = {"group": group, "topic": topic}
         if consumer_lag.lag is not None:

@@ -80,6 +80,8 @@ def collect_health_reasons(node: Node, *, is_ready: bool, is_stopping: bool) -> 
                 "memory", f"Memory is full ({memory.used_bytes} bytes in use), so the largest topics are restricted."
             )
         )
+    if (group_count := node.groups.count_fullest_slot()) >= node.groups.limits.crowded_slot_groups:
+        found.append(Reason("groups", node.groups.limits.explain_slot_usage(group_count)))
     found += _buffer_reasons(node.buffers.state())
     if is_stopping:
         found.append(Reason("stop", "The node is shutting down."))

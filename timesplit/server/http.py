@@ -120,7 +120,7 @@ def wire_http(  # noqa: PLR0913 - all but two are keyword-only
     exposition.add(lambda: collect_stream_metrics(node), may_pause=True)
     exposition.add(lambda: collect_clock_metrics(node))
     exposition.add(lambda: collect_transaction_metrics(node, wall_ms()))
-    exposition.add(lambda: collect_group_metrics(lag_tracker))
+    exposition.add(lambda: collect_group_metrics(node, lag_tracker))
     exposition.add(lambda: collect_source_metrics(node.sources.list_led_sources(), wall_ms()))
     exposition.add(lambda: collect_sync_metrics(node.sync.list_led_statuses(), node.sync.counts, wall_ms()))
     exposition.add(lambda: collect_materialized_metrics(node.materialized.list_led()))

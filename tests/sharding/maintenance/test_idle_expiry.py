@@ -16,6 +16,7 @@ from sharding.shards.commands.producers import SweepProducers
 from store.records.batches import Producer
 from tests.support.node_cluster import node_cluster, wall_ms
 from tests.support.transactions import TransactionalProducer
+from timesplit.observability.readiness import collect_health_reasons
 
 pytestmark = pytest.mark.virtual_time
 
@@ -184,6 +185,8 @@ async def test_a_filling_slot_warns_and_setting_the_retention_frees_it(caplog, m
         for count, name in enumerate(names[:8]):
             await commit(cluster, name)
             assert ("offsets_retention_ms" in caplog.text) == (count >= 6)
+            reasons = collect_health_reasons(cluster.node(1), is_ready=True, is_stopping=False)
+            assert [one.kind for one in reasons] == ["groups"] * (count >= 5)
         await asyncio.sleep(2 * LIMIT_S)
         assert cluster[1].groups.count_fullest_slot() == 8
         with pytest.raises(GroupMaxSizeReachedError, match="offsets_retention_ms"):
