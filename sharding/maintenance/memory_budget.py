@@ -108,6 +108,7 @@ class MemoryBudget:
         shards, streams = self._shards.values(), self._meter.streams.values()
         return {
             "live": sum(one.live_bytes for one in streams),
+            "producers": self._meter.producer_bytes,
             "ticks": sum(one.tick_bytes for one in streams),
             "offsets": self._meter.offset_bytes.total(),
             "caches": sum(cache.size_bytes for cache in self._caches),

@@ -10,6 +10,7 @@ from typing import Final, NamedTuple
 from store.index.time_index import OFFSET_MAX
 from store.model.events import TIMESTAMP_MS_MAX
 
+from ..shards.idempotent_producers import PRODUCER_BYTES
 from ..shards.shard import Shard
 from ..streams.local_topics import LocalTopic, LocalTopics
 from ..streams.time_services import TimeServices
@@ -40,6 +41,7 @@ class MemoryMeter:
     def __init__(self, shards: Mapping[int, Shard], time: TimeServices, bytes_max: int) -> None:
         self.streams: dict[bytes, StreamSize] = {}
         self.offset_bytes: Counter[bytes] = Counter()
+        self.producer_bytes = 0
         self._shards = shards
         self._time = time
         self._precision_bytes = PRECISION_SHARE * bytes_max
@@ -75,6 +77,8 @@ class MemoryMeter:
 
     def _count_batches(self) -> None:
         self.offset_bytes.clear()
+        chains = (chain for shard in self._shards.values() for chain in shard.state.producer_marks)
+        self.producer_bytes = PRODUCER_BYTES * sum(len(chain.newest.producers) for chain in chains)
         for shard in self._shards.values():
             for (topic_id, _), chain in shard.state.chains.items():
                 if count := len(chain.index):

@@ -15,6 +15,7 @@ from sharding.api.topics import Topic
 from sharding.errors import OverloadedError, TimedOutError
 from sharding.maintenance.memory_budget import MemoryBudget, MemorySettings
 from sharding.maintenance.memory_rules import MemoryState
+from sharding.shards.idempotent_producers import PRODUCER_BYTES
 from sharding.streams.live_index import INLINE_RECORDS_MAX
 from sharding.streams.watermark_timekeeper import TickRequest
 from store.limits.lru_cache import BytesCache
@@ -127,6 +128,16 @@ async def test_events_that_a_seal_left_behind_cause_no_rejection_and_are_sealed_
         await one.budget._seal_early()
         await one.node.until(lambda: not local.live.partitions[0].event_count, what="the second seal")
         assert await one.count(topic) == 500
+
+
+async def test_the_memory_of_idempotent_producers_is_reported(tmp_path):
+    async with start_node(tmp_path) as one:
+        topic, now_ms = await one.node.create(partitions=1), one.node.clock.now_ms()
+        for number in range(3):
+            partition = one.node.node.partitions.get(topic, 0)
+            await append(partition, rows(1, now_ms), now_ms=now_ms, producer=Producer(number, 0, 0))
+        one.budget._meter._recount_s = 0
+        assert one.budget.measure_components()["producers"] == 3 * PRODUCER_BYTES
 
 
 async def test_an_idle_stream_is_not_measured_again_and_a_deleted_one_is_forgotten(tmp_path, monkeypatch):
