@@ -10,14 +10,16 @@ from .server_process import NodeProcess
 
 LAST_RELEASE = "67c5adb5"
 LAST_FORMAT = 8
+FORMAT_7_RELEASE = "f4496ee8"
+"""An earlier release, for tests of what it did differently from all later ones."""
 ROOT = Path(__file__).parents[2]
 PACKAGES = ("timesplit", "gateway", "cep", "sharding", "raft", "store", "oscompat")
 
 
-def export_last_release(folder: Path) -> Path:
+def export_last_release(folder: Path, commit: str = LAST_RELEASE) -> Path:
     """Write the release's packages into a folder. The C kernel is not built, so its nodes use the Python fallback."""
-    archive = subprocess.run(["git", "archive", LAST_RELEASE, *PACKAGES], cwd=ROOT, capture_output=True, check=False)
-    assert archive.returncode == 0, f"this test needs commit {LAST_RELEASE}: run `git fetch --unshallow`"
+    archive = subprocess.run(["git", "archive", commit, *PACKAGES], cwd=ROOT, capture_output=True, check=False)
+    assert archive.returncode == 0, f"this test needs commit {commit}: run `git fetch --unshallow`"
     with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
         extract_archive(files, folder)
     return folder

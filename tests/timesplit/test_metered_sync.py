@@ -6,7 +6,7 @@ import timesplit
 from gateway.http.settings import HttpSettings
 from sharding.shards.source_holds import RETRY_MS
 from sharding.sync.heartbeat_combiner import ROUND_S
-from tests.support.last_release import ROOT, export_last_release, use_source
+from tests.support.last_release import FORMAT_7_RELEASE, ROOT, export_last_release, use_source
 from tests.support.polling import wait_until
 from tests.support.server_cluster import ProcessCluster
 from tests.support.sync_processes import PASSWORD, SOURCE, TOPIC, USER, ApiClient, start_cloud
@@ -43,7 +43,7 @@ def test_a_heartbeat_for_all_partitions_is_small_with_tls_and_a_login(tmp_path, 
 
 
 @pytest.mark.evidence
-def test_a_metered_edge_delivers_to_the_last_release_and_warns_until_that_is_upgraded(tmp_path):
+def test_a_metered_edge_delivers_to_a_release_of_format_7_and_warns_until_that_is_upgraded(tmp_path):
     def deliver():
         with timesplit.open(tmp_path / "edge", settings=METERED) as database:
             database.create_topic(TOPIC, exist_ok=True)
@@ -54,7 +54,7 @@ def test_a_metered_edge_delivers_to_the_last_release_and_warns_until_that_is_upg
             return sync.status()[TOPIC].channels[0].warning
 
     with ProcessCluster(tmp_path, count=1) as cluster:
-        use_source(node := cluster.nodes[1], export_last_release(tmp_path / "released"))
+        use_source(node := cluster.nodes[1], export_last_release(tmp_path / "released", FORMAT_7_RELEASE))
         cluster.start()
         with ApiClient(f"http://{node.http}") as api:
             api.call("POST", "/topics", {"name": TOPIC})

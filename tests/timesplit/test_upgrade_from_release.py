@@ -12,7 +12,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from raft.formats import CURRENT_RELEASE
 from tests.support import traced_node
 from tests.support.disk_bytes import files_with
-from tests.support.last_release import LAST_FORMAT, ROOT, export_last_release, use_source
+from tests.support.last_release import FORMAT_7_RELEASE, LAST_FORMAT, ROOT, export_last_release, use_source
 from tests.support.polling import wait_until
 from tests.support.rpcs import list_declarations
 from tests.support.server_cluster import ProcessCluster
@@ -97,6 +97,7 @@ def test_a_cluster_of_the_last_release_is_upgraded_node_by_node(tmp_path: Path) 
         nodes[1].post_json("/api/v1/topics", {"name": "t", "partitions": PARTITIONS, "replication_factor": 3})
         stream = Stream(cluster)
         stream.add_split(nodes[1])
+        call(nodes[2], "POST", "sql", {"q": "CREATE MATERIALIZED VIEW copied AS FROM s"}).raise_for_status()
         writer, reader = Writer(cluster.kafka), Reader(cluster.kafka)
         writer.start()
         reader.start()
@@ -107,8 +108,6 @@ def test_a_cluster_of_the_last_release_is_upgraded_node_by_node(tmp_path: Path) 
                 stream.add_split(nodes[node_id])
                 stream.check()
                 assert {*map(reported_format, nodes.values())} == {LAST_FORMAT}
-            create = {"q": "CREATE MATERIALIZED VIEW copied AS FROM s"}
-            assert "upgraded" in call(nodes[1], "POST", "sql", create).text
             erased = [stream.erase(nodes[1], 3)]
             stream.check()
 
@@ -118,8 +117,9 @@ def test_a_cluster_of_the_last_release_is_upgraded_node_by_node(tmp_path: Path) 
                 what="the new format is in use",
             )
             stream.add_split(nodes[3])
-            call(nodes[2], "POST", "sql", create).raise_for_status()
-            wait_until(lambda: read_numbers(nodes[3], "copied") == read_numbers(nodes[3], "s"), what="the backfill")
+            wait_until(
+                lambda: read_numbers(nodes[3], "copied") == read_numbers(nodes[3], "s"), what="the materialized view"
+            )
             erased.append(stream.erase(nodes[3], 4))
             stream.check()
         finally:
@@ -260,8 +260,8 @@ def use_fields(old, node, prefix):
         fetch(node, "POST", f"topics/{topic}/records", {"records": records[3:]})
         for table, count, total in ((topic, 6, 31.5), (f"{topic}.__latest", 3, 28.5)):
             text = f'SELECT count(*) AS count, sum(geo.price) AS total FROM "{table}"'
-            assert fetch(node, "GET", "sql", q=text)["rows"] == [{"count": count, "total": total}], table
-            assert call(old, "GET", "sql", q=text).status_code == httpx.codes.BAD_REQUEST
+            for one in (node, old):
+                assert fetch(one, "GET", "sql", q=text)["rows"] == [{"count": count, "total": total}], table
 
 
 def use_coordinators(first, second, name):
@@ -300,7 +300,7 @@ def use_sync(first, second, edge, topic):
     second.delete(f"/api/v1/topics/{topic}-back/sync")
 
 
-def test_an_aged_directory_of_the_last_release_shrinks_after_the_upgrade(tmp_path):
+def test_an_aged_directory_of_format_7_shrinks_after_the_upgrade(tmp_path):
     with ProcessCluster(tmp_path, count=1) as cluster:
         node = cluster.nodes[1]
 
@@ -308,7 +308,7 @@ def test_an_aged_directory_of_the_last_release_shrinks_after_the_upgrade(tmp_pat
             assert node.stop() == 0
             return sum(path.stat().st_size for path in node.data.glob("shards/[1-9]*/checkpoint"))
 
-        use_source(node, export_last_release(tmp_path / "released"))
+        use_source(node, export_last_release(tmp_path / "released", FORMAT_7_RELEASE))
         cluster.start()
         stream = Stream(cluster)
         for _ in range(20):

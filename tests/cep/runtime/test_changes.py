@@ -26,7 +26,7 @@ from cep.kafka.topic_sinks import TopicSink
 from cep.runtime import runner as shell
 from cep.runtime.preview import preview_app
 from cep.runtime.runner import get_merge_outputs
-from tests.support.last_release import ROOT, export_last_release
+from tests.support.last_release import FORMAT_7_RELEASE, LAST_RELEASE, ROOT, export_last_release
 from tests.support.polling import until_true
 from tests.support.secure_node import add_user
 from tests.support.server_process import NodeProcess
@@ -423,14 +423,16 @@ async def test_an_unchanged_app_skips_the_check_for_a_rollback_only_if_it_is_den
     assert get_verbs(await plan(desk.app(output))) == ["continues"]
 
 
-async def change_released_app(node, name: str, watermarks: str, produce: Callable, folder: Path) -> None:
-    """Start an app with the last release, then add an output, and then raise its version. Every worker is killed."""
-    source = export_last_release(folder / "release")
+async def change_released_app(
+    node, name: str, watermarks: str, produce: Callable, folder: Path, commit: str = LAST_RELEASE
+) -> None:
+    """Start an app with a release, then add an output, and then raise its version. Every worker is killed."""
+    source = export_last_release(folder / "release", commit)
     # The working directory would otherwise come first in the search path.
     release = {"PYTHONPATH": f"{source}:{ROOT}", "PYTHONSAFEPATH": "1", "TIMESPLIT_PURE": "1"}
     for end, changes, more in (3, "", release), (5, "added", {}), (7, "added version", {}):
         await produce(end)
-        if changes == "added":
+        if changes == "added" and commit == FORMAT_7_RELEASE:
             async with Topics(Brokers(node.kafka)) as topics:
                 commits = await topics.fetch_group_offsets(f"{name}-cep-{name}")
             assert [decode_metadata(one.metadata).layout for one in commits.values()] == [None, None]
@@ -445,5 +447,7 @@ async def change_released_app(node, name: str, watermarks: str, produce: Callabl
 
 @pytest.mark.system
 @pytest.mark.timeout(400)
-async def test_an_app_of_the_last_release_changes_across_kills(node: NodeProcess, tmp_path: Path) -> None:
-    await change_released_app(node, "released", "committed", Desk(node, "released", 2).produce, tmp_path)
+@pytest.mark.parametrize("commit", [FORMAT_7_RELEASE, LAST_RELEASE])
+async def test_an_app_of_a_release_changes_across_kills(node: NodeProcess, tmp_path: Path, commit: str) -> None:
+    name = f"released-{commit}"
+    await change_released_app(node, name, "committed", Desk(node, name, 2).produce, tmp_path, commit)

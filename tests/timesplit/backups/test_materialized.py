@@ -14,7 +14,7 @@ from sharding.errors import InvalidTopicError
 from sharding.topics import materialized_rules
 from store.model.events import TIMESTAMP_MS_MIN, Record
 from tests.support.backup_nodes import backup_nodes
-from tests.support.last_release import export_last_release
+from tests.support.last_release import FORMAT_7_RELEASE, export_last_release
 from tests.support.partitions import append_with_retry
 from tests.support.polling import until_true
 from tests.support.transactions import TransactionalProducer
@@ -156,8 +156,8 @@ async def test_a_transaction_that_was_open_in_the_source_leaves_its_offsets_unre
 
 
 @pytest.mark.evidence
-async def test_the_last_release_saves_and_restores_the_rows_as_an_ordinary_topic(tmp_path):
-    source = export_last_release(tmp_path / "release")
+async def test_a_release_of_format_7_saves_and_restores_the_rows_as_an_ordinary_topic(tmp_path):
+    source = export_last_release(tmp_path / "release", FORMAT_7_RELEASE)
     environment = {**os.environ, "PYTHONPATH": str(source), "TIMESPLIT_PURE": "1"}
     async with cluster(tmp_path) as (nodes, one):
         for verb, *rest in ("backup",), ("restore", "v", "--as", "old"):

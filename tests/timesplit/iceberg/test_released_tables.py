@@ -1,4 +1,4 @@
-"""This release continues the tables of the last release, whose exporter writes either a right table or none."""
+"""This release continues the tables of a release of format 7, whose exporter writes either a right table or none."""
 
 import json
 import os
@@ -21,7 +21,7 @@ from tests.sharding.iceberg.test_schema_changes import SCHEMA, alter, read_colum
 from tests.store.history import SCHEMA as TRADES
 from tests.support import iceberg_nodes
 from tests.support.iceberg_runs import EVENTS, NAME, Runs
-from tests.support.last_release import LAST_FORMAT, ROOT, export_last_release, use_source
+from tests.support.last_release import FORMAT_7_RELEASE, ROOT, export_last_release, use_source
 from tests.support.polling import wait_until
 from tests.support.server_process import NodeProcess
 from timesplit.assembly.table_builder import JobEnd
@@ -55,7 +55,7 @@ def export_released(start_released, folder, topics):
 
 @pytest.fixture(scope="module")
 def start_released(tmp_path_factory):
-    source = export_last_release(tmp_path_factory.mktemp("released"))
+    source = export_last_release(tmp_path_factory.mktemp("released"), FORMAT_7_RELEASE)
     environment = {**os.environ, "PYTHONPATH": str(source), "TIMESPLIT_PURE": "1"}
     return lambda *arguments: subprocess.Popen(
         [sys.executable, *map(str, arguments)],
@@ -78,7 +78,7 @@ async def test_an_automatic_table_keeps_its_ids_and_rows(tmp_path, monkeypatch, 
                     return msgspec.msgpack.decode(message.outcome.result, type=TableResult)
                 frame = send(message)
 
-    async with iceberg_nodes.iceberg_nodes(tmp_path, data_format=LAST_FORMAT) as nodes:
+    async with iceberg_nodes.iceberg_nodes(tmp_path, data_format=7) as nodes:
         await nodes.create_stream(schema=SCHEMA)
         await nodes.add_splits()
         await alter(nodes, {"x": None, "word": "as label", "flag": "boolean"})
@@ -136,7 +136,7 @@ def test_the_released_exporter_writes_a_right_table_or_none(tmp_path, start_rele
 
 
 async def test_an_upgraded_topic_gets_no_ids_until_they_are_requested(tmp_path):
-    async with iceberg_nodes.iceberg_nodes(tmp_path, data_format=LAST_FORMAT) as nodes:
+    async with iceberg_nodes.iceberg_nodes(tmp_path, data_format=7) as nodes:
         await nodes.create_stream(schema=SCHEMA, iceberg_enable="false")
         await nodes.add_splits()
         await nodes.upgrade()
@@ -150,7 +150,7 @@ async def test_an_upgraded_topic_gets_no_ids_until_they_are_requested(tmp_path):
 @pytest.mark.evidence
 @pytest.mark.timeout(600)
 def test_the_released_command_continues_its_table_on_an_upgraded_node_until_the_rewrite(tmp_path):
-    released = export_last_release(tmp_path / "released")
+    released = export_last_release(tmp_path / "released", FORMAT_7_RELEASE)
     node, catalog = NodeProcess(tmp_path / "data"), open_catalog(str(tmp_path / "tables"), None)
     events = []
 
