@@ -3,6 +3,7 @@
 import click
 
 from ..backups.errors import BackupError, DamagedBackupError
+from ..backups.forget import forget_topic
 from ..backups.generations import list_generations, read_generation
 from ..backups.layout import (
     Backup,
@@ -38,6 +39,12 @@ from .time_options import format_timestamp, parse_duration_option_ms
     "--list", "is_list", is_flag=True, help="List the generations and the deleted topics, without contacting a node."
 )
 @click.option(
+    "--forget",
+    "forgotten_id",
+    metavar="TOPIC_ID",
+    help="Remove this deleted topic from all generations for good, instead of making a backup.",
+)
+@click.option(
     "--keep",
     metavar="DURATION",
     help="Keep replaced generations for this long, and always the previous one. Default: as last given, or else 7d.",
@@ -55,12 +62,17 @@ def command(  # noqa: PLR0913 - one for each option
     *,
     is_check: bool,
     is_list: bool,
+    forgotten_id: str | None,
     keep: str | None,
     has_access: bool,
     address: NodeTarget,
     is_json: bool,
 ) -> int:
     """Back up the named topics, or all topics, to a folder or s3://BUCKET/PREFIX. Later backups are incremental."""
+    if forgotten_id is not None:
+        if topics or is_check or is_list or keep is not None or has_access:
+            raise click.UsageError("--forget cannot be combined with topics, --verify, --list, --keep or --access.")
+        return _forget(storage, forgotten_id, address, is_json=is_json)
     if is_check + is_list + (keep is not None or has_access) > 1:
         raise click.UsageError("--verify and --list cannot be combined with each other, --keep or --access.")
     if is_check or is_list:
@@ -123,6 +135,21 @@ def command(  # noqa: PLR0913 - one for each option
     else:
         _show_summary(storage, backup, erased, is_complete=failure is None)
     return failure.exit_code if failure else 0
+
+
+def _forget(storage: BackupStorage, topic_id: str, address: NodeTarget, *, is_json: bool) -> int:
+    warnings: list[str] = []
+
+    def on_warning(warning: str) -> None:
+        warnings.append(warning)
+        click.echo(f"timesplit: {warning}", err=True)
+
+    forget_topic(RetryingClient(address), storage, topic_id, on_warning)
+    if is_json:
+        show_json({"folder": storage.location, "forgotten_topic_id": topic_id, "warnings": warnings})
+    else:
+        click.echo(f"Removed topic {topic_id} from all generations in {storage.location}.")
+    return 0
 
 
 def _show_summary(storage: BackupStorage, backup: Backup | None, erased: dict[str, int], *, is_complete: bool) -> None:

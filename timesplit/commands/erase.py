@@ -73,7 +73,9 @@ def command(
         has_found = any(one["found"] for one in get_rows(erasure, "nodes"))
         click.echo(
             f"Backups {'still have the records' if has_found else 'may have older records with this key'}. The next"
-            " `timesplit backup` into each location erases them from all its generations."
+            " `timesplit backup` into each location erases them from all its generations. Backups keep deleted"
+            " topics, such as dropped materialized views. If one has this data without the key, find its id with"
+            " `timesplit backup LOCATION --list`, and run `timesplit backup LOCATION --forget TOPIC_ID`."
         )
         _show_versioned(versioned)
         if unknown_count:
@@ -183,7 +185,10 @@ def _warn_of_views(topic: str, views: Sequence[Row]) -> None:
                 if one["is_origin_known"]
                 else f"it has rows from a deleted topic, which may have been a materialized view of {topic}"
             )
-            advice = "If they have personal data, erase their keys there, or drop it and create it again."
+            advice = (
+                "If they have personal data, erase their keys there. Or drop it, create it again, repeat this erasure,"
+                " and remove the dropped one from each backup with `timesplit backup LOCATION --forget TOPIC_ID`."
+            )
             click.echo(f"{subject} is not covered, because {reason}. {advice}", err=True)
         if one["is_synced"]:
             click.echo(f"{subject} is synced, and its copy in the cloud is not covered. Erase there too.", err=True)

@@ -70,6 +70,7 @@ OFFLINE = """
 """
 # These need a failure, a cluster or an app. Each file has a test that runs the command.
 ELSEWHERE = {
+    "backup --forget": "timesplit/backups/test_forget.py",
     "cep backfill --since --until --include-late --to": "cep/runtime/test_backfill.py",
     "cep verify": "cep/runtime/test_verify.py",
     "cluster drain": "manual/repairs/test_cluster.py",

@@ -30,7 +30,7 @@ def test_a_warning_is_printed_only_when_it_applies(fields, fact, code):
         with patch.object(erase, "RetryingClient") as client:
             client().request_object.side_effect = [erasure | {"ids": ["1"]} | fields, {"erasures": [erasure]}]
             done = CliRunner().invoke(erase.command, ["visits", "--key", "ada"], standalone_mode=False)
-        assert "timesplit backup" in done.output
+        assert "timesplit backup LOCATION --forget TOPIC_ID" in done.output
         return fact in done.output, done.return_value
 
     assert (run(), run(**fields)) == ((False, 0), (True, code))
