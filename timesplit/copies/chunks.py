@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 from sharding.topics.configs import has_events
 from store.encoding.compression import Compression
 from store.model.events import Record
-from store.records.batches import build_table, decode_records, encode_headers
+from store.records.batches import build_table, decode_records, encode_batch, encode_headers
 from store.records.retiming import producer_timestamp
 from store.records.tables import RecordTable
 
@@ -37,7 +37,7 @@ class ChunkReader:
         self._before_ms = before_ms
         self._source = source
         self._uses_producer_time = uses_producer_time
-        self._has_runs = False
+        self._has_runs = self.is_compacted = False
         self.ranges: list[range] = []
         self.refresh()
 
@@ -45,7 +45,8 @@ class ChunkReader:
         source = self._source
         states = source.read_states()
         is_sealed = has_events(source.configs) or (states[0].tick > 0 and source.has_readable_history())
-        self._has_runs = is_sealed and not any(state.is_compacted for state in states)
+        self.is_compacted = any(state.is_compacted for state in states)
+        self._has_runs = is_sealed and not self.is_compacted
         starts = [state.log_start for state in states]
         if self._has_runs:
             # Runs keep the records that have expired from the log, but they also keep deleted ones.
@@ -91,6 +92,13 @@ class ChunkReader:
         )
         content = build_table(table, compression)
         return Chunk(bytearray(content), records[-1].offset + 1, size_bytes)
+
+
+def pack_tombstones(keys: Sequence[bytes], timestamp_ms: int) -> Iterator[bytearray]:
+    count = CHUNK_BYTES // (OVERHEAD_BYTES + max(map(len, keys), default=0)) or 1
+    for first in range(0, len(keys), count):
+        records = [Record(at, timestamp_ms, key, None) for at, key in enumerate(keys[first : first + count])]
+        yield bytearray(encode_batch(records, base_offset=0))
 
 
 def _estimate_bytes(record: Record) -> int:

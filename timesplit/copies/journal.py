@@ -10,7 +10,7 @@ batch that is not stored is repeated with the same end. The cluster stores one o
 """
 
 import time
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 from uuid import UUID
 
@@ -18,13 +18,15 @@ import msgspec
 from msgspec.structs import replace
 
 from gateway.wire.error_codes import ErrorCode
-from store.records.batches import Producer, read_header
+from store.records.batches import NO_PRODUCER, Producer, read_header
 
+from ..backups.source import SourceTopic
 from ..clients.group_lock import LOST_CODES, acquire_lock, release_lock
 from ..clients.kafka import NO_MEMBER, BelowLogStartError, CodedKafkaError, Commit, KafkaCluster
 from ..clients.producer import SEQUENCES, PartitionProducer
-from .chunks import Chunk
+from .chunks import Chunk, pack_tombstones
 from .errors import CopyError
+from .tombstones import MissingKeys, find_missing_keys
 
 GROUP_PREFIX: Final = "timesplit-copy-"
 # A cluster allocates producer ids from 0 upwards, and never gets this far.
@@ -114,6 +116,21 @@ class CopyJournal:
     def position(self, index: int) -> int:
         """Return the source offset from which a partition remains to be copied."""
         return self._entries[index].position
+
+    def find_missing_keys(
+        self, source: SourceTopic, target: SourceTopic, index: int, end: int
+    ) -> Iterator[MissingKeys]:
+        """Yield the copied keys that the source no longer has, unless all its offsets below `end` were copied."""
+        if (count := self._entries[index].count) < end:
+            yield from find_missing_keys(source, target, index, self._producer.id, count, self.renew_lock)
+
+    def store_tombstones(self, index: int, keys: Sequence[bytes], timestamp_ms: int) -> None:
+        """Delete keys. This uses no sequence numbers, which stand for the source's records, and may be repeated."""
+        for content in pack_tombstones(keys, timestamp_ms):
+            self._commit({index: self._entries[index]})  # This fails in a run that was fenced.
+            producer = PartitionProducer(self._kafka, (self._topic, index), NO_PRODUCER)
+            producer.send(content, read_header(content))
+            producer.finish()
 
     def choose_next(self, index: int, remaining: range, count_max: int) -> range:
         """Return the source offsets to copy next: the rest of a batch that must be repeated, or else `count_max`."""

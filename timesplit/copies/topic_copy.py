@@ -165,6 +165,8 @@ class _TopicCopy:
             on_progress(journal.record_count - before_count)
 
         self._copy(remaining, floors, journal, ticker, store)
+        if self._reader.is_compacted:
+            self._delete_missing_keys(self._describe_target(), journal, result)
         self._check_id(self._source, 0)
         result.notes += [
             f"Records of partition {index} below offset {start} were deleted or expired during this run, and some may"
@@ -176,6 +178,25 @@ class _TopicCopy:
         self._configure(suspended)
         journal.finish()
         result.total_count, result.copied_count = journal.record_count, journal.record_count - before_count
+
+    def _delete_missing_keys(self, target: SourceTopic, journal: CopyJournal, result: CopyResult) -> None:
+        deleted_count = unclear_count = 0
+        for index, offsets in enumerate(self._reader.ranges):
+            for found in journal.find_missing_keys(self._source, target, index, offsets.stop):
+                self._check_id(self._source, index)
+                self._check_id(target, index)
+                # A deletion may have come after the time of --before.
+                keys = found.deleted if self._options.before_ms is None else []
+                journal.store_tombstones(index, keys, found.newest_ms)
+                deleted_count += len(keys)
+                unclear_count += found.unclear_count + len(found.deleted) - len(keys)
+        if deleted_count:
+            result.notes.append(f"Tombstones added for keys that {self._source.name} has deleted: {deleted_count:,}.")
+        if unclear_count:
+            result.notes.append(
+                f"Keys that {self._source.name} no longer has: {unclear_count:,}. They were kept, because they may have"
+                " expired there, or were deleted after --before. For a copy without them, copy to a new topic."
+            )
 
     def _make_predictor(self, configs: Mapping[str, str]) -> TimePredictor:
         return TimePredictor(configs, self._registry, is_registry_optional=self._options.registry_url is None)
