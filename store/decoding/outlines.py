@@ -14,6 +14,7 @@ WRITERS_MAX: Final = 100
 ROOT_CHARACTERS_MAX: Final = 256
 # The number of pairs of types that `find_inner_renames` compares.
 COMPARED_TYPES_MAX: Final = 10_000
+WHOLE_VALUE: Final = -1
 
 
 class TypeKind(Enum):
@@ -71,7 +72,10 @@ class SchemaOutline(Protocol):
         ...
 
     def find_root(self, value: bytes, position: int) -> tuple[str, int]:
-        """Return the name of a value's root, and the end of the bytes that choose it. Raises DamagedValueError."""
+        """Return the name of a value's root, and the end of the bytes that choose it, or `WHOLE_VALUE`.
+
+        Raises DamagedValueError.
+        """
         ...
 
 

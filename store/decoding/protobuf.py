@@ -30,8 +30,9 @@ from ..errors import CorruptBatchError, DamagedValueError, UnreadableSchemaError
 from ..extras import describe_extra
 from ..model.fields import TimeUnit
 from . import wire_types
-from .outlines import Member, Outline, TypeKind
+from .outlines import WHOLE_VALUE, Member, Outline, TypeKind
 from .protobuf_imports import GOOGLE_FILES, load_google_file
+from .protobuf_roots import MessageType, choose_type, list_type_names
 from .selection import DAY_NS, MS_NS, SECOND_NS, UNUSABLE, WHOLE, Instant, Selection, read_decimal, read_utf8
 from .wire_types import VARINT, Form, TypeTable, WireMember, WireType
 
@@ -107,14 +108,6 @@ _WIRE_MESSAGES: Final[Mapping[str, tuple[Form, Mapping[int, int]]]] = {
 _Convert = Callable[[Any, int], object]
 
 
-class MessageType(NamedTuple):
-    """A message type with its full name, and the file whose syntax applies to it."""
-
-    name: str
-    descriptor: DescriptorProto
-    file: FileDescriptorProto
-
-
 class _Conversion(NamedTuple):
     """How to read a field: the type to parse it as, its converter, and its content if it is absent.
 
@@ -183,7 +176,8 @@ class ProtobufReader:
             raise UnreadableSchemaError(f"decoding Protobuf needs {describe_extra('registry')}") from None
         self._selection = selection
         self._decode_error = DecodeError
-        self._top_levels: dict[tuple[int, ...], _FlatMessage] = {}
+        self._top_levels: dict[str, _FlatMessage] = {}
+        self._candidates: dict[tuple[int, ...], Sequence[MessageType]] = {}
         self._flats: dict[tuple[str, Selection], _FlatMessage] = {}
         self._enums: dict[str, EnumDescriptorProto] = {}
         self._messages: dict[str, MessageType] = {}
@@ -204,8 +198,9 @@ class ProtobufReader:
         Raises DamagedValueError.
         """
         indexes, position = _read_message_indexes(value, position)
-        if (flat := self._top_levels.get(indexes)) is None:
-            flat = self._top_levels[indexes] = self._get_flat(self._find_message(indexes), self._selection)
+        message = choose_type(self._list_candidates(indexes), value, position)
+        if (flat := self._top_levels.get(message.name)) is None:
+            flat = self._top_levels[message.name] = self._get_flat(message, self._selection)
         try:
             return flat.read(value[position:], 0)
         except self._decode_error as error:
@@ -228,7 +223,8 @@ class ProtobufReader:
 
     def find_root(self, value: bytes, position: int) -> tuple[str, int]:
         indexes, end = _read_message_indexes(value, position)
-        return self._find_message(indexes).name, end
+        candidates = self._list_candidates(indexes)
+        return choose_type(candidates, value, end).name, end if len(candidates) == 1 else WHOLE_VALUE
 
     def list_wire_types(self, root: str) -> tuple[WireType, ...]:
         table = TypeTable()
@@ -325,7 +321,8 @@ class ProtobufReader:
 
     def find_message_type(self, value: bytes, position: int) -> MessageType:
         """Return the type of a value whose message indexes start at `position`. Raises DamagedValueError."""
-        return self._find_message(_read_message_indexes(value, position)[0])
+        indexes, end = _read_message_indexes(value, position)
+        return choose_type(self._list_candidates(indexes), value, end)
 
     def resolve_type(self, name: str, scope: str) -> tuple[str, MessageType | None]:
         """Return the full name of a field's type, and its definition if it is a known message."""
@@ -345,16 +342,11 @@ class ProtobufReader:
             self._messages[name] = MessageType(name, message, file)
             self._register_types(file, name, message.nested_type, message.enum_type)
 
-    def _find_message(self, indexes: tuple[int, ...]) -> MessageType:
-        """Return the message type at these indexes. Raises DamagedValueError."""
-        messages, name = self._file.message_type, self._file.package
-        for index in indexes:
-            if not 0 <= index < len(messages):
-                raise DamagedValueError(
-                    f"message index {index} is out of range for the schema's {len(messages)} messages"
-                )
-            messages, name = messages[index].nested_type, _qualify(name, messages[index].name)
-        return self._messages[name]
+    def _list_candidates(self, indexes: tuple[int, ...]) -> Sequence[MessageType]:
+        """Return the one or two message types that these indexes can mean. Raises DamagedValueError."""
+        if (found := self._candidates.get(indexes)) is None:
+            found = self._candidates[indexes] = [self._messages[one] for one in list_type_names(self._file, indexes)]
+        return found
 
     def _get_flat(self, message: MessageType, selection: Selection) -> _FlatMessage:
         """Return the flat parser of a message type. It is generated at its first use, as types may be recursive."""

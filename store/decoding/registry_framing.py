@@ -19,7 +19,7 @@ from ..model.blocks import BoolArray, Column, Int64Array
 from ..model.byte_spans import Spans
 from ..model.field_paths import RecordPart
 from .lenient_json import REGISTRY_PREFIX_BYTES
-from .outlines import SchemaOutline
+from .outlines import WHOLE_VALUE, SchemaOutline
 from .schema_cache import SchemaCache, SchemaId, SchemaKind, ValueReader
 from .selection import Target
 
@@ -64,7 +64,13 @@ class Frame(NamedTuple):
         """Group rows by the name of their root, which is empty for damaged ones."""
         outline, start = reader.outline, REGISTRY_PREFIX_BYTES if self.header_rest is None else 0
         if self.header_rest is not None and reader.has_message_indexes:
-            return {_find_root(outline, self.header_rest or b"\0", 0)[0]: rows}
+            name, end = _find_root(outline, indexes := self.header_rest or b"\0", 0)
+            if end != WHOLE_VALUE:
+                return {name: rows}
+            names = np.array(
+                [_find_root(outline, indexes + (one or b""), 0)[0] for one in take_spans(data, rows).to_list()]
+            )
+            return {str(one): rows[names == one] for one in np.unique(names)}
         if len(outline.roots) <= 1 and not reader.has_message_indexes:
             return {next(iter(outline.roots), ""): rows}
         groups: defaultdict[str, list[Int64Array]] = defaultdict(list)
@@ -72,10 +78,11 @@ class Frame(NamedTuple):
         while len(rows):
             first = bytes(data.data[data.starts[rows[0]] : data.ends[rows[0]]])
             name, end = _find_root(outline, first, start)
-            if name and not groups and have_head(take_spans(data, rows), first[:end], len(rows)):
+            is_shared = name and end != WHOLE_VALUE
+            if is_shared and not groups and have_head(take_spans(data, rows), first[:end], len(rows)):
                 return {name: rows}
             same, others = rows[:1], rows[1:]
-            if name and passes_left and len(others):
+            if is_shared and passes_left and len(others):
                 starts, passes_left = data.starts[rows], passes_left - 1
                 is_same = data.ends[rows] - starts >= end
                 for at in range(start, end):

@@ -16,7 +16,8 @@ from urllib.parse import unquote
 
 from ..decoding.avro import LOGICAL_TIMES
 from ..decoding.connect_types import VARIABLE_SCALE_DECIMAL, find_logical_type
-from ..decoding.protobuf import MessageType, ProtobufReader
+from ..decoding.protobuf import ProtobufReader
+from ..decoding.protobuf_roots import MessageType
 from ..decoding.schema_cache import SchemaText
 from ..decoding.stated_types import OWN_TYPES, StatedType, combine_types, make_decimal
 from ..model.field_paths import Step
