@@ -47,6 +47,8 @@ ACCESS_MIN_FORMAT: Final = 6
 SESSION_SECRET_MIN_FORMAT: Final = 8
 ACLS_PER_CHANGE_MAX: Final = 10_000
 """The maximum number of ACLs in one request, as in Apache Kafka."""
+# From this data format on, the removal of a user suspends its materialized views.
+SUSPENSION_MIN_FORMAT: Final = 9
 
 
 class CatalogWriter(Protocol):
@@ -153,7 +155,7 @@ class AccessService:
         await self._barrier()
         if self.find_credential(user, mechanism) is None:
             raise UnknownUserError(f"User {user!r} has no {mechanism.sasl_name} credential.")
-        await self._change(RemoveCredential(user, mechanism))
+        await self._change(RemoveCredential(user, mechanism, await self._wait_for_format(SUSPENSION_MIN_FORMAT)))
 
     @property
     def session_secret(self) -> bytes:

@@ -1,4 +1,4 @@
-"""Catalog log commands for users, ACLs and quotas (types 144 to 159). They change only `AccessState`.
+"""Catalog log commands for users, ACLs and quotas (types 144 to 159).
 
 They need data format 6. The proposer (`access`) validates them. An error that depends on the replicated state is
 returned as the command's result.
@@ -6,10 +6,13 @@ returned as the command's result.
 
 from typing import TYPE_CHECKING, ClassVar, Final
 
-from ..access.interfaces import Acl, Mechanism, QuotaEntity, QuotaKey, ScramCredential
+from msgspec.structs import replace
+
+from ..access.interfaces import Acl, Mechanism, Principal, QuotaEntity, QuotaKey, ScramCredential
 from ..access.state import AccessState
 from ..errors import ShardingError
 from ..shards.commands.command import CommandPosition, StructCommand
+from .catalog import Catalog
 
 if TYPE_CHECKING:
     from ..shards.shard_state import ShardState
@@ -50,16 +53,31 @@ class SetCredential(StructCommand, frozen=True):
         return state.section(AccessState).set_credential(self.user, self.mechanism, self.credential)
 
 
-class RemoveCredential(StructCommand, frozen=True):
-    """Remove a user's SCRAM credential for one mechanism. The result is False if there was none."""
+class RemoveCredential(StructCommand, frozen=True, omit_defaults=True):
+    """Remove a user's SCRAM credential for one mechanism. The result is False if there was none.
+
+    With `suspends_views` (data format 9), removing the last one suspends the materialized views that the user owns.
+    """
 
     TYPE: ClassVar[int] = 147
 
     user: str
     mechanism: Mechanism
+    suspends_views: bool = False
 
     def execute(self, state: "ShardState", at: CommandPosition) -> bool:
-        return state.section(AccessState).remove_credential(self.user, self.mechanism)
+        access = state.section(AccessState)
+        was_removed = access.remove_credential(self.user, self.mechanism)
+        if was_removed and self.suspends_views and self.user not in access.users:
+            _suspend_views(state.section(Catalog), str(Principal(self.user)))
+        return was_removed
+
+
+def _suspend_views(catalog: Catalog, owner: str) -> None:
+    cause = f"The owner {owner} was removed. To continue, become the owner with CREATE OR REPLACE MATERIALIZED VIEW."
+    for topic in [*catalog.topics.values()]:
+        if (view := topic.materialized) is not None and view.owner == owner and not view.suspension:
+            catalog.replace_view_definition(topic.topic_id, replace(view, version=view.version + 1, suspension=cause))
 
 
 class ChangeQuotas(StructCommand, frozen=True):

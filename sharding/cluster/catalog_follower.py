@@ -21,6 +21,7 @@ from ..shards.commands.command import Command, CommandPosition
 from ..shards.commands.splits import Drop, Open
 from ..shards.commit_pacer import CommitPacer
 from ..shards.shard import Shard, ShardResources
+from .access_commands import RemoveCredential
 from .balancing.commands import BALANCING_COMMANDS, StartMove
 from .balancing.layout import Policy
 from .balancing.partition_manager import PartitionManager
@@ -339,7 +340,7 @@ class CatalogFollower:
             *BALANCING_COMMANDS,
         ):
             shard.observe_commands(kind, lambda _command, _result, _at: self._follow_nodes())
-        for kind in (SetDestination, RecordErasures, ForgetUnsearched, ClampErasures):
+        for kind in (SetDestination, RecordErasures, ForgetUnsearched, ClampErasures, RemoveCredential):
             shard.observe_commands(kind, lambda _command, _result, _at: self.on_topics_changed())
         # These commands change which partitions and runs of a topic belong on this node.
         for kind in (SetReplicas, StartMove, SetHolders, UpgradeFormat, ListSplit, EvictSplit):

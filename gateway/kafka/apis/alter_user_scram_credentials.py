@@ -45,7 +45,8 @@ async def handle(
 
 
 async def _alter(name: str, credentials: Mapping[Mechanism, ScramCredential | None], context: RequestContext) -> None:
-    for mechanism, credential in credentials.items():
+    # Deletions come last, so that a change of mechanism does not remove the user for a moment.
+    for mechanism, credential in sorted(credentials.items(), key=lambda one: one[1] is None):
         if credential is None:
             with audited(context, f"take {mechanism.sasl_name} from user {name!r}"):
                 await context.node.access.remove_credential(name, mechanism)
