@@ -1,6 +1,6 @@
 """The values that a backup reads from a node and that a restore writes to one. HTTP carries them as JSON."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Annotated, Final, Protocol
 
 import msgspec
@@ -17,6 +17,8 @@ from .sources import CHANNELS_MAX, GAPS_MAX, Gap
 
 RESTORE_FROM: Final = 7
 """The data format version that added the setting `restoring`, topic origins, erasure counts and offset gaps."""
+# No topic can have this name, so a restored materialized view counts as having rows of unknown origin.
+HIDDEN_SOURCE: Final = "(hidden)"
 RESTORED_NAMES_MAX: Final = 100
 PLACEHOLDER_KEY_PREFIX: Final = "timesplit.restore."
 """A restore loads hidden events under a random key with this prefix, and then erases that key."""
@@ -86,6 +88,7 @@ class SavedView(msgspec.Struct, frozen=True, kw_only=True):
 
     `query` has no template. `text` and the position's offsets are empty for a client without `Read` on the source.
     `other_sources` has its former sources, and the topics whose keys reach it through other materialized views.
+    `HIDDEN_SOURCE` stands for the topics that the client may not describe.
     """
 
     text: str
@@ -97,6 +100,13 @@ class SavedView(msgspec.Struct, frozen=True, kw_only=True):
     delay_ms: Count
     position: ViewPosition
     end_offset: Count
+
+    def hide_sources(self, may_describe: Callable[[str], bool]) -> "SavedView":
+        def hide(names: Iterable[str]) -> tuple[str, ...]:
+            return tuple(dict.fromkeys(one if may_describe(one) else HIDDEN_SOURCE for one in names))
+
+        others, indirect = hide(self.other_sources), hide(self.indirect_sources)
+        return replace(self, source=hide([self.source])[0], other_sources=others, indirect_sources=indirect)
 
     def bind(self, source_id: bytes) -> "SavedView":
         """Assign the offsets to this topic. An empty id removes them, so that the next step takes fresh ones."""

@@ -32,7 +32,7 @@ from uuid import UUID
 import msgspec
 from msgspec.structs import replace
 
-from sharding.api.backups import Origin, SavedSource, SavedView
+from sharding.api.backups import HIDDEN_SOURCE, Origin, SavedSource, SavedView
 from sharding.topics.configs import HISTORY_REPLICATION, REMOTE_STORAGE
 
 from .errors import BackupError, DamagedBackupError, DeniedRequestError
@@ -171,7 +171,8 @@ class SavedTopic(msgspec.Struct, frozen=True):
     def key_sources(self) -> tuple[str, ...]:
         """The names of the topics whose erasures continue into this one."""
         view = self.materialized
-        return (view.source, *view.other_sources) if view and view.query.keeps_key else ()
+        names = (view.source, *view.other_sources) if view and view.query.keeps_key else ()
+        return tuple(one for one in names if one != HIDDEN_SOURCE)
 
     @property
     def has_events(self) -> bool:

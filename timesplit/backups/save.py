@@ -20,7 +20,7 @@ from typing import Final, cast
 from msgspec.structs import replace
 
 from gateway.wire.error_codes import ErrorCode
-from sharding.api.backups import RESTORE_FROM
+from sharding.api.backups import HIDDEN_SOURCE, RESTORE_FROM
 from sharding.cluster.view_names import split_view_name
 from sharding.errors import RemoteStorageError
 from sharding.topics.configs import is_restoring
@@ -349,8 +349,22 @@ class _BackupJob:
                 old = self._known.get(source.topic_id)
                 kept = [] if old is None else [one for one in old.commits if one.group in self._failed_groups]
                 progress = saver.save_records(bounds, [*commits.get(source.name, []), *kept], saved_ms)
-                self.saved[source.topic_id] = replace(progress.topic, generation=self._generation)
+                self.saved[source.topic_id] = replace(
+                    self._keep_sources(progress.topic, old), generation=self._generation
+                )
                 self._on_topic(progress)
+
+    def _keep_sources(self, topic: SavedTopic, old: SavedTopic | None) -> SavedTopic:
+        """Keep the `key_sources` that an earlier backup's user was allowed to describe."""
+        view = topic.materialized
+        if view is None or not view.query.keeps_key or HIDDEN_SOURCE not in (view.source, *view.other_sources):
+            return topic
+        self._on_warning(
+            f"The materialized view {topic.name!r} has rows from a topic that you may not describe, whose erasures may"
+            " not reach this backup of it or a restored copy. Back up with Describe on all its sources."
+        )
+        known = [one for one in (old.key_sources if old else ()) if one not in topic.key_sources]
+        return replace(topic, materialized=replace(view, other_sources=(*view.other_sources, *known)))
 
     def _make_savers(self, topics: Sequence[Row]) -> list[TopicSaver]:
         """A saver reads its topic's tick and position, so that of a source is made again after those of its readers."""

@@ -10,6 +10,7 @@ from starlette.responses import Response
 
 from sharding.access.interfaces import Operation, QuotaKey, ResourceType
 from sharding.api.backups import (
+    HIDDEN_SOURCE,
     RESTORED_NAMES_MAX,
     Count,
     HiddenEvents,
@@ -241,6 +242,7 @@ class BackupEndpoints:
         """Get the definition and position of a materialized view."""
         view = await self.node.backups.read_view(request.path_params["topic"])
         may_read = self.node.access.is_allowed(get_requester(request), Operation.READ, ResourceType.TOPIC, view.source)
+        view = view.hide_sources(get_request_access(request).may_describe)
         return _respond(view if may_read else msgspec.structs.replace(view.bind(b""), text=""))
 
     @ApiRoute(
@@ -254,7 +256,8 @@ class BackupEndpoints:
     async def load_view(self, request: Request) -> Response:
         """Load the definition and position of a materialized view."""
         body, requester = await self.admission.read_json(request, LoadViewRequest), get_requester(request)
-        for name in (body.view.source, *body.view.other_sources):  # Their erased keys will reach the topic's ledger.
+        # Their erased keys will reach the topic's ledger.
+        for name in sorted({body.view.source, *body.view.other_sources} - {HIDDEN_SOURCE}):
             self.node.access.require_allowed(requester, Operation.READ, ResourceType.TOPIC, name)
         await self.node.backups.load_view(
             request.path_params["topic"], body.view, str(requester.principal), body.restore_id

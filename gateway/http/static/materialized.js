@@ -42,13 +42,13 @@ export function findProblem(topic) {
 
 function renderStatus(status, problem, topics) {
   const fact = (label, value) => make("span.fact", {}, `${label} `, make("b", {}, value)), warn = (text) => make("span.tag.warns", {}, text);
-  const source = renderTopicLink(topics, status.source);
+  const source = status.source === null ? "a topic that you may not describe" : renderTopicLink(topics, status.source);
   return [
     make("div.line", {}, make("span", {}, "Materialized view of ", source), problem ? warn(problem) : make("span.tag", {}, status.state),
       status.complete_before !== null ? fact("complete before", formatIsoTime(status.complete_before)) : !problem && make("span.quiet", {}, "waiting for the source's watermark"),
       status.lag_ms !== null && fact("lag", formatDuration(status.lag_ms)), status.missed_count > 0 && warn(`missed ${pluralize(status.missed_count, "late event")}`),
       status.skipped_before !== null && warn(`rows may be missing before ${formatIsoTime(status.skipped_before)}`)),
-    problem === "blocked" && make("p.refusal", {}, status.error ?? `Viewing the cause requires the Read permission on topic ${status.source}.`),
+    problem === "blocked" && make("p.refusal", {}, status.error ?? `Viewing the cause requires the Read permission on ${status.source === null ? "its source" : `topic ${status.source}`}.`),
     status.definition !== null && make("details.definition", {}, make("summary", {}, "Definition"), make("pre", {}, status.definition),
       make("div.line", {}, fact("kind", status.kind), fact("delay", formatDuration(status.delay_ms)), fact("owner", status.owner))),
   ];

@@ -10,6 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from gateway.materialized.errors import BlockedError
+from sharding.access.interfaces import AclFilter
 from sharding.errors import InvalidTopicError
 from sharding.topics import materialized_rules
 from store.model.events import TIMESTAMP_MS_MIN, Record
@@ -288,3 +289,25 @@ async def test_a_materialized_view_can_be_copied_from_but_not_into(tmp_path):
         await one.define(ROWS, "empty")
         with pytest.raises(CopyError, match="materialized view"):
             await asyncio.to_thread(copy_topic, nodes.client(), "copy", "empty", CopyOptions(), lambda _: None)
+
+
+async def test_a_backup_names_no_hidden_source_but_keeps_those_that_it_knew(tmp_path):
+    async with cluster(tmp_path) as (nodes, one):
+        await one.define(CHAINED, "w")
+        await nodes.backup("w")
+        hidden = [DENY_SOURCE["acls"][2] | {"operation": "all"}]
+        await nodes.http("POST", "/acls", {"acls": [*ACLS[:2], *hidden]})
+        for name, source in ("v", "(hidden)"), ("w", "v"):
+            saved = await nodes.http("GET", f"/topics/{name}/backup/materialized")
+            assert saved["source"] == source
+            assert "t" not in (*saved["other_sources"], *saved["indirect_sources"])
+        assert [topic.key_sources for topic in (await nodes.backup("v", "w")).topics] == [(), ("v", "t")]
+        assert sum("may not describe" in text for text in nodes.warnings) == 2
+
+        await nodes.restore("v", "copy")
+        dependents = (await one.node.erasures.erase("t", b"a")).dependents
+        assert {view.name: view.is_covered for view in dependents}["copy"] is False
+        await one.node.access.remove_acls([AclFilter(name="t")])
+        await one.define(ROWS, "copy")
+        await advance(one, 2_000, (1_100, 2), names=["copy"])
+        assert await one.rows(name="copy") == [(100, 1), (1_100, 2)]
