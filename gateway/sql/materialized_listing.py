@@ -4,6 +4,7 @@
 
 import asyncio
 from collections.abc import Container, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from sharding.access.interfaces import Operation, Requester, ResourceType
@@ -27,13 +28,15 @@ def list_view_queries(node: NodeApi, readable: Container[str]) -> dict[str, str 
 async def fetch_view_rows(node: NodeApi, requester: Requester | None) -> list[dict[str, object]]:
     """Describe the readable materialized views. A query and its errors are shown only with `Read` on the source."""
 
-    def may_read(name: str) -> bool:
-        return requester is None or node.access.is_allowed(requester, Operation.READ, ResourceType.TOPIC, name)
+    def is_allowed(operation: Operation, name: str) -> bool:
+        return requester is None or node.access.is_allowed(requester, operation, ResourceType.TOPIC, name)
+
+    may_read = partial(is_allowed, Operation.READ)
 
     async def describe(name: str, definition: ViewDefinition) -> dict[str, object]:
         row: dict[str, object] = {
             "name": name,
-            "source": definition.source,
+            "source": definition.source if is_allowed(Operation.DESCRIBE, definition.source) else None,
             "kind": definition.query.kind.value,
             "delay_ms": definition.delay_ms,
             "owner": definition.owner,
