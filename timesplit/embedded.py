@@ -262,13 +262,31 @@ class _Core:
     async def events(self, topic: str, query: EventsQuery, consistency: Consistency) -> "pa.Table":
         import pyarrow as pa
 
-        result = await (await self.stream(topic)).events(query, consistency=consistency)
-        table = pa.Table.from_batches([batch async for batch in result.batches], result.schema)
-        return table.replace_schema_metadata(table_metadata(result.meta))
+        async def read() -> pa.Table:
+            result = await (await self.stream(topic)).events(query, consistency=consistency)
+            table = pa.Table.from_batches([batch async for batch in result.batches], result.schema)
+            return table.replace_schema_metadata(table_metadata(result.meta))
+
+        return await self._admit(read, [topic])
 
     async def aggregate(self, topic: str, query: AggregateQuery, consistency: Consistency) -> "pa.Table":
-        result = await (await self.stream(topic)).aggregate(query, consistency=consistency)
-        return result.table.replace_schema_metadata(table_metadata(result.meta))
+        async def read() -> "pa.Table":
+            result = await (await self.stream(topic)).aggregate(query, consistency=consistency)
+            return result.table.replace_schema_metadata(table_metadata(result.meta))
+
+        return await self._admit(read, [topic])
+
+    async def _admit(self, read: Callable[[], Awaitable["pa.Table"]], topics: Sequence[str] = ()) -> "pa.Table":
+        """Read a whole result, and start again if a key is erased from one of its topics meanwhile."""
+
+        async def read_current() -> "pa.Table":
+            ticket.watch_erasures(topics)
+            table = await read()
+            ticket.check()
+            return table
+
+        with self.node.streams.admission.open("") as ticket:
+            return await ticket.start(read_current)
 
     async def sql(self, statement: str, parameters: Parameters) -> "pa.Table":
         """Run a SQL query.
@@ -277,14 +295,17 @@ class _Core:
         """
         import pyarrow as pa
 
-        try:
-            if (change := parse_view_statement(statement, has_parameters=bool(parameters))) is not None:
-                await self.views.execute(change, None)
-                return pa.table({})
+        async def read() -> pa.Table:
             result = await self.sql_service.query(statement, parameters, None)
             table = pa.Table.from_batches([batch async for batch in result.batches], result.schema)
             has_gaps = result.meta.freshness.missing_schemas or result.meta.warnings
             return table.replace_schema_metadata(table_metadata(result.meta)) if has_gaps else table
+
+        try:
+            if (change := parse_view_statement(statement, has_parameters=bool(parameters))) is not None:
+                await self.views.execute(change, None)
+                return pa.table({})
+            return await self._admit(read)
         except (SqlEndedError, SqlMissingError) as error:
             raise InvalidArgumentError(str(error)) from error
         except InvalidRequestError as error:  # A connected database cannot tell the two apart.

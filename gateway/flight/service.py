@@ -16,6 +16,7 @@ import grpc
 import grpc.aio
 
 from sharding.access.interfaces import WILDCARD, Operation, QuotaKey, Requester, ResourceType
+from sharding.api.admission import get_ticket
 from sharding.errors import ForbiddenError, TimedOutError
 
 from ..audit import AuditOutcome
@@ -95,7 +96,7 @@ class FlightService:
                 requester = Requester((await self._login.authenticate(caller)).principal, caller.host)
                 if not self._access.is_allowed_on_any(requester, Operation.READ, ResourceType.TOPIC):
                     self._access.require_allowed(requester, Operation.READ, ResourceType.TOPIC, WILDCARD)
-                with self._count_running_call():
+                with self._admit(requester):
                     return await work(request, context, requester)
             except Exception as error:  # noqa: BLE001 - every error becomes a gRPC status
                 if requester is not None and isinstance(error, ForbiddenError):
@@ -148,11 +149,12 @@ class FlightService:
             )
         identity = await self._login.authenticate(_read_caller(context))
         result = await self._sql.execute(command, requester, self._read_client(context))
+        ticket = get_ticket()
         async with aclosing(_encode_result(result)) as pieces:
             async for piece in pieces:
                 if identity.is_revoked():
                     raise TurnedAwayError(f"{requester.principal} was removed or has a new password. Log in again.")
-                async with self._stall_timeout("read the next result message"):
+                async with ticket.interruptible(), self._stall_timeout("read the next result message"):
                     await context.write(piece)
                 if is_metered:
                     self._throttle.charge(requester, QuotaKey.CONSUMER_BYTE_RATE, len(piece))
@@ -211,15 +213,13 @@ class FlightService:
             raise TimedOutError(f"The client did not {action} within {self._settings.stall_s:g} s.") from error
 
     @contextmanager
-    def _count_running_call(self) -> Generator[None]:
-        limit = self._settings.calls_max
-        if self._metrics.calls_running >= limit:
-            raise TooManyError(f"The limit of {limit} concurrent Flight calls has been reached. Try again later.")
-        self._metrics.calls_running += 1
-        try:
-            yield
-        finally:
-            self._metrics.calls_running -= 1
+    def _admit(self, requester: Requester) -> Generator[None]:
+        with self._sql.node.streams.admission.open(str(requester.principal), "Flight calls", self._settings.calls_max):
+            self._metrics.calls_running += 1
+            try:
+                yield
+            finally:
+                self._metrics.calls_running -= 1
 
 
 async def _encode_result(result: FlightResult) -> AsyncGenerator[bytes]:

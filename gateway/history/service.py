@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import AsyncGenerator, Mapping, Sequence
-from contextlib import suppress
+from contextlib import AsyncExitStack, nullcontext
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
@@ -13,9 +13,11 @@ import anyio
 import anyio.to_thread
 
 from raft.tasks import start_awaited
+from sharding.api.admission import GuardedBatches, get_ticket
 from sharding.api.consistency import FULLY_FRESH, LINEARIZABLE, Consistency, Finality, Freshness
 from sharding.api.node import NodeApi
 from sharding.api.streams import ResultMetadata, StreamSnapshot
+from sharding.api.turns import Turns
 from sharding.errors import TimedOutError
 from store.decoding.schema_cache import sort_schema_ids
 from store.errors import DamagedPackError, DamagedRunError
@@ -45,7 +47,7 @@ class CepQueryService:
     def __init__(self, node: NodeApi, pool: HistoryWorkerPool) -> None:
         self._node = node
         self._pool = pool
-        self._limiter = anyio.CapacityLimiter(pool.settings.queries_max)
+        self._turns = Turns(pool.settings.queries_max)
         self._planning = anyio.CapacityLimiter(1)
 
     async def query(
@@ -63,6 +65,7 @@ class CepQueryService:
         `name` is used in row ids, as in a `cep` app. Raises: InvalidQueryError, and any error of an event query.
         """
         finality = Finality.ALWAYS if selection.complete is Complete.WATERMARK else Finality.NEVER
+        (ticket := get_ticket()).watch_erasures(topics)
         by_topic = await take_snapshots(self._node, dict.fromkeys(topics, selection.span), finality, consistency)
         snapshots = [by_topic[topic] for topic in topics]
         try:
@@ -80,10 +83,10 @@ class CepQueryService:
         except BaseException:
             release_snapshots(snapshots)
             raise
-        rows = _ResultStream(executor, snapshots, self._limiter, self._pool.settings.seconds_max)
+        rows = _ResultStream(executor, snapshots, self._turns, self._pool.settings.seconds_max)
         return BatchedResult(
             schema=executor.schema,
-            batches=rows,
+            batches=GuardedBatches(rows, ticket),
             meta=replace(merge_metadata([one.meta() for one in snapshots]), warnings=[*plan.warnings, *warnings]),
         )
 
@@ -98,13 +101,15 @@ class _ResultStream(AsyncGenerator["pa.RecordBatch", None]):
         self,
         executor: HistoryExecutor,
         snapshots: Sequence[StreamSnapshot],
-        limiter: anyio.CapacityLimiter,
+        turns: Turns,
         seconds_max: float,
     ) -> None:
         self._executor = executor
         self._batches = executor.batches()
         self._snapshots = snapshots
-        self._limiter = limiter
+        self._turns = turns
+        self._ticket = get_ticket()
+        self._turn: AsyncExitStack | None = None
         self._thread_limiter = anyio.CapacityLimiter(1)
         self._seconds_max = seconds_max
         self._is_closed = False
@@ -115,8 +120,9 @@ class _ResultStream(AsyncGenerator["pa.RecordBatch", None]):
             raise StopAsyncIteration
         try:
             async with asyncio.timeout(self._seconds_max):
-                if self not in self._limiter.statistics().borrowers:
-                    await self._limiter.acquire_on_behalf_of(self)
+                if self._turn is None:
+                    self._turn = AsyncExitStack()
+                    await self._turn.enter_async_context(self._turns.take(self._ticket.user))
                 batch = await self._read_next()
         except TimeoutError as error:
             await self.aclose()
@@ -142,9 +148,8 @@ class _ResultStream(AsyncGenerator["pa.RecordBatch", None]):
         release_snapshots(self._snapshots)
         self._executor.cancel()
         with anyio.CancelScope(shield=True):
-            await anyio.to_thread.run_sync(self._batches.close, limiter=self._thread_limiter)
-        with suppress(RuntimeError):  # No slot was acquired yet.
-            self._limiter.release_on_behalf_of(self)
+            async with self._turn or nullcontext():
+                await anyio.to_thread.run_sync(self._batches.close, limiter=self._thread_limiter)
 
     def _compute_next(self) -> pa.RecordBatch | None:
         # Killing the worker does not end a wait for another node.
@@ -156,9 +161,7 @@ class _ResultStream(AsyncGenerator["pa.RecordBatch", None]):
 
         On cancellation, stop the query and wait until the thread has finished.
         """
-        task = start_awaited(
-            "history search", anyio.to_thread.run_sync(self._compute_next, limiter=self._thread_limiter)
-        )
+        task = start_awaited("history search", self._ticket.run_in_thread(self._compute_next))
         try:
             return await asyncio.shield(task)
         except (DamagedRunError, DamagedPackError) as error:

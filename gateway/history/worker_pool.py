@@ -10,6 +10,8 @@ from dataclasses import dataclass
 from threading import Lock
 from typing import TYPE_CHECKING, Final, cast
 
+from sharding.api.admission import find_ticket
+from sharding.api.turns import Places
 from sharding.errors import OverloadedError
 from sharding.runtime.workers import SOCKET, WorkerPool, WorkerProcess, WorkerProgram
 from store.errors import InvalidQueryError, QueryTooLargeError
@@ -102,24 +104,27 @@ class HistoryWorkerPool:
     def __init__(self, settings: HistorySettings) -> None:
         self.settings = settings
         self._idle = WorkerPool[HistoryProcess](settings.queries_max)
-        self._active_count = 0
+        self._places = Places(ACTIVE_MAX)
+        self._users: dict[HistoryProcess, str] = {}
         self._lock = Lock()
         self._is_closed = False
 
     def acquire(self) -> HistoryProcess:
         """Return an idle worker, or start a new one. Blocks. Raises: HistoryEndedError, OverloadedError, OSError."""
+        user = "" if (ticket := find_ticket()) is None else ticket.user
         with self._lock:
             if self._is_closed:
                 raise HistoryEndedError("The node is shutting down")
-            if self._active_count == ACTIVE_MAX:
+            if not self._places.try_take(user):
                 raise OverloadedError(f"All {ACTIVE_MAX} history worker processes are busy. Retry the query later.")
-            self._active_count += 1
         try:
-            return self._idle.take(self.settings.memory_bytes, SOCKET) or HistoryProcess(self.settings.memory_bytes)
+            process = self._idle.take(self.settings.memory_bytes, SOCKET) or HistoryProcess(self.settings.memory_bytes)
         except BaseException:
             with self._lock:
-                self._active_count -= 1
+                self._places.release(user)
             raise
+        self._users[process] = user
+        return process
 
     def release(self, process: HistoryProcess, *, is_reusable: bool) -> None:
         """Return a worker to the pool, or stop it if it cannot be reused. Blocks briefly.
@@ -127,7 +132,7 @@ class HistoryWorkerPool:
         `is_reusable` means that the worker has finished its query.
         """
         with self._lock:
-            self._active_count -= 1
+            self._places.release(self._users.pop(process))
             if is_reusable and not self._is_closed:
                 self._idle.put(process)
                 return

@@ -12,9 +12,13 @@ import anyio
 import msgspec
 from starlette.requests import ClientDisconnect, Request
 
+from sharding.api.admission import QueryAdmission, QueryTicket
+from sharding.errors import OverloadedError
+
 from .body_parts import PARTS_HEADER, BodyParts
 from .metrics import HttpMetrics
 from .problems import HttpError
+from .request_access import request_user
 from .settings import HttpSettings
 
 JSON_BYTES_MAX: Final = 2 << 20
@@ -31,8 +35,9 @@ BodyType = TypeVar("BodyType", bound=msgspec.Struct)
 class AdmissionTicket:
     """One admitted query or followed stream. Closing the ticket frees its slot, and closing it again does nothing."""
 
-    def __init__(self, count: Callable[[int], None]) -> None:
-        """Call `count` with 1 now, and with -1 when the ticket is closed."""
+    def __init__(self, count: Callable[[int], None], query: QueryTicket | None = None) -> None:
+        """Call `count` with 1 now, and with -1 when the ticket is closed. A followed stream has no `query`."""
+        self.query = query
         self._count = count
         self._is_open = True
         self.started_ns = perf_counter_ns()
@@ -42,6 +47,8 @@ class AdmissionTicket:
         if self._is_open:
             self._is_open = False
             self._count(-1)
+            if self.query is not None:
+                self.query.close()
 
 
 class Admission:
@@ -50,7 +57,14 @@ class Admission:
     A query counts from planning until the last byte of its response is sent, so a slow client keeps its slot.
     """
 
-    def __init__(self, settings: HttpSettings, metrics: HttpMetrics, parts: BodyParts | None = None) -> None:
+    def __init__(
+        self,
+        settings: HttpSettings,
+        metrics: HttpMetrics,
+        parts: BodyParts | None = None,
+        queries: QueryAdmission | None = None,
+    ) -> None:
+        self._queries = queries or QueryAdmission()
         self._parts = parts
         self._settings = settings
         self._metrics = metrics
@@ -59,12 +73,12 @@ class Admission:
 
     def admit_query(self) -> AdmissionTicket:
         """Admit a query, or raise HttpError 429 if too many are running."""
-        if self._metrics.queries_running >= self._settings.queries_max:
+        try:
+            query = self._queries.open(request_user.get(), "queries", self._settings.queries_max)
+        except OverloadedError as error:
             self._metrics.queries_rejected += 1
-            raise HttpError(
-                429, f"The limit of {self._settings.queries_max} concurrent queries is reached. Retry later."
-            )
-        return AdmissionTicket(self._count_queries)
+            raise HttpError(429, str(error)) from error
+        return AdmissionTicket(self._count_queries, query)
 
     def admit_follower(self) -> AdmissionTicket:
         """Admit a `follow=true` stream, or raise HttpError 429 if too many are open."""

@@ -128,7 +128,7 @@ def build_app(  # noqa: PLR0913 - all but one are keyword-only
     logins = logins or AuthServices()
     throttle = Throttle(node.access, logins.now_ms)
     parts = BodyParts(node.access, rpc, throttle, settings.body_budget_bytes, http_metrics)
-    admission = Admission(settings, http_metrics, parts)
+    admission = Admission(settings, http_metrics, parts, node.streams.admission)
     group_calls = GroupRpcs(node, rpc)
     forwarder = RequestForwarder(node, rpc, admission, settings, http_metrics, now_ms)
     console_files = ConsoleFiles(STATIC)

@@ -1,6 +1,8 @@
 """Authorization of a request that outlasts its first check: a long poll, a followed stream or a large result."""
 
 from collections.abc import Callable
+from contextvars import ContextVar
+from typing import Final
 
 from starlette.requests import Request
 
@@ -10,12 +12,16 @@ from sharding.errors import ForbiddenError
 from ..authentication.request_auth import RequestIdentity
 from .problems import HttpError
 
+request_user: Final = ContextVar("request user", default="")
+"""The principal of the request that this task serves, under which its queries are admitted."""
+
 
 class RequestAccess:
     """Remembers the login and the permissions that a request relies on, so that they can be checked again."""
 
     def __init__(self, access: AccessApi, identity: RequestIdentity, host: str, wall_ms: Callable[[], int]) -> None:
         self.requester = Requester(identity.principal, host)
+        request_user.set(str(identity.principal))
         self._access = access
         self._identity = identity
         self._wall_ms = wall_ms

@@ -10,7 +10,7 @@ reads nothing for too long.
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator, Mapping
-from contextlib import aclosing, contextmanager
+from contextlib import aclosing, contextmanager, nullcontext
 from dataclasses import dataclass, replace
 from time import perf_counter_ns
 from typing import TYPE_CHECKING, TypeVar
@@ -219,26 +219,32 @@ class StreamedResponse(Response):
 
     async def _send(self, send: Send) -> None:
         await send({"type": "http.response.start", "status": self.status_code, "headers": self.raw_headers})
-        while (chunk := await self._read_chunk(send)) is not None:
-            if chunk:
-                with anyio.fail_after(self._resources.stall_deadline_s):
-                    await send({"type": "http.response.body", "body": chunk, "more_body": True})
-                # Small batches are encoded on the event loop, and sending them to a fast client never waits.
-                await asyncio.sleep(0)
+        try:
+            while (chunk := await anext(self._chunks, None)) is not None:
+                if chunk:
+                    await self._send_chunk(send, chunk)
+        except Exception as error:
+            if self._resources.reports_errors and not isinstance(error, TimeoutError):
+                await self._report(send, error)
+            raise
         with anyio.fail_after(self._resources.stall_deadline_s):
             await send({"type": "http.response.body", "body": b"", "more_body": False})
         self._is_complete = True
 
-    async def _read_chunk(self, send: Send) -> bytes | None:
-        try:
-            return await anext(self._chunks, None)
-        except Exception as error:
-            if self._resources.reports_errors:
-                problem = bytes(find_error_response(error).body)
-                line = ERROR_PREFIX + problem + b"\n"
-                with anyio.move_on_after(self._resources.stall_deadline_s):
-                    await send({"type": "http.response.body", "body": line, "more_body": True, "problem": problem})
-            raise
+    async def _send_chunk(self, send: Send, chunk: bytes) -> None:
+        query = self._resources.ticket.query
+        with anyio.fail_after(self._resources.stall_deadline_s):
+            async with nullcontext() if query is None else query.interruptible():
+                await send({"type": "http.response.body", "body": chunk, "more_body": True})
+        # Small batches are encoded on the event loop, and sending them to a fast client never waits.
+        await asyncio.sleep(0)
+
+    async def _report(self, send: Send, error: Exception) -> None:
+        await self._chunks.aclose()  # The client may be slow to take the error.
+        problem = bytes(find_error_response(error).body)
+        line = ERROR_PREFIX + problem + b"\n"
+        with anyio.move_on_after(self._resources.stall_deadline_s):
+            await send({"type": "http.response.body", "body": line, "more_body": True, "problem": problem})
 
 
 class MeteredResponse(Response):

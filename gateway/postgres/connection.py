@@ -178,15 +178,12 @@ class PostgresConnection:
                 f"{requester.principal} has exceeded the {QuotaKey.CONSUMER_BYTE_RATE} quota. Try again later."
             )
         metrics, limit = self._services.metrics, self._services.settings.queries_max
-        if metrics.queries_running >= limit:
-            raise OverloadedError(
-                f"The limit of {limit} running queries and open cursors has been reached. Try again later."
-            )
-        metrics.queries_running += 1
-        try:
-            yield
-        finally:
-            metrics.queries_running -= 1
+        with self._services.sql.admission.open(str(requester.principal), "queries and open cursors", limit):
+            metrics.queries_running += 1
+            try:
+                yield
+            finally:
+                metrics.queries_running -= 1
 
     async def _change_view(self, statement: ViewStatement, dialect: PostgresDialect) -> None:
         # DROP plans no query, and needs no Read ACL.

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 import anyio.to_thread
 
 from sharding.access.interfaces import Requester
+from sharding.api.admission import get_ticket
 from sharding.errors import NotLeaderError, TimedOutError
 
 from ..materialized.statements import ViewStatement
@@ -160,7 +161,7 @@ class PortalExecutor:
                     statement.text, portal.values, self._requester, dialect=self._state.dialect
                 )
                 portal.attach(list_columns(result.schema), result.batches)
-                portal.check_access = result.check_access
+                portal.watch(get_ticket(), result.check_access)
                 for warning in result.meta.warnings:
                     await self.warn(SqlState.WARNING, warning.message)
             elif (columns := self._list_command_columns(command)) is not None:

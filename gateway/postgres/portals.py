@@ -11,6 +11,7 @@ from contextlib import AsyncExitStack
 from typing import TYPE_CHECKING, Final
 
 from raft.tasks import start_task
+from sharding.api.admission import QueryTicket
 
 from .errors import PostgresError, SqlState
 from .statements import Column, PreparedStatement
@@ -20,6 +21,9 @@ if TYPE_CHECKING:
 
 PORTALS_MAX: Final = 16
 SLICE_ROWS: Final = 16_384
+SLICE_BYTES: Final = 1 << 20
+SLICE_COPIES: Final = 8
+"""Encoding takes this many times the memory of a slice, because text can be twice as long as the value."""
 
 
 class Portal:
@@ -35,7 +39,9 @@ class Portal:
         self.resources = AsyncExitStack()
         self.number = 0
         self.is_held = False
-        self.check_access: Callable[[], None] = lambda: None
+        self._check_access: Callable[[], None] = lambda: None
+        self._ticket: QueryTicket | None = None
+        self._is_reading = False
         self._batches: AsyncGenerator[pa.RecordBatch] | None = None
         self._rest: pa.RecordBatch | None = None
         self._close_reason: str | None = None
@@ -46,20 +52,30 @@ class Portal:
         self.columns, self._batches = columns, batches
         self.resources.push_async_callback(batches.aclose)
 
+    def watch(self, ticket: QueryTicket, check_access: Callable[[], None]) -> None:
+        """Fail once access is revoked or the node ends the query, which also releases an idle portal's result."""
+        self._ticket, self._check_access = ticket, check_access
+        ticket.on_cancel.append(lambda: self._is_reading or self._release("the node stopped its query"))
+
     async def read(self, rows_max: int | None) -> AsyncGenerator[pa.RecordBatch]:
         """Yield the next rows. If the caller does not take them all, the portal is closed, since it would skip rows."""
         self._stop_timer()
         self.check_open()
-        count = 0
+        count, self._is_reading = 0, True
         try:
             while self._batches is not None and count != rows_max:
-                self.check_access()
+                self._check_access()
                 batch = await anext(self._batches, None) if self._rest is None else self._rest
                 if batch is None:
-                    self._batches = None
+                    self._batches = self._ticket = None
                     await self.resources.aclose()
                     return
                 size = min(len(batch), SLICE_ROWS, SLICE_ROWS if rows_max is None else rows_max - count)
+                if batch.get_total_buffer_size() > SLICE_BYTES:
+                    size = min(size, 1 + len(batch) * SLICE_BYTES // (1 + batch.nbytes))
+                    if size == 1 and self._ticket is not None:
+                        await self._ticket.reserve(SLICE_COPIES * batch.slice(0, 1).nbytes)
+                        self.check_open()
                 self._rest = batch.slice(size) if size < len(batch) else None
                 count += size
                 if size:
@@ -70,8 +86,12 @@ class Portal:
         except BaseException:
             await self.aclose("reading from it failed or was cancelled")
             raise
+        finally:
+            self._is_reading = False
 
     def check_open(self) -> None:
+        if self._ticket is not None and (self._close_reason is None or self._ticket.error is not None):
+            self._ticket.check()
         if self._close_reason is not None:
             raise PostgresError(
                 SqlState.CANCELLED, f"The cursor was closed because {self._close_reason}. Run the query again."
@@ -89,8 +109,12 @@ class Portal:
         await self.resources.aclose()
 
     def _expire(self, stall_s: float) -> None:
-        self._discard(f"the client fetched nothing from it for {stall_s:g} s")
-        self._expiry = start_task("PostgreSQL portal expiry", self.resources.aclose())
+        self._release(f"the client fetched nothing from it for {stall_s:g} s")
+
+    def _release(self, reason: str) -> None:
+        if self._close_reason is None:
+            self._discard(reason)
+            self._expiry = start_task("PostgreSQL portal expiry", self.resources.aclose())
 
     def _discard(self, reason: str) -> None:
         self._stop_timer()

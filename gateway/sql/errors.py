@@ -1,7 +1,10 @@
 """Errors that are specific to SQL queries."""
 
+from collections.abc import Generator
+from contextlib import contextmanager
 from enum import StrEnum
 
+from store.errors import InvalidQueryError
 from store.extras import describe_extra
 
 
@@ -37,3 +40,15 @@ class DuckDbError(Exception):
     def __init__(self, fault: SqlFault, message: str) -> None:
         super().__init__(message)
         self.fault = fault
+
+
+@contextmanager
+def reject_deep_statements() -> Generator[None]:
+    """Blame a RecursionError on the statement, because the client chooses the depth of its syntax tree."""
+    try:
+        yield
+    except RecursionError:
+        raise InvalidQueryError(
+            "The statement is nested too deeply. Shorten long chains of operators, subqueries or UNIONs, for example by"
+            " grouping their terms in parentheses."
+        ) from None

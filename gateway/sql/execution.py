@@ -11,14 +11,14 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from functools import cached_property
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
 import anyio
-import anyio.to_thread
 
 from raft.tasks import start_awaited
+from sharding.api.admission import get_ticket
 from sharding.api.streams import StreamSnapshot
+from sharding.api.turns import Turns
 from sharding.errors import TimedOutError
 from store.errors import DamagedPackError, DamagedRunError, InvalidQueryError, QueryTooLargeError
 from store.limits.nonblocking import cancellable
@@ -27,7 +27,7 @@ from ..history.snapshots import release_snapshots
 from .column_hints import find_column_hint
 from .engine import SqlEngine
 from .error_hints import find_error_hint
-from .errors import DuckDbError, SqlFault
+from .errors import DuckDbError, SqlFault, reject_deep_statements
 from .match_recognize_table import MatchTable
 from .process import SqlConnection
 from .pushdown.rewriting import PushedTable
@@ -53,27 +53,28 @@ class BatchChunk(NamedTuple):
 class StatementExecutor:
     """Runs the steps of one statement on a worker connection, one at a time, each in a thread with a deadline."""
 
-    def __init__(self, engine: SqlEngine, limiter: anyio.CapacityLimiter) -> None:
+    def __init__(self, engine: SqlEngine, turns: Turns) -> None:
+        self.ticket = get_ticket()
         self.tables: Sequence[Table | PushedTable] = ()
         self._snapshots: Sequence[StreamSnapshot] = ()
         self.matches: Mapping[str, MatchTable] = {}
         self._connection = SqlConnection(engine.ensure_process)
         self._spill = engine.spill
         self._statement_marks = engine.statement_marks
-        self._limiter = limiter
+        self._turns = turns
         self._is_cancelled = False
         self._seconds_max = engine.settings.seconds_max
-
-    @cached_property
-    def _thread_limiter(self) -> anyio.CapacityLimiter:
-        return anyio.CapacityLimiter(1)
 
     def use_sandbox(self, sandbox: Sandbox) -> None:
         """Run the following steps in this sandbox. Without one, they can open no file."""
         self._connection.use_sandbox(sandbox)
 
     def watch_erasures(self, topics: Sequence[str]) -> None:
-        """Have spilled rows deleted after an erasure in one of these topics. Call it before taking the snapshots."""
+        """Have an erasure in one of these topics end the statement and delete its spilled rows.
+
+        Call it before taking the snapshots.
+        """
+        self.ticket.watch_erasures(topics)
         if self._spill is not None:
             marks = self._statement_marks[self] = {name: self._spill.read_mark(name) for name in topics}
             self._connection.watch_erasures(marks)
@@ -91,7 +92,7 @@ class StatementExecutor:
         Raises: InvalidQueryError, QueryTooLargeError, TimedOutError, SqlMissingError.
         """
         try:
-            async with asyncio.timeout(self._seconds_max), self._limiter:
+            async with asyncio.timeout(self._seconds_max), self._turns.take(self.ticket.user):
                 return await self._run_in_thread(step)
         except TimeoutError as error:
             raise TimedOutError(
@@ -101,9 +102,7 @@ class StatementExecutor:
 
     async def _run_in_thread(self, step: Callable[[SqlConnection], T]) -> T:
         """Run a step in a thread. On cancellation, interrupt DuckDB and wait until the thread has finished."""
-        task = start_awaited(
-            "SQL statement", anyio.to_thread.run_sync(self._translate_errors(step), limiter=self._thread_limiter)
-        )
+        task = start_awaited("SQL statement", self.ticket.run_in_thread(self._translate_errors(step)))
         try:
             return await asyncio.shield(task)
         except (DamagedRunError, DamagedPackError) as error:
@@ -138,7 +137,7 @@ class StatementExecutor:
     def _translate_errors(self, step: Callable[[SqlConnection], T]) -> Callable[[], T]:
         def run_step() -> T:
             try:
-                with cancellable(lambda: self._is_cancelled):
+                with cancellable(lambda: self._is_cancelled), reject_deep_statements():
                     return step(self._connection)
             except DuckDbError as error:
                 message = str(error)

@@ -7,25 +7,40 @@ from sharding.api.node import NodeApi
 from sharding.api.streams import StreamSnapshot, WriterSchemas
 from store.errors import RegistryAwayError
 from store.inspection.topic_warnings import TopicWarning
+from store.model.queries import AnyOf, Filter
 from store.query.latest_records import LatestRecords, select_latest
 from store.query.planner import ScanPlan
 
+from .constant_times import StatementInputs
 from .execution import StatementExecutor
+from .pushdown.table_filters import TableFilter, find_table_filters
 from .statement import Statement
 from .table_names import LATEST_SUFFIX
 
 
 async def open_latest_tables(
-    node: NodeApi, statement: Statement, snapshots: Mapping[str, StreamSnapshot], executor: StatementExecutor
+    node: NodeApi,
+    statement: Statement,
+    snapshots: Mapping[str, StreamSnapshot],
+    inputs: StatementInputs,
+    executor: StatementExecutor,
 ) -> tuple[dict[str, ScanPlan], list[TopicWarning]]:
     """Return the events of each such table by its name in the statement, and warnings about omitted or stale rows.
 
     `snapshots` has those of the topics, and they must cover all time.
     """
-    topics = sorted({statement.tables[name] for name in statement.latest})
-    if not topics:
+    if not statement.latest:
         return {}, []
-    found = await executor.run(lambda _: {topic: select_latest(snapshots[topic].scan_plan) for topic in topics})
+    plans = {name: snapshots[statement.tables[name]].scan_plan for name in statement.latest}
+
+    def select(_: object) -> dict[str, LatestRecords]:
+        filters, alternatives = find_table_filters(statement.tree, plans, inputs), dict[str, list[Sequence[Filter]]]()
+        for name in sorted(plans):
+            conditions = filters.get(name.lower(), TableFilter()).conditions
+            alternatives.setdefault(statement.tables[name], []).append(conditions)
+        return {topic: select_latest(snapshots[topic].scan_plan, [AnyOf(own)]) for topic, own in alternatives.items()}
+
+    found = await executor.run(select)
     scans = {name: found[statement.tables[name]].plan for name in statement.latest}
     warnings: list[TopicWarning] = []
     views = node.materialized.list_definitions()

@@ -16,13 +16,13 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
-import anyio
-
 from sharding.access.interfaces import Operation, Requester, ResourceType
+from sharding.api.admission import GuardedBatches, get_ticket
 from sharding.api.consistency import Finality
 from sharding.api.node import NodeApi
 from sharding.api.streams import ResultMetadata, StreamSnapshot
 from sharding.api.topics import Topic
+from sharding.api.turns import Turns
 from store.errors import InvalidQueryError
 from store.inspection.time_inspector import omit_mistimed
 from store.inspection.topic_warnings import TopicWarning
@@ -40,6 +40,7 @@ from ..history.worker_pool import HistorySettings, HistoryWorkerPool
 from .constant_times import StatementInputs
 from .direct_queries import build_direct_plan, stream_rows, try_collect_rows
 from .engine import SqlEngine
+from .errors import reject_deep_statements
 from .execution import BatchChunk, StatementExecutor, Table, read_chunk
 from .explain import add_scan_summary
 from .fields.resolver import FieldResolver
@@ -106,7 +107,8 @@ class SqlService:
         self._plans = PlanCache()
         self._postgres_plans = PlanCache()
         self._sandboxes = Sandboxes(node)
-        self._limiter = anyio.CapacityLimiter(engine.settings.statements_max)
+        self._turns = Turns(engine.settings.statements_max)
+        self.admission = node.streams.admission
 
     async def query(
         self,
@@ -127,12 +129,19 @@ class SqlService:
         a query on one of the statement's topics.
         """
         start = partial(self._start_statement, text, parameters, requester, dialect)
-        try:
-            return await retry_after_damage(start)
-        except MisfitError as error:
-            if is_announced or not error.can_widen:
-                raise
-        return await retry_after_damage(partial(start, is_exhaustive=True))
+        ticket = get_ticket()
+
+        async def begin() -> BatchedResult:
+            try:
+                return await retry_after_damage(start)
+            except MisfitError as error:
+                if is_announced or not error.can_widen:
+                    raise
+            return await retry_after_damage(partial(start, is_exhaustive=True))
+
+        with reject_deep_statements():
+            result = await ticket.start(begin)
+        return replace(result, batches=GuardedBatches(result.batches, ticket))
 
     async def _start_statement(
         self,
@@ -144,7 +153,7 @@ class SqlService:
         is_exhaustive: bool = False,
     ) -> BatchedResult:
         """`is_exhaustive` checks the types of undeclared fields against all records of the time range."""
-        inputs, executor = _make_inputs(parameters), StatementExecutor(self._engine, self._limiter)
+        inputs, executor = _make_inputs(parameters), StatementExecutor(self._engine, self._turns)
         try:
             analyzed = None
             plans = self._select_plans(text, dialect)
@@ -187,9 +196,21 @@ class SqlService:
 
         Raises: the same errors as `query`, except those that arise from computing the rows.
         """
+        with reject_deep_statements():
+            return await self._plan(text, parameters, requester, infer_types=infer_types, dialect=dialect)
+
+    async def _plan(
+        self,
+        text: str,
+        parameters: Parameters | None,
+        requester: Requester | None,
+        *,
+        infer_types: bool,
+        dialect: PostgresDialect | None,
+    ) -> SqlPlan:
         if dialect and not parameters and (schema := self._find_direct_schema(text, requester, dialect)) is not None:
             return SqlPlan(schema, [])
-        executor = StatementExecutor(self._engine, self._limiter)
+        executor = StatementExecutor(self._engine, self._turns)
         try:
             known = StatementInputs(None, _name_parameters(parameters or ()))
             analyzed = await self._parse_statement(text, requester, executor, known, dialect=dialect)
@@ -242,7 +263,7 @@ class SqlService:
         self, text: str, requester: Requester | None, dialect: PostgresDialect | None
     ) -> AnalyzedStatement:
         """Parse a statement and resolve its tables. The caller owns the tree. Raises: the errors of `plan`."""
-        with closing(StatementExecutor(self._engine, self._limiter)) as executor:
+        with closing(StatementExecutor(self._engine, self._turns)) as executor, reject_deep_statements():
             return await self._parse_statement(text, requester, executor, StatementInputs(None, {}), dialect=dialect)
 
     async def rewrite(self, tree: Json, change: Callable[[Constants], T], requester: Requester | None) -> tuple[T, str]:
@@ -253,7 +274,7 @@ class SqlService:
             result = change(Constants(inputs, partial(compute_constant, connection, self._parser)))
             return result, self._parser.format_sql(connection, tree)
 
-        with closing(StatementExecutor(self._engine, self._limiter)) as executor:
+        with closing(StatementExecutor(self._engine, self._turns)) as executor:
             executor.use_sandbox(self._sandboxes.authorize(requester))
             return await executor.run(change_and_format)
 
@@ -382,6 +403,7 @@ class SqlService:
             return None
         check_access = partial(self._check_access, requester, [plan.topic])
         check_access()
+        executor.ticket.watch_erasures([plan.topic])
         finality = Finality.IF_PASSED if plan.reads_attributes else Finality.NO_ATTRIBUTES
         snapshot = (await take_snapshots(self._node, {plan.topic: bound.query.span}, finality))[plan.topic]
         executor.use_snapshots([snapshot])
@@ -397,6 +419,7 @@ class SqlService:
         if (rows := try_collect_rows(plan, bound, scan)) is None:
             batches = ResultStream(await executor.run(start), executor, check_access)
         else:
+            executor.ticket.check()
             executor.close()
             batches = _yield_batches(rows, check_access)
         meta = _merge_metadata(self._node, [snapshot], 1, warnings)
@@ -425,7 +448,7 @@ class SqlService:
         executor.use_sandbox(self._sandboxes.authorize(requester, topics))
         if fields is not None:
             statement, spans = await fields.resolve(by_topic, merged, inputs, executor)
-        latest, omissions = await open_latest_tables(self._node, statement, by_topic, executor)
+        latest, omissions = await open_latest_tables(self._node, statement, by_topic, inputs, executor)
         scans = {name: by_topic[one].scan_plan for name, one in statement.tables.items() if one in by_topic} | latest
         if fields is not None:
             scans = {name: fields.extend_scan(name, one, spans[name.lower()]) for name, one in scans.items()}
@@ -742,6 +765,7 @@ class ResultStream(AsyncGenerator["pa.RecordBatch", None]):
 
     def __init__(self, started: _StartedQuery, executor: StatementExecutor, check_access: Callable[[], None]) -> None:
         """`check_access` runs before each batch, because access can be revoked while the result is being read."""
+        executor.ticket.check()
         self._rows = _stream_batches(started, executor, check_access)
         self._executor = executor
         if started.first.is_last:

@@ -13,6 +13,8 @@ from typing import TYPE_CHECKING, Final, Generic, TypeVar, cast
 
 import msgspec
 
+from store.limits.nonblocking import reserve_memory
+
 if TYPE_CHECKING:
     import pyarrow as pa
 
@@ -58,6 +60,7 @@ class FrameChannel(Generic[T]):
                 f"Received a message of {length} bytes with {size} bytes of rows, but the frame limit is"
                 f" {FRAME_BYTES_MAX}."
             )
+        reserve_memory(length + size)
         return self._decoder.decode(self._read_exactly(length)), self._read_exactly(size)
 
     def close(self) -> None:

@@ -12,8 +12,9 @@ from __future__ import annotations
 
 import asyncio
 import math
+import time
 from collections import Counter
-from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self, TypeVar
@@ -36,11 +37,14 @@ CEILING_SHARE: Final = 0.88
 """The share of the limit that queries may fill the process to. The rest covers growth between two measurements."""
 SMALL_SHARE: Final = 1 / 32
 """The share of the limit that each user's queries may hold in any state. It also limits one fetch of payloads."""
+SCAN_BYTES: Final = 16 << 20
+"""The buffers that any query is assumed to need, or half of the small share if that is less."""
 MEMORY_WAIT_S: Final = 10.0
 RECLAIM_S: Final = 1.0
 """The time that the node gets to empty its caches and to trim its heap."""
 MEMORY_POLL_S: Final = 0.05
-ROW_COPIES: Final = 10
+MEASURE_INTERVAL_S: Final = 0.005
+ROW_COPIES: Final = 4
 """A listener holds a large row about this many times while it encodes it."""
 ERASURE_POLL_S: Final = 0.25
 RESTARTS_MAX: Final = 2
@@ -62,6 +66,11 @@ class LedgerMark(NamedTuple):
 def find_ticket() -> QueryTicket | None:
     """Return the ticket that this task has opened last or has inherited, unless it is closed."""
     return ticket if (ticket := _current.get()) is not None and ticket.is_open else None
+
+
+def get_ticket() -> QueryTicket:
+    """Return the current ticket, or one without limits for work that no listener has admitted."""
+    return find_ticket() or QueryTicket(QueryAdmission(), "", None)
 
 
 class QueryAdmission:
@@ -115,9 +124,13 @@ class QueryAdmission:
         """The memory that queries have reserved or wait for, and do not hold yet."""
         return sum(one.pending_bytes + one.awaited_bytes for one in self.tickets)
 
+    def measure_excess(self) -> int:
+        """Return the bytes by which the process exceeds the ceiling. Any thread may call this."""
+        return self._measure() - int(CEILING_SHARE * self.bytes_max)
+
     def measure_room(self) -> int:
         """Return the bytes that can be reserved now, which is negative above the ceiling."""
-        return int(CEILING_SHARE * self.bytes_max) - self._measure() - sum(one.pending_bytes for one in self.tickets)
+        return -self.measure_excess() - sum(one.pending_bytes for one in self.tickets)
 
     def account(self, unexplained_bytes: int, now_s: float) -> None:
         """Charge the change in the memory that the node's components do not explain, and enforce the ceiling."""
@@ -141,7 +154,13 @@ class QueryAdmission:
         for one in active:
             one.was_active = bool(one.thread_count)
         self._accounted_s, self._has_closed_active = now_s, False
-        self._evict(self._measure() - int(CEILING_SHARE * self.bytes_max), 0)
+        self._evict(self.measure_excess(), 0)
+
+    async def pause(self, ticket: QueryTicket) -> None:
+        """Hold up a query that has found the process above the ceiling, unless it is small."""
+        self._reclaim()
+        await self.reserve(ticket, 0)
+        ticket.raise_error()
 
     async def reserve(self, ticket: QueryTicket, size_bytes: int) -> None:
         """Wait until the process has room for a query to grow by this much. Raises: QueryTooLargeError."""
@@ -208,7 +227,7 @@ class QueryTicket:
         self._admission = admission
         self._places = places
         self._is_starting = False
-        self._checks_from_s = -math.inf
+        self._checks_from_s = self._measured_s = -math.inf
         self._timer: asyncio.TimerHandle | None = None
 
     def __enter__(self) -> Self:
@@ -247,10 +266,11 @@ class QueryTicket:
     async def interruptible(self) -> AsyncGenerator[None]:
         """Cancel the enclosed code if the node ends the query, and raise the reason instead."""
         self.check()
-        scope = asyncio.timeout(None)
+        scope, task = asyncio.timeout(None), asyncio.current_task()
 
         def interrupt() -> None:
-            scope.reschedule(0)
+            if asyncio.current_task() is not task:  # Otherwise the task raises the error itself, and then cleans up.
+                scope.reschedule(0)
 
         self.on_cancel.append(interrupt)
         try:
@@ -327,6 +347,14 @@ class QueryTicket:
         if self._admission.bytes_max:
             await self._admission.reserve(self, size_bytes)
 
+    def check_blocking(self) -> None:
+        """Stop growing above the ceiling, even if the event loop is too busy to notice that."""
+        self.raise_error()
+        if self._admission.bytes_max and (now_s := time.monotonic()) > self._measured_s + MEASURE_INTERVAL_S:
+            self._measured_s = now_s
+            if self._admission.measure_excess() > 0:
+                anyio.from_thread.run(self._admission.pause, self)
+
     def reserve_blocking(self, size_bytes: int) -> None:
         if self._admission.bytes_max:
             anyio.from_thread.run(self.reserve, size_bytes)
@@ -349,7 +377,7 @@ class QueryTicket:
             with limited_by(self):
                 return work()
 
-        await self.reserve(int(SMALL_SHARE * self._admission.bytes_max) if self.held_bytes == 0 else 0)
+        await self.reserve(max(0, min(SCAN_BYTES, int(SMALL_SHARE * self._admission.bytes_max) // 2) - self.held_bytes))
         self.thread_count, self.was_active = self.thread_count + 1, True
         try:
             return await anyio.to_thread.run_sync(run, limiter=self._admission.threads)
@@ -361,23 +389,22 @@ class QueryTicket:
 class GuardedBatches(AsyncGenerator["pa.RecordBatch", None]):
     """The result of a query. It fails when the node ends the query, and then releases its source even if idle."""
 
-    def __init__(
-        self, source: AsyncGenerator[pa.RecordBatch], ticket: QueryTicket, *, owns_ticket: bool = False
-    ) -> None:
-        self._source: AsyncGenerator[pa.RecordBatch] | None = source
+    def __init__(self, source: AsyncIterator[pa.RecordBatch], ticket: QueryTicket) -> None:
+        self._source: AsyncIterator[pa.RecordBatch] | None = source
         self._ticket = ticket
-        self._owns_ticket = owns_ticket
         self._is_reading = False
         self._closing: asyncio.Task[None] | None = None
         ticket.on_cancel.append(self._abandon)
 
     async def asend(self, value: None) -> pa.RecordBatch:
+        del value
+        if self._source is None:
+            self._ticket.raise_error()
+            raise StopAsyncIteration
         self._is_reading = True
         try:
             async with self._ticket.interruptible():
-                if self._source is None:
-                    raise StopAsyncIteration
-                batch = await self._source.asend(value)
+                batch = await anext(self._source)
                 row_count = len(batch) or 1
                 if batch.get_total_buffer_size() > RESERVED_BYTES_MIN * row_count < batch.nbytes:
                     await self._ticket.reserve(ROW_COPIES * batch.nbytes // row_count)
@@ -395,16 +422,12 @@ class GuardedBatches(AsyncGenerator["pa.RecordBatch", None]):
 
     async def aclose(self) -> None:
         source, self._source = self._source, None
-        try:
-            with anyio.CancelScope(shield=True):
-                if self._closing is not None:
-                    await asyncio.wait([self._closing])
-                if source is not None:
-                    await source.aclose()
-        finally:
-            if self._owns_ticket:
-                self._ticket.close()
+        with anyio.CancelScope(shield=True):
+            if self._closing is not None:
+                await asyncio.wait([self._closing])
+            if isinstance(source, AsyncGenerator):
+                await source.aclose()
 
     def _abandon(self) -> None:
-        if not self._is_reading and (source := self._source) is not None:
+        if not self._is_reading and isinstance(source := self._source, AsyncGenerator):
             self._source, self._closing = None, start_task("ended query", source.aclose())

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 import msgspec
 
+from .admission import QueryAdmission
 from .consistency import FULLY_FRESH, LINEARIZABLE, Consistency, Finality, Freshness
 from .topics import Topic
 
@@ -359,6 +360,9 @@ class WriterSchemas(Protocol):
 
 class StreamsApi(Protocol):
     """Access to topics by event time, and to their views."""
+
+    @property
+    def admission(self) -> QueryAdmission: ...
 
     def get(self, name: str) -> StreamApi:
         """Return the event-time query interface of a topic.

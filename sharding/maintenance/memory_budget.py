@@ -2,6 +2,8 @@
 
 `memory_rules` has the thresholds. Only memory that the operating system cannot reclaim is counted, which excludes
 mapped files. Worker processes (merges, packing) are not counted, because their work frees the memory that is.
+
+The memory of queries shrinks the caches, but never restricts a writer: `state` leaves it out.
 """
 
 import asyncio
@@ -92,6 +94,10 @@ class MemoryBudget:
         self._throttle_warnings = RepeatLimiter()
         self._pause_warnings = RepeatLimiter()
         self._tasks = TaskSet()
+        self._pressure = MemoryState.ROOMY
+        self._queries = time.snapshots.admission
+        if settings.measure is not None:
+            self._queries.limit_memory(settings.bytes_max, settings.measure, self._reclaim)
 
     def start(self) -> None:
         for name, work in (("memory", self._watch), ("seal early", self._seal_early)) if self.bytes_max else ():
@@ -114,6 +120,7 @@ class MemoryBudget:
             "caches": sum(cache.size_bytes for cache in self._caches),
             "inflight": sum(shard.inflight_bytes for shard in shards),
             "inflation": max((shard.decompression.held_bytes for shard in shards), default=0),
+            "queries": self._queries.held_bytes,
         }
 
     @property
@@ -139,7 +146,11 @@ class MemoryBudget:
             self.check()
         if self.relief.is_sealing_urgent:
             return memory_rules.CHECK_MIN_S
-        return memory_rules.compute_pause_s(self.used_bytes, self.bytes_max, self.state)
+        return memory_rules.compute_pause_s(self.used_bytes, self.bytes_max, self._pressure)
+
+    def _reclaim(self) -> None:
+        self.check()
+        self._time.heap_trimmer.request()
 
     def check(self) -> None:
         """Measure memory usage, and adjust caches, write admission and index growth to it. Raises: OSError."""
@@ -150,14 +161,19 @@ class MemoryBudget:
         self._reusable_bytes = memory_rules.estimate_reusable_bytes(self._reusable_bytes, *changes, self.bytes_max)
         self._measured_bytes, self._live_bytes = measured_bytes, parts["live"]
         self.used_bytes = measured_bytes - self._reusable_bytes
+        if self._queries.bytes_max:
+            explained_bytes = sum(parts.values()) - parts["queries"]
+            self._queries.account(self.used_bytes - explained_bytes, asyncio.get_running_loop().time())
         topic_bytes = parts["live"] + parts["ticks"] + parts["offsets"]
-        self.state = memory_rules.compute_memory_state(self.used_bytes, topic_bytes, self.bytes_max, self.state)
+        own_bytes, all_bytes = self.used_bytes - self._queries.held_bytes, self.used_bytes + self._queries.wanted_bytes
+        self.state = memory_rules.compute_memory_state(own_bytes, topic_bytes, self.bytes_max, self.state)
+        self._pressure = memory_rules.compute_memory_state(all_bytes, topic_bytes, self.bytes_max, self._pressure)
         usual_bytes = sum(cache.configured_bytes_max for cache in self._caches)
         for cache in self._caches:
-            cache.resize(memory_rules.compute_cache_share(usual_bytes, self.bytes_max, self.state))
+            cache.resize(memory_rules.compute_cache_share(usual_bytes, self.bytes_max, self._pressure))
         if sum(cache.size_bytes for cache in self._caches) < parts["caches"] / 2:
             self._time.heap_trimmer.request()
-        expected_bytes = self.used_bytes + sum(one.unindexed_bytes for one in self._meter.streams.values())
+        expected_bytes = own_bytes + sum(one.unindexed_bytes for one in self._meter.streams.values())
         self.relief = memory_rules.plan_relief(self._meter.list_topics(), expected_bytes, self.bytes_max, self.state)
         self._pause()
         self._time.sealer.set_urgency(is_urgent=self.relief.is_sealing_urgent)
@@ -227,7 +243,7 @@ class MemoryBudget:
         self._has_logged_rejection, self._logged_s = is_full, now_s
 
     async def _seal_early(self) -> float:
-        if self.state >= MemoryState.TIGHT:
+        if self._pressure >= MemoryState.TIGHT:
             self._time.heap_trimmer.request()
         self.check()
         if self.state >= MemoryState.FULL:

@@ -57,7 +57,7 @@ class MemoryState(IntEnum):
     SPENT = 4
 
 
-# Shares of the limit. A fifth is left for queries, which are accepted in every state, and for requests in flight.
+# Shares of the limit. They leave out what queries hold, which `api.admission` limits.
 THRESHOLDS: Final = (
     (MemoryState.SPENT, 0.8),
     (MemoryState.FULL, 0.75),

@@ -58,6 +58,8 @@ from .read_point import WHOLE_TOPIC, Part, ReadPoint
 KEPT_S: Final = 10.0
 OPEN_SCANS_MAX: Final = 64
 OPEN_SCAN_BYTES_MAX: Final = 256 << 20
+OPEN_SCAN_DIVISOR: Final = 16
+PEERS: Final = "other nodes"
 SNAPSHOTS_MAX: Final = 1_024
 # A request waits this long for the catalog changes that its sender has seen, and then uses what this node has.
 CATALOG_WAIT_S: Final = 1.0
@@ -75,8 +77,9 @@ class PartServer:
         self._placement = placement
         self._calls = calls
         self._parts = PartSnapshots(node, streams)
+        share_bytes = streams.snapshots.admission.bytes_max // OPEN_SCAN_DIVISOR or OPEN_SCAN_BYTES_MAX
         self._scans = ExpiringCache[tuple[Pin, EventPages]](
-            OPEN_SCANS_MAX, KEPT_S, OPEN_SCAN_BYTES_MAX, on_removed=_unpin
+            OPEN_SCANS_MAX, KEPT_S, min(OPEN_SCAN_BYTES_MAX, share_bytes), on_removed=_unpin
         )
         self._snapshots = ExpiringCache[tuple[Pin, ReadableSnapshot]](SNAPSHOTS_MAX, KEPT_S, on_removed=_unpin)
         calls.serve(READ_PART, self._serve_part)
@@ -207,7 +210,8 @@ class PartServer:
                 return work()
 
         try:
-            return await self._streams.snapshots.run_in_thread(local, run)
+            with self._streams.snapshots.admission.open(PEERS):
+                return await self._streams.snapshots.run_in_thread(local, run)
         finally:
             is_over = True
 

@@ -13,7 +13,6 @@ from functools import partial
 from itertools import groupby, islice, takewhile
 from typing import TYPE_CHECKING, Final, TypeVar
 
-import anyio.to_thread
 import msgspec
 
 from store.aggregation.partial_aggregate import PartialAggregate
@@ -114,7 +113,7 @@ class Coordinator:
 
     async def run_in_thread(self, work: Callable[[], T]) -> T:
         """Run computation in a query thread. It must not wait for another node."""
-        return await anyio.to_thread.run_sync(work, limiter=self.streams.snapshots.limiter)
+        return await self.streams.snapshots.compute(work)
 
 
 class TopicRead:

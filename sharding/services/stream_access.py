@@ -24,6 +24,7 @@ class StreamService:
         self._parts = parts
         self._topics = topics
         self._time = time
+        self.admission = time.snapshots.admission
 
     def get(self, name: str) -> StreamApi:
         topic = self._topics.get(name)

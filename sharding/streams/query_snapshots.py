@@ -28,12 +28,15 @@ from store.model.sources import Source
 from store.model.ticks import Tick
 from store.query.planner import ScanPlan
 
+from ..api.admission import LedgerMark, QueryAdmission, find_ticket
+from ..api.turns import Turns
+from ..cluster.view_names import split_view_name
 from ..errors import LostSplitError, NotLeaderError, NotReplicatedHereError, TimedOutError
 from ..shards.shard_state import Chain
 from .catch_up import catch_up
 from .live_index import LivePartition, LiveTopic
 from .live_indexer import LiveIndexDroppedError, LiveIndexer
-from .local_topics import LocalTopic, LocalTopics
+from .local_topics import LocalTopic, LocalTopics, TimeNode
 from .log_scans import LogScanner
 from .runs.historic_splits import HistoricSplit, LostSplit
 from .runs.transfer import RunReplicator
@@ -66,9 +69,9 @@ class QuerySnapshot:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class QuerySnapshots:
-    """Takes query snapshots of this node's topics. `limiter` bounds the query threads.
+    """Takes query snapshots of this node's topics. Queries take `turns`, and the node's own reads use `limiter`.
 
-    Topics with remote storage use `tiered_limiter`, so that a slow bucket does not delay the queries of other topics.
+    Topics with remote storage use the tiered ones, so that a slow bucket does not delay the queries of other topics.
     """
 
     topics: LocalTopics
@@ -77,6 +80,15 @@ class QuerySnapshots:
     scans: LogScanner
     limiter: anyio.CapacityLimiter
     tiered_limiter: anyio.CapacityLimiter
+    admission: QueryAdmission
+    turns: Turns
+    tiered_turns: Turns
+
+    async def compute(self, work: Callable[[], T], *, is_tiered: bool = False) -> T:
+        """Run `work` in a query thread, under the caller's ticket if it has one."""
+        if (ticket := find_ticket()) is not None:
+            return await ticket.run(self.tiered_turns if is_tiered else self.turns, work)
+        return await anyio.to_thread.run_sync(work, limiter=self.tiered_limiter if is_tiered else self.limiter)
 
     def get_limiter(self, local: LocalTopic) -> anyio.CapacityLimiter:
         return self.tiered_limiter if local.topic.is_tiered else self.limiter
@@ -147,7 +159,7 @@ class QuerySnapshots:
         try:
             with local.history.pin() as pin:
                 pin.narrow()
-                return await anyio.to_thread.run_sync(work, limiter=self.get_limiter(local))
+                return await self.compute(work, is_tiered=local.topic.is_tiered)
         except (DamagedRunError, DamagedPackError) as error:
             if (redirect := self.report_damage(local, error)) is not None:
                 raise redirect from error
@@ -343,6 +355,19 @@ class QuerySnapshots:
                 break
             tick = previous
         return known
+
+
+def find_ledger_mark(node: TimeNode, name: str) -> LedgerMark | None:
+    """Return the current state of the erasure ledger of a topic, or of a view's topic."""
+    view = split_view_name(name)
+    if not (topic := node.catalog.find_topic(name) or (view and node.catalog.find_topic(view[0]))):
+        return None
+    topic_id = topic.topic_id
+
+    def read_number() -> int:
+        return ledger.number if (ledger := node.catalog.ledgers.get(topic_id)) is not None else 0
+
+    return LedgerMark(topic_id, read_number(), read_number)
 
 
 def overlaps(left: TimeRange, right: TimeRange) -> bool:

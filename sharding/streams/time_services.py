@@ -25,9 +25,11 @@ from store.decoding.schema_cache import NO_SCHEMAS, SchemaCache
 from store.runs.columns import CACHE_BYTES_MAX, DecodedCache
 from store.runs.manifest import SplitManifest
 
+from ..api.admission import QueryAdmission
 from ..api.partitions import PartitionApi
 from ..api.streams import StreamApi
 from ..api.topics import Topic
+from ..api.turns import Turns
 from ..cluster.catalog import ManifestRecord
 from ..errors import NotLeaderError, UnknownTopicIdError
 from ..files.collector import FileCollector
@@ -52,7 +54,7 @@ from .local_topics import LocalTopic, LocalTopics, StreamTopic, TimeNode
 from .log_scans import LogScanner
 from .missing_schemas import MissingSchemas
 from .outages import POLL_MS, OutageMonitor
-from .query_snapshots import QuerySnapshots
+from .query_snapshots import QuerySnapshots, find_ledger_mark
 from .record_samples import RecordSampler
 from .runs.evictor import RunEvictor
 from .runs.expiry import RunExpiry
@@ -212,6 +214,9 @@ class TimeServices:
             scans=LogScanner(topics, decoded),
             limiter=queries,
             tiered_limiter=tiered_queries,
+            admission=QueryAdmission(partial(find_ledger_mark, node)),
+            turns=Turns(settings.threads),
+            tiered_turns=Turns(2 * settings.threads),
         )
         self._views = ViewRegistry(
             topics,

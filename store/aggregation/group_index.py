@@ -11,13 +11,14 @@ import numpy as np
 
 from .. import kernel
 from ..errors import QueryTooLargeError
-from ..limits.nonblocking import before_long_work
+from ..limits.nonblocking import before_long_work, reserve_memory
 from ..model.blocks import Int32Array, Int64Array
 from .growable_columns import grow_column
 
 INITIAL_GROUPS: Final = 128
 # Small tables grow by this factor. Large ones double, because clearing their unused rows would cost more than copying.
 GROWTH: Final = 8
+SLOT_BYTES: Final = 16
 # Creating and sorting more groups takes too long for the event loop.
 INLINE_GROUPS_MAX: Final = 8192
 # A secret seed keeps producers from choosing values that collide. Group numbers do not depend on it.
@@ -27,7 +28,9 @@ _SEED: Final = secrets.randbits(64)
 class GroupIndex:
     """The keys and event counts of up to `groups_max` groups. The arrays have `capacity` rows, and `size` are used."""
 
-    def __init__(self, by_count: int, groups_max: int) -> None:
+    def __init__(self, by_count: int, groups_max: int, group_bytes: int = 0) -> None:
+        """`group_bytes` is the memory to reserve for each group, including its accumulators."""
+        self._group_bytes = group_bytes
         self.size = 0
         self.keys = np.zeros((min(INITIAL_GROUPS, groups_max + 1), 1 + 2 * by_count), np.int64)
         self.counts = np.zeros(len(self.keys), np.int64)
@@ -67,6 +70,7 @@ class GroupIndex:
         if size >= INLINE_GROUPS_MAX:
             before_long_work()
         capacity = min((GROWTH if size < INLINE_GROUPS_MAX else 2) * size, self._groups_max + 1)
+        reserve_memory(capacity * (self._group_bytes + SLOT_BYTES))
         self.keys, self.counts = grow_column(self.keys, capacity), grow_column(self.counts, capacity)
         if kernel.compiled is not None:
             self._slots, self.size = np.zeros(2 << (capacity - 1).bit_length(), np.int32), 0

@@ -75,11 +75,10 @@ class GroupTable:
             )
             for name, kind in grouping.kinds.items()
         }
-        groups_max = GROUPS_MAX
-        if bytes_max is not None:
-            state_words = sum([STATE_WORDS[one] for attribute in self.attributes.values() for one in attribute.states])
-            groups_max = min(groups_max, max(1, bytes_max // (8 * (2 + 2 * len(grouping.by) + state_words))))
-        self._index = GroupIndex(len(grouping.by), groups_max)
+        state_words = sum([STATE_WORDS[one] for attribute in self.attributes.values() for one in attribute.states])
+        group_bytes = 8 * (2 + 2 * len(grouping.by) + state_words)
+        groups_max = GROUPS_MAX if bytes_max is None else min(GROUPS_MAX, max(1, bytes_max // group_bytes))
+        self._index = GroupIndex(len(grouping.by), groups_max, group_bytes)
         self._strings = {name: StringNumbers() for name, kind in grouping.by.items() if kind.is_text}
         self._references = EventReferences()
         self.has_edges = any(one.edges for one in self.attributes.values())

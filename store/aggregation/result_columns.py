@@ -10,7 +10,7 @@ from typing import Final
 import numpy as np
 
 from ..errors import QueryTooLargeError
-from ..limits.nonblocking import before_long_work
+from ..limits.nonblocking import before_long_work, reserve_memory
 from ..model.blocks import BoolArray, Column, Int64Array
 from ..model.dictionaries import sort_codes
 from ..model.queries import Fill, Function, Measure
@@ -20,6 +20,8 @@ from .group_index import INLINE_GROUPS_MAX
 from .group_table import GROUPS_MAX, GroupTable
 from .windows import FixedWindows, Windows
 
+CELL_BYTES: Final = 24
+"""The memory that a cell of a result takes while the result is sorted and converted."""
 WINDOW: Final = ("window_start", "window_end")
 PRICES: Final = {"open": Function.FIRST, "high": Function.MAX, "low": Function.MIN, "close": Function.LAST}
 COUNTS: Final = frozenset((Function.COUNT, Function.DISTINCT))
@@ -93,6 +95,7 @@ def arrange_rows(
         raise QueryTooLargeError(f"{len(listed)} windows of {series_count} groups, at most {GROUPS_MAX} rows")
     if row_count > INLINE_GROUPS_MAX:
         before_long_work()
+    reserve_memory(row_count * CELL_BYTES * (len(by) + len(table.grouping.measures) + 2))
     starts = np.fromiter(listed, np.int64, len(listed))
     numbers = np.flatnonzero(np.isin(own_starts, starts))
     rows = starts.searchsorted(own_starts[numbers]) * series_count + series[numbers]

@@ -12,9 +12,11 @@ import numpy as np
 from numpy.typing import NDArray
 
 from ..errors import QueryTooLargeError
+from ..limits.nonblocking import reserve_memory
 from ..model.blocks import BoolArray, Int32Array, Int64Array
 
 # The limit for all measures of a query together. A value takes 12 bytes, and twice that during sorting.
+SORTED_VALUE_BYTES: Final = 32
 VALUES_MAX: Final = 1 << 23
 DETAIL_MAX: Final = 4_096
 DETAIL_MIN: Final = 256
@@ -132,6 +134,7 @@ class ValueBuffer(Generic[S]):
         """Return the buffered group numbers and values, sorted by group and then by value."""
         if not self._count:
             return np.zeros(0, np.int32), np.zeros(0)
+        reserve_memory(SORTED_VALUE_BYTES * self._count)
         numbers, values = (np.concatenate(columns) for columns in zip(*self._parts, strict=True))
         if (numbers == numbers[0]).all():
             values = np.sort(values)

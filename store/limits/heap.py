@@ -5,6 +5,7 @@ releases it on `malloc_trim`. Other allocators release it by themselves, or not 
 """
 
 import ctypes
+import os
 import sys
 from typing import Final
 
@@ -15,6 +16,7 @@ M_TRIM_THRESHOLD: Final = -1
 M_MMAP_THRESHOLD: Final = -3
 REUSED_BLOCK_BYTES_MAX: Final = 32 << 20
 KEPT_BYTES_MAX: Final = 64 << 20
+BLOCK_DIVISOR: Final = 256
 
 
 def keep_freed_memory() -> None:
@@ -22,13 +24,28 @@ def keep_freed_memory() -> None:
 
     These are the highest values that glibc's own adaptive thresholds can reach.
     """
+    _set_thresholds(scale_buffer(REUSED_BLOCK_BYTES_MAX), scale_buffer(KEPT_BYTES_MAX))
+
+
+def limit_freed_memory(bytes_max: int) -> None:
+    """Keep the memory that each thread's allocators retain small compared with a node's limit.
+
+    `trim_heap` reaches neither the top of another thread's glibc arena nor its heap in Arrow's allocator. Call this
+    before pyarrow is imported.
+    """
+    if 0 < (block_bytes := bytes_max // BLOCK_DIVISOR) < REUSED_BLOCK_BYTES_MAX // 4:
+        os.environ.setdefault("ARROW_DEFAULT_MEMORY_POOL", "system")
+        _set_thresholds(block_bytes, 2 * block_bytes)
+
+
+def _set_thresholds(block_bytes: int, kept_bytes: int) -> None:
     try:
         libc = ctypes.CDLL(None)
         set_option, _ = libc.mallopt, libc.malloc_trim
     except (AttributeError, OSError, TypeError):  # Not glibc.
         return
-    set_option(M_MMAP_THRESHOLD, scale_buffer(REUSED_BLOCK_BYTES_MAX))
-    set_option(M_TRIM_THRESHOLD, scale_buffer(KEPT_BYTES_MAX))
+    set_option(M_MMAP_THRESHOLD, block_bytes)
+    set_option(M_TRIM_THRESHOLD, kept_bytes)
 
 
 def trim_heap() -> bool:

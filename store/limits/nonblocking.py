@@ -33,7 +33,7 @@ class QueryLimits(Protocol):
 
     @property
     def fetch_bytes_max(self) -> float: ...
-    def raise_error(self) -> None: ...
+    def check_blocking(self) -> None: ...
     def reserve_blocking(self, size_bytes: int) -> None: ...
     def measure_room_blocking(self) -> float: ...
 
@@ -105,7 +105,7 @@ def before_long_work() -> None:
     if _thread_state.is_cancelled is not None and _thread_state.is_cancelled():
         raise QueryCancelledError("The query was cancelled.")
     if _thread_state.limits is not None:
-        _thread_state.limits.raise_error()
+        _thread_state.limits.check_blocking()
 
 
 def before_import(module: str) -> None:

@@ -21,6 +21,7 @@ from ..aggregation.group_table import Grouping, GroupTable
 from ..aggregation.partial_aggregate import Coverage
 from ..aggregation.result_columns import (
     ANY_TYPE,
+    CELL_BYTES,
     WINDOW,
     AggregateColumn,
     ResultLayout,
@@ -34,7 +35,7 @@ from ..aggregation.variance import try_squared_deviations
 from ..aggregation.windows import FixedWindows, Windows, make_windows
 from ..errors import InvalidQueryError
 from ..index.time_index import IndexSnapshot
-from ..limits.nonblocking import before_long_work
+from ..limits.nonblocking import before_long_work, reserve_memory
 from ..model.blocks import BLOCK_EVENTS, Block, BoolArray, Int64Array
 from ..model.events import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN, TimeRange
 from ..model.queries import AggregateQuery, Complete, Fill, Function
@@ -113,6 +114,7 @@ def build_result(query: AggregateQuery, table: GroupTable, coverage: Coverage) -
     """Sort and fill the groups of a finalized table. Raises InvalidQueryError or QueryTooLargeError."""
     if len(table) * (len(query.by) + len(query.measures)) * CELL_VALUES > INLINE_VALUES_MAX:
         before_long_work()
+    reserve_memory(len(table) * CELL_BYTES * (len(query.by) + len(query.measures) + 2))
     windows, by = table.grouping.windows, table.list_by_columns()
     list_starts = None
     if windows is not None and query.fill is not Fill.NONE and (len(table) or _has_own_windows(query, coverage)):

@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, Final
 import numpy as np
 
 from ..aggregation.result_columns import AggregateColumn
-from ..limits.nonblocking import before_import, before_long_work
+from ..limits.nonblocking import before_import, before_long_work, reserve_memory
 from ..limits.payload_size import check_payload_size
 from ..model.blocks import BLOCK_EVENTS, Column
 from ..model.dictionaries import measure_texts
@@ -258,6 +258,7 @@ def _check_strings(scan_plan: ScanPlan, columns: Iterable[Column]) -> None:
     """Check the size of a result's strings before each row gets its own copy. Raises QueryTooLargeError."""
     size_bytes = sum([measure_texts(one.dictionary, one.values, one.is_null) for one in columns if one.dictionary])
     scan_plan.check_group_bytes(size_bytes)
+    reserve_memory(2 * size_bytes)
     if size_bytes > BATCH_BYTES:
         before_long_work()
 

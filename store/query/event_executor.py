@@ -23,7 +23,7 @@ import msgspec
 import numpy as np
 
 from ..errors import InvalidQueryError, QueryTooLargeError
-from ..limits.nonblocking import before_long_work
+from ..limits.nonblocking import before_long_work, reserve_memory
 from ..model.block_merge import concat_columns, group_into_chains, merge, reverse_block, slice_block, take_rows
 from ..model.blocks import BLOCK_EVENTS, Block, BoolArray, Column
 from ..model.events import EventKey, TimeRange
@@ -39,6 +39,7 @@ from .prefetch import iter_prefetched
 from .row_selection import SOURCE_NUMBER, RowSelector, has_stored_blocks
 
 ARRIVAL_EVENTS_MAX: Final = 2_000_000
+SORTED_VALUE_BYTES: Final = 16
 SLICE_EVENTS: Final = BLOCK_EVENTS
 CURSOR_FORMAT: Final = 1
 CURSOR_CHARACTERS_MAX: Final = 200
@@ -292,6 +293,7 @@ def _is_arrived_after(block: Block, cursor: EventCursor) -> BoolArray:
 
 
 def _by_arrival(blocks: Sequence[Block]) -> Block:
+    reserve_memory(sum(map(len, blocks)) * SORTED_VALUE_BYTES * (len(EVENT_KEY_COLUMNS) + len(blocks[0].columns)))
     timestamps = np.concatenate([block.timestamps for block in blocks])
     partitions = np.concatenate([block.partitions for block in blocks])
     offsets = np.concatenate([block.offsets for block in blocks])

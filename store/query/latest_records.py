@@ -1,19 +1,20 @@
 """Reduces a topic to the last record of each key, in log order, without the keys that a tombstone has deleted.
 
 One scan of all keys chooses the records. The result is a `ScanPlan` that has only those, so every query runs on it
-unchanged, and its filters apply after the choice.
+unchanged, and its filters apply after the choice. Those on the key also apply before it, which has the same result.
 
 Offsets order the records of a partition. If a key is in several partitions, the last records of these compete in event
-order. Keys are compared by a digest of 128 bits, so their length does not matter. If there are more than `KEYS_MAX`,
-each of several scans takes a range of the digests.
+order. Keys are compared by a digest of 128 bits, so their length does not matter. The digests fall into buckets,
+which are sorted one at a time. If the node lacks the memory for all buckets, each of several scans fills some of them.
 """
 
 # pyarrow's type stubs are incomplete, so these checks are off. This module's own signatures are fully typed.
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false, reportUnknownVariableType=false
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from hashlib import blake2b
+from itertools import groupby
 from typing import Any, Final, NamedTuple, cast
 
 import numpy as np
@@ -22,10 +23,10 @@ from numpy.typing import NDArray
 from ..decoding.lenient_json import REGISTRY_PREFIX_BYTES
 from ..errors import QueryTooLargeError
 from ..index.filtered_source import FilteredSource
-from ..limits.nonblocking import before_long_work
+from ..limits.nonblocking import before_long_work, measure_room, reserve_memory
 from ..model.blocks import Block, BoolArray, Int32Array, Int64Array
 from ..model.events import Record, TimeRange
-from ..model.queries import EventsQuery
+from ..model.queries import AnyOf, EventsQuery, Filter
 from ..model.sources import Source
 from ..runs.format import to_int64
 from ..runs.predicate_pushdown import EVENT_KEY_COLUMNS, KEY
@@ -34,12 +35,13 @@ from .planner import ScanPlan
 from .prefetch import iter_prefetched
 from .remote_source import RemoteSource, read_event_keys
 
-KEYS_MAX: Final = 1 << 21
+KEYS_MAX: Final = 1 << 23
+"""The candidates that one scan may hold, however much memory is free."""
 RESULT_KEYS_MAX: Final = 10_000_000
-"""The chosen records take 24 bytes each, and about three times that while they are sorted."""
-BUFFERED_MIN: Final = 1 << 17
+BUCKET_COUNT: Final = 32
+SORTED_COPIES: Final = 3
+BUFFERED_MIN: Final = 1 << 16
 DIGEST_BYTES: Final = 16
-WORD_MAX: Final = (1 << 64) - 1
 KEY_SCHEMAS_MAX: Final = 16
 _CONNECT_START: Final = b'{"schema":{'
 _CONNECT_PAYLOAD: Final = b',"payload":'
@@ -65,25 +67,28 @@ class LatestRecords(NamedTuple):
     key_schema_ids: Sequence[int]
 
 
-def select_latest(plan: ScanPlan) -> LatestRecords:
-    """Choose the last record of each key. The plan must cover all time. Blocks."""
+def select_latest(plan: ScanPlan, conditions: Sequence[Filter] = ()) -> LatestRecords:
+    """Choose the last record of each key. The plan must cover all time. Blocks.
+
+    Keys that cannot meet the `conditions` may be omitted. The caller still applies all of them to the result.
+    """
     chosen: list[Rows] = []
-    scan, first = _KeyScan(plan), 0
-    while first <= WORD_MAX:
-        rows, last = scan.find_last_records(first)
-        rows = _keep_last(rows, [rows["high"], rows["low"]], [rows["place"]["time_ms"], rows["place"]["partition"]])
-        chosen.append(rows["place"][~rows["is_deleted"]])
+    scan = _KeyScan(plan, _select_key_conditions(conditions))
+    while len(chosen) < BUCKET_COUNT:
+        buckets = scan.fill_buckets(len(chosen))
+        while buckets:
+            rows = _keep_highest_offsets(buckets.pop(0))
+            ranks = [rows["place"]["time_ms"], rows["place"]["partition"]]
+            rows = _keep_last(rows, [rows["high"], rows["low"]], ranks)
+            places = rows["place"][~rows["is_deleted"]]
+            chosen.append(places[_number_logs(places).argsort()])
         if sum(map(len, chosen)) > RESULT_KEYS_MAX:
             raise QueryTooLargeError(
-                f"The topic has more than {RESULT_KEYS_MAX:,} current keys, which is the limit of __latest. Query the"
-                " topic itself, with a filter on _key or _ts."
+                f"The topic has more than {RESULT_KEYS_MAX:,} current keys, which is the limit of __latest. Filter by"
+                " _key, or query the topic itself."
             )
-        first = last + 1
-    places = np.concatenate(chosen)
-    places = places[np.lexsort((places["offset"], places["partition"], places["source"]))]
-    sources = [SelectedSource(plan.sources[one["source"][0]], one) for one in _split_by(places, "source")]
     return LatestRecords(
-        replace(plan, sources=sources),
+        replace(plan, sources=[*_select_sources(plan.sources, chosen)]),
         scan.read_count,
         scan.keyless_count,
         scan.keyless_at,
@@ -92,36 +97,78 @@ def select_latest(plan: ScanPlan) -> LatestRecords:
     )
 
 
+def _select_key_conditions(conditions: Sequence[Filter]) -> list[Filter]:
+    """Return what the conditions require of the key alone. That holds for all records of a key or for none."""
+    selected: list[Filter] = []
+    for one in conditions:
+        if not isinstance(one, AnyOf):
+            selected += [one] if one.attribute == KEY else []
+        elif all(alternatives := [*map(_select_key_conditions, one.alternatives)]):
+            selected += alternatives[0] if len(alternatives) == 1 else [AnyOf(alternatives)]
+    return selected
+
+
+def _select_sources(sources: Sequence[Source], chosen: Sequence[Rows]) -> Iterator[Source]:
+    """Restrict the sources to the chosen places. Each array of those is sorted by source and partition."""
+    logs = np.unique(np.concatenate([np.unique(_number_logs(one)) for one in chosen]))
+    bounds = [_number_logs(one).searchsorted(np.append(logs, np.iinfo(np.int64).max)) for one in chosen]
+    for number, own in groupby(enumerate(logs.tolist()), lambda log: log[1] >> 32):
+        places = {
+            log & 0xFFFF_FFFF: [
+                one[at[i] : at[i + 1]] for one, at in zip(chosen, bounds, strict=True) if at[i] < at[i + 1]
+            ]
+            for i, log in own
+        }
+        yield SelectedSource(sources[number], places)
+
+
+def _number_logs(places: Rows) -> Int64Array:
+    return places["source"].astype(np.int64) << 32 | places["partition"]
+
+
 class _KeyScan:
     """Reads the keys of a plan. The counts are those of the last scan."""
 
-    def __init__(self, plan: ScanPlan) -> None:
+    def __init__(self, plan: ScanPlan, conditions: Sequence[Filter]) -> None:
         self._plan = plan
+        self._query = replace(_QUERY, conditions=conditions)
         self.read_count = self.keyless_count = 0
         self.keyless_at = -1, -1
         self.has_mixed_key_schemas = False
         self.key_prefixes: list[bytes] = []
         self._key_schema = b""
 
-    def find_last_records(self, first: int) -> tuple[Rows, int]:
-        """Return the last record of each key in each partition, for the digests from `first` to the returned one."""
-        kept, last = np.empty(0, _CANDIDATE), WORD_MAX
+    def fill_buckets(self, first: int) -> list[list[Rows]]:
+        """Return the candidates of the buckets from number `first` on, for as many as fit in memory."""
+        buckets: list[list[Rows]] = [[np.empty(0, _CANDIDATE)] for _ in range(first, BUCKET_COUNT)]
+        for rows in self._read_buffered():
+            numbers = (rows["high"] % BUCKET_COUNT).astype(np.uint8)
+            for number, parts in enumerate(buckets, first):
+                parts.append(rows[numbers == number])
+                if sum(map(len, parts[1:])) > len(parts[0]) // 2:
+                    parts[:] = [_keep_highest_offsets(parts)]
+            count = sum(len(one) for parts in buckets for one in parts)
+            # The rest of the room is for the chosen records, and for other queries.
+            if count > BUFFERED_MIN and (count > KEYS_MAX or measure_room() < count * _CANDIDATE.itemsize // 2):
+                del buckets[max(1, len(buckets) * 3 // 4) :]
+        return buckets
+
+    def _read_buffered(self) -> Iterator[Rows]:
         buffered: list[Rows] = []
-        buffered_count = 0
+        count = 0
         for rows in self._read_candidates():
-            buffered.append(rows[(rows["high"] >= first) & (rows["high"] <= last)])
-            buffered_count += len(buffered[-1])
-            if buffered_count > max(BUFFERED_MIN, len(kept) // 2):
-                kept, buffered, buffered_count = _keep_highest_offsets([kept, *buffered]), [], 0
-                if len(kept) > KEYS_MAX:
-                    last = int(kept["high"][KEYS_MAX * 3 // 4])
-                    kept = kept[kept["high"] <= last]
-        return _keep_highest_offsets([kept, *buffered]), last
+            buffered.append(rows)
+            if (count := count + len(rows)) > BUFFERED_MIN:
+                reserve_memory(2 * count * _CANDIDATE.itemsize)
+                yield np.concatenate(buffered)
+                buffered, count = [], 0
+        if buffered:
+            yield np.concatenate(buffered)
 
     def _read_candidates(self) -> Iterator[Rows]:
         self.read_count = self.keyless_count = 0
         for number, source in enumerate(iter_prefetched(self._plan.sources)):
-            for batch in EventsStream(replace(self._plan, sources=[source]), _QUERY):
+            for batch in EventsStream(replace(self._plan, sources=[source]), self._query):
                 before_long_work()
                 self.read_count += len(batch)
                 if batch[KEY].null_count:
@@ -154,6 +201,7 @@ class _KeyScan:
 
 
 def _keep_highest_offsets(parts: Sequence[Rows]) -> Rows:
+    reserve_memory(SORTED_COPIES * sum(one.nbytes for one in parts))
     rows = np.concatenate(parts)
     return _keep_last(rows, [rows["high"], rows["low"], rows["place"]["partition"]], [rows["place"]["offset"]])
 
@@ -169,19 +217,25 @@ def _keep_last(rows: Rows, groups: Sequence[NDArray[Any]], ranks: Sequence[NDArr
     return rows[order[is_last]]
 
 
-def _split_by(places: Rows, field: str) -> list[Rows]:
-    return np.split(places, np.flatnonzero(np.diff(places[field])) + 1) if len(places) else []
-
-
 class SelectedSource(FilteredSource):
-    """The events of a source at some places, which are sorted by partition and offset."""
+    """The events of a source at some places. Each partition has those in several non-empty arrays."""
 
-    def __init__(self, source: Source, places: Rows) -> None:
+    def __init__(self, source: Source, places: Mapping[int, Sequence[Rows]]) -> None:
         super().__init__(source, ())
-        parts = {int(one["partition"][0]): one for one in _split_by(places, "partition")}
-        self._offsets: dict[int, Int64Array] = {number: one["offset"].copy() for number, one in parts.items()}
-        self._times_ms: dict[int, Int64Array] = {number: one["time_ms"].copy() for number, one in parts.items()}
-        self._count, self._span = len(places), _cover(places["time_ms"])
+        self._offsets: dict[int, Int64Array] = {}
+        self._times_ms: dict[int, Int64Array] = {}
+        edges_ms: list[int] = []
+        for partition, parts in places.items():
+            is_remote = isinstance(self.unfiltered, RemoteSource)
+            reserve_memory(sum(one["offset"].nbytes for one in parts) * (SORTED_COPIES if is_remote else 1))
+            times_ms = np.concatenate([one["time_ms"] for one in parts])
+            edges_ms += times_ms.min(), times_ms.max()
+            if is_remote:
+                self._times_ms[partition] = times_ms[np.concatenate([one["offset"] for one in parts]).argsort()]
+            del times_ms
+            self._offsets[partition] = np.concatenate([one["offset"] for one in parts])
+            self._offsets[partition].sort()
+        self._count, self._span = sum(map(len, self._offsets.values())), _cover(np.array(edges_ms))
 
     @property
     def count(self) -> int:

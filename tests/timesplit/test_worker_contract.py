@@ -26,6 +26,7 @@ from gateway.sql import process as sql_process
 from gateway.sql.engine import SqlEngine, SqlSettings
 from gateway.sql.errors import SqlEndedError
 from sharding.api.iceberg import TableJob
+from sharding.api.turns import Turns
 from sharding.errors import OverloadedError, TimedOutError
 from sharding.runtime import subprocess_jobs, workers
 from sharding.runtime.memory_guard import ContainerMemory, MemoryGuard
@@ -79,7 +80,7 @@ async def run_sql(patch, timeout_s):
     with closing(SqlEngine(Path(), SqlSettings(seconds_max=timeout_s))) as engine:
         process = engine.ensure_process()
         patch(engine, "ensure_process", lambda: process)  # An early crash would only replace the worker.
-        with closing(execution.StatementExecutor(engine, anyio.CapacityLimiter(1))) as statement:
+        with closing(execution.StatementExecutor(engine, Turns(1))) as statement:
             await statement.run(lambda connection: connection.compute("SELECT 1"))
 
 

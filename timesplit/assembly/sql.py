@@ -10,7 +10,6 @@ from gateway.history.worker_pool import HistoryWorkerPool
 from gateway.sql.engine import SqlEngine, SqlSettings
 from gateway.sql.service import SqlService
 from gateway.sql.spill import SpillArea
-from sharding.cluster.view_names import split_view_name
 from sharding.node import Node
 from store.records.erasure_ledger import LEDGER_MIN_FORMAT
 
@@ -46,7 +45,7 @@ def _measure_room(node: Node) -> int:
 
 
 async def _list_ledger_numbers(node: Node, engine: SqlEngine, topic_id: bytes) -> list[int]:
-    numbers: list[int] = []
+    numbers = node.streams.admission.list_outdated(topic_id)
     for name, mark in await anyio.to_thread.run_sync(engine.list_marks):
         if (current := _read_erasure_mark(node, name)) and current[0] == topic_id and mark != current:
             earlier = cast("tuple[bytes, int] | None", mark)
@@ -55,6 +54,4 @@ async def _list_ledger_numbers(node: Node, engine: SqlEngine, topic_id: bytes) -
 
 
 def _read_erasure_mark(node: Node, name: str) -> tuple[bytes, int] | None:
-    catalog, view = node.shard_access.catalog, split_view_name(name)
-    topic = catalog.find_topic(name) or (view and catalog.find_topic(view[0]))
-    return None if not topic else (topic.topic_id, catalog.get_ledger(topic.topic_id).number)
+    return (mark := node.streams.admission.find_mark(name)) and (mark.topic_id, mark.number)

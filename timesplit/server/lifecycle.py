@@ -36,6 +36,7 @@ from sharding.cluster.catalog_follower import CATALOG_GROUP
 from sharding.cluster.replicas.quorum_diagnostics import explain_lost_shard
 from sharding.node import Node
 from store import kernel
+from store.limits.heap import limit_freed_memory
 from store.limits.open_files import raise_open_files_limit
 
 from ..assembly.copy_detection import warn_if_copied
@@ -293,6 +294,7 @@ class _NodeResources:
                 raise DataDirectoryError(str(error)) from error
             self._peering.known |= self._learned_addresses
             directory = self._directory = self._peering.directory
+        limit_freed_memory(settings.memory_bytes_max)
         environment = Environment(
             directory=directory, on_failure=on_failure, peering=self._peering, is_read_only=self._is_read_only
         )

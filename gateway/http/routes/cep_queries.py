@@ -12,6 +12,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from sharding.access.interfaces import WILDCARD, AccessApi, Operation, QuotaKey, ResourceType
+from sharding.api.admission import get_ticket
 
 from ...history.execution import EventSelection
 from ...history.query_specs import PatternSpec, StepWanted, WindowAggregateSpec, WindowsWanted
@@ -136,7 +137,8 @@ class CepQueryEndpoint:
             return await start_response(request, form, rows, self._in_thread, resources)
 
         try:
-            return await cancel_on_disconnect(request, resources, partial(retry_after_damage, respond))
+            start = partial(get_ticket().start, partial(retry_after_damage, respond))
+            return await cancel_on_disconnect(request, resources, start)
         except BaseException:
             resources.ticket.close()
             raise

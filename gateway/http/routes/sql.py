@@ -1,6 +1,7 @@
 """GET and POST /sql: runs a SQL statement that is given in `q` or as the request body."""
 
 from collections.abc import AsyncGenerator, Callable
+from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar
 from urllib.parse import parse_qs
 
@@ -11,6 +12,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from sharding.access.interfaces import CLUSTER_NAME, WILDCARD, Operation, QuotaKey, Requester, ResourceType
+from sharding.api.admission import get_ticket
 from sharding.api.node import NodeApi
 from sharding.api.streams import ResultMetadata
 
@@ -124,7 +126,7 @@ class SqlEndpoint:
             if change is not None:  # A disconnect must not stop it halfway.
                 rows = await self._change_view(change, requester)
                 return await start_response(request, form, rows, self._in_thread, resources)
-            return await cancel_on_disconnect(request, resources, respond)
+            return await cancel_on_disconnect(request, resources, partial(get_ticket().start, respond))
         except SqlMissingError as error:
             resources.ticket.close()
             return problem_response(501, "NOT_IMPLEMENTED", str(error))

@@ -1,6 +1,7 @@
 """HTTP endpoints for event-time queries on a topic: events, aggregate, latest, offsets, splits, seal, watermark."""
 
 from collections.abc import AsyncGenerator, Awaitable, Callable
+from dataclasses import replace
 from typing import TYPE_CHECKING, TypeVar
 
 import anyio
@@ -10,6 +11,7 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
 from sharding.access.interfaces import QuotaKey
+from sharding.api.admission import GuardedBatches, get_ticket
 from sharding.api.node import NodeApi
 from sharding.api.streams import BlockingTransaction, PartitionEnd, RewriteProgress, SplitDescription, StreamApi
 from sharding.services.stream_access import open_stream
@@ -255,8 +257,16 @@ class StreamEndpoints:
     ) -> Response:
         form = negotiate_format(request, default)
         resources = ResponseResources(self._admission.admit_query(), self._metrics, self._settings.stall_deadline_s)
+        ticket = get_ticket()
+
+        async def respond() -> Response:
+            ticket.watch_erasures([request.path_params["topic"]])
+            rows = await run_query()
+            rows = replace(rows, batches=GuardedBatches(rows.batches, ticket))
+            return await start_response(request, form, rows, self._in_thread, resources)
+
         try:
-            return await start_response(request, form, await run_query(), self._in_thread, resources)
+            return await ticket.start(respond)
         except BaseException:
             resources.ticket.close()
             raise

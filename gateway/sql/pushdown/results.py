@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 from store.aggregation.windows import make_windows
 from store.errors import InvalidQueryError, InvalidTimeError, QueryTooLargeError
-from store.limits.nonblocking import before_import, before_long_work
+from store.limits.nonblocking import before_import, before_long_work, reserve_memory
 from store.model.blocks import BLOCK_EVENTS
 from store.model.events import TimeRange
 from store.model.queries import AggregateQuery, EventsQuery, Function, Measure
@@ -39,6 +39,7 @@ if TYPE_CHECKING:
 
 SORTED_BYTES_MAX: Final = 64 << 20
 """The maximum size of the events that the node sorts. DuckDB sorts more, within its own memory limit."""
+SORT_ROW_BYTES: Final = 16
 GROUP_BYTES_MAX: Final = 64 << 20
 """The maximum size of the groups that the node holds for a SELECT. DuckDB computes larger ones."""
 DIVERSE_EVENTS_MAX: Final = 1 << 16
@@ -329,12 +330,13 @@ def _sort(rows: StoreRows, order: Sequence[SortKey], row_count: int | None) -> I
 
     names = [str(number) for number in range(len(rows.fields))]
     batches: list[pa.RecordBatch] = []
-    size_bytes = 0
+    size_bytes = sorted_count = 0
     for arrays in rows.batches:
         batches.append(pa.RecordBatch.from_arrays(list(arrays), names))
         size_bytes += batches[-1].get_total_buffer_size()
         if size_bytes > SORTED_BYTES_MAX and len(batches) > 1:
             raise NotPushableError("the result is too large to be sorted in the node")
+        reserve_memory(size_bytes + SORT_ROW_BYTES * (sorted_count := sorted_count + len(batches[-1])))
     if not any(map(len, batches)):
         return iter(())
     batch = batches[0] if len(batches) == 1 else pa.Table.from_batches(batches).combine_chunks().to_batches()[0]

@@ -10,7 +10,6 @@ from decimal import Decimal
 from pathlib import Path
 from uuid import UUID
 
-import anyio
 import duckdb
 import numpy as np
 import pandas as pd
@@ -24,6 +23,7 @@ from gateway.sql.execution import StatementExecutor
 from gateway.sql.process import SqlConnection
 from gateway.sql.worker import interrupt
 from gateway.sql.worker_messages import Sandbox
+from sharding.api.turns import Turns
 from sharding.errors import TimedOutError
 from store.errors import InvalidQueryError, QueryTooLargeError
 
@@ -57,7 +57,7 @@ def nested(depth: int) -> object:
 
 
 async def query_rows(engine: SqlEngine, text: str) -> list[dict[str, object]]:
-    work = StatementExecutor(engine, anyio.CapacityLimiter(1))
+    work = StatementExecutor(engine, Turns(1))
     try:
         return await work.run(lambda connection: connection.query(text).read_all().to_pylist())
     finally:
@@ -144,7 +144,7 @@ async def test_rows_sent_by_the_node_can_exceed_the_memory_limit(tmp_path: Path)
         connection.stream("wide", Wide())
         return connection.query("SELECT max(length(a)) FROM wide").read_all()
 
-    process, work = engine.ensure_process(), StatementExecutor(engine, anyio.CapacityLimiter(1))
+    process, work = engine.ensure_process(), StatementExecutor(engine, Turns(1))
     with pytest.raises(QueryTooLargeError, match="sql_memory_bytes"):
         await work.run(run_query)
     assert engine.ensure_process() is process

@@ -2,7 +2,6 @@
 
 from contextlib import closing
 
-import anyio
 import duckdb
 import pytest
 
@@ -14,6 +13,7 @@ from gateway.sql.execution import StatementExecutor
 from gateway.sql.process import SqlConnection
 from gateway.sql.spill import SpillArea, SpillGuard, measure_spilled_bytes
 from gateway.sql.worker_messages import Sandbox
+from sharding.api.turns import Turns
 from store.errors import QueryTooLargeError
 from tests.support.polling import wait_until
 
@@ -126,7 +126,7 @@ async def test_the_limit_follows_the_room_and_the_end_of_the_worker_empties_the_
     folder = disk.area.folder
     with closing(SqlEngine(tmp_path / "topics", SqlSettings(memory_bytes=64 * MIB), disk.area)) as engine:
         disk.room_bytes = MIB
-        with closing(StatementExecutor(engine, anyio.CapacityLimiter(1))) as executor:
+        with closing(StatementExecutor(engine, Turns(1))) as executor:
             with pytest.raises(QueryTooLargeError, match="disk space"):
                 await executor.run(keep_rows)
             assert measure_spilled_bytes(folder) <= MIB

@@ -3,12 +3,12 @@
 from contextlib import closing
 from types import SimpleNamespace
 
-import anyio
 import pytest
 
 from gateway.sql.execution import StatementExecutor
 from gateway.sql.spill import SpillGuard
 from sharding.api.topics import NewTopic
+from sharding.api.turns import Turns
 from sharding.erasure.locations.spilled_rows import SpilledRows
 from sharding.erasure.status import SQL_ROWS, ErasureStatus, describe
 from store.records.erasures import SALT_BYTES, Erasure
@@ -34,7 +34,7 @@ def checks(monkeypatch):
 
 
 def begin_statement(engine, topic):
-    executor = StatementExecutor(engine, anyio.CapacityLimiter(1))
+    executor = StatementExecutor(engine, Turns(1))
     executor.watch_erasures([topic])
     return closing(executor)
 
