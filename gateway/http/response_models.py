@@ -9,6 +9,7 @@ from typing import Literal
 import msgspec
 
 from sharding.api.balancing import MoveCause, MoveKind
+from sharding.api.topics import HistoryDeletion, TopicRetention
 from store.inspection.topic_warnings import TopicWarning
 
 from .health_reason import Reason
@@ -36,6 +37,7 @@ class TopicAnswer(msgspec.Struct):
     replication_factor: int
     configs: dict[str, str] | None
     retention_ms: int
+    retention: TopicRetention
     schema: dict[str, str] | None
     declarations: dict[str, str]
     bindings: dict[str, str]
@@ -44,6 +46,12 @@ class TopicAnswer(msgspec.Struct):
     indexes: list[str]
     offsets: list[list[int] | None]
     is_materialized: bool = False
+
+
+class ChangedTopic(TopicAnswer):
+    """A topic after a change. `deletions` lists the Parquet history that the change deletes."""
+
+    deletions: Sequence[HistoryDeletion] = ()
 
 
 class TopicsAnswer(msgspec.Struct):
@@ -590,6 +598,7 @@ class DiskAnswer(msgspec.Struct):
     total_bytes: int
     free_bytes: int
     reserve_bytes: int
+    verdict: str
     held: list[Held]
 
 

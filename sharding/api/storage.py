@@ -7,6 +7,8 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 from uuid import UUID
 
+from msgspec import UNSET, UnsetType
+
 if TYPE_CHECKING:
     from store.model.events import TimeRange
 
@@ -40,7 +42,7 @@ class DiskDescription:
     """The disk space available to a node and its use. `state` is a `disk_rules.DiskState`.
 
     `held` is empty unless the breakdown by topic was requested. `now_ms` is the node's clock at the time of the report,
-    or 0 if the node does not report it.
+    or 0 if the node does not report it. `seal_bytes` (data format 9) of the free space are set aside for seals.
     """
 
     node_id: int
@@ -51,6 +53,7 @@ class DiskDescription:
     reserve_bytes: int
     held: Sequence[TopicDiskUsage] = ()
     now_ms: int = 0
+    seal_bytes: int | UnsetType = UNSET
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

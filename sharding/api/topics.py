@@ -79,6 +79,29 @@ class HistoryDeletion:
     message: str
 
 
+@dataclass(frozen=True, slots=True)
+class RetentionLimit:
+    """Limits on age, and on size per partition. -1 means unlimited."""
+
+    age_ms: int
+    size_bytes: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TopicRetention:
+    """The limits that are in force for a topic's records and for its Parquet history.
+
+    While a shorter limit is delayed, `next_history` applies from `next_history_ms` on, and `pending_deletion` has the
+    history that it will delete, if any.
+    """
+
+    records: RetentionLimit
+    history: RetentionLimit
+    next_history: RetentionLimit | None = None
+    next_history_ms: int | None = None
+    pending_deletion: HistoryDeletion | None = None
+
+
 class TopicsApi(Protocol):
     """Topic lookup in this node's replica of the catalog."""
 
@@ -145,6 +168,8 @@ class TopicAdminApi(Protocol):
 
     def topic_configs(self, topic: Topic) -> list[ConfigEntry]: ...
 
+    def describe_retention(self, topic: Topic) -> TopicRetention: ...
+
     async def set_topic_configs(
         self,
         name: str,
@@ -152,8 +177,8 @@ class TopicAdminApi(Protocol):
         *,
         is_dry_run: bool = False,
         expected: Mapping[str, str | None] | None = None,
-    ) -> None:
-        """Change a topic's settings. A value of None deletes a setting.
+    ) -> Sequence[HistoryDeletion]:
+        """Change a topic's settings, and return the history that this deletes. A value of None deletes a setting.
 
         `expected` makes this a compare-and-set: ChangedMeanwhileError is raised unless those settings still have the
         given values. Raises InvalidConfigError for an invalid setting.

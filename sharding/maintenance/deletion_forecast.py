@@ -11,14 +11,14 @@ from weakref import WeakKeyDictionary
 from store.model.timestamps import format_timestamp_ms
 from store.runs.manifest import SplitManifest
 
-from ..api.topics import HistoryDeletion
+from ..api.topics import HistoryDeletion, RetentionLimit, Topic, TopicRetention
 from ..cluster.catalog import Catalog, TopicRecord
 from ..errors import ShardingError
 from ..streams.local_topics import LocalTopic, LocalTopics
 from ..streams.runs.expiry import describe_splits
 from ..streams.runs.retention import HistoryBounds, SealedSplit, find_first_retained
 from ..topics.configs import is_tiered
-from ..topics.history_limits import HistoryHold, Limits, compute_history_limits
+from ..topics.history_limits import HistoryHold, Limits, compute_history_limits, compute_record_limits
 from .disk_messages import format_size
 
 REMINDER_MS: Final = 3_600_000
@@ -30,7 +30,7 @@ class DeletionForecast:
     def __init__(
         self, catalog: Catalog, topics: LocalTopics, *, now_ms: Callable[[], int], logger: logging.Logger
     ) -> None:
-        self.now_ms = now_ms
+        self._now_ms = now_ms
         self._catalog = catalog
         self._topics = topics
         self._logger = logger
@@ -38,15 +38,28 @@ class DeletionForecast:
         # A forecast visits all splits, so it is kept for as long as the record and the manifests are the same objects.
         self._pending = WeakKeyDictionary[LocalTopic, tuple[object, object, HistoryDeletion | None]]()
 
+    def describe(self, topic: Topic) -> TopicRetention:
+        record = self._catalog.topics.get(topic.topic_id.bytes)
+        records, history = (RetentionLimit(*one(topic)) for one in (compute_record_limits, compute_history_limits))
+        if record is None or (hold := record.find_hold(self._now_ms())) is None:
+            return TopicRetention(records=records, history=history)
+        return TopicRetention(
+            records=records,
+            history=RetentionLimit(*compute_history_limits(record, hold)),
+            next_history=history,
+            next_history_ms=hold.until_ms,
+            pending_deletion=self.find_pending(record),
+        )
+
     def list_led_pending(self) -> list[tuple[TopicRecord, HistoryDeletion]]:
         """Return the pending deletions of the topics that this node leads."""
         held = (one for one in self._catalog.topics.values() if one.history_hold is not None)
         led = [one for one in held if self._topics.find_led(one.topic_id) is not None]
         return [(one, deletion) for one in led if (deletion := self.find_pending(one)) is not None]
 
-    def log_reminders(self) -> None:
+    async def log_reminders(self) -> None:
         """Warn of each pending deletion, at most every `REMINDER_MS`."""
-        now_ms = self.now_ms()
+        now_ms = self._now_ms()
         self._reminded_ms = {key: at_ms for key, at_ms in self._reminded_ms.items() if now_ms - at_ms < REMINDER_MS}
         for record, deletion in self.list_led_pending():
             if record.topic_id not in self._reminded_ms:
@@ -55,7 +68,7 @@ class DeletionForecast:
 
     def find_pending(self, record: TopicRecord) -> HistoryDeletion | None:
         """Return the history that is deleted when the topic's hold ends, if there is any."""
-        hold = record.history_hold and record.find_hold(self.now_ms())
+        hold = record.history_hold and record.find_hold(self._now_ms())
         if hold is None or (local := self._topics.find_local(record.topic_id)) is None:
             return None
         published, cached = local.history.published, self._pending.get(local)
@@ -64,17 +77,18 @@ class DeletionForecast:
         return cached[2]
 
     def predict_change(self, before: TopicRecord, after: TopicRecord) -> list[HistoryDeletion]:
-        """Return the history that a change of settings deletes at once, and the history that a hold keeps for now."""
+        """Return the history that a change of settings deletes at once, and that it deletes after a hold."""
         if (local := self._topics.find_local(before.topic_id)) is None:
             return []
-        now_ms = self.now_ms()
+        now_ms = self._now_ms()
         old, new = (compute_history_limits(one, one.find_hold(now_ms)) for one in (before, after))
         # Disabling remote storage deletes the splits that only the bucket has, and all older ones.
         is_disabled = is_tiered(before.configs) and not is_tiered(after.configs)
         uploaded = self._catalog.remote.get_topic(after.topic_id).splits if is_disabled else {}
         evicted_end = max((at + 1 for at, one in uploaded.items() if one.is_evicted), default=0)
         dropped = self._list_dropped(local, old, new, now_ms, evicted_end) if old != new or evicted_end else []
-        hold = after.find_hold(now_ms)
+        is_same = compute_history_limits(before) == compute_history_limits(after)
+        hold = None if is_same else after.find_hold(now_ms)
         found = _summarize(after.name, dropped, None), hold and self._predict_pending(local, after, hold)
         return [one for one in found if one is not None]
 

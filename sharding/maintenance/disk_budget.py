@@ -74,6 +74,7 @@ SCAN_INTERVAL_S: Final = 30.0
 # Background work takes at most a tenth of the time.
 WORK_SHARE: Final = 10
 NAMED_TOPICS_MAX: Final = 3
+SEAL_BYTES_MIN_FORMAT: Final = 9
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -479,7 +480,7 @@ class DiskBudget:
             bounds = ""
             if (record := records.get(topic)) is not None:
                 bounds = str(
-                    RetentionLimits(*HistoryBounds.from_record(record))
+                    RetentionLimits(*HistoryBounds.from_record(record, record.find_hold(self._common_time())))
                     if kind == UsageKind.RUN
                     else get_retention_limits(record)
                 )
@@ -497,6 +498,7 @@ class DiskBudget:
             reserve_bytes=self.reserve_bytes,
             held=tuple(usage),
             now_ms=self._common_time.local_ms,
+            seal_bytes=self.seal_bytes if self._cluster.catalog.format >= SEAL_BYTES_MIN_FORMAT else msgspec.UNSET,
         )
 
     def _now_s(self) -> float:

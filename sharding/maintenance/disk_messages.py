@@ -3,6 +3,8 @@
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
+from .disk_rules import DiskState, compute_margin_bytes
+
 # Labels that are not valid topic names: for bytes that belong to no topic, and for the sum of the smaller topics.
 NODE_LABEL: Final = "(node)"
 OTHERS_LABEL: Final = "(others)"
@@ -18,8 +20,8 @@ TIERED_RETENTION_WARNING: Final = (
 )
 ADVICE: Final = {
     "retained": (
-        "{topic}: {size} are retained by its settings. To free them, lower retention.ms or retention.bytes,"
-        " delete records, or delete the topic."
+        "{topic}: {size} are retained by its settings. To free them, lower retention.ms or retention.bytes, or delete"
+        " the topic. These limits also apply to a stream's Parquet files, unless history.retention.* sets others."
     ),
     "compacted": (
         "{topic}: {size} are retained because the topic is compacted. To free them, write tombstones for"
@@ -48,8 +50,9 @@ ADVICE: Final = {
     "exported": "{topic}: {size} are held only by Iceberg tables. `timesplit export iceberg {topic}` deletes the files"
     " that left a table more than a day ago, and purging a table deletes all of its files.",
     "unsealed": (
-        "{topic}: {size} are retained until its events are sealed into Parquet files. Run `timesplit splits"
-        " {topic}` to see the progress."
+        "{topic}: {size} are retained until its events are sealed into Parquet files. To have them sealed and freed,"
+        " lower retention.bytes, with history.retention.bytes=-1 to keep the events. Run `timesplit splits {topic}` to"
+        " see the progress."
     ),
     "follower": "{size} are retained for a lagging replica. Run `timesplit cluster` to see which one.",
     "dead": "{size} were deleted and will be freed automatically, usually within two minutes.",
@@ -124,12 +127,35 @@ def format_disk_full(
         else ""
     )
     named = ", ".join(f"{name} with {format_size(size)} ({limits})" for name, size, limits in largest)
+    resume = format_size(reserve_bytes + compute_margin_bytes(reserve_bytes))
     lead_in = f"The largest topics are {named}. Lower their" if named else "Lower the"
     return (
         f"The disk is full: {format_size(free_bytes)} are free, and {format_size(reserve_bytes)} are reserved for reads"
-        f" and deletions (disk_reserve_bytes). {lead_in} retention, or delete records or topics. Run `timesplit"
-        f" cluster disk` for details.{unsent}"
+        f" and deletions (disk_reserve_bytes). Writes resume at {resume} free. {lead_in} retention, or delete records"
+        f" or topics. Run `timesplit cluster disk` for details.{unsent}"
     )
+
+
+def explain_state(state: DiskState, free_bytes: int, reserve_bytes: int, seal_bytes: int = 0) -> str:
+    """Return a disk's state with the thresholds that decide it. `seal_bytes` of the free space do not count."""
+    margin_bytes, reserve = compute_margin_bytes(reserve_bytes), format_size(reserve_bytes)
+    if state is DiskState.FULL:
+        verdict = (
+            f"The disk is full, so the node rejects new records. Its free space fell below the reserve of {reserve},"
+            f" and it accepts records again at {format_size(reserve_bytes + margin_bytes)}, for which"
+            f" {format_size(max(1, reserve_bytes + margin_bytes + seal_bytes - free_bytes))} more must be freed."
+        )
+    elif state is DiskState.SHORT:
+        verdict = (
+            f"The disk is nearly full, so the node is freeing all the space that it can. Its free space fell below"
+            f" twice the reserve, and is enough again at {format_size(2 * reserve_bytes + margin_bytes)}. Records are"
+            f" rejected when less than {reserve} is free."
+        )
+    else:
+        verdict = f"The disk has enough free space. Records are rejected when less than {reserve} is free."
+    if seal_bytes:
+        verdict += f" {format_size(seal_bytes)} do not count as free, because streams need them to be sealed."
+    return verdict
 
 
 def format_seal_space(size_bytes: int) -> str:

@@ -88,9 +88,13 @@ def compute_disk_state(free_bytes: int, reserve_bytes: int, before: DiskState) -
     A state is left only when the free space exceeds its threshold by an eighth of the reserve.
     """
     for state, bound in ((DiskState.FULL, reserve_bytes), (DiskState.SHORT, 2 * reserve_bytes)):
-        if free_bytes < bound + (reserve_bytes // 8 if before >= state else 0):
+        if free_bytes < bound + (compute_margin_bytes(reserve_bytes) if before >= state else 0):
             return state
     return DiskState.ROOMY
+
+
+def compute_margin_bytes(reserve_bytes: int) -> int:
+    return reserve_bytes // 8
 
 
 def needs_eviction(free_bytes: int, reserve_bytes: int) -> bool:

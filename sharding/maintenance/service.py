@@ -33,6 +33,7 @@ from .disk_usage import TopicFacts
 from .memory_budget import MemoryBudget, MemorySettings
 from .object_scrub import ObjectScrubber
 from .scrub import Scrubber, ScrubSettings
+from .space_seals import SpaceSeals
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -65,11 +66,13 @@ class Maintenance:
         self._meter = follower.manager.meter
         self._time = time
         self.common_time = core.common_time
+        seals = SpaceSeals(time, lambda: core.disk.is_short or bool(follower.cluster.full_nodes), logger)
         self.retention = Retention(
             self._shards,
             self._get_bounds,
             self._find_retention_end,
             barrier=barrier,
+            on_open_split_expired=seals.end_expired_split,
             now_ms=core.common_time.read_expiry_ms,
             limiter=anyio.CapacityLimiter(1),
             logger=logger,
@@ -78,6 +81,7 @@ class Maintenance:
             self._catalog, time.topics, now_ms=core.common_time.read_expiry_ms, logger=logger
         )
         time.expiry.on_checked.subscribe(self.forecast.log_reminders)
+        time.expiry.on_checked.subscribe(seals.replace_expired_newest)
         self.id_expiry = TransactionalIdExpiry(self._shards, now_ms=core.common_time.read_expiry_ms, logger=logger)
         limiter = anyio.CapacityLimiter(2)
         self.packer = Packer(
@@ -104,7 +108,7 @@ class Maintenance:
         self.disk = DiskBudget(
             follower.cluster,
             settings.disk,
-            SpaceReclaimers(hurry=self._hurry, expire=self.retention.expire_all),
+            SpaceReclaimers(hurry=self._hurry, expire=self._expire_all),
             status=core.disk,
             remote=remote,
             get_topic_facts=self._get_topic_facts,
@@ -147,6 +151,12 @@ class Maintenance:
         """Return a topic's retention bounds, or None if the topic does not exist."""
         record = self._catalog.topics.get(topic_id)
         return None if record is None else RetentionBounds(*compute_record_limits(record))
+
+    async def _expire_all(self) -> None:
+        # The history comes first, because sealing the expired records needs space.
+        if self._time.is_started:
+            await self._time.expiry.check()
+        await self.retention.expire_all()
 
     def find_sealed_end(self, topic_id: bytes, partition: int) -> int | None:
         """Return the offset from which a partition's records must be kept because they are not in local runs yet.

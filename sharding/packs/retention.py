@@ -70,7 +70,8 @@ class Retention:
 
     `get_bounds` returns a topic's limits, or None if the topic does not exist. `free_end(topic_id, partition)` returns
     the offset from which records must be kept, or None if all may expire. After `barrier`, `get_bounds` reflects all
-    earlier changes of settings.
+    earlier changes of settings. `on_open_split_expired` gets the id of a topic whose open split has expired records
+    that must be kept.
     """
 
     def __init__(  # noqa: PLR0913 - one parameter per dependency
@@ -80,6 +81,7 @@ class Retention:
         free_end: FreeEnd,
         *,
         barrier: Callable[[], Awaitable[None]],
+        on_open_split_expired: Callable[[bytes], Awaitable[None]],
         now_ms: Callable[[], int],
         limiter: anyio.CapacityLimiter,
         logger: logging.Logger,
@@ -88,6 +90,7 @@ class Retention:
         self._get_bounds = get_bounds
         self._free_end = free_end
         self._barrier = barrier
+        self._on_open_split_expired = on_open_split_expired
         self._now_ms = now_ms
         self._limiter = limiter
         self._logger = logger
@@ -161,6 +164,8 @@ class Retention:
         if new_start <= chain.newest.retained_from:
             return
         if (free := self._free_end(topic_id, partition)) is not None:
+            if new_start > max(free, chain.newest.first_offset):
+                await self._on_open_split_expired(topic_id)
             new_start = min(new_start, free)
         if new_start <= chain.newest.retained_from:
             return

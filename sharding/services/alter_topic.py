@@ -1,6 +1,6 @@
 """Online changes to a topic's settings, attributes and partition count. All are validated before any is applied."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Annotated, Final
@@ -11,7 +11,7 @@ from store.model.declarations import implied_path
 from store.model.schema import Schema, alter_schema, list_unbound
 
 from ..api.node import NodeApi
-from ..api.topics import Topic
+from ..api.topics import HistoryDeletion, Topic
 from ..errors import ChangedMeanwhileError, InvalidRequestError
 from ..topics.configs import BINDINGS, SCHEMA_NAMES, check_name, schema_configs
 
@@ -38,7 +38,15 @@ class TopicChanges(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=Tru
 
 
 async def alter_topic(node: NodeApi, name: str, changes: TopicChanges) -> Topic:
-    """Apply changes to a topic, and return the changed topic.
+    """Apply changes to a topic as `apply_changes` does, and return the changed topic."""
+    await apply_changes(node, name, changes)
+    return node.topics.get(name)
+
+
+async def apply_changes(
+    node: NodeApi, name: str, changes: TopicChanges, *, is_dry_run: bool = False
+) -> Sequence[HistoryDeletion]:
+    """Apply changes to a topic, and return the history that they delete.
 
     Raises InvalidRequestError, InvalidConfigError, InvalidPartitionsError, InvalidSchemaError or UnknownTopicError.
     """
@@ -51,18 +59,20 @@ async def alter_topic(node: NodeApi, name: str, changes: TopicChanges) -> Topic:
         check_name(setting)
     if changes.partitions is not None:
         await node.topic_admin.create_partitions(name, changes.partitions, is_dry_run=True)
-    await _set_configs(node, name, changes, is_dry_run=True)
+    deletions = await _set_configs(node, name, changes, is_dry_run=True)
+    if is_dry_run:
+        return deletions
     if changes.partitions is not None:
         await node.topic_admin.create_partitions(name, changes.partitions)
     for _ in range(ATTEMPTS_MAX):
         with suppress(ChangedMeanwhileError):
-            await _set_configs(node, name, changes)
-            return node.topics.get(name)
-    await _set_configs(node, name, changes)
-    return node.topics.get(name)
+            return await _set_configs(node, name, changes)
+    return await _set_configs(node, name, changes)
 
 
-async def _set_configs(node: NodeApi, name: str, changes: TopicChanges, *, is_dry_run: bool = False) -> None:
+async def _set_configs(
+    node: NodeApi, name: str, changes: TopicChanges, *, is_dry_run: bool = False
+) -> Sequence[HistoryDeletion]:
     """Apply the changes to settings and schema. Raises ChangedMeanwhileError if the schema changed concurrently."""
     configs = dict(changes.configs)
     expected: dict[str, str | None] = {}
@@ -87,8 +97,9 @@ async def _set_configs(node: NodeApi, name: str, changes: TopicChanges, *, is_dr
             schema = await node.topic_admin.bind_attributes(name, schema, list_unbound(attributes))
         configs |= {one: None for one in ("indexes", BINDINGS) if one in topic.configs} | schema_configs(schema)
         expected = {one: topic.configs.get(one) for one in (*SCHEMA_NAMES, BINDINGS)}
-    if configs:
-        await node.topic_admin.set_topic_configs(name, configs, is_dry_run=is_dry_run, expected=expected)
+    if not configs:
+        return ()
+    return await node.topic_admin.set_topic_configs(name, configs, is_dry_run=is_dry_run, expected=expected)
 
 
 def _without_column_names(schema: Schema, changes: Mapping[str, str | None]) -> Schema:

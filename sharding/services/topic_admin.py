@@ -1,5 +1,6 @@
 """Topic administration: validates and applies topic creation, deletion, added partitions and config changes."""
 
+import logging
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from random import Random
@@ -14,7 +15,7 @@ from store.runs.manifest import SplitManifest
 from ..api.configs import ConfigEntry
 from ..api.materialized import MATERIALIZED_MIN_FORMAT
 from ..api.sources import CHANNELS_MAX
-from ..api.topics import OFFSETS_TOPIC, NewTopic, Topic
+from ..api.topics import OFFSETS_TOPIC, HistoryDeletion, NewTopic, Topic, TopicRetention
 from ..backups.checks import check_origin, check_restoring_change
 from ..cluster.catalog import REASSIGNMENT_MIN_FORMAT, TopicRecord, check_new_name
 from ..cluster.catalog_commands import SetConfig
@@ -227,6 +228,9 @@ class TopicAdmin:
             default_header_ids=topic.reads_header_ids,
         )
 
+    def describe_retention(self, topic: Topic) -> TopicRetention:
+        return self._forecast.describe(self._topics.get_base_topic(topic) if topic.is_view else topic)
+
     async def set_topic_configs(
         self,
         name: str,
@@ -234,7 +238,7 @@ class TopicAdmin:
         *,
         is_dry_run: bool = False,
         expected: Mapping[str, str | None] | None = None,
-    ) -> None:
+    ) -> Sequence[HistoryDeletion]:
         topic = self._topics.get(name)
         if topic.is_view:
             raise InvalidRequestError(
@@ -265,19 +269,30 @@ class TopicAdmin:
                     " Upgrade all nodes first, or create a new topic with view.enabled or runs.enabled."
                 )
         edits = {one: after.get(one) for one in (*changes, *(one for one in after if one not in topic.configs))}
+        return await self._apply_configs(topic, edits, expected or {}, is_dry_run=is_dry_run)
+
+    async def _apply_configs(
+        self, topic: Topic, changes: Mapping[str, str | None], expected: Mapping[str, str | None], *, is_dry_run: bool
+    ) -> Sequence[HistoryDeletion]:
+        """Commit validated changes, and return the history that they delete."""
         now_ms = self._now_ms() if await self._formats.wait_if_supported(HOLD_MIN_FORMAT) else None
         if (record := self._catalog.topics.get(topic.topic_id.bytes)) is None:
-            raise UnknownTopicError(f"Topic {name!r} was deleted.")
+            raise UnknownTopicError(f"Topic {topic.name!r} was deleted.")
         if now_ms is None:
-            self._check_needs_no_hold(record, edits)
-        if not is_dry_run:
-            command = SetConfig(record.topic_id, tuple(edits.items()), tuple((expected or {}).items()), now_ms)
-            if await self._changes.submit(command) is None:
-                if topic.topic_id.bytes in self._catalog.topics:
-                    raise ChangedMeanwhileError(
-                        f"The settings of topic {name!r} were changed by a concurrent request. Try again."
-                    )
-                raise UnknownTopicError(f"Topic {name!r} was deleted.")
+            self._check_needs_no_hold(record, changes)
+        deletions = self._forecast.predict_change(record, record.with_changes(changes, now_ms))
+        if is_dry_run:
+            return deletions
+        command = SetConfig(record.topic_id, tuple(changes.items()), tuple(expected.items()), now_ms)
+        if await self._changes.submit(command) is None:
+            if record.topic_id in self._catalog.topics:
+                raise ChangedMeanwhileError(
+                    f"The settings of topic {topic.name!r} were changed by a concurrent request. Try again."
+                )
+            raise UnknownTopicError(f"Topic {topic.name!r} was deleted.")
+        for deletion in deletions:
+            self._cluster.logger.log(logging.INFO if deletion.due_ms is None else logging.WARNING, deletion.message)
+        return deletions
 
     def _check_needs_no_hold(self, record: TopicRecord, changes: Mapping[str, str | None]) -> None:
         """Raise InvalidConfigError for a change that a node of an older release would apply to the history at once."""

@@ -102,6 +102,31 @@ def test_settings_are_changed_and_reset_and_a_loss_of_data_is_confirmed(
         assert name not in filled.get_json(TOPIC)["configs"]
 
 
+def test_a_deletion_of_history_is_confirmed_and_shown_until_it_is_decided(
+    filled: NodeProcess, create_topic: CreateTopic, open_page: Open
+) -> None:
+    create_topic("managed", schema={"qty": "long"}, configs={"retention.ms": "1", "history.retention.ms": "-1"})
+    for _ in range(2):
+        filled.post_json(f"{TOPIC}/records", {"records": [{"value": {"qty": 2}}] * 3})
+        filled.post_json(f"{TOPIC}/splits/seal", {})
+    page = open_page("#/manage?topic=managed")
+    dialog, banner = page.get_by_role("dialog"), page.get_by_label("pending deletions")
+    expect(page.locator(".settings")).to_contain_text("records for 1 ms, and Parquet history indefinitely.")
+    press(page, "Change history.retention.ms")
+    dialog.get_by_label("value").fill("0")
+    press(dialog, "Save")
+    expect(dialog.filter(has_text="Set history.retention.ms to 0?")).to_contain_text("3 events")
+    submit(page, "Cancel")
+    press(page, "Reset history.retention.ms")
+    expect(dialog).to_contain_text("3 events")
+    submit(page, "Reset")
+    expect(banner).to_have_text(filled.get_json(TOPIC)["retention"]["pending_deletion"]["message"])
+    press(page, "Change history.retention.ms")
+    dialog.get_by_label("value").fill("-1")
+    submit(page, "Save")
+    expect(banner).to_be_hidden()
+
+
 def test_attributes_are_proposed_added_changed_and_removed(
     filled: NodeProcess, create_topic: CreateTopic, open_page: Open
 ) -> None:

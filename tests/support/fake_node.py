@@ -33,7 +33,7 @@ from sharding.api.partitions import (
 )
 from sharding.api.storage import DataFolder, DiskDescription, TopicDiskUsage, WindowBytes
 from sharding.api.streams import LeaseResult
-from sharding.api.topics import NewTopic, Topic
+from sharding.api.topics import HistoryDeletion, NewTopic, RetentionLimit, Topic, TopicRetention
 from sharding.api.transactions import (
     AbortSpec,
     OffsetCommitSpec,
@@ -554,6 +554,9 @@ class FakeTopicAdmin(FakeService):
             for key, (default, kind) in defaults.items()
         ]
 
+    def describe_retention(self, topic: Topic) -> TopicRetention:
+        return TopicRetention(records=RetentionLimit(-1, -1), history=RetentionLimit(-1, -1))
+
     async def set_topic_configs(
         self,
         name: str,
@@ -561,7 +564,7 @@ class FakeTopicAdmin(FakeService):
         *,
         is_dry_run: bool = False,
         expected: Mapping[str, str | None] | None = None,
-    ) -> None:
+    ) -> Sequence[HistoryDeletion]:
         self._node.topics.get(name)
         unknown = set(changes) - {"retention.ms", "cleanup.policy"}
         if unknown:
@@ -573,6 +576,7 @@ class FakeTopicAdmin(FakeService):
                     self._node.topic_settings[name].pop(key, None)
                 else:
                     self._node.topic_settings[name][key] = value
+        return ()
 
     def _assign_replicas(self, replicas: Sequence[Sequence[int]]) -> None:
         if any(node_id not in self._node.replicas for one in replicas for node_id in one):

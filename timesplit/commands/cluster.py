@@ -6,7 +6,8 @@ from typing import ClassVar, cast
 import click
 
 from sharding.cluster.balancing.state import BALANCING_MIN_FORMAT
-from sharding.maintenance.disk_messages import NODE_LABEL, UsageEntry, format_size, make_advice
+from sharding.maintenance.disk_messages import NODE_LABEL, UsageEntry, explain_state, format_size, make_advice
+from sharding.maintenance.disk_rules import DiskState
 
 from ..clients.node_address import NodeTarget
 from ..clients.node_client import NodeClient, Row, get_rows
@@ -24,12 +25,6 @@ from .cluster_moves import (
 )
 from .connection_options import node_options
 from .tables import show_json, show_table
-
-STATES = {
-    "roomy": "The disk has enough free space.",
-    "short": "The disk is nearly full, so the node is freeing all the space that it can.",
-    "full": "The disk is full, so the node rejects new records.",
-}
 
 
 class _ClusterGroup(DefaultListGroup):
@@ -86,9 +81,11 @@ def disk(address: NodeTarget, *, is_json: bool) -> None:
         show_json(found)
         return
     for node in get_rows(found, "nodes"):
-        free, total, reserve = (format_size(cast("int", node[f"{one}_bytes"])) for one in ("free", "total", "reserve"))
-        click.secho(f"node {node['node_id']}, {node['folder']}: {free} of {total} free", bold=True)
-        click.echo(f"{STATES[cast('str', node['state'])]} Records are rejected when less than {reserve} is free.")
+        free, total, reserve = (cast("int", node[f"{one}_bytes"]) for one in ("free", "total", "reserve"))
+        space = f"{format_size(free)} of {format_size(total)} free"
+        click.secho(f"node {node['node_id']}, {node['folder']}: {space}", bold=True)
+        # Nodes of older releases send no verdict.
+        click.echo(node.get("verdict") or explain_state(DiskState[str(node["state"]).upper()], free, reserve))
         usage = get_rows(node, "held")
         show_table(_make_usage_rows(usage))
         for suggestion in make_advice([_to_usage(one) for one in usage]):

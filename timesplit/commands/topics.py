@@ -8,14 +8,15 @@ from typing import cast
 import click
 import orjson
 
+from sharding.maintenance.disk_messages import RetentionLimits
 from store.model.identifiers import split_at_commas, unquote_name
 
 from ..clients.node_address import NodeTarget
-from ..clients.node_client import NodeClient, RetryingClient, get_rows, make_path
+from ..clients.node_client import NodeClient, RetryingClient, Row, get_rows, make_path
 from . import propose
 from .aliases import DefaultListGroup
 from .connection_options import node_options, topic_argument
-from .data_warnings import check_topic, show_value_counts
+from .data_warnings import check_topic, show_value_counts, show_warnings
 from .event_time_options import (
     FORMAT_SETTING,
     PATH_SETTING,
@@ -60,7 +61,7 @@ def list_topics(address: NodeTarget, *, is_json: bool) -> None:
 @topic_argument
 @node_options
 def describe(topic: str, address: NodeTarget, *, is_json: bool) -> None:
-    """Show a topic's settings, offsets, watermark and warnings."""
+    """Show a topic's settings, retention, offsets, watermark and warnings."""
     client = NodeClient(address)
     found = {
         **client.request_object("GET", make_path("topics", topic)),
@@ -72,7 +73,11 @@ def describe(topic: str, address: NodeTarget, *, is_json: bool) -> None:
         facts = {**found, "watermark": format_watermark(found["watermark"])}
         if facts.pop("is_materialized", False):
             facts["kind"] = "materialized view; see information_schema.materialized_views"
+        retention = cast("Row", facts.pop("retention", {}))
+        facts |= _format_retention(retention)
         show_table([{"property": name, "value": value} for name, value in facts.items()])
+        if pending := retention.get("pending_deletion"):
+            show_warnings([str(cast("Row", pending)["message"])])
         show_value_counts(check_topic(client, topic))
 
 
@@ -207,6 +212,7 @@ def alter(  # noqa: PLR0913 - one parameter per option
             " --aggregates, --indexes, --time or --no-time."
         )
     found = client.request_object("PATCH", make_path("topics", topic), body=body)
+    show_warnings(str(one["message"]) for one in (get_rows(found, "deletions") if "deletions" in found else ()))
     if schema or any(name in {"schema", "value.format"} or name.startswith("event.time.") for name in changes):
         # This runs when the command ends, so that the warnings are its last output.
         click.get_current_context().call_on_close(lambda: check_topic(client, topic))
@@ -216,6 +222,9 @@ def alter(  # noqa: PLR0913 - one parameter per option
     settings = cast("Mapping[str, str]", found["configs"] or {})
     for name in changes:
         click.echo(f"{name} = {settings[name]}" if name in settings else f"{name} now has its default value.")
+    if any(name.removeprefix("history.").startswith(("retention.", "cleanup.")) for name in changes):
+        for name, text in _format_retention(cast("Row", found.get("retention", {}))).items():
+            click.echo(f"{name}: {text}", err=True)
     _show_time_advice(topic, time, found)
     if partitions is not None:
         click.echo(f"Topic {topic} now has {_format_partition_count(found)}.")
@@ -291,6 +300,21 @@ def delete(topic: str, address: NodeTarget, *, is_json: bool) -> None:
 
 
 command.add_command(propose.command)
+
+
+def _format_retention(retention: Row) -> dict[str, str]:
+    """Describe the limits that are in force. A node of an older release reports none."""
+    limits = {
+        name: RetentionLimits(cast("int", limit["age_ms"]), cast("int", limit["size_bytes"]))
+        for name in ("records", "history", "next_history")
+        if (limit := cast("Row | None", retention.get(name)))
+    }
+    if not limits:
+        return {}
+    history = str(limits["history"])
+    if "next_history" in limits:
+        history += f"; from {format_timestamp(cast('int', retention['next_history_ms']))}, {limits['next_history']}"
+    return {"record retention": str(limits["records"]), "history retention": history}
 
 
 def _show_schema_change(

@@ -17,20 +17,25 @@ from sharding.services import alter_topic as altering
 from ..admission import Admission
 from ..api_route import WRITE_STATUSES, ApiRoute
 from ..authorization import audit_success, get_requester
-from ..response_models import TopicAnswer
+from ..response_models import ChangedTopic
 from .topics import Setting, describe_topic, setting_text
 
 
 class TopicChanges(altering.TopicChanges):
-    """Changes to a topic. Omitted fields are unchanged. `null` resets a setting or removes an attribute."""
+    """Changes to a topic. Omitted fields are unchanged. `null` resets a setting or removes an attribute.
+
+    With `dry_run`, the changes are only checked.
+    """
 
     configs: dict[str, Setting | None] = msgspec.field(  # pyright: ignore[reportIncompatibleVariableOverride] - see `with_texts`
         default_factory=dict[str, Setting | None]
     )
 
+    dry_run: bool = False
+
     def with_texts(self) -> altering.TopicChanges:
         texts = {name: None if value is None else setting_text(value) for name, value in self.configs.items()}
-        return msgspec.structs.replace(altering.TopicChanges(**msgspec.structs.asdict(self)), configs=texts)
+        return altering.TopicChanges(texts, self.partitions, self.schema, self.aggregates, self.indexes)
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +46,7 @@ class AlterTopicEndpoint:
     @ApiRoute(
         "PATCH /topics/{topic}",
         "`AlterConfigs` topic; for partitions `Alter` topic",
-        TopicAnswer,
+        ChangedTopic,
         body=TopicChanges,
         other_statuses=WRITE_STATUSES,
         summary="Change a topic's settings, schema or partition count",
@@ -54,7 +59,10 @@ class AlterTopicEndpoint:
             self.node.access.require_allowed(requester, Operation.ALTER, ResourceType.TOPIC, name)
         if changes.partitions is None or msgspec.structs.replace(changes, partitions=None) != TopicChanges():
             self.node.access.require_allowed(requester, Operation.ALTER_CONFIGS, ResourceType.TOPIC, name)
-        changed = await altering.alter_topic(self.node, self.node.topics.get(name).name, changes.with_texts())
+        name = self.node.topics.get(name).name
+        deletions = await altering.apply_changes(self.node, name, changes.with_texts(), is_dry_run=changes.dry_run)
         others = [one for one in ("partitions", "schema", "aggregates", "indexes") if getattr(changes, one) is not None]
-        audit_success(request, f"change {', '.join([*changes.configs, *others])} of topic {name!r}")
-        return JSONResponse(await describe_topic(self.node, changed, requester))
+        action = "check a change to" if changes.dry_run else "change"
+        audit_success(request, f"{action} {', '.join([*changes.configs, *others])} of topic {name!r}")
+        described = await describe_topic(self.node, self.node.topics.get(name), requester)
+        return JSONResponse({**described, "deletions": msgspec.to_builtins(deletions)})

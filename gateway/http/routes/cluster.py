@@ -24,7 +24,8 @@ from sharding.access.interfaces import CLUSTER_NAME, Operation, ResourceType
 from sharding.api.cluster import NodeDescription, ShardDescription
 from sharding.api.node import NodeApi
 from sharding.api.storage import DiskDescription, TopicDiskUsage
-from sharding.maintenance.disk_messages import NODE_LABEL, OTHERS_LABEL
+from sharding.maintenance.disk_messages import NODE_LABEL, OTHERS_LABEL, explain_state
+from sharding.maintenance.disk_rules import DiskState
 
 from ..admission import Admission
 from ..api_route import WRITE_STATUSES, ApiRoute, Needs
@@ -204,6 +205,7 @@ def _disk_json(disk: DiskDescription) -> dict[str, object]:
         "total_bytes": disk.total_bytes,
         "free_bytes": disk.free_bytes,
         "reserve_bytes": disk.reserve_bytes,
+        "verdict": explain_state(DiskState(disk.state), disk.free_bytes, disk.reserve_bytes, disk.seal_bytes or 0),
         "held": [
             {"topic": one.topic, "kind": one.kind, "why": one.why, "bytes": one.bytes, "kept": one.kept}
             | ({"is_tiered": True} if one.is_tiered else {})

@@ -17,7 +17,7 @@ import { COUNT_NOTE, clearSidebar, countRecords, drawSidebar, hasAllOffsets } fr
 import { findTopic, isInternal, toBaseName } from "./topic_names.js";
 import { formatBytes, formatNumber } from "./format.js";
 
-const REFRESH_MS = 2_000, METADATA_TTL_MS = 3_000, PRELOAD_DELAY_MS = 1_000;
+const REFRESH_MS = 2_000, METADATA_TTL_MS = 3_000, PRELOAD_DELAY_MS = 1_000, DELETIONS_SHOWN_MAX = 3;
 
 let cached = {}, denial = null, active = null, refreshId = 0, isBusy = false, isLocked = false, unreachableSince = null;
 
@@ -179,6 +179,14 @@ function drawTabs(name) {
   render(byId("screens"), TABS.map((one) => make("a", { href: viewUrl({ screen: one, rec: "" }), "aria-current": one === current ? "page" : null }, SCREENS[one].title)));
 }
 
+/** Warn on every screen of history that will be deleted. An unchanged list is left alone, so that it can be copied. */
+function drawDeletions(topics) {
+  const all = topics.flatMap((one) => one.retention?.pending_deletion ?? []).sort((a, b) => a.due_ms - b.due_ms).map((one) => one.message);
+  const texts = all.length > DELETIONS_SHOWN_MAX ? [...all.slice(0, DELETIONS_SHOWN_MAX), `${all.length} topics in all have history that will be deleted.`] : all;
+  byId("deletions").hidden = !texts.length;
+  if (byId("deletions").textContent !== texts.join("")) byId("deletions").replaceChildren(...texts.map((text) => make("li", {}, text)));
+}
+
 async function show(thisRefreshId, isUserChange) {
   const name = Object.hasOwn(SCREENS, view.screen) ? view.screen : "stream", screenModule = await SCREENS[name].load().catch(throwNetworkError), context = await buildContext(screenModule, isUserChange);
   if (thisRefreshId !== refreshId) return;
@@ -188,6 +196,7 @@ async function show(thisRefreshId, isUserChange) {
   // A link to a view opens its topic.
   if (topic && view.topic !== topic.name && toBaseName(view.topic) === topic.name) updateView({ ...view, topic: topic.name, reads: view.topic }, true);
   drawTabs(name);
+  drawDeletions(context.topics);
   refreshStatuses(context.topics).then((isNew) => { if (isNew && !isLocked && !isBusy) refresh(); });
   drawStatus(topic, context.topics);
   const { extra, title } = SCREENS[name], advice = extra && describeMissingExtra(context.cluster, extra, "This screen");
@@ -226,6 +235,7 @@ async function handleError(error) {
     ["title", "strip", "range"].forEach((key) => byId(key).replaceChildren());
     document.querySelectorAll("dialog[open]").forEach((dialog) => dialog.close());
     clearSidebar();
+    drawDeletions([]);
     clearStatuses();
     closeScreen();
     cached = {};

@@ -82,7 +82,7 @@ export function open({ own, tracks, below }) {
     const heads = ["node", "state", ...(hasRacks ? ["rack"] : []), ...(shards.length ? ["shards led", "replicas"] : []), ...(balance ? ["load"] : []), "uptime", "release", ...(found ? ["node's data", "whole disk", "free"] : [])];
     const warnings = (found?.nodes ?? []).filter((one) => DISK_STATES[one.state]).map((one) => {
       const largest = one.held.toSorted((a, b) => b.bytes - a.bytes)[0];
-      return make("p.panel.warning", {}, make("strong", {}, `The disk of node ${one.node_id} is ${DISK_STATES[one.state]}: ${formatBytes(one.free_bytes)} left.`),
+      return make("p.panel.warning", {}, make("strong", {}, `The disk of node ${one.node_id} is ${DISK_STATES[one.state]}: ${formatBytes(one.free_bytes)} left.`), ` ${one.verdict}`,
         largest && ` The largest user is ${largest.topic}, ${formatBytes(largest.bytes)}: ${largest.kept || (REASONS[largest.why] ?? largest.why)}.`);
     });
     render(own, warnings, !shards.length && make("p.quiet", {}, "Only nodes are shown. Viewing shards, disks and cluster events requires the DESCRIBE permission on the cluster."),

@@ -47,6 +47,12 @@ function describeLoss(name, value) {
 
 const IRREVERSIBLE = "Changing the setting back does not restore deleted data.";
 
+/** Ask the node which Parquet history a change would delete. This also rejects an invalid value. */
+async function predictDeletions(path, name, value) {
+  const { deletions } = await callApi(path, { method: "PATCH", body: { configs: { [name]: value }, dry_run: true } });
+  return deletions.map((one) => one.message);
+}
+
 async function save(path, name, value) {
   await callApi(path, { method: "PATCH", body: { configs: { [name]: value } } });
   return value === null ? `${name} was reset.` : `${name} was changed.`;
@@ -58,24 +64,39 @@ async function change(path, { name, value, type, documentation, default: fallbac
   const input = type === "boolean" ? choiceInput(["true", "false"]) : textInput({ oninput: explain });
   input.value = (type === "boolean" ? value?.toLowerCase() : value) ?? "";
   explain();
-  const isSubmitted = await showFormDialog({ title: `Change ${name}`, action: "Save", run: () => describeLoss(name, read()) !== null || run() },
+  let losses = [];
+  const runUnlessLossy = async () => {
+    losses = [describeLoss(name, read()), ...await predictDeletions(path, name, read())].filter(Boolean);
+    return losses.length > 0 || run();
+  };
+  const isSubmitted = await showFormDialog({ title: `Change ${name}`, action: "Save", run: runUnlessLossy },
     make("p", {}, documentation, " ", describeUnits(name)), field("value", input, explained), fallback !== null && make("p.quiet", {}, `The default is ${formatValue(name, fallback)}.`));
-  const loss = isSubmitted && describeLoss(name, read());
-  if (loss) await confirmAction({ title: `Set ${name} to ${read()}?`, text: [loss, name !== "view.enabled" && IRREVERSIBLE], action: "Change setting", run });
+  if (isSubmitted && losses.length) await confirmAction({ title: `Set ${name} to ${read()}?`, text: [...losses, name !== "view.enabled" && IRREVERSIBLE], action: "Change setting", run });
   updateView({});
 }
 
 async function reset(path, { name, value, default: fallback }) {
-  const loss = fallback !== null && describeLoss(name, fallback);
+  // If the check fails, the dialog says so, because the reset itself may still succeed.
+  const deletions = await predictDeletions(path, name, null).catch((error) => [`The node could not check what this deletes: ${error.message}`]);
+  const losses = [fallback !== null && describeLoss(name, fallback), ...deletions].filter(Boolean);
   await confirmAction({
     title: `Reset ${name}?`, action: "Reset", run: () => save(path, name, null),
-    text: [`The value ${formatValue(name, value)} will be replaced by the default${fallback === null ? "" : `, ${formatValue(name, fallback)}`}.`, loss, loss && IRREVERSIBLE],
+    text: [`The value ${formatValue(name, value)} will be replaced by the default${fallback === null ? "" : `, ${formatValue(name, fallback)}`}.`, ...losses, losses.length > 0 && IRREVERSIBLE],
   });
   updateView({});
 }
 
+function formatLimit({ age_ms: ageMs, size_bytes: size }) {
+  return [ageMs >= 0 && `for ${formatDuration(ageMs)}`, size >= 0 && `up to ${formatBytes(size)} per partition`].filter(Boolean).join(" and ") || "indefinitely";
+}
+
+function describeRetention({ records, history, next_history: next, next_history_ms: nextMs }) {
+  const later = next ? `, and from ${new Date(nextMs).toISOString().slice(0, 16).replace("T", " ")} UTC ${formatLimit(next)}` : "";
+  return `Retention keeps records ${formatLimit(records)}, and Parquet history ${formatLimit(history)}${later}.`;
+}
+
 export function openSettings({ path }) {
-  const request = new LatestRequest(), table = make("div");
+  const request = new LatestRequest(), table = make("div"), retention = make("p");
   const search = textInput({ type: "search", placeholder: "Search settings", "aria-label": "search settings", "data-key": "/", oninput: draw });
   const inactive = make("input", { type: "checkbox", onchange: draw });
   const controls = make("div.controls", {}, search, make("label", {}, inactive, " show Kafka settings that have no effect"));
@@ -101,8 +122,9 @@ export function openSettings({ path }) {
   }
 
   return {
-    node: make("div.block.settings", {}, controls, table),
+    node: make("div.block.settings", {}, retention, controls, table),
     async refresh({ topic, cluster }) {
+      retention.textContent = describeRetention(topic.retention);
       // The topic has no `configs` if the user may not read them.
       controls.hidden = topic.configs === null;
       if (topic.configs === null) {

@@ -12,7 +12,7 @@ from uuid import UUID
 import anyio
 import anyio.lowlevel
 
-from raft.observers import AsyncObservers, Observers
+from raft.observers import AsyncObservers
 from store.runs.manifest import SplitManifest
 
 from ...errors import ShardingError
@@ -36,7 +36,7 @@ class RunExpiry:
         self, node: TimeNode, topics: LocalTopics, progress: ProgressReader, *, logger: logging.Logger
     ) -> None:
         self.on_expiring = AsyncObservers[[bytes], list[int]]()
-        self.on_checked = Observers[[]]()
+        self.on_checked = AsyncObservers[[], None]()
         self._progress = progress
         self._node = node
         self._topics = topics
@@ -65,7 +65,19 @@ class RunExpiry:
                     )
             except ShardingError as error:
                 self._logger.info("Cannot apply retention to the runs of topic %s yet: %s", topic.name, error)
-        self.on_checked()
+        await self.on_checked()
+
+    def is_newest_expired(self, topic: StreamTopic) -> bool:
+        """Return whether a led topic's last sealed split is kept only as the newest. Raises: ShardingError."""
+        now_ms = self._node.common_time.read_expiry_ms()
+        splits = describe_splits(self._topics, topic, self._topics.get_history(topic).published[-1:])
+        successors = [SealedSplit(one.number + 1, now_ms, 0) for one in splits]
+        first = find_first_retained([*splits, *successors], self._read_bounds(topic, now_ms), 1, now_ms)
+        return any(one.number < first for one in splits)
+
+    def _read_bounds(self, topic: StreamTopic, now_ms: int) -> HistoryBounds:
+        record = self._node.catalog.topics.get(topic.topic_id)
+        return topic.history if record is None else HistoryBounds.from_record(record, record.find_hold(now_ms))
 
     async def _find_first_retained(self, topic: StreamTopic) -> int | None:
         """Return the number of the first split to retain, or None if no split has expired.
@@ -76,9 +88,7 @@ class RunExpiry:
             return None
         progress = await self._progress.read(topic)
         now_ms = self._node.common_time.read_expiry_ms()
-        if (record := self._node.catalog.topics.get(topic.topic_id)) is None:
-            return None
-        bounds = HistoryBounds.from_record(record, record.find_hold(now_ms))
+        bounds = self._read_bounds(topic, now_ms)
         if not may_expire(list_sealed_splits(self._topics, progress, 2), bounds, now_ms):
             return None
         splits = list_sealed_splits(self._topics, progress)

@@ -1,8 +1,11 @@
-"""Limits that let an uploaded stream be sealed within the disk's reserve.
+"""Limits that let streams be sealed on a disk that is filling up.
 
-Such a stream frees space only by evicting sealed records, so it must be cut and sealed even on a full disk. Its splits
-are therefore small compared with the reserve, and a seal starts only while few runs wait for their eviction. During an
-outage of the bucket, sealing stops before the reserve is used up.
+Every stream's splits are small compared with the free space, because a seal writes its runs before anything is freed,
+and retention deletes only whole splits.
+
+An uploaded stream frees space only by evicting sealed records, so it must be cut and sealed even on a full disk. Its
+splits are therefore small compared with the reserve, and a seal starts only while few runs wait for their eviction.
+During an outage of the bucket, sealing stops before the reserve is used up.
 """
 
 from typing import Final
@@ -10,6 +13,7 @@ from typing import Final
 from ...topics.configs import is_uploaded
 from ..local_topics import LocalTopics, StreamTopic, TimeNode
 
+SPLIT_SPARE_SHARE: Final = 0.125
 SPLIT_RESERVE_SHARE: Final = 0.25
 WAITING_RESERVE_SHARE: Final = 0.5
 # On a short disk, a split of this size is cut as soon as its predecessors are sealed.
@@ -27,8 +31,11 @@ class TieredSpace:
 
     def is_cut_due(self, topic: StreamTopic, size_bytes: int, *, is_sealing: bool) -> bool:
         """Return whether the disk requires a cut of an open split of this size."""
-        if size_bytes < SHORT_DISK_SPLIT_BYTES or not self.is_uploaded(topic):
+        if size_bytes < SHORT_DISK_SPLIT_BYTES:
             return False
+        if not self.is_uploaded(topic):
+            disk = self._node.disk
+            return not (disk.is_short or topic.is_restoring) and size_bytes >= SPLIT_SPARE_SHARE * disk.spare_bytes
         is_short = not self._node.may_merge(topic.topic_id, can_wait=True)
         return 0 < SPLIT_RESERVE_SHARE * self._node.disk.working_bytes <= size_bytes or (is_short and not is_sealing)
 

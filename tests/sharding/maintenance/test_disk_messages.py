@@ -1,16 +1,20 @@
 """Disk usage messages and advice for operators."""
 
+import re
+
 import pytest
 
 from sharding.maintenance.disk_messages import (
     RetentionLimits,
     UsageEntry,
+    explain_state,
     format_disk_full,
     format_peers_full,
     format_size,
     format_span,
     make_advice,
 )
+from sharding.maintenance.disk_rules import DiskState
 
 
 @pytest.mark.parametrize(
@@ -42,6 +46,12 @@ def test_disk_full_error_names_the_largest_topics() -> None:
     assert "trades with 3.0 GiB (kept indefinitely), logs with 1.0 GiB (kept 1 day)." in said
     assert "largest topics" not in format_disk_full(1, 2, [])
     assert "full on nodes 2, 3" in format_peers_full([2, 3])
+
+
+def test_a_full_disk_with_more_than_its_reserve_free_says_what_is_missing() -> None:
+    said = explain_state(DiskState.FULL, 85 << 20, 80 << 20, seal_bytes=7 << 20)
+    assert re.findall(r"[\d.]+(?= MiB)", said) == ["80.0", "90.0", "12.0", "7.0"]
+    assert "170.0 MiB" in explain_state(DiskState.SHORT, 165 << 20, 80 << 20)
 
 
 def test_advice_names_retaining_topics_and_sums_what_is_freed_automatically() -> None:

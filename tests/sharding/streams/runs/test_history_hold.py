@@ -14,6 +14,7 @@ from store.model.schema import Schema
 from tests.sharding.streams.test_streams import CONFIGS
 from tests.support.fake_clock import FakeClock
 from tests.support.time_node import time_node
+from tests.support.time_nodes import time_nodes
 
 HOUR_MS, DAY_MS = 3_600_000, 86_400_000
 AGE, SIZE = "history.retention.ms", "history.retention.bytes"
@@ -129,3 +130,22 @@ async def test_an_older_format_rejects_the_change_until_it_decides_about_the_his
         await node.create("empty", retention_ms="5", history_retention_ms="-1")
         await node.node.topic_admin.set_topic_configs("empty", {AGE: None})
         assert not any(one.history_hold for one in node.node.catalog.topics.values())
+
+
+async def test_every_node_reports_the_hold_and_a_new_leader_keeps_to_it(tmp_path, caplog):
+    async with time_nodes(tmp_path) as nodes:
+        topic = await nodes.create(partitions=1, retention_bytes="0", history_retention_bytes="-1")
+        for timestamp_ms in (1_000, 2_000):
+            await nodes.insert(1, topic, [timestamp_ms])
+            await nodes.seal(topic)
+        leader = await nodes.wait_for_leader(topic)
+        (deletion,) = await leader.node.topic_admin.set_topic_configs("t", {SIZE: None})
+        assert deletion.message in caplog.text
+        await nodes.stop(leader.node_id)
+        await nodes.wait_for_leader(topic)
+        for member in nodes.running:
+            await member.node.shard_access.catalog_barrier()
+            await member.services.expiry.check()
+            assert member.node.topic_admin.describe_retention(topic).pending_deletion == deletion
+            assert len(member.node.catalog.get_manifests(topic.topic_id.bytes)) == 2
+        assert sum(len(one.node.maintenance.forecast.list_led_pending()) for one in nodes.running) == 1

@@ -155,13 +155,14 @@ async def test_disabling_drops_the_evicted_splits_and_retires_all_objects_during
         await nodes.check_queries("s")
 
         bucket.failing |= KINDS
-        await configure(nodes, remote_storage_enable="false", remote_log_delete_on_disable="true")
+        disabling = {"remote.storage.enable": "false", "remote.log.delete.on.disable": "true"}
+        (deletion,) = await nodes.node(1).topic_admin.set_topic_configs("s", disabling)
         await wait_for_storage(nodes, "local", "local")
         listed = nodes.node(1).catalog.remote.list_keys(topic.topic_id.bytes, ObjectState.LISTED)
         assert not [key for key in listed if key.endswith(".parquet")]
         total = (await nodes.stream(1, "s").aggregate(SUM)).table.column(0)[0].as_py()
         rows = await nodes.events(1, "s", EVENTS)
-        assert 0 < len(rows) < len(nodes.rows["s"])
+        assert 0 < len(rows) == len(nodes.rows["s"]) - deletion.event_count
         assert total == sum(row["n"] for row in rows)
 
 
