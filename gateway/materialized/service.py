@@ -16,6 +16,7 @@ from sharding.topics.materialized_rules import check_view_settings
 from store.errors import InvalidQueryError
 from store.model.schema import Schema
 
+from ..sql.errors import reject_deep_statements
 from ..sql.postgres.dialect import PostgresDialect
 from ..sql.service import SqlService
 from ..sql.table_names import TableResolver
@@ -100,7 +101,8 @@ class MaterializedViews:
         from .definitions import build_definition, check_windows  # imports Arrow
 
         delay_ms = _parse_delay_ms(statement.settings.get(DELAY, str(delay_ms)))
-        definition, schema = await build_definition(self._node, self._sql, statement.query, requester, dialect)
+        with reject_deep_statements():
+            definition, schema = await build_definition(self._node, self._sql, statement.query, requester, dialect)
         check_windows(self._node, definition := replace(definition, delay_ms=delay_ms))
         return definition, schema
 

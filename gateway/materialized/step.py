@@ -24,6 +24,7 @@ from sharding.api.materialized import QueryKind, ViewDefinition, ViewPosition
 from sharding.api.node import NodeApi
 from sharding.api.streams import StreamApi
 from sharding.api.topics import Topic
+from sharding.api.turns import VIEWS
 from sharding.errors import TimedOutError
 from sharding.streams.as_of_tokens import AsOfToken
 from sharding.topics.configs import get_int_config
@@ -294,12 +295,13 @@ class Step:
         return find_window_end(self._query.grid, span.first_ms) < span.end_ms
 
     async def _add_rows(self, text: str, span: TimeRange, first_event_ms: int = FIRST_MS) -> AsOfToken:
-        result = await self._context.sql.query(text, (), self._context.owner)
         batches, size_bytes = list[pa.RecordBatch](), 0
-        async with aclosing(result.batches):
-            async for batch in result.batches:
-                batches.append(batch)
-                _check_size(size_bytes := size_bytes + batch.nbytes)
+        with self._context.sql.admission.open(VIEWS):
+            result = await self._context.sql.query(text, (), self._context.owner)
+            async with aclosing(result.batches):
+                async for batch in result.batches:
+                    batches.append(batch)
+                    _check_size(size_bytes := size_bytes + batch.nbytes)
         token, plan = self._reader.read_token(result.meta), result.meta.plan
         is_small = size_bytes <= INLINE_BYTES_MAX and int(plan["events"]) <= INLINE_EVENTS_MAX
         self._was_light = is_small and bool(plan["from_index"])
