@@ -44,7 +44,7 @@ class SourceTopic:
             raise TopicError(
                 f"Cannot read the settings of topic {self.name}. A backup needs the DescribeConfigs permission on it."
             )
-        self.configs = cast("Mapping[str, str]", description["configs"])
+        self.configs: Mapping[str, str] = cast("dict[str, str]", description["configs"]) | _read_held(description)
         # For each partition, the log start to which retention or DeleteRecords have moved while it was read.
         self.moved_log_starts: dict[int, int] = {}
 
@@ -160,3 +160,12 @@ class SourceTopic:
         query = {name: str(number) for name, number in numbers.items()}
         path = make_path("topics", self.name, "backup", resource)
         return msgspec.convert(self._client.request("GET", path, query=query), kind)
+
+
+def _read_held(description: Row) -> dict[str, str]:
+    """Return the history's limits that are about to be shortened, as settings. A new topic would have no such delay."""
+    retention = cast("Mapping[str, Row | None]", description.get("retention", {}))
+    if not (current := retention.get("history")) or not (later := retention.get("next_history")):
+        return {}
+    names = {"age_ms": "history.retention.ms", "size_bytes": "history.retention.bytes"}
+    return {setting: str(current[name]) for name, setting in names.items() if current[name] != later[name]}
