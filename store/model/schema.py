@@ -370,6 +370,25 @@ def alter_schema(
     return result
 
 
+def list_dropped_parts(before: Schema | None, after: Schema | None) -> list[str]:
+    """Return a warning for each attribute whose new declaration lacks its unit, `lenient` or `logical`."""
+    warnings: list[str] = []
+    declared = {} if after is None else after.declared()
+    for key, text in ({} if before is None else before.declared()).items():
+        old, new = Declaration.parse(key, text), Declaration.parse(key, declared.get(key, text))
+        parts = {
+            f"the unit {old.unit}": old.unit is not None and new.unit is None,
+            "`lenient`": old.is_lenient and not new.is_lenient,
+            "`logical`": old.is_logical and not new.is_logical,
+        }
+        if dropped := " and ".join(part for part, is_dropped in parts.items() if is_dropped):
+            warnings.append(
+                f"The new type of attribute {key!r} drops {dropped}, so stored values may now be read differently. To"
+                f" undo this, declare it as {text!r} again."
+            )
+    return warnings
+
+
 def _redeclare(old: Declaration, new: Declaration) -> Declaration:
     """Return `new` with the column name, the path and the binding of `old`, unless it states its own."""
     path = old.path if new.path is None and new.formula is None else new.path

@@ -26,7 +26,7 @@ from store.inspection.proposal import Proposal
 from store.model.blocks import Int64Array
 from store.model.declarations import Declaration
 from store.model.identifiers import quote_name, split_at_commas, unquote_name
-from store.model.schema import Schema
+from store.model.schema import Schema, list_dropped_parts
 
 from ..assembly.environment import wall_ms
 from ..assembly.uplink.login import UplinkLogin
@@ -207,7 +207,10 @@ class Database:
             aggregates=None if aggregates is None else list(_to_names(aggregates)),
             indexes=None if indexes is None else list(_to_names(indexes)),
         )
-        return self._node.alter_topic(_check_topic_name(name), changes)
+        before = self._node.topic(_check_topic_name(name)).schema if changes.schema else None
+        changed = self._node.alter_topic(_check_topic_name(name), changes)
+        issue_insert_warnings(list_dropped_parts(before, changed.schema))
+        return changed
 
     def propose(self, topic: str, *, apply: bool = False) -> Proposal:
         """Propose the attributes that a topic lacks, and a time field, from its newest records.

@@ -80,7 +80,7 @@ def issue_warnings(table: "pa.Table") -> "pa.Table":
 
 
 def issue_insert_warnings(messages: Sequence[str]) -> None:
-    """Issue DataWarnings for the caller of `insert`. They never raise, because the records are stored."""
+    """Issue DataWarnings for the caller of a method that has changed a topic. They never raise, because it has."""
     for message in messages:
         try:
             warnings.warn(message, DataWarning, stacklevel=3)

@@ -24,8 +24,8 @@ async function edit(path, topic, key) {
     for (const [list, { checked }] of boxes) {
       if (checked !== current[list].includes(target)) body[list] = checked ? [...current[list], target] : current[list].filter((one) => one !== target);
     }
-    await callApi(path, { method: "PATCH", body });
-    return `The attribute ${target} was ${isNew ? "added" : "changed"}.`;
+    const { warnings = [] } = await callApi(path, { method: "PATCH", body });
+    return [`The attribute ${target} was ${isNew ? "added" : "changed"}.`, ...warnings].join(" ");
   };
   await showFormDialog({ title: isNew ? "Add an attribute" : `Change attribute ${key}`, action: isNew ? "Add" : "Save", run },
     isNew && field("name", name, "A field of the values, such as price or customer.id"),
