@@ -52,6 +52,7 @@ class ChangedTopic(TopicAnswer):
     """A topic after a change. `deletions` lists the Parquet history that the change deletes."""
 
     deletions: Sequence[HistoryDeletion] = ()
+    warnings: Sequence[str] = ()
 
 
 class TopicsAnswer(msgspec.Struct):

@@ -213,6 +213,7 @@ def alter(  # noqa: PLR0913 - one parameter per option
         )
     found = client.request_object("PATCH", make_path("topics", topic), body=body)
     show_warnings(str(one["message"]) for one in (get_rows(found, "deletions") if "deletions" in found else ()))
+    show_warnings(cast("Sequence[str]", found.get("warnings", ())))
     if schema or any(name in {"schema", "value.format"} or name.startswith("event.time.") for name in changes):
         # This runs when the command ends, so that the warnings are its last output.
         click.get_current_context().call_on_close(lambda: check_topic(client, topic))

@@ -13,6 +13,7 @@ from starlette.responses import JSONResponse, Response
 from sharding.access.interfaces import Operation, ResourceType
 from sharding.api.node import NodeApi
 from sharding.services import alter_topic as altering
+from store.model.schema import list_dropped_parts
 
 from ..admission import Admission
 from ..api_route import WRITE_STATUSES, ApiRoute
@@ -59,10 +60,11 @@ class AlterTopicEndpoint:
             self.node.access.require_allowed(requester, Operation.ALTER, ResourceType.TOPIC, name)
         if changes.partitions is None or msgspec.structs.replace(changes, partitions=None) != TopicChanges():
             self.node.access.require_allowed(requester, Operation.ALTER_CONFIGS, ResourceType.TOPIC, name)
-        name = self.node.topics.get(name).name
+        name = (before := self.node.topics.get(name)).name
         deletions = await altering.apply_changes(self.node, name, changes.with_texts(), is_dry_run=changes.dry_run)
         others = [one for one in ("partitions", "schema", "aggregates", "indexes") if getattr(changes, one) is not None]
         action = "check a change to" if changes.dry_run else "change"
         audit_success(request, f"{action} {', '.join([*changes.configs, *others])} of topic {name!r}")
-        described = await describe_topic(self.node, self.node.topics.get(name), requester)
-        return JSONResponse({**described, "deletions": msgspec.to_builtins(deletions)})
+        described = await describe_topic(self.node, after := self.node.topics.get(name), requester)
+        warnings = list_dropped_parts(before.schema, after.schema)
+        return JSONResponse({**described, "deletions": msgspec.to_builtins(deletions), "warnings": warnings})

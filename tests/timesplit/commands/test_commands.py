@@ -158,6 +158,13 @@ def test_insert_with_ack_buffer_buffers_the_record(run: Run) -> None:
     run("topics", "delete", "quick")
 
 
+def test_retyping_an_attribute_reports_a_dropped_unit(run: Run) -> None:
+    run("topics", "create", "retyped", "--schema", '{"at": "timestamp(s)"}')
+    assert "'timestamp(s)'" in run("topics", "alter", "retyped", "--attribute", "at=timestamp").err
+    assert "unit" not in run("topics", "alter", "retyped", "--attribute", "at=timestamp(s)").err
+    run("topics", "delete", "retyped")
+
+
 def test_altering_attributes_reports_which_splits_are_rewritten(run: Run) -> None:
     run("topics", "create", "later", "--schema", '{"price": "long", "a=b": "string"}', "--aggregates", "price")
     run("insert", "later", '{"price": 1.5, "a=b": "x"}')
