@@ -72,7 +72,8 @@ def compute_hold(
     A hold ends early only if the change names a limit for the history itself, or if that limit is no longer shorter.
     Even a lower `retention.ms` keeps it, because that is how people try to undo the change that caused it.
     """
-    until_ms, held = (0, [None, None]) if hold is None else (hold.until_ms, list[int | None](hold.limits))
+    until_ms = 0 if hold is None else hold.until_ms
+    held: list[int | None] = [None, None] if hold is None else [*hold.limits]
     old, new = compute_history_limits(before), compute_history_limits(after)
     for at, name in enumerate(HISTORY_SETTINGS):
         is_lowered = _is_shorter(_read_retention(after)[at], _read_retention(before)[at])

@@ -7,6 +7,7 @@ from base64 import b64encode
 from random import Random
 
 import pytest
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
 
 from sharding.maintenance.disk_messages import format_size
 from tests.support.markdown import ROOT
@@ -147,3 +148,23 @@ def test_the_command_line_reports_a_delayed_deletion_and_its_advice_keeps_the_hi
         None,
     )
     held.compare_events("t")
+
+
+@pytest.mark.filterwarnings("ignore:alter_configs has been deprecated")
+def test_kafka_clients_that_write_back_or_omit_settings_start_the_delay(held):
+    def read_limits(topic):
+        retention = held.request("GET", f"/topics/{topic}")["retention"]
+        return [retention[one]["age_ms"] for one in ("history", "next_history")]
+
+    admin, resource = AdminClient({"bootstrap.servers": held.running[0].kafka}), ConfigResource("topic", "k")
+    admin.create_topics([NewTopic("k", 1)])["k"].result(60)
+    reported = admin.describe_configs([resource])[resource].result(60)
+    for name in ("retention.ms", "history.retention.ms"):
+        entry = ConfigEntry(name, reported[name].value, incremental_operation=AlterConfigOpType.SET)
+        resource.add_incremental_config(entry)
+    admin.incremental_alter_configs([resource])[resource].result(60)
+    assert read_limits("k") == [-1, 604_800_000]
+
+    resource = ConfigResource("topic", "t", set_config={"retention.ms": "1"})
+    admin.alter_configs([resource])[resource].result(60)
+    assert read_limits("t") == [-1, 1]
