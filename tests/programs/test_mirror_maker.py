@@ -16,7 +16,6 @@ from confluent_kafka.admin import (
     AlterConfigOpType,
     ConfigEntry,
     ConfigResource,
-    ConfigSource,
     NewPartitions,
     NewTopic,
     ResourceType,
@@ -33,6 +32,7 @@ PAGE = (Path(__file__).parents[2] / "docs" / "guides" / "migrate.md").read_text(
 MIRROR_JARS = Path(os.environ.get("TIMESPLIT_MIRROR_JARS") or jars().parent / "kafka-mirror")
 SCRIPTS = {
     "connect-mirror-maker.sh": "org.apache.kafka.connect.mirror.MirrorMaker",
+    "kafka-configs.sh": "org.apache.kafka.tools.ConfigCommand",
     "kafka-consumer-groups.sh": "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand",
     "kafka-get-offsets.sh": "org.apache.kafka.tools.GetOffsetShell",
     "kafka-topics.sh": "org.apache.kafka.tools.TopicCommand",
@@ -55,11 +55,14 @@ def properties() -> dict[str, str]:
     return dict(re.split(r"\s*=\s*", line, maxsplit=1) for line in lines if line and not line.startswith("#"))
 
 
-def test_the_mirror_leaves_out_the_settings_that_kafka_does_not_know() -> None:
-    excluded = re.compile("|".join(re.split(r",\s*", properties()["config.properties.exclude"])))
-    left_out = {name for name in TOPIC_SETTINGS if excluded.fullmatch(name)}
-    assert left_out >= TIMESPLIT_SETTING_NAMES
-    assert {"retention.ms", "cleanup.policy", "max.message.bytes", "message.timestamp.type"}.isdisjoint(left_out)
+def is_excluded(setting: str) -> bool:
+    return any(re.fullmatch(one, setting) for one in re.split(r",\s*", properties()["config.properties.exclude"]))
+
+
+def test_the_mirror_leaves_out_the_settings_that_kafka_does_not_know_or_that_change_timestamps() -> None:
+    left_out = set(filter(is_excluded, TOPIC_SETTINGS))
+    assert left_out >= {*TIMESPLIT_SETTING_NAMES, "message.timestamp.type"}
+    assert {"retention.ms", "cleanup.policy", "max.message.bytes"}.isdisjoint(left_out)
 
 
 class PageRunner:
@@ -138,10 +141,10 @@ class Broker:
         return sorted(found.partitions) if found else []
 
     def settings(self, topic: str) -> dict[str, str]:
-        """Return the settings that the topic overrides."""
+        """Return the effective values of the settings that the page copies."""
         resource = ConfigResource(ResourceType.TOPIC, topic)
         entries = self.admin.describe_configs([resource])[resource].result(30).values()
-        return {one.name: one.value for one in entries if one.source == ConfigSource.DYNAMIC_TOPIC_CONFIG.value}
+        return {one.name: one.value for one in entries if not is_excluded(one.name)}
 
     def change(self, topic: str, **values: str | None) -> None:
         """Change topic settings. An underscore in a name stands for a dot, and None removes the setting."""
@@ -243,10 +246,11 @@ def wait(condition: Callable[[], object], what: str) -> None:
 
 def fill(kafka: Broker) -> None:
     """Write data that makes mirrored offsets differ: deleted records, and committed and aborted transactions."""
-    topics = [NewTopic("orders", 3, 1, config={"retention.ms": "-1", "segment.ms": "90000000"}), NewTopic("paid", 2, 1)]
+    topics = [NewTopic("orders", 3, 1, config={"segment.ms": "90000000"}), NewTopic("paid", 2, 1)]
+    topics.append(NewTopic("audit", 1, 1, config={"message.timestamp.type": "LogAppendTime"}))
     for future in kafka.admin.create_topics(topics).values():
         future.result(30)
-    kafka.change("paid", retention_ms="-1")
+    kafka.write("audit", range(100))
     kafka.write("orders", range(3_000))
     (deleted,) = kafka.admin.delete_records([TopicPartition("orders", 0, 10)]).values()
     deleted.result(30)
@@ -269,11 +273,13 @@ def check_mirroring(source: Broker, target: Broker, first: int) -> None:
     wait(lambda: source.records("orders") == target.records("orders"), "a copy of the new partitions")
     assert len(target.partitions("orders")) == partition_count
 
-    def is_set() -> bool:
-        found = target.settings("orders")
-        return "segment.ms" not in found and found["max.message.bytes"] == str(2_000_000 + first)
+    wait(lambda: target.settings("orders")["max.message.bytes"] == str(2_000_000 + first), "the new settings")
+    wait(lambda: source.settings("orders") == target.settings("orders"), "the same effective settings")
+    assert target.settings("orders")["retention.ms"] == "-1"
 
-    wait(is_set, "the new settings")
+
+def list_times(broker: Broker, topic: str) -> list[int]:
+    return [time_ms for *_, (_, time_ms) in broker.records(topic).get(0, [])]
 
 
 def check_group_migration(group: str, source: Broker, target: Broker, first: int) -> None:
@@ -311,13 +317,14 @@ def test_the_migration_guide_moves_a_kafka_cluster_to_timesplit_and_back(own_nod
         timesplit_offsets,
         kafka_group,
         timesplit_group,
+        set_append_time,
         clean,
         delete,
         reverse,
         mirror_back,
     ) = lines
     own_node.start()
-    with ApacheKafka() as apache:
+    with ApacheKafka(properties={"log.retention.hours": "-1"}) as apache:
         kafka, timesplit = Broker(apache.address), Broker(own_node.kafka)
         runner = PageRunner(tmp_path, {"kafka:9092": kafka.address, "timesplit:9092": timesplit.address})
         fill(kafka)
@@ -343,17 +350,24 @@ def test_the_migration_guide_moves_a_kafka_cluster_to_timesplit_and_back(own_nod
             assert set(again) | set(behind) >= set(range(30, 4_200)), "the group skipped records"
             timesplit.write("orders", range(4_200, 4_300))
             assert sorted(timesplit.consume("billing", "orders")) == list(range(4_200, 4_300))
+            wait(lambda: len(list_times(timesplit, "audit")) == 100, "a copy of the topic with LogAppendTime")
+            assert list_times(timesplit, "audit") == list_times(kafka, "audit")
+            runner.run(set_append_time)
+            kafka.change("audit", max_message_bytes="3000000")  # The next copy of the settings keeps the type.
+            wait(lambda: kafka.settings("audit") == timesplit.settings("audit"), "the settings of that topic")
+            timesplit.write("audit", [100])
+            assert list_times(timesplit, "audit")[-1] > max(list_times(kafka, "audit"))
         runner.run(clean)
-        assert timesplit.topics() == kafka.topics() == {"orders", "paid"}
+        assert timesplit.topics() == kafka.topics() == {"orders", "paid", "audit"}
 
-        runner.run(delete)
-        runner.run(delete.replace("orders", "paid"))
+        runner.run(delete.replace("orders", "'orders|paid|audit'"))
         runner.run(reverse)
         with runner.running(mirror_back):
             check_mirroring(timesplit, kafka, 4_300)
             wait(lambda: kafka.records("paid") == timesplit.records("paid"), "a copy of a topic with a schema")
             check_group_migration("billing", timesplit, kafka, 5_300)
-        assert timesplit.topics() == {"orders", "paid"}
+            wait(lambda: list_times(kafka, "audit") == list_times(timesplit, "audit"), "the same timestamps")
+        assert timesplit.topics() == {"orders", "paid", "audit"}
 
 
 @pytest.mark.clients
