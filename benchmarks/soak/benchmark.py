@@ -1,13 +1,15 @@
 """Three aged nodes carry the mix with streams, dashboards, a `cep` app and leader kills: `make soak`.
 
 The nodes are aged by sealing every stream again and again. Splits, retention and logs are short, so that data is
-sealed, packed and deleted many times in one run. The exit code is 0 only if all of this was verified:
+sealed, packed and deleted many times in one run. The app has a slow function, producers and groups come and go, and a
+second user keeps sending oversized queries. The exit code is 0 only if all of this was verified:
 
 - Every group received every record once, unchanged and in its producer's order, and kept up.
 - Every query result and every row of the app equals the oracle's, and queries failed only during a failover.
 - Sealing kept up, and retention deleted the expired records, events and Parquet files, but no newer ones.
 - Every election followed the kill of that shard's leader, or was a transfer to its preferred leader.
 - The memory of the node that is never killed grew by at most 10% from the second third of the run to the last.
+- Every node stayed within its memory limit and rejected no record, and idle producers and groups expired.
 - No node crashed or logged an error.
 
 A run continues after a problem, and then keeps the logs and data of the nodes.
@@ -24,12 +26,17 @@ from benchmarks.mix.problems import Problems
 from benchmarks.runner.options import option
 from tests.support.server_cluster import ProcessCluster
 
+from .nodes import MEMORY_MIB_MAX
 from .scenario import Scenario
+from .visitors import EXPIRY_S
 
 ENVIRONMENT = {
     "TIMESPLIT_RECOVERY_MS": "30000",  # This is the default, which test nodes would otherwise disable.
     "TIMESPLIT_LOG_KEEP_BYTES": str(8 << 20),
     "TIMESPLIT_SEGMENT_BYTES": str(4 << 20),
+    "TIMESPLIT_MEMORY_BYTES_MAX": str(MEMORY_MIB_MAX << 20),
+    "TIMESPLIT_PRODUCER_ID_EXPIRATION_MS": str(1000 * EXPIRY_S),
+    "TIMESPLIT_OFFSETS_RETENTION_MS": str(1000 * EXPIRY_S),
 }
 
 

@@ -3,15 +3,19 @@
 import itertools
 import re
 import time
+from contextlib import suppress
+from http.client import HTTPException
 
 from benchmarks.mix.problems import Problems
 from benchmarks.runner.meters import memory_mib, own_memory_mib
 from sharding.maintenance.disk_usage import measure_used_bytes
+from sharding.maintenance.memory_rules import MemoryState
 from tests.support.server_cluster import ProcessCluster
 
 from .stability import ElectionCheck
 
 DOWN_S = 10
+MEMORY_MIB_MAX = 512
 
 
 class Nodes:
@@ -26,6 +30,7 @@ class Nodes:
         self.ready = cluster.running
         self.elections = ElectionCheck(problems)
         self.kills_s, self.samples_mib = list[float](), list[float]()
+        self.peak_mib = 0.0
         self._log_positions = dict.fromkeys(cluster.nodes, 0)
 
     def kill_leader(self) -> None:
@@ -46,6 +51,18 @@ class Nodes:
 
     def has_failed_over_since(self, start_s: float) -> bool:
         return bool(self.kills_s) and start_s < self.kills_s[-1] + DOWN_S
+
+    def measure_peak(self) -> None:
+        for process in filter(None, [node.process for node in self._cluster.nodes.values()]):
+            with suppress(OSError):  # The node has just been killed.
+                self.peak_mib = max(self.peak_mib, own_memory_mib(process.pid))
+
+    def check_writes(self) -> None:
+        """Check that no node rejects records. Kafka producers would hide that by retrying."""
+        for node in self.ready:
+            with suppress(OSError, HTTPException):
+                if node.metric("timesplit_memory_state") >= MemoryState.FULL:
+                    self._problems.report("memory", f"{node.data.name} rejects records.")
 
     def observe(self) -> None:
         self.samples_mib.append(own_memory_mib(self.survivor.pid))
@@ -68,5 +85,6 @@ class Nodes:
         return (
             f"elections {dict(self.elections.counts)}; node {self.survivor_id}:"
             f" {own_memory_mib(self.survivor.pid):.0f} MiB ({memory_mib([self.survivor]):.0f} with workers),"
+            f" peak of all nodes {self.peak_mib:.0f} MiB,"
             f" {measure_used_bytes(self.survivor.data) >> 20} MiB on disk"
         )

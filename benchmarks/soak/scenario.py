@@ -7,7 +7,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 
 import httpx
@@ -19,16 +19,18 @@ from benchmarks.cep import worker
 from benchmarks.cep_latency import now_ms
 from benchmarks.mix.dashboards import refresh_panels
 from benchmarks.mix.problems import Problems
-from benchmarks.mix.workload import STREAM, Workload, create_topics, make_settings
+from benchmarks.mix.workload import PARTITIONS, PRODUCERS, STREAM, Workload, create_topics, make_settings
 from oscompat.folders import find_paths
 from tests.support.polling import wait_until
 from tests.support.server_cluster import ProcessCluster
 
-from .nodes import Nodes
+from .nodes import MEMORY_MIB_MAX, Nodes
 from .oracle import WINDOW_MS, WindowCheck
+from .oversized import CONNECTION_COUNT, ROW_COUNTS, OversizedQueries
 from .queries import Queries
 from .stability import check_memory
 from .traffic import LATENESS_MS, Traffic
+from .visitors import Visitors
 
 HOUR_MS, YEAR_HOURS, AGEING_RECORDS_PER_TOPIC = 3_600_000, 8_760, 20
 RESULTS = "readings"
@@ -52,6 +54,8 @@ class Scenario:
         self._nodes.survivor.post_json("/api/v1/topics", {"name": RESULTS, "replication_factor": 3})
         self._results = Consumer(make_settings(cluster.kafka) | {"group.id": RESULTS})
         self._results.assign([TopicPartition(RESULTS, 0, 0)])
+        self._oversized = OversizedQueries(cluster.kafka, self._nodes, problems)
+        self._visitors = Visitors(cluster.kafka, self._nodes, problems)
         self._traffic = Traffic(cluster.kafka, workload, problems)
         self._queries = Queries(self._nodes, self._traffic, problems, self._retention_ms)
         self._merged = workload.topics[:2]
@@ -128,12 +132,18 @@ class Scenario:
         with (
             self._problems.catch("load"),
             self._repeat(self._nodes.observe, 1),
+            self._repeat(self._nodes.measure_peak, 0.1),
+            self._repeat(self._nodes.check_writes, 5),
+            self._repeat(self._visitors.visit, 2),
             self._repeat(self._nodes.kill_leader, args.kill_seconds, args.kill_seconds / 2),
             self._repeat(self._report_progress, 60, 59),
             # The ranges of a topic's consecutive totals overlap, so every event is counted.
             self._repeat(check_totals, args.retention_seconds / 5 / args.topics),
             refresh_panels(self._workload, self._queries.check, args.queries),
+            ExitStack() as connections,
         ):
+            for _ in range(CONNECTION_COUNT):
+                connections.enter_context(self._repeat(self._oversized.send, 2))
             self._traffic.run(args.rate, 60 * args.minutes)
 
     def _read_results(self) -> None:
@@ -151,7 +161,7 @@ class Scenario:
             f" {len(self._traffic.history.timestamps_ms):,} records, p50/p99/max {p50_ms:.0f}/{p99_ms:.0f}/{max_ms:.0f}"
             f" ms; {self._queries.correct_count:,} queries; {self._windows.row_count:,} cep rows,"
             f" {behind_ms / 1000:.0f} s behind; {self._nodes}; load average {os.getloadavg()[0]:.1f};"
-            f" problems: {self._problems}",
+            f" oversized queries {dict(self._oversized.outcomes)}; problems: {self._problems}",
             flush=True,
         )
         if missing := self._traffic.count_missing(now_ms() - BEHIND_MAX_MS):
@@ -203,6 +213,15 @@ class Scenario:
         print(f"queries: {queries.correct_count:,} correct, {queries.interrupted_count} interrupted by a kill")
         print(f"kills: {len(nodes.kills_s)}, elections: {dict(nodes.elections.counts)}")
         print(f"memory of node {nodes.survivor_id}: {check_memory(nodes.samples_mib, self._problems)}")
+        print(
+            f"peak memory of all nodes: {nodes.peak_mib:.0f} MiB; oversized queries: {dict(self._oversized.outcomes)}"
+        )
+        if nodes.peak_mib > MEMORY_MIB_MAX:
+            self._problems.report("memory", f"A node used {nodes.peak_mib:.0f} MiB, with a limit of {MEMORY_MIB_MAX}.")
+        if self._oversized.outcomes.total() < len(ROW_COUNTS):
+            self._problems.report("not verified", "Not every oversized query has ended once.")
+        # Beside the mix, the app writes to two topics.
+        self._visitors.check_expiry((PRODUCERS * self._args.topics + 2) * PARTITIONS)
         if not nodes.elections.counts["failover"]:
             self._problems.report("not verified", "No failover was observed.")
         if queries.correct_count < self._args.queries * 60 * self._args.minutes / 2:
