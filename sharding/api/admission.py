@@ -297,7 +297,7 @@ class QueryTicket:
         self.check_erasures()
 
     def check_erasures(self) -> None:
-        if any(one.read_number() > one.number for one in self.marks) and anyio.current_time() > self._checks_from_s:
+        if any(one.read_number() > one.number for one in self.marks) and asyncio.get_running_loop().time() > self._checks_from_s:
             self.cancel(
                 SourceChangedError(
                     "The query was stopped, because a key was erased from one of its topics. Run it again. If erasures"
@@ -322,7 +322,7 @@ class QueryTicket:
                     if not isinstance(self.error, SourceChangedError):
                         raise
                 self.error, self.marks = None, []
-            self._checks_from_s = anyio.current_time() + ERASURE_DELAY_S
+            self._checks_from_s = asyncio.get_running_loop().time() + ERASURE_DELAY_S
             async with self.interruptible():
                 return await begin()
         finally:
