@@ -242,3 +242,14 @@ async def test_a_user_is_created_with_a_hashed_password_and_deleted() -> None:
             "nobody": 91,
         }
         assert [list(one.mechanisms) for one in listener.node.access.users()] == [[Mechanism.SCRAM_SHA_512]]
+
+        # A change of mechanism never removes the user, which would stop its materialized views.
+        access, remove, user_counts = listener.node.access, listener.node.access.remove_credential, []
+
+        async def remove_and_count(*arguments) -> None:
+            await remove(*arguments)
+            user_counts.append(len(access.users()))
+
+        access.remove_credential = remove_and_count
+        assert await alter(ScramCredentialDeletion("alice", 2), make_upsertion("alice")) == {"alice": 0}
+        assert user_counts == [1]
